@@ -154,8 +154,6 @@ pub struct Config {
     pub election_timeout_min: Duration,
     /// The longest such time. Five round trips are added. Default 1 s.
     pub election_timeout_max: Duration,
-    /// Bytes of commands in flight, beyond which a put returns `Overloaded`. Default 32 MiB.
-    pub inflight_bytes_max: usize,
     /// Bytes of recent log entries cached in memory, for replication and apply. Default 4 MiB.
     pub log_cache_bytes: usize,
     /// Bytes of log retained on disk for lagging members. For one that responds, the leader retains
@@ -236,7 +234,6 @@ impl Default for Config {
             heartbeat_interval: Duration::from_millis(125),
             election_timeout_min: Duration::from_millis(750),
             election_timeout_max: Duration::from_secs(1),
-            inflight_bytes_max: 32 << 20,
             log_cache_bytes: 4 << 20,
             log_retention_bytes: 1 << 30,
             memory_bytes: None,
@@ -395,9 +392,7 @@ impl Config {
             check_duration(setting, duration, allowed)?;
         }
 
-        let command = Limits::COMMAND_BYTES_MAX as u64;
         for (setting, bytes, allowed) in [
-            ("inflight_bytes_max", self.inflight_bytes_max as u64, Between(command, 256 << 30)),
             ("memory_bytes", self.memory_bytes.unwrap_or(usize::MAX) as u64, AtLeast(8 << 10)),
             ("disk_reserve_bytes", self.disk_reserve_bytes, Between(0, 1 << 30)),
             ("disk_low_bytes", self.disk_low_bytes, AtLeast(1 << 20)),

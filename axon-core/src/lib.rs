@@ -153,10 +153,11 @@ pub mod limits {
 /// * Writes as data, for a server that applies those of its clients with [`Cluster::write`].
 /// * Snapshots whose reads block, for responses that are encoded straight from the state.
 /// * Bounds on the memory of a client's watches, and the id of a request in the logs.
+/// * The backoff and the fair queues that core uses itself.
 #[cfg(feature = "serve")]
 pub mod serve {
-    pub use crate::runtime::Backoff;
     pub use crate::runtime::trace::Trace;
+    pub use crate::runtime::{Backoff, KeyedGuard, KeyedMutex};
     pub use crate::store::{IdempotencyKey, StoredCommit, Write, WriteRequest, WriteResult};
     pub use crate::txn::{Commit, KeyTurn, Read};
     pub use crate::types::{RequestId, SessionId};
@@ -208,9 +209,9 @@ pub use testing::internals;
 // Unlike `cfg_select!`, rustfmt finds the modules in `cfg_if!`.
 cfg_if! {
     if #[cfg(feature = "replica")] {
+        mod admission;
         mod cluster;
         mod lifecycle;
-        mod limiter;
         mod local;
         #[allow(missing_debug_implementations, reason = "public only through `internals`")]
         mod machine;

@@ -10,10 +10,10 @@ use crate::types::{RequestId, SessionId};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::sync::Notify;
 
 /// The `retry_after` for a caller that finds too many requests in flight.
-const OVERLOAD_RETRY: Duration = Duration::from_millis(50);
+pub(crate) const OVERLOAD_RETRY: Duration = Duration::from_millis(50);
 
 /// The session of all writes of one replica, or of one client.
 pub(crate) struct Session {
@@ -21,8 +21,6 @@ pub(crate) struct Session {
     /// that the state machine stores. A client cannot derive it from its id, which is an alias.
     window: u64,
     shared: Arc<SharedNumbers>,
-    /// One permit for each request in flight or waiting for a number.
-    permits: InFlight,
     /// Held while a session is opened, so that only one is.
     opening: tokio::sync::Mutex<()>,
 }
@@ -76,44 +74,10 @@ impl Drop for Ticket {
     }
 }
 
-/// A limit on the number of writes in flight. Further ones wait in line.
-pub(crate) struct InFlight(Semaphore);
-
-impl InFlight {
-    pub(crate) fn new(writes_max: usize) -> Self {
-        Self(Semaphore::new(writes_max))
-    }
-
-    /// Admits a write, unless too many are in flight for most of its `timeout`. Cancel safe.
-    pub(crate) async fn admit(&self, timeout: Duration) -> Result<SemaphorePermit<'_>, Error> {
-        // Nearly all writes need not wait, and so need no timer.
-        if let Ok(permit) = self.0.try_acquire() {
-            return Ok(permit);
-        }
-
-        // Give up early: a write that begins at its deadline would have an unknown outcome.
-        let wait_max = timeout / 8 * 7;
-        match Box::pin(tokio::time::timeout(wait_max, self.0.acquire())).await {
-            Ok(permit) => Ok(permit.expect("the semaphore is never closed")),
-            Err(_) => Err(Error::Overloaded { retry_after: OVERLOAD_RETRY }),
-        }
-    }
-}
-
 impl Session {
     /// Returns a session that opens with its first request.
     pub(crate) fn new(window: u64) -> Self {
-        Self {
-            window,
-            shared: Arc::default(),
-            permits: InFlight::new(window as usize),
-            opening: tokio::sync::Mutex::default(),
-        }
-    }
-
-    /// See [`InFlight::admit`].
-    pub(crate) async fn admit(&self, timeout: Duration) -> Result<SemaphorePermit<'_>, Error> {
-        self.permits.admit(timeout).await
+        Self { window, shared: Arc::default(), opening: tokio::sync::Mutex::default() }
     }
 
     /// Takes the next `count` numbers for a request: one, or for a client's transaction one for

@@ -12,7 +12,7 @@ use super::target::{Target, encoded};
 use super::watch::Subscription;
 use crate::error::{Error, ErrorOutcome, Rejection};
 use crate::runtime::TaskRuntime;
-use crate::session::Session;
+use crate::session::{OVERLOAD_RETRY, Session};
 use crate::store::undo::Start;
 use crate::store::{
     Backend, Contention, Counted, Deadline, IdempotencyKey, KeyValueStream, KeyVersion, LeaseOp,
@@ -33,6 +33,7 @@ use serde::de::DeserializeOwned;
 use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 type Result<T> = std::result::Result<T, Error>;
 
@@ -56,6 +57,8 @@ const URL_KEY_BYTES_MAX: usize = 16 << 10;
 pub(super) struct Remote {
     pub(super) nodes: Arc<Nodes>,
     session: Session,
+    /// One permit for each write in flight. Further writes wait here, in order.
+    writes: Semaphore,
     contention: Contention,
     pub(super) runtime: TaskRuntime,
 }
@@ -69,7 +72,22 @@ impl fmt::Debug for Remote {
 impl Remote {
     pub(super) fn new(runtime: TaskRuntime, nodes: Arc<Nodes>) -> Self {
         let session = Session::new(SessionId::CLIENT_WINDOW);
-        Self { nodes, session, contention: Contention::default(), runtime }
+        let writes = Semaphore::new(SessionId::CLIENT_WINDOW as usize);
+        Self { nodes, session, writes, contention: Contention::default(), runtime }
+    }
+
+    /// Waits until another write may be sent. Cancel safe.
+    async fn admit(&self, deadline: Deadline) -> Result<SemaphorePermit<'_>> {
+        // Nearly all writes need not wait, and so need no timer.
+        if let Ok(permit) = self.writes.try_acquire() {
+            return Ok(permit);
+        }
+
+        let waiting = tokio::time::timeout(deadline.left_to_queue(), self.writes.acquire());
+        match Box::pin(waiting).await {
+            Ok(permit) => Ok(permit.expect("the semaphore is never closed")),
+            Err(_) => Err(Error::Overloaded { retry_after: OVERLOAD_RETRY }),
+        }
     }
 
     /// Records that the client has seen `revision`, and returns it.
@@ -245,7 +263,7 @@ impl Backend for Remote {
         let mut call = Call { idempotency_key, turn, ..Call::new(Action::Write(write)) };
 
         let deadline = Deadline::after(timeout);
-        let _permit = self.session.admit(timeout).await?;
+        let _permit = self.admit(deadline).await?;
 
         // An expired session is replaced, once.
         for _ in 0..2 {

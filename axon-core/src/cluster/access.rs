@@ -2,9 +2,9 @@
 
 use super::Cluster;
 use crate::access::{Access, Amendment, Author, Authorization, Edit};
+use crate::admission::Tenant;
 use crate::error::Error;
 use crate::lifecycle::end::WITHOUT_SECRET;
-use crate::limiter::Tenant;
 use crate::machine::commands::{EditAccess, Outcome};
 use crate::store::Store;
 use std::sync::Arc;

@@ -4,14 +4,14 @@
 use super::life::{Lifecycle, Phase, RunningReplica};
 use super::plugins::Plugins;
 use super::resources::{self, Resources};
+use crate::admission::Admission;
 use crate::config::{Config, Origin, RuntimeChoice};
 use crate::error::{ConfigError, Error, StorageError};
-use crate::limiter::Limiter;
 use crate::mvcc::watch::Hub;
 use crate::raft::peers::host::Host;
 use crate::raft::replica::{Replica, StopMode};
 use crate::runtime::{self, ScanPool, TaskRuntime, simulation};
-use crate::session::{InFlight, Session};
+use crate::session::Session;
 use crate::status::calls::CallCounters;
 use crate::store::{Contention, HeldLeases};
 use crate::transport::Transport;
@@ -31,20 +31,17 @@ const LOOKUP_THREADS: usize = 8;
 const SERVER_READS_MAX: usize = 16;
 /// Threads that read the short steps of pages, counts and streams.
 const STEP_THREADS: usize = 8;
-/// The host's own writes in flight: no more than the limiter takes from one tenant.
-const OWN_WRITES_MAX: usize = SessionId::WINDOW as usize - 1;
 
 /// A handle on a replica in any phase of its lifecycle.
 pub(crate) struct Handle {
     pub(crate) config: Arc<Config>,
     session: Session,
-    pub(crate) limiter: Limiter,
+    pub(crate) admission: Admission,
     scans: ScanPool,
     pub(crate) lookups: ScanPool,
     pub(crate) steps: ScanPool,
     /// Bounds the disk reads of [`Cluster::read_key`](crate::Cluster::read_key).
     pub(crate) server_reads: Semaphore,
-    pub(crate) own_writes: InFlight,
     pub(crate) contention: Contention,
     pub(crate) held_leases: Arc<HeldLeases>,
     pub(crate) host: Host,
@@ -97,12 +94,11 @@ impl Handle {
             let handle = Self {
                 config: Arc::new(config),
                 session: Session::new(SessionId::WINDOW),
-                limiter: Limiter::new(),
+                admission: Admission::new(),
                 scans: ScanPool::new(SCAN_THREADS),
                 lookups: ScanPool::new(LOOKUP_THREADS),
                 steps: ScanPool::new(STEP_THREADS),
                 server_reads: Semaphore::new(SERVER_READS_MAX),
-                own_writes: InFlight::new(OWN_WRITES_MAX),
                 contention: Contention::default(),
                 held_leases: Arc::new(HeldLeases::new()),
                 host: Host::default(),

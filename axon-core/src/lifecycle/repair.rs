@@ -160,7 +160,7 @@ pub(super) async fn maintain(replica: Arc<Replica>, directory: Arc<DataDir>, ide
             }
         }
 
-        let is_tight = replica.admission().policy().own.level >= SpaceLevel::Tight;
+        let is_tight = replica.disk_guard().policy().own.level >= SpaceLevel::Tight;
         if may_have_old_files && (is_tight || replica.refused_snapshot_bytes().is_some()) {
             may_have_old_files = !attempt(&directory, DataDir::remove_quarantined_files).await;
         }

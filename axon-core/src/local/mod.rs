@@ -53,7 +53,6 @@ use std::fmt;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use tokio::sync::SemaphorePermit;
 
 type Result<T> = std::result::Result<T, Error>;
 
@@ -103,21 +102,6 @@ impl Local {
             self.handle.calls.record(kind, result.as_ref().err(), begun.elapsed());
         }
         result
-    }
-
-    /// Admits a write of the host process, and reduces `timeout` by the time that this took.
-    ///
-    /// Too many writes of the host wait here, where those of a server's clients would be rejected
-    /// by the limiter. Waiting is safe because the host bounds its own calls.
-    async fn admit_own(&self, timeout: &mut Duration) -> Result<Option<SemaphorePermit<'_>>> {
-        if self.authorize.is_some() {
-            return Ok(None);
-        }
-
-        let deadline = Deadline::after(*timeout);
-        let permit = self.handle.own_writes.admit(*timeout).await?;
-        *timeout = deadline.left();
-        Ok(Some(permit))
     }
 
     /// Returns the state that `options` select.
@@ -344,11 +328,7 @@ impl Backend for Local {
     }
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
-        let write = || async {
-            let mut request = request;
-            let _permit = self.admit_own(&mut request.timeout).await?;
-            self.apply(request, self.authorization()).await
-        };
+        let write = || self.apply(request, self.authorization());
         self.with_metrics(CallKind::Write, write).await
     }
 

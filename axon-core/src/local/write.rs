@@ -6,19 +6,17 @@
 //! 2. It becomes a [`Command`], wrapped with its idempotency key and its authorization.
 //! 3. It is checked against the size limits. Only what no attempt could have passed is rejected
 //!    here; the current limits are enforced at apply.
-//! 4. It gets a cost limit, and waits until the limiter admits that much.
+//! 4. It gets a cost limit, and waits for admission (`admission.rs`).
 //! 5. It gets a request id, unless a client has provided one, and is proposed. The id lets the
 //!    state machine apply it once, however often the proposer retries. A transaction that only
 //!    reads is not proposed: it runs on this replica, like a linearizable read.
 //! 6. Its [`Outcome`] becomes a [`WriteResult`]. The outcome of a transaction may lack the values
 //!    that it has read. This replica then reads them, at the revision that the outcome names.
-//!
-//! A *tenant* is who the limiter charges for a write: a user, an address, or this process.
 
 use super::{Local, LocalSnapshot, run_until};
 use crate::access::{Author, Authorization, NAME_BYTES_MAX};
+use crate::admission::{self, AdmissionPermit, Tenant};
 use crate::error::{Error, Rejection};
-use crate::limiter::{self, Permit, Tenant};
 use crate::machine::commands::idempotency::{self, STORED_KEY_BYTES_MAX};
 use crate::machine::commands::{
     Authorized, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, GrantLease,
@@ -233,15 +231,14 @@ impl Local {
         replica.check_split_brain()?;
 
         let deadline = Deadline::after(timeout);
-        // The command holds its cost limit of the tenant's share while it is in flight.
-        let share = self.handle.limiter.share(tenant)?;
-        let cost_limit = limiter::first_cost_limit(codec::encoded_len(&command), command.parts());
+        let cost_limit = admission::first_cost_limit(codec::encoded_len(&command), command.parts());
         let mut command = LoggedCommand { cost_limit, request: id, command };
 
         // A command that exceeds its cost limit changes nothing, so it can be proposed again.
         let mut exceeded_cost_limit = cost_limit;
         loop {
-            let permit = Arc::new(share.admit(command.cost_limit, deadline).await?);
+            let admitting = self.handle.admission.admit(&tenant, command.cost_limit, deadline);
+            let permit = Arc::new(admitting.await?);
             let timeout = deadline.left();
             let proposed = match id {
                 _ if command.command.is_read_only() => {
@@ -268,7 +265,7 @@ impl Local {
             };
 
             // After the highest cost limit, `TooCostly` is the final outcome.
-            let Some(higher) = limiter::next_cost_limit(exceeded_cost_limit) else {
+            let Some(higher) = admission::next_cost_limit(exceeded_cost_limit) else {
                 return Ok(outcome);
             };
             command.cost_limit = higher;
@@ -280,7 +277,7 @@ impl Local {
         &self,
         replica: &Replica,
         command: LoggedCommand,
-        permit: Arc<Permit>,
+        permit: Arc<AdmissionPermit>,
         deadline: Deadline,
     ) -> Result<Outcome, Error> {
         replica.linearize(deadline.left()).await?;
@@ -327,12 +324,11 @@ impl Local {
         &self,
         replica: &Replica,
         command: &mut LoggedCommand,
-        permit: Arc<Permit>,
+        permit: Arc<AdmissionPermit>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
         let session = self.handle.session();
         let deadline = Deadline::after(timeout);
-        let _in_flight = session.admit(timeout).await?;
 
         // An expired session is replaced, once.
         for _ in 0..2 {

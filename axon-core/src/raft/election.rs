@@ -208,7 +208,7 @@ async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, v
         let asking_since = runtime::now();
 
         // A replica whose disk is stalled could not even store its own vote.
-        if leader_client.admission.is_stalled() || leader_client.log.has_fresh_vote() {
+        if leader_client.disk_guard.is_stalled() || leader_client.log.has_fresh_vote() {
             continue;
         }
         if !wins_pre_vote(leader_client, membership, vote).await {

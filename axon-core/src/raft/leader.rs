@@ -9,7 +9,7 @@ use super::engine::clock::ClusterClock;
 use super::engine::log::Log;
 use super::engine::types::{Proposal, TypeConfig, without_log};
 use super::expiry_clock::ExpiryClock;
-use super::health::admission::{Verdict, WriteAdmission};
+use super::health::disk_guard::{DiskGuard, Verdict};
 use super::health::followers::Followers;
 use super::health::lag::Lag;
 use super::peers::Peers;
@@ -57,7 +57,7 @@ pub(crate) struct LeaderClient {
     pub(crate) clock: Arc<ClusterClock>,
     pub(crate) expiry_clock: ExpiryClock,
     pub(crate) reader: StateReader,
-    pub(crate) admission: Arc<WriteAdmission>,
+    pub(crate) disk_guard: Arc<DiskGuard>,
     pub(crate) lag: Lag,
     pub(crate) followers: Followers,
     pub(crate) counters: Counters,
@@ -100,7 +100,7 @@ impl LeaderClient {
             clock,
             expiry_clock: ExpiryClock::new(),
             reader,
-            admission: Arc::default(),
+            disk_guard: Arc::default(),
             lag: Lag::default(),
             followers: Followers::default(),
             counters: Counters::default(),
@@ -176,7 +176,7 @@ impl LeaderClient {
         let mut verdicts = Vec::with_capacity(commands.len());
         let mut admitted = Vec::with_capacity(commands.len());
         for command in commands {
-            let verdict = self.admission.admit(&command);
+            let verdict = self.disk_guard.admit(&command);
             if verdict == Verdict::Admitted {
                 admitted.push(command);
             }
@@ -186,7 +186,7 @@ impl LeaderClient {
         // Hold the reply until the next tick, which renews the budget for disk space. Otherwise the
         // sender would repeat these commands in vain until then.
         if verdicts.iter().all(|verdict| *verdict == Verdict::Deferred) {
-            self.admission.next_tick().await;
+            self.disk_guard.next_tick().await;
         }
 
         let appended = if admitted.is_empty() { Vec::new() } else { self.append(admitted).await };
@@ -303,7 +303,7 @@ impl LeaderClient {
         }
     }
 
-    /// Writes a step of this leader's [housekeeping](super::health::admission), as soon as there is
+    /// Writes a step of this leader's [housekeeping](super::health::disk_guard), as soon as there is
     /// room for it, and waits until it is applied. The step must be safe to apply twice.
     pub(crate) async fn write_step(&self, step: Command) -> Result<(), Error> {
         let begun = runtime::now();
@@ -316,10 +316,10 @@ impl LeaderClient {
 
     /// Returns the outcome of `step`, or `None` if this replica does not lead a quorum.
     async fn admit_and_write_step(&self, step: Command) -> Result<Option<Outcome>, Error> {
-        while !self.admission.allows_step() {
-            self.admission.next_tick().await;
+        while !self.disk_guard.allows_step() {
+            self.disk_guard.next_tick().await;
         }
-        self.admission.charge_step();
+        self.disk_guard.charge_step();
         self.reader.throttle_writes().await;
 
         // Any entry ends the downtime, so none may come before the expiry clock has counted it.

@@ -10,8 +10,8 @@
 use super::leader::{Leader, LeaderClient};
 use super::peers::message::{self, BatchTraces, Proposed};
 use super::peers::timing::Overlap;
+use crate::admission::AdmissionPermit;
 use crate::error::{Error, ErrorOutcome, TransportError};
-use crate::limiter::Permit;
 use crate::machine::commands::Outcome;
 use crate::runtime;
 use crate::runtime::codec;
@@ -23,7 +23,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 /// The most commands in one batch.
@@ -36,17 +36,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a batch counts as in flight although its callers have given up. Otherwise short
 /// timeouts would let any number of commands into the log.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
-/// The least that a command counts towards the limit of bytes in flight.
-const COMMAND_BYTES_MIN: usize = 256;
-/// How long a caller should wait after [`Error::Overloaded`].
-const OVERLOAD_RETRY: Duration = Duration::from_millis(100);
 
 /// Sends commands to the leader, whichever replica that is.
 pub(crate) struct Proposer {
+    /// Bounded by admission control. The replica's own tasks bypass that, but each of them proposes
+    /// one command at a time.
     queue: mpsc::UnboundedSender<PendingCommand>,
-    /// One permit per byte of commands in flight.
-    bytes: Arc<Semaphore>,
-    bytes_max: usize,
+    /// Has one receiver for each command in flight.
+    in_flight: watch::Sender<()>,
     leader_client: Arc<LeaderClient>,
 }
 
@@ -60,30 +57,26 @@ struct PendingCommand {
     /// `None` once the caller has its result.
     done: Option<oneshot::Sender<Result<Outcome, Error>>>,
     trace: Option<Trace>,
-    /// These permits are held until the command has ended, even if its caller is gone.
-    _bytes: OwnedSemaphorePermit,
-    _admission: Option<Arc<Permit>>,
+    /// These are held until the command has ended, even if its caller is gone.
+    _in_flight: watch::Receiver<()>,
+    _admission: Option<Arc<AdmissionPermit>>,
 }
 
 impl Proposer {
-    /// Starts the proposer, which limits commands in flight to `inflight_bytes_max`.
-    pub(crate) fn start(leader_client: Arc<LeaderClient>, inflight_bytes_max: usize) -> Self {
+    pub(crate) fn start(leader_client: Arc<LeaderClient>) -> Self {
         let (queue, pending) = mpsc::unbounded_channel();
         runtime::spawn(dispatch(leader_client.clone(), pending));
-        let bytes = Arc::new(Semaphore::new(inflight_bytes_max));
-        Self { queue, bytes, bytes_max: inflight_bytes_max, leader_client }
+        Self { queue, in_flight: watch::Sender::new(()), leader_client }
     }
 
-    /// Returns the number of commands in flight. The permit of each holds a reference to `bytes`.
+    /// Returns the number of commands in flight.
     pub(crate) fn pending(&self) -> usize {
-        Arc::strong_count(&self.bytes) - 1
+        self.in_flight.receiver_count()
     }
 
     /// Waits until no command is in flight.
     pub(crate) async fn idle(&self) {
-        while self.bytes.available_permits() < self.bytes_max {
-            tokio::time::sleep(RETRY_INTERVAL).await;
-        }
+        self.in_flight.closed().await;
     }
 
     /// Proposes an encoded command and returns its outcome.
@@ -92,16 +85,10 @@ impl Proposer {
     pub(crate) async fn propose(
         &self,
         command: Bytes,
-        admission: Option<Arc<Permit>>,
+        admission: Option<Arc<AdmissionPermit>>,
         timeout: Duration,
         trace: Option<Trace>,
     ) -> Result<Outcome, Error> {
-        let weight = command.len().max(COMMAND_BYTES_MIN) as u32;
-        let permit = self
-            .bytes
-            .clone()
-            .try_acquire_many_owned(weight)
-            .map_err(|_| Error::Overloaded { retry_after: OVERLOAD_RETRY })?;
         self.leader_client.counters.proposals.fetch_add(1, Ordering::Relaxed);
 
         let begun = runtime::now();
@@ -113,7 +100,7 @@ impl Proposer {
             attempted: false,
             done: Some(done),
             trace,
-            _bytes: permit,
+            _in_flight: self.in_flight.subscribe(),
             _admission: admission,
         };
         self.queue.send(pending).map_err(|_| Error::ShutDown)?;

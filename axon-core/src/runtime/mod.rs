@@ -13,6 +13,7 @@ mod backoff;
 pub mod codec;
 mod faults;
 pub(crate) mod histogram;
+mod keyed_mutex;
 pub(crate) mod memory;
 mod pacing;
 mod scan_pool;
@@ -23,6 +24,7 @@ pub(crate) mod trace;
 
 pub use backoff::Backoff;
 pub(crate) use faults::{FaultLatch, catch_panic};
+pub use keyed_mutex::{KeyedGuard, KeyedMutex};
 pub use pacing::throttle;
 pub(crate) use pacing::{Pace, Pacer, pace};
 pub(crate) use scan_pool::ScanPool;

@@ -192,6 +192,12 @@ impl Deadline {
         self.at.saturating_duration_since(runtime::now())
     }
 
+    /// Returns how long a write may wait in a queue. It gives up early, because a write that begins
+    /// just before its deadline would have an unknown outcome.
+    pub(crate) fn left_to_queue(self) -> Duration {
+        self.left() / 8 * 7
+    }
+
     /// Fails if the deadline has passed.
     pub(crate) fn check(self) -> Result<()> {
         if runtime::now() < self.at { Ok(()) } else { Err(self.error()) }

@@ -76,7 +76,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 
         let Some(settings) = replica.reader().settings() else { continue };
         let Settings { history_bytes: mut budget, history_age: age, .. } = settings.current;
-        let is_tight = replica.admission().policy().shortens_history;
+        let is_tight = replica.disk_guard().policy().shortens_history;
         let bytes = replica.reader().view().history_bytes();
 
         // A sweep would stop a member whose history is damaged, and the quorum may need it. It

@@ -1,6 +1,6 @@
 //! Keeps a replica working as its disk fills up.
 //!
-//! One task measures the disk at each tick, and sets the policy that `raft/health/admission.rs`
+//! One task measures the disk at each tick, and sets the policy that `raft/health/disk_guard.rs`
 //! enforces. Each [level](SpaceLevel) gives up something more valuable than the one before:
 //!
 //! * **Scarce**: the log that nobody needs (`raft/replica/purge.rs`), and the old checkpoints that
@@ -26,7 +26,7 @@ use super::lasting::Lasting;
 use crate::config::Config;
 use crate::error::StorageError;
 use crate::mvcc::{COMMIT_BYTES, Checkpointer};
-use crate::raft::health::admission::WritePolicy;
+use crate::raft::health::disk_guard::WritePolicy;
 use crate::raft::peers::{PeerReport, is_majority};
 use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
@@ -234,7 +234,7 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
     let mut tight = Lasting::default();
 
     loop {
-        let mut policy = replica.admission().policy();
+        let mut policy = replica.disk_guard().policy();
         if let Some(disk) = &disk {
             policy = disk.update(policy, replica.events()).await;
         }
@@ -251,7 +251,7 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
         if replica.reader().view().history_disk_bytes() < policy.majority.shortfall {
             policy.shortens_history = false;
         }
-        replica.admission().set_policy(policy);
+        replica.disk_guard().set_policy(policy);
 
         // A checkpoint lets the log be purged, and returns the space of removed rows. Apply checks
         // the room as well, but does not run when another process fills the disk.
@@ -288,7 +288,7 @@ pub(super) fn fits_only_afresh(replica: &Replica, config: &Config) -> bool {
 
     // These are the real sizes of files. With a cautious estimate, a state that fits on the
     // leader's disk would not fit on an equal one, and this replica would stay behind for good.
-    let policy = replica.admission().policy();
+    let policy = replica.disk_guard().policy();
     let own_bytes = policy.state_disk_bytes + replica.checkpointer().reusable_bytes();
     let copy_bytes = leader.pong.state_disk_bytes.max(leader.pong.state_bytes);
 

@@ -465,7 +465,7 @@ fn slow_disk(facts: &Facts<'_>) -> Option<String> {
     let p99 = Duration::from_micros(facts.replica.log_metrics().sync_p99_micros);
 
     // A stalled disk has the finding `disk_stalled` instead.
-    let is_slow = p99 > facts.config.sync_p99_max && !facts.replica.admission().is_stalled();
+    let is_slow = p99 > facts.config.sync_p99_max && !facts.replica.disk_guard().is_stalled();
     is_slow.then(|| format!("takes up to {} ms to sync its log", p99.as_millis()))
 }
 

@@ -178,7 +178,7 @@ impl Fitness {
     /// first, so that each keeps counting while another one is returned.
     fn check_serving(&mut self, voters: &Voters<'_>, is_stalled: bool) -> Option<&'static str> {
         let replica = voters.replica;
-        let policy = replica.admission().policy();
+        let policy = replica.disk_guard().policy();
 
         let lacks_majority = !voters.has_majority(replica.id());
         let is_unreachable =
@@ -206,7 +206,7 @@ impl Fitness {
 /// Records whether the disk is stalled, which makes the replica unready, with an event when a stall
 /// starts and ends.
 fn record_stall(replica: &Replica, cause: Option<String>) {
-    let was_stalled = replica.admission().set_stalled(cause.is_some());
+    let was_stalled = replica.disk_guard().set_stalled(cause.is_some());
     match cause {
         Some(cause) if !was_stalled => {
             replica.events().record(EventKind::DiskSlow, format!("disk I/O is stalled: {cause}"));

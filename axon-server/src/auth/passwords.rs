@@ -12,9 +12,10 @@
 //! * The empty password matches no hash. etcd allows it, for users who have a certificate.
 //! * An unknown user takes as long as a wrong password of a user with an argon2id hash.
 
-use crate::net::{Turns, network};
+use crate::net::network;
 use crate::wire::problem::Problem;
 use argon2::{Argon2, PasswordHasher, PasswordVerifier};
+use axon_core::serve::{KeyedGuard, KeyedMutex};
 use rand::RngExt;
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -41,9 +42,9 @@ static DUMMY_HASH: LazyLock<String> = LazyLock::new(|| hash(b"nobody"));
 #[derive(Debug, Default)]
 pub(crate) struct Passwords {
     /// Queues the attempts of each address for each user. It is held during the failure pause.
-    attempts: Turns<(IpAddr, String)>,
+    attempts: KeyedMutex<(IpAddr, String)>,
     /// Queues the attempts of each address.
-    addresses: Turns<IpAddr>,
+    addresses: KeyedMutex<IpAddr>,
     /// Queues the addresses whose last password was wrong.
     failed_addresses: Arc<Mutex<()>>,
     /// Queues the addresses without an outcome.
@@ -84,8 +85,10 @@ fn insert_bounded(addresses: &mut HashSet<IpAddr>, address: IpAddr) {
 pub(crate) struct Turn {
     /// The guards that are released once the hash is computed.
     hashing: Vec<OwnedMutexGuard<()>>,
+    /// Released together with `hashing`.
+    first_of_address: KeyedGuard<IpAddr>,
     /// The guard that is released after the failure pause.
-    attempt: OwnedMutexGuard<()>,
+    attempt: KeyedGuard<(IpAddr, String)>,
     address: IpAddr,
     outcomes: Arc<parking_lot::Mutex<Outcomes>>,
 }
@@ -111,6 +114,7 @@ impl Turn {
         } else {
             self.outcomes.lock().record_wrong(self.address);
         }
+        drop(self.first_of_address);
         drop(self.hashing);
 
         if matched.is_none() {
@@ -129,13 +133,14 @@ impl Passwords {
         // Each queue lets one attempt into the next, wider one. So however many attempts an address
         // makes, only one of them is ahead of those of other addresses.
         let waiting = async {
-            let attempt = self.attempts.take((address, user.into())).await;
-            let mut hashing = vec![self.addresses.take(address).await];
+            let attempt = self.attempts.lock((address, user.into())).await;
+            let first_of_address = self.addresses.lock(address).await;
+            let mut hashing = Vec::new();
             if let Some(queue) = self.shared_queue(address) {
                 hashing.push(queue.lock_owned().await);
             }
             hashing.push(self.hasher.clone().lock_owned().await);
-            Turn { hashing, attempt, address, outcomes: self.outcomes.clone() }
+            Turn { hashing, first_of_address, attempt, address, outcomes: self.outcomes.clone() }
         };
 
         let overloaded = |_| Problem::overloaded("too many sign-in attempts; retry shortly");

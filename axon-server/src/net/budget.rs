@@ -28,7 +28,7 @@ pub(crate) use ledger::network;
 pub use ledger::{Account, Client};
 
 use super::throttle::Throttle;
-use super::turns::Turns;
+use axon_core::serve::KeyedMutex;
 use bytes::Bytes;
 use ledger::Ledger;
 use parking_lot::Mutex;
@@ -66,7 +66,7 @@ struct Shared {
     policy: Policy,
     ledger: Mutex<Ledger>,
     /// Queues the waiting requests of each client, so that only its first competes with others.
-    turns: Turns<Client>,
+    client_queues: KeyedMutex<Client>,
     /// Queues the clients that are within their share, while the budget is used up.
     queue: tokio::sync::Mutex<()>,
     released: Notify,
@@ -121,7 +121,7 @@ impl Budget {
             share_max,
             policy,
             ledger: Mutex::new(Ledger::new(share_max)),
-            turns: Turns::default(),
+            client_queues: KeyedMutex::default(),
             queue: tokio::sync::Mutex::default(),
             released: Notify::new(),
             evictions: AtomicU64::new(0),
@@ -292,7 +292,7 @@ impl Permit {
 
         let budget = self.budget.0.clone();
         let amount = amount.min(budget.share_max);
-        let _turn = budget.turns.take(self.account.client.clone()).await;
+        let _first_of_client = budget.client_queues.lock(self.account.client.clone()).await;
 
         // A client that has its share waits outside the queue, where it holds up nobody.
         while self.resize_after(Shortage::Share, amount, Position::Outside).await.is_err() {

@@ -29,7 +29,6 @@ pub(crate) mod receive;
 pub(crate) mod stream_permits;
 mod throttle;
 pub mod tls;
-mod turns;
 mod unread;
 
 pub use accept::{Connection, Connections, raise_open_files_limit};
@@ -43,7 +42,6 @@ pub(crate) use open::client_chain;
 pub use open::{Encrypted, Socket, Timeouts, open};
 pub use proxies::{client_behind, parse_network};
 pub(crate) use throttle::Throttle;
-pub(crate) use turns::Turns;
 
 use tokio::sync::watch;
 

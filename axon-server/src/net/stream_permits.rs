@@ -12,9 +12,10 @@
 //! * Or it evicts a stream below [`BYTES_PER_SECOND_MIN`], unless that is in its first minute or
 //!   its client has fewer streams.
 
-use super::{Client, Turns};
+use super::Client;
 use crate::wire::problem::Problem;
 use axon_core::Error;
+use axon_core::serve::KeyedMutex;
 use parking_lot::{Mutex, MutexGuard};
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -39,7 +40,7 @@ struct Shared {
     streams_max: usize,
     streams: Mutex<Vec<Arc<Progress>>>,
     /// Queues the waiting streams of each client, so that only its first waits for `released`.
-    turns: Turns<Client>,
+    client_queues: KeyedMutex<Client>,
     released: Notify,
 }
 
@@ -95,7 +96,7 @@ impl StreamPermits {
 
     /// Waits for a permit. Cancel safe.
     pub(crate) async fn wait(&self, client: &Client) -> StreamPermit {
-        let _turn = self.0.turns.take(client.clone()).await;
+        let _first_of_client = self.0.client_queues.lock(client.clone()).await;
         let begun = Instant::now();
 
         loop {

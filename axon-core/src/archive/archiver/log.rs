@@ -99,7 +99,7 @@ async fn space_is_needed(replica: &Replica, ticks: &mut Ticks) {
 
     loop {
         ticks.after(HURRIED_INTERVAL).await;
-        let is_scarce = replica.admission().policy().own.level >= SpaceLevel::Scarce;
+        let is_scarce = replica.disk_guard().policy().own.level >= SpaceLevel::Scarce;
         if is_scarce && applied() > applied_before {
             return;
         }

@@ -144,7 +144,7 @@ async fn out_of_space(archiver: &Archiver, path: PathBuf, bytes: u64) -> Archive
 
     // `bytes` is an estimate. If it is too low, the disk becomes scarce before the copy is done.
     let free_bytes = replica.disk_status().map_or(u64::MAX, |disk| disk.free);
-    while free_bytes > bytes && replica.admission().policy().own.level == SpaceLevel::Ample {
+    while free_bytes > bytes && replica.disk_guard().policy().own.level == SpaceLevel::Ample {
         ticks.next().await;
     }
 

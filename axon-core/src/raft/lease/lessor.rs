@@ -217,16 +217,16 @@ impl<'a> Lessor<'a> {
     }
 
     /// Reports whether leases may be expired and checkpointed now. The leader's own writes have a
-    /// budget for each tick, which shrinks as the disks fill (`health/admission.rs`).
+    /// budget for each tick, which shrinks as the disks fill (`health/disk_guard.rs`).
     fn may_write(&self) -> bool {
-        !self.is_paused && self.leader_client.admission.allows_step()
+        !self.is_paused && self.leader_client.disk_guard.allows_step()
     }
 
     /// Ends some of the leases whose time is up, and charges the write to the budget of this tick.
     async fn expire_some(&mut self) -> Result<(), TermEnded> {
         let leases = self.deadlines.next_expired(self.clock.now(), EXPIRED_PER_COMMAND);
         if !leases.is_empty() {
-            self.leader_client.admission.charge_step();
+            self.leader_client.disk_guard.charge_step();
             self.write(ExpireLeases { leases }).await?;
         }
         Ok(())

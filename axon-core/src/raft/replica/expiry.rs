@@ -118,7 +118,7 @@ async fn delete_backlog(replica: &Replica) -> Result<(), Error> {
     let resumed_millis = replica.expiry_clock().now_millis();
 
     // On full disks, expiry may have to wait for the very writes that are held up here.
-    let has_space = || replica.admission().policy().majority.level < SpaceLevel::Tight;
+    let has_space = || replica.disk_guard().policy().majority.level < SpaceLevel::Tight;
     while next_due_millis(replica).is_some_and(|due| due <= resumed_millis) && has_space() {
         expire_some(replica).await?;
     }

@@ -173,12 +173,12 @@ impl Replica {
 
     /// Returns what this replica tells the others about its health.
     pub(super) fn health_report(&self) -> MemberReport {
-        let admission = &self.leader_client.admission;
+        let disk_guard = &self.leader_client.disk_guard;
         let disk = if self.state_health.is_deleted() {
             DiskState::Deleted
-        } else if admission.is_stalled() {
+        } else if disk_guard.is_stalled() {
             DiskState::Stalled
-        } else if admission.policy().own.is_low() {
+        } else if disk_guard.policy().own.is_low() {
             DiskState::Full
         } else {
             DiskState::Working

@@ -15,7 +15,7 @@ use crate::error::{RefusalCode, TransportError};
 use crate::raft::election;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::{TypeConfig, without_log};
-use crate::raft::health::admission::HoldBypass;
+use crate::raft::health::disk_guard::HoldBypass;
 use crate::raft::peers::message::{self, Control, Reply, Request};
 use crate::runtime::{self, codec};
 use crate::transport::rpc::{self, Handler, Hello, Refusal};
@@ -171,7 +171,7 @@ impl IncomingAppends {
         };
         self.replica.record_contact(&append);
 
-        let is_admitted = self.replica.admission().wait_to_append(&append, &mut self.bypass).await;
+        let is_admitted = self.replica.disk_guard().wait_to_append(&append, &mut self.bypass).await;
         is_admitted.then_some(append)
     }
 
@@ -289,7 +289,7 @@ impl Replica {
     }
 
     async fn heartbeat(&self, append: AppendEntriesRequest<TypeConfig>) -> Reply {
-        self.leader_client.admission.record_heartbeat(&append);
+        self.leader_client.disk_guard.record_heartbeat(&append);
         self.leader_client.lag.record_heartbeat(&append);
 
         // A Raft core whose disk is stalled never answers, and requests must not pile up.

@@ -28,7 +28,7 @@ use super::engine::plausible::Plausibility;
 use super::engine::snapshot::SnapshotCounters;
 use super::engine::snapshot::incoming::IncomingSnapshots;
 use super::engine::types::{LogId, TypeConfig};
-use super::health::admission::WriteAdmission;
+use super::health::disk_guard::DiskGuard;
 use super::health::state_health::StateHealth;
 use super::leader::{LeaderClient, SLOW_AFTER, halted};
 use super::lease::client::LeaseClient;
@@ -41,9 +41,9 @@ use super::peers::message::{Reply, Request};
 use super::proposer::Proposer;
 use super::read_index::ReadIndex;
 use super::ticker::Ticks;
+use crate::admission::AdmissionPermit;
 use crate::config::Config;
 use crate::error::{Error, ErrorOutcome, Limit, Rejection};
-use crate::limiter::Permit;
 use crate::machine::commands::{Bootstrap, CLUSTER_VERSION, Command, LoggedCommand, Outcome};
 use crate::mvcc::{Checkpointer, StateReader};
 use crate::raft::expiry_clock::ExpiryClock;
@@ -181,8 +181,8 @@ impl Replica {
         &self.state_health
     }
 
-    pub(crate) fn admission(&self) -> &WriteAdmission {
-        &self.leader_client.admission
+    pub(crate) fn disk_guard(&self) -> &DiskGuard {
+        &self.leader_client.disk_guard
     }
 
     pub(crate) fn cluster_clock(&self) -> &ClusterClock {
@@ -265,7 +265,7 @@ impl Replica {
     pub(crate) async fn propose_admitted(
         &self,
         command: &LoggedCommand,
-        permit: Option<Arc<Permit>>,
+        permit: Option<Arc<AdmissionPermit>>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
         self.state_health.check_not_deleted()?;
@@ -293,7 +293,7 @@ impl Replica {
         result.map_err(|error| self.unless_repairing(error))
     }
 
-    /// Writes a step of [housekeeping](super::health::admission), if this replica is the leader.
+    /// Writes a step of [housekeeping](super::health::disk_guard), if this replica is the leader.
     /// The step must be safe to apply twice.
     pub(crate) async fn write_step(&self, step: impl Into<Command>) -> Result<(), Error> {
         self.leader_client.write_step(step.into()).await
@@ -342,9 +342,9 @@ impl Replica {
 
     /// Returns an error with the reason if this replica accepts no commands because of its disk.
     pub(crate) fn paused(&self) -> Option<Error> {
-        let reason = if self.admission().is_stalled() {
+        let reason = if self.disk_guard().is_stalled() {
             "disk I/O is stalled: use another replica"
-        } else if self.admission().policy().pauses_replication {
+        } else if self.disk_guard().policy().pauses_replication {
             "the disk is full, and writes are paused until space is freed: use another replica"
         } else {
             return self.state_health.check_not_deleted().err();
@@ -456,7 +456,7 @@ impl Replica {
 
     /// Returns the space of the disk, if it is monitored.
     pub(crate) fn disk_status(&self) -> Option<DiskStatus> {
-        let policy = self.leader_client.admission.policy();
+        let policy = self.leader_client.disk_guard.policy();
         let low = policy.own.is_low();
         policy.space.map(|DiskSpace { free, total }| DiskStatus { free, total, low })
     }

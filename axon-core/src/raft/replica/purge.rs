@@ -39,7 +39,7 @@ pub(super) async fn run(replica: Arc<Replica>) {
     let mut archive_advanced = runtime::now();
 
     loop {
-        let is_scarce = replica.admission().policy().own.level >= SpaceLevel::Scarce;
+        let is_scarce = replica.disk_guard().policy().own.level >= SpaceLevel::Scarce;
         ticks.after(if is_scarce { TICK } else { PURGE_INTERVAL }).await;
 
         // The archive makes progress as long as the first entry that it needs keeps changing.

@@ -193,7 +193,7 @@ impl Attempt {
         // A disk that is low keeps its last space for deletes. A snapshot that is smaller than the
         // state may use that space, since it frees more once it is installed.
         let is_smaller = self.bytes < replica.reader.view().totals().all_bytes();
-        fits && (is_smaller || !replica.admission().policy().own.is_low())
+        fits && (is_smaller || !replica.disk_guard().policy().own.is_low())
     }
 
     /// Refuses a snapshot that has run out of space during its transfer.
@@ -211,7 +211,7 @@ impl Attempt {
 }
 
 fn free_bytes(replica: &Replica) -> u64 {
-    replica.admission().policy().space.map_or(u64::MAX, |space| space.free)
+    replica.disk_guard().policy().space.map_or(u64::MAX, |space| space.free)
 }
 
 /// The last snapshot for which the disk had no space.
@@ -234,7 +234,7 @@ impl Replica {
     /// Returns the disk space on which the other members can count. A replica that has no space for
     /// the snapshot that it needs can take no entry either, however much is free.
     pub(super) fn headroom_for_peers(&self) -> Headroom {
-        let own = self.admission().policy().own;
+        let own = self.disk_guard().policy().own;
         let Some(bytes) = self.refused_snapshot_bytes() else { return own };
 
         let shortfall = bytes.saturating_sub(free_bytes(self));

@@ -160,7 +160,7 @@ async fn assemble(
         clock,
         reader.clone(),
     ));
-    let proposer = Proposer::start(leader_client.clone(), config.inflight_bytes_max);
+    let proposer = Proposer::start(leader_client.clone());
     let read_index = ReadIndex::start(leader_client.clone(), reader.applied());
     let (lessor, lease_calls) = mpsc::channel(lessor::CALLS_MAX);
     let lease_client = LeaseClient::start(leader_client.clone(), lessor);

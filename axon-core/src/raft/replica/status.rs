@@ -155,7 +155,7 @@ impl Replica {
             is_damaged: self.damage().is_some(),
             disk: self.headroom_for_peers(),
             state_bytes: self.reader.view().totals().all_bytes(),
-            state_disk_bytes: self.admission().policy().state_disk_bytes,
+            state_disk_bytes: self.disk_guard().policy().state_disk_bytes,
             sync_p99_micros: self.log_metrics().sync_p99_micros,
             clock_millis: runtime::wall_clock_millis(),
             expiry_millis: expiry_clock.is_synchronized().then(|| expiry_clock.now_millis()),

@@ -10,19 +10,15 @@
 //! Both only save work. Whether a commit is applied depends on its reads alone.
 
 use crate::error::{Error, ErrorKind, ErrorOutcome, Rejection};
-use crate::runtime::{self, lock};
+use crate::runtime::{self, KeyedGuard, KeyedMutex};
 use crate::store::{
     Deadline, ReadConsistency, Snapshot, Store, Write, WriteRequest, WriteResult, unexpected,
 };
 use crate::txn::{self, Commit, KeyTurn, Read};
 use crate::types::{KeyRange, Revision};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 /// How long a transaction waits in a queue that does not advance. The task at its head may not be
@@ -41,66 +37,28 @@ const COMMIT_TIME: Duration = Duration::from_millis(100);
 /// The queues of this process's transactions, one for each key that is contended now.
 #[derive(Debug, Default)]
 pub(crate) struct Contention {
-    queues: Mutex<BTreeMap<Bytes, Arc<KeyQueue>>>,
-}
-
-#[derive(Debug, Default)]
-struct KeyQueue {
-    /// Held by the transaction at the head. Tokio's mutex is fair, so its waiters are the queue.
-    head: Arc<tokio::sync::Mutex<()>>,
-    /// How many transactions have reached the head. Tells a slow queue from a stalled one.
-    served: AtomicU64,
-}
-
-/// A transaction's membership in a [`KeyQueue`]. The last one to be dropped removes the queue.
-struct Queued<'a> {
-    contention: &'a Contention,
-    key: Bytes,
-    /// `None` only while this is dropped.
-    queue: Option<Arc<KeyQueue>>,
-    /// `None` while the transaction waits, and after it has given up on a stalled queue.
-    head: Option<OwnedMutexGuard<()>>,
+    queues: KeyedMutex<Bytes>,
 }
 
 impl Contention {
     /// Returns the first of `reads` whose key has a queue, and that overlaps what is `written`.
     fn find_queued<'a>(&self, reads: &'a [Read], written: &[KeyRange]) -> Option<&'a Read> {
-        let queues = lock(&self.queues);
-        reads.iter().find(|read| queues.contains_key(&first_key(read)) && is_written(read, written))
+        let has_queue = |read: &Read| self.queues.queue_len(&first_key(read)) > 0;
+        reads.iter().find(|read| has_queue(read) && is_written(read, written))
     }
 
-    /// Enters the queue of `key`, and waits until it reaches the head or the queue stalls.
-    async fn wait(&self, key: Bytes) -> Queued<'_> {
-        // `queued` is created before the wait, so that a cancelled wait cleans up, too.
-        let queue = lock(&self.queues).entry(key.clone()).or_default().clone();
-        let mut queued = Queued { contention: self, key, queue: Some(queue), head: None };
-        let queue = queued.queue.as_ref().expect("it is taken only when this is dropped");
-
+    /// Waits until it is first in the queue of `key`. Returns `None` if the queue stalls.
+    async fn wait(&self, key: Bytes) -> Option<KeyedGuard<Bytes>> {
         // The same future is polled across timeouts: a new one would start at the end of the queue.
-        let mut reaching_head = std::pin::pin!(queue.head.clone().lock_owned());
+        let mut locking = std::pin::pin!(self.queues.lock(key.clone()));
         loop {
-            let served_before = queue.served.load(Ordering::Relaxed);
-            if let Ok(head) = tokio::time::timeout(QUEUE_STALL_MAX, &mut reaching_head).await {
-                queue.served.fetch_add(1, Ordering::Relaxed);
-                queued.head = Some(head);
-                return queued;
+            let releases = self.queues.releases(&key);
+            if let Ok(guard) = tokio::time::timeout(QUEUE_STALL_MAX, &mut locking).await {
+                return Some(guard);
             }
-
-            let has_stalled = queue.served.load(Ordering::Relaxed) == served_before;
-            if has_stalled {
-                return queued;
+            if self.queues.releases(&key) == releases {
+                return None;
             }
-        }
-    }
-}
-
-impl Drop for Queued<'_> {
-    fn drop(&mut self) {
-        // References are dropped and counted under the lock, so exactly one is the last.
-        let mut queues = lock(&self.contention.queues);
-        drop(self.queue.take());
-        if queues.get(&self.key).is_some_and(|queue| Arc::strong_count(queue) == 1) {
-            queues.remove(&self.key);
         }
     }
 }
@@ -114,7 +72,9 @@ pub(super) struct Attempts<'a> {
     conflicts: Option<Conflicts>,
     /// A transaction enters at most one queue. So it never blocks one queue while it waits in
     /// another, and queues cannot deadlock.
-    queued: Option<Queued<'a>>,
+    has_queued: bool,
+    /// Keeps the other transactions in that queue waiting.
+    queue_guard: Option<KeyedGuard<Bytes>>,
     /// The turn that was announced last. Dropping the attempts ends it.
     turn: Option<KeyTurn>,
     /// Cleared when a turn is denied for lack of a permission.
@@ -142,7 +102,8 @@ impl<'a> Attempts<'a> {
             deadline: Deadline::after(store.timeout),
             begun: runtime::now(),
             conflicts: None,
-            queued: None,
+            has_queued: false,
+            queue_guard: None,
             turn: None,
             may_take_turns: true,
         }
@@ -160,7 +121,7 @@ impl<'a> Attempts<'a> {
         let closure_time = self.begun.elapsed();
 
         // Do not overtake the transactions that already wait for one of these keys.
-        if self.queued.is_none()
+        if !self.has_queued
             && let Some(read) = self.store.backend.contention().find_queued(&commit.reads, &written)
         {
             self.wait_in_queue(read, closure_time).await?;
@@ -185,7 +146,7 @@ impl<'a> Attempts<'a> {
                 let stale = &reads[index as usize];
 
                 // Queueing comes first, but works only once, and only for a key that is written.
-                let can_queue = self.queued.is_none() && is_written(stale, &written);
+                let can_queue = !self.has_queued && is_written(stale, &written);
                 if can_queue {
                     self.wait_in_queue(stale, attempt_time).await?;
                 } else {
@@ -230,7 +191,8 @@ impl<'a> Attempts<'a> {
 
         let waiting = self.store.backend.contention().wait(first_key(read));
         let queued = tokio::time::timeout(self.deadline.left(), waiting).await;
-        self.queued = Some(queued.map_err(|_| self.timeout_error())?);
+        self.queue_guard = queued.map_err(|_| self.timeout_error())?;
+        self.has_queued = true;
         self.check_time_for(attempt_time)
     }
 

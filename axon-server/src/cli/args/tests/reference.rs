@@ -70,13 +70,8 @@ fn every_setting_of_the_library_has_a_flag() {
     const DERIVED: [&str; 6] =
         ["in_memory", "promotion", "origin", "api_address", "secret", "runtime"];
     /// Fields that tests and benchmarks set, and that no operator needs.
-    const UNTUNED: [&str; 5] = [
-        "log_cache_bytes",
-        "checkpoint_interval",
-        "inflight_bytes_max",
-        "gossip_interval",
-        "disk_reserve_bytes",
-    ];
+    const UNTUNED: [&str; 4] =
+        ["log_cache_bytes", "checkpoint_interval", "gossip_interval", "disk_reserve_bytes"];
 
     // The flag has the name of the field, because the library's errors name the field.
     let has_flag = |field: &str| SETTINGS.iter().any(|setting| key(setting.flag) == field);

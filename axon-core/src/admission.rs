@@ -1,4 +1,4 @@
-//! Limits the cost of the writes in flight, so that one tenant cannot hold up all others.
+//! Admission control: bounds the writes that a replica has in flight, fairly between tenants.
 //!
 //! Every replica applies the commands of all users one after the other. A write waits for all that
 //! precede it in the log, so their cost must be bounded before they get there. What a command costs
@@ -10,31 +10,33 @@
 //! * Small, medium and costly commands each have a [`PriorityClass`], which bounds the sum of their
 //!   cost limits in flight. So the work ahead of a write is bounded, however many tenants there
 //!   are.
-//! * When a class is full, [tenants](Tenant) take turns in it.
+//! * A cost limit has a minimum, and grows with the size of its command. So that sum also bounds
+//!   the number of commands in flight, and their bytes.
+//! * When a class is full, it serves the waiting [tenants](Tenant) round-robin.
 //! * A pause follows each costly command, which leaves the replicas to the other classes.
 //! * A command counts until it has ended, even if its caller is gone.
+//!
+//! The leader may still delay an admitted write, for reasons that only the leader knows: a majority
+//! is low on disk space, or a checkpoint has fallen behind (`raft/leader.rs`).
 
 use crate::error::Error;
-use crate::runtime::{self, lock};
+use crate::runtime::{self, KeyedMutex, lock};
 use crate::sizes::Sizes;
 use crate::store::Deadline;
-use crate::types::SessionId;
-use std::collections::BTreeMap;
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// The first cost limit for each byte of a command: enough to store it, and to return as much.
 const BYTE_COST_LIMIT: u64 = 6;
 /// The factor from one cost limit to the next. It keeps the work of failed attempts a small share.
 const GROWTH: u64 = 8;
 
-/// The most writes of one tenant that are in flight or wait.
-const TENANT_WRITES_MAX: usize = SessionId::WINDOW as usize;
-/// Idle tenants are forgotten when there are more than this many.
-const IDLE_TENANTS_MAX: usize = 1024;
+/// The most writes of a user or an address that may wait in one class.
+const QUEUED_WRITES_MAX: usize = 4_096;
 
 /// The longest pause after costly commands.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -57,7 +59,7 @@ pub(crate) fn next_cost_limit(exceeded: u64) -> Option<u64> {
 }
 
 /// Who gets a share of the writes in flight.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Tenant {
     User(Arc<str>),
     /// Everybody without a user at this address.
@@ -72,6 +74,16 @@ impl Tenant {
             (Some(user), _) => Self::User(user),
             (None, Some(address)) => Self::Address(address),
             (None, None) => Self::Local,
+        }
+    }
+}
+
+impl fmt::Display for Tenant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::User(user) => user.fmt(f),
+            Self::Address(address) => address.fmt(f),
+            Self::Local => f.write_str("local"),
         }
     }
 }
@@ -107,85 +119,75 @@ impl PriorityClass {
     }
 }
 
-/// A tenant's lock for each class. A command holds it while it waits, so that the tenant has only
-/// one command in the class's queue. Each of the tenant's writes holds a reference, which counts
-/// it.
-type Turns = [tokio::sync::Mutex<()>; PriorityClass::ALL.len()];
+/// The capacity of one [`PriorityClass`], and the writes that wait for it.
+struct FairQueue {
+    /// One permit for each unit of cost limit.
+    capacity: Arc<Semaphore>,
+    /// Lets only one write of each tenant wait for `capacity`.
+    tenants: KeyedMutex<Tenant>,
+}
 
 /// Admits the writes of one replica.
-pub(crate) struct Limiter {
-    tenants: Mutex<BTreeMap<Tenant, Arc<Turns>>>,
-    /// For each class, one permit for each unit of cost limit.
-    classes: [Arc<Semaphore>; PriorityClass::ALL.len()],
+pub(crate) struct Admission {
+    queues: [FairQueue; PriorityClass::ALL.len()],
     /// The end of the pause after the last costly commands.
     resume_at: Arc<Mutex<Option<Instant>>>,
 }
 
-impl Limiter {
+impl Admission {
     pub(crate) fn new() -> Self {
-        let classes =
-            PriorityClass::ALL.map(|class| Arc::new(Semaphore::new(class.capacity() as usize)));
-        Self { tenants: Mutex::default(), classes, resume_at: Arc::default() }
+        let queues = PriorityClass::ALL.map(|class| FairQueue {
+            capacity: Arc::new(Semaphore::new(class.capacity() as usize)),
+            tenants: KeyedMutex::default(),
+        });
+        Self { queues, resume_at: Arc::default() }
     }
 
-    /// Returns the share of `tenant` for one write, unless too many of its writes are pending.
-    pub(crate) fn share(&self, tenant: Tenant) -> Result<Share<'_>, Error> {
-        let mut tenants = lock(&self.tenants);
-
-        // The map holds one reference to a tenant's turns, and each of its writes holds another.
-        if tenants.len() > IDLE_TENANTS_MAX && !tenants.contains_key(&tenant) {
-            tenants.retain(|_, turns| Arc::strong_count(turns) > 1);
-        }
-
-        let turns = tenants.entry(tenant).or_default();
-        if Arc::strong_count(turns) > TENANT_WRITES_MAX {
-            return Err(Error::Overloaded { retry_after: RETRY_AFTER });
-        }
-        Ok(Share { limiter: self, turns: turns.clone() })
-    }
-
-    fn semaphore(&self, class: PriorityClass) -> Arc<Semaphore> {
-        self.classes[class as usize].clone()
-    }
-}
-
-/// A tenant's access to the limiter, for one write.
-pub(crate) struct Share<'a> {
-    limiter: &'a Limiter,
-    turns: Arc<Turns>,
-}
-
-impl Share<'_> {
-    /// Waits until a command with `cost_limit` may be proposed. Cancel safe.
+    /// Waits until `tenant` may propose a command with `cost_limit`. Cancel safe.
     ///
     /// # Errors
-    /// [`Error::Overloaded`] at the deadline.
-    pub(crate) async fn admit(&self, cost_limit: u64, deadline: Deadline) -> Result<Permit, Error> {
+    /// [`Error::Overloaded`] if the tenant's queue is full, or shortly before the deadline.
+    pub(crate) async fn admit(
+        &self,
+        tenant: &Tenant,
+        cost_limit: u64,
+        deadline: Deadline,
+    ) -> Result<AdmissionPermit, Error> {
         let class = PriorityClass::of(cost_limit);
+        let queue = &self.queues[class as usize];
+        let queued = queue.tenants.queue_len(tenant);
         let permits = cost_limit as u32;
 
         // Nearly all writes need not wait, and so need no timer. A costly one may have to pause.
         if class != PriorityClass::Costly
-            && let Ok(_turn) = self.turns[class as usize].try_lock()
-            && let Ok(permit) = self.limiter.semaphore(class).try_acquire_many_owned(permits)
+            && queued == 0
+            && let Ok(permit) = queue.capacity.clone().try_acquire_many_owned(permits)
         {
-            return Ok(Permit { _pause: None, _cost_limit: permit });
+            return Ok(AdmissionPermit { _pause: None, _cost_limit: permit });
         }
 
-        let waiting = tokio::time::timeout(deadline.left(), self.take_turn(class, permits));
-        Box::pin(waiting).await.map_err(|_| Error::Overloaded { retry_after: RETRY_AFTER })
+        // The service that holds the replica bounds its own calls, so they may all wait.
+        let overloaded = || Error::Overloaded { retry_after: RETRY_AFTER };
+        if queued >= QUEUED_WRITES_MAX && *tenant != Tenant::Local {
+            return Err(overloaded());
+        }
+
+        let waiting = self.wait(tenant, class, permits);
+        Box::pin(timeout(deadline.left_to_queue(), waiting)).await.map_err(|_| overloaded())
     }
 
-    /// Waits for the tenant's turn, for room in `class`, and for the pause after costly commands.
-    async fn take_turn(&self, class: PriorityClass, permits: u32) -> Permit {
-        let _turn = self.turns[class as usize].lock().await;
-        let acquiring = self.limiter.semaphore(class).acquire_many_owned(permits);
+    /// Waits for the tenant's earlier writes, for capacity in `class`, and for the pause after
+    /// costly commands.
+    async fn wait(&self, tenant: &Tenant, class: PriorityClass, permits: u32) -> AdmissionPermit {
+        let queue = &self.queues[class as usize];
+        let _first_of_tenant = queue.tenants.lock(tenant.clone()).await;
+        let acquiring = queue.capacity.clone().acquire_many_owned(permits);
         let permit = acquiring.await.expect("the semaphore is never closed");
         if class != PriorityClass::Costly {
-            return Permit { _pause: None, _cost_limit: permit };
+            return AdmissionPermit { _pause: None, _cost_limit: permit };
         }
 
-        let resume_at = *lock(&self.limiter.resume_at);
+        let resume_at = *lock(&self.resume_at);
         if let Some(resume_at) = resume_at
             && resume_at > runtime::now()
         {
@@ -193,14 +195,13 @@ impl Share<'_> {
         }
 
         let share = f64::from(permits) / Sizes::current().cost_max as f64;
-        let pause =
-            Pause { resume_at: self.limiter.resume_at.clone(), share, began: runtime::now() };
-        Permit { _pause: Some(pause), _cost_limit: permit }
+        let pause = Pause { resume_at: self.resume_at.clone(), share, began: runtime::now() };
+        AdmissionPermit { _pause: Some(pause), _cost_limit: permit }
     }
 }
 
 /// The admission of a command. Keep it until the command has ended, even if its caller is gone.
-pub(crate) struct Permit {
+pub(crate) struct AdmissionPermit {
     /// Dropped first, so that the next costly command sees the pause.
     _pause: Option<Pause>,
     _cost_limit: OwnedSemaphorePermit,

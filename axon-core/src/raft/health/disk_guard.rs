@@ -92,7 +92,7 @@ impl Default for Budget {
 
 /// Applies the current [`WritePolicy`].
 #[derive(Default)]
-pub(crate) struct WriteAdmission {
+pub(crate) struct DiskGuard {
     policy: watch::Sender<WritePolicy>,
     budget: Mutex<Budget>,
     /// The highest commit index that a leader has reported, even if this replica lacks the entry.
@@ -107,7 +107,7 @@ pub(crate) struct HoldBypass {
     until: Option<Instant>,
 }
 
-impl WriteAdmission {
+impl DiskGuard {
     pub(crate) fn policy(&self) -> WritePolicy {
         *self.policy.borrow()
     }
@@ -250,51 +250,51 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_paused_follower_holds_back_only_commands() {
-        let admission = WriteAdmission::default();
+        let disk_guard = DiskGuard::default();
         let mut bypass = HoldBypass::default();
-        assert!(admission.wait_to_append(&command(), &mut bypass).await);
+        assert!(disk_guard.wait_to_append(&command(), &mut bypass).await);
 
-        admission.set_policy(WritePolicy { pauses_replication: true, ..WritePolicy::default() });
-        admission.record_heartbeat(&heartbeat(7));
+        disk_guard.set_policy(WritePolicy { pauses_replication: true, ..WritePolicy::default() });
+        disk_guard.record_heartbeat(&heartbeat(7));
         let begun = runtime::now();
-        assert!(admission.wait_to_append(&append(EntryPayload::Blank), &mut bypass).await);
-        assert!(admission.wait_to_append(&heartbeat(7), &mut bypass).await);
+        assert!(disk_guard.wait_to_append(&append(EntryPayload::Blank), &mut bypass).await);
+        assert!(disk_guard.wait_to_append(&heartbeat(7), &mut bypass).await);
         assert_eq!(begun.elapsed(), Duration::ZERO);
         assert!(
-            !admission.wait_to_append(&command(), &mut bypass).await,
+            !disk_guard.wait_to_append(&command(), &mut bypass).await,
             "held until its sender gives up"
         );
         assert!(begun.elapsed() >= HOLD_MAX);
 
         let back = async {
             tokio::time::sleep(Duration::from_secs(2)).await;
-            admission.set_policy(WritePolicy::default());
+            disk_guard.set_policy(WritePolicy::default());
         };
         let (passed, ()) =
-            tokio::join!(async { admission.wait_to_append(&command(), &mut bypass).await }, back);
+            tokio::join!(async { disk_guard.wait_to_append(&command(), &mut bypass).await }, back);
         assert!(passed);
     }
 
     #[tokio::test(start_paused = true)]
     async fn entries_that_the_others_cannot_commit_pass() {
-        let admission = WriteAdmission::default();
+        let disk_guard = DiskGuard::default();
         let mut bypass = HoldBypass::default();
-        admission.set_policy(WritePolicy { pauses_replication: true, ..WritePolicy::default() });
-        admission.record_heartbeat(&heartbeat(6));
+        disk_guard.set_policy(WritePolicy { pauses_replication: true, ..WritePolicy::default() });
+        disk_guard.record_heartbeat(&heartbeat(6));
         let begun = runtime::now();
-        assert!(admission.wait_to_append(&command(), &mut bypass).await);
+        assert!(disk_guard.wait_to_append(&command(), &mut bypass).await);
         assert!(begun.elapsed() >= NEEDED_AFTER && begun.elapsed() < HOLD_MAX);
 
         let next = runtime::now();
         assert!(
-            admission.wait_to_append(&command(), &mut bypass).await,
+            disk_guard.wait_to_append(&command(), &mut bypass).await,
             "the next ones pass immediately"
         );
         assert_eq!(next.elapsed(), Duration::ZERO);
 
         tokio::time::advance(NEEDED_FOR).await;
-        admission.record_heartbeat(&heartbeat(7));
-        assert!(!admission.wait_to_append(&command(), &mut bypass).await);
+        disk_guard.record_heartbeat(&heartbeat(7));
+        assert!(!disk_guard.wait_to_append(&command(), &mut bypass).await);
     }
 
     fn encoded(cost_limit: u64, command: impl Into<Command>) -> Bytes {
@@ -324,9 +324,9 @@ mod tests {
             let policy = WritePolicy { majority, rejects_writes, ..WritePolicy::default() };
 
             let verdicts = [&put, &delete_once, &delete, &settle].map(|command| {
-                let admission = WriteAdmission::default();
-                admission.set_policy(policy);
-                admission.admit(&encoded(cost_limit, command.clone()))
+                let disk_guard = DiskGuard::default();
+                disk_guard.set_policy(policy);
+                disk_guard.admit(&encoded(cost_limit, command.clone()))
             });
             assert_eq!(verdicts, expected, "{level:?} with a cost limit of {cost_limit}");
         }
@@ -334,18 +334,18 @@ mod tests {
 
     #[test]
     fn each_tick_has_a_budget_for_clients_and_one_for_housekeeping() {
-        let admission = WriteAdmission::default();
+        let disk_guard = DiskGuard::default();
         let majority = Headroom { room: 400, ..Headroom::default() };
         let delete = encoded(60, Delete { key: "k".into() });
 
         for _ in 0..2 {
-            admission.set_policy(WritePolicy { majority, ..WritePolicy::default() });
-            let verdicts = [(); 3].map(|()| admission.admit(&delete));
+            disk_guard.set_policy(WritePolicy { majority, ..WritePolicy::default() });
+            let verdicts = [(); 3].map(|()| disk_guard.admit(&delete));
             assert_eq!(verdicts, [Verdict::Admitted, Verdict::Admitted, Verdict::Deferred]);
 
-            assert!(admission.allows_step());
-            admission.charge_step();
-            assert!(!admission.allows_step());
+            assert!(disk_guard.allows_step());
+            disk_guard.charge_step();
+            assert!(!disk_guard.allows_step());
         }
     }
 }
