@@ -147,6 +147,9 @@ pub struct Config {
     pub limits: Limits,
     /// The timeout of a call. Default 5 s: longer than the slowest election.
     pub request_timeout: Duration,
+    /// A write that takes longer than this is logged with its [cause](crate::status::WritePhase),
+    /// under the target `axon_slow`. A server also logs its other slow requests. Default 1 s.
+    pub slow_request: Duration,
     /// The interval between a leader's heartbeats. Default 125 ms.
     pub heartbeat_interval: Duration,
     /// The shortest time without a heartbeat after which a follower starts an election. Three round
@@ -231,6 +234,7 @@ impl Default for Config {
             remove_after: None,
             limits: Limits::default(),
             request_timeout: Duration::from_secs(5),
+            slow_request: Duration::from_secs(1),
             heartbeat_interval: Duration::from_millis(125),
             election_timeout_min: Duration::from_millis(750),
             election_timeout_max: Duration::from_secs(1),

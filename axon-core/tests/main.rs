@@ -29,6 +29,7 @@ mod proposals;
 mod queries;
 mod recovery;
 mod slow_disks;
+mod slow_log;
 mod standbys;
 mod state;
 mod transactions;

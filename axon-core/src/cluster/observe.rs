@@ -43,7 +43,11 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub fn metrics(&self) -> Metrics {
-        let mut metrics = Metrics { calls: self.inner.calls.read(), ..Metrics::default() };
+        let mut metrics = Metrics {
+            calls: self.inner.calls.read(),
+            write_phases: self.inner.write_recorder.read(),
+            ..Metrics::default()
+        };
         if let Ok(running) = self.inner.running() {
             metrics.status = Some(running.replica.status());
             metrics.health = Some(running.replica.view().health());

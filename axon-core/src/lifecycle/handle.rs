@@ -13,6 +13,7 @@ use crate::raft::replica::{Replica, StopMode};
 use crate::runtime::{self, ScanPool, TaskRuntime, simulation};
 use crate::session::Session;
 use crate::status::calls::CallCounters;
+use crate::status::write_timer::WriteRecorder;
 use crate::store::{Contention, HeldLeases};
 use crate::transport::Transport;
 use crate::types::SessionId;
@@ -46,6 +47,7 @@ pub(crate) struct Handle {
     pub(crate) held_leases: Arc<HeldLeases>,
     pub(crate) host: Host,
     pub(crate) calls: CallCounters,
+    pub(crate) write_recorder: Arc<WriteRecorder>,
     /// Set before the replica is returned.
     pub(crate) transport: OnceLock<Arc<dyn Transport>>,
     pub(crate) phase: watch::Sender<Phase>,
@@ -91,8 +93,9 @@ impl Handle {
             let (phase, _) = watch::channel(Phase::Joining("starting".into()));
             let (stop, stop_receiver) = watch::channel(None);
 
+            let config = Arc::new(config);
             let handle = Self {
-                config: Arc::new(config),
+                config: config.clone(),
                 session: Session::new(SessionId::WINDOW),
                 admission: Admission::new(),
                 scans: ScanPool::new(SCAN_THREADS),
@@ -103,6 +106,7 @@ impl Handle {
                 held_leases: Arc::new(HeldLeases::new()),
                 host: Host::default(),
                 calls: CallCounters::default(),
+                write_recorder: Arc::new(WriteRecorder::new(config)),
                 transport: OnceLock::new(),
                 phase: phase.clone(),
                 stop,

@@ -6,6 +6,8 @@
 
 use super::Local;
 use crate::error::Error;
+use crate::runtime;
+use crate::status::write_timer::{WritePhase, WriteTimer};
 use crate::store::{Deadline, Write};
 use crate::txn::{self, KeyTurn};
 use crate::types::KeyRange;
@@ -18,6 +20,7 @@ impl Local {
         &self,
         write: &Write,
         own: Option<u64>,
+        timer: &WriteTimer,
         timeout: Duration,
     ) -> Duration {
         let Ok(replica) = self.handle.replica() else { return timeout };
@@ -26,6 +29,7 @@ impl Local {
             return timeout;
         }
 
+        timer.enter(WritePhase::AdvisoryLock, runtime::now());
         let deadline = Deadline::after(timeout);
         let ranges = written_ranges(write);
         let _ =

@@ -15,7 +15,7 @@
 
 use super::{Local, LocalSnapshot, run_until};
 use crate::access::{Author, Authorization, NAME_BYTES_MAX};
-use crate::admission::{self, AdmissionPermit, Tenant};
+use crate::admission::{self, Tenant};
 use crate::error::{Error, Rejection};
 use crate::machine::commands::idempotency::{self, STORED_KEY_BYTES_MAX};
 use crate::machine::commands::{
@@ -24,9 +24,11 @@ use crate::machine::commands::{
     RevokeLeaseOutcome, STORED_RESULT_BYTES_MAX, TxnOutcome,
 };
 use crate::mvcc::View;
+use crate::raft::proposer::Admitted;
 use crate::raft::replica::Replica;
-use crate::runtime::codec;
+use crate::runtime::{self, codec};
 use crate::sizes::RETURNED_BYTES_MAX;
+use crate::status::write_timer::{WritePhase, WriteTimer};
 use crate::storage::Space;
 use crate::store::{
     Deadline, Deleted, DeletedRange, IDEMPOTENCY_KEY_BYTES_MAX, IdempotencyKey, OpResult,
@@ -109,7 +111,8 @@ impl Local {
         mut authorization: Authorization,
     ) -> Result<WriteResult, Error> {
         let WriteRequest { write, user, address, idempotency_key, id, turn, timeout } = request;
-        let timeout = self.yield_to_turns(&write, turn, timeout).await;
+        let timer = self.handle.write_recorder.timer(Tenant::of(user.clone(), address));
+        let timeout = self.yield_to_turns(&write, turn, &timer, timeout).await;
         let deadline = Deadline::after(timeout);
 
         let follow_up = FollowUp::of(&write);
@@ -134,8 +137,7 @@ impl Local {
         }
         let command = authorized(command, authorization);
 
-        let tenant = Tenant::of(user, address);
-        let outcome = match (self.propose_as(tenant, command, id, timeout).await, lookup) {
+        let outcome = match (self.propose_timed(timer, command, id, timeout).await, lookup) {
             // `DiskFull` would claim that the write is not applied, but an earlier call with the
             // same idempotency key may have applied it.
             (Err(Error::DiskFull), Some(lookup)) => {
@@ -200,7 +202,8 @@ impl Local {
         timeout: Duration,
     ) -> Result<Outcome, Error> {
         let tenant = Tenant::of(authorization.author.name().map(Arc::from), address);
-        self.propose_as(tenant, authorized(command, authorization), None, timeout).await
+        let timer = self.handle.write_recorder.timer(tenant);
+        self.propose_timed(timer, authorized(command, authorization), None, timeout).await
     }
 
     /// Applies a command that has no result, for the client with `authorization`.
@@ -217,15 +220,17 @@ impl Local {
         }
     }
 
-    /// Applies `command` once, and charges its cost to `tenant`. The command is the request `id` of
-    /// a client, or else gets the next id in this replica's session.
-    pub(crate) async fn propose_as(
+    /// Applies `command` once, and charges its cost to the tenant of `timer`. The command is the
+    /// request `id` of a client, or else gets the next id in this replica's session.
+    pub(crate) async fn propose_timed(
         &self,
-        tenant: Tenant,
+        timer: Arc<WriteTimer>,
         command: Command,
         id: Option<RequestId>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
+        // Both of these wait only if this replica must first catch up with a leader.
+        timer.enter(WritePhase::Leader, runtime::now());
         let timeout = self.check_limits(&command, timeout).await?;
         let (replica, timeout) = self.wait_for_replica(timeout, timeout).await?;
         replica.check_split_brain()?;
@@ -237,15 +242,18 @@ impl Local {
         // A command that exceeds its cost limit changes nothing, so it can be proposed again.
         let mut exceeded_cost_limit = cost_limit;
         loop {
-            let admitting = self.handle.admission.admit(&tenant, command.cost_limit, deadline);
-            let permit = Arc::new(admitting.await?);
+            timer.enter(WritePhase::Admission, runtime::now());
+            let admitting =
+                self.handle.admission.admit(&timer.tenant, command.cost_limit, deadline);
+            let admitted = Admitted::new(admitting.await?, timer.clone());
+
             let timeout = deadline.left();
             let proposed = match id {
                 _ if command.command.is_read_only() => {
-                    Box::pin(self.evaluate(&replica, command.clone(), permit, deadline)).await
+                    Box::pin(self.evaluate(&replica, command.clone(), admitted, deadline)).await
                 }
-                Some(_) => replica.propose_admitted(&command, Some(permit), timeout).await,
-                None => self.propose_in_session(&replica, &mut command, permit, timeout).await,
+                Some(_) => replica.propose_admitted(&command, Some(admitted), timeout).await,
+                None => self.propose_in_session(&replica, &mut command, admitted, timeout).await,
             };
 
             // Cost limits grow in large steps. A full disk may still have space for a smaller one.
@@ -277,15 +285,16 @@ impl Local {
         &self,
         replica: &Replica,
         command: LoggedCommand,
-        permit: Arc<AdmissionPermit>,
+        admitted: Arc<Admitted>,
         deadline: Deadline,
     ) -> Result<Outcome, Error> {
+        admitted.timer.discard();
         replica.linearize(deadline.left()).await?;
         replica.check_running()?;
 
         let reader = replica.reader().clone();
         let evaluate = move || {
-            let _permit = permit;
+            let _admitted = admitted;
             Ok(reader.evaluate(command)?)
         };
         run_until(deadline, &self.handle.steps, evaluate).await
@@ -324,7 +333,7 @@ impl Local {
         &self,
         replica: &Replica,
         command: &mut LoggedCommand,
-        permit: Arc<AdmissionPermit>,
+        admitted: Arc<Admitted>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
         let session = self.handle.session();
@@ -333,11 +342,11 @@ impl Local {
         // An expired session is replaced, once.
         for _ in 0..2 {
             let sequence_numbers = 1;
-            let open = || open_session(replica, deadline);
+            let open = || open_session(replica, &admitted, deadline);
             let ticket = session.ticket(sequence_numbers, deadline.left(), open).await?;
             command.request = Some(ticket.id);
 
-            match replica.propose_admitted(command, Some(permit.clone()), deadline.left()).await {
+            match replica.propose_admitted(command, Some(admitted.clone()), deadline.left()).await {
                 // The command was sent once and not applied, so a new id cannot duplicate it.
                 Ok(Outcome::Expired) => session.forget(ticket.id.session),
                 // The proposer has retried, and an earlier attempt may have been applied.
@@ -407,15 +416,21 @@ impl LocalSnapshot {
     }
 }
 
-/// Opens a new session for the writes of this replica.
-async fn open_session(replica: &Replica, deadline: Deadline) -> Result<SessionId, Error> {
+/// Opens a new session for the writes of this replica, as a part of the `admitted` write.
+async fn open_session(
+    replica: &Replica,
+    admitted: &Arc<Admitted>,
+    deadline: Deadline,
+) -> Result<SessionId, Error> {
     // Seed the cluster's settings if nobody has yet. Every write needs a session, so no write
     // comes before them.
     if replica.reader().settings().is_none() {
+        admitted.timer.enter(WritePhase::Leader, runtime::now());
         replica.bootstrap(deadline.left()).await?;
     }
 
-    match replica.propose(&LoggedCommand::repeatable(OpenSession), deadline.left()).await? {
+    let open = LoggedCommand::repeatable(OpenSession);
+    match replica.propose_admitted(&open, Some(admitted.clone()), deadline.left()).await? {
         Outcome::SessionOpened(session) => Ok(session),
         other => Err(unexpected(&other)),
     }

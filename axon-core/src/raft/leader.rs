@@ -13,7 +13,7 @@ use super::health::disk_guard::{DiskGuard, Verdict};
 use super::health::followers::Followers;
 use super::health::lag::Lag;
 use super::peers::Peers;
-use super::peers::message::{BatchTraces, Proposed};
+use super::peers::message::{BatchReply, BatchTraces, Proposed};
 use super::peers::network::SYNC_DEADLINE;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::clock::Stamp;
@@ -24,7 +24,7 @@ use crate::runtime;
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::sizes::Sizes;
-use crate::status::{Counters, Quorum};
+use crate::status::{Counters, Quorum, WritePhase};
 use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -46,8 +46,6 @@ pub(crate) const CONFIRM_DEADLINE: Duration = Duration::from_millis(500);
 const CATCH_UP_DEADLINE: Duration = Duration::from_secs(5);
 /// How often a request to the leader checks that it is still the leader.
 const LEADER_INTERVAL: Duration = Duration::from_millis(50);
-/// A write with a trace id is logged as slow after this time.
-pub(crate) const SLOW_AFTER: Duration = Duration::from_secs(1);
 
 /// Access to the leader, whether it is this replica or another one.
 pub(crate) struct LeaderClient {
@@ -172,7 +170,7 @@ impl LeaderClient {
     /// Writes commands to the local log. Returns one result per command, in order.
     ///
     /// Not cancel safe: the commands may still be applied after this future is dropped.
-    pub(crate) async fn write_local(&self, commands: Vec<Bytes>) -> Vec<Proposed> {
+    pub(crate) async fn write_local(&self, commands: Vec<Bytes>) -> BatchReply {
         let mut verdicts = Vec::with_capacity(commands.len());
         let mut admitted = Vec::with_capacity(commands.len());
         for command in commands {
@@ -183,31 +181,41 @@ impl LeaderClient {
             verdicts.push(verdict);
         }
 
+        let BatchReply { results: appended, mut phases } = self.append(admitted).await;
+
         // Hold the reply until the next tick, which renews the budget for disk space. Otherwise the
         // sender would repeat these commands in vain until then.
         if verdicts.iter().all(|verdict| *verdict == Verdict::Deferred) {
+            let begun = runtime::now();
             self.disk_guard.next_tick().await;
+            phases.push((WritePhase::DiskSpace, begun.elapsed()));
         }
 
-        let appended = if admitted.is_empty() { Vec::new() } else { self.append(admitted).await };
         let mut appended = appended.into_iter();
         let results = verdicts.into_iter().map(|verdict| match verdict {
             Verdict::Admitted => appended.next().unwrap_or(Proposed::Unknown),
             Verdict::Deferred => Proposed::Deferred,
             Verdict::Rejected => Proposed::DiskFull,
         });
-        results.collect()
+        BatchReply { results: results.collect(), phases }
     }
 
     /// Appends admitted commands to the log, and waits until they are applied.
-    async fn append(&self, commands: Vec<Bytes>) -> Vec<Proposed> {
+    async fn append(&self, commands: Vec<Bytes>) -> BatchReply {
         let total = commands.len();
+        if total == 0 {
+            return BatchReply::default();
+        }
+
+        let begun = runtime::now();
         self.reader.throttle_writes().await;
+        let submitted = runtime::now();
+        let mut phases = vec![(WritePhase::Throttle, submitted - begun)];
 
         // Without a quorum, keep the commands out of the log. Their callers then learn that they
         // were not applied, instead of getting an unknown outcome.
         if !self.peers.is_acknowledged() || self.expiry_clock.has_backlog() {
-            return vec![Proposed::NotLeader; total];
+            return BatchReply { results: vec![Proposed::NotLeader; total], phases };
         }
 
         let entries = packed::pack(&commands);
@@ -218,17 +226,19 @@ impl LeaderClient {
         let proposals = entries.into_iter().map(|command| Proposal { stamp, command });
         let writing = self.raft.client_write_many(proposals, WriteOption::default());
         let Ok(responses) = without_log(writing).await else {
-            return vec![Proposed::Stopped; total];
+            return BatchReply { results: vec![Proposed::Stopped; total], phases };
         };
 
         // openraft responds once for each entry, and a failure applies to all of its commands. The
         // outer error means that the Raft core has stopped; the inner one is that of the entry.
         let mut responses = responses.fuse();
         let mut results = Vec::with_capacity(total);
+        let mut last_applied = None;
         for count in counts {
             let failure = match responses.next().await {
                 Some(Ok(Ok(applied))) => {
                     assert_eq!(applied.response.len(), count, "the outcomes are of another entry");
+                    last_applied = Some(applied.log_id.index);
                     results.extend(applied.response.into_iter().map(Proposed::Done));
                     continue;
                 }
@@ -239,7 +249,20 @@ impl LeaderClient {
             };
             results.extend(std::iter::repeat_n(failure, count));
         }
-        results
+
+        match last_applied {
+            Some(index) => phases.extend(self.log.phases_of(index, submitted)),
+            None => phases.push((WritePhase::Leader, submitted.elapsed())),
+        }
+        BatchReply { results, phases }
+    }
+
+    /// Returns what a batch that has got no reply from `leader` is most likely waiting for.
+    pub(crate) fn stalled_phase(&self, leader: &Leader) -> WritePhase {
+        match leader {
+            Leader::Here => self.log.next_phase(),
+            Leader::At(..) => WritePhase::Leader,
+        }
     }
 
     fn stamp(&self) -> Stamp {
@@ -339,24 +362,24 @@ impl LeaderClient {
         let begun = runtime::now();
         self.counters.forwarded_in.fetch_add(commands.len() as u64, Ordering::Relaxed);
 
-        let mut results = if self.is_leader() {
+        let mut reply = if self.is_leader() {
             self.check_and_write(commands).await
         } else {
-            vec![Proposed::NotLeader; commands.len()]
+            BatchReply { results: vec![Proposed::NotLeader; commands.len()], phases: Vec::new() }
         };
 
         for (position, trace) in traces {
-            if let Some(result) = results.get(*position) {
+            if let Some(result) = reply.results.get(*position) {
                 log_result(&self.peers.myself().name, from, trace, begun.elapsed(), result);
             }
         }
 
-        drop_large_results(&mut results);
-        codec::encode(&results)
+        drop_large_results(&mut reply.results);
+        codec::encode(&reply)
     }
 
     /// Writes the valid commands of a forwarded batch, and refuses the others.
-    async fn check_and_write(&self, commands: Vec<Bytes>) -> Vec<Proposed> {
+    async fn check_and_write(&self, commands: Vec<Bytes>) -> BatchReply {
         let cluster_version = self.reader.cluster_version();
         let mut rejected = Vec::new();
         let mut valid = Vec::with_capacity(commands.len());
@@ -367,24 +390,28 @@ impl LeaderClient {
             }
         }
 
-        let mut results = self.write_forwarded(valid).await;
+        let mut reply = self.write_forwarded(valid).await;
 
         // The positions ascend, so all results before each one are already in place.
         for (position, reason) in rejected {
             tracing::warn!("rejected a forwarded command: {reason}");
-            results.insert(position, Proposed::Refused(reason));
+            reply.results.insert(position, Proposed::Refused(reason));
         }
-        results
+        reply
     }
 
-    async fn write_forwarded(&self, commands: Vec<Bytes>) -> Vec<Proposed> {
+    async fn write_forwarded(&self, commands: Vec<Bytes>) -> BatchReply {
         // `write_local` would take an empty batch for a deferred one, and wait for the next tick.
         if commands.is_empty() {
-            return Vec::new();
+            return BatchReply::default();
         }
-        let unknown = vec![Proposed::Unknown; commands.len()];
+
+        let total = commands.len();
         let write = self.write_local(commands);
-        tokio::time::timeout(SYNC_DEADLINE, write).await.unwrap_or(unknown)
+        tokio::time::timeout(SYNC_DEADLINE, write).await.unwrap_or_else(|_| BatchReply {
+            results: vec![Proposed::Unknown; total],
+            phases: vec![(self.log.next_phase(), SYNC_DEADLINE)],
+        })
     }
 }
 
@@ -392,11 +419,8 @@ impl LeaderClient {
 fn log_result(node: &str, from: &str, trace: &Trace, took: Duration, result: &Proposed) {
     let millis = took.as_millis() as u64;
     match result {
-        Proposed::Done(_) if took < SLOW_AFTER => {
-            tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write completed");
-        }
         Proposed::Done(_) => {
-            tracing::warn!(node, from, request_id = %trace, millis, "a forwarded write was slow");
+            tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write completed");
         }
         // The sender sends it again, to the right replica.
         Proposed::NotLeader => {

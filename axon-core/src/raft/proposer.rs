@@ -8,7 +8,7 @@
 //! Invariant: every caller gets its result, at its deadline at the latest.
 
 use super::leader::{Leader, LeaderClient};
-use super::peers::message::{self, BatchTraces, Proposed};
+use super::peers::message::{self, BatchReply, BatchTraces, Proposed};
 use super::peers::timing::Overlap;
 use crate::admission::AdmissionPermit;
 use crate::error::{Error, ErrorOutcome, TransportError};
@@ -17,6 +17,7 @@ use crate::runtime;
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::sizes::Sizes;
+use crate::status::write_timer::{WritePhase, WriteTimer};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -47,6 +48,18 @@ pub(crate) struct Proposer {
     leader_client: Arc<LeaderClient>,
 }
 
+/// What a client's write holds until its command has ended, even if the caller is gone.
+pub(crate) struct Admitted {
+    _permit: AdmissionPermit,
+    pub(crate) timer: Arc<WriteTimer>,
+}
+
+impl Admitted {
+    pub(crate) fn new(permit: AdmissionPermit, timer: Arc<WriteTimer>) -> Arc<Self> {
+        Arc::new(Self { _permit: permit, timer })
+    }
+}
+
 /// A command without a result yet, and its caller.
 struct PendingCommand {
     command: Bytes,
@@ -57,9 +70,9 @@ struct PendingCommand {
     /// `None` once the caller has its result.
     done: Option<oneshot::Sender<Result<Outcome, Error>>>,
     trace: Option<Trace>,
-    /// These are held until the command has ended, even if its caller is gone.
+    /// `None` for a command of the replica's own tasks.
+    admitted: Option<Arc<Admitted>>,
     _in_flight: watch::Receiver<()>,
-    _admission: Option<Arc<AdmissionPermit>>,
 }
 
 impl Proposer {
@@ -85,7 +98,7 @@ impl Proposer {
     pub(crate) async fn propose(
         &self,
         command: Bytes,
-        admission: Option<Arc<AdmissionPermit>>,
+        admitted: Option<Arc<Admitted>>,
         timeout: Duration,
         trace: Option<Trace>,
     ) -> Result<Outcome, Error> {
@@ -100,9 +113,10 @@ impl Proposer {
             attempted: false,
             done: Some(done),
             trace,
+            admitted,
             _in_flight: self.in_flight.subscribe(),
-            _admission: admission,
         };
+        pending.enter(WritePhase::Batch, begun);
         self.queue.send(pending).map_err(|_| Error::ShutDown)?;
 
         let result = result.await.unwrap_or(Err(Error::ShutDown));
@@ -169,6 +183,7 @@ async fn dispatch(
         }
 
         let Some(leader) = leader_client.leader() else {
+            enter_phase(&next, WritePhase::Leader);
             parked.extend(next.drain(..));
             continue;
         };
@@ -223,7 +238,20 @@ fn fail_expired(leader_client: &LeaderClient, commands: &mut Vec<PendingCommand>
     });
 }
 
+fn enter_phase(commands: &[PendingCommand], phase: WritePhase) {
+    let now = runtime::now();
+    for pending in commands {
+        pending.enter(phase, now);
+    }
+}
+
 impl PendingCommand {
+    fn enter(&self, phase: WritePhase, now: Instant) {
+        if let Some(admitted) = &self.admitted {
+            admitted.timer.enter(phase, now);
+        }
+    }
+
     /// Tells the caller why the command was not served, and whether it may still be applied.
     fn fail(&mut self, leader_client: &LeaderClient) {
         let outcome = if self.attempted { ErrorOutcome::Unknown } else { ErrorOutcome::NotApplied };
@@ -248,8 +276,6 @@ enum AttemptError {
     NotDelivered,
     /// The batch may be in the leader's log.
     OutcomeUnknown,
-    /// Every caller has timed out, and the batch no longer counts as in flight.
-    Abandoned,
 }
 
 /// Sends one batch, and hands the commands that need a retry back to [`dispatch`].
@@ -280,12 +306,21 @@ impl BatchSender {
         tracing::trace!(target: "axon_steps", commands = batch.len(), "batch formed");
         assert!(batch.len() <= BATCH_COMMANDS_MAX, "the leader would reject so many commands");
 
-        let results = match self.attempt(&leader, &mut batch).await {
-            Ok(results) => results,
-            Err(AttemptError::NotDelivered) => vec![Proposed::NotLeader; batch.len()],
-            Err(AttemptError::OutcomeUnknown) => vec![Proposed::Unknown; batch.len()],
-            Err(AttemptError::Abandoned) => return,
-        };
+        // This phase gets the time that the leader doesn't account for.
+        let phase = if leader == Leader::Here { WritePhase::Batch } else { WritePhase::Forward };
+        enter_phase(&batch, phase);
+
+        let begun = runtime::now();
+        let reply = self.attempt(&leader, &mut batch).await;
+        let now = runtime::now();
+        let BatchReply { results, phases } = reply.unwrap_or_else(|error| {
+            let result = match error {
+                AttemptError::NotDelivered => Proposed::NotLeader,
+                AttemptError::OutcomeUnknown => Proposed::Unknown,
+            };
+            let phase = self.leader_client.stalled_phase(&leader);
+            BatchReply { results: vec![result; batch.len()], phases: vec![(phase, now - begun)] }
+        });
         tracing::trace!(target: "axon_steps", "batch answered");
         assert_eq!(results.len(), batch.len(), "not one result for each command");
 
@@ -294,9 +329,19 @@ impl BatchSender {
             if matches!(result, Proposed::Unknown | Proposed::Stopped) {
                 pending.attempted = true;
             }
-            match self.final_result(&pending, result) {
-                Some(result) => pending.finish(result),
-                None => retries.push(pending),
+            if let Some(admitted) = &pending.admitted {
+                admitted.timer.stop(&phases, now);
+            }
+
+            let retry_phase = match result {
+                Proposed::Deferred | Proposed::DiskFull => WritePhase::DiskSpace,
+                _ => WritePhase::Leader,
+            };
+            if let Some(result) = self.final_result(&pending, result) {
+                pending.finish(result);
+            } else {
+                pending.enter(retry_phase, now);
+                retries.push(pending);
             }
         }
 
@@ -312,7 +357,7 @@ impl BatchSender {
         &self,
         leader: &Leader,
         batch: &mut [PendingCommand],
-    ) -> Result<Vec<Proposed>, AttemptError> {
+    ) -> Result<BatchReply, AttemptError> {
         // The batch is in flight until its last deadline, and at least for `ABANDONED_AFTER`.
         let deadlines = batch.iter().map(|pending| pending.deadline);
         let batch_deadline = deadlines.fold(runtime::now() + ABANDONED_AFTER, Instant::max);
@@ -325,7 +370,7 @@ impl BatchSender {
             let wake_at = match unanswered.map(|pending| pending.deadline).min() {
                 Some(next_deadline) => next_deadline,
                 None if runtime::now() < batch_deadline => batch_deadline,
-                None => return Err(AttemptError::Abandoned),
+                None => return Err(AttemptError::OutcomeUnknown),
             };
 
             tokio::select! {
@@ -360,7 +405,7 @@ impl BatchSender {
         commands: Vec<Bytes>,
         traces: BatchTraces,
         deadline: Instant,
-    ) -> Result<Vec<Proposed>, AttemptError> {
+    ) -> Result<BatchReply, AttemptError> {
         let Leader::At(id, address) = leader else {
             return Ok(self.leader_client.write_local(commands).await);
         };
@@ -378,8 +423,8 @@ impl BatchSender {
             }
             _ => AttemptError::OutcomeUnknown,
         })?;
-        match codec::decode::<Vec<Proposed>>(&reply) {
-            Ok(results) if results.len() == commands.len() => Ok(results),
+        match codec::decode::<BatchReply>(&reply) {
+            Ok(reply) if reply.results.len() == commands.len() => Ok(reply),
             _ => Err(AttemptError::OutcomeUnknown),
         }
     }

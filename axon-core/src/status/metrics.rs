@@ -1,7 +1,9 @@
 //! The metrics of a replica as data, for any monitoring system. `axon-server` writes them to
 //! `/metrics`.
 
-use super::{ArchiveStatus, Calls, Finding, Health, Histogram, PeerStatus, Status, Transfers};
+use super::{
+    ArchiveStatus, Calls, Finding, Health, Histogram, PeerStatus, Status, Transfers, WritePhases,
+};
 use crate::settings::QuotaStatus;
 use crate::types::Revision;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,6 +57,8 @@ pub struct Metrics {
     pub(crate) quotas: Vec<QuotaStatus>,
     /// The calls of the process that hosts the replica.
     pub calls: Calls,
+    /// Where writes have spent their time.
+    pub write_phases: WritePhases,
     /// The log's counters.
     pub log: crate::storage::LogMetrics,
     /// Writes that this replica has proposed, and that have no result yet.
@@ -175,6 +179,7 @@ impl Metrics {
         }
 
         list.log_and_state(self);
+        list.write_phases(&self.write_phases);
         list.quotas(&self.quotas);
         list.0.extend(self.counters.iter().cloned());
         list.0
@@ -327,6 +332,14 @@ impl List {
             ];
             let is_due = alerts.iter().any(|alert| alert.is_same(finding));
             self.add("axon_finding", help, labels, MeasuredValue::Gauge(is_due.number()));
+        }
+    }
+
+    fn write_phases(&mut self, phases: &WritePhases) {
+        for (phase, micros) in phases.histograms() {
+            let help = "Time that writes spent in each phase.";
+            let labels = vec![("phase", phase.as_str().to_owned())];
+            self.add("axon_write_phase_duration_seconds", help, labels, seconds(micros));
         }
     }
 

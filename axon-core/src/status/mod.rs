@@ -5,6 +5,7 @@ pub(crate) mod events;
 pub(crate) mod health;
 mod json;
 mod metrics;
+pub(crate) mod write_timer;
 
 pub use crate::runtime::histogram::Histogram;
 pub use crate::types::Member;
@@ -21,6 +22,7 @@ pub(crate) use health::{
 pub use health::{Finding, Health, HealthState, Severity, VoterCount};
 pub(crate) use metrics::Counters;
 pub use metrics::{MeasuredValue, Measurement, Metrics};
+pub use write_timer::{WritePhase, WritePhases};
 
 use crate::types::{ClusterId, LogIndex, NodeId, Revision};
 use serde::{Deserialize, Serialize};

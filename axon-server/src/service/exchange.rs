@@ -425,7 +425,7 @@ impl Exchange {
             };
         }
 
-        let is_slow = elapsed >= call.options.slow_request && !call.route.waits;
+        let is_slow = elapsed >= call.cluster.config().slow_request && !call.route.waits;
         if is_slow && let Some(omitted) = call.slow_log.admit(call.caller.name().cloned()) {
             log!(warn, "axon_slow", omitted, "slow request");
         }

@@ -58,8 +58,6 @@ pub struct Options {
     pub timeouts: Timeouts,
     /// How long the body of a request may take to arrive. Default 30 s.
     pub body_timeout: Duration,
-    /// A request that takes longer is logged, unless it waits on purpose. Default 1 s.
-    pub slow_request: Duration,
     /// Whether every request is logged. Default no.
     pub access_log: bool,
     /// Whether the node serves the dashboard at `/ui`, keeps its history in the data directory, and
@@ -88,7 +86,6 @@ impl Default for Options {
             public_hosts: Vec::new(),
             timeouts: Timeouts::default(),
             body_timeout: Duration::from_secs(30),
-            slow_request: Duration::from_secs(1),
             access_log: false,
             dashboard: true,
             insecure: false,

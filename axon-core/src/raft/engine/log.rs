@@ -19,12 +19,14 @@
 
 use super::encoding::{EncodedLogId, EncodedVote};
 use super::entry;
+use super::index_times::IndexTimes;
 use super::log_size::LogSize;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::error::StorageError;
 use crate::mvcc::StateReader;
 use crate::runtime::{self, codec, lock};
 use crate::sizes::Sizes;
+use crate::status::WritePhase;
 use crate::storage::{Completion, LogRecord, LogStore, PurgeMark};
 use crate::types::LogIndex;
 use bytes::Bytes;
@@ -68,6 +70,8 @@ struct LogTail {
     cache_bytes: usize,
     /// Everything up to this index is durable in the store.
     durable: u64,
+    durable_times: IndexTimes,
+    commit_times: IndexTimes,
     /// The number of truncations so far. An append that completes after a later truncation says
     /// nothing about the entries that now have its indexes.
     truncations: u64,
@@ -126,6 +130,8 @@ impl Log {
             last,
             cache: VecDeque::new(),
             cache_bytes: 0,
+            durable_times: IndexTimes::default(),
+            commit_times: IndexTimes::default(),
             truncations: 0,
             size,
             damage: None,
@@ -162,6 +168,36 @@ impl Log {
     /// Returns the age of the oldest write that is not durable yet, whatever it waits for.
     pub(crate) fn pending_for(&self) -> Option<Duration> {
         self.tail().pending.front().map(Instant::elapsed)
+    }
+
+    /// Divides the time since the entry `index` was `submitted` into phases. The entry has just
+    /// been applied.
+    pub(crate) fn phases_of(&self, index: u64, submitted: Instant) -> [(WritePhase, Duration); 3] {
+        let now = runtime::now();
+        let tail = self.tail();
+
+        // The followers may commit an entry before this replica has synced it.
+        let committed = tail.commit_times.reached(index).unwrap_or(now);
+        let synced = tail.durable_times.reached(index).unwrap_or(now).min(committed);
+        [
+            (WritePhase::Sync, synced - submitted),
+            (WritePhase::Quorum, committed - synced),
+            (WritePhase::Apply, now - committed),
+        ]
+    }
+
+    /// Returns the phase of the next entry to apply.
+    pub(crate) fn next_phase(&self) -> WritePhase {
+        let next = self.shared.state.applied().borrow().next().0;
+        let tail = self.tail();
+
+        if tail.committed.is_some_and(|committed| committed.index >= next) {
+            WritePhase::Apply
+        } else if tail.durable >= next {
+            WritePhase::Quorum
+        } else {
+            WritePhase::Sync
+        }
     }
 
     /// Returns the damage for which all applied entries should be purged, if there is any.
@@ -282,6 +318,7 @@ impl Log {
         let mut tail = self.tail();
         if tail.truncations == truncations {
             tail.durable = tail.durable.max(last);
+            tail.durable_times.record(last);
             self.publish_durable(&tail);
         }
         tail.evict(self.shared.cache_bytes_max);
@@ -472,7 +509,9 @@ impl RaftLogStorage<TypeConfig> for Log {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(committed) = committed {
             self.shared.store.save_committed(encode_log_id(&committed));
-            self.tail().committed = Some(committed);
+            let mut tail = self.tail();
+            tail.committed = Some(committed);
+            tail.commit_times.record(committed.index);
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ pub(crate) mod apply;
 pub(crate) mod clock;
 pub(crate) mod encoding;
 pub(crate) mod entry;
+mod index_times;
 pub(crate) mod log;
 mod log_size;
 pub(crate) mod members;

@@ -9,7 +9,7 @@ use crate::raft::engine::entry::log_id;
 use crate::raft::engine::types::{Entry, Proposal, Vote};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
-use crate::status::{DiskState, Finding, MemberReport, Severity};
+use crate::status::{DiskState, Finding, MemberReport, Severity, WritePhase};
 use crate::storage::space::{Headroom, SpaceLevel};
 use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -19,9 +19,10 @@ use openraft::raft::{
 };
 use openraft::{EntryPayload, Membership};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// A line for each frame. New messages add lines; no line ever changes.
-const FIXTURE: &str = include_str!("../../../tests/fixtures/peer-messages-3.txt");
+const FIXTURE: &str = include_str!("../../../tests/fixtures/peer-messages-4.txt");
 const ID: NodeId = NodeId(7);
 
 fn member() -> Member {
@@ -175,7 +176,7 @@ fn messages_keep_their_encoding() {
         Err(AppendError::HigherVote(Vote::new(2, 1))),
     ];
     let refused = Proposed::Refused("t".into());
-    let proposed = vec![
+    let results = vec![
         Proposed::Done(Outcome::Done),
         Proposed::NotLeader,
         Proposed::Unknown,
@@ -184,6 +185,7 @@ fn messages_keep_their_encoding() {
         Proposed::DiskFull,
         Proposed::Deferred,
     ];
+    let proposed = BatchReply { results, phases: vec![(WritePhase::Apply, Duration::new(1, 2))] };
 
     let mut lines = Vec::new();
     let mut check = |kind, frames: Vec<Bytes>, decodes: fn(Bytes) -> bool| {
@@ -198,7 +200,7 @@ fn messages_keep_their_encoding() {
         codec::decode::<Reply>(&frame).is_ok()
     });
     check("proposed", vec![codec::encode(&proposed)], |frame| {
-        codec::decode::<Vec<Proposed>>(&frame).is_ok()
+        codec::decode::<BatchReply>(&frame).is_ok()
     });
     check("append", vec![encode_append(&append())], |frame| decode_append(frame).is_ok());
     check("appended", appended.iter().map(encode_appended).collect(), |frame| {

@@ -16,11 +16,13 @@ use crate::raft::engine::types::{Entry, TypeConfig};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::status::MemberReport;
+use crate::status::write_timer::WritePhase;
 use crate::storage::space::Headroom;
 use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// The most commands in one forwarded batch. Without a limit, a frame of empty commands would take
 /// many times its size in memory.
@@ -256,6 +258,15 @@ pub(crate) enum Proposed {
     DiskFull,
     /// Not appended to the log: the leader waits for disk space. The command may be sent again.
     Deferred,
+}
+
+/// The leader's reply to a batch of commands.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct BatchReply {
+    /// One result for each command, in order.
+    pub(crate) results: Vec<Proposed>,
+    /// Where the batch has spent its time on the leader.
+    pub(crate) phases: Vec<(WritePhase, Duration)>,
 }
 
 /// The trace ids in a batch, each with the position of its command.

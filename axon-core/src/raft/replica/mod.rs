@@ -30,7 +30,7 @@ use super::engine::snapshot::incoming::IncomingSnapshots;
 use super::engine::types::{LogId, TypeConfig};
 use super::health::disk_guard::DiskGuard;
 use super::health::state_health::StateHealth;
-use super::leader::{LeaderClient, SLOW_AFTER, halted};
+use super::leader::{LeaderClient, halted};
 use super::lease::client::LeaseClient;
 use super::peers::Peers;
 use super::peers::claims::{self, Claims};
@@ -38,10 +38,9 @@ use super::peers::gossip_link::GossipLink;
 use super::peers::host::Host;
 use super::peers::join_requests::JoinRequests;
 use super::peers::message::{Reply, Request};
-use super::proposer::Proposer;
+use super::proposer::{Admitted, Proposer};
 use super::read_index::ReadIndex;
 use super::ticker::Ticks;
-use crate::admission::AdmissionPermit;
 use crate::config::Config;
 use crate::error::{Error, ErrorOutcome, Limit, Rejection};
 use crate::machine::commands::{Bootstrap, CLUSTER_VERSION, Command, LoggedCommand, Outcome};
@@ -261,11 +260,11 @@ impl Replica {
         self.propose_admitted(command, None, timeout).await
     }
 
-    /// Like [`propose`](Self::propose), and keeps `permit` until the command has ended.
+    /// Like [`propose`](Self::propose), and keeps `admitted` until the command has ended.
     pub(crate) async fn propose_admitted(
         &self,
         command: &LoggedCommand,
-        permit: Option<Arc<AdmissionPermit>>,
+        admitted: Option<Arc<Admitted>>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
         self.state_health.check_not_deleted()?;
@@ -286,7 +285,7 @@ impl Replica {
 
         let trace = Trace::current();
         let traced = trace.clone().map(|trace| (trace, runtime::now()));
-        let result = self.proposer.propose(encoded, permit, timeout, trace).await;
+        let result = self.proposer.propose(encoded, admitted, timeout, trace).await;
         if let Some((trace, begun)) = traced {
             log_result(&self.peers.myself().name, &trace, begun.elapsed(), &result);
         }
@@ -573,10 +572,9 @@ pub(crate) enum StopMode {
 fn log_result(node: &str, trace: &Trace, took: Duration, result: &Result<Outcome, Error>) {
     let millis = took.as_millis() as u64;
     match result {
-        Ok(_) if took < SLOW_AFTER => {
+        Ok(_) => {
             tracing::debug!(node, request_id = %trace, millis, "a write completed");
         }
-        Ok(_) => tracing::warn!(node, request_id = %trace, millis, "a write was slow"),
         Err(error) => {
             tracing::warn!(node, request_id = %trace, millis, %error, "a write failed");
         }

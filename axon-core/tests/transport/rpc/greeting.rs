@@ -39,7 +39,10 @@ async fn a_newer_dialer_is_rejected_with_advice_to_upgrade() {
     for error in [dialed.err().unwrap(), accepted.err().unwrap()] {
         let newer = RefusalCode::NewerProtocol;
         assert!(matches!(&error, TransportError::Refused { code, .. } if *code == newer));
-        assert!(error.to_string().contains("upgrade the node with version 3"), "{error}");
+        assert!(
+            error.to_string().contains(&format!("upgrade the node with version {PROTOCOL}")),
+            "{error}"
+        );
     }
 }
 
@@ -51,13 +54,16 @@ async fn an_older_dialer_rejects_a_newer_acceptor() {
     let (dialed, ()) = tokio::join!(rpc::dial(&*a, &address, &older, None, DEADLINE), async {
         let mut channel = b.accept().await.unwrap();
         channel.stream.next().await.unwrap().unwrap();
-        let answer = Bytes::from_static(b"\x04\0 whatever protocol 4 says");
+        let answer = Bytes::from_static(b"\x63\0 whatever protocol 99 says");
         channel.sink.send(answer).await.unwrap();
     });
     let error = dialed.err().unwrap();
     let older = RefusalCode::OlderProtocol;
     assert!(matches!(&error, TransportError::Refused { code, .. } if *code == older), "{error:?}");
-    assert!(error.to_string().contains("upgrade the node with version 3"), "{error}");
+    assert!(
+        error.to_string().contains(&format!("upgrade the node with version {PROTOCOL}")),
+        "{error}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -160,8 +160,8 @@ settings! {
         "log": text("FILTER") => log, common();
         /// `text` or `json`.
         "log-format": choice("FORMAT") => log_format;
-        /// Log requests that take longer, with their user, route and key prefix.
-        "slow-request": duration() => options.slow_request;
+        /// Log requests that take longer, and where a slow write spent its time.
+        "slow-request": duration() => config.slow_request;
         /// Log every request.
         "access-log": switch() => options.access_log;
     }

@@ -1,0 +1,117 @@
+//! The slow log and the metrics name the cause of a slow put. Time is simulated.
+
+use axon_core::access::Authorization;
+use axon_core::internals::runtime::simulation;
+use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
+use axon_core::serve::{KeyTurn, Write, WriteRequest};
+use axon_core::status::WritePhase;
+use axon_core::testing::FaultyDisk;
+use axon_core::{Cluster, KeyRange};
+use axon_testkit::{DEADLINE, replicas, simulate};
+use futures_util::future::join_all;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const LEADER: usize = 0;
+const FOLLOWER: usize = 1;
+const SLOW_REQUEST: Duration = Duration::from_millis(200);
+
+/// Makes the next put on the replica `writer` slow, by bringing about `cause`.
+async fn slow_down(cause: WritePhase, cluster: &[Cluster], writer: usize, network: &MemNetwork) {
+    let delay = SLOW_REQUEST * 3 / 2;
+    let slow_syncs = |nodes: &[_], time| {
+        for node in nodes {
+            simulation::slow_syncs(*node, time);
+        }
+    };
+
+    match cause {
+        WritePhase::Sync => slow_syncs(&[1, 2, 3], delay),
+        WritePhase::Quorum => slow_syncs(&[2, 3], delay),
+        WritePhase::Leader => network.isolate("node1", Some(Cut::Stall)),
+        WritePhase::Forward => {
+            let faults = Faults { delay_min: delay, delay_max: delay, ..Faults::default() };
+            network.set_faults("node2", "node1", faults);
+        }
+        WritePhase::AdvisoryLock => {
+            let lock = KeyTurn { id: 1, ranges: vec![KeyRange::key("k")], millis: 1_000 };
+            let request = WriteRequest {
+                write: Write::Turn(lock),
+                user: None,
+                address: None,
+                idempotency_key: None,
+                id: None,
+                turn: None,
+                timeout: DEADLINE,
+            };
+            cluster[writer].write(request, Authorization::TRUSTED).await.unwrap();
+        }
+        WritePhase::Admission => {
+            slow_syncs(&[1, 2, 3], delay / 10);
+            let store = cluster[writer].store();
+            let puts = (0..16_000).map(|_| tokio::spawn(store.put("k", "v").into_future()));
+            tokio::spawn(join_all(puts));
+            sleep(Duration::from_millis(1)).await;
+        }
+        other => panic!("cannot bring about {other:?}"),
+    }
+}
+
+/// Makes a put that is slow because of `cause`, and gives up on it after `wait_max`. Checks what
+/// the slow log and the metrics say.
+fn check(cause: WritePhase, writer: usize, wait_max: Duration) {
+    crate::capture_log();
+    let root = tempfile::tempdir().unwrap();
+    let log_path = root.path().join("log");
+    let subscriber = tracing_subscriber::fmt()
+        .with_env_filter("axon_slow=warn")
+        .with_ansi(false)
+        .with_writer(std::fs::File::create(&log_path).unwrap());
+    let _subscriber = tracing::subscriber::set_default(subscriber.finish());
+
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let describe = |number| {
+            crate::disk_space::describe(root.path(), &network, number, &FaultyDisk::new())
+                .settings(|config| config.slow_request = SLOW_REQUEST)
+        };
+        let cluster = replicas::start(3, describe).await;
+        let store = cluster[writer].store();
+        store.put("k", "v").await.unwrap();
+        assert_eq!(std::fs::read_to_string(&log_path).unwrap(), "");
+
+        slow_down(cause, &cluster, writer, &network).await;
+        let _ = timeout(wait_max, store.put("k", "v")).await;
+        sleep(Duration::from_secs(6)).await;
+
+        let log = std::fs::read_to_string(&log_path).unwrap();
+        assert_eq!(log.lines().count(), 1, "{cause:?}: {log}");
+        assert!(log.contains(&format!("cause={:?}", cause.as_str())), "{cause:?}: {log}");
+        println!("{log}");
+
+        let phases = cluster[writer].metrics().write_phases;
+        let (longest, _) = phases.histograms().max_by_key(|(_, micros)| micros.sum()).unwrap();
+        assert_eq!(longest, cause);
+    });
+}
+
+#[test]
+fn the_slow_log_names_the_cause() {
+    for (cause, writer) in [
+        (WritePhase::AdvisoryLock, LEADER),
+        (WritePhase::Admission, LEADER),
+        (WritePhase::Leader, FOLLOWER),
+        (WritePhase::Forward, FOLLOWER),
+        (WritePhase::Sync, LEADER),
+        (WritePhase::Sync, FOLLOWER),
+        (WritePhase::Quorum, LEADER),
+        (WritePhase::Quorum, FOLLOWER),
+    ] {
+        check(cause, writer, DEADLINE);
+    }
+}
+
+#[test]
+fn a_write_is_logged_although_its_caller_has_given_up() {
+    check(WritePhase::Sync, FOLLOWER, Duration::from_millis(10));
+}
