@@ -320,6 +320,14 @@ pub struct Tick {
     pub write_p50_ms: Option<f64>,
     /// The 99th percentile of the write latency.
     pub write_p99_ms: Option<f64>,
+    /// The average time that a write waited behind other writes.
+    pub write_queue_ms: Option<f64>,
+    /// The average time that a write waited for the leader's disk.
+    pub write_disk_ms: Option<f64>,
+    /// The average time that a write waited for a leader, the network or the followers.
+    pub write_quorum_ms: Option<f64>,
+    /// The average time that a write waited to be applied.
+    pub write_apply_ms: Option<f64>,
     /// The 99th percentile of the read latency.
     pub read_p99_ms: Option<f64>,
     /// The metrics of each node.

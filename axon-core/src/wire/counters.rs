@@ -15,6 +15,34 @@ pub struct Counters {
     pub errors: Latencies,
     /// Size of the log on disk.
     pub log_bytes: u64,
+    /// Where writes have spent their time.
+    pub write_times: WriteTimes,
+}
+
+/// The total time that writes have spent in each group of phases.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WriteTimes {
+    /// The number of writes, including failed ones.
+    pub writes: u64,
+    /// Waiting behind other writes.
+    pub queue_micros: u64,
+    /// Waiting for the leader's disk, or for disk space.
+    pub disk_micros: u64,
+    /// Waiting for a leader, the network or the followers.
+    pub quorum_micros: u64,
+    /// Waiting to be applied.
+    pub apply_micros: u64,
+}
+
+impl WriteTimes {
+    /// Adds what a node has counted between two readings.
+    pub fn add_difference(&mut self, before: Self, after: Self) {
+        self.writes += after.writes.saturating_sub(before.writes);
+        self.queue_micros += after.queue_micros.saturating_sub(before.queue_micros);
+        self.disk_micros += after.disk_micros.saturating_sub(before.disk_micros);
+        self.quorum_micros += after.quorum_micros.saturating_sub(before.quorum_micros);
+        self.apply_micros += after.apply_micros.saturating_sub(before.apply_micros);
+    }
 }
 
 /// A cumulative histogram: the number of requests up to each bound, in microseconds. The last bound

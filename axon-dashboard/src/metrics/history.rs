@@ -12,7 +12,7 @@
 
 use super::work::{Work, to_thousandths};
 use crate::wire::{MetricsPage, NodeTick, Tick};
-use axon_core::wire::counters::Latencies;
+use axon_core::wire::counters::{Latencies, WriteTimes};
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Write};
@@ -199,9 +199,10 @@ fn add_to_tiers(tiers: &mut [Tier], work: Work) {
 /// Merges consecutive parts: the averages of the rates, and the highest values of each node.
 fn merge(parts: &[Work]) -> Work {
     let mut merged = Work::default();
-    for Work { tick, reads, writes } in parts {
+    for Work { tick, reads, writes, write_times } in parts {
         merged.reads.add(reads);
         merged.writes.add(writes);
+        merged.write_times.add_difference(WriteTimes::default(), *write_times);
         for node in &tick.nodes {
             match merged.tick.nodes.iter_mut().find(|known| known.id == node.id) {
                 Some(known) => *known = highest(known, node),
@@ -210,6 +211,7 @@ fn merge(parts: &[Work]) -> Work {
         }
     }
 
+    merged.set_write_averages();
     let tick = &mut merged.tick;
     tick.reads = mean(parts, |tick| tick.reads);
     tick.writes = mean(parts, |tick| tick.writes);

@@ -5,7 +5,7 @@
 
 use crate::report::Replica;
 use crate::wire::{NodeTick, Tick};
-use axon_core::wire::counters::Latencies;
+use axon_core::wire::counters::{Latencies, WriteTimes};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +30,7 @@ pub(crate) struct Work {
     pub(crate) tick: Tick,
     pub(crate) reads: Latencies,
     pub(crate) writes: Latencies,
+    pub(crate) write_times: WriteTimes,
 }
 
 /// Returns what the nodes did since the `last` samples; `t` is the time of the new ones.
@@ -53,6 +54,8 @@ pub(crate) fn work(t: u64, last: &Samples, samples: &Samples) -> Work {
         }
         work.tick.nodes.push(node);
     }
+
+    work.set_write_averages();
     work
 }
 
@@ -74,6 +77,25 @@ impl Work {
 
         self.reads.add(&reads);
         self.writes.add(&writes);
+
+        if after.boot == before.boot {
+            self.write_times
+                .add_difference(before.counters.write_times, after.counters.write_times);
+        }
+    }
+
+    /// Fills in where the average write has spent its time, if there was any write.
+    pub(crate) fn set_write_averages(&mut self) {
+        let times = self.write_times;
+        if times.writes == 0 {
+            return;
+        }
+
+        let average = |micros| Some(to_thousandths(micros as f64 / 1e3 / times.writes as f64));
+        self.tick.write_queue_ms = average(times.queue_micros);
+        self.tick.write_disk_ms = average(times.disk_micros);
+        self.tick.write_quorum_ms = average(times.quorum_micros);
+        self.tick.write_apply_ms = average(times.apply_micros);
     }
 
     /// Raises the commit rate to that of a node. All nodes commit the same entries, so the highest
@@ -120,7 +142,12 @@ mod tests {
         let sample = |counts: &[u64; 3]| {
             let [reads, writes, errors] = counts
                 .map(|count| Latencies([(1_000, 0), (2_500, count), (UNBOUNDED, count)].into()));
-            let counters = Counters { reads, writes, errors, log_bytes: 8 };
+            let write_times = WriteTimes {
+                writes: counts[1],
+                disk_micros: 1_500 * counts[1],
+                ..WriteTimes::default()
+            };
+            let counters = Counters { reads, writes, errors, log_bytes: 8, write_times };
             let cpu_ms = Some(counts[1]);
 
             let mut replica = Replica { boot, ready: true, cpu_ms, counters, ..Replica::default() };
@@ -142,7 +169,8 @@ mod tests {
         assert_eq!((rates(&tick), tick.nodes[0].log_bytes), ([None; 4], Some(8)));
 
         let second = samples(begun + Duration::from_secs(2), 1, &[[16, 300, 1], [2, 200, 0]]);
-        let Work { tick, reads, writes } = work(1, &first, &second);
+        let Work { tick, reads, writes, .. } = work(1, &first, &second);
+        assert_eq!((tick.write_disk_ms, tick.write_queue_ms), (Some(1.5), Some(0.0)));
         assert_eq!(rates(&tick), [4.0, 150.0, 0.5, 10.0].map(Some));
         assert_eq!(
             (reads.count(), writes.quantile(0.5), tick.nodes[0].cpu),

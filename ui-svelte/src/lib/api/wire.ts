@@ -422,6 +422,22 @@ export type Tick = {
 	 */
 	write_p99_ms: number | null;
 	/**
+	 * The average time that a write waited behind other writes.
+	 */
+	write_queue_ms: number | null;
+	/**
+	 * The average time that a write waited for the leader's disk.
+	 */
+	write_disk_ms: number | null;
+	/**
+	 * The average time that a write waited for a leader, the network or the followers.
+	 */
+	write_quorum_ms: number | null;
+	/**
+	 * The average time that a write waited to be applied.
+	 */
+	write_apply_ms: number | null;
+	/**
 	 * The 99th percentile of the read latency.
 	 */
 	read_p99_ms: number | null;

@@ -17,6 +17,10 @@ export const CLUSTER_COLUMNS = [
 	'commits',
 	'write_p50_ms',
 	'write_p99_ms',
+	'write_queue_ms',
+	'write_disk_ms',
+	'write_quorum_ms',
+	'write_apply_ms',
 	'read_p99_ms'
 ] as const;
 export const NODE_COLUMNS = [

@@ -93,6 +93,18 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 					]
 				},
 				{
+					title: 'Where writes wait',
+					sub: 'average ms',
+					unit: 'ms',
+					format: ms,
+					series: [
+						cluster('write_queue_ms', 'queue', 'warn'),
+						cluster('write_disk_ms', 'disk', 'accent'),
+						cluster('write_quorum_ms', 'quorum', 'series-2'),
+						cluster('write_apply_ms', 'apply', 'ok')
+					]
+				},
+				{
 					title: 'Read latency',
 					sub: 'ms',
 					unit: 'ms',
