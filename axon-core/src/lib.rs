@@ -165,7 +165,7 @@ pub mod serve {
 
     #[cfg(feature = "replica")]
     pub use crate::{
-        local::{LocalSnapshot, PageOptions},
+        local::{LocalSnapshot, PageOptions, RangePage},
         machine::commands::CLUSTER_VERSION,
         mvcc::KeyCounter,
     };

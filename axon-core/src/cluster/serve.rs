@@ -9,7 +9,7 @@ use crate::machine::commands::{OpenClientSession, check_bound_len, check_key_val
 use crate::sizes::RETURNED_BYTES_MAX;
 use crate::store::{Deadline, ReadConsistency, ReadOptions, WriteRequest, WriteResult};
 use crate::txn::{Op, Txn};
-use crate::types::{KeyValue, Limits, Revision, SessionId, key_bytes};
+use crate::types::{KeyValue, Limits, Revision, SessionId};
 use bytes::Bytes;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -78,21 +78,9 @@ impl Cluster {
         snapshot: &LocalSnapshot,
         key: &[u8],
     ) -> Result<Option<KeyValue>, Error> {
-        if let Some(found) = snapshot.cached(key) {
-            return found;
-        }
-
-        let reading = async {
-            let deadline = Deadline::after(self.request_timeout());
-            let waiting = tokio::time::timeout(deadline.left(), self.inner.server_reads.acquire());
-            let _permit = waiting.await.map_err(|_| deadline.error())?;
-
-            let snapshot = snapshot.clone();
-            let key = key_bytes(key);
-            self.local.lookup(deadline, move || snapshot.get(key)).await
-        };
-        // Boxed, because most reads do not get here.
-        Box::pin(self.inner.runtime.run(reading)).await
+        let disk_permits = Some(&self.inner.server_reads);
+        let reading = self.local.read_key(snapshot, key, disk_permits, self.deadline());
+        self.inner.runtime.run(reading).await
     }
 
     /// Runs `read`, which reads a few rows of a [`LocalSnapshot`], on a thread that may block. It
@@ -132,6 +120,17 @@ impl Cluster {
     /// ```
     pub async fn scan<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> T {
         self.inner.runtime.run(self.local.scan(read)).await
+    }
+
+    /// Like [`scan`](Self::scan), for the [pages](LocalSnapshot::page) of a range after the first
+    /// one. Fewer of these run at a time, so that long ranges leave CPU time for other requests.
+    ///
+    /// Cancel safe: a read that has begun ends by itself.
+    pub async fn continue_scan<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        self.inner.runtime.run(self.inner.bulk_scans.run(read)).await
     }
 
     /// Opens a session in which a client numbers its writes. It is charged to `author`, or to

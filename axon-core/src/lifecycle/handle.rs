@@ -32,6 +32,8 @@ const LOOKUP_THREADS: usize = 8;
 const SERVER_READS_MAX: usize = 16;
 /// Threads that read the short steps of pages, counts and streams.
 const STEP_THREADS: usize = 8;
+/// The most threads that read the later pages of long ranges.
+const BULK_SCAN_THREADS_MAX: usize = 4;
 
 /// A handle on a replica in any phase of its lifecycle.
 pub(crate) struct Handle {
@@ -41,6 +43,9 @@ pub(crate) struct Handle {
     scans: ScanPool,
     pub(crate) lookups: ScanPool,
     pub(crate) steps: ScanPool,
+    /// Has no more threads than there are cores. More would not finish sooner, and would make
+    /// writes wait for the CPU.
+    pub(crate) bulk_scans: ScanPool,
     /// Bounds the disk reads of [`Cluster::read_key`](crate::Cluster::read_key).
     pub(crate) server_reads: Semaphore,
     pub(crate) contention: Contention,
@@ -101,6 +106,7 @@ impl Handle {
                 scans: ScanPool::new(SCAN_THREADS),
                 lookups: ScanPool::new(LOOKUP_THREADS),
                 steps: ScanPool::new(STEP_THREADS),
+                bulk_scans: ScanPool::new(runtime::cores().min(BULK_SCAN_THREADS_MAX)),
                 server_reads: Semaphore::new(SERVER_READS_MAX),
                 contention: Contention::default(),
                 held_leases: Arc::new(HeldLeases::new()),

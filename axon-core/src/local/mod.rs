@@ -9,8 +9,9 @@
 //! * A local read does not wait.
 //!
 //! The caller's thread reads only what is in memory. Anything that may block on the disk runs on
-//! one of three thread pools, so that short reads never wait behind long ones: `lookups` reads a
-//! few rows, `steps` runs the bounded steps of queries (`scan.rs`), and `scans` runs long reads.
+//! a thread pool for its kind of read, so that short reads never wait behind long ones: `lookups`
+//! reads a few rows, `steps` runs the bounded steps of queries (`scan.rs`), `scans` runs other
+//! reads, and `bulk_scans` continues ranges that are longer than a page.
 //!
 //! A *view* is the replica's state at one log index, with the history up to there. A call comes
 //! either from the *host process*, which embeds the replica and is trusted, or from a *server's
@@ -23,7 +24,7 @@ mod turns;
 mod undo;
 mod write;
 
-pub use snapshot::{LocalSnapshot, PageOptions};
+pub use snapshot::{LocalSnapshot, PageOptions, RangePage};
 
 use crate::access::Authorization;
 use crate::error::{Error, ErrorOutcome, Rejection};
@@ -53,6 +54,7 @@ use std::fmt;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+use tokio::sync::Semaphore;
 
 type Result<T> = std::result::Result<T, Error>;
 
@@ -164,16 +166,26 @@ impl Local {
         Box::pin(run_until(deadline, &self.handle.lookups, read)).await
     }
 
-    /// Reads `key` on this thread if it is in memory, and otherwise on one that may block.
+    /// Reads `key` on this thread if it is in memory, and otherwise on one that may block. Such a
+    /// read holds one of `disk_permits` until its result is taken.
     pub(crate) async fn read_key(
         &self,
         snapshot: &LocalSnapshot,
         key: &[u8],
+        disk_permits: Option<&Semaphore>,
         deadline: Deadline,
     ) -> Result<Option<KeyValue>> {
         if let Some(found) = snapshot.cached(key) {
             return found;
         }
+
+        let _permit = match disk_permits {
+            Some(permits) => {
+                let waiting = tokio::time::timeout(deadline.left(), permits.acquire());
+                Some(Box::pin(waiting).await.map_err(|_| deadline.error())?)
+            }
+            None => None,
+        };
 
         let snapshot = snapshot.clone();
         let key = key_bytes(key);
@@ -376,7 +388,9 @@ impl Backend for Local {
         let deadline = Deadline::after(options.timeout);
         let get = || async move {
             let snapshot = self.snapshot(options).await?;
-            self.read_key(&snapshot, key, deadline).await
+            // A caller that stops polling this future must not hold up other reads.
+            let disk_permits = None;
+            self.read_key(&snapshot, key, disk_permits, deadline).await
         };
         self.with_metrics(CallKind::Read, get).await
     }

@@ -1,12 +1,12 @@
 //! Reads ranges of this replica: pages, folders, counts and streams.
 
-use super::scan::{Capacity, Collected, Collector, Folder, KeyValues, Scan, StepEnd};
-use super::{Local, LocalSnapshot};
+use super::scan::{Capacity, Collected, Collector, Folder, KeyValues};
+use super::{Local, LocalSnapshot, PageOptions, RangePage};
 use crate::error::Error;
 use crate::runtime::{self, ScanPool};
 use crate::store::cursor::{CursorPosition, bad_cursor, fingerprint};
 use crate::store::{Counted, Cursor, Deadline, KeyValueStream, Listing, RangeRead, ReadOptions};
-use crate::types::{ClusterId, KeyRange, KeyValue};
+use crate::types::{ClusterId, KeyRange};
 use bytes::Bytes;
 use futures_util::stream;
 use tokio::task::JoinHandle;
@@ -53,29 +53,35 @@ impl Local {
         }
     }
 
-    /// Streams a range in chunks of about 1,000 key-values or 1 MiB.
+    /// Streams a range, page by page.
     ///
-    /// While the caller consumes one chunk, a thread that may block reads the next. So at most two
-    /// chunks are in memory.
+    /// While the caller consumes one page, a thread that may block reads the next. So at most two
+    /// pages are in memory.
     pub(super) async fn read_stream(
         &self,
         options: ReadOptions,
         read: &RangeRead,
     ) -> Result<KeyValueStream, Error> {
         let query = self.start_query(options, read, NO_DELIMITER).await?;
-        let keys_only = read.keys_only;
-        let threads = query.threads.clone();
-        let first = query.scan()?.map(|scan| prefetch_chunk(threads.clone(), scan, keys_only));
+        let RangeRead { reverse, keys_only, .. } = *read;
+        let pages = PageSource {
+            snapshot: query.snapshot.pinned()?,
+            options: PageOptions { reverse, keys_only, ..PageOptions::default() },
+        };
+        let first = query.rest.map(|range| pages.prefetch(range, query.threads));
 
-        // Before a chunk is yielded, the read of the next one is started.
-        let chunks = stream::try_unfold((first, threads), move |(prefetch, threads)| async move {
-            let Some(prefetch) = prefetch else { return Ok(None) };
-            let Chunk { key_values, rest } = await_chunk(prefetch).await?;
-
-            let next = rest.map(|rest| prefetch_chunk(threads.clone(), rest, keys_only));
-            Ok(Some((key_values, (next, threads))))
+        // Before a page is yielded, the read of the next one is started.
+        let threads = self.handle.bulk_scans.clone();
+        let items = stream::try_unfold(first, move |prefetch| {
+            let pages = pages.clone();
+            let threads = threads.clone();
+            async move {
+                let Some(prefetch) = prefetch else { return Ok(None) };
+                let RangePage { items, rest } = await_page(prefetch).await?;
+                Ok(Some((items, rest.map(|rest| pages.prefetch(rest, threads)))))
+            }
         });
-        Ok(KeyValueStream::new(query.snapshot.revision(), chunks, self.handle.runtime().clone()))
+        Ok(KeyValueStream::new(query.snapshot.revision(), items, self.handle.runtime().clone()))
     }
 
     /// Takes the snapshot, and determines the part of the range that is left to read.
@@ -163,18 +169,11 @@ impl StartedQuery {
         Ok(Listing { items, children, next, revision: self.snapshot.revision() })
     }
 
-    /// Returns a scan of the rest of the range, or `None` if nothing is left.
-    fn scan(&self) -> Result<Option<Scan>, Error> {
-        let Some(rest) = &self.rest else { return Ok(None) };
-        self.snapshot.scan(rest.clone(), self.reverse).map(Some)
-    }
-
     /// Reads until `collector` is full or the range ends.
     async fn collect<C: Collector>(&self, collector: C) -> Result<Collected<C>, Error> {
-        match self.scan()? {
-            Some(scan) => scan.collect(collector, &self.threads, self.deadline).await,
-            None => Ok(Collected { collector, has_more: false }),
-        }
+        let Some(rest) = &self.rest else { return Ok(Collected { collector, has_more: false }) };
+        let scan = self.snapshot.scan(rest.clone(), self.reverse)?;
+        scan.collect(collector, &self.threads, self.deadline).await
     }
 
     /// Returns the cursor for the page that follows `position`.
@@ -184,37 +183,28 @@ impl StartedQuery {
     }
 }
 
-/// One step of a stream.
-struct Chunk {
-    key_values: Vec<KeyValue>,
-    /// The scan that continues after them; `None` at the end of the range.
-    rest: Option<Scan>,
+/// What the pages of a stream are read from.
+#[derive(Clone)]
+struct PageSource {
+    snapshot: LocalSnapshot,
+    options: PageOptions,
 }
 
-/// Reads the next chunk in a task of its own, so that it starts before the stream is polled.
-fn prefetch_chunk(
-    threads: ScanPool,
-    mut scan: Scan,
-    keys_only: bool,
-) -> JoinHandle<Result<Chunk, Error>> {
-    let read = move || {
-        // The budget of the step bounds the chunk.
-        let capacity = Capacity { items: usize::MAX, bytes: usize::MAX };
-        let mut collector = KeyValues { items: Vec::new(), capacity, keys_only };
+/// A page that is being read.
+type PageTask = JoinHandle<Result<RangePage, Error>>;
 
-        let rest = match scan.step(&mut collector)? {
-            StepEnd::More => Some(scan),
-            StepEnd::Full | StepEnd::End => None,
-        };
-        Ok(Chunk { key_values: collector.items, rest })
-    };
-    runtime::spawn(async move { threads.run(read).await })
+impl PageSource {
+    /// Reads a page in a task of its own, so that it starts before the stream is polled.
+    fn prefetch(&self, range: KeyRange, threads: ScanPool) -> PageTask {
+        let Self { snapshot, options } = self.clone();
+        runtime::spawn(async move { threads.run(move || snapshot.page(&range, options)).await })
+    }
 }
 
-/// Waits for the task of [`prefetch_chunk`], and passes on its panic.
-async fn await_chunk(prefetch: JoinHandle<Result<Chunk, Error>>) -> Result<Chunk, Error> {
+/// Waits for a page, and passes on the panic of its task.
+async fn await_page(prefetch: PageTask) -> Result<RangePage, Error> {
     match prefetch.await {
-        Ok(chunk) => chunk,
+        Ok(page) => page,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         // The runtime, or the node of a simulation, shuts down.
         Err(_) => Err(Error::ShutDown),

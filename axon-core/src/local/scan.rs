@@ -23,7 +23,7 @@ use std::collections::VecDeque;
 
 /// The limits of a step: a few milliseconds of a thread.
 const STEP_ROWS: usize = 1_000;
-const STEP_BYTES: usize = 1 << 20;
+const STEP_BYTES: usize = 256 << 10;
 
 /// Receives the key-values of a scan.
 pub(super) trait Collector: Send + 'static {

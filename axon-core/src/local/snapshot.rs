@@ -11,6 +11,7 @@ use crate::machine::{leases, places};
 use crate::migration::MigrationState;
 use crate::mvcc::{HeldView, KeyCounter, View};
 use crate::storage::Space;
+use crate::store::cursor::CursorPosition;
 use crate::store::{KeyVersion, PAGE_BYTES_MAX, Page, history_end};
 use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision, key_bytes};
 use bytes::Bytes;
@@ -22,12 +23,26 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub struct PageOptions {
     /// The most key-values.
     pub items_max: usize,
-    /// The most bytes of keys and values. The first key-value may exceed it.
-    pub bytes_max: usize,
     /// Whether the keys are in descending order.
     pub reverse: bool,
     /// Whether the values are left empty. Large ones are then not read from the disk.
     pub keys_only: bool,
+}
+
+impl Default for PageOptions {
+    /// As many key-values as fit into a page, in ascending order.
+    fn default() -> Self {
+        Self { items_max: usize::MAX, reverse: false, keys_only: false }
+    }
+}
+
+/// The result of [`LocalSnapshot::page`].
+#[derive(Debug)]
+pub struct RangePage {
+    /// The key-values. There may be none although the range continues.
+    pub items: Vec<KeyValue>,
+    /// The part of the range after the last key that was read, or `None` at the end of the range.
+    pub rest: Option<KeyRange>,
 }
 
 /// This replica's store at one revision. Created by [`Cluster::snapshot`](crate::Cluster::snapshot)
@@ -134,8 +149,7 @@ impl LocalSnapshot {
         let end = rows.end.as_ref().map(AsRef::as_ref);
 
         let newest = Self::of(view.clone(), view.revision())?;
-        // The first key-value of a page may exceed `bytes_max`, so this reads one key.
-        let options = PageOptions { items_max: 1, bytes_max: 0, reverse: false, keys_only: true };
+        let options = PageOptions { keys_only: true, ..PageOptions::default() };
         let mut items = Vec::new();
         let mut bytes = 0;
 
@@ -147,7 +161,7 @@ impl LocalSnapshot {
             check_len(Limit::Queue, bytes, PAGE_BYTES_MAX)?;
 
             // Unlike a get, a page can leave the value unread.
-            items.extend(newest.page(&KeyRange::key(key), options)?);
+            items.extend(newest.page(&KeyRange::key(key), options)?.items);
         }
 
         items.sort_by_key(|place| place.create_revision);
@@ -179,19 +193,26 @@ impl LocalSnapshot {
 
     /// Reads the first key-values of `range`. May block on the disk.
     ///
-    /// For the next page, exclude the last key and those before it from the range. An empty page is
-    /// the end.
+    /// A page takes a few milliseconds, whatever the range holds. It ends after 1,000 keys,
+    /// including those that don't exist at this revision, or once it has 256 KiB. Read further
+    /// pages in [`Cluster::continue_scan`](crate::Cluster::continue_scan).
     ///
     /// # Errors
     /// If the state cannot be read from the disk.
-    pub fn page(&self, range: &KeyRange, options: PageOptions) -> Result<Vec<KeyValue>, Error> {
-        let PageOptions { items_max, bytes_max, reverse, keys_only } = options;
-        let capacity = Capacity { items: items_max, bytes: bytes_max };
+    pub fn page(&self, range: &KeyRange, options: PageOptions) -> Result<RangePage, Error> {
+        let PageOptions { items_max, reverse, keys_only } = options;
+        let capacity = Capacity { items: items_max, bytes: usize::MAX };
         let mut page = KeyValues { items: Vec::new(), capacity, keys_only };
 
         let mut scan = self.scan(range.clone(), reverse)?;
-        while scan.step(&mut page)? == StepEnd::More {}
-        Ok(page.items)
+        let rest = match (scan.step(&mut page)?, page.items.last()) {
+            (StepEnd::End, _) => None,
+            (StepEnd::Full, Some(last)) => {
+                CursorPosition::Key(last.key.clone()).rest(range, reverse)
+            }
+            (StepEnd::Full | StepEnd::More, _) => Some(scan.rest),
+        };
+        Ok(RangePage { items: page.items, rest })
     }
 
     /// Reads the keys of `range` in order, each with the length of its value in bytes. Large values

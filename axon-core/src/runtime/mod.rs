@@ -265,6 +265,14 @@ pub fn random_u128() -> u128 {
     u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64())
 }
 
+/// Returns the number of cores that this process may use. A simulation has two on every machine.
+pub(crate) fn cores() -> usize {
+    if simulation::active() {
+        return 2;
+    }
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
 /// Returns a random duration between zero and `span`.
 #[must_use]
 pub fn jitter(span: Duration) -> Duration {

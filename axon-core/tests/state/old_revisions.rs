@@ -7,7 +7,7 @@ use axon_core::internals::mvcc::View;
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::internals::storage::memory::MemState;
-use axon_core::serve::PageOptions;
+use axon_core::serve::{LocalSnapshot, PageOptions};
 use axon_core::storage::{
     Direction, Replacement, Result, RowChange, Rows, Space, StateStore, StateView,
 };
@@ -197,9 +197,17 @@ async fn apply_steps(replica: &mut Replica, model: &mut Model, steps: &[Step]) -
     held
 }
 
-/// A page without limits.
-const WHOLE: PageOptions =
-    PageOptions { items_max: usize::MAX, bytes_max: usize::MAX, reverse: false, keys_only: false };
+/// Reads all pages of `range`.
+fn read_all(snapshot: &LocalSnapshot, range: &KeyRange, options: PageOptions) -> Vec<KeyValue> {
+    let mut items = Vec::new();
+    let mut rest = Some(range.clone());
+    while let Some(range) = rest {
+        let page = snapshot.page(&range, options).unwrap();
+        items.extend(page.items);
+        rest = page.rest;
+    }
+    items
+}
 
 fn check(view: &View, model: &Model, (range, at, reverse, limit): &Query) {
     let (oldest, newest) = (view.compacted_revision().0, view.revision().0);
@@ -207,12 +215,14 @@ fn check(view: &View, model: &Model, (range, at, reverse, limit): &Query) {
     let expected = model.page(range, at, *reverse);
 
     let snapshot = view.snapshot_at(at);
-    let whole = PageOptions { reverse: *reverse, ..WHOLE };
-    let all = snapshot.page(range, whole).unwrap();
+    let whole = PageOptions { reverse: *reverse, ..PageOptions::default() };
+    let all = read_all(&snapshot, range, whole);
     assert_eq!(all, expected, "{range:?} at {at}, reverse: {reverse}");
 
     let some = snapshot.page(range, PageOptions { items_max: *limit, ..whole }).unwrap();
-    assert_eq!(some, expected[..expected.len().min(*limit)]);
+    assert_eq!(some.items, expected[..expected.len().min(*limit)]);
+    let others = some.rest.map(|rest| read_all(&snapshot, &rest, whole));
+    assert_eq!(others.unwrap_or_default(), expected[some.items.len()..]);
 
     // Wider ranges leave counts in the cache for the later queries.
     for range in [range.clone(), KeyRange { end: Bound::Unbounded, ..range.clone() }] {
@@ -366,8 +376,8 @@ fn few_versions_are_read_however_many_a_key_has() {
         for (at, reverse) in [(2, false), (1_501, false), (3_002, false), (2, true), (1_501, true)]
         {
             store.take();
-            let options = PageOptions { reverse, ..WHOLE };
-            let page = view.snapshot_at(Revision(at)).page(&KeyRange::all(), options).unwrap();
+            let options = PageOptions { reverse, ..PageOptions::default() };
+            let page = read_all(&view.snapshot_at(Revision(at)), &KeyRange::all(), options);
             assert_eq!(page.len(), 1 + usize::from(at > 2), "c is younger");
             let read = store.take().history_rows;
             assert!(read <= 12, "{read} rows for the versions of one key");
@@ -398,7 +408,8 @@ fn a_long_bound_is_not_copied_for_each_key_with_many_versions() {
 
         for reverse in [false, true] {
             store.take();
-            let page = snapshot.page(&range, PageOptions { reverse, ..WHOLE }).unwrap();
+            let page =
+                read_all(&snapshot, &range, PageOptions { reverse, ..PageOptions::default() });
             assert_eq!(page.len(), 20);
 
             let copies = store.take().bound_bytes / BOUND_BYTES;

@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio::sync::watch::Sender;
 use tokio::time::Instant;
 
@@ -31,9 +30,6 @@ const BACKUPS_MAX: usize = 8;
 /// The most memory that a download takes. As many downloads may run at once as would fit into the
 /// budget of responses.
 const DOWNLOAD_BYTES: usize = 8 << 20;
-/// A long range is read in steps, on the replica's scan threads. This many of them may run steps
-/// after the first one. The others stay free for first steps and short reads.
-const RANGE_THREADS_MAX: usize = 4;
 /// How long a local read waits for the replica to apply a revision that a response has reported.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an [`Origin`] is cached.
@@ -51,8 +47,6 @@ pub(crate) struct Node {
     pub(crate) backups: StreamPermits,
     /// For [downloads](super::Call::start_download).
     pub(super) downloads: StreamPermits,
-    /// For [`continue_scan`](Self::continue_scan).
-    range_threads: Semaphore,
     pub(crate) change_cache: ChangeCache,
     pub(crate) passwords: Passwords,
     pub(crate) metrics: Metrics,
@@ -142,7 +136,6 @@ impl Node {
 
         let memory = Memory::new(options.client_memory_bytes);
         let downloads_max = (memory.responses.capacity() / DOWNLOAD_BYTES).max(2);
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let owner_token = options.token.clone();
         let launcher_token = options.launcher_token.clone();
         let descriptors_each = 1;
@@ -159,7 +152,6 @@ impl Node {
             monitor,
             backups: StreamPermits::new(BACKUPS_MAX),
             downloads: StreamPermits::new(downloads_max),
-            range_threads: Semaphore::new(cores.min(RANGE_THREADS_MAX)),
             change_cache: ChangeCache::default(),
             passwords: Passwords::default(),
             metrics: Metrics::new(),
@@ -205,18 +197,6 @@ impl Node {
             return Err(shutting_down());
         }
         self.cluster.readiness()
-    }
-
-    /// Like [`Cluster::scan`], for the steps of a range after the first one.
-    ///
-    /// No more of them run at once than there are cores. More would not finish sooner, and would
-    /// make writes wait for the CPU.
-    pub(crate) async fn continue_scan<T: Send + 'static>(
-        &self,
-        step: impl FnOnce() -> T + Send + 'static,
-    ) -> T {
-        let _permit = self.range_threads.acquire().await;
-        self.cluster.scan(step).await
     }
 
     /// Returns a snapshot of what this node has applied.

@@ -13,7 +13,7 @@
 
 use super::convert;
 use super::messages::{KeyValue, RangeRequest, SortOrder, SortTarget};
-use axon_core::serve::{KeyCounter, LocalSnapshot, PageOptions};
+use axon_core::serve::{KeyCounter, LocalSnapshot, PageOptions, RangePage};
 use axon_core::{Error, KeyRange};
 use bytes::Bytes;
 use std::cmp::Reverse;
@@ -55,44 +55,41 @@ impl From<LocalSnapshot> for Source {
 }
 
 impl Source {
-    /// Reads the next key-values of `rest`, and shrinks `rest` to what follows them. Returns `None`
-    /// at the end of the range.
-    fn page(
-        &self,
-        rest: &mut KeyRange,
-        options: PageOptions,
-    ) -> Result<Option<Vec<KeyValue>>, Error> {
-        let reverse = options.reverse;
-        let order =
-            |one: &Bytes, other: &Bytes| if reverse { other.cmp(one) } else { one.cmp(other) };
-
-        let mut page = self.snapshot.page(rest, options)?;
-        let mut last = page.last().map(|last| last.key.clone());
+    /// Reads the first key-values of `range`.
+    fn page(&self, range: &KeyRange, options: PageOptions) -> Result<RangePage, Error> {
+        let before = self.snapshot.page(range, options)?;
+        let Some(Changed { ranges, after }) = &self.changed else { return Ok(before) };
+        let after = after.page(range, options)?;
 
         // In the middle of a transaction, the keys that it has changed so far come from the store
         // after it, and all others from the store before it.
-        if let Some(Changed { ranges, after }) = &self.changed {
-            let after = after.page(rest, options)?;
-
-            // Each key comes from one of the two pages, which are both complete only up to the
-            // nearer of their ends.
-            let last_after = after.last().map(|last| last.key.clone());
-            last = last.into_iter().chain(last_after).min_by(order);
-
-            let is_changed = |key: &Bytes| ranges.iter().any(|range| range.contains(key));
-            page.retain(|found| !is_changed(&found.key));
-            page.extend(after.into_iter().filter(|found| is_changed(&found.key)));
-            page.retain(|found| last.as_ref().is_some_and(|last| order(&found.key, last).is_le()));
-            page.sort_by(|one, other| order(&one.key, &other.key));
+        let is_changed = |key: &Bytes| ranges.iter().any(|range| range.contains(key));
+        let mut items = before.items;
+        items.retain(|found| !is_changed(&found.key));
+        items.extend(after.items.into_iter().filter(|found| is_changed(&found.key)));
+        items.sort_by(|one, other| one.key.cmp(&other.key));
+        if options.reverse {
+            items.reverse();
         }
 
-        let Some(last) = last else { return Ok(None) };
-        if reverse {
-            rest.end = Bound::Excluded(last);
+        // The merged page is complete only as far as both pages reach.
+        let rests = before.rest.into_iter().chain(after.rest);
+        let rest = if options.reverse {
+            rests.max_by_key(|rest| key_of(&rest.end))
         } else {
-            rest.start = Bound::Excluded(last);
+            rests.min_by_key(|rest| key_of(&rest.start))
+        };
+        if let Some(rest) = &rest {
+            items.retain(|found| !rest.contains(&found.key));
         }
-        Ok(Some(page.into_iter().map(convert::key_value).collect()))
+        Ok(RangePage { items, rest })
+    }
+}
+
+fn key_of(bound: &Bound<Bytes>) -> Option<Bytes> {
+    match bound {
+        Bound::Included(key) | Bound::Excluded(key) => Some(key.clone()),
+        Bound::Unbounded => None,
     }
 }
 
@@ -183,18 +180,11 @@ impl Listing {
 
     /// Continues the pass. Returns the bytes that it has read.
     fn read_page(&mut self, found: &mut Vec<KeyValue>) -> Result<usize, Error> {
-        let options = self.page_options();
-        let Some(page) = self.source.page(&mut self.rest, options)? else {
-            self.count = Some(self.seen as u64);
-            match &mut self.sorter {
-                Some(sorter) => sorter.is_complete = true,
-                None => self.is_done = true,
-            }
-            return Ok(0);
-        };
+        let page = self.source.page(&self.rest, self.page_options())?;
 
-        let bytes = page.iter().map(memory).sum::<usize>();
-        for key_value in page {
+        let mut bytes = 0;
+        for key_value in page.items.into_iter().map(convert::key_value) {
+            bytes += memory(&key_value);
             self.seen += 1;
             if !self.request.selects(&key_value) {
                 continue;
@@ -210,9 +200,18 @@ impl Listing {
             }
         }
 
-        // In a transaction, the merge may leave a page empty although two full ones were read.
-        // Count it as a whole step, or a step could go on through the entire range.
-        Ok(if self.source.changed.is_some() { STEP_BYTES } else { bytes })
+        if let Some(rest) = page.rest {
+            self.rest = rest;
+        } else {
+            self.count = Some(self.seen as u64);
+            match &mut self.sorter {
+                Some(sorter) => sorter.is_complete = true,
+                None => self.is_done = true,
+            }
+        }
+
+        // Even an empty page may have read many keys that don't exist at this revision.
+        Ok(bytes.max(STEP_BYTES / 4))
     }
 
     /// Returns how the pass reads its next page.
@@ -220,11 +219,9 @@ impl Listing {
         let request = &self.request;
         let is_by_key = self.sorter.is_none();
 
-        let mut items_max = STEP_BYTES / ENTRY_BYTES;
-        if is_by_key && !self.more && !request.has_filter() {
-            // One more tells whether the limit leaves something out.
-            items_max = items_max.min(self.left.saturating_add(1));
-        }
+        // One more key-value tells whether the limit leaves something out.
+        let stops_at_limit = is_by_key && !self.more && !request.has_filter();
+        let items_max = if stops_at_limit { self.left.saturating_add(1) } else { usize::MAX };
 
         // Beyond the limit keys are only counted, and a sorted listing reads its values afterwards.
         let keys_only = if is_by_key {
@@ -234,7 +231,7 @@ impl Listing {
         };
 
         let reverse = is_by_key && request.sort_order == SortOrder::DESCEND;
-        PageOptions { items_max, bytes_max: STEP_BYTES, reverse, keys_only }
+        PageOptions { items_max, reverse, keys_only }
     }
 
     /// Takes the next entry of a complete pass, or begins another pass. Returns the bytes that it
@@ -252,10 +249,9 @@ impl Listing {
 
         // The sorter has kept only the key, so the key-value is read again.
         let keys_only = self.request.keys_only;
-        let options =
-            PageOptions { items_max: 1, bytes_max: STEP_BYTES, reverse: false, keys_only };
-        let page = self.source.page(&mut KeyRange::key(key), options)?;
-        let key_value = page.and_then(|mut page| page.pop()).expect("a snapshot never changes");
+        let options = PageOptions { items_max: 1, reverse: false, keys_only };
+        let mut page = self.source.page(&KeyRange::key(key), options)?;
+        let key_value = convert::key_value(page.items.pop().expect("a snapshot never changes"));
 
         let bytes = memory(&key_value);
         self.select(key_value, found);

@@ -18,13 +18,7 @@ use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt, stream};
 use prost::Message;
 use sha2::{Digest, Sha256};
-use std::ops::Bound;
 use std::sync::Arc;
-
-/// The most key-values that a hash reads at once.
-const PAGE_ITEMS: usize = 1_000;
-/// The most bytes of them.
-const PAGE_BYTES: usize = 1 << 20;
 
 /// Returns the status of this server.
 pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<StatusResponse, Status> {
@@ -100,7 +94,7 @@ pub(crate) async fn hash_kv(
         None => call.local_snapshot().await?,
     };
     let revision = snapshot.revision();
-    let hash = call.cluster.scan(move || hash_of(&snapshot)).await?;
+    let hash = hash_of(&call, snapshot).await?;
 
     Ok(HashKvResponse {
         header: local_header(&call).await,
@@ -110,24 +104,21 @@ pub(crate) async fn hash_kv(
     })
 }
 
-/// Returns the first four bytes of the SHA-256 of all key-values. Blocks on the disk.
-fn hash_of(snapshot: &LocalSnapshot) -> Result<u32, Error> {
-    let options = PageOptions {
-        items_max: PAGE_ITEMS,
-        bytes_max: PAGE_BYTES,
-        reverse: false,
-        keys_only: false,
-    };
+/// Returns the first four bytes of the SHA-256 of all key-values.
+async fn hash_of(call: &Call, snapshot: LocalSnapshot) -> Result<u32, Error> {
     let mut digest = Sha256::new();
-    let mut rest = KeyRange::all();
+    let mut rest = Some(KeyRange::all());
 
-    loop {
-        let page = snapshot.page(&rest, options)?;
-        let Some(last) = page.last() else { break };
-        rest.start = Bound::Excluded(last.key.clone());
-        for key_value in page {
-            digest.update(convert::key_value(key_value).encode_length_delimited_to_vec());
-        }
+    while let Some(range) = rest {
+        let snapshot = snapshot.clone();
+        let hash_page = move || {
+            let page = snapshot.page(&range, PageOptions::default())?;
+            for key_value in page.items {
+                digest.update(convert::key_value(key_value).encode_length_delimited_to_vec());
+            }
+            Ok::<_, Error>((digest, page.rest))
+        };
+        (digest, rest) = call.cluster.continue_scan(hash_page).await?;
     }
 
     let digest: [u8; 32] = digest.finalize().into();

@@ -99,7 +99,7 @@ impl Download {
         let mut kvs = Vec::new();
         while kvs.is_empty() && !listing.is_done {
             let step = move || listing.step().map(|found| (listing, found));
-            (listing, kvs) = self.call.continue_scan(step).await?;
+            (listing, kvs) = self.call.cluster.continue_scan(step).await?;
         }
         Ok((listing, kvs))
     }

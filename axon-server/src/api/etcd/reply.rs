@@ -229,7 +229,7 @@ impl Reply {
     async fn fill(mut self, call: &Call, mut chunk: Vec<u8>) -> Result<(Self, Vec<u8>), Error> {
         while chunk.len() < CHUNK_BYTES && !self.parts.is_empty() {
             let step = move || self.take_step(&mut chunk).map(|()| (self, chunk));
-            (self, chunk) = call.continue_scan(step).await?;
+            (self, chunk) = call.cluster.continue_scan(step).await?;
         }
         Ok((self, chunk))
     }
@@ -389,7 +389,7 @@ impl<'a> Lister<'a> {
     ) -> Result<(Listing, T), Error> {
         let step = move || listing.step().map(|found| (listing, consume(found)));
         if self.has_begun {
-            return self.call.continue_scan(step).await;
+            return self.call.cluster.continue_scan(step).await;
         }
 
         self.has_begun = true;

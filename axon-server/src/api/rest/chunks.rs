@@ -18,14 +18,13 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use std::ops::Bound;
 use std::sync::Arc;
 
 /// The target size of a chunk: large enough to outweigh the switch to a blocking thread, small
 /// enough for ten slow clients.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Key-values read from the store at once.
-const PAGE_ITEMS_MAX: usize = 1000;
+/// The most pages for one chunk. At an old revision, most keys of a page may not exist.
+const CHUNK_PAGES_MAX: usize = 32;
 
 /// The format of the body.
 pub(super) trait Encoder: Send + 'static {
@@ -97,27 +96,24 @@ impl<E: Encoder> Chunks<E> {
         }
 
         let options = PageOptions {
-            items_max: PAGE_ITEMS_MAX,
-            bytes_max: CHUNK_BYTES,
             reverse: self.order == Order::Descending,
             keys_only: self.encoder.keys_only(),
+            ..PageOptions::default()
         };
-        while chunk.len() < CHUNK_BYTES {
+        for _ in 0..CHUNK_PAGES_MAX {
             let page = self.snapshot.page(&self.rest, options)?;
-            let Some(last) = page.last() else {
+            for key_value in &page.items {
+                self.encoder.append(key_value, chunk);
+            }
+
+            let Some(rest) = page.rest else {
                 self.encoder.end(chunk);
                 self.is_finished = true;
                 break;
             };
-
-            let after_last = Bound::Excluded(last.key.clone());
-            match self.order {
-                Order::Ascending => self.rest.start = after_last,
-                Order::Descending => self.rest.end = after_last,
-            }
-
-            for key_value in &page {
-                self.encoder.append(key_value, chunk);
+            self.rest = rest;
+            if chunk.len() >= CHUNK_BYTES {
+                break;
             }
         }
         Ok(())
@@ -154,7 +150,7 @@ impl<E: Encoder> Download<E> {
             return Ok(Some((Frame::trailers(trailers), self)));
         }
 
-        let (chunk, chunks) = self.call.continue_scan(move || chunks.next()).await?;
+        let (chunk, chunks) = self.call.cluster.continue_scan(move || chunks.next()).await?;
         self.chunks = Some(chunks);
         Ok(Some((Frame::data(Bytes::from(chunk)), self)))
     }
