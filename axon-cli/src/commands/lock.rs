@@ -9,7 +9,7 @@ use crate::failure::{Exit, Failure, Result};
 use crate::interrupt::{self, Signals};
 use crate::terminal;
 use crate::values::{self, Raw};
-use axon_core::{Error, Lease, Revision};
+use axon_core::{Error, Lease, LockGuard, Revision};
 use clap::Args;
 use rustix::process::{Pid, Signal, getpgid, kill_process, kill_process_group};
 use std::collections::HashSet;
@@ -81,7 +81,7 @@ impl Elect {
         let Self { name, value, job } = self;
         let acquire = async |lease: &Lease, wait| {
             let election = axon.store.election(&name).lease(lease);
-            election.campaign_within(value.0.clone(), wait).await
+            election.campaign_within(value.0.clone(), wait).await.map(LockGuard::from)
         };
         job.run(axon, acquire).await
     }
@@ -103,10 +103,10 @@ struct Job {
 
 impl Job {
     /// Takes a lease, waits for `acquire` with it, runs the job, and revokes the lease.
-    async fn run<T: Held>(
+    async fn run(
         self,
         axon: &Axon,
-        acquire: impl AsyncFnOnce(&Lease, Duration) -> Result<T, Error>,
+        acquire: impl AsyncFnOnce(&Lease, Duration) -> Result<LockGuard, Error>,
     ) -> Result {
         // An unknown outcome leaves at most a lease behind, which ends by itself.
         interrupt::set_state("the command was not run");
@@ -141,7 +141,7 @@ impl Job {
     }
 
     /// Runs the job to its end, forwards signals to it, and ends it if the lock is in danger.
-    async fn supervise(&self, lease: &Lease, held: &impl Held, signals: &mut Signals) -> Result {
+    async fn supervise(&self, lease: &Lease, held: &LockGuard, signals: &mut Signals) -> Result {
         // All processes of the job inherit this variable, by which `signal_job` finds them.
         let marker = format!("AXON_LEASE_{}", lease.id());
         let kill_at = || uptime() + lease.remaining().saturating_sub(self.ttl / KILL_DIVISOR);
@@ -227,35 +227,6 @@ pub fn exit_like(status: ExitStatus) -> Result {
     match code {
         Some(0) => Ok(()),
         code => Err(Exit::Child(code.unwrap_or(1) as u8).because("")),
-    }
-}
-
-/// A lock or a leadership.
-trait Held {
-    /// Returns the fencing token.
-    fn token(&self) -> Revision;
-
-    /// Waits until it is no longer held.
-    async fn lost(&self);
-}
-
-impl Held for axon_core::LockGuard {
-    fn token(&self) -> Revision {
-        self.token()
-    }
-
-    async fn lost(&self) {
-        self.lost().await;
-    }
-}
-
-impl Held for axon_core::Leadership {
-    fn token(&self) -> Revision {
-        self.token()
-    }
-
-    async fn lost(&self) {
-        self.lost().await;
     }
 }
 

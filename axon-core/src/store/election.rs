@@ -1,13 +1,14 @@
 //! Elections: one of several processes leads. An election is a lock with a value (`queue.rs`).
 
-use super::queue::{self, Place, PlaceEdit, QueueHead, QueueRequest};
-use super::{Lease, Store, Transaction, TxnRequest, Watcher};
+use super::queue::{self, PlaceEdit, QueueHead, QueueRequest};
+use super::{Lease, LockGuard, Store, Watcher};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
 use crate::watch::{WatchChange, WatchEvent};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use std::ops::Deref;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -80,7 +81,7 @@ impl Election {
     /// [`Error::EmptyKey`], [`Rejection::TooLarge`](crate::Rejection::TooLarge); and as
     /// [`Store::put`].
     pub async fn campaign(&self, value: impl Into<Bytes>) -> Result<Leadership, Error> {
-        self.request.clone().acquire(value.into(), None).await.map(Leadership)
+        self.request.clone().acquire(value.into(), None).await.map(LockGuard).map(Leadership)
     }
 
     /// Campaigns like [`campaign`](Self::campaign), but waits at most for `wait`.
@@ -94,7 +95,7 @@ impl Election {
         value: impl Into<Bytes>,
         wait: Duration,
     ) -> Result<Leadership, Error> {
-        self.request.clone().acquire(value.into(), Some(wait)).await.map(Leadership)
+        self.request.clone().acquire(value.into(), Some(wait)).await.map(LockGuard).map(Leadership)
     }
 
     /// Returns the leader: a key with its `value`, its token (`create_revision`) and its `lease`.
@@ -141,9 +142,7 @@ impl Election {
     /// # Errors
     /// [`Error::NotHeld`]; and as [`Store::put`].
     pub async fn withdraw(&self, token: Revision) -> Result<(), Error> {
-        queue::edit_place(&self.request.store, &self.request.name, token, PlaceEdit::Remove)
-            .await?;
-        Ok(())
+        self.request.store.unlock(&self.request.name, token).await
     }
 
     /// Returns the leader, then each change of the leader or its value. `None` means that nobody
@@ -244,47 +243,28 @@ async fn next_changes(mut watcher: Watcher) -> Result<Vec<WatchChange>, Error> {
 
 /// The leadership that this process has. Dropping it resigns in the background. If the process dies
 /// instead, the next candidate leads after the [`ttl`](Election::ttl).
+///
+/// It dereferences to a [`LockGuard`], which has the fencing token and reports the loss of the
+/// leadership.
 #[derive(Debug)]
 #[must_use = "dropping the leadership resigns"]
-pub struct Leadership(Place);
+pub struct Leadership(LockGuard);
+
+impl Deref for Leadership {
+    type Target = LockGuard;
+
+    fn deref(&self) -> &LockGuard {
+        &self.0
+    }
+}
+
+impl From<Leadership> for LockGuard {
+    fn from(leadership: Leadership) -> Self {
+        leadership.0
+    }
+}
 
 impl Leadership {
-    /// Returns the fencing token: a revision that is higher for each new leader. See
-    /// [`Store::lock`].
-    #[must_use]
-    pub fn token(&self) -> Revision {
-        self.0.token
-    }
-
-    /// Returns the key of its place in the queue.
-    #[must_use]
-    pub fn key(&self) -> &Bytes {
-        &self.0.key
-    }
-
-    /// Returns the lease of the leadership.
-    #[must_use]
-    pub fn lease(&self) -> &Lease {
-        &self.0.lease
-    }
-
-    /// Creates a transaction that is applied only while this process leads. After that, its
-    /// `or_else` is applied instead, and `succeeded` is false.
-    pub fn txn(&self) -> TxnRequest {
-        self.0.txn()
-    }
-
-    /// Lets `transaction` commit only while this process leads.
-    ///
-    /// Cancel safe.
-    ///
-    /// # Errors
-    /// [`Error::NotHeld`] once the leadership is lost: return it from the transaction. Otherwise as
-    /// [`Transaction::get`].
-    pub async fn fence(&self, transaction: &Transaction) -> Result<(), Error> {
-        self.0.fence(transaction).await
-    }
-
     /// Changes the value that observers get.
     ///
     /// Not cancel safe: if the future is dropped, the value may still change.
@@ -293,14 +273,8 @@ impl Leadership {
     /// [`Rejection::LeaseNotFound`](crate::Rejection::LeaseNotFound) if this process does not lead
     /// any more; and as [`Store::put`].
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<Revision, Error> {
-        self.0.set_value(value.into()).await
-    }
-
-    /// Waits until the leadership is lost.
-    ///
-    /// Cancel safe.
-    pub async fn lost(&self) {
-        self.0.lost().await;
+        let LockGuard(place) = &self.0;
+        place.set_value(value.into()).await
     }
 
     /// Resigns, and returns once the next candidate can lead.

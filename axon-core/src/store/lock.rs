@@ -152,7 +152,7 @@ impl IntoFuture for LockRequest {
 /// lock is released after its [`ttl`](LockRequest::ttl).
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the lock"]
-pub struct LockGuard(Place);
+pub struct LockGuard(pub(super) Place);
 
 impl LockGuard {
     /// Returns the fencing token: a revision that is higher for each new holder of this lock.

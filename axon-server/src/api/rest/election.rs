@@ -1,7 +1,7 @@
 //! Elections: campaign, proclaim, resign, and read or observe the leader.
 
 use super::conditions;
-use super::lock::{hand_over, queue_name, token};
+use super::lock::{hand_over, queue_name, release, token};
 use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::Params;
 use super::watch::{KEEP_ALIVE, KEEP_ALIVE_COMMENT};
@@ -110,9 +110,7 @@ pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
 
     let election = store.election(name).ttl(times.ttl);
     let leadership = call.wait_in_queue(election.campaign_within(value, times.wait)).await?;
-    let response = hand_over(&call, leadership.token(), leadership.lease().id()).await?;
-    let _ = leadership.detach();
-    Ok(response)
+    hand_over(&call, leadership.into()).await
 }
 
 /// Changes the value of the leader, or of another candidate.
@@ -149,12 +147,7 @@ pub(crate) async fn proclaim(call: Arc<Call>, request: Request) -> Answer {
     responses((status = 200, description = "The candidate has left the election.", body = wire::Success), ResignProblems),
 )]
 pub(crate) async fn resign(call: Arc<Call>, request: Request) -> Answer {
-    let name = queue_name(&call, &request)?;
-    let token = token(&request)?;
-    call.authorize(&[Permission::write_queue(&name)]).await?;
-
-    call.store.election(name).withdraw(token).await?;
-    Ok(json(&wire::Success::PLAIN))
+    release(call, request).await
 }
 
 /// Receives a body with a value, and parses it.

@@ -12,7 +12,7 @@ use crate::wire::key;
 use crate::wire::lease;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::Permission;
-use axon_core::{LeaseId, Revision};
+use axon_core::{LockGuard, Revision};
 use std::sync::Arc;
 
 problems! {
@@ -64,15 +64,16 @@ pub(crate) async fn acquire(call: Arc<Call>, request: Request) -> Answer {
     let times = receive_json(&call, request, BODY_BYTES_MAX, lease::LockRequest::parse).await?;
 
     let guard = call.wait_in_queue(store.lock_within(name, times.wait).ttl(times.ttl)).await?;
-    let response = hand_over(&call, guard.token(), guard.lease().id()).await?;
-    let _ = guard.detach();
-    Ok(response)
+    hand_over(&call, guard).await
 }
 
-/// Responds with the place that the client has acquired.
-pub(super) async fn hand_over(call: &Call, token: Revision, lease: LeaseId) -> Answer {
+/// Hands a lock over to the client that has acquired it.
+pub(super) async fn hand_over(call: &Call, guard: LockGuard) -> Answer {
     // From here on the client keeps the lease alive, so it starts with the full time to live.
-    call.store.leases().keep_alive(lease).await?;
+    call.store.leases().keep_alive(guard.lease().id()).await?;
+
+    let token = guard.token();
+    let lease = guard.detach();
     Ok(json(&lease::Acquired { token, lease: lease.to_string() }))
 }
 
