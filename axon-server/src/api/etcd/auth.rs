@@ -11,7 +11,7 @@ use super::messages::{
     RevokePermissionRequest, RevokeRoleRequest, RoleAddRequest, RoleRequest, RoleResponse,
     RolesResponse, UserAddRequest, UserRequest, UsersResponse,
 };
-use super::status::{Code, Status};
+use super::status::{Status, failed_precondition, invalid_argument};
 use crate::service::Call;
 use crate::wire::problem;
 use axon_core::access::Permission::{self, Admin, Monitor, Operator, Read, Write};
@@ -265,12 +265,4 @@ async fn edit(call: &Call, edit: Edit, object: &str) -> Done {
     call.set_audit_object(object);
     call.edit_access(edit).await?;
     Ok(HeaderResponse { header: latest_header(call).await })
-}
-
-fn failed_precondition(text: &str) -> Status {
-    Status::new(Code::FailedPrecondition, format!("etcdserver: {text}"))
-}
-
-fn invalid_argument(text: &str) -> Status {
-    Status::new(Code::InvalidArgument, format!("etcdserver: {text}"))
 }

@@ -132,27 +132,35 @@ impl Display for Status {
     }
 }
 
+pub(super) fn failed_precondition(text: &str) -> Status {
+    Status::new(Code::FailedPrecondition, format!("etcdserver: {text}"))
+}
+
+pub(super) fn invalid_argument(text: &str) -> Status {
+    Status::new(Code::InvalidArgument, format!("etcdserver: {text}"))
+}
+
 impl From<Rejection> for Status {
     fn from(rejection: Rejection) -> Self {
-        let status = |code, text: &str| Self::new(code, format!("etcdserver: {text}"));
-        let invalid = |text| status(Code::InvalidArgument, text);
-        let failed = |text| status(Code::FailedPrecondition, text);
-
         match rejection {
             Rejection::TooLarge { .. } => Self::TOO_LARGE,
             Rejection::TooMany { .. } => Self::TOO_MANY_OPERATIONS,
             Rejection::QuotaExceeded { .. } => Self::NO_SPACE,
             Rejection::KeyNotFound => Self::KEY_NOT_FOUND,
             Rejection::LeaseNotFound { .. } => Self::LEASE_NOT_FOUND,
-            Rejection::DuplicateKey { .. } => invalid("duplicate key given in txn request"),
-            Rejection::NoAdminLeft => invalid("invalid auth management"),
-            Rejection::LeaseExists { .. } => failed("lease already exists"),
-            Rejection::UserNotFound => failed("user name not found"),
-            Rejection::RoleNotFound => failed("role name not found"),
-            Rejection::UserExists => failed("user name already exists"),
-            Rejection::RoleExists => failed("role name already exists"),
-            Rejection::RoleNotGranted => failed("role is not granted to the user"),
-            Rejection::PermissionNotGranted => failed("permission is not granted to the role"),
+            Rejection::DuplicateKey { .. } => {
+                invalid_argument("duplicate key given in txn request")
+            }
+            Rejection::NoAdminLeft => invalid_argument("invalid auth management"),
+            Rejection::LeaseExists { .. } => failed_precondition("lease already exists"),
+            Rejection::UserNotFound => failed_precondition("user name not found"),
+            Rejection::RoleNotFound => failed_precondition("role name not found"),
+            Rejection::UserExists => failed_precondition("user name already exists"),
+            Rejection::RoleExists => failed_precondition("role name already exists"),
+            Rejection::RoleNotGranted => failed_precondition("role is not granted to the user"),
+            Rejection::PermissionNotGranted => {
+                failed_precondition("permission is not granted to the role")
+            }
             // etcd has no such error, so the kind decides.
             _ => {
                 let code = match rejection.kind() {
@@ -162,7 +170,7 @@ impl From<Rejection> for Status {
                     ErrorKind::Conflict => Code::FailedPrecondition,
                     _ => Code::InvalidArgument,
                 };
-                status(code, &rejection.to_string())
+                Self::new(code, format!("etcdserver: {rejection}"))
             }
         }
     }
