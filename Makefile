@@ -29,7 +29,7 @@ SUBMAKE    = $(MAKE) --no-print-directory $(MFLAGS)
 
 # These tests check their latencies only when they run alone.
 LATENCY_TESTS := restart_under_load decommissioned_under_load without_quorum_fails_until \
-	a_stopping_leader_transfers waits_for_no_other_turn do_not_block_their_client
+	a_stopping_leader_transfers waits_for_no_other_lock do_not_block_their_client
 
 # For what cannot run on this machine. That is an error where CI is set.
 SKIP := { echo 'Tests that need root or a missing program are skipped.' >&2; [ -z "$${CI-}" ]; }

@@ -9,7 +9,7 @@
 //! Then open <http://127.0.0.1:8000/axon>, and sign in with that token. Ctrl-C stops the service.
 
 use axon_core::{Cluster, Store};
-use axon_server::{Options, Token};
+use axon_server::{BearerToken, Options};
 use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -34,7 +34,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let directory = arguments.next().ok_or(usage)?;
     let address = arguments.next().ok_or(usage)?;
 
-    let token = std::env::var("AXON_TOKEN").ok().and_then(|text| Token::new(&text));
+    let token = std::env::var("AXON_TOKEN").ok().and_then(|text| BearerToken::new(&text));
     let token = token.ok_or("set AXON_TOKEN to at least 16 random characters")?;
 
     let replica = Cluster::open(directory).await?;

@@ -283,7 +283,7 @@ async fn change_a_key(store: &Store) -> Result<(), Error> {
     };
     store.transact(write_both).await?;
 
-    store.delete_range_in_steps(new.range(..)).await?;
+    store.delete_range_in_batches(new.range(..)).await?;
     let mut orders = old.range(..).stream().await?;
     while let Some(entry) = orders.next().await {
         let id = entry?.key;
@@ -296,7 +296,7 @@ async fn change_a_key(store: &Store) -> Result<(), Error> {
         store.transact(copy).await?;
     }
 
-    store.delete_range_in_steps(old.range(..)).await?;
+    store.delete_range_in_batches(old.range(..)).await?;
     assert!(new.range(..).page().await?.items.iter().map(|entry| entry.key).eq([1, 2]));
     Ok(())
 }

@@ -1,10 +1,10 @@
 //! Decides which cluster is meant, and sends requests to it.
 //!
-//! A *context* has the addresses and the credentials of a cluster. It may be stored under a name
+//! As in `kubectl`, addresses and credentials may come from a named context
 //! ([`Contexts`]).
 
-use crate::context::{Context, Contexts};
-use crate::failure::{Exit, Failure, Result, malformed};
+use crate::context::{ClusterContext, Contexts};
+use crate::failure::{Failure, FailureCode, Result, malformed};
 use crate::values::{self, quoted};
 use crate::{interrupt, terminal};
 use axon_core::client::{Client, Connect};
@@ -27,7 +27,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Args)]
 #[allow(clippy::doc_markdown, rustdoc::bare_urls, reason = "help is plain text")]
 #[command(next_help_heading = "Options of all commands", about = None, long_about = None)]
-pub struct Options {
+pub struct GlobalArgs {
     /// Addresses of nodes: HOST:PORT, http://HOST:PORT or https://HOST:PORT. Env: AXON_ENDPOINTS
     #[arg(short, long, global = true, value_name = "ADDRESS,...", value_delimiter = ',')]
     pub endpoints: Vec<String>,
@@ -60,27 +60,27 @@ pub struct Options {
 /// The option of commands that only read.
 #[derive(Args)]
 #[command(about = None, long_about = None)]
-pub struct Consistency {
+pub struct ConsistencyArgs {
     /// Read from one node, also without a quorum. It may lack the newest writes
     #[arg(long)]
     local: bool,
 }
 
 /// The cluster that a command is meant for.
-pub struct Target {
+pub struct TargetCluster {
     /// The name of the stored context that is in use, if any.
     pub name: Option<String>,
-    pub context: Context,
+    pub context: ClusterContext,
 }
 
-impl Options {
+impl GlobalArgs {
     /// Returns a variable of the environment, unless a flag has chosen a context.
     fn variable(&self, name: &str) -> Option<String> {
         std::env::var(name).ok().filter(|value| !value.is_empty() && self.context.is_none())
     }
 
     /// Returns the cluster that the flags, the environment and the stored contexts select.
-    pub fn resolve(&self) -> Result<Target> {
+    pub fn resolve(&self) -> Result<TargetCluster> {
         // The file is needed even with explicit endpoints, which may belong to a context.
         let mut all = Contexts::load()?;
         let name = self.context.clone().or(self.variable("AXON_CONTEXT")).or(all.current.take());
@@ -88,15 +88,18 @@ impl Options {
 
         if let Some(name) = name {
             let stored =
-                all.get(&name).map_err(|absent| Failure { exit: Exit::Usage, ..absent })?;
+                all.get(&name).map_err(|absent| Failure { exit: FailureCode::Usage, ..absent })?;
             if let Some(context) = self.adapt(stored, endpoints.as_deref()) {
-                return Ok(Target { name: Some(name), context: self.with_credentials(context)? });
+                return Ok(TargetCluster {
+                    name: Some(name),
+                    context: self.with_credentials(context)?,
+                });
             }
         }
 
         let endpoints = endpoints.unwrap_or_else(|| vec![ENDPOINT_DEFAULT.into()]);
-        let context = Context { endpoints, ..Context::default() };
-        Ok(Target { name: None, context: self.with_credentials(context)? })
+        let context = ClusterContext { endpoints, ..ClusterContext::default() };
+        Ok(TargetCluster { name: None, context: self.with_credentials(context)? })
     }
 
     /// Returns the addresses of `--endpoints`, or else those of `AXON_ENDPOINTS`.
@@ -111,7 +114,7 @@ impl Options {
     /// Returns the `stored` context with the `given` endpoints, or `None` if it does not apply.
     ///
     /// Its credentials go to other addresses than its own only if `--context` names it.
-    fn adapt(&self, stored: &Context, given: Option<&[String]>) -> Option<Context> {
+    fn adapt(&self, stored: &ClusterContext, given: Option<&[String]>) -> Option<ClusterContext> {
         let Some(given) = given else { return Some(stored.clone()) };
 
         let endpoints = if self.context.is_some() {
@@ -123,7 +126,7 @@ impl Options {
     }
 
     /// Replaces the credentials of `context` by those of the flags and the environment.
-    pub fn with_credentials(&self, mut context: Context) -> Result<Context> {
+    pub fn with_credentials(&self, mut context: ClusterContext) -> Result<ClusterContext> {
         if let Some(path) = self.ca.clone().or(self.variable("AXON_CA").map(Into::into)) {
             context.ca = Some(String::from_utf8_lossy(&terminal::read(&path)?).into());
         }
@@ -137,10 +140,10 @@ impl Options {
     }
 
     /// Prepares a connection to the cluster of `context`.
-    pub fn request(&self, context: &Context) -> Result<Connect> {
+    pub fn request(&self, context: &ClusterContext) -> Result<Connect> {
         let mut request = Store::connect(context.addresses()).timeout(self.timeout);
         if let Some(id) = &context.cluster_id {
-            let invalid = |_| Exit::Failed.because("the context has an invalid cluster id");
+            let invalid = |_| FailureCode::Failed.because("the context has an invalid cluster id");
             request = request.cluster_id(id.parse().map_err(invalid)?);
         }
 
@@ -164,7 +167,7 @@ impl Options {
     }
 
     /// Connects for a command that only reads: with `--local`, to the first node that answers.
-    pub async fn connect_to_read(&self, consistency: &Consistency) -> Result<Axon> {
+    pub async fn connect_to_read(&self, consistency: &ConsistencyArgs) -> Result<Axon> {
         if !consistency.local {
             return self.connect().await;
         }
@@ -185,8 +188,8 @@ impl Options {
     }
 
     /// Connects to `target`, and lets its stored context learn the current members.
-    async fn reach(&self, target: &Target) -> Result<Client> {
-        let Target { name, context } = target;
+    async fn reach(&self, target: &TargetCluster) -> Result<Client> {
+        let TargetCluster { name, context } = target;
         let client = self.request(context)?.client().await?;
 
         // With a known cluster id, the client itself rejects the nodes of another cluster.
@@ -201,7 +204,7 @@ impl Options {
         Ok(client)
     }
 
-    fn axon(&self, target: &Target, client: Client) -> Axon {
+    fn axon(&self, target: &TargetCluster, client: Client) -> Axon {
         let label = match &target.name {
             Some(name) => format!("context {name} ({})", client.endpoint()),
             None => client.endpoint(),
@@ -219,7 +222,7 @@ impl Options {
 
     /// Fails if an endpoint of `context` is of another cluster than `cluster_id`. Otherwise the
     /// first address that answers would decide which cluster is changed.
-    async fn check_same_cluster(&self, context: &Context, cluster_id: ClusterId) -> Result {
+    async fn check_same_cluster(&self, context: &ClusterContext, cluster_id: ClusterId) -> Result {
         let mut attempts = Vec::new();
         for endpoint in &context.endpoints {
             let single = context.with_only(vec![endpoint.clone()]);

@@ -1,6 +1,6 @@
 //! The file of contexts: named clusters with their credentials.
 
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::terminal::NewFile;
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ use std::{fs, io};
 
 /// How to reach a cluster.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub struct Context {
+pub struct ClusterContext {
     /// The addresses that the user has given. They stay, because one may be a load balancer.
     pub endpoints: Vec<String>,
     /// The URLs of the other members, as the cluster has last reported them.
@@ -26,7 +26,7 @@ pub struct Context {
     pub token: Option<String>,
 }
 
-impl Context {
+impl ClusterContext {
     /// Returns the given addresses, and then those of the other members.
     pub fn addresses(&self) -> impl Iterator<Item = &String> {
         self.endpoints.iter().chain(&self.members)
@@ -75,7 +75,7 @@ fn without_scheme(address: &str) -> &str {
 #[derive(Default, Serialize, Deserialize)]
 pub struct Contexts {
     pub current: Option<String>,
-    pub contexts: BTreeMap<String, Context>,
+    pub contexts: BTreeMap<String, ClusterContext>,
 }
 
 /// Returns where the file is; `None` if the user has no home directory.
@@ -115,8 +115,9 @@ impl Contexts {
 
     /// Applies `change` to the file, unless it fails. Other updates wait meanwhile.
     pub fn update(change: impl FnOnce(&mut Self) -> Result) -> Result {
-        let path = path()
-            .ok_or_else(|| Exit::Failed.because("no home directory: set AXON_CONTEXTS_FILE"))?;
+        let path = path().ok_or_else(|| {
+            FailureCode::Failed.because("no home directory: set AXON_CONTEXTS_FILE")
+        })?;
 
         // If the file is a link, replace its target.
         let path = path.canonicalize().unwrap_or(path);
@@ -132,7 +133,7 @@ impl Contexts {
 
     /// Stores the `members` that the cluster has reported to a command that has `used` the context
     /// `name`. Does nothing if flags have replaced its addresses or its CA.
-    pub fn learn(name: &str, used: &Context, members: &[String]) -> Result {
+    pub fn learn(name: &str, used: &ClusterContext, members: &[String]) -> Result {
         let apply = |all: &mut Self| {
             let Some(stored) = all.contexts.get_mut(name) else { return false };
             stored.trusts_the_same(used) && stored.set_members(members.to_vec())
@@ -154,9 +155,11 @@ impl Contexts {
         })
     }
 
-    pub fn get(&mut self, name: &str) -> Result<&mut Context> {
+    pub fn get(&mut self, name: &str) -> Result<&mut ClusterContext> {
         let absent = || {
-            Exit::Absent.because(format!("no context {name}")).hint("`axon context ls` lists them")
+            FailureCode::Absent
+                .because(format!("no context {name}"))
+                .hint("`axon context ls` lists them")
         };
         self.contexts.get_mut(name).ok_or_else(absent)
     }

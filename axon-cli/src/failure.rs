@@ -8,7 +8,7 @@ pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
 /// The exit code of a command that has not run to its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Exit {
+pub enum FailureCode {
     /// Any failure without a code of its own.
     Failed,
     /// The command line is invalid.
@@ -31,7 +31,7 @@ pub enum Exit {
     Child(u8),
 }
 
-impl Exit {
+impl FailureCode {
     pub fn code(self) -> u8 {
         match self {
             Self::ClosedPipe => 0,
@@ -55,7 +55,7 @@ impl Exit {
 /// Why a command has not run to its end.
 #[derive(Debug, Clone)]
 pub struct Failure {
-    pub exit: Exit,
+    pub exit: FailureCode,
     /// Empty if there is nothing to say.
     pub message: String,
     /// The next step.
@@ -69,47 +69,49 @@ impl Failure {
 
     /// Reports whether the cause is a cluster that is unavailable now.
     pub const fn is_transient(&self) -> bool {
-        matches!(self.exit, Exit::NotApplied | Exit::Unknown)
+        matches!(self.exit, FailureCode::NotApplied | FailureCode::Unknown)
     }
 
     /// Reports an unknown outcome as "not applied", for a write whose effect does not matter.
     pub fn not_applied(mut self) -> Self {
-        if self.exit == Exit::Unknown {
-            self.exit = Exit::NotApplied;
+        if self.exit == FailureCode::Unknown {
+            self.exit = FailureCode::NotApplied;
         }
         self
     }
 
     /// Returns a function that turns an I/O error into a failure that names `path`.
     pub fn of_file(path: &Path) -> impl Fn(io::Error) -> Self {
-        move |error| Exit::Failed.because(format!("{}: {error}", path.display()))
+        move |error| FailureCode::Failed.because(format!("{}: {error}", path.display()))
     }
 }
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::BrokenPipe => Exit::ClosedPipe.because(""),
-            _ => Exit::Failed.because(error.to_string()),
+            io::ErrorKind::BrokenPipe => FailureCode::ClosedPipe.because(""),
+            _ => FailureCode::Failed.because(error.to_string()),
         }
     }
 }
 
 /// Returns the failure for a response that cannot be decoded.
 pub fn malformed(reason: impl std::fmt::Display) -> Failure {
-    Exit::Failed.because(format!("malformed response: {reason}"))
+    FailureCode::Failed.because(format!("malformed response: {reason}"))
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let exit = match (&error, error.kind()) {
-            _ if error.outcome() == ErrorOutcome::Unknown => Exit::Unknown,
-            (Error::Config(_) | Error::EmptyKey | Error::InvalidTtl, _) => Exit::Usage,
-            (Error::OtherCluster { .. }, _) | (_, ErrorKind::Unavailable) => Exit::NotApplied,
-            (_, ErrorKind::NotFound) => Exit::Absent,
-            (_, ErrorKind::Conflict) => Exit::Condition,
-            (_, ErrorKind::Denied) => Exit::Denied,
-            _ => Exit::Failed,
+            _ if error.outcome() == ErrorOutcome::Unknown => FailureCode::Unknown,
+            (Error::Config(_) | Error::EmptyKey | Error::InvalidTtl, _) => FailureCode::Usage,
+            (Error::OtherCluster { .. }, _) | (_, ErrorKind::Unavailable) => {
+                FailureCode::NotApplied
+            }
+            (_, ErrorKind::NotFound) => FailureCode::Absent,
+            (_, ErrorKind::Conflict) => FailureCode::Condition,
+            (_, ErrorKind::Denied) => FailureCode::Denied,
+            _ => FailureCode::Failed,
         };
         Self { exit, message: error.to_string(), hint: hint(&error).map(Into::into) }
     }

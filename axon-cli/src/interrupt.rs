@@ -3,7 +3,7 @@
 //! A command keeps that statement up to date with [`set_state`]. It is printed after an error or a
 //! signal.
 
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::values::escaped_except;
 use console::{StyledObject, style};
 use rustix::termios::{OptionalActions, Termios, tcsetattr};
@@ -48,7 +48,7 @@ pub async fn writing<T, E: Into<Failure>>(
     *lock(&PENDING) = Some(advice.into());
     let result = write.await.map_err(Into::into);
 
-    let is_unknown = result.as_ref().is_err_and(|failure| failure.exit == Exit::Unknown);
+    let is_unknown = result.as_ref().is_err_and(|failure| failure.exit == FailureCode::Unknown);
     if !is_unknown {
         *lock(&PENDING) = None;
     }
@@ -60,7 +60,7 @@ pub fn report(failure: &Failure) -> u8 {
     let state = lock(&STATE);
     let pending = lock(&PENDING);
 
-    if failure.exit != Exit::ClosedPipe {
+    if failure.exit != FailureCode::ClosedPipe {
         print_labeled(style("error").red(), &failure.message);
         print_labeled(style("note").yellow(), pending.as_deref().unwrap_or_default());
         print_labeled(style("note").yellow(), &state);
@@ -68,7 +68,7 @@ pub fn report(failure: &Failure) -> u8 {
     }
 
     // Whatever has ended the command, a write without a result makes its outcome unknown.
-    if pending.is_some() { Exit::Unknown.code() } else { failure.exit.code() }
+    if pending.is_some() { FailureCode::Unknown.code() } else { failure.exit.code() }
 }
 
 /// Prints a line to standard error, unless `text` is empty.
@@ -142,7 +142,7 @@ pub fn listen() -> Result<impl Future<Output = ()>> {
         if let Some(settings) = &*lock(&TERMINAL) {
             let _ = tcsetattr(io::stdin(), OptionalActions::Now, settings);
         }
-        std::process::exit(report(&Exit::Interrupted.because("interrupted")).into());
+        std::process::exit(report(&FailureCode::Interrupted.because("interrupted")).into());
     });
     Ok(async { drop(interrupted.await) })
 }

@@ -24,7 +24,7 @@ mod values;
 
 use clap::FromArgMatches;
 use commands::Cli;
-use failure::{Exit, Result};
+use failure::{FailureCode, Result};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -50,7 +50,7 @@ fn run(cli: Cli) -> Result {
         let interrupted = interrupt::listen()?;
         tokio::select! {
             result = Box::pin(cli.run(help::parser)) => result,
-            () = interrupted => Err(Exit::Interrupted.because("interrupted")),
+            () = interrupted => Err(FailureCode::Interrupted.because("interrupted")),
         }
     });
 

@@ -1,7 +1,7 @@
 //! Output, tables, progress bars and prompts. Data goes to standard output, and everything else to
 //! standard error.
 
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::interrupt::{TERMINAL, lock};
 use crate::values::{controls_terminal, escaped, escaped_except};
 use console::{Alignment, measure_text_width, pad_str, style};
@@ -154,7 +154,7 @@ fn prompt(text: &str, alternative: &str) -> Result<String> {
     if !io::stdin().is_terminal() {
         let message =
             format!("cannot ask without a terminal: {}", text.trim_end_matches([':', ' ']));
-        return Err(Exit::Usage.because(message).hint(alternative));
+        return Err(FailureCode::Usage.because(message).hint(alternative));
     }
 
     flush()?;
@@ -170,7 +170,7 @@ pub fn confirm(question: &str) -> Result {
     let answer = prompt(&format!("{question} [y/N] "), "pass --yes")?;
     match answer.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(Exit::Failed.because("cancelled; nothing was changed")),
+        _ => Err(FailureCode::Failed.because("cancelled; nothing was changed")),
     }
 }
 
@@ -199,7 +199,7 @@ pub fn password(file: Option<&Path>, question: &str) -> Result<String> {
 pub fn new_password(user: &str) -> Result<String> {
     let new = password(None, &format!("New password of {user}"))?;
     if new != password(None, "Repeat the password")? {
-        return Err(Exit::Failed.because("the passwords differ; nothing was changed"));
+        return Err(FailureCode::Failed.because("the passwords differ; nothing was changed"));
     }
     Ok(new)
 }
@@ -207,7 +207,7 @@ pub fn new_password(user: &str) -> Result<String> {
 /// Reads the first line of a file.
 pub fn secret(path: &Path) -> Result<String> {
     let first = String::from_utf8_lossy(&read(path)?).lines().next().map(ToOwned::to_owned);
-    first.ok_or_else(|| Exit::Usage.because(format!("{} is empty", path.display())))
+    first.ok_or_else(|| FailureCode::Usage.because(format!("{} is empty", path.display())))
 }
 
 /// Opens a file; standard input for `-`.
@@ -223,7 +223,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     open(path)?.take(INPUT_BYTES_MAX).read_to_end(&mut bytes).map_err(Failure::of_file(path))?;
     if bytes.len() as u64 == INPUT_BYTES_MAX {
-        return Err(Exit::Failed.because(format!("{} is too large", path.display())));
+        return Err(FailureCode::Failed.because(format!("{} is too large", path.display())));
     }
     Ok(bytes)
 }
@@ -243,7 +243,7 @@ impl<'a> NewFile<'a> {
         }
         if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             let message = format!("{} is not a regular file", path.display());
-            return Err(Exit::Usage.because(message).hint("use - for standard output"));
+            return Err(FailureCode::Usage.because(message).hint("use - for standard output"));
         }
 
         let partial = temporary_beside(path)?;

@@ -3,7 +3,7 @@
 use crate::shell::Shell;
 use axon_server::net::tls::{Certificates, ClientCa, Tls, TlsVersion};
 use axon_server::{ClientAuth, Options};
-use axon_testkit::harness::etcd::Etcd;
+use axon_testkit::harness::etcd::EtcdProcess;
 use axon_testkit::server::Server;
 use std::fs;
 use std::path::Path;
@@ -45,7 +45,8 @@ async fn the_check_reports_a_target_that_admits_more_than_etcd() {
         if etcd_has_ca {
             flags.push(format!("--trusted-ca-file={files}/cert"));
         }
-        let etcd = Etcd::start_with(&flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
+        let etcd =
+            EtcdProcess::start_with(&flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
 
         let script = format!(
             "cp {files}/* .

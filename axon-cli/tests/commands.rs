@@ -248,7 +248,7 @@ async fn credentials_go_to_the_addresses_of_their_context() {
     let shell = Shell::new(server.address);
     shell.expect(SIGN_IN, 0, "").await;
     shell.expect("AXON_ENDPOINTS=127.0.0.1:9000 axon whoami", 0, "ada").await;
-    shell.expect("axon token ls | grep -c session", 0, "1\n").await;
+    shell.expect("axon token ls | grep -c login", 0, "1\n").await;
     shell
         .expect(&format!("axon get k -e localhost:{}", server.address.port()), 5, "axon login")
         .await;
@@ -258,14 +258,14 @@ async fn credentials_go_to_the_addresses_of_their_context() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_undo_of_an_interrupted_move_includes_its_last_step() {
+async fn the_undo_of_an_interrupted_move_includes_its_last_batch() {
     let server = Server::start().await;
     let (store, proxy) = (server.cluster.store(), LossyProxy::start(server.address).await.unwrap());
     let shell = Shell::new(proxy.address);
     store.txn().then((0..500).map(|key| Op::put(format!("a/{key}"), ""))).commit().await.unwrap();
     proxy.drop_containing(br#""revision":4,"results""#);
     let job = shell.start("axon mv --prefix a/ b/ -y --timeout 1m");
-    until("two steps are applied", async || store.snapshot_at(Revision(4)).await.ok()).await;
+    until("two batches are applied", async || store.snapshot_at(Revision(4)).await.ok()).await;
     job.signal(Signal::INT);
     let (code, printed) = job.end().await;
     assert_eq!(code, 7, "{printed}");

@@ -2,12 +2,12 @@
 
 use crate::help::{PASSWORD, examples, needs_etcd, pages};
 use crate::migrate_prefix::with_root;
-use crate::shell::{Job, Shell};
+use crate::shell::{Shell, ShellJob};
 use axon_core::access::Authorization;
 use axon_core::migration::{Migration, Step};
 use axon_core::{KeyRange, LeaseId, Op, Revision, Store};
 use axon_testkit::gateway::{call, encoded};
-use axon_testkit::harness::etcd::Etcd;
+use axon_testkit::harness::etcd::EtcdProcess;
 use axon_testkit::harness::http::Client;
 use axon_testkit::server::Server;
 use axon_testkit::until;
@@ -23,16 +23,20 @@ use tokio::time::interval;
 const LEASE_TTL: Duration = Duration::from_hours(1);
 
 /// An etcd, a new Axon, and a shell for both.
-struct Stores {
-    etcd: Etcd,
+struct TestStores {
+    etcd: EtcdProcess,
     axon: Server,
     shell: Shell,
 }
 
-impl Stores {
+impl TestStores {
     async fn start(etcd_flags: &[&str]) -> Self {
         let axon = Server::start().await;
-        Self { etcd: Etcd::start_with(etcd_flags).await, shell: Shell::new(axon.address), axon }
+        Self {
+            etcd: EtcdProcess::start_with(etcd_flags).await,
+            shell: Shell::new(axon.address),
+            axon,
+        }
     }
 
     fn store(&self) -> Store {
@@ -48,7 +52,7 @@ impl Stores {
     }
 
     /// Starts `copy` or `back`, and waits until it has caught up.
-    async fn follow(&self, command: &str) -> Job {
+    async fn follow(&self, command: &str) -> ShellJob {
         let job = self.shell.start(&self.line(command));
         job.until_printed(" follows ").await;
         job
@@ -104,7 +108,7 @@ pub async fn contents(address: SocketAddr) -> Value {
     all
 }
 
-async fn expect_end(job: Job, code: i32, part: &str) {
+async fn expect_end(job: ShellJob, code: i32, part: &str) {
     let (found, printed) = job.end().await;
     assert!(
         found == code && printed.contains(part),
@@ -120,7 +124,7 @@ fn puts(prefix: &str, count: usize) -> Vec<Op> {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn the_examples_move_etcd_to_axon_and_back() {
-    let stores = Stores::start(&[]).await;
+    let stores = TestStores::start(&[]).await;
     let store = stores.store();
     let help = pages("axon migrate");
     let lines = help.iter().flat_map(|(_, help)| examples(help)).filter(|line| needs_etcd(line));
@@ -141,8 +145,8 @@ async fn the_examples_move_etcd_to_axon_and_back() {
 
     stores.shell.expect(check, 0, "revision 42, 2 leases").await;
     stores.shell.expect(status, 0, "none   -").await;
-    let follower = stores.shell.start(copy_and_back);
-    follower.until_printed("Axon follows etcd").await;
+    let mirror = stores.shell.start(copy_and_back);
+    mirror.until_printed("Axon follows etcd").await;
 
     // The history is kept, and changes follow.
     assert_eq!(
@@ -162,7 +166,7 @@ async fn the_examples_move_etcd_to_axon_and_back() {
 
     stores.shell.expect(switch, 0, "switched at revision 43").await;
     stores.shell.expect(switch, 0, "Axon takes the writes already").await;
-    follower.until_printed("etcd follows Axon").await;
+    mirror.until_printed("etcd follows Axon").await;
 
     // These have more operations than one list of a transaction takes.
     let lease = store.leases().grant(Some(LeaseId(9)), LEASE_TTL).await.unwrap();
@@ -177,12 +181,12 @@ async fn the_examples_move_etcd_to_axon_and_back() {
     stores.until_equal().await;
 
     // Its successor continues.
-    follower.signal(Signal::KILL);
+    mirror.signal(Signal::KILL);
     store.delete("lock").await.unwrap();
-    let follower = stores.shell.start(back);
+    let mirror = stores.shell.start(back);
     stores.shell.expect("echo 'axon put last 1' > drain.sh; chmod +x drain.sh", 0, "").await;
     stores.shell.expect(switch_back, 0, "switched at revision 53: point the clients to etcd").await;
-    expect_end(follower, 0, "etcd takes writes now").await;
+    expect_end(mirror, 0, "etcd takes writes now").await;
     stores.until_equal().await;
     expect_only_local_reads(&stores).await;
 
@@ -194,7 +198,7 @@ async fn the_examples_move_etcd_to_axon_and_back() {
 }
 
 /// Checks that a client that has stayed with Axon gets no answer that etcd could contradict.
-async fn expect_only_local_reads(stores: &Stores) {
+async fn expect_only_local_reads(stores: &TestStores) {
     for line in ["axon get last", "axon lease keep 7 --once"] {
         stores.shell.expect(line, 6, "the cluster follows etcd").await;
     }
@@ -214,7 +218,7 @@ async fn expect_only_local_reads(stores: &Stores) {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn the_check_names_all_that_does_not_fit() {
-    let stores = Stores::start(&["--max-request-bytes=5000000", "--max-txn-ops=200"]).await;
+    let stores = TestStores::start(&["--max-request-bytes=5000000", "--max-txn-ops=200"]).await;
     stores.put(&"k".repeat(5_000), "value").await;
     stores.put("large", &"v".repeat(2_000_000)).await;
     stores.put("large", "small").await;
@@ -253,15 +257,15 @@ async fn the_check_names_all_that_does_not_fit() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn a_copy_resumes_unless_etcd_has_lost_what_it_needs() {
-    let mut stores = Stores::start(&[]).await;
+    let mut stores = TestStores::start(&[]).await;
     stores.put("first", "1").await;
     stores.put("second", "1").await;
     stores.compact(&stores.put("third", "1").await).await;
 
-    // It was interrupted before the base, and its snapshot is gone.
+    // It was interrupted before the start revision, and its snapshot is gone.
     let status = Client::to(stores.etcd.address).call("POST", "/v3/maintenance/status", "{}").await;
     let source = status.json()["header"]["cluster_id"].as_str().unwrap().parse().unwrap();
-    let migration = Migration { source, base: Revision(4) };
+    let migration = Migration { source, start_revision: Revision(4) };
     let begin = Step::Begin { migration, revision: Revision::INITIAL };
     stores.axon.cluster.migrate(Authorization::TRUSTED, begin).await.unwrap();
     stores.expect("switch --yes", 4, "not copied yet").await;
@@ -287,7 +291,7 @@ async fn a_copy_resumes_unless_etcd_has_lost_what_it_needs() {
     stores.compact(&json!(8)).await;
     stores.expect("copy", 4, "etcd has compacted revision 6").await;
 
-    let other = Etcd::start().await;
+    let other = EtcdProcess::start().await;
     stores
         .expect(&format!("copy --etcd {}", other.address), 4, "was copied from the etcd cluster")
         .await;
@@ -299,7 +303,7 @@ async fn a_copy_resumes_unless_etcd_has_lost_what_it_needs() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn a_switch_refuses_while_etcd_changes_or_differs() {
-    let stores = Stores::start(&[]).await;
+    let stores = TestStores::start(&[]).await;
     stores.expect("switch --yes", 4, "no migration has begun").await;
     stores.put("first", "1").await;
     let copy = stores.follow("copy").await;
@@ -338,7 +342,7 @@ async fn a_switch_refuses_while_etcd_changes_or_differs() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn back_keeps_leases_alive_and_waits_at_what_etcd_cannot_take() {
-    let mut stores = Stores::start(&[]).await;
+    let mut stores = TestStores::start(&[]).await;
     let store = stores.store();
     stores.put("first", "1").await;
     stores.switch().await;
@@ -383,12 +387,12 @@ async fn back_keeps_leases_alive_and_waits_at_what_etcd_cannot_take() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn an_abort_leaves_etcd_alone() {
-    let stores = Stores::start(&[]).await;
+    let stores = TestStores::start(&[]).await;
     stores.put("first", "1").await;
-    let follower = stores.follow("copy --back").await;
+    let mirror = stores.follow("copy --back").await;
 
     stores.expect("switch --stop-clients 'axon migrate abort --yes'", 4, "no migration").await;
-    expect_end(follower, 4, "the migration was aborted").await;
+    expect_end(mirror, 4, "the migration was aborted").await;
     stores.expect("back", 4, "Axon has not taken over").await;
     stores.expect("switch --yes", 4, "no migration has begun").await;
 }
@@ -396,7 +400,7 @@ async fn an_abort_leaves_etcd_alone() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn writes_on_both_sides_are_found_whatever_they_look_like() {
-    let stores = Stores::start(&[]).await;
+    let stores = TestStores::start(&[]).await;
     stores.put("a", "1").await;
     stores.put("b", "1").await;
     stores.switch().await;
@@ -420,7 +424,7 @@ async fn writes_on_both_sides_are_found_whatever_they_look_like() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn a_lease_that_is_granted_again_gets_its_new_time() {
-    let stores = Stores::start(&[]).await;
+    let stores = TestStores::start(&[]).await;
     stores.call("lease/grant", json!({"ID": 5, "TTL": 100})).await;
     let copy = stores.follow("copy").await;
 
@@ -457,7 +461,7 @@ async fn a_lease_that_is_granted_again_gets_its_new_time() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn a_member_that_hangs_costs_no_lease() {
-    let stores = Stores::start(&[]).await;
+    let stores = TestStores::start(&[]).await;
     let _copy = stores.follow("copy").await;
     stores.call("lease/grant", json!({"ID": 5, "TTL": 15})).await;
     stores.call("kv/put", json!({"key": encoded("lock"), "lease": 5})).await;
@@ -472,7 +476,7 @@ async fn a_member_that_hangs_costs_no_lease() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn leases_that_expire_during_the_switch_cost_no_other_lease() {
-    let stores = Stores::start(&[]).await;
+    let stores = TestStores::start(&[]).await;
     let _copy = stores.follow("copy").await;
 
     // When the last of these is granted, they begin to expire, one after the other.
@@ -498,7 +502,7 @@ async fn leases_that_expire_during_the_switch_cost_no_other_lease() {
 /// Starts an Axon that follows a source.
 async fn start_following() -> Server {
     let axon = Server::start().await;
-    let migration = Migration { source: 1, base: Revision::INITIAL };
+    let migration = Migration { source: 1, start_revision: Revision::INITIAL };
     let begin = Step::Begin { migration, revision: Revision::INITIAL };
     axon.cluster.migrate(Authorization::TRUSTED, begin).await.unwrap();
     axon
@@ -561,7 +565,7 @@ async fn until_step(mut client: TcpStream, target: SocketAddr) -> Option<()> {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn a_compaction_during_the_switch_does_not_fail_it() {
-    let stores = Stores::start(&[]).await;
+    let stores = TestStores::start(&[]).await;
     stores.put("a", "1").await;
     let _copy = stores.follow("copy").await;
 

@@ -2,10 +2,10 @@
 
 use crate::migrate::contents;
 use crate::shell::Shell;
-use axon_core::migration::Change;
+use axon_core::migration::SourceChange;
 use axon_core::{Expiry, KeyRange, KeyValue, LeaseId, Op, Store};
-use axon_server::etcd_snapshot::Snapshot;
-use axon_testkit::harness::etcd::Etcd;
+use axon_server::etcd_snapshot::EtcdSnapshot;
+use axon_testkit::harness::etcd::EtcdProcess;
 use axon_testkit::server::Server;
 use axon_testkit::until;
 use futures_util::TryStreamExt;
@@ -41,12 +41,14 @@ async fn the_snapshot_has_all_keys_and_leases() {
     shell.expect("axon migrate export -", 2, "regular file").await;
     shell.expect(EXPORT, 0, "not exported: the history, users, roles").await;
     let file = File::open(shell.directory.path().join("etcd.db")).unwrap();
-    let snapshot = Snapshot::open(file).unwrap();
+    let snapshot = EtcdSnapshot::open(file).unwrap();
 
     let keys = store.range(KeyRange::all()).stream().await.unwrap();
     let mut keys: Vec<KeyValue> = keys.try_collect().await.unwrap();
     keys.sort_by_key(|key_value| key_value.mod_revision);
-    assert!(snapshot.changes().unwrap().map(Result::unwrap).eq(keys.into_iter().map(Change::Put)));
+    assert!(
+        snapshot.changes().unwrap().map(Result::unwrap).eq(keys.into_iter().map(SourceChange::Put))
+    );
 
     let leases = [(LeaseId(7), 3_600_000), (LeaseId(8), 7_200_000), (LeaseId(9), 901_000)];
     assert_eq!(snapshot.leases().unwrap(), leases.into());
@@ -59,7 +61,7 @@ async fn a_deadline_becomes_a_lease() {
     shell.expect(&format!("axon put k v --ttl 1h && {EXPORT}"), 0, "1 key and 1 lease").await;
 
     let file = File::open(shell.directory.path().join("etcd.db")).unwrap();
-    let snapshot = Snapshot::open(file).unwrap();
+    let snapshot = EtcdSnapshot::open(file).unwrap();
     let change = snapshot.changes().unwrap().next().unwrap().unwrap();
     let ttl_millis = snapshot.leases().unwrap()[&change.stored().unwrap().lease.unwrap()];
     assert!((3_000_000..=3_600_000).contains(&ttl_millis), "{ttl_millis}");
@@ -106,7 +108,7 @@ async fn a_new_etcd_continues_above_every_revision_of_axon() {
     let shell = Shell::new(axon.address);
     shell.expect(EXPORT, 0, "257 keys and 2 leases at revision 9").await;
 
-    let mut etcd = Etcd::start().await;
+    let mut etcd = EtcdProcess::start().await;
     etcd.restore(&shell.directory.path().join("etcd.db")).await;
     let address = etcd.address;
     let etcdctl = async |arguments: &str, code, part| {
@@ -125,11 +127,11 @@ async fn a_new_etcd_continues_above_every_revision_of_axon() {
     // The result can move to Axon again.
     let other = Server::start().await;
     let copy = Shell::new(other.address);
-    let follower = copy.start(&format!("axon migrate copy --etcd {address}"));
-    follower.until_printed("Axon follows etcd").await;
+    let mirror = copy.start(&format!("axon migrate copy --etcd {address}"));
+    mirror.until_printed("Axon follows etcd").await;
     let is_copied = async || (contents(other.address).await == expected).then_some(());
     until("the copy has the same keys and leases", is_copied).await;
-    drop(follower);
+    drop(mirror);
 
     // etcd can change every part of the database.
     etcdctl("put large small -w json", 0, r#""revision":1000000010"#).await;

@@ -3,7 +3,7 @@
 use crate::help::PASSWORD;
 use crate::shell::Shell;
 use axon_testkit::gateway::{call, encoded};
-use axon_testkit::harness::etcd::Etcd;
+use axon_testkit::harness::etcd::EtcdProcess;
 use axon_testkit::harness::http::Client;
 use axon_testkit::server::Server;
 use serde_json::{Value, json};
@@ -97,7 +97,7 @@ async fn copies_the_keys_of_axon() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn copies_the_keys_of_etcd() {
-    let etcd = Etcd::start().await;
+    let etcd = EtcdProcess::start().await;
     copies(etcd.address).await;
 }
 

@@ -48,7 +48,7 @@ impl Shell {
     }
 
     /// Starts `line` without a terminal. Standard error goes where standard output goes.
-    pub fn start(&self, line: &str) -> Job {
+    pub fn start(&self, line: &str) -> ShellJob {
         let (output, writer) = std::io::pipe().unwrap();
         let child = self
             .command(line)
@@ -56,11 +56,11 @@ impl Shell {
             .stdout(writer.try_clone().unwrap())
             .stderr(writer)
             .spawn();
-        Job::new(child.unwrap(), output, None)
+        ShellJob::new(child.unwrap(), output, None)
     }
 
     /// Starts `line` in a terminal.
-    pub fn start_in_terminal(&self, line: &str) -> Job {
+    pub fn start_in_terminal(&self, line: &str) -> ShellJob {
         let master = File::from(
             openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap(),
         );
@@ -72,7 +72,7 @@ impl Shell {
         let name = ptsname(&master, Vec::new()).unwrap();
         let open = || rustix::fs::open(&name, flags, rustix::fs::Mode::empty()).unwrap();
         let child = self.command(line).stdin(open()).stdout(open()).stderr(open()).spawn().unwrap();
-        Job::new(child, master.try_clone().unwrap(), Some(master))
+        ShellJob::new(child, master.try_clone().unwrap(), Some(master))
     }
 
     /// Runs `line`, and checks its exit code and that it prints `part`. Returns all that it prints.
@@ -87,14 +87,14 @@ impl Shell {
 }
 
 /// A running command. It is killed when it is dropped.
-pub struct Job {
+pub struct ShellJob {
     child: Child,
     printed: Arc<Mutex<Vec<u8>>>,
     reader: std::thread::JoinHandle<()>,
     keyboard: Option<File>,
 }
 
-impl Job {
+impl ShellJob {
     fn new(child: Child, mut output: impl Read + Send + 'static, keyboard: Option<File>) -> Self {
         let printed = Arc::<Mutex<Vec<u8>>>::default();
         let (shared, mut part) = (printed.clone(), [0; 4_096]);
@@ -140,7 +140,7 @@ impl Job {
     }
 }
 
-impl Drop for Job {
+impl Drop for ShellJob {
     fn drop(&mut self) {
         if self.child.try_wait().is_ok_and(|status| status.is_none()) {
             self.signal(Signal::KILL);

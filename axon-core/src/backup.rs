@@ -40,7 +40,7 @@ use crate::raft::replica::Replica;
 use crate::runtime::{self, TaskRuntime};
 use crate::storage::identity::{self, DataDir, Identity};
 use crate::storage::memory::MemState;
-use crate::storage::{Space, StateStore, StateView, Storage, StorageEngine};
+use crate::storage::{StateStore, StateView, Storage, StorageEngine, Table};
 use crate::types::{ClusterId, Member, NodeId, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::fmt;
@@ -150,8 +150,8 @@ pub(crate) struct RestoreTarget {
 pub struct RestoreOptions {
     /// The new cluster's id; `None`: a random one.
     pub cluster_id: Option<ClusterId>,
-    /// Whether to drop all tokens and sessions. Otherwise those that were revoked after the backup
-    /// are valid again.
+    /// Whether to drop all named tokens and login tokens. Otherwise those that were revoked after
+    /// the backup are valid again.
     pub drop_tokens: bool,
 }
 
@@ -178,7 +178,7 @@ impl Contents {
             cluster_id: metadata.cluster_id,
             revision: metadata.revision,
             time: UNIX_EPOCH + Duration::from_millis(metadata.wall_clock.millis()),
-            keys: totals.rows[Space::Kv.index()],
+            keys: totals.rows[Table::Kv.index()],
             users: Summary::access(view)?.users.keys().cloned().collect(),
         })
     }
@@ -193,9 +193,9 @@ pub fn inspect(mut source: impl Read) -> Result<Contents, Error> {
 
     // Only the rows that `Contents` needs are kept in memory.
     let state = MemState::new();
-    let sink = begin_load(&state, format)?.keeping(|space, key| {
-        let is_access = space == Space::System && key.starts_with(&[access::PREFIX]);
-        space == Space::Meta || is_access
+    let sink = begin_load(&state, format)?.keeping(|table, key| {
+        let is_access = table == Table::System && key.starts_with(&[access::PREFIX]);
+        table == Table::Meta || is_access
     });
     load(sink, || next_chunk(&mut source))?;
     Ok(Contents::read(&*state.view()?)?)
@@ -213,7 +213,7 @@ pub struct Restored {
     pub revision: Revision,
     /// What was restored.
     pub contents: Contents,
-    /// The tokens and sessions that are valid in the new cluster.
+    /// The named tokens and login tokens that are valid in the new cluster.
     pub tokens: Vec<Token>,
 }
 

@@ -7,7 +7,7 @@ pub use crate::transport::certificate::Certificate;
 pub use crate::transport::secret::Secret;
 pub use crate::types::{Limits, Promotion};
 
-use crate::settings::Allowed::{AtLeast, Between};
+use crate::settings::AllowedValues::{AtLeast, Between};
 use crate::settings::{Settings, VOTERS_MAX, check_duration, check_label, check_size, invalid};
 use crate::types::ClusterId;
 use std::collections::BTreeSet;
@@ -58,7 +58,7 @@ impl Origin {
 #[non_exhaustive]
 pub enum History {
     /// History up to these limits. Beyond either, the oldest revisions are compacted, soon and in
-    /// small steps.
+    /// small batches.
     Keep {
         /// Bytes of superseded versions and change records. Default 1 GiB.
         bytes: u64,
@@ -177,11 +177,12 @@ pub struct Config {
     /// disables it. The leader's setting applies. Default 10,000: a comparison costs a log entry
     /// and a request to each member, a fraction of a percent of that many writes.
     pub compare_revisions: u64,
-    /// A state's base smaller than this is read and verified before the replica starts; a larger
+    /// A checkpoint smaller than this is read and verified before the replica starts; a larger
     /// one soon after, in the background. A row counts as at least 1 KiB. Default 64 MiB, which
     /// takes a fraction of a second.
     pub scrub_bytes_max: u64,
-    /// The pause between two background scrubs of the base. Default 24 h: bit rot takes months.
+    /// The pause between two background scrubs of the checkpoint. Default 24 h: bit rot takes
+    /// months.
     pub scrub_interval: Duration,
     /// The speed of a background scrub, in bytes of rows. Default 8 MiB/s, which hardly affects
     /// reads and checkpoints; 10 GiB take 22 minutes.
@@ -205,8 +206,9 @@ pub struct Config {
     pub sync_p99_max: Duration,
     /// The interval between uploads of the log to the archive, if there is one. Default 5 s.
     pub archive_interval: Duration,
-    /// The interval between the bases of the archive, and between its verifications. Default 24 h.
-    pub archive_base_interval: Duration,
+    /// The interval between the base backups of the archive, and between its verifications. Default
+    /// 24 h.
+    pub archive_base_backup_interval: Duration,
     /// How far the archive reaches back at least, from its newest entry. Default 7 days.
     pub archive_retention: Duration,
     /// Bytes of log retained on disk until they are archived, unless disk space is short. Default
@@ -254,7 +256,7 @@ impl Default for Config {
             disk_low_bytes: 512 << 20,
             sync_p99_max: Duration::from_millis(500),
             archive_interval: Duration::from_secs(5),
-            archive_base_interval: Duration::from_hours(24),
+            archive_base_backup_interval: Duration::from_hours(24),
             archive_retention: Duration::from_hours(7 * 24),
             archive_backlog_bytes: 4 << 30,
             runtime: RuntimeChoice::default(),
@@ -390,7 +392,11 @@ impl Config {
             ("checkpoint_interval", self.checkpoint_interval, AtLeast(millis(10))),
             ("scrub_interval", self.scrub_interval, AtLeast(seconds(1))),
             ("archive_interval", self.archive_interval, Between(millis(100), seconds(60))),
-            ("archive_base_interval", self.archive_base_interval, AtLeast(seconds(1))),
+            (
+                "archive_base_backup_interval",
+                self.archive_base_backup_interval,
+                AtLeast(seconds(1)),
+            ),
             ("archive_retention", self.archive_retention, AtLeast(seconds(1))),
         ] {
             check_duration(setting, duration, allowed)?;

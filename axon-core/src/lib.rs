@@ -159,7 +159,7 @@ pub mod serve {
     pub use crate::runtime::trace::Trace;
     pub use crate::runtime::{Backoff, KeyedGuard, KeyedMutex};
     pub use crate::store::{IdempotencyKey, StoredCommit, Write, WriteRequest, WriteResult};
-    pub use crate::txn::{Commit, KeyTurn, Read};
+    pub use crate::txn::{AdvisoryLock, Commit, Read};
     pub use crate::types::{RequestId, SessionId};
     pub use crate::watch::{ProgressRequester, Reservation, WatchBudget};
 

@@ -10,8 +10,9 @@
 //!   answer.
 //! * The store's revision is the position of the migration. Each step names the revision that it
 //!   expects, so it may be repeated after any failure.
-//! * Up to its [base](Migration::base), the source has only the keys that have survived its
-//!   compaction. They are loaded without a history, and reads see only a part of them until then.
+//! * Up to its [start revision](Migration::start_revision), the source has only the keys that have
+//!   survived its compaction. They are loaded without a history, and reads see only a part of them
+//!   until then.
 //! * Those keys arrive in the order of their revisions. Each step skips ahead and leaves everything
 //!   before it compacted. So the state never changes without its revision, and no cache or watcher
 //!   needs to know of migrations.
@@ -33,8 +34,9 @@ pub const REVISION_MAX: Revision = Revision(1 << 62);
 /// The time to live of a lease that a key names before [`Step::Leases`] does, in milliseconds.
 pub const UNKNOWN_TTL_MILLIS: u64 = 60_000;
 
-/// The cost at which a step is full. Such a command is not yet costly, so no pause follows it.
-pub(crate) const STEP_COST: u64 = 2 << 20;
+/// The cost at which a batch of changes is full. Such a command is not yet costly, so no pause
+/// follows it.
+pub(crate) const BATCH_COST: u64 = 2 << 20;
 
 /// The source of a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +44,7 @@ pub struct Migration {
     /// Identifies the source, such as etcd's cluster id.
     pub source: u64,
     /// The first revision that is complete: the source's compacted revision when it was read.
-    pub base: Revision,
+    pub start_revision: Revision,
 }
 
 /// The state of a cluster's last migration. An aborted one leaves none.
@@ -58,7 +60,7 @@ pub enum MigrationState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
     /// Makes the cluster follow a source. A store that has been written to can only return to the
-    /// source that it has taken over from, and cannot skip to a base.
+    /// source that it has taken over from, and cannot skip to a start revision.
     Begin {
         /// The source.
         migration: Migration,
@@ -72,7 +74,7 @@ pub enum Step {
         /// The revision that it has afterwards.
         upto: Revision,
         /// All changes in between, in the order of their revisions.
-        changes: Vec<Change>,
+        changes: Vec<SourceChange>,
     },
     /// Updates the leases. Any user may use a new one, unless it has keys that the user may not
     /// write.
@@ -95,7 +97,7 @@ pub enum Step {
 
 /// A change of one key in the source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
+pub enum SourceChange {
     /// A version was stored.
     Put(KeyValue),
     /// The key was removed.
@@ -107,7 +109,7 @@ pub enum Change {
     },
 }
 
-impl Change {
+impl SourceChange {
     /// Returns the key that changed.
     #[must_use]
     pub const fn key(&self) -> &Bytes {
@@ -152,7 +154,7 @@ impl Change {
     }
 }
 
-impl From<WatchChange> for Change {
+impl From<WatchChange> for SourceChange {
     fn from(change: WatchChange) -> Self {
         match change {
             WatchChange::Put { key_value, .. } => Self::Put(key_value),
@@ -161,7 +163,7 @@ impl From<WatchChange> for Change {
     }
 }
 
-/// The size of one revision of the source, which must fit into one step.
+/// The size of one revision of the source, which must fit into one batch.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RevisionSize {
     cost: u64,
@@ -170,28 +172,28 @@ pub struct RevisionSize {
 
 impl RevisionSize {
     /// Adds one of its changes.
-    pub fn add(&mut self, change: &Change) {
+    pub fn add(&mut self, change: &SourceChange) {
         self.cost += change.cost();
         self.bytes += (change.key().len() + change.value_bytes()) as u64;
     }
 
-    /// Reports whether it fits, even behind other revisions that have nearly filled its step.
+    /// Reports whether it fits, even behind other revisions that have nearly filled its batch.
     #[must_use]
     pub const fn fits(self) -> bool {
         let bytes_max = Limits::COMMAND_BYTES_MAX as u64;
 
-        // The other revisions cost at most `STEP_COST`, and have fewer bytes than that. The second
-        // `STEP_COST` covers the encoding, since `bytes` counts only keys and values: it leaves 64
+        // The other revisions cost at most `BATCH_COST`, and have fewer bytes than that. The second
+        // `BATCH_COST` covers the encoding, since `bytes` counts only keys and values: it leaves 64
         // bytes for each of the most changes that `COST_MAX` allows.
-        self.cost + STEP_COST <= COST_MAX && self.bytes + 2 * STEP_COST <= bytes_max
+        self.cost + BATCH_COST <= COST_MAX && self.bytes + 2 * BATCH_COST <= bytes_max
     }
 }
 
-/// Collects the changes of a source into steps of whole revisions.
+/// Collects the changes of a source into batches of whole revisions.
 #[derive(Debug)]
 pub struct Batcher {
     after: Revision,
-    changes: Vec<Change>,
+    changes: Vec<SourceChange>,
     cost: u64,
 }
 
@@ -202,12 +204,12 @@ impl Batcher {
         Self { after, changes: Vec::new(), cost: 0 }
     }
 
-    /// Adds the next change. Returns the step before it, if that is full.
-    pub fn push(&mut self, change: Change) -> Option<Step> {
+    /// Adds the next change. Returns the batch before it, if that is full.
+    pub fn push(&mut self, change: SourceChange) -> Option<Step> {
         let mut full = None;
-        if let Some(last) = self.changes.last().map(Change::revision) {
+        if let Some(last) = self.changes.last().map(SourceChange::revision) {
             let begins_revision = last < change.revision();
-            if begins_revision && self.cost + change.cost() > STEP_COST {
+            if begins_revision && self.cost + change.cost() > BATCH_COST {
                 let previous = std::mem::replace(self, Self::new(last));
                 full = Some(previous.finish(last));
             }
@@ -218,7 +220,7 @@ impl Batcher {
         full
     }
 
-    /// Returns the last step, which leads to the revision `upto`.
+    /// Returns the last batch, which leads to the revision `upto`.
     #[must_use]
     pub fn finish(self, upto: Revision) -> Step {
         Step::Apply { after: self.after, upto, changes: self.changes }
@@ -230,12 +232,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_ends_only_between_revisions() {
+    fn a_batch_ends_only_between_revisions() {
         let mut batcher = Batcher::new(Revision(1));
         let mut steps = Vec::new();
         for number in 0..3_000 {
             let revision = Revision(10 * (1 + number / 700));
-            steps.extend(batcher.push(Change::Delete { key: "key".into(), revision }));
+            steps.extend(batcher.push(SourceChange::Delete { key: "key".into(), revision }));
         }
         steps.push(batcher.finish(Revision(55)));
 

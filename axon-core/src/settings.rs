@@ -6,7 +6,7 @@
 //! [`Cluster::change_settings`](crate::Cluster::change_settings). [`Config`](crate::Config) only
 //! seeds those of a new cluster.
 
-use self::Allowed::{AtLeast, Between};
+use self::AllowedValues::{AtLeast, Between};
 use crate::access::{Fingerprint, Precondition};
 use crate::error::{ConfigError, Rejection};
 use crate::sizes::KEY_BYTES_MAX;
@@ -234,7 +234,7 @@ pub(crate) fn invalid(setting: &'static str, reason: impl Into<String>) -> Resul
 
 /// The values that a setting may have, bounds included.
 #[derive(Clone, Copy)]
-pub(crate) enum Allowed<T> {
+pub(crate) enum AllowedValues<T> {
     AtLeast(T),
     Between(T, T),
 }
@@ -250,7 +250,7 @@ pub(crate) fn check_label(setting: &'static str, text: &str) -> Result<(), Confi
 pub(crate) fn check_size(
     setting: &'static str,
     bytes: u64,
-    allowed: Allowed<u64>,
+    allowed: AllowedValues<u64>,
 ) -> Result<(), ConfigError> {
     check_range(setting, bytes, allowed, format_size)
 }
@@ -258,7 +258,7 @@ pub(crate) fn check_size(
 pub(crate) fn check_duration(
     setting: &'static str,
     duration: Duration,
-    allowed: Allowed<Duration>,
+    allowed: AllowedValues<Duration>,
 ) -> Result<(), ConfigError> {
     check_range(setting, duration, allowed, |duration| format!("{duration:?}"))
 }
@@ -266,7 +266,7 @@ pub(crate) fn check_duration(
 fn check_range<T: Copy + Ord>(
     setting: &'static str,
     value: T,
-    allowed: Allowed<T>,
+    allowed: AllowedValues<T>,
     show: fn(T) -> String,
 ) -> Result<(), ConfigError> {
     let reason = match allowed {

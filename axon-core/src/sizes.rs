@@ -66,8 +66,8 @@ pub struct Sizes {
     pub cost_max: u64,
     /// The most that the commands of an entry may cost together, unless it has only one.
     pub entry_cost: u64,
-    /// The cost of reads after which a step of a long removal ends.
-    pub step_cost: u64,
+    /// The cost of reads after which a batch of a long removal ends.
+    pub batch_cost: u64,
     /// The first cost limit for each operation or compare of a command, and for the command itself.
     pub part_cost_limit: u64,
     /// The highest cost limit of a small command.
@@ -111,7 +111,7 @@ impl Sizes {
             move_bytes: command as u64,
             cost_max,
             entry_cost: cost_max / 8,
-            step_cost: cost_max / 16,
+            batch_cost: cost_max / 16,
             small_cost_limit_max: cost_max / 512,
             medium_cost_limit_max: cost_max / 4,
             class_capacity: cost_max / 2,
@@ -140,9 +140,9 @@ impl Sizes {
         assert!(self.entry_cost <= self.medium_cost_limit_max);
         assert!(self.medium_cost_limit_max <= self.class_capacity);
 
-        // Removing a key writes at most 7 times what it reads, and a step ends one key late.
+        // Removing a key writes at most 7 times what it reads, and a batch ends one key late.
         let key_bytes_max = self.command_bytes_max as u64 / 16;
-        assert!(8 * (self.step_cost + 2 * key_bytes_max) <= self.cost_max);
+        assert!(8 * (self.batch_cost + 2 * key_bytes_max) <= self.cost_max);
     }
 }
 

@@ -15,7 +15,7 @@
 //! [`Op`] and [`OpResult`](crate::OpResult) are exhaustive on purpose. Whoever authorizes or
 //! converts operations must handle each kind, and a wildcard arm would hide a new one.
 //!
-//! An optimistic transaction ends in a [`Commit`] instead, and may take a [`KeyTurn`] before.
+//! An optimistic transaction ends in a [`Commit`] instead, and may take an [`AdvisoryLock`] before.
 
 use crate::error::{Limit, Rejection};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes, millis};
@@ -409,27 +409,27 @@ impl Read {
     }
 }
 
-/// A short time in which other writes of some keys wait, so that a transaction can read them and
-/// commit.
+/// A short-lived lock that delays other writes of some keys, so that a transaction can read them
+/// and commit.
 ///
-/// Turns on the same key follow each other in the order of the log. A write waits only for the
-/// turns that are running when it arrives, and for none during its own turn. A turn guarantees
+/// Locks on the same key are granted in the order of the log. A write waits only for the
+/// locks that are held when it arrives, and for none while it holds its own lock. A lock guarantees
 /// nothing: the commit is validated as always.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyTurn {
-    /// A random number. A turn replaces an earlier one with the same id, unless they have the same
+pub struct AdvisoryLock {
+    /// A random number. A lock replaces an earlier one with the same id, unless they have the same
     /// keys.
     pub id: u64,
-    /// The keys; none to end the turn.
+    /// The keys; none to release the lock.
     pub ranges: Vec<KeyRange>,
-    /// How long it lasts once it has begun.
+    /// How long the lock is held once it is granted.
     pub millis: u64,
 }
 
-impl KeyTurn {
-    /// The most ranges of a turn.
+impl AdvisoryLock {
+    /// The most ranges of a lock.
     pub const RANGES_MAX: usize = 4;
-    /// The longest turn.
+    /// The longest time that a lock is held.
     pub const TIME_MAX: Duration = Duration::from_secs(2);
 }
 

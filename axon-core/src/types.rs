@@ -100,10 +100,9 @@ impl Revision {
 pub struct LeaseId(pub u64);
 
 impl LeaseId {
-    /// Returns the key of this lease's place in the queue of the lock or the election `name`:
-    /// `NAME/LEASE`, as etcd's clients write it. A `suffix` distinguishes several places of one
-    /// lease.
-    pub(crate) fn place_in(self, name: &[u8], suffix: Option<u64>) -> Bytes {
+    /// Returns this lease's key in the queue of the lock or the election `name`: `NAME/LEASE`, as
+    /// etcd's clients write it. A `suffix` distinguishes several lock keys of one lease.
+    pub(crate) fn lock_key(self, name: &[u8], suffix: Option<u64>) -> Bytes {
         let last_segment = match suffix {
             Some(suffix) => format!("{self}-{suffix:016x}"),
             None => self.to_string(),
@@ -111,8 +110,8 @@ impl LeaseId {
         [name, b"/", last_segment.as_bytes()].concat().into()
     }
 
-    /// The inverse of [`place_in`](Self::place_in): returns the name of the queue in which `key` is
-    /// a place while it is attached to this lease, or `None` if the key is ordinary data.
+    /// The inverse of [`lock_key`](Self::lock_key): returns the name of the queue in which `key` is
+    /// a lock key while it is attached to this lease, or `None` if the key is ordinary data.
     pub(crate) fn queue_of(self, key: &[u8]) -> Option<&[u8]> {
         let slash = key.iter().rposition(|byte| *byte == b'/')?;
         let name = &key[..slash];
@@ -210,7 +209,7 @@ pub struct Member {
 #[non_exhaustive]
 #[cfg(feature = "replica")]
 pub enum Promotion {
-    /// The cluster, whenever it needs a voter. Without a vote, the replica is a *standby*.
+    /// The cluster, whenever it needs a voter. Without a vote, the replica is a standby.
     #[default]
     Auto,
     /// Only an operator, as with a learner in etcd.
@@ -245,13 +244,13 @@ impl KeyValue {
         self.key.len() + self.value.len()
     }
 
-    /// Reports whether the key is a place in the queue of a lock or an election, rather than data.
+    /// Reports whether the key is in the queue of a lock or an election, rather than data.
     #[must_use]
-    pub fn is_place(&self) -> bool {
+    pub fn is_lock_key(&self) -> bool {
         self.queue().is_some()
     }
 
-    /// Returns the name of the lock or the election in whose queue the key is a place.
+    /// Returns the name of the lock or the election whose queue the key is in.
     #[must_use]
     pub fn queue(&self) -> Option<&[u8]> {
         self.lease?.queue_of(&self.key)

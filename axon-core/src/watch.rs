@@ -95,9 +95,9 @@ impl<V, K> WatchChange<V, K> {
 }
 
 impl WatchChange {
-    /// Reports whether this stores a [place](KeyValue::is_place) of a lock or an election.
-    pub(crate) fn stores_place(&self) -> bool {
-        matches!(self, Self::Put { key_value, .. } if key_value.is_place())
+    /// Reports whether this stores a [lock key](KeyValue::is_lock_key).
+    pub(crate) fn stores_lock_key(&self) -> bool {
+        matches!(self, Self::Put { key_value, .. } if key_value.is_lock_key())
     }
 
     /// Returns about how much memory the change takes, in bytes.

@@ -19,7 +19,7 @@ fn large(word: &str) -> String {
 }
 
 /// A cluster whose keys `small` and `large` were overwritten and checkpointed.
-struct Nodes {
+struct DamageCluster {
     replicas: Vec<Cluster>,
     /// The revision at which both keys had their old values.
     old: Revision,
@@ -27,7 +27,7 @@ struct Nodes {
     root: TempDir,
 }
 
-impl Nodes {
+impl DamageCluster {
     async fn start(count: u64) -> Self {
         crate::capture_log();
         let root = tempfile::tempdir().unwrap();
@@ -150,7 +150,7 @@ enum Finder {
     Compaction,
 }
 
-async fn find_damaged_history(nodes: &mut Nodes, finder: Finder) {
+async fn find_damaged_history(nodes: &mut DamageCluster, finder: Finder) {
     nodes.flip(0, "values", &large("older"));
     let replica = nodes.replicas[0].clone();
 
@@ -187,7 +187,7 @@ fn a_replica_with_healthy_peers_repairs_itself_whoever_finds_the_damage() {
     for finder in [Start, Read, Scrub, Backup, Snapshot, Compaction] {
         println!("{finder:?}");
         simulate(1, async {
-            let mut nodes = Nodes::start(3).await;
+            let mut nodes = DamageCluster::start(3).await;
             find_damaged_history(&mut nodes, finder).await;
             nodes.until_replaced(0).await;
             nodes.check_whole().await;
@@ -208,7 +208,7 @@ fn a_single_replica_drops_its_damaged_history_and_keeps_its_keys() {
     for finder in [Finder::Start, Finder::Read, Finder::Scrub, Finder::Backup, Finder::Compaction] {
         println!("{finder:?}");
         simulate(1, async {
-            let mut nodes = Nodes::start(1).await;
+            let mut nodes = DamageCluster::start(1).await;
             let before = nodes.replicas[0].store().put("last", "v").await.unwrap().revision;
             find_damaged_history(&mut nodes, finder).await;
             sleep(Duration::from_secs(10)).await;
@@ -225,7 +225,7 @@ fn a_single_replica_drops_its_damaged_history_and_keeps_its_keys() {
 fn damaged_log_before_the_checkpoint_is_dropped() {
     for (count, restarts) in [(1, true), (3, true), (3, false)] {
         simulate(1, async {
-            let mut nodes = Nodes::start(count).await;
+            let mut nodes = DamageCluster::start(count).await;
             nodes.flip(0, "log", "former");
             if restarts {
                 nodes.stop(0).await;
@@ -243,7 +243,7 @@ fn damaged_log_before_the_checkpoint_is_dropped() {
 fn a_replica_that_cannot_start_from_its_files_repairs_itself() {
     for (name, text) in [("state.redb", "current"), ("state.redb", "redb"), ("identity", "node1")] {
         simulate(1, async {
-            let mut nodes = Nodes::start(3).await;
+            let mut nodes = DamageCluster::start(3).await;
             nodes.stop(0).await;
             nodes.flip(0, name, text);
             let foreign = nodes.directory(0).join("notes.txt");
@@ -261,7 +261,7 @@ fn a_damaged_key_is_not_taken_for_an_absent_one() {
     // The flips make the first key smaller, and the second one larger.
     for (key, lists) in [("small", false), ("small", true), ("large", false), ("large", true)] {
         simulate(1, async {
-            let mut nodes = Nodes::start(3).await;
+            let mut nodes = DamageCluster::start(3).await;
             nodes.stop(0).await;
             nodes.flip(0, "state.redb", key);
             let unverified = nodes.describe(0).settings(|config| config.scrub_bytes_max = 0);
@@ -284,7 +284,7 @@ fn a_damaged_key_is_not_taken_for_an_absent_one() {
 #[test]
 fn a_repair_does_not_undo_a_removal() {
     simulate(1, async {
-        let mut nodes = Nodes::start(3).await;
+        let mut nodes = DamageCluster::start(3).await;
         nodes.stop(0).await;
         nodes.replicas[1].remove(NodeId(1)).await.unwrap();
         nodes.flip(0, "state.redb", "redb");
@@ -298,7 +298,7 @@ fn a_repair_does_not_undo_a_removal() {
 #[test]
 fn a_repair_waits_while_the_quorum_needs_the_replica() {
     simulate(1, async {
-        let mut nodes = Nodes::start(3).await;
+        let mut nodes = DamageCluster::start(3).await;
         nodes.stop(2).await;
         find_damaged_history(&mut nodes, Finder::Scrub).await;
         sleep(Duration::from_secs(30)).await;
@@ -315,7 +315,7 @@ fn a_repair_waits_while_the_quorum_needs_the_replica() {
 #[test]
 fn a_replica_that_waits_to_rejoin_is_reported_as_corrupt() {
     simulate(1, async {
-        let mut nodes = Nodes::start(2).await;
+        let mut nodes = DamageCluster::start(2).await;
         nodes.stop(0).await;
         nodes.flip(0, "state.redb", "current");
         nodes.restart(0).await;
@@ -331,7 +331,7 @@ fn a_replica_that_waits_to_rejoin_is_reported_as_corrupt() {
 #[test]
 fn compaction_does_not_stop_the_only_voter_while_its_repair_has_to_wait() {
     simulate(1, async {
-        let mut nodes = Nodes::start(1).await;
+        let mut nodes = DamageCluster::start(1).await;
         nodes.add(Promotion::Never).await;
         find_damaged_history(&mut nodes, Finder::Compaction).await;
         sleep(Duration::from_secs(30)).await;
@@ -344,7 +344,7 @@ fn compaction_does_not_stop_the_only_voter_while_its_repair_has_to_wait() {
 #[test]
 fn empty_listed_replicas_join_a_recovered_one_that_they_do_not_list() {
     let mut nodes = simulate(1, async {
-        let nodes = Nodes::start(3).await;
+        let nodes = DamageCluster::start(3).await;
         for index in 0..3 {
             nodes.stop(index).await;
         }
@@ -370,7 +370,7 @@ fn empty_listed_replicas_join_a_recovered_one_that_they_do_not_list() {
 #[test]
 fn two_damaged_replicas_repair_themselves_one_after_the_other() {
     simulate(1, async {
-        let mut nodes = Nodes::start(3).await;
+        let mut nodes = DamageCluster::start(3).await;
         nodes.flip(1, "values", &large("older"));
         find_damaged_history(&mut nodes, Finder::Scrub).await;
 
@@ -387,7 +387,7 @@ fn recovery_saves_the_readable_keys_of_the_last_copy() {
         ("state.redb", "current".into(), "small", "large"),
     ] {
         let nodes = simulate(1, async {
-            let nodes = Nodes::start(1).await;
+            let nodes = DamageCluster::start(1).await;
             nodes.stop(0).await;
             nodes.flip(0, name, &text);
 
@@ -443,7 +443,7 @@ async fn recovery_reads_around_wiped_pages_and_keeps_leases_consistent() {
 #[test]
 fn voters_that_were_all_rolled_back_keep_their_files() {
     let nodes = simulate(1, async {
-        let mut nodes = Nodes::start(3).await;
+        let mut nodes = DamageCluster::start(3).await;
         nodes.add(Promotion::Never).await;
         let paths = (0..3).flat_map(|index| files(&nodes.directory(index)));
         let copies: Vec<_> = paths.map(|path| (fs::read(&path).unwrap(), path)).collect();
@@ -480,7 +480,7 @@ fn voters_that_were_all_rolled_back_keep_their_files() {
 #[test]
 fn replicas_whose_directories_were_deleted_acknowledge_nothing_and_give_a_backup() {
     simulate(1, async {
-        let nodes = Nodes::start(3).await;
+        let nodes = DamageCluster::start(3).await;
         let replica = &nodes.replicas[0];
         replica.store().put("not checkpointed", large("fresh")).await.unwrap();
         for index in 0..3 {

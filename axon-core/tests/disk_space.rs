@@ -4,7 +4,7 @@
 use axon_core::config::Promotion;
 use axon_core::internals::Rng;
 use axon_core::internals::storage::builtin::DiskEngine;
-use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork, Scope};
+use axon_core::internals::transport::memory::{Cut, CutScope, Faults, MemNetwork};
 use axon_core::status::{EventKind, Status};
 use axon_core::testing::{Fault, FaultyDisk};
 use axon_core::{Builder, Cluster, Error, ErrorOutcome, LogIndex, ReadConsistency, Revision};
@@ -24,7 +24,7 @@ const AMPLE: u64 = 1 << 30;
 const SYNC_P99_MAX: Duration = Duration::from_millis(150);
 
 /// A replica and its disk.
-struct Node {
+struct DiskReplica {
     cluster: Cluster,
     disk: FaultyDisk,
     network: MemNetwork,
@@ -42,7 +42,7 @@ pub fn describe(root: &Path, network: &MemNetwork, number: u64, disk: &FaultyDis
         })
 }
 
-impl Node {
+impl DiskReplica {
     /// Starts a cluster of `count` replicas.
     async fn start(root: &Path, count: u64) -> Vec<Self> {
         let network = MemNetwork::new();
@@ -100,17 +100,17 @@ impl Node {
     }
 }
 
-async fn start_three(root: &Path) -> Vec<Node> {
+async fn start_three(root: &Path) -> Vec<DiskReplica> {
     crate::capture_log();
-    Node::start(root, 3).await
+    DiskReplica::start(root, 3).await
 }
 
-fn leader(nodes: &[Node]) -> Option<usize> {
+fn leader(nodes: &[DiskReplica]) -> Option<usize> {
     nodes.iter().position(|node| node.status().raft_state.is_leader())
 }
 
 /// Waits until all replicas have applied the same entries, and checks that their states are equal.
-async fn converge(nodes: &[Node]) {
+async fn converge(nodes: &[DiskReplica]) {
     replicas::converge(nodes.iter().map(|node| &node.cluster)).await;
 }
 
@@ -289,7 +289,7 @@ fn history_gives_way_before_a_write_is_rejected() {
 }
 
 #[test]
-fn a_fast_writer_on_a_scarce_disk_leaves_no_gap_in_the_archive() {
+fn a_fast_writer_under_disk_pressure_leaves_no_gap_in_the_archive() {
     simulate(1, async {
         let root = tempfile::tempdir().unwrap();
         let disk = FaultyDisk::new();
@@ -304,7 +304,7 @@ fn a_fast_writer_on_a_scarce_disk_leaves_no_gap_in_the_archive() {
         let cluster = replicas::start(1, describe).await.remove(0);
 
         let window = || cluster.status().unwrap().archive?.windows.first().copied();
-        until("there is a base", async || window()).await;
+        until("there is a base backup", async || window()).await;
 
         let mut last = Revision(0);
         for _ in 0..80 {
@@ -339,10 +339,10 @@ fn a_full_follower_and_the_restart_of_another_cost_no_history() {
 fn a_replica_without_space_for_a_snapshot_warns_until_a_transfer_begins() {
     simulate(1, async {
         let root = tempfile::tempdir().unwrap();
-        let first = Node::start(root.path(), 1).await.remove(0);
+        let first = DiskReplica::start(root.path(), 1).await.remove(0);
         let learner = first.learner(root.path(), 2).await;
 
-        // On a scarce disk, the leader keeps little log for a member.
+        // Under disk pressure, the leader keeps little log for a member.
         first.set_free(150 << 20).await;
         learner.set_free(LOW).await;
         let mut rng = Rng::new(1);
@@ -357,7 +357,7 @@ fn a_replica_without_space_for_a_snapshot_warns_until_a_transfer_begins() {
         until("it warns", async || warns().then_some(())).await;
 
         // A refusal that outlasted a slow transfer would make the replica give up its files.
-        let scope = Scope::FramesAbove(10_000);
+        let scope = CutScope::FramesAbove(10_000);
         first.network.set_all_faults(Faults { cut: Some(Cut::Stall), scope, ..Faults::default() });
         learner.set_free(AMPLE).await;
         until("the refusal is forgotten", async || (!warns()).then_some(())).await;
@@ -428,7 +428,7 @@ async fn no_change_of_voters_makes_writes_depend_on_a_full_disk() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_keeps_running_on_a_completely_full_disk() {
     let root = tempfile::tempdir().unwrap();
-    let node = Node::start(root.path(), 1).await.remove(0);
+    let node = DiskReplica::start(root.path(), 1).await.remove(0);
     node.put("k").await.unwrap();
     let reserve = root.path().join("node1").join("reserve");
     let has_reserve = || node.disk.paths().contains(&reserve);
@@ -521,7 +521,7 @@ async fn a_leader_on_a_slow_disk_transfers_leadership_and_reports_the_reason() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_replica_halts_when_its_log_fails() {
     let root = tempfile::tempdir().unwrap();
-    let node = Node::start(root.path(), 1).await.remove(0);
+    let node = DiskReplica::start(root.path(), 1).await.remove(0);
     // Opens the session, so that the next put is a single entry.
     node.put("k").await.unwrap();
     until("the disk is idle", async || {
@@ -530,7 +530,8 @@ async fn an_idle_replica_halts_when_its_log_fails() {
         (node.disk.operations() == before).then_some(())
     })
     .await;
-    // The first write is the entry. The second is the mark after it, which no call waits for.
+    // The first write is the entry. The second is the sync marker after it, which no call waits
+    // for.
     node.disk.fail_write(2, Fault::Io);
     // The replica may halt before it answers.
     let _ = node.put("k").await;

@@ -48,21 +48,21 @@ fn assert_no_panic() {
 }
 
 /// A call of the public interface, which checks its result.
-struct Call {
+struct ApiCall {
     name: &'static str,
     run: Box<dyn Fn(Cluster) -> BoxFuture<'static, ()>>,
 }
 
-fn call<F>(name: &'static str, run: impl Fn(Cluster) -> F + 'static) -> Call
+fn call<F>(name: &'static str, run: impl Fn(Cluster) -> F + 'static) -> ApiCall
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    Call { name, run: Box::new(move |cluster| Box::pin(run(cluster))) }
+    ApiCall { name, run: Box::new(move |cluster| Box::pin(run(cluster))) }
 }
 
 /// Returns all async calls of a running replica, except those that stop it.
 #[allow(clippy::too_many_lines, reason = "a list")]
-fn calls() -> Vec<Call> {
+fn calls() -> Vec<ApiCall> {
     vec![
         call("put", async |cluster| {
             cluster.store().put("k", "v").await.unwrap();
@@ -191,7 +191,7 @@ fn calls() -> Vec<Call> {
 }
 
 async fn call_everything(cluster: &Cluster) {
-    for Call { name, run } in calls() {
+    for ApiCall { name, run } in calls() {
         println!("{name}");
         run(cluster.clone()).await;
     }
@@ -216,7 +216,7 @@ async fn every_call_can_be_dropped_at_every_await() {
     count_panics();
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::open(dir.path()).await.unwrap();
-    for Call { name, run } in calls() {
+    for ApiCall { name, run } in calls() {
         let mut polls = 1;
         while polled(run(cluster.clone()), polls).await.is_none() {
             polls += 1;
@@ -331,9 +331,9 @@ async fn every_call_works_while_the_clock_of_the_caller_is_paused() {
 
 /// Collects the log.
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
+struct LogCapture(Arc<Mutex<Vec<u8>>>);
 
-impl io::Write for Log {
+impl io::Write for LogCapture {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().unwrap().extend_from_slice(bytes);
         Ok(bytes.len())
@@ -346,7 +346,7 @@ impl io::Write for Log {
 
 #[tokio::test]
 async fn an_absent_replica_and_a_clean_stop_are_not_logged_again_and_again() {
-    let log = Log::default();
+    let log = LogCapture::default();
     let writer = log.clone();
     tracing_subscriber::fmt()
         .with_max_level(tracing_subscriber::filter::LevelFilter::WARN)

@@ -16,21 +16,21 @@ use std::time::Duration;
 const DEADLINE: Duration = Duration::from_mins(10);
 
 /// Three replicas and their network.
-struct World {
+struct RetryCluster {
     network: MemNetwork,
     cluster: Vec<Cluster>,
 }
 
 /// Runs `test` with one seed, or with `SEEDS` of them.
-fn simulate<F: Future<Output = ()>>(first: u64, test: impl Fn(World) -> F) {
+fn simulate<F: Future<Output = ()>>(first: u64, test: impl Fn(RetryCluster) -> F) {
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(1);
     for seed in first..first + seeds {
         println!("seed {seed}");
-        axon_testkit::simulate(seed, async { test(World::make().await).await });
+        axon_testkit::simulate(seed, async { test(RetryCluster::make().await).await });
     }
 }
 
-impl World {
+impl RetryCluster {
     async fn make() -> Self {
         let network = MemNetwork::new();
         let describe = |number| {
@@ -91,10 +91,10 @@ async fn increment(store: &Store, key: &'static str) {
 #[test]
 fn two_clients_count_by_compare_and_swap() {
     let each = axon_testkit::size(100, 1_000);
-    simulate(1, async |world| {
-        world.break_channels(300.0);
+    simulate(1, async |fixture| {
+        fixture.break_channels(300.0);
         let clients = [2, 3].map(|client| {
-            let store = world.store(client);
+            let store = fixture.store(client);
             async move {
                 for _ in 0..each {
                     increment(&store, "counter").await;
@@ -102,10 +102,10 @@ fn two_clients_count_by_compare_and_swap() {
             }
         });
         join_all(clients).await;
-        world.network.heal();
-        let found = world.store(1).get("counter").await.unwrap().unwrap();
+        fixture.network.heal();
+        let found = fixture.store(1).get("counter").await.unwrap().unwrap();
         assert_eq!((number(&found.value), found.version), (2 * each, 2 * each));
-        assert_eq!(world.converge().await.revision, Revision(1 + 2 * each));
+        assert_eq!(fixture.converge().await.revision, Revision(1 + 2 * each));
     });
 }
 
@@ -135,10 +135,10 @@ async fn increment_both(store: &Store) {
 #[test]
 fn two_keys_that_change_together_are_always_equal() {
     let each = axon_testkit::size(100, 1_000);
-    simulate(2, async |world| {
-        world.break_channels(300.0);
+    simulate(2, async |fixture| {
+        fixture.break_channels(300.0);
         let clients = [2, 3].map(|client| {
-            let store = world.store(client);
+            let store = fixture.store(client);
             async move {
                 for _ in 0..each {
                     increment_both(&store).await;
@@ -146,7 +146,7 @@ fn two_keys_that_change_together_are_always_equal() {
             }
         });
         let done = AtomicBool::new(false);
-        let (looker, mut looks) = (world.store(1), 0_u64);
+        let (looker, mut looks) = (fixture.store(1), 0_u64);
         let looking = async {
             while !done.load(Ordering::Relaxed) {
                 let snapshot = looker.snapshot().await.unwrap();
@@ -165,9 +165,9 @@ fn two_keys_that_change_together_are_always_equal() {
         };
         tokio::join!(counting, looking);
         assert!(looks > 100, "{looks}");
-        let status = world.converge().await;
+        let status = fixture.converge().await;
         assert_eq!(status.revision, Revision(1 + 2 * each));
-        let found = world.store(1).get("right").await.unwrap().unwrap();
+        let found = fixture.store(1).get("right").await.unwrap().unwrap();
         assert_eq!(number(&found.value), 2 * each);
     });
 }
@@ -175,9 +175,9 @@ fn two_keys_that_change_together_are_always_equal() {
 #[test]
 fn a_put_sent_by_three_clients_under_one_key_is_applied_once() {
     let puts = axon_testkit::size(150, 1_000);
-    simulate(3, async |world| {
-        world.break_channels(100.0);
-        let stores = [1, 2, 3].map(|number| world.store(number));
+    simulate(3, async |fixture| {
+        fixture.break_channels(100.0);
+        let stores = [1, 2, 3].map(|number| fixture.store(number));
         for put in 0..puts {
             // Three independent clients on three replicas.
             let sent = stores.iter().map(|store| {
@@ -189,11 +189,11 @@ fn a_put_sent_by_three_clients_under_one_key_is_applied_once() {
             assert_eq!(written[0].revision, Revision(put + 2));
         }
         assert!(
-            world.applied() > 3 * puts + puts / 50,
+            fixture.applied() > 3 * puts + puts / 50,
             "{}: nothing was sent again",
-            world.applied()
+            fixture.applied()
         );
-        assert_eq!(world.converge().await.revision, Revision(puts + 1));
+        assert_eq!(fixture.converge().await.revision, Revision(puts + 1));
         let key = stores[0].with_idempotency_key("put 0").unwrap();
         assert_eq!(
             key.put("key 0", "other").await,
@@ -206,9 +206,9 @@ fn a_put_sent_by_three_clients_under_one_key_is_applied_once() {
 #[test]
 fn a_write_is_retried_internally_and_applied_once() {
     let writes = axon_testkit::size(300, 1_000);
-    simulate(4, async |world| {
-        world.break_channels(60.0);
-        let store = world.store(2);
+    simulate(4, async |fixture| {
+        fixture.break_channels(60.0);
+        let store = fixture.store(2);
         for write in 1..=writes {
             let last = (write - 1).to_string();
             if write % 2 == 1 {
@@ -234,11 +234,11 @@ fn a_write_is_retried_internally_and_applied_once() {
             assert_eq!(results[2..], [OpResult::Get(None), OpResult::Delete { existed: false }]);
         }
         assert!(
-            world.applied() > writes + writes / 50,
+            fixture.applied() > writes + writes / 50,
             "{}: nothing was sent again",
-            world.applied()
+            fixture.applied()
         );
-        assert_eq!(world.converge().await.revision, Revision(writes + 1));
+        assert_eq!(fixture.converge().await.revision, Revision(writes + 1));
     });
 }
 
@@ -254,7 +254,7 @@ fn megabyte(number: u8) -> Bytes {
 }
 
 fn check_seven(answer: &TxnResult, own: u8) {
-    let value = |place: usize| match &answer.results[place] {
+    let value = |index: usize| match &answer.results[index] {
         OpResult::Get(Some(found)) => &found.value,
         other => panic!("{other:?}"),
     };
@@ -266,8 +266,8 @@ fn check_seven(answer: &TxnResult, own: u8) {
 
 #[test]
 fn answers_larger_than_a_message_arrive() {
-    simulate(5, async |world| {
-        let store = world.store(3);
+    simulate(5, async |fixture| {
+        let store = fixture.store(3);
         for number in 0..6_u8 {
             store.put(vec![number], megabyte(number)).await.unwrap();
         }
@@ -276,47 +276,47 @@ fn answers_larger_than_a_message_arrive() {
         try_join_all(answers).await.unwrap().iter().for_each(|answer| check_seven(answer, 9));
         // Sometimes an answer arrives before its revision is applied here.
         let delay_max = Duration::from_millis(20);
-        world.network.set_all_faults(Faults { delay_max, ..Faults::default() });
+        fixture.network.set_all_faults(Faults { delay_max, ..Faults::default() });
         for own in 10..30 {
             check_seven(&read_seven(&store, own).commit().await.unwrap(), own);
         }
-        assert_eq!(world.converge().await.revision, Revision(1 + 6 + 8 + 20));
+        assert_eq!(fixture.converge().await.revision, Revision(1 + 6 + 8 + 20));
     });
 }
 
 #[test]
-fn a_range_is_deleted_in_steps_and_once_under_a_key() {
-    simulate(6, async |world| {
-        let store = world.store(2);
+fn a_range_is_deleted_in_batches_and_once_under_a_key() {
+    simulate(6, async |fixture| {
+        let store = fixture.store(2);
         let key = |number: u64| format!("k{number:04}");
         try_join_all((0..2_500).map(|number| store.put(key(number), "v"))).await.unwrap();
         store.put("other", "v").await.unwrap();
-        world.break_channels(20.0);
+        fixture.break_channels(20.0);
         let once = store.with_idempotency_key("clean up").unwrap();
-        let done = once.delete_range_in_steps(KeyRange::prefix("k")).await.unwrap();
-        assert_eq!((done.deleted, done.revision), (2_500, Revision(2_505)), "in three steps");
+        let done = once.delete_range_in_batches(KeyRange::prefix("k")).await.unwrap();
+        assert_eq!((done.deleted, done.revision), (2_500, Revision(2_505)), "in three batches");
         store.put(key(7), "new").await.unwrap();
-        let elsewhere = world.store(3).with_idempotency_key("clean up").unwrap();
-        assert_eq!(elsewhere.delete_range_in_steps(KeyRange::prefix("k")).await.unwrap(), done);
-        let other = elsewhere.delete_range_in_steps(KeyRange::prefix("o")).await;
+        let elsewhere = fixture.store(3).with_idempotency_key("clean up").unwrap();
+        assert_eq!(elsewhere.delete_range_in_batches(KeyRange::prefix("k")).await.unwrap(), done);
+        let other = elsewhere.delete_range_in_batches(KeyRange::prefix("o")).await;
         assert_eq!(other, Err(Error::Rejected(Rejection::IdempotencyMismatch)));
 
         let rest = store.range(KeyRange::all()).delete().await.unwrap();
         assert_eq!((rest.deleted, rest.revision), (2, Revision(2_507)));
         let nothing = store.delete_range(KeyRange::all()).await.unwrap();
         assert_eq!((nothing.deleted, nothing.revision), (0, Revision(2_507)));
-        world.converge().await;
+        fixture.converge().await;
     });
 }
 
 #[test]
-fn a_delete_that_is_cut_off_between_its_steps_says_so() {
-    simulate(7, async |world| {
-        let store = world.store(2);
+fn a_delete_that_is_cut_off_between_its_batches_says_so() {
+    simulate(7, async |fixture| {
+        let store = fixture.store(2);
         try_join_all((0..2_500).map(|number| store.put(format!("k{number}"), "v"))).await.unwrap();
         let delay = Duration::from_millis(5);
         let slow = Faults { delay_min: delay, delay_max: delay, ..Faults::default() };
-        world.network.set_all_faults(slow);
+        fixture.network.set_all_faults(slow);
         let first = Revision(2_502);
         let cutting = async {
             store
@@ -324,9 +324,9 @@ fn a_delete_that_is_cut_off_between_its_steps_says_so() {
                 .snapshot()
                 .await
                 .unwrap();
-            world.network.isolate("n2", Some(Cut::Stall));
+            fixture.network.isolate("n2", Some(Cut::Stall));
         };
-        let (done, ()) = tokio::join!(store.delete_range_in_steps(KeyRange::all()), cutting);
+        let (done, ()) = tokio::join!(store.delete_range_in_batches(KeyRange::all()), cutting);
         let error = done.unwrap_err();
         assert!(
             matches!(error, Error::PartlyApplied { revision, .. } if revision >= first),
@@ -338,8 +338,8 @@ fn a_delete_that_is_cut_off_between_its_steps_says_so() {
 
 #[test]
 fn invalid_writes_are_rejected_without_effect() {
-    simulate(7, async |world| {
-        let store = world.store(2);
+    simulate(7, async |fixture| {
+        let store = fixture.store(2);
         let commit = async |ops: Vec<Op>| store.txn().or_else(ops).commit().await.unwrap_err();
         let twice = commit(vec![Op::put("k", "1"), Op::delete_range(KeyRange::prefix("k"))]).await;
         assert_eq!(twice, Error::Rejected(Rejection::DuplicateKey { key: "k".into() }));
@@ -368,14 +368,14 @@ fn invalid_writes_are_rejected_without_effect() {
         let empty = store.put_if("", Expect::Absent, "v").await;
         assert_eq!(empty, Err(Error::EmptyKey));
         assert_eq!(store.get("k").await.unwrap(), None);
-        assert_eq!(world.converge().await.revision, Revision(1));
+        assert_eq!(fixture.converge().await.revision, Revision(1));
     });
 }
 
 #[test]
 fn a_failed_conditional_write_returns_the_current_pair() {
-    simulate(8, async |world| {
-        let store = world.store(2);
+    simulate(8, async |fixture| {
+        let store = fixture.store(2);
         assert_eq!(store.put_if("k", Expect::Present, "1").await, Ok(Swap::Conflict(None)));
         let Ok(Swap::Done(first)) = store.put_if("k", Expect::Version(0), "1").await else {
             panic!()

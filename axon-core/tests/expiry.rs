@@ -62,7 +62,7 @@ fn keys_that_expired_during_an_outage_are_not_served() {
             let builder = |number| on_disk(&network, root.path(), number);
             let mut nodes = replicas::start(replica_count, builder).await;
 
-            // These take several steps to delete.
+            // These take several batches to delete.
             for batch in 0..3 {
                 let put = |key| Op::put_expiring(format!("{batch}/{key}"), "", Expiry::after(TTL));
                 nodes[0].store().txn().then((0..500).map(put)).commit().await.unwrap();

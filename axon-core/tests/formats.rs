@@ -175,8 +175,8 @@ async fn a_lock_in_a_backup_of_format_1_is_still_held() {
     Cluster::open(dir.path()).await.unwrap();
 }
 
-/// In the fixture, revision N stored N a thousand times under `key`. The base has the revisions up to 5, and the log
-/// 5 more.
+/// In the fixture, revision N stored N a thousand times under `key`. The base backup has the
+/// revisions up to 5, and the log 5 more.
 #[tokio::test]
 async fn an_archive_of_format_11_is_replayed() {
     let dir = unpack("archive-11.tar.gz");

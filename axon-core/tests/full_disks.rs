@@ -47,7 +47,7 @@ async fn fill(store: &Store) {
 }
 
 async fn delete_until_writable(store: &Store) {
-    store.delete_range_in_steps(KeyRange::prefix("large/")).await.unwrap();
+    store.delete_range_in_batches(KeyRange::prefix("large/")).await.unwrap();
     until("writes resume", async || store.put("k", "v").await.ok()).await;
 }
 

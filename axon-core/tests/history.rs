@@ -15,9 +15,9 @@ const BUDGET: u64 = 1 << 20;
 const SMALL: History = History::Keep { bytes: BUDGET, age: Duration::from_hours(1) };
 
 /// Replicas in memory, by number.
-struct Replicas(BTreeMap<u64, Cluster>);
+struct MemReplicas(BTreeMap<u64, Cluster>);
 
-impl Replicas {
+impl MemReplicas {
     async fn three(history: History) -> Self {
         let network = MemNetwork::default();
         let describe = |number| {
@@ -72,7 +72,7 @@ impl Replicas {
 fn the_history_stays_within_its_bytes_during_writes_and_changes_of_leader() {
     for seed in 1..=axon_testkit::size(1, 2) {
         simulate(seed, async {
-            let mut replicas = Replicas::three(SMALL).await;
+            let mut replicas = MemReplicas::three(SMALL).await;
             let (mut most, mut killed) = (0, 0);
             let mut swept_by_first = 0;
             for round in 0..240 {
@@ -108,7 +108,7 @@ fn the_history_stays_within_its_bytes_during_writes_and_changes_of_leader() {
 #[test]
 fn latest_only_keeps_no_history() {
     simulate(1, async {
-        let replicas = Replicas::three(History::LatestOnly).await;
+        let replicas = MemReplicas::three(History::LatestOnly).await;
         let mut most = 0;
         for _ in 0..40 {
             replicas.overwrite(2).await;
@@ -130,7 +130,7 @@ fn revisions_have_the_right_time_after_all_clocks_were_a_year_ahead() {
     const YEAR_MILLIS: i64 = 365 * 86_400_000;
 
     simulate(1, async {
-        let replicas = Replicas::three(SMALL).await;
+        let replicas = MemReplicas::three(SMALL).await;
         for shift in [YEAR_MILLIS, -YEAR_MILLIS] {
             for node in 1..=3 {
                 simulation::shift_wall_clock(node, shift);
@@ -153,7 +153,7 @@ fn revisions_have_the_right_time_after_all_clocks_were_a_year_ahead() {
 fn history_ages_without_writes() {
     simulate(1, async {
         let age = Duration::from_secs(30);
-        let replicas = Replicas::three(History::Keep { bytes: u64::MAX, age }).await;
+        let replicas = MemReplicas::three(History::Keep { bytes: u64::MAX, age }).await;
         let begun = runtime::now();
         replicas.overwrite(2).await;
         replicas.overwrite(2).await;
@@ -200,7 +200,7 @@ async fn a_restart_keeps_the_size_and_the_limits_of_the_history() {
         }
         let metrics = until("the history is within its budget", async || {
             let metrics = cluster.metrics();
-            // Compaction continues below the budget, and a step may be in flight.
+            // Compaction continues below the budget, and a batch may be in flight.
             tokio::time::sleep(Duration::from_millis(300)).await;
             let last = cluster.status().unwrap();
             let is_idle = last.applied_index == last.last_log_index
@@ -218,7 +218,7 @@ async fn a_restart_keeps_the_size_and_the_limits_of_the_history() {
 #[test]
 fn a_repeated_transaction_with_compacted_reads_fails_but_was_applied() {
     simulate(5, async {
-        let replicas = Replicas::three(History::LatestOnly).await;
+        let replicas = MemReplicas::three(History::LatestOnly).await;
         let store = replicas.0[&replicas.leader().await].store();
         store.put("k", "1").await.unwrap();
         let once = store.with_idempotency_key("a request").unwrap();

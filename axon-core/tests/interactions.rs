@@ -58,30 +58,30 @@ async fn a_cancelled_request_does_not_block_the_lock_while_its_lease_lasts() {
 
 /// What a write does to the lease of its key, unless it is told otherwise.
 #[derive(Clone, Copy, PartialEq)]
-enum Effect {
+enum LeaseEffect {
     Detaches,
     Keeps,
     Deletes,
 }
 
 /// Every write, whether it takes a lease, and whether it takes a guard. The other combinations do not compile.
-const WRITES: [(&str, Effect, bool, bool); 16] = [
-    ("put", Effect::Detaches, true, false),
-    ("put_if", Effect::Keeps, true, false),
-    ("add", Effect::Keeps, false, false),
-    ("txn", Effect::Detaches, true, false),
-    ("transact put", Effect::Keeps, true, true),
-    ("transact add", Effect::Keeps, false, true),
-    ("transact typed", Effect::Keeps, true, true),
-    ("transact delete", Effect::Deletes, false, true),
-    ("typed put", Effect::Detaches, true, false),
-    ("typed put_if", Effect::Keeps, true, false),
-    ("update", Effect::Keeps, false, false),
-    ("update_or_default", Effect::Keeps, false, false),
-    ("try_update", Effect::Keeps, false, false),
-    ("delete", Effect::Deletes, false, false),
-    ("delete_if", Effect::Deletes, false, false),
-    ("delete_range", Effect::Deletes, false, false),
+const WRITES: [(&str, LeaseEffect, bool, bool); 16] = [
+    ("put", LeaseEffect::Detaches, true, false),
+    ("put_if", LeaseEffect::Keeps, true, false),
+    ("add", LeaseEffect::Keeps, false, false),
+    ("txn", LeaseEffect::Detaches, true, false),
+    ("transact put", LeaseEffect::Keeps, true, true),
+    ("transact add", LeaseEffect::Keeps, false, true),
+    ("transact typed", LeaseEffect::Keeps, true, true),
+    ("transact delete", LeaseEffect::Deletes, false, true),
+    ("typed put", LeaseEffect::Detaches, true, false),
+    ("typed put_if", LeaseEffect::Keeps, true, false),
+    ("update", LeaseEffect::Keeps, false, false),
+    ("update_or_default", LeaseEffect::Keeps, false, false),
+    ("try_update", LeaseEffect::Keeps, false, false),
+    ("delete", LeaseEffect::Deletes, false, false),
+    ("delete_if", LeaseEffect::Deletes, false, false),
+    ("delete_range", LeaseEffect::Deletes, false, false),
 ];
 
 /// Changes `key` from 1 to 2, or deletes it. Returns the result as text.
@@ -183,9 +183,9 @@ async fn every_write_is_right_with_every_modifier() {
             let versions = store.snapshot().await.unwrap().history(&key, None, 2).await.unwrap();
             assert_eq!(versions[1].revision, before, "{key} is changed once");
             assert_eq!(versions[0].user.as_deref(), authored.then_some("ada"), "{key}");
-            let kept = (effect == Effect::Keeps).then_some(old);
-            let expected =
-                (effect != Effect::Deletes).then(|| ("2".into(), attached.then_some(new).or(kept)));
+            let kept = (effect == LeaseEffect::Keeps).then_some(old);
+            let expected = (effect != LeaseEffect::Deletes)
+                .then(|| ("2".into(), attached.then_some(new).or(kept)));
             assert_eq!(
                 versions[0].key_value.clone().map(|it| (it.value, it.lease)),
                 expected,

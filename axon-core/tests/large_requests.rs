@@ -380,7 +380,7 @@ fn a_write_with_a_long_bound_or_too_many_parts_does_not_enter_the_log() {
         // Scans copy and compare their bounds, which the meter does not count.
         txn(vec![compare], Vec::new()),
         txn(Vec::new(), vec![Op::delete_range(long.clone())]),
-        Write::DeleteStep(long.clone()),
+        Write::DeleteBatch(long.clone()),
         commit(long, 1),
         // Some millions of these would fit into a command, but could not be decoded.
         commit(KeyRange::all(), 140_000),
@@ -399,7 +399,7 @@ fn a_write_with_a_long_bound_or_too_many_parts_does_not_enter_the_log() {
                 address: None,
                 idempotency_key: None,
                 id: None,
-                turn: None,
+                lock_id: None,
                 timeout,
             };
 
@@ -432,7 +432,7 @@ fn a_repeated_request_id_returns_no_more_than_any_transaction() {
                 address: None,
                 idempotency_key: None,
                 id,
-                turn: None,
+                lock_id: None,
                 timeout,
             };
             node.replica.write(request, Authorization::TRUSTED).await.map(drop)

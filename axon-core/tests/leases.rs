@@ -1,7 +1,7 @@
 //! Leases, locks and elections on three replicas, in simulated time.
 
 use axon_core::internals::runtime::{self, simulation};
-use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork, Scope};
+use axon_core::internals::transport::memory::{Cut, CutScope, Faults, MemNetwork};
 use axon_core::transport::Lane;
 use axon_core::{Cluster, Error, Lease, NodeId, Op, ReadConsistency, Rejection, Store};
 use axon_testkit::replicas;
@@ -14,16 +14,16 @@ use tokio::time::timeout;
 const TTL: Duration = Duration::from_secs(5);
 
 /// Three replicas. Each runs on the simulated node with its number.
-struct World {
+struct LeaseCluster {
     network: MemNetwork,
     replicas: Vec<Cluster>,
 }
 
-fn simulate<F: Future<Output = ()>>(test: impl Fn(World) -> F) {
-    axon_testkit::simulate(1, async { test(World::make().await).await });
+fn simulate<F: Future<Output = ()>>(test: impl Fn(LeaseCluster) -> F) {
+    axon_testkit::simulate(1, async { test(LeaseCluster::make().await).await });
 }
 
-impl World {
+impl LeaseCluster {
     async fn make() -> Self {
         let network = MemNetwork::new();
         let replicas = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
@@ -44,8 +44,8 @@ async fn on<F: Future>(node: u64, future: F) -> F::Output {
 fn a_shutdown_passes_its_locks_on_and_leaves_the_leases_of_clients() {
     // The first replica is the leader.
     for number in [1, 2] {
-        simulate(|world| async move {
-            let store = world.store(number);
+        simulate(|fixture| async move {
+            let store = fixture.store(number);
             let of_client = store.lock("client").await.unwrap().detach();
             let _observed = store.foreign_lease(of_client).await.unwrap();
             let _leader = store.election("job").campaign("old").await.unwrap();
@@ -54,23 +54,24 @@ fn a_shutdown_passes_its_locks_on_and_leaves_the_leases_of_clients() {
             tokio::time::sleep(Duration::from_millis(100)).await;
 
             let succeed = async {
-                let _next = world.store(3).lock_within("l", Duration::from_secs(1)).await.unwrap();
+                let _next =
+                    fixture.store(3).lock_within("l", Duration::from_secs(1)).await.unwrap();
                 assert!(holder.lease().is_lost());
             };
-            let (stopped, ()) = tokio::join!(world.replicas[number - 1].shutdown(), succeed);
+            let (stopped, ()) = tokio::join!(fixture.replicas[number - 1].shutdown(), succeed);
             stopped.unwrap();
 
             assert_eq!(waiter.await.unwrap().unwrap_err(), Error::ShutDown);
-            assert_eq!(world.store(3).lock_queue("job").await.unwrap().len(), 0);
-            assert_eq!(world.store(3).lock_queue("client").await.unwrap().len(), 1);
+            assert_eq!(fixture.store(3).lock_queue("job").await.unwrap().len(), 0);
+            assert_eq!(fixture.store(3).lock_queue("client").await.unwrap().len(), 1);
         });
     }
 }
 
 #[test]
 fn a_lease_lives_as_long_as_its_handle() {
-    simulate(|world| async move {
-        let store = world.store(2);
+    simulate(|fixture| async move {
+        let store = fixture.store(2);
         let lease = store.lease(TTL).await.unwrap();
         store.put("k", "v").lease(&lease).await.unwrap();
         tokio::time::sleep(TTL * 5).await;
@@ -96,9 +97,9 @@ fn a_lease_lives_as_long_as_its_handle() {
 
 #[test]
 fn a_revoked_lease_is_lost() {
-    simulate(|world| async move {
-        let lease = world.store(1).lease(TTL).await.unwrap();
-        world.store(3).leases().revoke(lease.id()).await.unwrap();
+    simulate(|fixture| async move {
+        let lease = fixture.store(1).lease(TTL).await.unwrap();
+        fixture.store(3).leases().revoke(lease.id()).await.unwrap();
         timeout(TTL, lease.lost()).await.unwrap();
         assert!(lease.is_lost());
         lease.revoke().await.unwrap();
@@ -107,22 +108,22 @@ fn a_revoked_lease_is_lost() {
 
 #[test]
 fn a_page_of_leases_is_full_although_some_end_while_it_is_read() {
-    simulate(|world| async move {
-        let leases = world.store(1).leases();
+    simulate(|fixture| async move {
+        let leases = fixture.store(1).leases();
         let mut ids = Vec::new();
         for _ in 0..4 {
             ids.push(leases.grant(None, TTL).await.unwrap());
         }
         ids.sort();
-        assert_eq!(world.store(2).leases().list(None, 10).await.unwrap().len(), 4);
+        assert_eq!(fixture.store(2).leases().list(None, 10).await.unwrap().len(), 4);
 
         // Replica 2 still has the first lease, but the leader tells it that the lease has ended.
-        let scope = Scope::Lane(Lane::Replication);
+        let scope = CutScope::Lane(Lane::Replication);
         let no_entries = Faults { cut: Some(Cut::Stall), scope, ..Faults::default() };
-        world.network.set_faults("n1", "n2", no_entries);
+        fixture.network.set_faults("n1", "n2", no_entries);
         leases.revoke(ids[0]).await.unwrap();
 
-        let lagging = world.store(2).with_consistency(ReadConsistency::Local).leases();
+        let lagging = fixture.store(2).with_consistency(ReadConsistency::Local).leases();
         let page = lagging.list(None, 2).await.unwrap();
         assert_eq!(page.iter().map(|status| status.id).collect::<Vec<_>>(), ids[1..3]);
     });
@@ -131,12 +132,12 @@ fn a_page_of_leases_is_full_although_some_end_while_it_is_read() {
 /// Keepalives add no log entries, and a thousand of them hardly any rounds of messages.
 #[test]
 fn leases_are_kept_alive_without_log_entries() {
-    simulate(|world| async move {
-        let store = world.store(2);
+    simulate(|fixture| async move {
+        let store = fixture.store(2);
         let leases = store.leases();
         let granted = (0..1_000).map(|_| leases.grant(None, TTL));
         let ids: Vec<_> = join_all(granted).await.into_iter().map(Result::unwrap).collect();
-        let applied = world.replicas[0].metrics().applied_entries;
+        let applied = fixture.replicas[0].metrics().applied_entries;
         for _ in 0..5 {
             tokio::time::sleep(TTL / 2).await;
             let begun = runtime::now();
@@ -144,7 +145,7 @@ fn leases_are_kept_alive_without_log_entries() {
             assert!(kept.iter().all(Result::is_ok));
             assert!(begun.elapsed() < Duration::from_millis(100), "{:?}", begun.elapsed());
         }
-        assert_eq!(world.replicas[0].metrics().applied_entries, applied);
+        assert_eq!(fixture.replicas[0].metrics().applied_entries, applied);
         tokio::time::sleep(TTL + Duration::from_secs(3)).await;
         assert_eq!(store.leases().list(None, 10).await.unwrap(), []);
     });
@@ -152,16 +153,16 @@ fn leases_are_kept_alive_without_log_entries() {
 
 #[test]
 fn a_leader_without_a_quorum_keeps_no_lease_alive() {
-    simulate(|world| async move {
-        let lease = world.store(1).leases().grant(None, TTL).await.unwrap();
-        world.store(2).put("k", "v").lease(lease).await.unwrap();
-        world.network.isolate("n1", Some(Cut::Stall));
+    simulate(|fixture| async move {
+        let lease = fixture.store(1).leases().grant(None, TTL).await.unwrap();
+        fixture.store(2).put("k", "v").lease(lease).await.unwrap();
+        fixture.network.isolate("n1", Some(Cut::Stall));
         for _ in 0..10 {
-            let kept = world.store(1).leases().keep_alive(lease).await;
+            let kept = fixture.store(1).leases().keep_alive(lease).await;
             assert!(kept.is_err(), "{kept:?}");
         }
         tokio::time::sleep(TTL * 2).await;
-        assert_eq!(world.store(2).get("k").await.unwrap(), None);
+        assert_eq!(fixture.store(2).get("k").await.unwrap(), None);
     });
 }
 
@@ -196,8 +197,8 @@ fn a_long_lease_keeps_its_remaining_time_in_a_new_term() {
 #[test]
 #[ignore = "slow"]
 fn ten_thousand_leases_that_expire_together_do_not_stop_writes() {
-    simulate(|world| async move {
-        let store = world.store(2);
+    simulate(|fixture| async move {
+        let store = fixture.store(2);
         let put = async |key: String| {
             store.put(key, "v").lease(store.leases().grant(None, TTL).await?).await
         };
@@ -225,14 +226,14 @@ fn ten_thousand_leases_that_expire_together_do_not_stop_writes() {
 
 #[test]
 fn a_lock_passes_on_in_order_with_growing_tokens() {
-    simulate(|world| async move {
-        let world = Arc::new(world);
+    simulate(|fixture| async move {
+        let fixture = Arc::new(fixture);
         let order = Arc::new(std::sync::Mutex::new(Vec::new()));
         let clients = (0..6).map(|client| {
-            let (world, order) = (world.clone(), order.clone());
+            let (fixture, order) = (fixture.clone(), order.clone());
             async move {
                 tokio::time::sleep(Duration::from_millis(50 * client)).await;
-                let lock = world.store(client as usize % 3 + 1).lock("job").await.unwrap();
+                let lock = fixture.store(client as usize % 3 + 1).lock("job").await.unwrap();
                 order.lock().unwrap().push((client, lock.token()));
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 let written =
@@ -249,8 +250,8 @@ fn a_lock_passes_on_in_order_with_growing_tokens() {
 
 #[test]
 fn the_lock_of_a_killed_process_passes_on_and_its_writes_are_fenced() {
-    simulate(|world| async move {
-        let (first, second) = (world.store(2), world.store(3));
+    simulate(|fixture| async move {
+        let (first, second) = (fixture.store(2), fixture.store(3));
         let lock = on(2, first.lock("job").ttl(TTL).into_future()).await.unwrap();
         assert!(matches!(second.try_lock("job").await, Err(Error::Held { .. })));
         // It stops, but does not know it: like a virtual machine that is moved.
@@ -268,12 +269,12 @@ fn the_lock_of_a_killed_process_passes_on_and_its_writes_are_fenced() {
 
 #[test]
 fn a_lock_outlives_the_leader() {
-    simulate(|world| async move {
-        let lock = world.store(2).lock("job").ttl(TTL).await.unwrap();
+    simulate(|fixture| async move {
+        let lock = fixture.store(2).lock("job").ttl(TTL).await.unwrap();
         simulation::kill(1);
         tokio::time::sleep(TTL * 3).await;
         assert!(!lock.lease().is_lost());
-        let other = world.store(3).lock_within("job", TTL).await;
+        let other = fixture.store(3).lock_within("job", TTL).await;
         assert!(matches!(other, Err(Error::Held { token, .. }) if token == lock.token()));
         assert!(lock.txn().then([Op::put("k", "v")]).commit().await.unwrap().succeeded);
     });
@@ -281,13 +282,13 @@ fn a_lock_outlives_the_leader() {
 
 #[test]
 fn a_lock_that_somebody_else_released_is_lost() {
-    simulate(|world| async move {
-        let store = world.store(1);
+    simulate(|fixture| async move {
+        let store = fixture.store(1);
         let lock = store.lock("job").await.unwrap();
-        world.store(2).unlock("job", lock.token()).await.unwrap();
+        fixture.store(2).unlock("job", lock.token()).await.unwrap();
         timeout(Duration::from_secs(1), lock.lost()).await.unwrap();
         assert!(!lock.txn().then([Op::put("k", "v")]).commit().await.unwrap().succeeded);
-        let again = world.store(2).unlock("job", lock.token()).await;
+        let again = fixture.store(2).unlock("job", lock.token()).await;
         assert_eq!(again, Err(Error::NotHeld { token: lock.token() }));
         assert_eq!(store.lock("").await.err(), Some(Error::EmptyKey));
         assert!(matches!(
@@ -300,8 +301,8 @@ fn a_lock_that_somebody_else_released_is_lost() {
 /// A lease may have several locks and other keys: releasing one lock keeps the others.
 #[test]
 fn locks_can_share_a_lease_and_names_do_not_overlap() {
-    simulate(|world| async move {
-        let store = world.store(1);
+    simulate(|fixture| async move {
+        let store = fixture.store(1);
         let lease: Lease = store.lease(TTL).await.unwrap();
         let inner = store.lock("jobs/a").lease(&lease).await.unwrap();
         let outer = store.try_lock("jobs").lease(&lease).await.unwrap();
@@ -315,8 +316,8 @@ fn locks_can_share_a_lease_and_names_do_not_overlap() {
 
 #[test]
 fn large_values_of_candidates_are_read_only_for_those_who_ask() {
-    simulate(|world| async move {
-        let store = world.store(1);
+    simulate(|fixture| async move {
+        let store = fixture.store(1);
         let lease = store.lease(TTL).await.unwrap();
         for number in 0..5 {
             let key = format!("scheduler/{}-{number:016x}", lease.id());
@@ -331,25 +332,25 @@ fn large_values_of_candidates_are_read_only_for_those_who_ask() {
         ));
 
         let queue = store.lock_queue("scheduler").await.unwrap();
-        assert_eq!(queue.iter().map(|place| place.value.len()).collect::<Vec<_>>(), [0; 5]);
+        assert_eq!(queue.iter().map(|lock_key| lock_key.value.len()).collect::<Vec<_>>(), [0; 5]);
     });
 }
 
 #[test]
 fn observers_of_an_election_get_each_leader() {
-    simulate(|world| async move {
-        let election = world.store(3).election("scheduler").ttl(TTL);
+    simulate(|fixture| async move {
+        let election = fixture.store(3).election("scheduler").ttl(TTL);
         let mut leaders = election.observe();
         let mut next = async || {
             let leader = leaders.next().await.unwrap().unwrap();
             leader.map(|leader| String::from_utf8(leader.value.to_vec()).unwrap())
         };
         assert_eq!(next().await, None);
-        let first = world.store(1).election("scheduler").campaign("a").await.unwrap();
+        let first = fixture.store(1).election("scheduler").campaign("a").await.unwrap();
         assert_eq!(next().await.as_deref(), Some("a"));
         first.proclaim("b").await.unwrap();
         assert_eq!(next().await.as_deref(), Some("b"));
-        let waiting = world.store(2);
+        let waiting = fixture.store(2);
         let campaign = async { waiting.election("scheduler").campaign("c").await.unwrap() };
         let resign = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -375,29 +376,29 @@ impl Outage {
     const ALL: [Self; 3] = [Self::Stopped, Self::Removed, Self::Partitioned];
 
     /// Lets it happen to replica 2.
-    async fn begin(self, world: &World) {
+    async fn begin(self, fixture: &LeaseCluster) {
         match self {
-            Self::Stopped => world.replicas[1].shutdown().await.unwrap(),
-            Self::Removed => world.replicas[0].remove(NodeId(2)).await.unwrap(),
-            Self::Partitioned => world.network.isolate("n2", Some(Cut::Stall)),
+            Self::Stopped => fixture.replicas[1].shutdown().await.unwrap(),
+            Self::Removed => fixture.replicas[0].remove(NodeId(2)).await.unwrap(),
+            Self::Partitioned => fixture.network.isolate("n2", Some(Cut::Stall)),
         }
     }
 
     /// Lets it happen once a call that starts now is waiting.
-    async fn begin_later(self, world: &World) {
+    async fn begin_later(self, fixture: &LeaseCluster) {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        self.begin(world).await;
+        self.begin(fixture).await;
     }
 }
 
 #[test]
 fn a_leader_learns_of_its_loss_before_the_next_one_leads() {
     for outage in Outage::ALL {
-        simulate(|world| async move {
-            let first = world.store(2).election("job").ttl(TTL).campaign("a").await.unwrap();
-            outage.begin(&world).await;
+        simulate(|fixture| async move {
+            let first = fixture.store(2).election("job").ttl(TTL).campaign("a").await.unwrap();
+            outage.begin(&fixture).await;
 
-            let _second = world.store(1).election("job").campaign("b").await.unwrap();
+            let _second = fixture.store(1).election("job").campaign("b").await.unwrap();
             assert!(first.lease().is_lost(), "{outage:?}");
             assert!(first.lost().now_or_never().is_some(), "{outage:?}");
         });
@@ -407,12 +408,12 @@ fn a_leader_learns_of_its_loss_before_the_next_one_leads() {
 #[test]
 fn a_foreign_lease_that_cannot_be_confirmed_is_lost() {
     for outage in Outage::ALL {
-        simulate(|world| async move {
-            let own = world.store(1).lease(TTL).await.unwrap();
-            let foreign = world.store(2).foreign_lease(own.id()).await.unwrap();
+        simulate(|fixture| async move {
+            let own = fixture.store(1).lease(TTL).await.unwrap();
+            let foreign = fixture.store(2).foreign_lease(own.id()).await.unwrap();
             assert!(timeout(TTL * 5, foreign.lost()).await.is_err(), "it is kept alive");
 
-            outage.begin(&world).await;
+            outage.begin(&fixture).await;
             drop(own);
             assert!(timeout(TTL * 3, foreign.lost()).await.is_ok(), "{outage:?}");
         });
@@ -422,10 +423,10 @@ fn a_foreign_lease_that_cannot_be_confirmed_is_lost() {
 #[test]
 fn a_wait_for_a_lock_ends_in_time_during_an_outage() {
     for outage in Outage::ALL {
-        simulate(|world| async move {
-            let _held = world.store(1).lock("job").await.unwrap();
-            let waiting = world.store(2).lock_within("job", TTL * 2).ttl(TTL * 100);
-            let failing = outage.begin_later(&world);
+        simulate(|fixture| async move {
+            let _held = fixture.store(1).lock("job").await.unwrap();
+            let waiting = fixture.store(2).lock_within("job", TTL * 2).ttl(TTL * 100);
+            let failing = outage.begin_later(&fixture);
 
             let (waited, ()) = tokio::join!(timeout(TTL * 5, waiting), failing);
             assert!(matches!(waited, Ok(Err(_))), "{outage:?}: {waited:?}");
@@ -433,24 +434,24 @@ fn a_wait_for_a_lock_ends_in_time_during_an_outage() {
     }
 }
 
-/// Otherwise its place would block the queue for as long as its owner keeps the lease alive.
+/// Otherwise its lock key would block the queue for as long as its owner keeps the lease alive.
 #[test]
 fn a_waiter_that_gave_up_on_a_foreign_lease_leaves_the_queue_after_the_outage() {
-    simulate(|world| async move {
-        let _held = world.store(1).lock("job").await.unwrap();
-        let own = world.store(1).lease(TTL).await.unwrap();
-        let foreign = world.store(2).foreign_lease(own.id()).await.unwrap();
-        let waiting = world.store(2).lock("job").lease(&foreign);
+    simulate(|fixture| async move {
+        let _held = fixture.store(1).lock("job").await.unwrap();
+        let own = fixture.store(1).lease(TTL).await.unwrap();
+        let foreign = fixture.store(2).foreign_lease(own.id()).await.unwrap();
+        let waiting = fixture.store(2).lock("job").lease(&foreign);
         drop(foreign);
-        let failing = Outage::Partitioned.begin_later(&world);
+        let failing = Outage::Partitioned.begin_later(&fixture);
 
         let (waited, ()) = tokio::join!(timeout(TTL * 5, waiting), failing);
         assert!(waited.unwrap().unwrap_err().is_retryable(), "the lease has not ended");
 
         tokio::time::sleep(TTL * 3).await;
-        world.network.heal();
+        fixture.network.heal();
         tokio::time::sleep(TTL * 3).await;
-        assert_eq!(world.store(1).lock_queue("job").await.unwrap().len(), 1);
+        assert_eq!(fixture.store(1).lock_queue("job").await.unwrap().len(), 1);
         assert!(!own.is_lost(), "a foreign lease is not revoked");
     });
 }
@@ -458,33 +459,34 @@ fn a_waiter_that_gave_up_on_a_foreign_lease_leaves_the_queue_after_the_outage() 
 /// As a client of etcd's API does: its request fails on one node, and it tries the next one.
 #[test]
 fn an_abandoned_request_does_not_release_the_lock_that_its_retry_took() {
-    simulate(|world| async move {
-        let held = world.store(1).lock("job").await.unwrap();
-        let own = world.store(1).lease(TTL).await.unwrap();
-        let foreign = world.store(2).foreign_lease(own.id()).await.unwrap();
-        let failing = Outage::Partitioned.begin_later(&world);
-        let (abandoned, ()) = tokio::join!(world.store(2).lock("job").reentrant(&foreign), failing);
+    simulate(|fixture| async move {
+        let held = fixture.store(1).lock("job").await.unwrap();
+        let own = fixture.store(1).lease(TTL).await.unwrap();
+        let foreign = fixture.store(2).foreign_lease(own.id()).await.unwrap();
+        let failing = Outage::Partitioned.begin_later(&fixture);
+        let (abandoned, ()) =
+            tokio::join!(fixture.store(2).lock("job").reentrant(&foreign), failing);
         abandoned.unwrap_err();
 
         held.release().await.unwrap();
-        let retried = world.store(1).lock("job").reentrant(&own).await.unwrap();
-        world.network.heal();
+        let retried = fixture.store(1).lock("job").reentrant(&own).await.unwrap();
+        fixture.network.heal();
         assert!(timeout(TTL * 3, retried.lost()).await.is_err(), "the lock is lost");
 
-        let error = world.store(2).lock("free").lease(&foreign).await.unwrap_err();
+        let error = fixture.store(2).lock("free").lease(&foreign).await.unwrap_err();
         assert!(matches!(error, Error::Timeout { .. }), "the lease exists: {error}");
     });
 }
 
 #[test]
-fn a_late_attempt_that_gives_up_leaves_the_place_to_the_earlier_one() {
-    simulate(|world| async move {
-        let held = world.store(1).lock("job").await.unwrap();
-        let attempt = |node| world.store(node).with_idempotency_key("k").unwrap();
+fn a_late_attempt_that_gives_up_leaves_the_lock_key_to_the_earlier_one() {
+    simulate(|fixture| async move {
+        let held = fixture.store(1).lock("job").await.unwrap();
+        let attempt = |node| fixture.store(node).with_idempotency_key("k").unwrap();
         let waiting = attempt(1).lock("job").into_future();
 
         let giving_up = async {
-            while world.store(1).lock_queue("job").await.unwrap().len() < 2 {
+            while fixture.store(1).lock_queue("job").await.unwrap().len() < 2 {
                 tokio::time::sleep(TTL / 100).await;
             }
             let late = attempt(2).try_lock("job").await;
@@ -499,8 +501,8 @@ fn a_late_attempt_that_gives_up_leaves_the_place_to_the_earlier_one() {
 
 #[test]
 fn only_a_release_takes_a_lock_from_another_attempt() {
-    simulate(|world| async move {
-        let attempt = |node| world.store(node).with_idempotency_key("k").unwrap();
+    simulate(|fixture| async move {
+        let attempt = |node| fixture.store(node).with_idempotency_key("k").unwrap();
         let first = attempt(1).lock("job").ttl(TTL).await.unwrap();
         let second = attempt(2).lock("job").ttl(TTL).await.unwrap();
         let third = attempt(3).lock("job").ttl(TTL).await.unwrap();
@@ -514,14 +516,14 @@ fn only_a_release_takes_a_lock_from_another_attempt() {
         assert!(timeout(TTL * 3, second.lost()).await.is_err(), "the lock is lost");
 
         second.release().await.unwrap();
-        assert_eq!(world.store(1).lock_queue("job").await.unwrap(), []);
+        assert_eq!(fixture.store(1).lock_queue("job").await.unwrap(), []);
     });
 }
 
 #[test]
 fn a_late_attempt_of_a_campaign_does_not_undo_a_proclaim() {
-    simulate(|world| async move {
-        let store = world.store(1);
+    simulate(|fixture| async move {
+        let store = fixture.store(1);
         let election = store.with_idempotency_key("k").unwrap().election("job");
         let leadership = election.campaign("old").await.unwrap();
         leadership.proclaim("new").await.unwrap();
@@ -534,8 +536,8 @@ fn a_late_attempt_of_a_campaign_does_not_undo_a_proclaim() {
 
 #[test]
 fn revoking_a_lease_loses_its_clones_at_once() {
-    simulate(|world| async move {
-        let lease = world.store(1).lease(TTL).await.unwrap();
+    simulate(|fixture| async move {
+        let lease = fixture.store(1).lease(TTL).await.unwrap();
         lease.clone().revoke().await.unwrap();
         assert!(lease.is_lost());
     });

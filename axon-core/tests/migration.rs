@@ -3,7 +3,7 @@
 use axon_core::ReadConsistency::AtLeast;
 use axon_core::access::{Accounts, Authorization};
 use axon_core::internals::transport::memory::MemNetwork;
-use axon_core::migration::{Change, Migration, Step};
+use axon_core::migration::{Migration, SourceChange, Step};
 use axon_core::{
     Cluster, Error, KeyRange, KeyValue, LeaseId, Op, Rejection, Revision, Store, WatchEvent,
 };
@@ -26,12 +26,12 @@ async fn step(cluster: &Cluster, step: Step) -> Result<(), Error> {
     cluster.migrate(Authorization::TRUSTED, step).await
 }
 
-fn begin(base: u64, revision: u64) -> Step {
-    let migration = Migration { source: 7, base: Revision(base) };
+fn begin(start_revision: u64, revision: u64) -> Step {
+    let migration = Migration { source: 7, start_revision: Revision(start_revision) };
     Step::Begin { migration, revision: Revision(revision) }
 }
 
-fn apply(after: u64, upto: u64, changes: impl Into<Vec<Change>>) -> Step {
+fn apply(after: u64, upto: u64, changes: impl Into<Vec<SourceChange>>) -> Step {
     Step::Apply { after: Revision(after), upto: Revision(upto), changes: changes.into() }
 }
 
@@ -51,12 +51,12 @@ fn stored(key: &'static str, created: u64, modified: u64, version: u64) -> KeyVa
     }
 }
 
-fn put(key: &'static str, created: u64, modified: u64, version: u64) -> Change {
-    Change::Put(stored(key, created, modified, version))
+fn put(key: &'static str, created: u64, modified: u64, version: u64) -> SourceChange {
+    SourceChange::Put(stored(key, created, modified, version))
 }
 
-fn delete(key: &'static str, revision: u64) -> Change {
-    Change::Delete { key: key.into(), revision: Revision(revision) }
+fn delete(key: &'static str, revision: u64) -> SourceChange {
+    SourceChange::Delete { key: key.into(), revision: Revision(revision) }
 }
 
 /// Makes random revisions, with small and large values, and with leases that end.
@@ -83,13 +83,15 @@ async fn write_randomly(store: &Store, random: &mut StdRng) {
 }
 
 /// Returns all changes from one revision up to another.
-async fn changes(store: &Store, from: Revision, upto: Revision) -> Vec<Change> {
+async fn changes(store: &Store, from: Revision, upto: Revision) -> Vec<SourceChange> {
     let mut watcher = store.range(KeyRange::all()).watch().from(from).start().await.unwrap();
-    let mut all: Vec<Change> = Vec::new();
+    let mut all: Vec<SourceChange> = Vec::new();
 
     while all.last().is_none_or(|last| last.revision() < upto) {
         match watcher.next().await.unwrap().unwrap() {
-            WatchEvent::Batch { changes, .. } => all.extend(changes.into_iter().map(Change::from)),
+            WatchEvent::Batch { changes, .. } => {
+                all.extend(changes.into_iter().map(SourceChange::from));
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -111,11 +113,11 @@ fn a_cluster_gets_the_keys_and_the_history_of_its_source() {
             write_randomly(&source, &mut random).await;
 
             let last = source.snapshot().await.unwrap().revision();
-            let base = Revision(random.random_range(2..=last.0));
+            let start_revision = Revision(random.random_range(2..=last.0));
             let mut all = changes(&source, Revision(2), last).await;
 
             // The source may not have finished its compaction.
-            let compacted = Revision(random.random_range(1..=base.0));
+            let compacted = Revision(random.random_range(1..=start_revision.0));
             let survivors = keys(&source, compacted).await;
             all.retain(|change| {
                 let survives = change.stored().is_some_and(|stored| survivors.contains(stored));
@@ -123,7 +125,7 @@ fn a_cluster_gets_the_keys_and_the_history_of_its_source() {
             });
 
             let target = start(3).await;
-            step(&target[0], begin(base.0, 1)).await.unwrap();
+            step(&target[0], begin(start_revision.0, 1)).await.unwrap();
 
             let revisions: Vec<_> =
                 all.chunk_by(|one, other| one.revision() == other.revision()).collect();
@@ -143,12 +145,15 @@ fn a_cluster_gets_the_keys_and_the_history_of_its_source() {
             step(&target[0], finish(last.0)).await.unwrap();
 
             let store = target[2].store();
-            for at in (base.0..=last.0).map(Revision) {
+            for at in (start_revision.0..=last.0).map(Revision) {
                 assert_eq!(keys(&store, at).await, keys(&source, at).await, "seed {seed} at {at}");
             }
-            assert_eq!(changes(&store, base, last).await, changes(&source, base, last).await);
+            assert_eq!(
+                changes(&store, start_revision, last).await,
+                changes(&source, start_revision, last).await
+            );
 
-            let older = store.snapshot_at(Revision(base.0 - 1)).await;
+            let older = store.snapshot_at(Revision(start_revision.0 - 1)).await;
             assert!(matches!(older, Err(Error::Compacted { .. })), "{older:?}");
             assert_eq!(store.put("next", "1").await.unwrap().revision, last.next());
             assert_nothing_is_left_behind(&target).await;
@@ -171,7 +176,7 @@ async fn assert_nothing_is_left_behind(replicas: &[Cluster]) {
 fn a_step_that_does_not_follow_changes_nothing() {
     simulate(1, async {
         let cluster = start(1).await.remove(0);
-        let migration = Migration { source: 8, base: Revision(11) };
+        let migration = Migration { source: 8, start_revision: Revision(11) };
         let begin_other_source = Step::Begin { migration, revision: Revision(11) };
         let script = [
             (apply(1, 2, [put("a", 2, 2, 1)]), "no migration is in progress"),
@@ -226,7 +231,7 @@ fn only_the_migration_writes_and_leases_get_their_time_after_it() {
         let replicas = start(3).await;
         let store = replicas[1].store();
         let lease = LeaseId(42);
-        let leased = Change::Put(KeyValue { lease: Some(lease), ..stored("lock", 9, 9, 1) });
+        let leased = SourceChange::Put(KeyValue { lease: Some(lease), ..stored("lock", 9, 9, 1) });
         let granted = BTreeMap::from([(lease, TTL.as_millis() as u64), (LeaseId(43), 1_000)]);
 
         for next in [

@@ -142,7 +142,7 @@ async fn all_pages_show_the_revision_of_the_first_during_writes() {
     assert_eq!(store.range(walked.clone()).count().await.unwrap().count, counted.count);
     let hasty = store.with_consistency(ReadConsistency::Local).with_timeout(Duration::ZERO);
     let late = hasty.range(walked).count().await.unwrap_err();
-    assert!(matches!(late, Error::Timeout { .. }), "a step is bounded: {late}");
+    assert!(matches!(late, Error::Timeout { .. }), "a page is bounded: {late}");
     cluster.shutdown().await.unwrap();
 }
 

@@ -3,7 +3,7 @@
 use axon_core::access::Authorization;
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
-use axon_core::serve::{KeyTurn, Write, WriteRequest};
+use axon_core::serve::{AdvisoryLock, Write, WriteRequest};
 use axon_core::status::WritePhase;
 use axon_core::testing::FaultyDisk;
 use axon_core::{Cluster, KeyRange};
@@ -34,14 +34,14 @@ async fn slow_down(cause: WritePhase, cluster: &[Cluster], writer: usize, networ
             network.set_faults("node2", "node1", faults);
         }
         WritePhase::AdvisoryLock => {
-            let lock = KeyTurn { id: 1, ranges: vec![KeyRange::key("k")], millis: 1_000 };
+            let lock = AdvisoryLock { id: 1, ranges: vec![KeyRange::key("k")], millis: 1_000 };
             let request = WriteRequest {
-                write: Write::Turn(lock),
+                write: Write::AdvisoryLock(lock),
                 user: None,
                 address: None,
                 idempotency_key: None,
                 id: None,
-                turn: None,
+                lock_id: None,
                 timeout: DEADLINE,
             };
             cluster[writer].write(request, Authorization::TRUSTED).await.unwrap();

@@ -1,21 +1,20 @@
 //! The cluster and its nodes as the dashboard shows them, from the reports of the members that
 //! respond. Pure.
 //!
-//! The verdict comes from `axon-core`, applied to the view of the most up-to-date member. The nodes
+//! `axon-core` derives the cluster's health from the view of the most up-to-date member. The nodes
 //! are the processes of the launcher and all other members, whoever started them.
 //!
 //! * The launcher notices that one of its processes has ended before the members do. Such a member
 //!   counts as stopped in the view at once.
 //! * When no member responds, the last view counts, with all members stopped.
 //! * Unknown values are `None`. The lag is what the leader reports, and unknown without a leader.
-//!
-//! A *view* is the members with their health reports, as one of them sees them. The *verdict* is
-//! the health that follows from a view. A *managed* node is one that the launcher runs.
 
-use crate::report::Replica;
+use crate::report::ReplicaReport;
 use crate::wire::{Archive, Cluster, Node, State, millis};
 use axon_core::NodeId;
-use axon_core::status::{Change, ClusterView, Health, Member, MemberView, Membership, RaftState};
+use axon_core::status::{
+    ClusterView, Health, Member, MemberChange, MemberView, Membership, RaftState,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -40,7 +39,7 @@ impl Node {
 }
 
 /// The reports that a monitor has, by the name of their member.
-pub(crate) struct Reports<'a>(pub(crate) BTreeMap<&'a str, &'a Replica>);
+pub(crate) struct Reports<'a>(pub(crate) BTreeMap<&'a str, &'a ReplicaReport>);
 
 /// What a monitor shows.
 pub(crate) struct Assessment {
@@ -52,7 +51,7 @@ pub(crate) struct Assessment {
 
 impl<'a> Reports<'a> {
     /// Returns the report of the most up-to-date member.
-    pub(crate) fn most_recent(&self) -> Option<&'a Replica> {
+    pub(crate) fn most_recent(&self) -> Option<&'a ReplicaReport> {
         // The log of a node that has just joined has no members yet.
         let members = self.0.values().copied().filter(|replica| !replica.members.is_empty());
         members.max_by_key(|replica| replica.status.recency())
@@ -62,7 +61,7 @@ impl<'a> Reports<'a> {
     ///
     /// `last` is the [`most_recent`](Self::most_recent) report, or an earlier one if no member
     /// responds now. The caller sets the id of the cluster and the `since` fields.
-    pub(crate) fn assess(&self, last: &Replica, processes: Vec<Node>) -> Assessment {
+    pub(crate) fn assess(&self, last: &ReplicaReport, processes: Vec<Node>) -> Assessment {
         let any_responds = self.most_recent().is_some();
         let view = self.current_view(&last.view, &processes);
         let health = view.health();
@@ -98,7 +97,7 @@ impl<'a> Reports<'a> {
 
             if absence.is_some() || none_responds {
                 // `after` returns a copy with the members in the same order.
-                view = view.after(Change::Stop(*id));
+                view = view.after(MemberChange::Stop(*id));
                 view.members[at].error = absence;
             }
         }

@@ -23,7 +23,7 @@ const METRICS_INTERVAL: Duration = Duration::from_mins(5);
 const AVAILABILITY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The files of a monitor, and how up to date they are.
-pub(crate) struct History {
+pub(crate) struct HistoryFiles {
     /// `None`: nothing is written.
     directory: Option<PathBuf>,
     /// The revision of the incidents that were last written, or tried to.
@@ -43,15 +43,15 @@ pub(crate) struct Due {
 }
 
 /// What an earlier run has saved.
-pub(crate) struct Loaded {
-    pub(crate) history: History,
+pub(crate) struct SavedHistory {
+    pub(crate) history: HistoryFiles,
     pub(crate) incidents: Incidents,
     pub(crate) metrics: MetricsHistory,
 }
 
-impl History {
+impl HistoryFiles {
     /// Reads the files in `directory`. One that is missing or damaged counts as empty. Blocks.
-    pub(crate) fn load(directory: Option<PathBuf>, now: u64) -> Loaded {
+    pub(crate) fn load(directory: Option<PathBuf>, now: u64) -> SavedHistory {
         // The directory is created only here: a later write must not bring back a data directory
         // that was deleted. If creating it fails, the writes report that.
         if let Some(directory) = &directory {
@@ -71,7 +71,7 @@ impl History {
             availability_saved: Instant::now(),
             is_closed: false,
         };
-        Loaded { history, incidents, metrics }
+        SavedHistory { history, incidents, metrics }
     }
 
     /// Returns what the caller must [`write`](Self::write) now, if anything, and counts it as
@@ -162,11 +162,12 @@ mod tests {
     async fn incidents_that_could_not_be_saved_are_saved_later() {
         let parent = tempfile::tempdir().unwrap();
         let directory = parent.path().join("dashboard");
-        let Loaded { mut history, metrics, .. } = History::load(Some(directory.clone()), 0);
+        let SavedHistory { mut history, metrics, .. } =
+            HistoryFiles::load(Some(directory.clone()), 0);
         let metrics = Mutex::new(metrics);
 
         // These have another revision than those that were loaded.
-        let incidents = History::load(None, 1).incidents;
+        let incidents = HistoryFiles::load(None, 1).incidents;
         std::fs::remove_dir(&directory).unwrap();
         let due = history.take_due(&incidents, &metrics).unwrap();
         history.write(&due);

@@ -6,15 +6,6 @@
 //! and incidents from the health verdict of `axon-core`. A monitor never uses Raft and never
 //! changes the cluster, so it works without a leader or a quorum. `axon-server` has its routes.
 //!
-//! Terms:
-//!
-//! * A **view** is the members with their health reports, as one of them sees them. The **verdict**
-//!   is the health that `axon-core` derives from a view. Each problem in it is a **finding**.
-//! * A **managed** node is one that the launcher runs.
-//! * A **boot** is one start of a replica. Its event numbers and its counters restart with each.
-//! * A **tick** has the metrics of one second, or of a longer interval.
-//! * **Figures** are the numbers that change all the time, such as log indexes and latencies.
-//!
 //! Each module uses only those above it:
 //!
 //! | module | |
@@ -31,7 +22,7 @@
 //! | `history` | the files that keep these across restarts |
 //! | `webhook` | the formats of alerts, and their delivery |
 //! | [`ring`] | the stream that the pages follow |
-//! | `readers` | how many streams each user may open |
+//! | `subscribers` | how many streams each user may open |
 //! | `monitor` | runs all of these |
 //! | [`ui`] | the files of the pages |
 
@@ -44,12 +35,12 @@ mod incidents;
 mod metrics;
 mod monitor;
 pub mod plan;
-mod readers;
 pub mod report;
 pub mod ring;
+mod subscribers;
 pub mod ui;
 mod webhook;
 pub mod wire;
 
-pub use monitor::{Delivery, Monitor, Overview, Source};
-pub use readers::ReaderPermit;
+pub use monitor::{Delivery, Monitor, Overview, ReportSource};
+pub use subscribers::SubscriberPermit;

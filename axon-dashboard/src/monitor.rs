@@ -1,31 +1,29 @@
 //! The monitor: polls the members, and keeps the state that the dashboard shows.
 //!
 //! [`Monitor::run`] has three loops. One polls the members, one refreshes the stream between polls
-//! while it has readers, and one sends the alerts that the other two find due.
+//! while it has subscribers, and one sends the alerts that the other two find due.
 //!
-//! * The cost does not depend on the number of readers, except that the monitor polls more often
-//!   while there are any.
-//! * On a standby without readers, the monitor polls only its own node, and records no metrics.
+//! * The cost does not depend on the number of subscribers, except that the monitor polls more
+//!   often while there are any.
+//! * On a standby without subscribers, the monitor polls only its own node, and records no metrics.
 //!   Otherwise the work of each standby would grow with the cluster.
 //! * Nothing waits for the disk. Without a directory, or while it cannot be written, the history is
 //!   in memory only.
 //!
-//! The *stream* carries changes to the open pages, its *readers* ([`Ring`]). A *sample* is a
-//! member's state from its latest report, and a *tick* has the metrics of one second. The *shared
-//! state* is the incidents and the alert settings, which monitors merge with each other. Its
-//! *revision* counts its changes, and has nothing to do with the store's.
+//! Changes are streamed to the open pages through a [`Ring`]. Monitors merge their incidents and
+//! alert settings with each other.
 
 use crate::events::EventLog;
 use crate::events::reported::{MemberEvents, collect, is_recorded};
 use crate::health::{Assessment, Reports, fractional_millis};
-use crate::history::{History, Loaded};
+use crate::history::{HistoryFiles, SavedHistory};
 use crate::incidents::{Incidents, conditions};
 use crate::metrics::history::MetricsHistory;
-use crate::metrics::work::{Sample, Samples, work};
+use crate::metrics::work::{MetricsSample, Samples, work};
 use crate::plan::{ClusterPhase, ClusterState};
-use crate::readers::{ReaderPermit, Readers};
-use crate::report::{self, Query, Replica, Report};
+use crate::report::{self, ReplicaReport, Report, ReportQuery};
 use crate::ring::{EVENTS_MAX, Ring};
+use crate::subscribers::{SubscriberPermit, Subscribers};
 use crate::wire::{
     AlertSettings, Cluster, Event, Incident, MetricsPage, Node, NodeTick, Operation, Severity,
     Snapshot, State, millis,
@@ -43,11 +41,11 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Milliseconds between polls while the stream has readers, and while it has none.
+/// Milliseconds between polls while the stream has subscribers, and while it has none.
 const POLL_EVERY: u64 = 250;
 const POLL_EVERY_UNWATCHED: u64 = 1_000;
 
-/// The time between updates of the stream while it has readers.
+/// The time between updates of the stream while it has subscribers.
 const UPDATE_EVERY: Duration = Duration::from_millis(100);
 
 /// How long a cluster may take to elect its first leader. Until then, nothing is an incident.
@@ -56,10 +54,10 @@ const START_TIME: Duration = Duration::from_secs(30);
 /// The pause before alerts that have failed are sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// How long the readers may take to receive the last message, and the files to be written.
+/// How long the subscribers may take to receive the last message, and the files to be written.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long readers are told to wait before they reconnect, once the stream has ended.
+/// How long subscribers are told to wait before they reconnect, once the stream has ended.
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 
 /// How far the ticks in a snapshot reach back, in milliseconds.
@@ -86,14 +84,14 @@ pub enum Delivery {
 }
 
 /// How a [`Monitor`] reaches the cluster.
-pub trait Source: Send + Sync {
+pub trait ReportSource: Send + Sync {
     /// Returns the name of the member that the monitor runs on; `None` in the launcher.
     fn name(&self) -> Option<&str>;
 
     /// Requests the report of the member `name`, which [`Monitor::report`] returns there.
     ///
     /// Returns `None` if no report arrives within about a second.
-    fn ask<'a>(&'a self, name: &'a str, query: Query) -> BoxFuture<'a, Option<Report>>;
+    fn ask<'a>(&'a self, name: &'a str, query: ReportQuery) -> BoxFuture<'a, Option<Report>>;
 
     /// Returns the id of the cluster, if that is known without a report.
     fn cluster_id(&self) -> Option<String> {
@@ -122,12 +120,12 @@ pub struct Monitor {
     pub ring: Ring,
     /// The event log.
     pub events: Arc<EventLog>,
-    source: Box<dyn Source>,
+    source: Box<dyn ReportSource>,
     started: Instant,
-    readers: Readers,
-    /// Signals a new reader.
+    subscribers: Subscribers,
+    /// Signals a new subscriber.
     watched: Notify,
-    memory: Mutex<Memory>,
+    memory: Mutex<LastKnown>,
     incidents: Mutex<Incidents>,
     metrics: Mutex<MetricsHistory>,
     /// The incidents whose alerts are due.
@@ -135,20 +133,20 @@ pub struct Monitor {
     /// Signals that `due_alerts` is not empty.
     alerts_ready: Notify,
     /// Locked while its files are written.
-    history: Arc<tokio::sync::Mutex<History>>,
+    history: Arc<tokio::sync::Mutex<HistoryFiles>>,
 }
 
 /// What was last learned about the cluster.
 #[derive(Default)]
-struct Memory {
+struct LastKnown {
     samples: Samples,
     /// The report of the most up-to-date member. It is kept while no member responds.
-    most_recent: Replica,
+    most_recent: ReplicaReport,
     /// The last exchange with each member, by its name.
     exchanged: BTreeMap<String, Exchanged>,
-    health: Option<Lasting<HealthState>>,
+    health: Option<StableValue<HealthState>>,
     /// The state of each node, by its name.
-    states: BTreeMap<String, Lasting<State>>,
+    states: BTreeMap<String, StableValue<State>>,
     /// Whether there was a quorum at the last update; `None` before there was a leader.
     had_quorum: Option<bool>,
     /// The metrics of the nodes in the last tick.
@@ -165,12 +163,12 @@ struct Exchanged {
 
 /// A value, and the time since which it has not changed.
 #[derive(Clone, Copy)]
-struct Lasting<T> {
+struct StableValue<T> {
     value: T,
     since: u64,
 }
 
-impl<T: PartialEq + Copy> Lasting<T> {
+impl<T: PartialEq + Copy> StableValue<T> {
     /// Returns `before` if it has the same `value`, and otherwise a value that begins now.
     fn after(before: Option<Self>, value: T) -> Self {
         match before {
@@ -180,10 +178,10 @@ impl<T: PartialEq + Copy> Lasting<T> {
     }
 }
 
-impl Memory {
+impl LastKnown {
     /// Sets the `since` fields, by comparing `assessment` with the previous one.
     fn track_changes(&mut self, Assessment { cluster, nodes, .. }: &mut Assessment) {
-        let health = Lasting::after(self.health, cluster.health);
+        let health = StableValue::after(self.health, cluster.health);
         cluster.since = health.since;
         self.health = Some(health);
 
@@ -191,9 +189,10 @@ impl Memory {
         let mut states = BTreeMap::new();
         for node in nodes {
             if !node.managed {
-                node.since = Lasting::after(self.states.get(&node.id).copied(), node.state).since;
+                node.since =
+                    StableValue::after(self.states.get(&node.id).copied(), node.state).since;
             }
-            states.insert(node.id.clone(), Lasting { value: node.state, since: node.since });
+            states.insert(node.id.clone(), StableValue { value: node.state, since: node.since });
         }
         self.states = states;
     }
@@ -236,17 +235,17 @@ impl Monitor {
     ///
     /// [`run`](Self::run) keeps the monitor up to date.
     pub fn new(
-        source: impl Source + 'static,
+        source: impl ReportSource + 'static,
         events: Arc<EventLog>,
         directory: Option<PathBuf>,
     ) -> Self {
-        let Loaded { history, incidents, metrics } = History::load(directory, now());
+        let SavedHistory { history, incidents, metrics } = HistoryFiles::load(directory, now());
         Self {
             ring: Ring::default(),
             events,
             source: Box::new(source),
             started: Instant::now(),
-            readers: Readers::default(),
+            subscribers: Subscribers::default(),
             watched: Notify::new(),
             memory: Mutex::default(),
             history: Arc::new(history.into()),
@@ -264,19 +263,19 @@ impl Monitor {
     }
 
     fn is_watched(&self) -> bool {
-        !self.readers.is_empty()
+        !self.subscribers.is_empty()
     }
 
-    /// Reports whether this monitor runs on a standby, and has no readers.
-    fn is_resting(&self, memory: &Memory) -> bool {
+    /// Reports whether this monitor runs on a standby, and has no subscribers.
+    fn is_resting(&self, memory: &LastKnown) -> bool {
         let own = self.source.name().and_then(|name| memory.samples.get(name));
         let is_standby =
             own.is_some_and(|own| own.replica.status.membership == Membership::Standby);
         is_standby && !self.is_watched()
     }
 
-    /// Updates the stream while it has readers. The launcher's processes and operations also change
-    /// between polls, and while a poll waits for a member.
+    /// Updates the stream while it has subscribers. The launcher's processes and operations also
+    /// change between polls, and while a poll waits for a member.
     async fn publish(&self) -> Infallible {
         loop {
             self.watched.notified().await;
@@ -368,7 +367,7 @@ impl Monitor {
 
         let boot = report.replica.boot;
         let replica = Arc::new(report.replica);
-        let sample = Sample { at: Instant::now(), round_trip: asked.elapsed(), replica };
+        let sample = MetricsSample { at: Instant::now(), round_trip: asked.elapsed(), replica };
         memory.samples.insert(name.clone(), sample);
 
         Some(MemberEvents { name, boot, events: report.events })
@@ -376,7 +375,7 @@ impl Monitor {
 
     /// Returns the next query for the member `name`, and the revision of this monitor's incidents
     /// and alert settings. The query contains those only if the member lacks that revision.
-    fn query_for(&self, name: &str) -> (Query, u64) {
+    fn query_for(&self, name: &str) -> (ReportQuery, u64) {
         let previous = self.memory.lock().exchanged.get(name).copied();
 
         let incidents = self.incidents.lock();
@@ -385,7 +384,7 @@ impl Monitor {
         let shared = if is_sent { None } else { Some(incidents.shared().clone()) };
         drop(incidents);
 
-        let query = Query {
+        let query = ReportQuery {
             position: self.events.position(name),
             revision: previous.map(|previous| previous.theirs),
             shared,
@@ -402,7 +401,7 @@ impl Monitor {
         &self,
         cluster: &axon_core::Cluster,
         counters: Counters,
-        query: Query,
+        query: ReportQuery,
     ) -> Result<Report, axon_core::Error> {
         let (replica, events) = report::read(cluster, counters, query.position)?;
         let mut incidents = self.incidents.lock();
@@ -439,7 +438,7 @@ impl Monitor {
     }
 
     /// Returns the cluster and its nodes by the latest samples, and notes in `memory` what changed.
-    fn assess(&self, memory: &mut Memory) -> Assessment {
+    fn assess(&self, memory: &mut LastKnown) -> Assessment {
         // The launcher knows at once when a process ends, so its last sample no longer counts.
         let processes = self.source.processes();
         for node in &processes {
@@ -463,7 +462,7 @@ impl Monitor {
     }
 
     /// Returns the id of the cluster, which is empty while it is unknown.
-    fn cluster_id(&self, most_recent: &Replica) -> String {
+    fn cluster_id(&self, most_recent: &ReplicaReport) -> String {
         match self.source.cluster_id() {
             Some(id) => id,
             None if most_recent.members.is_empty() => String::new(),
@@ -496,7 +495,7 @@ impl Monitor {
         memory.samples.clone()
     }
 
-    /// Updates the state, and sends the changes to the readers.
+    /// Updates the state, and sends the changes to the subscribers.
     pub fn update(&self) {
         // The lock is held to the end: an older state must not be sent after a newer one.
         let mut memory = self.memory.lock();
@@ -523,11 +522,11 @@ impl Monitor {
         self.save_history(&incidents);
     }
 
-    /// Returns how many monitors get their turn to send an alert before this one: those on the
+    /// Returns how many monitors may send an alert before this one: those on the
     /// responding nodes with a lower id. The launcher comes last.
-    fn alert_rank(&self, memory: &Memory) -> usize {
+    fn alert_rank(&self, memory: &LastKnown) -> usize {
         let samples = &memory.samples;
-        let node_id = |sample: &Sample| sample.replica.status.node_id.0;
+        let node_id = |sample: &MetricsSample| sample.replica.status.node_id.0;
         let own_sample = self.source.name().and_then(|name| samples.get(name));
         let own_id = own_sample.map_or(u64::MAX, node_id);
 
@@ -565,7 +564,7 @@ impl Monitor {
 
     /// Tracks whether there is a quorum. In the launcher, also records an event when the quorum is
     /// lost or back, because no node reports that if all of them are down.
-    fn record_quorum(&self, memory: &mut Memory, cluster: &Cluster) {
+    fn record_quorum(&self, memory: &mut LastKnown, cluster: &Cluster) {
         // A cluster that has not had a leader yet is starting, and has not lost its quorum.
         let before = memory.had_quorum;
         let has_quorum = cluster.health != HealthState::NoQuorum;
@@ -684,9 +683,10 @@ impl Monitor {
         self.metrics.lock().page(now(), since, until)
     }
 
-    /// Admits a reader of the stream, until the permit is dropped; `None` if `user` has too many.
-    pub fn admit_reader(&self, user: String) -> Option<ReaderPermit> {
-        let permit = self.readers.admit(user)?;
+    /// Admits a subscriber of the stream, until the permit is dropped; `None` if `user` has too
+    /// many.
+    pub fn admit_subscriber(&self, user: String) -> Option<SubscriberPermit> {
+        let permit = self.subscribers.admit(user)?;
         self.watched.notify_one();
         Some(permit)
     }
@@ -705,9 +705,9 @@ impl Monitor {
         self.update();
         self.ring.close("the server is stopping", RECONNECT_AFTER);
 
-        // A reader returns its permit when its stream ends.
-        let readers_gone = self.readers.until_empty();
-        timeout(CLOSE_TIMEOUT, join(readers_gone, self.save_final_history())).await.ok();
+        // A subscriber returns its permit when its stream ends.
+        let subscribers_gone = self.subscribers.until_empty();
+        timeout(CLOSE_TIMEOUT, join(subscribers_gone, self.save_final_history())).await.ok();
     }
 
     /// Waits for a write that is in progress, and then writes all files for the last time.

@@ -12,12 +12,12 @@
 
 use crate::wire::{DryRun, Effect, Node, State};
 use axon_core::NodeId;
-use axon_core::status::{Change, ClusterView, MajorityChange, Membership};
+use axon_core::status::{ClusterView, MajorityChange, MemberChange, Membership};
 use serde::Deserialize;
 
 /// Why an action is rejected.
 #[derive(Debug, thiserror::Error)]
-pub enum Rejection {
+pub enum PlanRejection {
     /// It would lose the quorum, or does not apply to the node.
     #[error("{reason}")]
     Unsafe {
@@ -34,7 +34,7 @@ pub enum Rejection {
 /// An action on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Action {
+pub enum NodeAction {
     Start,
     Stop,
     Restart,
@@ -48,7 +48,7 @@ pub enum Action {
     Decommission,
 }
 
-impl Action {
+impl NodeAction {
     /// Returns the name of the action in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -119,7 +119,7 @@ pub struct Decision {
     /// What the action would do.
     pub dry_run: DryRun,
     /// The error of the action, if it is rejected.
-    pub checked: Result<(), Rejection>,
+    pub checked: Result<(), PlanRejection>,
 }
 
 impl Effect {
@@ -215,7 +215,7 @@ impl ClusterState {
 const UNKNOWN: &str = "no node responds, so the voters are unknown";
 
 /// Decides on an action; `None` when there is no such node.
-pub fn decide(cluster: &ClusterState, action: Action, name: &str) -> Option<Decision> {
+pub fn decide(cluster: &ClusterState, action: NodeAction, name: &str) -> Option<Decision> {
     let node = cluster.node(name)?;
     let effect = cluster.view.as_ref().map(|view| effect(view, action, node));
 
@@ -227,7 +227,7 @@ pub fn decide(cluster: &ClusterState, action: Action, name: &str) -> Option<Deci
 
 /// Puts a decision together. A rejected action has no warnings.
 fn decision(
-    checked: Result<(), Rejection>,
+    checked: Result<(), PlanRejection>,
     warnings: Vec<String>,
     effect: Option<Effect>,
     steps: Vec<String>,
@@ -239,7 +239,7 @@ fn decision(
 }
 
 /// Returns the effect of `change`, if there is one, without a transfer of leadership.
-fn effect_of(view: &ClusterView, change: Option<Change>) -> Effect {
+fn effect_of(view: &ClusterView, change: Option<MemberChange>) -> Effect {
     let MajorityChange { before, after } = match change {
         Some(change) => view.majority_change(change),
         None => MajorityChange { before: view.majority(), after: view.majority() },
@@ -257,23 +257,25 @@ fn effect_of(view: &ClusterView, change: Option<Change>) -> Effect {
 }
 
 /// Returns the effect of `action` on the quorum and on leadership.
-fn effect(view: &ClusterView, action: Action, node: &NodeState) -> Effect {
+fn effect(view: &ClusterView, action: NodeAction, node: &NodeState) -> Effect {
     let change = node.id.and_then(|id| match action {
-        Action::Start => Some(Change::Start(id)),
-        Action::Stop | Action::Kill | Action::Restart | Action::Replace => Some(Change::Stop(id)),
-        Action::Promote => Some(Change::Promote(id)),
-        Action::Decommission => Some(Change::Remove(id)),
-        Action::Transfer => None,
+        NodeAction::Start => Some(MemberChange::Start(id)),
+        NodeAction::Stop | NodeAction::Kill | NodeAction::Restart | NodeAction::Replace => {
+            Some(MemberChange::Stop(id))
+        }
+        NodeAction::Promote => Some(MemberChange::Promote(id)),
+        NodeAction::Decommission => Some(MemberChange::Remove(id)),
+        NodeAction::Transfer => None,
     });
 
     let mut effect = effect_of(view, change);
     effect.moves_leadership = match action {
         // Without a majority, no other node can take over.
-        Action::Stop | Action::Restart | Action::Replace | Action::Decommission => {
+        NodeAction::Stop | NodeAction::Restart | NodeAction::Replace | NodeAction::Decommission => {
             node.is_leader && effect.has_quorum_after()
         }
-        Action::Transfer => !node.is_leader,
-        Action::Start | Action::Kill | Action::Promote => false,
+        NodeAction::Transfer => !node.is_leader,
+        NodeAction::Start | NodeAction::Kill | NodeAction::Promote => false,
     };
     effect
 }
@@ -281,14 +283,14 @@ fn effect(view: &ClusterView, action: Action, node: &NodeState) -> Effect {
 /// Rejects an action that is unsafe, or does not apply to the node.
 fn check(
     cluster: &ClusterState,
-    action: Action,
+    action: NodeAction,
     node: &NodeState,
     effect: Option<&Effect>,
-) -> Result<(), Rejection> {
+) -> Result<(), PlanRejection> {
     let name = &node.name;
-    let reject = |reason: String| Err(Rejection::Unsafe { reason, effect: effect.cloned() });
+    let reject = |reason: String| Err(PlanRejection::Unsafe { reason, effect: effect.cloned() });
 
-    if action == Action::Decommission {
+    if action == NodeAction::Decommission {
         if !cluster.formed {
             return reject("the cluster does not exist yet; nothing can be deleted".to_owned());
         }
@@ -303,16 +305,19 @@ fn check(
         }
     }
 
-    if node.leaving && action != Action::Kill {
+    if node.leaving && action != NodeAction::Kill {
         return reject(format!("{name} is being deleted"));
     }
-    if matches!(action, Action::Start | Action::Stop | Action::Restart | Action::Kill) {
+    if matches!(
+        action,
+        NodeAction::Start | NodeAction::Stop | NodeAction::Restart | NodeAction::Kill
+    ) {
         return Ok(());
     }
 
     let doing = format!("{} {name}", action.doing());
     let Some(effect) = effect else {
-        return Err(Rejection::Unavailable(format!("{UNKNOWN}: {doing} is not safe")));
+        return Err(PlanRejection::Unavailable(format!("{UNKNOWN}: {doing} is not safe")));
     };
     if let Some(reason) = why_inapplicable(action, node) {
         return reject(reason);
@@ -320,8 +325,8 @@ fn check(
 
     // A promotion adds a voter. A replacement or a decommission of a voter takes one away.
     let affects_voters = match action {
-        Action::Promote => true,
-        Action::Transfer => false,
+        NodeAction::Promote => true,
+        NodeAction::Transfer => false,
         _ => node.membership == Membership::Voter,
     };
     if affects_voters && !effect.has_quorum_after() {
@@ -349,15 +354,17 @@ fn is_last(cluster: &ClusterState, node: &NodeState) -> bool {
 }
 
 /// Returns why `node` cannot be promoted or become the leader, if that is the `action`.
-fn why_inapplicable(action: Action, node: &NodeState) -> Option<String> {
+fn why_inapplicable(action: NodeAction, node: &NodeState) -> Option<String> {
     let name = &node.name;
     let reason = match (action, node.membership) {
-        (Action::Promote, Membership::Voter) => format!("{name} is already a voter"),
-        (Action::Promote, Membership::None) => format!("{name} has not joined as a learner yet"),
-        (Action::Transfer, Membership::Standby | Membership::Learner | Membership::None) => {
+        (NodeAction::Promote, Membership::Voter) => format!("{name} is already a voter"),
+        (NodeAction::Promote, Membership::None) => {
+            format!("{name} has not joined as a learner yet")
+        }
+        (NodeAction::Transfer, Membership::Standby | Membership::Learner | Membership::None) => {
             format!("{name} is not a voter, so it cannot be the leader; promote it first")
         }
-        (Action::Transfer, _) if !node.online => {
+        (NodeAction::Transfer, _) if !node.online => {
             format!("{name} is not responding, so it cannot be the leader")
         }
         _ => return None,
@@ -375,7 +382,7 @@ fn quorum_summary(doing: &str, effect: &Effect) -> String {
 /// Returns what an operator should know before confirming an action.
 fn warnings(
     cluster: &ClusterState,
-    action: Action,
+    action: NodeAction,
     node: &NodeState,
     effect: Option<&Effect>,
 ) -> Vec<String> {
@@ -387,10 +394,10 @@ fn warnings(
     let mut warnings = quorum_warnings(action, node, effect);
     let name = &node.name;
     match action {
-        Action::Replace => warnings.push(format!(
+        NodeAction::Replace => warnings.push(format!(
             "the data directory of {name} is deleted; the node is rebuilt from the leader"
         )),
-        Action::Kill => {
+        NodeAction::Kill => {
             if node.is_leader {
                 let wait = "writes wait until a new leader is elected";
                 warnings.push(format!("{name} is the leader: {wait}"));
@@ -399,13 +406,13 @@ fn warnings(
                 warnings.push(format!("the launcher restarts {name} automatically"));
             }
         }
-        Action::Transfer if node.is_leader => {
+        NodeAction::Transfer if node.is_leader => {
             warnings.push(format!("{name} is already the leader"));
         }
-        Action::Transfer if cluster.leader().is_none() => {
+        NodeAction::Transfer if cluster.leader().is_none() => {
             warnings.push("there is no leader; one must be elected first".to_owned());
         }
-        Action::Promote if !node.online => {
+        NodeAction::Promote if !node.online => {
             warnings
                 .push(format!("{name} is not responding: it counts as a voter but cannot vote"));
         }
@@ -415,10 +422,11 @@ fn warnings(
 }
 
 /// Returns the warnings that the quorum is lost after an action, or is one failure from it.
-fn quorum_warnings(action: Action, node: &NodeState, effect: &Effect) -> Vec<String> {
-    let is_temporary = matches!(action, Action::Restart | Action::Replace);
+fn quorum_warnings(action: NodeAction, node: &NodeState, effect: &Effect) -> Vec<String> {
+    let is_temporary = matches!(action, NodeAction::Restart | NodeAction::Replace);
     let meanwhile = if is_temporary { " while it is down" } else { "" };
-    let takes_down = matches!(action, Action::Kill | Action::Stop) || (is_temporary && node.online);
+    let takes_down =
+        matches!(action, NodeAction::Kill | NodeAction::Stop) || (is_temporary && node.online);
 
     let mut warnings = Vec::new();
     if !effect.has_quorum_after() {
@@ -429,7 +437,7 @@ fn quorum_warnings(action: Action, node: &NodeState, effect: &Effect) -> Vec<Str
                 "{summary}: the quorum is lost{already}{meanwhile}, so writes and linearizable \
                  reads fail"
             ));
-        } else if action == Action::Start {
+        } else if action == NodeAction::Start {
             warnings.push(summary);
         }
     }
@@ -441,18 +449,18 @@ fn quorum_warnings(action: Action, node: &NodeState, effect: &Effect) -> Vec<Str
 }
 
 /// Returns the names of the steps in which the launcher runs an action.
-fn steps(action: Action, node: &NodeState, effect: Option<&Effect>) -> Vec<String> {
+fn steps(action: NodeAction, node: &NodeState, effect: Option<&Effect>) -> Vec<String> {
     let name = &node.name;
     let mut steps = match action {
-        Action::Start => vec![format!("start {name}"), format!("wait until {name} is ready")],
-        Action::Stop => vec![format!("stop {name}")],
-        Action::Restart => vec![
+        NodeAction::Start => vec![format!("start {name}"), format!("wait until {name} is ready")],
+        NodeAction::Stop => vec![format!("stop {name}")],
+        NodeAction::Restart => vec![
             format!("stop {name}"),
             format!("start {name}"),
             format!("wait until {name} is ready and has caught up"),
         ],
-        Action::Kill => vec![format!("kill the process of {name}")],
-        Action::Replace => {
+        NodeAction::Kill => vec![format!("kill the process of {name}")],
+        NodeAction::Replace => {
             let mut steps = vec![
                 format!("stop {name}"),
                 format!("delete the data directory of {name}"),
@@ -464,10 +472,12 @@ fn steps(action: Action, node: &NodeState, effect: Option<&Effect>) -> Vec<Strin
             }
             steps
         }
-        Action::Promote => vec![format!("promote {name} to voter")],
-        Action::Transfer => return vec![format!("transfer leadership to {name}")],
-        Action::Decommission if !node.managed => vec![format!("remove {name} from the cluster")],
-        Action::Decommission => vec![
+        NodeAction::Promote => vec![format!("promote {name} to voter")],
+        NodeAction::Transfer => return vec![format!("transfer leadership to {name}")],
+        NodeAction::Decommission if !node.managed => {
+            vec![format!("remove {name} from the cluster")]
+        }
+        NodeAction::Decommission => vec![
             format!("remove {name} from the cluster and stop it"),
             format!("delete the directory of {name}"),
         ],
@@ -512,7 +522,7 @@ pub fn decide_rolling(cluster: &ClusterState) -> Decision {
 /// Returns the effect of restarting `nodes`. Only one is down at a time, so this is the effect of
 /// the worst single stop.
 fn rolling_effect(view: &ClusterView, nodes: &[&NodeState]) -> Effect {
-    let stops = nodes.iter().map(|node| effect_of(view, node.id.map(Change::Stop)));
+    let stops = nodes.iter().map(|node| effect_of(view, node.id.map(MemberChange::Stop)));
     let worst = stops.min_by_key(|effect| effect.online_after);
 
     let moves_leadership = nodes.iter().any(|node| node.is_leader);
@@ -520,14 +530,16 @@ fn rolling_effect(view: &ClusterView, nodes: &[&NodeState]) -> Effect {
 }
 
 /// Rejects a rolling restart of `nodes` that is unsafe, or has nothing to restart.
-fn check_rolling(nodes: &[&NodeState], effect: Option<&Effect>) -> Result<(), Rejection> {
-    let reject = |reason: String| Err(Rejection::Unsafe { reason, effect: effect.cloned() });
+fn check_rolling(nodes: &[&NodeState], effect: Option<&Effect>) -> Result<(), PlanRejection> {
+    let reject = |reason: String| Err(PlanRejection::Unsafe { reason, effect: effect.cloned() });
     if nodes.is_empty() {
         return reject("no node is set to run, so there is nothing to restart".to_owned());
     }
 
     let Some(effect) = effect else {
-        return Err(Rejection::Unavailable(format!("{UNKNOWN}: a rolling restart is not safe")));
+        return Err(PlanRejection::Unavailable(format!(
+            "{UNKNOWN}: a rolling restart is not safe"
+        )));
     };
     if !effect.has_quorum_after() {
         return reject(quorum_summary("restarting one at a time", effect));

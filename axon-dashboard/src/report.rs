@@ -1,4 +1,4 @@
-//! What monitors exchange: a [`Query`], and the [`Report`] of the member that responds.
+//! What monitors exchange: a [`ReportQuery`], and the [`Report`] of the member that responds.
 //!
 //! Between nodes, both travel over the connections of the replicas (`Cluster::ask_host`) rather
 //! than over HTTP: peers are already authenticated, and an embedded replica has no known URL.
@@ -13,31 +13,31 @@ use procfs_core::process::Stat;
 use rustix::param::{clock_ticks_per_second, page_size};
 use serde::{Deserialize, Serialize};
 
-/// A position in the event list of a member: its [`Replica::boot`], and the sequence number of an
-/// event since that boot.
+/// A position in the event list of a member: its [`ReplicaReport::boot`], and the sequence number
+/// of an event since that boot.
 pub(crate) type EventPosition = (u64, u64);
 
 /// A request for a report. It says what the sender already has.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Query {
+pub struct ReportQuery {
     /// The last event of the member that the sender has.
     pub(crate) position: Option<EventPosition>,
     /// The member's [`Report::revision`] that the sender has merged.
     pub(crate) revision: Option<u64>,
     /// The sender's shared state, if it has changed since the last exchange.
-    pub(crate) shared: Option<Shared>,
+    pub(crate) shared: Option<MonitorsState>,
 }
 
 /// A member's view of itself and its cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Report {
-    pub(crate) replica: Replica,
+    pub(crate) replica: ReplicaReport,
     /// The events after the query's position.
     pub(crate) events: Vec<ReplicaEvent>,
-    /// Changes whenever the member's [`Shared`] does.
+    /// Changes whenever the member's [`MonitorsState`] does.
     pub(crate) revision: u64,
     /// The member's shared state, unless the sender already has it.
-    pub(crate) shared: Option<Shared>,
+    pub(crate) shared: Option<MonitorsState>,
     pub(crate) availability: Availability,
 }
 
@@ -46,7 +46,7 @@ pub struct Report {
 /// Monitors merge it with each exchange. It is not replicated through Raft, because it must change
 /// while there is no quorum, and does not belong in backups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Shared {
+pub(crate) struct MonitorsState {
     pub(crate) settings: AlertSettings,
     /// When the settings were changed; the latest settings win a merge. It increases with each
     /// change, even if the clock of the monitor is behind.
@@ -57,7 +57,7 @@ pub(crate) struct Shared {
 
 /// The state of a replica and its process.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Replica {
+pub(crate) struct ReplicaReport {
     pub(crate) status: Status,
     pub(crate) view: ClusterView,
     pub(crate) members: Vec<(NodeId, Member)>,
@@ -89,7 +89,7 @@ pub(crate) fn read(
     cluster: &Cluster,
     counters: Counters,
     position: Option<EventPosition>,
-) -> Result<(Replica, Vec<ReplicaEvent>), Error> {
+) -> Result<(ReplicaReport, Vec<ReplicaEvent>), Error> {
     // No event comes after `u64::MAX`, so this call only fetches the boot.
     let boot = cluster.events(u64::MAX)?.boot;
 
@@ -112,7 +112,7 @@ pub(crate) fn read(
     let stat = Stat::from_file("/proc/self/stat").ok();
     let ticks_to_millis = |ticks: u64| ticks * 1_000 / clock_ticks_per_second().max(1);
 
-    let replica = Replica {
+    let replica = ReplicaReport {
         status: cluster.status()?,
         view: cluster.view()?,
         members: cluster.members()?.into_iter().map(|found| (found.id, found.member)).collect(),

@@ -1,15 +1,14 @@
 //! The messages of the stream: the latest of them in a ring, and the state that they add up to.
 //!
 //! A message changes the state and gets its sequence number under one lock. So a snapshot is
-//! exactly the sum of the messages up to its number, and a reader that continues from there misses
-//! nothing.
+//! exactly the sum of the messages up to its number, and a subscriber that continues from there
+//! misses nothing.
 //!
-//! * Readers hold no resources here. Each asks for the messages after a number, and needs a
+//! * Subscribers hold no resources here. Each asks for the messages after a number, and needs a
 //!   snapshot if those were dropped.
 //! * The ring has at most [`MESSAGES_MAX`] messages and [`BYTES_MAX`] bytes.
-//! * *Figures*, the numbers that change all the time such as log indexes and latencies, are sent at
-//!   most twice a second for a node or the cluster. A change of state, role or leader is sent
-//!   immediately.
+//! * Statistics, such as log indexes and latencies, are sent at most twice a second for a node or
+//!   the cluster. A change of state, role or leader is sent immediately.
 
 use crate::wire::{Cluster, Event, Incident, Node, Operation, Snapshot, Tick, millis};
 use parking_lot::{Mutex, MutexGuard};
@@ -27,7 +26,7 @@ const MESSAGES_MAX: usize = 512;
 /// Bytes of the messages in the ring.
 const BYTES_MAX: usize = 256 << 10;
 
-/// Messages in one response to a reader.
+/// Messages in one response to a subscriber.
 const READ_MAX: usize = 64;
 
 /// Events in a snapshot.
@@ -39,15 +38,15 @@ const OPERATIONS_MAX: usize = 100;
 /// Incidents in a snapshot.
 const INCIDENTS_MAX: usize = 50;
 
-/// Minimum time between two messages with figures of the same node.
-const FIGURES_EVERY: Duration = Duration::from_millis(500);
+/// Minimum time between two messages with stats of the same node.
+const STATS_EVERY: Duration = Duration::from_millis(500);
 
 /// Minimum time between two messages about a running operation.
 const OPERATION_EVERY: Duration = Duration::from_millis(250);
 
 /// One message of the stream.
 #[derive(Debug)]
-pub struct Message {
+pub struct StreamMessage {
     pub seq: u64,
     pub event: &'static str,
     /// Its content: a JSON object on one line.
@@ -59,18 +58,18 @@ pub struct Message {
 pub struct Ring {
     /// Identifies this run of the monitor.
     pub epoch: u64,
-    inner: Mutex<Inner>,
-    /// The number of the last message, for readers that wait.
+    inner: Mutex<RingState>,
+    /// The number of the last message, for subscribers that wait.
     last: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct RingState {
     /// The number of the last message.
     seq: u64,
     /// The size of `messages`.
     bytes: usize,
-    messages: VecDeque<Arc<Message>>,
+    messages: VecDeque<Arc<StreamMessage>>,
     closed: bool,
 
     // The state that the messages add up to.
@@ -81,7 +80,7 @@ struct Inner {
     incidents: BTreeMap<u64, Incident>,
 }
 
-/// A value as the readers know it, and when it was sent.
+/// A value as the subscribers know it, and when it was sent.
 #[derive(Debug)]
 struct Sent<T> {
     value: T,
@@ -201,7 +200,7 @@ impl Ring {
     /// Returns the next messages after number `seq`, of which there may be none yet.
     ///
     /// Returns `None` if the next message was dropped, or `seq` was never assigned.
-    pub fn following(&self, seq: u64) -> Option<Vec<Arc<Message>>> {
+    pub fn following(&self, seq: u64) -> Option<Vec<Arc<StreamMessage>>> {
         let inner = self.lock();
         let first = inner.messages.front().map_or(inner.seq + 1, |message| message.seq);
         if seq > inner.seq || seq + 1 < first {
@@ -219,9 +218,9 @@ impl Ring {
         last.wait_for(|last| *last > seq).await.ok();
     }
 
-    /// Runs `change` and wakes the readers if it has added a message. Does nothing once the ring is
-    /// closed.
-    fn change(&self, change: impl FnOnce(&mut Inner)) {
+    /// Runs `change` and wakes the subscribers if it has added a message. Does nothing once the
+    /// ring is closed.
+    fn change(&self, change: impl FnOnce(&mut RingState)) {
         let mut inner = self.lock();
         if inner.closed {
             return;
@@ -235,18 +234,18 @@ impl Ring {
         });
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, RingState> {
         self.inner.lock()
     }
 }
 
-impl Inner {
+impl RingState {
     /// Adds a message, and drops the oldest ones beyond the limits.
     fn push(&mut self, event: &'static str, data: &impl Serialize) {
         self.seq += 1;
         let data = serde_json::to_string(data).expect("API types serialize to JSON");
         self.bytes += data.len();
-        self.messages.push_back(Arc::new(Message { seq: self.seq, event, data }));
+        self.messages.push_back(Arc::new(StreamMessage { seq: self.seq, event, data }));
 
         while self.messages.len() > MESSAGES_MAX || self.bytes > BYTES_MAX {
             let Some(oldest) = self.messages.pop_front() else { return };
@@ -256,10 +255,10 @@ impl Inner {
 
     fn send_cluster(&mut self, now: Instant, cluster: Cluster) {
         if let Some(Sent { value: known, at }) = &self.cluster {
-            // If only the figures differ, the update waits for `FIGURES_EVERY`.
-            let with_known_figures =
+            // If only the stats differ, the update waits for `STATS_EVERY`.
+            let with_known_stats =
                 Cluster { term: known.term, committed: known.committed, ..cluster.clone() };
-            let is_throttled = with_known_figures == *known && now < *at + FIGURES_EVERY;
+            let is_throttled = with_known_stats == *known && now < *at + STATS_EVERY;
             if *known == cluster || is_throttled {
                 return;
             }
@@ -277,16 +276,16 @@ impl Inner {
             self.push("node", &json!({ "id": sent.value.id, "gone": true }));
         }
 
-        for (place, node) in nodes.into_iter().enumerate() {
+        for (position, node) in nodes.into_iter().enumerate() {
             let Some(index) = self.nodes.iter().position(|sent| sent.value.id == node.id) else {
                 self.push("node", &node);
-                self.nodes.insert(place.min(self.nodes.len()), Sent { value: node, at: now });
+                self.nodes.insert(position.min(self.nodes.len()), Sent { value: node, at: now });
                 continue;
             };
 
             let Sent { value: known, at } = &self.nodes[index];
-            let only_figures_differ = without_figures(known) == without_figures(&node);
-            let is_throttled = only_figures_differ && now < *at + FIGURES_EVERY;
+            let only_stats_differ = without_stats(known) == without_stats(&node);
+            let is_throttled = only_stats_differ && now < *at + STATS_EVERY;
             if *known == node || is_throttled {
                 continue;
             }
@@ -314,8 +313,8 @@ impl Inner {
     }
 }
 
-/// Returns the node without its figures, which change all the time.
-fn without_figures(node: &Node) -> Node {
+/// Returns the node without its stats, which change all the time.
+fn without_stats(node: &Node) -> Node {
     Node {
         last_log: None,
         committed: None,

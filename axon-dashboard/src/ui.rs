@@ -46,7 +46,7 @@ pub enum Ui {
 
 /// The program that serves the dashboard. The pages learn from it where the API is.
 #[derive(Clone, Copy, Debug)]
-pub enum Host {
+pub enum UiHost {
     /// The launcher, with the pages next to the API.
     Launcher,
     /// A node, with the pages at `/ui`.
@@ -55,7 +55,7 @@ pub enum Host {
     Service,
 }
 
-impl Host {
+impl UiHost {
     fn name(self) -> &'static str {
         match self {
             Self::Launcher => "launcher",
@@ -88,7 +88,7 @@ impl Ui {
     /// Serves the file or page `name`. Returns `None` if there is no such file.
     ///
     /// `name` is the path of the request below that of the dashboard, not decoded.
-    pub fn serve(&self, host: Host, name: &str, headers: &HeaderMap) -> Option<Response> {
+    pub fn serve(&self, host: UiHost, name: &str, headers: &HeaderMap) -> Option<Response> {
         // HTML is never served as a plain file, because it needs its base and a nonce.
         if extension(name) != "html"
             && let Some(response) = self.serve_file(name, headers)
@@ -211,7 +211,7 @@ fn is_cached(headers: &HeaderMap, etag: &str) -> bool {
 }
 
 /// Serves the page `name`, with a nonce for its own scripts.
-fn page(text: &str, host: Host, name: &str) -> Response {
+fn page(text: &str, host: UiHost, name: &str) -> Response {
     let nonce = format!("{:032x}", rand::random::<u128>());
 
     // Only the browser knows the whole path: a proxy may have stripped its start.
@@ -269,7 +269,7 @@ mod tests {
             headers.insert(*name, value.parse().unwrap());
         }
         let mut response = ui
-            .serve(Host::Node, &path[1..], &headers)
+            .serve(UiHost::Node, &path[1..], &headers)
             .unwrap_or(StatusCode::NOT_FOUND.into_response());
         let body = std::mem::take(response.body_mut()).collect().await.unwrap().to_bytes();
         (response, String::from_utf8_lossy(&body).into_owned())

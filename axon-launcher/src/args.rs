@@ -129,12 +129,12 @@ pub struct Args {
 
     /// A command other than running a cluster.
     #[command(subcommand)]
-    pub command: Option<Command>,
+    pub command: Option<LauncherCommand>,
 }
 
 /// Commands that need a stopped cluster.
 #[derive(Debug, Clone, Subcommand)]
-pub enum Command {
+pub enum LauncherCommand {
     /// Recovers from a permanent loss of quorum by creating a new cluster from a surviving node.
     ///
     /// Without --yes this is a dry run: it lists the survivors and the writes that may be lost. The

@@ -1,6 +1,6 @@
 //! Errors of actions and of the start, and the HTTP status of each.
 
-use axon_dashboard::plan::Rejection;
+use axon_dashboard::plan::PlanRejection;
 use axon_dashboard::wire::Effect;
 use axon_server::wire::problem::{Code, Problem};
 use std::error::Error;
@@ -101,11 +101,11 @@ pub enum ControlError {
     Internal(String),
 }
 
-impl From<Rejection> for ControlError {
-    fn from(rejection: Rejection) -> Self {
+impl From<PlanRejection> for ControlError {
+    fn from(rejection: PlanRejection) -> Self {
         match rejection {
-            Rejection::Unsafe { reason, effect } => Self::Unsafe { reason, effect },
-            Rejection::Unavailable(reason) => Self::Unavailable(reason),
+            PlanRejection::Unsafe { reason, effect } => Self::Unsafe { reason, effect },
+            PlanRejection::Unavailable(reason) => Self::Unavailable(reason),
         }
     }
 }

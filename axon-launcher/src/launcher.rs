@@ -1,15 +1,15 @@
 //! The parts of a launcher, put together.
 
 use crate::actions::{Actions, decommission, rolling_restart};
-use crate::auth::guard::{Access, Guard};
-use crate::data_dir::DataDir;
+use crate::auth::guard::{AccessPolicy, Guard};
+use crate::data_dir::LauncherDir;
 use crate::error::StartError;
 use crate::operations::Operations;
 use crate::source::Processes;
 use crate::supervisor::Supervisor;
 use crate::supervisor::client::NodeClient;
 use crate::supervisor::first_start;
-use crate::supervisor::secret::{self, Shared};
+use crate::supervisor::secret::{self, SharedSecrets};
 use axon_core::config::Secret;
 use axon_dashboard::Monitor;
 use axon_server::cli::args::access;
@@ -45,18 +45,19 @@ impl Launcher {
     /// `server` is the absolute path of `axon-server`. A new cluster gets `nodes` nodes, with ports
     /// from `base_port` on.
     pub fn open(
-        data: DataDir,
+        data: LauncherDir,
         server: PathBuf,
         base_port: u16,
         nodes: u8,
-        access: &Access,
+        access: &AccessPolicy,
         public_hosts: Vec<String>,
     ) -> Result<Self, StartError> {
         let manifest = first_start::load_or_create(&data, base_port, nodes)?;
 
         // The file is watched before it is read, so that no change is missed.
         let secret_file = WatchedFile::new(data.secret_path());
-        let Shared { secret, launcher_token } = secret::share(&data, &manifest, access.token())?;
+        let SharedSecrets { secret, launcher_token } =
+            secret::share(&data, &manifest, access.token())?;
         let client = NodeClient::new(launcher_token.clone());
         client.trust(&secret);
 

@@ -41,9 +41,9 @@ pub use supervisor::process::Process;
 
 use actions::{Actions, recover};
 use args::{TOKEN_VARIABLE, find_server};
-use auth::guard::Access;
+use auth::guard::AccessPolicy;
 use axon_dashboard::ui::Ui;
-use data_dir::DataDir;
+use data_dir::LauncherDir;
 use data_dir::manifest::{Desired, Manifest};
 use http::{api, serve};
 use launcher::Launcher;
@@ -63,20 +63,21 @@ const KILLED: u8 = 130;
 /// # Errors
 /// When the cluster cannot be started.
 pub async fn run(args: Args) -> Result<ExitCode, StartError> {
-    if let Some(args::Command::Recover { yes }) = &args.command {
+    if let Some(args::LauncherCommand::Recover { yes }) = &args.command {
         let server = find_server(args.server_bin.as_deref())?;
         return recover::run(&args.data_dir, &server, yes.as_deref());
     }
 
     let begun = Instant::now();
-    let mut signals = Signals::new().map_err(|error| format!("cannot handle signals: {error}"))?;
-    let access = Access::choose(&args, std::env::var_os(TOKEN_VARIABLE))?;
+    let mut signals =
+        ShutdownSignals::new().map_err(|error| format!("cannot handle signals: {error}"))?;
+    let access = AccessPolicy::choose(&args, std::env::var_os(TOKEN_VARIABLE))?;
     let server = find_server(args.server_bin.as_deref())?;
     let ui = Ui::choose(args.ui_dir.as_deref())?;
 
     // The directory is locked before the port is bound, so that a second launcher fails with an
     // error that names the first one.
-    let data = DataDir::open(&args.data_dir)?;
+    let data = LauncherDir::open(&args.data_dir)?;
     recover::check_finished(&data)?;
     let listener = listen(args.listen).await?;
     let address = listener.local_addr()?;
@@ -101,7 +102,7 @@ pub async fn run(args: Args) -> Result<ExitCode, StartError> {
 /// Starts the cluster and prints its progress, until a signal arrives. Returns the reason to stop.
 async fn run_until_signal(
     launcher: &Launcher,
-    signals: &mut Signals,
+    signals: &mut ShutdownSignals,
     address: SocketAddr,
     begun: Instant,
 ) -> Result<&'static str, StartError> {
@@ -121,7 +122,7 @@ async fn run_until_signal(
 }
 
 /// Stops all nodes, or kills them after a second signal. Returns the launcher's exit code.
-async fn shut_down(launcher: &Launcher, signals: &mut Signals, reason: &str) -> ExitCode {
+async fn shut_down(launcher: &Launcher, signals: &mut ShutdownSignals, reason: &str) -> ExitCode {
     print(&format!("{reason}: stopping all nodes; a second signal kills them"));
     let Actions { supervisor, monitor, .. } = &launcher.actions;
     let (text, code) = tokio::select! {
@@ -186,13 +187,13 @@ fn print(line: &str) {
 }
 
 /// The signals that stop the launcher.
-struct Signals {
+struct ShutdownSignals {
     interrupt: Signal,
     terminate: Signal,
     hang_up: Signal,
 }
 
-impl Signals {
+impl ShutdownSignals {
     fn new() -> std::io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,

@@ -1,13 +1,13 @@
 //! Operations: long-running actions, with their steps and progress.
 //!
-//! This module only does the bookkeeping. The task that executes an operation holds its [`Run`],
-//! advances it from step to step, and ends it.
+//! This module only does the bookkeeping. The task that executes an operation holds its
+//! [`OperationHandle`], advances it from step to step, and ends it.
 //!
 //! * There is one operation per node at a time, and one on the whole cluster excludes all others.
 //!   Stopping and killing are exceptions: they are admitted beside whatever is running.
 //! * An operation is cancelled only between steps, or in a step that only waits. So nothing is left
 //!   half done.
-//! * Dropping a [`Run`] ends its operation.
+//! * Dropping an [`OperationHandle`] ends its operation.
 //! * All running operations are stored, and the latest [`ENDED_MAX`] that ended.
 //!
 //! Operations do not survive a restart of the launcher, and their ids start again at 1. Work that
@@ -27,10 +27,10 @@ pub const ENDED_MAX: usize = 200;
 
 /// The running operations, and the latest that ended, by their numbers. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Operations(Arc<Mutex<BTreeMap<u64, Entry>>>);
+pub struct Operations(Arc<Mutex<BTreeMap<u64, OperationEntry>>>);
 
 #[derive(Debug)]
-struct Entry {
+struct OperationEntry {
     operation: Operation,
     began: Instant,
     step_began: Instant,
@@ -48,11 +48,11 @@ pub fn is_urgent(kind: &str) -> bool {
 impl Operations {
     /// Returns the running operations, and the latest that ended, newest first.
     pub fn list(&self) -> Vec<Operation> {
-        self.entries().values().rev().map(Entry::snapshot).collect()
+        self.entries().values().rev().map(OperationEntry::snapshot).collect()
     }
 
     pub fn find(&self, id: u64) -> Option<Operation> {
-        self.entries().get(&id).map(Entry::snapshot)
+        self.entries().get(&id).map(OperationEntry::snapshot)
     }
 
     /// Begins an operation with these `steps` on `node`, or on the whole cluster if that is `None`.
@@ -68,7 +68,7 @@ impl Operations {
         node: Option<String>,
         actor: String,
         steps: Vec<String>,
-    ) -> Result<Run, ControlError> {
+    ) -> Result<OperationHandle, ControlError> {
         let mut entries = self.entries();
         admit(&entries, kind, node.as_deref())?;
 
@@ -89,9 +89,12 @@ impl Operations {
 
         let began = Instant::now();
         let (cancel, cancelled) = watch::channel(false);
-        entries.insert(id, Entry { operation, began, step_began: began, waits: false, cancel });
+        entries.insert(
+            id,
+            OperationEntry { operation, began, step_began: began, waits: false, cancel },
+        );
         remove_oldest_ended(&mut entries);
-        Ok(Run { operations: self.clone(), id, cancelled })
+        Ok(OperationHandle { operations: self.clone(), id, cancelled })
     }
 
     /// Cancels an operation.
@@ -125,7 +128,7 @@ impl Operations {
         &self,
         id: u64,
         timeout: Duration,
-        wanted: impl Fn(&Entry) -> bool,
+        wanted: impl Fn(&OperationEntry) -> bool,
     ) -> Option<Operation> {
         // Every change of the entry wakes the receivers of `cancel`, not only a cancellation.
         let mut changes = self.entries().get(&id)?.cancel.subscribe();
@@ -143,7 +146,7 @@ impl Operations {
         self.find(id)
     }
 
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<u64, Entry>> {
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<u64, OperationEntry>> {
         self.0.lock()
     }
 }
@@ -151,7 +154,7 @@ impl Operations {
 /// Checks that an operation of `kind` may begin on `node`. If it is urgent, cancels the ordinary
 /// operations in its way.
 fn admit(
-    entries: &BTreeMap<u64, Entry>,
+    entries: &BTreeMap<u64, OperationEntry>,
     kind: &str,
     node: Option<&str>,
 ) -> Result<(), ControlError> {
@@ -178,7 +181,7 @@ fn admit(
 }
 
 /// Removes the oldest operations that have ended, until [`ENDED_MAX`] of them remain.
-fn remove_oldest_ended(entries: &mut BTreeMap<u64, Entry>) {
+fn remove_oldest_ended(entries: &mut BTreeMap<u64, OperationEntry>) {
     let ended = entries.values().filter(|entry| !entry.is_running());
     let ended: Vec<u64> = ended.map(|entry| entry.operation.id).collect();
 
@@ -187,7 +190,7 @@ fn remove_oldest_ended(entries: &mut BTreeMap<u64, Entry>) {
     }
 }
 
-impl Entry {
+impl OperationEntry {
     fn is_running(&self) -> bool {
         self.operation.state == Progress::Running
     }
@@ -229,13 +232,13 @@ pub enum Cancel {
 
 /// A running operation, for the task that executes it.
 #[derive(Debug)]
-pub struct Run {
+pub struct OperationHandle {
     operations: Operations,
     pub id: u64,
     cancelled: watch::Receiver<bool>,
 }
 
-impl Run {
+impl OperationHandle {
     /// Begins the next step, unless the operation was cancelled.
     pub fn begin_step(&self, cancel: Cancel) -> Result<(), ControlError> {
         if *self.cancelled.borrow() {
@@ -304,7 +307,7 @@ impl Run {
         });
     }
 
-    fn change(&self, change: impl FnOnce(&mut Entry)) {
+    fn change(&self, change: impl FnOnce(&mut OperationEntry)) {
         if let Some(entry) = self.operations.entries().get_mut(&self.id) {
             change(entry);
             // Wakes the tasks that wait for a step or the end.
@@ -313,7 +316,7 @@ impl Run {
     }
 }
 
-impl Drop for Run {
+impl Drop for OperationHandle {
     fn drop(&mut self) {
         self.end(
             Progress::Failed,

@@ -3,11 +3,11 @@
 use crate::data_dir::manifest::{Desired, NodeSpec};
 use crate::operations::Operations;
 use crate::supervisor::Supervisor;
-use crate::supervisor::client::Observation;
-use crate::supervisor::lifecycle::Phase;
-use crate::supervisor::view::View;
-use axon_dashboard::Source;
-use axon_dashboard::report::{Query, Report};
+use crate::supervisor::client::ProbeResult;
+use crate::supervisor::lifecycle::ProcessPhase;
+use crate::supervisor::view::NodeView;
+use axon_dashboard::ReportSource;
+use axon_dashboard::report::{Report, ReportQuery};
 use axon_dashboard::wire::{Node, Operation, State};
 use futures_util::future::BoxFuture;
 use hyper::Method;
@@ -22,12 +22,12 @@ pub struct Processes {
     pub operations: Operations,
 }
 
-impl Source for Processes {
+impl ReportSource for Processes {
     fn name(&self) -> Option<&str> {
         None
     }
 
-    fn ask<'a>(&'a self, name: &'a str, query: Query) -> BoxFuture<'a, Option<Report>> {
+    fn ask<'a>(&'a self, name: &'a str, query: ReportQuery) -> BoxFuture<'a, Option<Report>> {
         Box::pin(async move {
             let Supervisor { nodes, client, .. } = &self.supervisor;
 
@@ -68,17 +68,17 @@ impl Source for Processes {
 }
 
 /// Returns a node as the monitor shows it, before its report is added.
-fn node(spec: &NodeSpec, view: &View) -> Node {
+fn node(spec: &NodeSpec, view: &NodeView) -> Node {
     let state = match view.phase {
-        Phase::Removed => State::Removed,
+        ProcessPhase::Removed => State::Removed,
         _ if spec.decommission.is_some() => State::Decommissioning,
-        Phase::Stopped => State::Stopped,
+        ProcessPhase::Stopped => State::Stopped,
         // A node that responds, but is not a member yet, is still shown as starting.
-        Phase::Running { .. } if view.observed != Observation::Joining => State::Running,
-        Phase::Starting { .. } | Phase::Running { .. } => State::Starting,
-        Phase::Unhealthy { .. } => State::Unhealthy,
-        Phase::Stopping { .. } => State::Stopping,
-        Phase::Crashed { .. } => State::Crashed,
+        ProcessPhase::Running { .. } if view.observed != ProbeResult::Joining => State::Running,
+        ProcessPhase::Starting { .. } | ProcessPhase::Running { .. } => State::Starting,
+        ProcessPhase::Unhealthy { .. } => State::Unhealthy,
+        ProcessPhase::Stopping { .. } => State::Stopping,
+        ProcessPhase::Crashed { .. } => State::Crashed,
     };
     let unexpected_exit = view.last_exit.as_ref().filter(|last| !last.requested);
 
@@ -117,21 +117,21 @@ mod tests {
         let spec = &mut Manifest::new(9000, 1).unwrap().nodes[0];
         let mut view = view("node1");
         assert_eq!(node(spec, &view).state, State::Running);
-        view.observed = Observation::Joining;
+        view.observed = ProbeResult::Joining;
         for (phase, wanted) in [
             (view.phase, State::Starting),
-            (Phase::Stopped, State::Stopped),
-            (Phase::Starting { failures: failed(1) }, State::Starting),
-            (Phase::Unhealthy { failures: failed(0) }, State::Unhealthy),
-            (Phase::Stopping { again: true }, State::Stopping),
-            (Phase::Crashed { failures: failed(1), again: true }, State::Crashed),
-            (Phase::Removed, State::Removed),
+            (ProcessPhase::Stopped, State::Stopped),
+            (ProcessPhase::Starting { failures: failed(1) }, State::Starting),
+            (ProcessPhase::Unhealthy { failures: failed(0) }, State::Unhealthy),
+            (ProcessPhase::Stopping { again: true }, State::Stopping),
+            (ProcessPhase::Crashed { failures: failed(1), again: true }, State::Crashed),
+            (ProcessPhase::Removed, State::Removed),
         ] {
             view.phase = phase;
             assert_eq!(node(spec, &view).state, wanted);
         }
 
-        view.phase = Phase::Stopped;
+        view.phase = ProcessPhase::Stopped;
         spec.decommission = Some(Decommission::Removing);
         assert_eq!(node(spec, &view).state, State::Decommissioning);
     }
@@ -141,8 +141,10 @@ mod tests {
         let spec = &Manifest::new(9000, 1).unwrap().nodes[0];
         for wanted in [true, false] {
             let exit = Exit { code: Some(3), text: "ended".to_owned(), at: 0, lines: Vec::new() };
-            let view =
-                View { last_exit: Some(LastExit { exit, requested: wanted }), ..View::default() };
+            let view = NodeView {
+                last_exit: Some(LastExit { exit, requested: wanted }),
+                ..NodeView::default()
+            };
             assert_eq!(node(spec, &view).exit.is_none(), wanted);
         }
     }

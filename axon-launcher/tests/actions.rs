@@ -2,8 +2,8 @@
 //!
 //! Needs the `axon-server` binary, as `cluster.rs` does.
 
-use crate::support::{Launcher, Site, json_call, local};
-use axon_testkit::harness::http::Http;
+use crate::support::{ClusterDir, TestLauncher, json_call, local};
+use axon_testkit::harness::http::HttpPool;
 use axon_testkit::{DEADLINE, try_until, until};
 use hyper::Method;
 use serde_json::{Value, json};
@@ -18,13 +18,13 @@ use tokio::task::JoinHandle;
 const TRY: Duration = Duration::from_secs(2);
 
 /// The result of a writer.
-struct Written {
+struct WriterReport {
     acknowledged: u64,
     /// The longest time from the first attempt of a put to its acknowledgement.
     slowest: Duration,
 }
 
-impl Written {
+impl WriterReport {
     /// Checks the slowest put, if the test has the machine to itself.
     fn assert_no_pause_of(&self, limit: Duration) {
         println!("{} puts, the slowest took {:?}", self.acknowledged, self.slowest);
@@ -33,18 +33,18 @@ impl Written {
 }
 
 /// Puts one key after the other, each until it is acknowledged, through any node.
-struct Writer {
+struct RetryingWriter {
     stop: Arc<AtomicBool>,
-    task: JoinHandle<Written>,
+    task: JoinHandle<WriterReport>,
 }
 
-impl Writer {
+impl RetryingWriter {
     fn begin(ports: Vec<u16>) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let task = tokio::spawn(async move {
-            let http = Http::default();
-            let mut written = Written { acknowledged: 0, slowest: Duration::ZERO };
+            let http = HttpPool::default();
+            let mut written = WriterReport { acknowledged: 0, slowest: Duration::ZERO };
             let mut attempts = 0;
             while !stopped.load(Ordering::Relaxed) {
                 let number = written.acknowledged;
@@ -69,19 +69,19 @@ impl Writer {
         Self { stop, task }
     }
 
-    async fn end(self) -> Written {
+    async fn end(self) -> WriterReport {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.unwrap()
     }
 }
 
 /// Checks that every acknowledged put is there, read through `port`.
-async fn all_there(site: &Site, port: u16, written: &Written) {
+async fn all_there(dir: &ClusterDir, port: u16, written: &WriterReport) {
     assert!(written.acknowledged > 0);
     let last = format!("w{}", written.acknowledged - 1);
     // Linearizable, so that what the node holds after it has everything that was acknowledged.
-    assert!(site.get(port, &last).await.is_some());
-    let pairs = site.send(Method::GET, port, "/kv", "").await.json();
+    assert!(dir.get(port, &last).await.is_some());
+    let pairs = dir.send(Method::GET, port, "/kv", "").await.json();
     for number in 0..written.acknowledged {
         assert_eq!(pairs[format!("w{number}")], number.to_string(), "acknowledged and lost");
     }
@@ -92,7 +92,7 @@ fn listens(port: u16) -> bool {
     TcpStream::connect_timeout(&address, Duration::from_millis(200)).is_ok()
 }
 
-async fn until_all_vote(launcher: &Launcher<'_>, names: &[&str]) {
+async fn until_all_vote(launcher: &TestLauncher<'_>, names: &[&str]) {
     for name in names {
         launcher
             .until_node(name, |node| {
@@ -106,14 +106,14 @@ const THREE: [&str; 3] = ["node1", "node2", "node3"];
 
 #[tokio::test]
 async fn a_rolling_restart_under_load_takes_one_node_down_at_a_time_and_loses_nothing() {
-    let site = Site::of(5);
-    let launcher = site.launch().await;
+    let dir = ClusterDir::of(5);
+    let launcher = dir.launch().await;
     let names = ["node1", "node2", "node3", "node4", "node5"];
     until_all_vote(&launcher, &names).await;
     let leader = launcher.until_leader().await;
     let before = launcher.nodes().await;
-    let ports: Vec<u16> = (0..5).map(|n| site.base_port + 10 * n).collect();
-    let writer = Writer::begin(ports.clone());
+    let ports: Vec<u16> = (0..5).map(|n| dir.base_port + 10 * n).collect();
+    let writer = RetryingWriter::begin(ports.clone());
 
     let (status, begun) = launcher.api(Method::POST, "actions/rolling_restart", "").await;
     assert_eq!(status, 202, "{begun}");
@@ -123,11 +123,11 @@ async fn a_rolling_restart_under_load_takes_one_node_down_at_a_time_and_loses_no
     let (status, refused) = launcher.api(Method::POST, "nodes/node2/actions/restart", "").await;
     assert_eq!((status, &refused["details"]["operation"]), (409, &begun["id"]), "{refused}");
 
-    let place = format!("operations/{}", begun["id"]);
+    let location = format!("operations/{}", begun["id"]);
     let mut most_down = 0;
     let ended = try_until("each of the five nodes is restarted", 5 * DEADLINE, async || {
         most_down = most_down.max(ports.iter().filter(|port| !listens(**port)).count());
-        let operation = launcher.api(Method::GET, &place, "").await.1;
+        let operation = launcher.api(Method::GET, &location, "").await.1;
         Ok((operation["state"] != "running").then_some(operation))
     })
     .await
@@ -142,21 +142,21 @@ async fn a_rolling_restart_under_load_takes_one_node_down_at_a_time_and_loses_no
     }
     written.assert_no_pause_of(Duration::from_millis(2_500));
     for port in [ports[0], ports[4]] {
-        all_there(&site, port, &written).await;
+        all_there(&dir, port, &written).await;
     }
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
 
 #[tokio::test]
 async fn the_leader_is_decommissioned_under_load_without_a_long_pause() {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     until_all_vote(&launcher, &THREE).await;
     let leader = launcher.until_leader().await;
     let port = launcher.nodes().await[&leader]["api_port"].as_u64().unwrap() as u16;
     let rest: Vec<u16> =
-        (0..3).map(|n| site.base_port + 10 * n).filter(|other| *other != port).collect();
-    let writer = Writer::begin(rest.clone());
+        (0..3).map(|n| dir.base_port + 10 * n).filter(|other| *other != port).collect();
+    let writer = RetryingWriter::begin(rest.clone());
     let path = format!("nodes/{leader}/actions/decommission");
     let (_, dry) = launcher.api(Method::POST, &format!("{path}?dry_run=true"), "").await;
     assert_eq!((&dry["allowed"], &dry["effect"]["moves_leadership"]), (&json!(true), &json!(true)));
@@ -168,18 +168,18 @@ async fn the_leader_is_decommissioned_under_load_without_a_long_pause() {
     let written = writer.end().await;
     written.assert_no_pause_of(Duration::from_millis(1_500));
     assert_ne!(launcher.until_leader().await, leader);
-    assert!(!site.data().join("nodes").join(&leader).exists());
+    assert!(!dir.data().join("nodes").join(&leader).exists());
     for port in rest {
-        all_there(&site, port, &written).await;
-        assert_eq!(site.members(port).await.len(), 2);
+        all_there(&dir, port, &written).await;
+        assert_eq!(dir.members(port).await.len(), 2);
     }
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
 
 #[tokio::test]
 async fn an_action_that_would_lose_the_quorum_is_rejected_like_its_dry_run() {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     until_all_vote(&launcher, &THREE).await;
     let (status, stopped) =
         launcher.api(Method::POST, "nodes/node3/actions/stop?wait=true", "").await;
@@ -220,49 +220,49 @@ async fn an_action_that_would_lose_the_quorum_is_rejected_like_its_dry_run() {
 
 #[tokio::test]
 async fn a_first_node_that_lost_its_directory_joins_again_with_a_new_id() {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     until_all_vote(&launcher, &THREE).await;
-    assert_eq!(site.put(site.base_port, "k", "kept").await, 200);
+    assert_eq!(dir.put(dir.base_port, "k", "kept").await, 200);
     let lost = launcher.nodes().await["node1"]["node_id"].clone();
-    let cluster = site.status(site.base_port + 10).await["cluster_id"].clone();
+    let cluster = dir.status(dir.base_port + 10).await["cluster_id"].clone();
     let act = |what: &'static str| launcher.api(Method::POST, what, "");
     assert_eq!(act("nodes/node1/actions/stop?wait=true").await.1["state"], "done");
-    std::fs::remove_dir_all(site.data().join("nodes/node1")).unwrap();
+    std::fs::remove_dir_all(dir.data().join("nodes/node1")).unwrap();
     let (_, started) = act("nodes/node1/actions/start?wait=true").await;
     assert_eq!(started["state"], "done", "{started}");
     launcher
         .until_node("node1", |node| node["membership"] == "voter" && node["node_id"] != lost)
         .await;
     until("the lost id has left", async || {
-        let status = site.status(site.base_port + 10).await;
+        let status = dir.status(dir.base_port + 10).await;
         let members = [&status["voters"], &status["learners"]];
         let gone = members.iter().all(|ids| !ids.as_array().is_some_and(|ids| ids.contains(&lost)));
         (gone && status["voters"].as_array()?.len() == 3).then_some(())
     })
     .await;
-    assert_eq!(site.status(site.base_port).await["cluster_id"], cluster);
-    assert_eq!(site.get(site.base_port, "k").await.as_deref(), Some("kept"));
+    assert_eq!(dir.status(dir.base_port).await["cluster_id"], cluster);
+    assert_eq!(dir.get(dir.base_port, "k").await.as_deref(), Some("kept"));
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
 
 #[tokio::test]
 async fn a_node_is_replaced_and_a_single_one_restarted_in_one_operation() {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     until_all_vote(&launcher, &THREE).await;
-    assert_eq!(site.put(site.base_port, "k", "kept").await, 200);
+    assert_eq!(dir.put(dir.base_port, "k", "kept").await, 200);
     let damaged = launcher.nodes().await["node2"]["node_id"].clone();
     let replace = "nodes/node2/actions/replace?wait=true";
     let (_, replaced) = launcher.api(Method::POST, replace, "").await;
     assert_eq!(replaced["state"], "done", "{replaced}");
     let node = &launcher.nodes().await["node2"];
     assert!(node["membership"] == "voter" && node["node_id"] != damaged, "{node}");
-    assert_eq!(site.get(site.base_port + 10, "k").await.as_deref(), Some("kept"));
+    assert_eq!(dir.get(dir.base_port + 10, "k").await.as_deref(), Some("kept"));
     assert_eq!(launcher.stop().await.code(), Some(0));
-    drop(site);
+    drop(dir);
 
-    let single = Site::of(1);
+    let single = ClusterDir::of(1);
     let launcher = single.launch().await;
     until_all_vote(&launcher, &["node1"]).await;
     let restart = "nodes/node1/actions/restart?wait=true";
@@ -272,9 +272,9 @@ async fn a_node_is_replaced_and_a_single_one_restarted_in_one_operation() {
 
 #[tokio::test]
 async fn a_node_that_keeps_halting_stays_down_with_its_reason_until_it_is_started() {
-    let mut site = Site::new();
-    let broken = site.data().with_file_name("broken");
-    let script = site.data().with_file_name("server.sh");
+    let mut dir = ClusterDir::new();
+    let broken = dir.data().with_file_name("broken");
+    let script = dir.data().with_file_name("server.sh");
     let text = format!(
         "#!/bin/sh\ncase \"$*\" in\n*'--name node3 '*) if [ -e '{}' ]; then\n\
          echo 'axon-server: halted: a checksum is wrong' >&2; exit 3; fi;;\nesac\nexec '{}' \"$@\"\n",
@@ -283,8 +283,8 @@ async fn a_node_that_keeps_halting_stays_down_with_its_reason_until_it_is_starte
     );
     std::fs::write(&script, text).unwrap();
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
-    site.server = script;
-    let launcher = site.launch().await;
+    dir.server = script;
+    let launcher = dir.launch().await;
     until_all_vote(&launcher, &THREE).await;
     assert_eq!(launcher.control("stop/node3", "").await.0, 200);
     std::fs::write(&broken, "").unwrap();
@@ -309,21 +309,21 @@ async fn a_node_that_keeps_halting_stays_down_with_its_reason_until_it_is_starte
 
 #[tokio::test]
 async fn a_rolling_restart_ends_with_its_launcher_or_when_it_is_cancelled_and_all_nodes_run() {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     until_all_vote(&launcher, &THREE).await;
-    let roll = async |launcher: &Launcher<'_>| {
+    let roll = async |launcher: &TestLauncher<'_>| {
         let (status, begun) = launcher.api(Method::POST, "actions/rolling_restart", "").await;
         assert_eq!(status, 202, "{begun}");
-        let down = (0..3).map(|n| site.base_port + 10 * n).collect::<Vec<u16>>();
+        let down = (0..3).map(|n| dir.base_port + 10 * n).collect::<Vec<u16>>();
         until("a node is down", async || down.iter().any(|port| !listens(*port)).then_some(()))
             .await;
         format!("operations/{}", begun["id"])
     };
-    let place = roll(&launcher).await;
-    assert_eq!(launcher.api(Method::POST, &format!("{place}/cancel"), "").await.0, 200);
+    let location = roll(&launcher).await;
+    assert_eq!(launcher.api(Method::POST, &format!("{location}/cancel"), "").await.0, 200);
     let ended = until("it is cancelled", async || {
-        let operation = launcher.api(Method::GET, &place, "").await.1;
+        let operation = launcher.api(Method::GET, &location, "").await.1;
         (operation["state"] != "running").then_some(operation)
     })
     .await;
@@ -335,18 +335,18 @@ async fn a_rolling_restart_ends_with_its_launcher_or_when_it_is_cancelled_and_al
 
     roll(&launcher).await;
     launcher.kill();
-    assert!(!site.manifest()["rolling_restart"].is_null());
-    let launcher = site.launch().await;
+    assert!(!dir.manifest()["rolling_restart"].is_null());
+    let launcher = dir.launch().await;
     until_all_vote(&launcher, &THREE).await;
-    assert!(site.manifest()["rolling_restart"].is_null());
+    assert!(dir.manifest()["rolling_restart"].is_null());
     assert_eq!(launcher.api(Method::GET, "operations", "").await.1, json!([]));
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
 
 #[tokio::test]
 async fn leadership_is_transferred_on_request_and_before_its_node_stops() {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     until_all_vote(&launcher, &THREE).await;
     let leader = launcher.until_leader().await;
     let target = THREE.into_iter().find(|name| *name != leader).unwrap();
@@ -369,8 +369,8 @@ async fn leadership_is_transferred_on_request_and_before_its_node_stops() {
 
 #[tokio::test]
 async fn a_node_added_as_a_learner_stays_one_until_it_is_promoted() {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     until_all_vote(&launcher, &THREE).await;
     let body = r#"{"id":"node4","membership":"learner"}"#;
     let (status, added) = launcher.api(Method::POST, "nodes?wait=true", body).await;

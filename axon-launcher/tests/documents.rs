@@ -11,7 +11,7 @@
 //!   interactive shell.
 //! - A `js` block that begins with `// NAME.mjs` is saved under that name.
 
-use crate::support::{Site, server};
+use crate::support::{ClusterDir, server};
 use axon_testkit::until;
 use std::fs::{self, File};
 use std::path::Path;
@@ -59,16 +59,16 @@ fn save_programs(text: &str, directory: &Path) {
     }
 }
 
-/// Replaces the addresses in a document with those of `site`.
+/// Replaces the addresses in a document with those of `dir`.
 ///
 /// The ports from 9000 on are the launcher's nodes. Servers that the document starts itself, from port 9100 on or on the
-/// machines 10.0.0.1 to 10.0.0.3, get unused ports of the site.
-fn localize(text: &str, site: &Site, launcher_port: u16) -> String {
+/// machines 10.0.0.1 to 10.0.0.3, get unused ports of `dir`.
+fn localize(text: &str, dir: &ClusterDir, launcher_port: u16) -> String {
     let mut text = text.replace("127.0.0.1:8080", &format!("127.0.0.1:{launcher_port}"));
     for node in 0..3 {
         // The last digit of a port stays: 0 for the API, 1 for peers.
         let [launched, unused] =
-            [node, node + 5].map(|slot| format!("127.0.0.1:{}", site.base_port / 10 + slot));
+            [node, node + 5].map(|slot| format!("127.0.0.1:{}", dir.base_port / 10 + slot));
         let machine = format!("10.0.0.{}", node + 1);
         text = text
             .replace(&format!("127.0.0.1:90{node}"), &launched)
@@ -144,8 +144,8 @@ async fn serve(directory: &Path, command: &str) -> Child {
 }
 
 async fn check(text: &str) {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     for name in ["node1", "node2", "node3"] {
         launcher.until_node(name, |node| node["membership"] == "voter").await;
     }
@@ -153,7 +153,7 @@ async fn check(text: &str) {
     let directory = directory.path();
     fs::write(directory.join(".curlrc"), CURLRC).unwrap();
 
-    let text = localize(text, &site, launcher.port);
+    let text = localize(text, &dir, launcher.port);
     save_programs(&text, directory);
 
     for section in text.split("\n##") {

@@ -1,7 +1,7 @@
 //! The launcher with a token and real servers: which clients are served.
 
-use crate::support::{Site, local};
-use axon_testkit::harness::http::{Answer, Call, Connection, WAIT_MAX, send_blocking};
+use crate::support::{ClusterDir, local};
+use axon_testkit::harness::http::{Answer, Call, RawConnection, WAIT_MAX, send_blocking};
 use axon_testkit::until;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -25,8 +25,8 @@ fn status(port: u16, line: &str, headers: &[&str]) -> u16 {
 
 #[tokio::test]
 async fn a_token_protects_the_launcher_and_its_nodes() {
-    let site = Site::with_token(TOKEN);
-    let launcher = site.launch().await;
+    let dir = ClusterDir::with_token(TOKEN);
+    let launcher = dir.launch().await;
     let port = launcher.port();
     let bearer = format!("authorization: Bearer {TOKEN}");
     for line in [
@@ -46,22 +46,22 @@ async fn a_token_protects_the_launcher_and_its_nodes() {
     assert_eq!(status(port, "POST /api/control/delete/%2e%2e", &[&bearer]), 400);
 
     // The nodes require the token, too, except for health checks. The launcher sends it.
-    let node = site.base_port;
+    let node = dir.base_port;
     assert_eq!(status(node, "GET /v1/status", &[]), 401);
     assert_eq!(status(node, "PUT /kv/k", &[]), 401);
     assert_eq!(status(node, "GET /livez", &[]), 200);
     assert_eq!(status(node, "GET /v1/status", &[&bearer]), 200);
-    assert_eq!(site.put(node, "k", "v").await, 200);
+    assert_eq!(dir.put(node, "k", "v").await, 200);
 
     // The peer port reveals nothing to a client without the secret.
-    let mut peer = Connection::to(local(node + 1)).await;
-    let term = site.status(node).await["term"].clone();
+    let mut peer = RawConnection::to(local(node + 1)).await;
+    let term = dir.status(node).await["term"].clone();
     peer.send(&[0; 64]).await;
     let received = peer.closed().await;
-    let cluster = site.manifest()["cluster_id"].as_str().unwrap().to_owned();
+    let cluster = dir.manifest()["cluster_id"].as_str().unwrap().to_owned();
     let received = String::from_utf8_lossy(&received);
     assert!(!received.contains("node1") && !received.contains(&cluster), "{received}");
-    assert_eq!(site.status(node).await["term"], term);
+    assert_eq!(dir.status(node).await["term"], term);
 
     let wrong = ["authorization: Bearer a-token-of-someone-else"];
     for _ in 0..50 {
@@ -70,12 +70,12 @@ async fn a_token_protects_the_launcher_and_its_nodes() {
     assert_eq!(status(port, "GET /api/control/nodes", &[&bearer]), 200, "nobody is locked out");
 
     for secret in ["cluster.secret", "node.token", "launcher.token"] {
-        let mode = site.data().join(secret).metadata().unwrap().permissions().mode();
+        let mode = dir.data().join(secret).metadata().unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{secret}");
     }
-    let secret = fs::read_to_string(site.data().join("cluster.secret")).unwrap();
+    let secret = fs::read_to_string(dir.data().join("cluster.secret")).unwrap();
     for name in ["node1", "node2", "node3"] {
-        let log = fs::read_to_string(site.data().join(format!("logs/{name}.log"))).unwrap();
+        let log = fs::read_to_string(dir.data().join(format!("logs/{name}.log"))).unwrap();
         assert!(!log.contains(TOKEN) && !log.contains(&secret), "{name} logs a secret");
     }
     assert_eq!(launcher.stop().await.code(), Some(0));
@@ -83,55 +83,55 @@ async fn a_token_protects_the_launcher_and_its_nodes() {
 
 #[tokio::test]
 async fn a_public_address_without_a_token_is_rejected_with_the_options() {
-    let site = Site::new();
-    let error = site.rejected(&["--listen", "0.0.0.0:0"]);
+    let dir = ClusterDir::new();
+    let error = dir.rejected(&["--listen", "0.0.0.0:0"]);
     for option in ["--token-file", "ssh -L", "--insecure"] {
         assert!(error.contains(option), "{error}");
     }
-    assert!(!site.data().exists(), "nothing was created");
+    assert!(!dir.data().exists(), "nothing was created");
 }
 
 #[tokio::test]
 async fn a_lost_secret_is_not_replaced_while_nodes_run() {
-    let site = Site::new();
-    let launcher = site.launch().await;
-    let path = site.data().join("cluster.secret");
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
+    let path = dir.data().join("cluster.secret");
     let secret = fs::read_to_string(&path).unwrap();
     launcher.kill();
     fs::remove_file(&path).unwrap();
-    let error = site.rejected(&[]);
+    let error = dir.rejected(&[]);
     assert!(error.contains("node1") && error.contains("is missing"), "{error}");
     assert!(!path.exists());
     fs::write(&path, &secret).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
-    assert!(site.rejected(&[]).contains("chmod 600"));
+    assert!(dir.rejected(&[]).contains("chmod 600"));
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-    let launcher = site.launch().await;
+    let launcher = dir.launch().await;
     assert_eq!(launcher.stop().await.code(), Some(0));
 
     // Without a running node, a new one is created.
     fs::remove_file(&path).unwrap();
-    let launcher = site.launch().await;
+    let launcher = dir.launch().await;
     assert_ne!(fs::read_to_string(&path).unwrap(), secret);
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
 
 #[tokio::test]
 async fn running_nodes_take_up_a_new_token_of_the_launcher() {
-    replace_the_launchers_token(Site::new()).await;
-    replace_the_launchers_token(Site::with_token(TOKEN)).await;
+    replace_the_launchers_token(ClusterDir::new()).await;
+    replace_the_launchers_token(ClusterDir::with_token(TOKEN)).await;
 }
 
-async fn replace_the_launchers_token(site: Site) {
-    let launcher = site.launch().await;
+async fn replace_the_launchers_token(dir: ClusterDir) {
+    let launcher = dir.launch().await;
     let names = ["node1", "node2", "node3"];
     for name in names {
         launcher.until_node(name, |node| node["ready"] == true).await;
     }
     let before = launcher.nodes().await;
     launcher.kill();
-    fs::remove_file(site.data().join("launcher.token")).unwrap();
-    let launcher = site.launch().await;
+    fs::remove_file(dir.data().join("launcher.token")).unwrap();
+    let launcher = dir.launch().await;
     for name in names {
         let node = launcher.until_node(name, |node| node["ready"] == true).await;
         assert_eq!(node["pid"], before[name]["pid"], "{name} was not restarted");
@@ -141,8 +141,8 @@ async fn replace_the_launchers_token(site: Site) {
 
 #[tokio::test]
 async fn users_of_the_cluster_sign_in_and_do_what_their_roles_say() {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     let port = launcher.port();
     let json = "content-type: application/json";
     let put = |path: &str, headers: &[&str], body: &str| {
@@ -160,8 +160,8 @@ async fn users_of_the_cluster_sign_in_and_do_what_their_roles_say() {
 
     let sign_in = |user: &str, password: &str| {
         let login = serde_json::json!({ "user": user, "password": password }).to_string();
-        let session = ask(port, "POST /v1/login", &[json], &login).json();
-        Some(format!("authorization: Bearer {}", session["token"].as_str()?))
+        let issued = ask(port, "POST /v1/login", &[json], &login).json();
+        Some(format!("authorization: Bearer {}", issued["token"].as_str()?))
     };
     assert_eq!(sign_in("ada", "wrong horse"), None);
     let ada = sign_in("ada", "correct horse").unwrap();
@@ -197,24 +197,24 @@ async fn users_of_the_cluster_sign_in_and_do_what_their_roles_say() {
 
 #[tokio::test]
 async fn a_client_that_no_node_vouches_for_is_no_operator() {
-    let site = Site::of(1);
-    let launcher = site.launch().await;
+    let dir = ClusterDir::of(1);
+    let launcher = dir.launch().await;
     // Behind the launcher's back.
     for (path, body) in [
         ("roles/root", r#"{"permissions":[{"allow":"admin"}]}"#),
         ("users/ada", r#"{"password":"correct horse","roles":["root"]}"#),
     ] {
-        assert_eq!(ask(site.base_port, &format!("PUT /v1/{path}"), &[], body).status, 200);
+        assert_eq!(ask(dir.base_port, &format!("PUT /v1/{path}"), &[], body).status, 200);
     }
     // Each byte takes three on its way to the node, which rejects the head as too large.
     let mut request = b"POST /api/control/restart/node1 HTTP/1.1\r\nhost: localhost\r\n".to_vec();
     request.extend([&b"authorization: Bearer "[..], &vec![0xff; 30_000], b"\r\n\r\n"].concat());
-    let mut connection = Connection::to(local(launcher.port())).await;
+    let mut connection = RawConnection::to(local(launcher.port())).await;
     connection.send(&request).await;
     let head = connection.head().await.unwrap();
     assert!([401, 503].contains(&head.status), "{head:?}");
 
-    let marker = site.data().join("users");
+    let marker = dir.data().join("users");
     until("the launcher knows of the user", async || marker.exists().then_some(())).await;
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
@@ -245,8 +245,8 @@ fn own_paths() -> Vec<String> {
 
 #[tokio::test]
 async fn every_route_of_the_launcher_is_for_operators_and_monitors_only_look() {
-    let site = Site::with_token(TOKEN);
-    let launcher = site.launch().await;
+    let dir = ClusterDir::with_token(TOKEN);
+    let launcher = dir.launch().await;
     let owner = format!("authorization: Bearer {TOKEN}");
     let send = |line: &str, body: &str| {
         let answer = ask(launcher.port(), line, &[&owner, "content-type: application/json"], body);
@@ -278,7 +278,7 @@ async fn every_route_of_the_launcher_is_for_operators_and_monitors_only_look() {
         for path in own_paths() {
             for method in ["GET", "POST", "PUT"] {
                 // The body is invalid, so that nothing happens. Only the status is read: some responses never end.
-                let mut connection = Connection::to(local(launcher.port())).await;
+                let mut connection = RawConnection::to(local(launcher.port())).await;
                 let request = format!(
                     "{method} {path} HTTP/1.1\r\nhost: x\r\n{header}content-length: 1\r\n\r\n!"
                 );
@@ -304,9 +304,9 @@ async fn every_route_of_the_launcher_is_for_operators_and_monitors_only_look() {
 
 #[tokio::test]
 async fn the_nodes_learn_the_client_of_a_trusted_proxy() {
-    let mut site = Site::of(1);
-    site.environment.push(("AXON_LAUNCHER_TRUSTED_PROXIES", "127.0.0.1"));
-    let launcher = site.launch().await;
+    let mut dir = ClusterDir::of(1);
+    dir.environment.push(("AXON_LAUNCHER_TRUSTED_PROXIES", "127.0.0.1"));
+    let launcher = dir.launch().await;
 
     ask(launcher.port(), "GET /v1/kv/a", &["x-forwarded-for: 192.0.2.1"], "");
     let usage = ask(launcher.port(), "GET /v1/usage", &[], "");

@@ -1,7 +1,7 @@
 //! The stream, the events, the logs and the proxy, with real servers.
 
-use crate::support::{Launcher, Site, local};
-use axon_testkit::harness::http::{Answer, Call, Event, Events, Http};
+use crate::support::{ClusterDir, TestLauncher, local};
+use axon_testkit::harness::http::{Answer, Call, HttpPool, SseEvent, SseStream};
 use axon_testkit::until;
 use hyper::Method;
 use rustix::process::{Pid, Signal, kill_process};
@@ -15,7 +15,7 @@ const STREAM: &str = "/api/v1/stream";
 const SOON: Duration = Duration::from_secs(30);
 
 /// A server-sent event of the launcher, whose ids are not numbers.
-type Message = Event<String>;
+type Message = SseEvent<String>;
 
 /// Sends a request without a token, on a new connection.
 async fn ask(
@@ -26,7 +26,7 @@ async fn ask(
     body: &[u8],
 ) -> Answer {
     let call = Call::new(method, path).headers(headers).body(body.to_vec()).wait_max(SOON);
-    Http::default().send(local(port), call).await.unwrap()
+    HttpPool::default().send(local(port), call).await.unwrap()
 }
 
 /// Requests JSON, and returns the status and the document.
@@ -36,19 +36,19 @@ async fn get(port: u16, path: &str) -> (u16, Value) {
 }
 
 /// Opens a stream of server-sent events, after the message with the id `seen`.
-async fn open(port: u16, path: &str, seen: Option<&str>) -> Events<String> {
+async fn open(port: u16, path: &str, seen: Option<&str>) -> SseStream<String> {
     let mut call = Call::new(Method::GET, path).wait_max(SOON);
     if let Some(id) = seen {
         call = call.header("last-event-id", id);
     }
 
-    let response = Http::default().open(local(port), call).await.unwrap();
-    let (head, feed) = Events::split(response, SOON);
+    let response = HttpPool::default().open(local(port), call).await.unwrap();
+    let (head, feed) = SseStream::split(response, SOON);
     assert_eq!((head.status, head.header("content-type")), (200, Some("text/event-stream")));
     feed
 }
 
-async fn complete(launcher: &Launcher<'_>) {
+async fn complete(launcher: &TestLauncher<'_>) {
     for name in ["node1", "node2", "node3"] {
         let votes = |node: &Value| node["status"] == "online" && node["membership"] == "voter";
         launcher.until_node(name, |node| votes(node) && node["ready"] == true).await;
@@ -69,8 +69,8 @@ fn number(message: &Message) -> u64 {
 
 #[tokio::test]
 async fn a_stream_shows_a_crash_and_a_restart_and_can_be_resumed() {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     complete(&launcher).await;
     let mut feed = open(launcher.port, STREAM, None).await;
     let snapshot = feed.event().await.unwrap();
@@ -132,8 +132,8 @@ async fn a_stream_shows_a_crash_and_a_restart_and_can_be_resumed() {
 
 #[tokio::test]
 async fn events_survive_the_launcher_and_a_stream_starts_again() {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     complete(&launcher).await;
     assert_eq!(launcher.control("stop/node3", "").await.0, 200);
     let mut feed = open(launcher.port, STREAM, None).await;
@@ -160,7 +160,7 @@ async fn events_survive_the_launcher_and_a_stream_starts_again() {
     assert!(!feed.is_broken());
     assert!(rest.iter().any(|m| m.name == "node" && m.data["state"] == "stopped"), "{rest:#?}");
 
-    let launcher = site.launch().await;
+    let launcher = dir.launch().await;
     let until = format!("{stopped}&until={}", before["t"]);
     assert_eq!(get(launcher.port, &until).await.1["events"][0], before, "stored");
     let lines = [("accept", "application/x-ndjson")];
@@ -185,11 +185,11 @@ fn texts(message: &Message) -> Vec<String> {
 
 #[tokio::test]
 async fn a_log_is_followed_across_its_rotation() {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     complete(&launcher).await;
     let port = launcher.port;
-    let path = site.data().join("logs/node2.log");
+    let path = dir.data().join("logs/node2.log");
     let mut log = std::fs::File::options().append(true).open(&path).unwrap();
     let mut write = |text: String| log.write_all(text.as_bytes()).unwrap();
     let line = |level: &str, text: &str| format!("2026-01-02T03:04:05.678901Z {level} {text}\n");
@@ -235,8 +235,8 @@ async fn a_log_is_followed_across_its_rotation() {
 
 #[tokio::test]
 async fn the_launcher_forwards_requests_for_data_to_the_cluster() {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     complete(&launcher).await;
     let port = launcher.port;
     let value: Vec<u8> = (0..300_000_u32).map(|n| (n * 7 % 256) as u8).collect();
@@ -283,8 +283,8 @@ async fn the_launcher_forwards_requests_for_data_to_the_cluster() {
 
 #[tokio::test]
 async fn a_request_for_an_unknown_or_silent_node_is_rejected() {
-    let site = Site::new();
-    let launcher = site.launch().await;
+    let dir = ClusterDir::new();
+    let launcher = dir.launch().await;
     complete(&launcher).await;
     let port = launcher.port;
     assert_eq!(get(port, "/v1/status?node=node2").await.1["name"], "node2");

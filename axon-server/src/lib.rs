@@ -36,9 +36,9 @@ pub use api::rest::params;
 #[cfg(feature = "dashboard")]
 pub use api::{dashboard, monitor_router};
 pub use api::{routes, routes_at};
-pub use auth::guard::{FORWARDED_FOR, Hosts, Token, bearer, random_digits};
+pub use auth::guard::{BearerToken, FORWARDED_FOR, Hosts, bearer, random_digits};
 pub use embed::router;
-pub use service::{Access, Class, ClientAuth, Options, Route};
+pub use service::{Class, ClientAuth, Options, Route, RouteAccess};
 
 use axon_core::Cluster;
 use axum::http::Version;

@@ -11,7 +11,7 @@ use axon_core::status::Status;
 use axon_core::storage::StorageError;
 use axon_core::{Cluster, Config, Error};
 use axon_server::auth::invitation::Invitation;
-use axon_server::cli::args::{self, ArgsError, Command, LogFormat, Settings};
+use axon_server::cli::args::{self, ArgsError, LogFormat, ServerCommand, ServerSettings};
 use axon_server::cli::{archive, logging, offline, reload, systemd};
 use axon_server::net::tls::Authority;
 use axon_server::wire::HostPort;
@@ -56,12 +56,12 @@ const REPLICA_SHUTDOWN_MAX: Duration = Duration::from_secs(10);
 
 /// A fatal error: the exit code and one line of explanation.
 #[derive(Debug)]
-struct Failure {
+struct FatalError {
     code: u8,
     line: String,
 }
 
-impl Failure {
+impl FatalError {
     fn new(line: impl Into<String>) -> Self {
         Self { code: exit_code::FAILED, line: line.into() }
     }
@@ -75,7 +75,7 @@ impl Failure {
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for FatalError {
     fn from(error: Error) -> Self {
         let code = match &error {
             Error::Halted { .. } | Error::Storage(StorageError::Corrupt { .. }) => {
@@ -102,7 +102,7 @@ impl From<Error> for Failure {
     }
 }
 
-impl From<ArchiveError> for Failure {
+impl From<ArchiveError> for FatalError {
     fn from(error: ArchiveError) -> Self {
         match error {
             ArchiveError::Local(error) => error.into(),
@@ -137,39 +137,42 @@ fn main() -> ExitCode {
             let _ = io::stdout().write_all(text.as_bytes());
             return ExitCode::SUCCESS;
         }
-        Err(ArgsError::Usage(line)) => return exit(Err(Failure::usage(line)), LogFormat::Text),
+        Err(ArgsError::Usage(line)) => return exit(Err(FatalError::usage(line)), LogFormat::Text),
     };
 
     let (log, format) = match &command {
-        Command::Init(settings) | Command::Run(settings) => (&*settings.log, settings.log_format),
-        // These commands print their results themselves.
-        Command::Restore(_) | Command::Recover(_) | Command::Ca(_) | Command::Invite(_) => {
-            ("error", LogFormat::Text)
+        ServerCommand::Init(settings) | ServerCommand::Run(settings) => {
+            (&*settings.log, settings.log_format)
         }
+        // These commands print their results themselves.
+        ServerCommand::Restore(_)
+        | ServerCommand::Recover(_)
+        | ServerCommand::Ca(_)
+        | ServerCommand::Invite(_) => ("error", LogFormat::Text),
     };
     exit(execute(&command, log, format), format)
 }
 
 /// Sets up the process, and runs `command` on a new runtime.
-fn execute(command: &Command, log: &str, format: LogFormat) -> Result<(), Failure> {
+fn execute(command: &ServerCommand, log: &str, format: LogFormat) -> Result<(), FatalError> {
     net::raise_open_files_limit();
     // Nobody else may read what this program writes.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
-    logging::start(log, format).map_err(Failure::usage)?;
+    logging::start(log, format).map_err(FatalError::usage)?;
 
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::io(&error, format!("cannot start the runtime: {error}")))?;
+        .map_err(|error| FatalError::io(&error, format!("cannot start the runtime: {error}")))?;
 
     let result = runtime.block_on(async {
         match command {
-            Command::Init(settings) => init(settings).await,
-            Command::Run(settings) => run(settings).await,
-            Command::Restore(restore) => Ok(offline::restore(restore).await?),
-            Command::Recover(recover) => Ok(offline::recover(recover).await?),
-            Command::Ca(secret) => ca(secret),
-            Command::Invite(invitation) => invite(invitation),
+            ServerCommand::Init(settings) => init(settings).await,
+            ServerCommand::Run(settings) => run(settings).await,
+            ServerCommand::Restore(restore) => Ok(offline::restore(restore).await?),
+            ServerCommand::Recover(recover) => Ok(offline::recover(recover).await?),
+            ServerCommand::Ca(secret) => ca(secret),
+            ServerCommand::Invite(invitation) => invite(invitation),
         }
     });
 
@@ -180,7 +183,7 @@ fn execute(command: &Command, log: &str, format: LogFormat) -> Result<(), Failur
 
 /// Flushes the log and returns the exit code. A failure is printed in the format of the log,
 /// regardless of its filter.
-fn exit(result: Result<(), Failure>, format: LogFormat) -> ExitCode {
+fn exit(result: Result<(), FatalError>, format: LogFormat) -> ExitCode {
     let Err(failure) = result else {
         logging::flush();
         return ExitCode::SUCCESS;
@@ -210,37 +213,37 @@ fn json_line(message: &str, exit_code: u8) -> String {
 }
 
 /// Creates a cluster, and prints its id.
-async fn init(settings: &Settings) -> Result<(), Failure> {
+async fn init(settings: &ServerSettings) -> Result<(), FatalError> {
     let config = settings.config(settings.listen.port);
     let cluster_id = Cluster::builder().config(config).create_cluster().await?;
 
     writeln!(io::stdout(), "{cluster_id}").map_err(|error| {
-        Failure::new(format!(
+        FatalError::new(format!(
             "cluster {cluster_id} was created, but its id cannot be printed: {error}"
         ))
     })
 }
 
 /// Prints the cluster's CA certificates: two during a rotation of the secret.
-fn ca(secret: &Secret) -> Result<(), Failure> {
+fn ca(secret: &Secret) -> Result<(), FatalError> {
     let certificates: String =
         Authority::all_of(secret).iter().map(Authority::certificate).collect();
     print(&certificates)
 }
 
-fn invite(invitation: &Invitation) -> Result<(), Failure> {
+fn invite(invitation: &Invitation) -> Result<(), FatalError> {
     let (id, _) = invitation.id_and_expiry();
     eprintln!("to revoke this invitation: DELETE /v1/invitations/{id}");
     print(&format!("{invitation}\n"))
 }
 
-fn print(text: &str) -> Result<(), Failure> {
+fn print(text: &str) -> Result<(), FatalError> {
     let printed = io::stdout().write_all(text.as_bytes());
-    printed.map_err(|error| Failure::new(format!("cannot write to standard output: {error}")))
+    printed.map_err(|error| FatalError::new(format!("cannot write to standard output: {error}")))
 }
 
 /// Starts the replica, and serves it until it stops.
-async fn run(settings: &Settings) -> Result<(), Failure> {
+async fn run(settings: &ServerSettings) -> Result<(), FatalError> {
     let mut settings = settings.clone();
     // Installed first: without a handler, SIGHUP would end the process.
     let hangups = install_handler(SignalKind::hangup())?;
@@ -249,10 +252,10 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
     // Core binds the peer address itself. Trying it here finds a conflict before the disk is used.
     drop(listen(&settings.peer_listen, "--peer-listen").await?);
     let api = listener.local_addr().map_err(|error| {
-        Failure::new(format!("cannot determine the port of {}: {error}", settings.listen))
+        FatalError::new(format!("cannot determine the port of {}: {error}", settings.listen))
     })?;
 
-    settings.accept_invitation().await.map_err(Failure::new)?;
+    settings.accept_invitation().await.map_err(FatalError::new)?;
     let config = settings.config(api.port());
     check_something_to_run(&config)?;
     let advertised = config.api_address.clone();
@@ -281,12 +284,12 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
 
 /// Serves clients until a signal arrives, the replica stops or the server fails.
 async fn serve(
-    settings: &Settings,
+    settings: &ServerSettings,
     cluster: &Cluster,
     listener: TcpListener,
     mut signals: StopSignals,
     hangups: Signal,
-) -> Result<(), Failure> {
+) -> Result<(), FatalError> {
     let (stop_server, stopped) = oneshot::channel();
     let shutdown = async {
         // A dropped sender means the same.
@@ -311,7 +314,7 @@ async fn serve(
         }
         result = &mut server => {
             let reason = result.err().map_or_else(String::new, |error| format!(": {error}"));
-            Err(Failure::new(format!("the HTTP server ended unexpectedly{reason}")))
+            Err(FatalError::new(format!("the HTTP server ended unexpectedly{reason}")))
         }
     }
 }
@@ -321,10 +324,10 @@ async fn stop_unless_interrupted(
     cluster: &Cluster,
     server: JoinHandle<usize>,
     signals: &mut StopSignals,
-) -> Result<(), Failure> {
+) -> Result<(), FatalError> {
     tokio::select! {
         result = stop_gracefully(cluster, server) => result,
-        signal = signals.next() => Err(Failure::new(format!(
+        signal = signals.next() => Err(FatalError::new(format!(
             "a second {signal}: stopped immediately; the next start recovers from the log"
         ))),
     }
@@ -332,7 +335,7 @@ async fn stop_unless_interrupted(
 
 /// Transfers leadership while `server` finishes its requests, and then stops the replica. `server`
 /// returns the number of connections that it had to cut off.
-async fn stop_gracefully(cluster: &Cluster, server: JoinHandle<usize>) -> Result<(), Failure> {
+async fn stop_gracefully(cluster: &Cluster, server: JoinHandle<usize>) -> Result<(), FatalError> {
     let (cut_off, ()) = tokio::join!(server, cluster.step_down());
     if let Ok(connections @ 1..) = cut_off {
         tracing::warn!(connections, "closed connections after the shutdown grace period");
@@ -342,8 +345,8 @@ async fn stop_gracefully(cluster: &Cluster, server: JoinHandle<usize>) -> Result
 }
 
 /// Describes why the replica has stopped. A halt on a full disk gets the exit code of a full disk.
-fn halt_failure(cluster: &Cluster, reason: Error) -> Failure {
-    let mut failure = Failure::from(reason);
+fn halt_failure(cluster: &Cluster, reason: Error) -> FatalError {
+    let mut failure = FatalError::from(reason);
     let is_full = |status: Status| status.disk.is_some_and(|disk| disk.low);
     if failure.code == exit_code::HALTED && cluster.status().is_ok_and(is_full) {
         failure.code = exit_code::DISK_FULL;
@@ -351,14 +354,14 @@ fn halt_failure(cluster: &Cluster, reason: Error) -> Failure {
     failure
 }
 
-async fn shut_down(cluster: &Cluster) -> Result<(), Failure> {
+async fn shut_down(cluster: &Cluster) -> Result<(), FatalError> {
     match timeout(REPLICA_SHUTDOWN_MAX, cluster.shutdown()).await {
         Ok(Ok(())) => {
             tracing::info!("stopped");
             Ok(())
         }
         Ok(Err(error)) => Err(error.into()),
-        Err(_) => Err(Failure::new(format!(
+        Err(_) => Err(FatalError::new(format!(
             "the replica did not stop within {} s; the next start recovers from the log",
             REPLICA_SHUTDOWN_MAX.as_secs()
         ))),
@@ -366,7 +369,7 @@ async fn shut_down(cluster: &Cluster) -> Result<(), Failure> {
 }
 
 /// Binds `address`, which comes from `flag`.
-async fn listen(address: &HostPort, flag: &str) -> Result<TcpListener, Failure> {
+async fn listen(address: &HostPort, flag: &str) -> Result<TcpListener, FatalError> {
     TcpListener::bind(address.to_string()).await.map_err(|error| {
         let advice = match error.kind() {
             ErrorKind::AddrInUse => "stop the program that uses it, or use another address",
@@ -374,12 +377,12 @@ async fn listen(address: &HostPort, flag: &str) -> Result<TcpListener, Failure> 
             _ => "use an address of this machine",
         };
         let line = format!("cannot listen on {address}: {error}; {advice} ({flag})");
-        Failure::io(&error, line)
+        FatalError::io(&error, line)
     })
 }
 
 /// Rejects an empty directory without members to join: `run` does not create a cluster.
-fn check_something_to_run(config: &Config) -> Result<(), Failure> {
+fn check_something_to_run(config: &Config) -> Result<(), FatalError> {
     let (Origin::Resume, Some(directory)) = (&config.origin, &config.data_dir) else {
         return Ok(());
     };
@@ -389,14 +392,14 @@ fn check_something_to_run(config: &Config) -> Result<(), Failure> {
         Ok(mut entries) => entries.next().is_none(),
         Err(error) if error.kind() == ErrorKind::NotFound => true,
         Err(error) => {
-            return Err(Failure::new(format!(
+            return Err(FatalError::new(format!(
                 "cannot read {path}: {error}; use a directory that this user owns (--data-dir)"
             )));
         }
     };
 
     if is_empty {
-        return Err(Failure::new(format!(
+        return Err(FatalError::new(format!(
             "there is no replica in {path}: create a cluster with `axon-server init`, join one \
              with --join, or list all replicas with --members"
         )));
@@ -404,8 +407,9 @@ fn check_something_to_run(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-fn install_handler(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind).map_err(|error| Failure::new(format!("cannot install signal handlers: {error}")))
+fn install_handler(kind: SignalKind) -> Result<Signal, FatalError> {
+    signal(kind)
+        .map_err(|error| FatalError::new(format!("cannot install signal handlers: {error}")))
 }
 
 /// The signals that stop the process.
@@ -415,7 +419,7 @@ struct StopSignals {
 }
 
 impl StopSignals {
-    fn new() -> Result<Self, Failure> {
+    fn new() -> Result<Self, FatalError> {
         Ok(Self {
             terminate: install_handler(SignalKind::terminate())?,
             interrupt: install_handler(SignalKind::interrupt())?,

@@ -2,8 +2,8 @@
 
 use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
-use axon_server::{Options, Token};
-use axon_testkit::harness::http::{Answer, Connection};
+use axon_server::{BearerToken, Options};
+use axon_testkit::harness::http::{Answer, RawConnection};
 use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::{Server, WAIT_MAX};
 use axon_testkit::within;
@@ -31,7 +31,7 @@ fn problem(answer: &Answer) -> String {
 
 #[tokio::test]
 async fn only_health_and_version_need_no_token() {
-    let options = Options { token: Token::new(TOKEN), ..Options::default() };
+    let options = Options { token: BearerToken::new(TOKEN), ..Options::default() };
     let server = Server::with(options).await;
     let right = format!("Bearer {TOKEN}");
     let mut client = server.connect().await;
@@ -139,7 +139,7 @@ async fn a_node_requires_its_token_and_never_logs_it() {
         [&node[..], &["--token-file", &file, "--secret-file", &secret, "--log", "trace"]].concat();
     let server = Running::start(&guarded);
     let (right, wrong) = (format!("Bearer {TOKEN}"), "Bearer a-token-of-another-length");
-    let mut client = Connection::to(server.api).await;
+    let mut client = RawConnection::to(server.api).await;
     for (shown, status) in [(right.as_str(), 200), (wrong, 401), (right.as_str(), 200)] {
         let answer = client.call_with("GET", "/v1/status", &[("authorization", shown)], b"").await;
         assert_eq!(answer.status, status);

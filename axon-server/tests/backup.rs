@@ -5,7 +5,7 @@ use axon_core::config::Origin;
 use axon_core::{Cluster, Config};
 use axon_server::{Options, serve};
 use axon_testkit::fill;
-use axon_testkit::harness::http::{Answer, Client, Connection};
+use axon_testkit::harness::http::{Answer, Client, RawConnection};
 use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::{Server, WAIT_MAX};
 use std::fs;
@@ -183,7 +183,7 @@ async fn an_error_during_a_backup_leaves_the_body_incomplete() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(serve(cluster, listener, Options::default(), std::future::pending()));
-    let mut connection = Connection::to(address).await;
+    let mut connection = RawConnection::to(address).await;
     connection.send(b"GET /v1/backup HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
     let answer = connection.closed().await;
     assert!(answer.starts_with(b"HTTP/1.1 200 OK\r\n"));

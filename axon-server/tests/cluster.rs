@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Three nodes that keep their ports and directories across restarts.
-struct Cluster {
+struct ServerCluster {
     nodes: Vec<Node>,
     _root: tempfile::TempDir,
 }
@@ -45,7 +45,7 @@ pub fn create_cluster(node: &Node) -> String {
 }
 
 /// The requests that these tests send to a node.
-pub trait Requests {
+pub trait NodeRequests {
     fn status(&self) -> Option<Value>;
 
     /// Sends one put; returns whether it was acknowledged.
@@ -58,7 +58,7 @@ pub trait Requests {
     fn fails_without_quorum(&self, method: &str, body: &str);
 }
 
-impl Requests for Node {
+impl NodeRequests for Node {
     fn status(&self) -> Option<Value> {
         self.running().get_json("/v1/status")
     }
@@ -96,7 +96,7 @@ impl Requests for Node {
     }
 }
 
-impl Cluster {
+impl ServerCluster {
     /// Creates a cluster without starting its nodes.
     #[track_caller]
     fn init() -> Self {
@@ -166,7 +166,7 @@ impl Cluster {
 #[test]
 fn three_processes_form_a_cluster_that_replicates_writes() {
     let started = Instant::now();
-    let cluster = Cluster::start();
+    let cluster = ServerCluster::start();
     within(WAIT_MAX, "all nodes know the leader", || cluster.leader());
     eprintln!("all nodes knew the leader {:?} after the start", started.elapsed());
     cluster.settle();
@@ -181,7 +181,7 @@ fn three_processes_form_a_cluster_that_replicates_writes() {
 
 #[test]
 fn a_killed_leader_is_replaced_without_losing_acknowledged_writes() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = ServerCluster::formed();
     let leader = cluster.settle();
     let mut victim = cluster.nodes.remove(leader);
     let done = AtomicBool::new(false);
@@ -254,7 +254,7 @@ fn a_killed_leader_is_replaced_without_losing_acknowledged_writes() {
 /// Kills two nodes, with or without the leader. Checks the responses of the survivor, and that one more node
 /// restores the quorum.
 fn lose_and_restore_the_quorum(survivor_leads: bool) {
-    let mut cluster = Cluster::formed();
+    let mut cluster = ServerCluster::formed();
     let leader = cluster.settle();
     let survivor = if survivor_leads { leader } else { (leader + 1) % 3 };
     let victims = [(survivor + 1) % 3, (survivor + 2) % 3];
@@ -284,7 +284,7 @@ fn lose_and_restore_the_quorum(survivor_leads: bool) {
     );
 
     cluster.nodes[victims[0]].run();
-    let back = [survivor, victims[0]].map(|place| &cluster.nodes[place]);
+    let back = [survivor, victims[0]].map(|index| &cluster.nodes[index]);
     within(WAIT_MAX, "a quorum of two nodes", || back[0].put("k", "after").then_some(()));
     for node in back {
         // The failed writes may have been applied, but this one came last.
@@ -304,7 +304,7 @@ fn a_follower_without_quorum_fails_until_another_node_returns() {
 
 #[test]
 fn a_stopping_leader_transfers_leadership_first() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = ServerCluster::formed();
     let leader = cluster.settle();
     let mut retiring = cluster.nodes.remove(leader);
     let term = retiring.status().unwrap()["term"].as_u64().unwrap();
@@ -322,7 +322,7 @@ fn a_stopping_leader_transfers_leadership_first() {
 
 #[test]
 fn a_removed_node_exits_and_cannot_return() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = ServerCluster::formed();
     let leader = cluster.settle();
     let (removed, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let id = cluster.nodes[removed].status().unwrap()["node_id"].clone();
@@ -330,14 +330,14 @@ fn a_removed_node_exits_and_cannot_return() {
     cluster.nodes[other].running().call("DELETE", &format!("/v1/members/{id}"), "");
     assert_eq!(cluster.nodes[removed].running.as_mut().unwrap().exit_code(), Some(4));
     cluster.nodes[removed].running = None;
-    for place in [leader, other] {
+    for index in [leader, other] {
         within(WAIT_MAX, "two members are left", || {
-            (cluster.members(place).len() == 2).then_some(())
+            (cluster.members(index).len() == 2).then_some(())
         });
-        assert!(cluster.members(place).iter().all(|member| member["id"] != id));
+        assert!(cluster.members(index).iter().all(|member| member["id"] != id));
     }
-    let terms = |cluster: &Cluster| {
-        [leader, other].map(|place| cluster.nodes[place].status().unwrap()["term"].clone())
+    let terms = |cluster: &ServerCluster| {
+        [leader, other].map(|index| cluster.nodes[index].status().unwrap()["term"].clone())
     };
     let before = terms(&cluster);
     // If it starts again, it exits again and does not disturb the others.
@@ -354,7 +354,7 @@ fn a_removed_node_exits_and_cannot_return() {
 
 #[test]
 fn a_removed_learner_exits() {
-    let mut cluster = Cluster::init();
+    let mut cluster = ServerCluster::init();
     cluster.nodes[2].args.push("--learner".into());
     cluster.nodes.iter_mut().for_each(Node::run);
     let learner = within(WAIT_MAX, "two voters and a learner", || {
@@ -370,7 +370,7 @@ fn a_removed_learner_exits() {
 
 #[test]
 fn a_node_without_its_directory_replaces_its_old_member() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = ServerCluster::formed();
     let leader = cluster.settle();
     let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
     assert!(cluster.nodes[lost].put("k", "v"));
@@ -379,10 +379,10 @@ fn a_node_without_its_directory_replaces_its_old_member() {
     std::fs::remove_dir_all(&cluster.nodes[lost].directory).unwrap();
     cluster.nodes[lost].run();
     let name = cluster.nodes[lost].name.clone();
-    for place in [leader, other, lost] {
+    for index in [leader, other, lost] {
         let new = within(WAIT_MAX, "the new member has replaced the old one", || {
-            cluster.nodes[place].status()?;
-            let members = cluster.members(place);
+            cluster.nodes[index].status()?;
+            let members = cluster.members(index);
             let mine = members.iter().filter(|member| member["name"] == name.as_str());
             let [mine] = mine.collect::<Vec<_>>()[..] else { return None };
             let settled = members.len() == 3 && mine["membership"] == "voter";
@@ -397,7 +397,7 @@ fn a_node_without_its_directory_replaces_its_old_member() {
 
 #[test]
 fn an_embedded_store_can_become_a_cluster_of_servers() {
-    let mut cluster = Cluster::init();
+    let mut cluster = ServerCluster::init();
     let directory = cluster.nodes[0].directory.clone();
     std::fs::remove_dir_all(&directory).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();

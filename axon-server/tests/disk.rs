@@ -4,7 +4,7 @@
 //! test. This needs Linux, and root or the permission to create user namespaces.
 #![cfg(target_os = "linux")]
 
-use crate::cluster::{Requests, create_cluster, three_nodes};
+use crate::cluster::{NodeRequests, create_cluster, three_nodes};
 use axon_testkit::harness::http::{Answer, Call, send_blocking};
 use axon_testkit::harness::mount::Mount;
 use axon_testkit::harness::node::Node;
@@ -68,12 +68,12 @@ fn free(node: &Node) {
 }
 
 /// Writes steadily through all nodes, and repeats each write until it is acknowledged.
-struct Load {
+struct WriteLoad {
     done: Arc<AtomicBool>,
     writer: JoinHandle<u64>,
 }
 
-impl Load {
+impl WriteLoad {
     fn on(nodes: &[Node]) -> Self {
         let done = Arc::new(AtomicBool::new(false));
         let (stop, nodes) = (done.clone(), nodes.iter().map(|node| node.running().api));
@@ -140,7 +140,7 @@ fn full_disks_stop_only_writes_until_there_is_space_again() {
     let _mounts: Vec<Mount> = nodes.iter_mut().map(mount).collect();
     start(&mut nodes);
     all_answer(&nodes, "PUT", "before", 200);
-    let load = Load::on(&nodes);
+    let load = WriteLoad::on(&nodes);
 
     // Only the leader's disk is full: the cluster continues to work.
     let leader = |nodes: &[Node]| {
@@ -219,7 +219,7 @@ fn a_restore_onto_too_small_a_disk_names_the_space_that_it_needs() {
     let node = Running::create(&["--name", "n1", "--data-dir", &path("data")], &flags);
     let archived =
         || node.get_json("/v1/status")?["archive"]["windows"][0]["to"]["revision"].as_u64();
-    within(WAIT_MAX, "the first base is archived", archived);
+    within(WAIT_MAX, "the first base backup is archived", archived);
     for number in 0..16 {
         node.call("PUT", &format!("/v1/kv/{number}"), &"v".repeat(1 << 20));
     }

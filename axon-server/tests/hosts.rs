@@ -1,7 +1,7 @@
 //! Tests what operators meet on real hosts: orchestrators, changing members, and neighbours that fail.
 
 use axon_testkit::harness::cluster::write_secret;
-use axon_testkit::harness::http::{Answer, Call, Client, Connection, send_blocking};
+use axon_testkit::harness::http::{Answer, Call, Client, RawConnection, send_blocking};
 use axon_testkit::harness::running::{Running, program, run_to_end, wait};
 use axon_testkit::ports;
 use axon_testkit::server::WAIT_MAX;
@@ -15,12 +15,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 /// The directories and ports of up to five nodes, numbered from 1.
-struct Site {
+struct TestHosts {
     root: tempfile::TempDir,
     base: u16,
 }
 
-impl Site {
+impl TestHosts {
     fn new() -> Self {
         Self { root: tempfile::tempdir().unwrap(), base: ports::find(5).unwrap() }
     }
@@ -93,11 +93,11 @@ fn until_finding(node: &Running, kind: &str, part: &str) {
 #[test]
 fn a_log_that_is_closed_or_not_read_drops_lines_and_stops_nothing() {
     for is_closed in [true, false] {
-        let site = Site::new();
-        site.init(1, "");
-        let mut node = program(&words(&site.line("run", 1, "--access-log"))).spawn().unwrap();
+        let hosts = TestHosts::new();
+        hosts.init(1, "");
+        let mut node = program(&words(&hosts.line("run", 1, "--access-log"))).spawn().unwrap();
         let _reader = node.stderr.take().filter(|_| !is_closed);
-        let api = site.address(1, 0).parse().unwrap();
+        let api = hosts.address(1, 0).parse().unwrap();
         let call = |method, path| {
             let call = Call::local(method, path, &[], b"v").wait_max(Duration::from_secs(5));
             send_blocking(api, call).ok()
@@ -120,11 +120,11 @@ fn a_log_that_is_closed_or_not_read_drops_lines_and_stops_nothing() {
 
 #[test]
 fn clusters_behind_one_list_take_no_writes_until_one_is_left() {
-    let site = Site::new();
+    let hosts = TestHosts::new();
     let mut nodes = [1, 2, 3].map(|node| {
         // As from a template, for two of them.
-        site.init(node, &format!("--cluster-id {:032}", node.min(2)));
-        site.run(node, &site.members(3))
+        hosts.init(node, &format!("--cluster-id {:032}", node.min(2)));
+        hosts.run(node, &hosts.members(3))
     });
     for node in &nodes {
         let answer = within(WAIT_MAX, "the node is not ready", || {
@@ -137,15 +137,15 @@ fn clusters_behind_one_list_take_no_writes_until_one_is_left() {
     }
     // A node does not forget it while the others are down.
     nodes.iter_mut().for_each(Running::kill);
-    nodes[2] = site.run(3, &site.members(3));
+    nodes[2] = hosts.run(3, &hosts.members(3));
     assert_eq!(nodes[2].request("PUT", "/v1/kv/k", "v").unwrap().status, 503);
-    nodes[0] = site.run(1, &site.members(3));
+    nodes[0] = hosts.run(1, &hosts.members(3));
     let kept = until_status(&nodes[2], "a status", |_| true)["cluster_id"].clone();
-    until_finding(&nodes[2], "other_cluster", &site.address(2, 1));
+    until_finding(&nodes[2], "other_cluster", &hosts.address(2, 1));
     let restart_empty = |running: &mut Running, node| {
         running.kill();
-        fs::remove_dir_all(site.path(node)).unwrap();
-        *running = site.run(node, &site.members(3));
+        fs::remove_dir_all(hosts.path(node)).unwrap();
+        *running = hosts.run(node, &hosts.members(3));
     };
     // The second must not join the first, which it asks first.
     restart_empty(&mut nodes[1], 2);
@@ -159,10 +159,10 @@ fn clusters_behind_one_list_take_no_writes_until_one_is_left() {
 
 #[test]
 fn members_are_promoted_removed_by_name_and_missed() {
-    let site = Site::new();
-    let [first, mut second, mut third] = site.three("");
-    let join = format!("--join {}", site.address(1, 1));
-    let mut fourth = site.run(4, &join);
+    let hosts = TestHosts::new();
+    let [first, mut second, mut third] = hosts.three("");
+    let join = format!("--join {}", hosts.address(1, 1));
+    let mut fourth = hosts.run(4, &join);
     until_status(&fourth, "a standby", |status| status["membership"] == "standby");
     second.call("POST", "/v1/members/node4/promote", "");
     until_voters(&first, 4);
@@ -186,10 +186,10 @@ fn members_are_promoted_removed_by_name_and_missed() {
 
 #[test]
 fn a_number_that_is_an_id_and_another_name_removes_nobody() {
-    let site = Site::new();
-    let first = site.line("run", 1, &site.members(1)).replace("node1", "2");
+    let hosts = TestHosts::new();
+    let first = hosts.line("run", 1, &hosts.members(1)).replace("node1", "2");
     let first = Running::start(&words(&first));
-    let second = site.run(2, &format!("--join {}", site.address(1, 1)));
+    let second = hosts.run(2, &format!("--join {}", hosts.address(1, 1)));
     until_voters(&second, 2);
     assert_eq!(first.request("DELETE", "/v1/members/2", "").unwrap().status, 409);
 
@@ -199,8 +199,8 @@ fn a_number_that_is_an_id_and_another_name_removes_nobody() {
 
 #[test]
 fn a_lease_ends_while_leadership_keeps_moving() {
-    let site = Site::new();
-    let nodes = site.three("");
+    let hosts = TestHosts::new();
+    let nodes = hosts.three("");
     let begun = Instant::now();
     nodes[0].call("POST", "/v3/lease/grant", r#"{"ID": 7, "TTL": 3}"#);
     nodes[0].call("PUT", "/v1/kv/k?lease=7", "v");
@@ -215,8 +215,8 @@ fn a_lease_ends_while_leadership_keeps_moving() {
 
 #[tokio::test]
 async fn streams_outlast_an_election_and_end_without_a_quorum() {
-    let site = Site::new();
-    let [mut first, mut second, third] = site.three("");
+    let hosts = TestHosts::new();
+    let [mut first, mut second, third] = hosts.three("");
     let accept = [("accept", "text/event-stream")];
     let (head, mut watch) = Client::to(third.api).open("/v1/watch?progress=1", &accept).await;
     let (election, mut leaders) = Client::to(third.api).open("/v1/elections/e", &accept).await;
@@ -235,8 +235,8 @@ async fn streams_outlast_an_election_and_end_without_a_quorum() {
 
 #[tokio::test]
 async fn an_event_source_gets_no_error_status_without_a_quorum() {
-    let site = Site::new();
-    let [mut first, mut second, third] = site.three("");
+    let hosts = TestHosts::new();
+    let [mut first, mut second, third] = hosts.three("");
     first.kill();
     second.kill();
     within(WAIT_MAX, "the quorum is lost", || {
@@ -263,8 +263,8 @@ async fn an_event_source_gets_no_error_status_without_a_quorum() {
 
 #[test]
 fn a_stopping_node_does_not_wait_for_its_clients() {
-    let site = Site::new();
-    let [mut leader, other, _third] = site.three("");
+    let hosts = TestHosts::new();
+    let [mut leader, other, _third] = hosts.three("");
     other.call("POST", "/v1/locks/l", r#"{"ttl":60}"#);
     let mut silent = TcpStream::connect(leader.api).unwrap();
     write!(silent, "PUT /v1/kv/k HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\r\n")
@@ -285,15 +285,15 @@ fn a_stopping_node_does_not_wait_for_its_clients() {
 
 #[tokio::test]
 async fn a_single_node_runs_as_an_orchestrator_starts_it() {
-    let site = Site::new();
-    let secret = site.path("secret");
+    let hosts = TestHosts::new();
+    let secret = hosts.path("secret");
     write_secret(secret.as_ref()).unwrap();
     // Only root can create a file of root.
     let mode = if geteuid().is_root() { 0o440 } else { 0o400 };
     fs::set_permissions(&secret, Permissions::from_mode(mode)).unwrap();
-    let flags = format!("{} --secret-file {secret} --public-hosts axon.example", site.members(1));
+    let flags = format!("{} --secret-file {secret} --public-hosts axon.example", hosts.members(1));
     let line =
-        site.line("run", 1, &flags).replace("node1", "axon-0.axon.production.svc.cluster.local");
+        hosts.line("run", 1, &flags).replace("node1", "axon-0.axon.production.svc.cluster.local");
     let mut node = Running::start(&words(&line));
     node.call("PUT", "/v1/kv/k", "v");
     node.signal(Signal::HUP);
@@ -302,7 +302,7 @@ async fn a_single_node_runs_as_an_orchestrator_starts_it() {
     let node = Running::start(&words(&line));
     assert_eq!(node.call("GET", "/v1/kv/k", ""), "v");
     for (host, status) in [("axon.example", 200), ("other.example", 403)] {
-        let mut connection = Connection::to(node.api).await;
+        let mut connection = RawConnection::to(node.api).await;
         let answer = connection.call_with("GET", &format!("http://{host}/livez"), &[], b"").await;
         assert_eq!(answer.status, status, "{host}");
     }
@@ -310,12 +310,12 @@ async fn a_single_node_runs_as_an_orchestrator_starts_it() {
 
 #[test]
 fn a_restore_lists_the_tokens_that_it_brings_back_and_can_drop_them() {
-    let site = Site::new();
-    let (secret, backup) = (site.path("secret"), site.path("backup"));
+    let hosts = TestHosts::new();
+    let (secret, backup) = (hosts.path("secret"), hosts.path("backup"));
     write_secret(secret.as_ref()).unwrap();
-    site.init(1, "");
+    hosts.init(1, "");
     let flags = format!("--secret-file {secret}");
-    let node = site.run(1, &flags);
+    let node = hosts.run(1, &flags);
     // Returns the `authorization` header for the token in the response, if there is one.
     let send = |node: &Running, method, path, bearer: &str, body: Value| {
         let mut headers = vec![("content-type", "application/json")];
@@ -333,20 +333,20 @@ fn a_restore_lists_the_tokens_that_it_brings_back_and_can_drop_them() {
     let password = "a long password";
     send(&node, "PUT", "/v1/users/ann", "", json!({ "password": password, "roles": ["backup"] }));
     let login = json!({ "user": "ann", "password": password });
-    let session = send(&node, "POST", "/v1/login", "", login.clone());
-    let ci = send(&node, "POST", "/v1/tokens", &session, json!({ "name": "ci" }));
+    let login_token = send(&node, "POST", "/v1/login", "", login.clone());
+    let ci = send(&node, "POST", "/v1/tokens", &login_token, json!({ "name": "ci" }));
     let ci = [("authorization", ci.as_str())];
     fs::write(&backup, node.request_with("GET", "/v1/backup", &ci, "").unwrap().body).unwrap();
 
     for (node, flag, listed, status) in
-        [(2, "", "tokens: ann/ci\nsessions: 1", 200), (3, "--drop-tokens", "tokens: none", 401)]
+        [(2, "", "tokens: ann/ci\nlogin tokens: 1", 200), (3, "--drop-tokens", "tokens: none", 401)]
     {
-        let directory = site.path(node);
+        let directory = hosts.path(node);
         let line =
             format!("restore --name node{node} --data-dir {directory} --from {backup} {flag}");
         let (_, out, err) = run_to_end(&words(&line));
         assert!(out.contains("users: ann") && out.contains(listed), "{out}{err}");
-        let restored = site.run(node, &flags);
+        let restored = hosts.run(node, &flags);
         send(&restored, "POST", "/v1/login", "", login.clone());
         assert_eq!(restored.request_with("GET", "/v1/me", &ci, "").unwrap().status, status);
     }
@@ -354,11 +354,11 @@ fn a_restore_lists_the_tokens_that_it_brings_back_and_can_drop_them() {
 
 #[test]
 fn a_read_replica_never_votes_a_reluctant_voter_follows_and_the_dead_are_removed() {
-    let site = Site::new();
-    let flags = format!("{} --remove-after 5s", site.members(3));
-    let first = site.run(1, &format!("{flags} --prefer-follower"));
-    let [second, mut third] = [2, 3].map(|node| site.run(node, &flags));
-    let mut reader = site.run(4, &format!("{flags} --read-replica"));
+    let hosts = TestHosts::new();
+    let flags = format!("{} --remove-after 5s", hosts.members(3));
+    let first = hosts.run(1, &format!("{flags} --prefer-follower"));
+    let [second, mut third] = [2, 3].map(|node| hosts.run(node, &flags));
+    let mut reader = hosts.run(4, &format!("{flags} --read-replica"));
     until_voters(&second, 3);
     until_status(&first, "another leader", |status| {
         status["leader"]["name"].as_str().is_some_and(|leader| leader != "node1")

@@ -18,13 +18,13 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-struct Client {
+struct H2Client {
     requests: SendRequest<Bytes>,
     /// Ends when the server closes the connection.
     connection: JoinHandle<Result<(), h2::Error>>,
 }
 
-impl Client {
+impl H2Client {
     async fn to(address: SocketAddr) -> Self {
         let socket = TcpStream::connect(address).await.unwrap();
         let (requests, connection) = h2::client::handshake(socket).await.unwrap();
@@ -65,7 +65,7 @@ fn head(method: &str, path: &str) -> Builder {
 /// Resets a request after `body`, for each of several reasons. The key `a` must not be written.
 async fn assert_reset_writes_nothing(head: impl Fn() -> Builder, body: &'static [u8]) {
     let server = Server::start().await;
-    let mut client = Client::to(server.address).await;
+    let mut client = H2Client::to(server.address).await;
     for reason in [Reason::NO_ERROR, Reason::CANCEL] {
         let (_response, mut stream) = client.begin(head(), body).await;
         stream.send_reset(reason);
@@ -92,7 +92,7 @@ async fn a_call_that_is_reset_after_its_message_ends() {
 async fn a_response_to_head_has_the_length_but_no_body() {
     let server = Server::start().await;
     server.cluster.store().put("a", "value").await.unwrap();
-    let mut client = Client::to(server.address).await;
+    let mut client = H2Client::to(server.address).await;
     for path in ["/kv/a", "/v1/kv/a", "/kv/missing", "/version"] {
         let (status, length, body) = client.call("GET", path).await;
         assert_eq!(length, Some(body.len()), "{path}");
@@ -103,7 +103,7 @@ async fn a_response_to_head_has_the_length_but_no_body() {
 #[tokio::test]
 async fn a_body_that_is_announced_as_too_large_is_not_waited_for() {
     let server = Server::start().await;
-    let mut client = Client::to(server.address).await;
+    let mut client = H2Client::to(server.address).await;
     let put = head("PUT", "/v1/kv/a").header("content-length", 1 << 30);
     let (response, _stream) = client.begin(put, b"v").await;
     assert_eq!(timeout(WAIT_MAX, response).await.unwrap().unwrap().status(), 413);
@@ -114,9 +114,9 @@ async fn a_body_that_is_announced_as_too_large_is_not_waited_for() {
 async fn a_connection_beyond_the_maximum_is_closed_after_a_response() {
     let connections_max = 1.try_into().unwrap();
     let server = Server::with(Options { connections_max, ..Options::default() }).await;
-    let mut first = Client::to(server.address).await;
+    let mut first = H2Client::to(server.address).await;
     assert_eq!(first.call("GET", "/kv").await.0, 200);
-    let mut surplus = Client::to(server.address).await;
+    let mut surplus = H2Client::to(server.address).await;
     assert_eq!(surplus.call("GET", "/kv").await.0, 503);
     timeout(WAIT_MAX, surplus.connection).await.expect("it is closed").unwrap().unwrap();
     assert_eq!(first.call("GET", "/kv").await.0, 200);

@@ -5,7 +5,7 @@
 //! has no keys. Its users are `root` with the password `secret`, and `app` with `short`.
 
 use axon_core::Revision;
-use axon_server::etcd_snapshot::{Snapshot, SnapshotError};
+use axon_server::etcd_snapshot::{EtcdSnapshot, SnapshotError};
 use axon_testkit::harness::cluster::write_secret;
 use axon_testkit::harness::http::{Answer, Client};
 use axon_testkit::harness::running::{Running, run_to_end};
@@ -36,8 +36,8 @@ async fn sign_in(node: SocketAddr, user: &str, password: &str) -> Answer {
     Client::to(node).call("POST", "/v1/login", &body).await
 }
 
-async fn call(node: SocketAddr, session: &Answer, method: &str, path: &str) -> Answer {
-    let bearer = format!("Bearer {}", session.json()["token"].as_str().unwrap());
+async fn call(node: SocketAddr, login: &Answer, method: &str, path: &str) -> Answer {
+    let bearer = format!("Bearer {}", login.json()["token"].as_str().unwrap());
     Client::to(node).call_with(method, path, &[("authorization", &bearer)], b"").await
 }
 
@@ -61,10 +61,10 @@ async fn a_restore_keeps_keys_versions_leases_and_passwords() {
 
     // Each of them finds the hash of etcd, and only one replaces it.
     assert_eq!(sign_in(node, "app", "wrong").await.status, 401);
-    let sessions = join_all((0..4).map(|_| sign_in(node, "app", "short"))).await;
-    for session in &sessions {
-        assert_eq!(session.status, 200, "{session:?}");
-        assert_eq!(call(node, session, "GET", "/v1/kv/app/100").await.text(), "again");
+    let logins = join_all((0..4).map(|_| sign_in(node, "app", "short"))).await;
+    for login in &logins {
+        assert_eq!(login.status, 200, "{login:?}");
+        assert_eq!(call(node, login, "GET", "/v1/kv/app/100").await.text(), "again");
     }
 
     let app = sign_in(node, "app", "short").await;
@@ -120,7 +120,7 @@ fn read(database: &[u8]) -> Result<(Revision, Revision), SnapshotError> {
     let mut file = tempfile::tempfile()?;
     file.write_all(&[database, &Sha256::digest(database)].concat())?;
 
-    let snapshot = Snapshot::open(file)?;
+    let snapshot = EtcdSnapshot::open(file)?;
     snapshot.changes()?.try_for_each(|change| change.map(drop))?;
     snapshot.leases()?;
     snapshot.accounts()?;

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// A parsed metrics page: the type of each family and the value of each series.
-struct Page {
+struct ParsedMetrics {
     types: BTreeMap<String, String>,
     series: Vec<(String, BTreeMap<String, String>, f64)>,
 }
 
-impl Page {
+impl ParsedMetrics {
     /// Parses a page. Fails the test if it violates Prometheus' text format.
     #[track_caller]
     fn parse(text: &str) -> Self {
@@ -127,7 +127,7 @@ async fn the_metrics_page_is_valid() {
     server.call("GET", "/v1/kv?prefix=k", "").await;
     server.cluster.checkpoint().await.unwrap();
     let text = server.call("GET", "/metrics", "").await.text().to_owned();
-    let page = Page::parse(&text);
+    let page = ParsedMetrics::parse(&text);
     page.check();
     let at_least = |name: &str, least: f64| {
         let value = page.value(name, &[]).unwrap_or_else(|| panic!("{name} is missing in\n{text}"));
@@ -271,7 +271,7 @@ fn status_shows_replication_on_the_leader_and_contact_on_a_follower() {
     }
     let node = if leads["name"] == "n1" { &first } else { &second };
     let id = follows["node_id"].to_string();
-    let page = Page::parse(node.request("GET", "/metrics", "").unwrap().text());
+    let page = ParsedMetrics::parse(node.request("GET", "/metrics", "").unwrap().text());
     page.check();
     assert!(page.value("axon_replication_lag_entries", &[("peer", &id)]).is_some());
     assert!(page.value("axon_raft_elections_total", &[]).unwrap() >= 1.0, "there was an election");

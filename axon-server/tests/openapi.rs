@@ -99,31 +99,31 @@ async fn the_examples_of_a_migration_are_accepted_in_their_order() {
 }
 
 /// Checks that `value` has all members that `schema` requires and no undescribed ones.
-fn check(value: &Value, schema: &Value, document: &Value, place: &str) {
+fn check(value: &Value, schema: &Value, document: &Value, location: &str) {
     if let Some(at) = schema["$ref"].as_str() {
-        return check(value, document.pointer(&at[1..]).unwrap(), document, place);
+        return check(value, document.pointer(&at[1..]).unwrap(), document, location);
     }
     if let Some(kinds) = schema["oneOf"].as_array() {
         // A nullable type: null has no members to check.
         let other = kinds.iter().find(|kind| kind["type"] != "null").unwrap();
-        return check(value, other, document, place);
+        return check(value, other, document, location);
     }
     if let Some(parts) = schema["allOf"].as_array() {
-        return check(value, &merged(parts, document), document, place);
+        return check(value, &merged(parts, document), document, location);
     }
     for (at, item) in value.as_array().into_iter().flatten().enumerate() {
-        check(item, &schema["items"], document, &format!("{place}[{at}]"));
+        check(item, &schema["items"], document, &format!("{location}[{at}]"));
     }
     let Some(members) = value.as_object() else { return };
     let properties =
-        schema["properties"].as_object().unwrap_or_else(|| panic!("{place}: {schema}"));
+        schema["properties"].as_object().unwrap_or_else(|| panic!("{location}: {schema}"));
     for required in schema["required"].as_array().into_iter().flatten() {
-        assert!(members.contains_key(required.as_str().unwrap()), "{place}: no {required}");
+        assert!(members.contains_key(required.as_str().unwrap()), "{location}: no {required}");
     }
     for (name, value) in members {
         let property =
-            properties.get(name).unwrap_or_else(|| panic!("{place}: {name} is not described"));
-        check(value, property, document, &format!("{place}.{name}"));
+            properties.get(name).unwrap_or_else(|| panic!("{location}: {name} is not described"));
+        check(value, property, document, &format!("{location}.{name}"));
     }
 }
 

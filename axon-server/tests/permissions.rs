@@ -1,8 +1,8 @@
 //! Users, roles and tokens. `attacks/table.rs` checks who may use which route.
 
 use axon_core::Error;
-use axon_core::access::{Edit, NewToken, SESSION_SECONDS, TokenDigest};
-use axon_testkit::harness::http::{Answer, Event};
+use axon_core::access::{Edit, LOGIN_TOKEN_SECONDS, NewToken, TokenDigest};
+use axon_testkit::harness::http::{Answer, SseEvent};
 use axon_testkit::server::Server;
 use axon_testkit::until;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -13,12 +13,12 @@ use std::time::{Duration, UNIX_EPOCH};
 pub const PASSWORD: &str = "correct horse battery staple";
 
 /// A server with the users `root`, and `reader` and `writer` of `a/`, and their tokens.
-pub struct Guarded {
+pub struct AuthServer {
     pub server: Server,
     tokens: BTreeMap<&'static str, String>,
 }
 
-impl Guarded {
+impl AuthServer {
     pub async fn start() -> Self {
         let server = Server::start().await;
         let range = |allow: &str| json!([{"allow": allow, "prefix": "a/"}]);
@@ -51,19 +51,19 @@ impl Guarded {
         self.tokens.insert(name, answer.json()["token"].as_str().unwrap().to_owned());
     }
 
-    /// Adds `count` sessions of `user`, without the cost of checking a password for each.
-    async fn add_sessions(&self, user: &str, count: usize) {
+    /// Adds `count` login tokens of `user`, without the cost of checking a password for each.
+    async fn add_login_tokens(&self, user: &str, count: usize) {
         let created = UNIX_EPOCH.elapsed().unwrap().as_secs();
         let sign_ins = (0..count).map(|_| {
             let digest = TokenDigest(rand::random());
-            let session = NewToken {
+            let login_token = NewToken {
                 digest,
                 user: user.into(),
                 name: None,
                 created,
-                seconds: SESSION_SECONDS,
+                seconds: LOGIN_TOKEN_SECONDS,
             };
-            self.server.cluster.edit_access(Edit::AddToken(session))
+            self.server.cluster.edit_access(Edit::AddToken(login_token))
         });
 
         // Only a few at a time, so that none times out in the queue.
@@ -89,7 +89,7 @@ impl Guarded {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_condition_on_a_write_reads_the_key() {
-    let guarded = Guarded::start().await;
+    let guarded = AuthServer::start().await;
     let mut headers = guarded.headers("writer");
     headers.push(("if-none-match", "*".into()));
     let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
@@ -109,7 +109,7 @@ async fn a_condition_on_a_write_reads_the_key() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_ends_with_its_permission_or_its_token() {
-    let guarded = Guarded::start().await;
+    let guarded = AuthServer::start().await;
     let open = async |client: &str| {
         let headers = guarded.headers(client);
         let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
@@ -124,7 +124,7 @@ async fn a_stream_ends_with_its_permission_or_its_token() {
     let role = r#"{"permissions":[{"allow":"read","prefix":"a/b/"}]}"#;
     assert_eq!(guarded.call("root", "PUT", "/v1/roles/reader", role).await.status, 200);
     for stream in [&mut first, &mut second] {
-        let Event { name, data: problem, .. } = stream.skip_progress().await;
+        let SseEvent { name, data: problem, .. } = stream.skip_progress().await;
         assert_eq!((name.as_str(), &problem["code"]), ("error", &json!("forbidden")));
         assert!(stream.event().await.is_none());
     }
@@ -132,13 +132,13 @@ async fn a_stream_ends_with_its_permission_or_its_token() {
     assert_eq!(guarded.call("root", "PUT", "/v1/roles/reader", role).await.status, 200);
     let mut third = open("reader").await;
     assert_eq!(guarded.call("reader", "POST", "/v1/logout", "").await.status, 200);
-    let Event { name, data: problem, .. } = third.skip_progress().await;
+    let SseEvent { name, data: problem, .. } = third.skip_progress().await;
     assert_eq!((name.as_str(), &problem["code"]), ("error", &json!("unauthorized")));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_attempt_whose_session_ends_does_not_release_the_lock_of_its_retry() {
-    let mut guarded = Guarded::start().await;
+async fn an_attempt_whose_login_token_ends_does_not_release_the_lock_of_its_retry() {
+    let mut guarded = AuthServer::start().await;
     let ended_token = guarded.token("writer").to_owned();
     guarded.tokens.insert("ended", ended_token);
     guarded.log_in("writer").await;
@@ -154,10 +154,10 @@ async fn an_attempt_whose_session_ends_does_not_release_the_lock_of_its_retry() 
     };
 
     let releasing = async {
-        // Each attempt stores the key of the shared place once.
+        // Each attempt stores the shared lock key once.
         let both_wait = async || {
             let queue = store.lock_queue("a/job").await.unwrap();
-            queue.iter().find(|place| place.version == 2).map(drop)
+            queue.iter().find(|lock_key| lock_key.version == 2).map(drop)
         };
         axon_testkit::until("both attempts wait", both_wait).await;
         assert_eq!(guarded.call("ended", "POST", "/v1/logout", "").await.status, 200);
@@ -172,22 +172,22 @@ async fn an_attempt_whose_session_ends_does_not_release_the_lock_of_its_retry() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_outlasts_its_session() {
-    let guarded = Guarded::start().await;
+async fn a_stream_outlasts_its_login_token() {
+    let guarded = AuthServer::start().await;
     let token = format!("Bearer {}", guarded.tokens["reader"]);
     let client = guarded.server.client();
     let (_, mut stream) = client.open("/v1/watch?prefix=a/", &[("authorization", &token)]).await;
-    guarded.add_sessions("reader", 1_000).await;
+    guarded.add_login_tokens("reader", 1_000).await;
     assert_eq!(guarded.call("reader", "GET", "/v1/me", "").await.status, 401);
     guarded.server.cluster.store().put("a/1", "v").await.unwrap();
     assert_eq!(stream.skip_progress().await.name, "change");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_in_use_outlasts_a_thousand_newer_ones() {
-    let guarded = Guarded::start().await;
+async fn a_login_token_in_use_outlasts_a_thousand_newer_ones() {
+    let guarded = AuthServer::start().await;
     for _ in 0..12 {
-        guarded.add_sessions("reader", 100).await;
+        guarded.add_login_tokens("reader", 100).await;
         assert_eq!(guarded.call("reader", "GET", "/v1/me", "").await.status, 200);
     }
 }
@@ -214,7 +214,7 @@ async fn the_first_user_ends_open_access() {
     assert_eq!(server.call("PUT", "/v1/users/ada", &user(PASSWORD)).await.status, 200);
     server.call("GET", "/v1/users", "").await.assert_problem(401, "unauthorized");
     server.call("GET", "/kv/a", "").await.assert_problem(401, "unauthorized");
-    let Event { name, data: problem, .. } = watch.skip_progress().await;
+    let SseEvent { name, data: problem, .. } = watch.skip_progress().await;
     assert_eq!((name.as_str(), &problem["code"]), ("error", &json!("unauthorized")));
     let wrong = json!({"user": "ada", "password": "wrong password"}).to_string();
     server.call("POST", "/v1/login", &wrong).await.assert_problem(401, "unauthorized");
@@ -222,7 +222,7 @@ async fn the_first_user_ends_open_access() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_of_a_user_a_role_or_a_quota_obeys_its_condition() {
-    let guarded = Guarded::start().await;
+    let guarded = AuthServer::start().await;
     let token = format!("Bearer {}", guarded.token("root"));
     let operator = r#"{"permissions":[{"allow":"admin"},{"allow":"operator"}]}"#;
     assert_eq!(guarded.call("root", "PUT", "/v1/roles/root", operator).await.status, 200);
@@ -278,7 +278,7 @@ async fn a_write_of_a_user_a_role_or_a_quota_obeys_its_condition() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_change_their_own_password_if_they_know_it() {
-    let mut guarded = Guarded::start().await;
+    let mut guarded = AuthServer::start().await;
     let change = async |current: &str, new: &str| {
         let body = json!({"current_password": current, "password": new}).to_string();
         guarded.call("reader", "PUT", "/v1/me/password", &body).await
@@ -286,8 +286,8 @@ async fn users_change_their_own_password_if_they_know_it() {
     change("wrong password", "a new password").await.assert_problem(403, "forbidden");
     change(PASSWORD, "short").await.assert_problem(400, "bad_request");
 
-    let session = change(PASSWORD, "a new password").await.json();
-    guarded.tokens.insert("renewed", session["token"].as_str().unwrap().to_owned());
+    let issued = change(PASSWORD, "a new password").await.json();
+    guarded.tokens.insert("renewed", issued["token"].as_str().unwrap().to_owned());
     assert_eq!(guarded.call("reader", "GET", "/v1/me", "").await.status, 401);
     assert_eq!(guarded.call("renewed", "GET", "/v1/kv?prefix=a/", "").await.status, 200);
 
@@ -299,7 +299,7 @@ async fn users_change_their_own_password_if_they_know_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_tokens_are_valid_during_rotation() {
-    let guarded = Guarded::start().await;
+    let guarded = AuthServer::start().await;
     let post = async |body: &str| guarded.call("reader", "POST", "/v1/tokens", body).await;
     let new = r#"{"name":"ci","expires_in_days":2}"#;
     let rotated = r#"{"name":"ci","rotate":true}"#;
@@ -337,7 +337,7 @@ async fn two_tokens_are_valid_during_rotation() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_that_expires_is_a_finding() {
-    let guarded = Guarded::start().await;
+    let guarded = AuthServer::start().await;
     let role = r#"{"permissions":[{"allow":"monitor"}]}"#;
     guarded.call("root", "PUT", "/v1/roles/reader", role).await;
 
@@ -355,7 +355,7 @@ async fn a_token_that_expires_is_a_finding() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_is_revoked_by_those_who_may_change_its_keys() {
-    let guarded = Guarded::start().await;
+    let guarded = AuthServer::start().await;
     let granted = guarded.call("writer", "POST", "/v1/leases", r#"{"ttl":60}"#).await.json();
     let lease = format!("/v1/leases/{}", granted["id"].as_str().unwrap());
     let put = format!("/v1/kv/a/1?lease={}", granted["id"].as_str().unwrap());
@@ -372,7 +372,7 @@ async fn a_lease_is_revoked_by_those_who_may_change_its_keys() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_undo_does_not_attach_a_key_to_the_lease_of_another_user() {
-    let mut guarded = Guarded::start().await;
+    let mut guarded = AuthServer::start().await;
     let user = json!({"password": PASSWORD, "roles": ["reader", "writer"]}).to_string();
     guarded.call("root", "PUT", "/v1/users/both", &user).await;
     guarded.log_in("both").await;
@@ -389,7 +389,7 @@ async fn an_undo_does_not_attach_a_key_to_the_lease_of_another_user() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_history_names_the_user_who_made_a_change() {
-    let guarded = Guarded::start().await;
+    let guarded = AuthServer::start().await;
     assert_eq!(guarded.call("writer", "PUT", "/v1/kv/a/1", "1").await.status, 201);
     let put = guarded.call("writer", "PUT", "/kv/a/1", r#"{"value":"2"}"#).await;
     assert_eq!(put.status, 200);

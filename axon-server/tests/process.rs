@@ -1,6 +1,6 @@
 //! Tests the process: start, errors at the start, stop and restart.
 
-use axon_testkit::harness::http::Connection;
+use axon_testkit::harness::http::RawConnection;
 use axon_testkit::harness::running::{Running, program, run_to_end, wait};
 use rustix::process::Signal;
 use std::io::{Read, Write};
@@ -210,7 +210,7 @@ fn reports_a_data_directory_in_use() {
 }
 
 /// Stores a value of half a megabyte over an open connection.
-async fn put(connection: &mut Connection, key: usize) {
+async fn put(connection: &mut RawConnection, key: usize) {
     let value = vec![b'x'; 500_000];
     let answer = connection.call_with("PUT", &format!("/v1/kv/{key}"), &[], &value).await;
     assert_eq!(answer.status, 201, "{answer:?}");
@@ -225,11 +225,11 @@ async fn idle_clients_leave_descriptors_for_the_log_and_health_checks() {
         ["--name", "n1", "--data-dir", data.to_str().unwrap(), "--listen", "127.0.0.1:0"];
     let mut server = Running::start_within(256, &arguments);
     server.call("GET", "/readyz", "");
-    let mut writer = Connection::to(server.api).await;
+    let mut writer = RawConnection::to(server.api).await;
     put(&mut writer, 0).await;
     let mut idle = Vec::new();
     for _ in 0..400 {
-        let mut client = Connection::to(server.api).await;
+        let mut client = RawConnection::to(server.api).await;
         client.send(b"GET /v1/watch HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
         idle.push(client);
     }

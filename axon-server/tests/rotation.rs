@@ -3,7 +3,7 @@
 use crate::access::{TOKEN, call, connect, private, start_first, trusting};
 use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
-use axon_server::{Options, Token};
+use axon_server::{BearerToken, Options};
 use axon_testkit::harness::running::Running;
 use axon_testkit::server::{Server, WAIT_MAX};
 use axon_testkit::until;
@@ -151,7 +151,7 @@ async fn certificates_and_tokens_are_replaced_under_load() {
 
 #[tokio::test]
 async fn a_stream_ends_when_the_token_of_the_node_is_replaced() {
-    let token = Token::new(TOKEN).unwrap();
+    let token = BearerToken::new(TOKEN).unwrap();
     let server = Server::with(Options { token: Some(token.clone()), ..Options::default() }).await;
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     let request = format!(
@@ -161,6 +161,6 @@ async fn a_stream_ends_when_the_token_of_the_node_is_replaced() {
     let mut status = [0; 12];
     stream.read_exact(&mut status).await.unwrap();
     assert_eq!(&status, b"HTTP/1.1 200");
-    token.replace_by(&Token::new("another-token-of-some-length").unwrap());
+    token.replace_by(&BearerToken::new("another-token-of-some-length").unwrap());
     timeout(WAIT_MAX, stream.read_to_end(&mut Vec::new())).await.expect("it ends").unwrap();
 }

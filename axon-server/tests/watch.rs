@@ -4,7 +4,7 @@ use axon_core::Op;
 use axon_core::config::{History, Limits};
 use axon_server::Options;
 use axon_server::net::Timeouts;
-use axon_testkit::harness::http::{Event, Events};
+use axon_testkit::harness::http::{SseEvent, SseStream};
 use axon_testkit::server::{Server, WAIT_MAX};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -13,10 +13,10 @@ use tokio::time::timeout;
 const NDJSON: [(&str, &str); 1] = [("accept", "application/x-ndjson")];
 
 /// Reads changes up to `revision`; returns them with their ids.
-async fn changes_up_to(stream: &mut Events, revision: u64) -> Vec<(Option<u64>, Value)> {
+async fn changes_up_to(stream: &mut SseStream, revision: u64) -> Vec<(Option<u64>, Value)> {
     let mut changes = Vec::new();
     loop {
-        let Event { name, id, data } = stream.event().await.expect("the stream has not ended");
+        let SseEvent { name, id, data } = stream.event().await.expect("the stream has not ended");
         match name.as_str() {
             "progress" => continue,
             "change" => changes.push((id, data.clone())),
@@ -96,7 +96,7 @@ async fn a_watch_can_start_with_the_existing_pairs() {
     let (_, mut stream) = server.client().open("/v1/watch?prefix=a/&initial=true", &[]).await;
     let mut keys = Vec::new();
     let progress = loop {
-        let Event { name, id, data } = stream.event().await.unwrap();
+        let SseEvent { name, id, data } = stream.event().await.unwrap();
         if name == "progress" {
             assert_eq!(data, json!({ "revision": 6 }));
             break id;
@@ -138,7 +138,7 @@ async fn ndjson_and_server_sent_events_have_the_same_data() {
     assert_eq!(head.header("content-type"), Some("application/x-ndjson"));
     let (_, mut events) = server.client().open("/v1/watch?from=1&progress=1", &[]).await;
     for _ in 0..3 {
-        let Event { name, id, data } = events.event().await.unwrap();
+        let SseEvent { name, id, data } = events.event().await.unwrap();
         let mut line = lines.document().await.unwrap();
         assert_eq!(line.as_object_mut().unwrap().remove("type").unwrap(), name);
         assert_eq!((Some(&line), id), (Some(&data), data["revision"].as_u64()));
@@ -209,7 +209,7 @@ async fn a_shutdown_ends_a_stream_with_a_retryable_error() {
     let (_, mut lines) = server.client().open("/v1/watch", &NDJSON).await;
     let begun = std::time::Instant::now();
     let stopped = server.stop();
-    let Event { name, id, data: problem } = events.event().await.unwrap();
+    let SseEvent { name, id, data: problem } = events.event().await.unwrap();
     assert_eq!((name.as_str(), id), ("error", None));
     assert_eq!((&problem["code"], &problem["retryable"]), (&json!("not_ready"), &json!(true)));
     assert_eq!(lines.document().await.unwrap(), json!({ "type": "error", "problem": problem }));

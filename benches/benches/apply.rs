@@ -21,12 +21,12 @@ const BATCH: u64 = 64;
 const VALUE_BYTES: usize = 256;
 
 /// Creates consecutive batches of puts with the keys that `key` returns.
-struct Source {
+struct BatchSource {
     next: u64,
     key: fn(u64) -> u64,
 }
 
-impl Source {
+impl BatchSource {
     fn open_session(&mut self) -> (Vec<StateEntry>, Position) {
         self.batch_of(vec![LoggedCommand::repeatable(OpenSession)])
     }
@@ -91,7 +91,7 @@ fn apply(criterion: &mut Criterion) {
         let store = Arc::new(MemState::new());
         let state = State::open(store, receiver, Config::default()).expect("an empty state opens");
         let state = RefCell::new(state);
-        let mut source = Source { next: 1, key };
+        let mut source = BatchSource { next: 1, key };
         let (entries, position) = source.open_session();
         state.borrow_mut().apply(&entries, position).expect("a session opens");
         group.bench_function(name, |bencher| {

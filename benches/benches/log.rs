@@ -5,11 +5,11 @@
 //! Data is stored in the build directory or in `AXON_BENCH_DIR`.
 #![allow(missing_docs, reason = "criterion's macros make functions without")]
 
-use axon_benches::bench::{self, Totals};
+use axon_benches::bench::{self, BenchTotals};
 use axon_core::LogIndex;
 use axon_core::internals::storage::wal::{Wal, WalConfig};
 use axon_core::storage::disk::{Disk, RealDisk};
-use axon_core::storage::{LogRecord, LogStore, PurgeMark};
+use axon_core::storage::{LogRecord, LogStore, PurgePoint};
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use std::hint::black_box;
@@ -32,7 +32,7 @@ fn create(directory: &Path) -> Wal {
 }
 
 /// Appends groups of entries, and purges the log so that its segments are recycled.
-struct Appender {
+struct LogAppender {
     log: Wal,
     payload: Bytes,
     next: u64,
@@ -40,7 +40,7 @@ struct Appender {
     retained: u64,
 }
 
-impl Appender {
+impl LogAppender {
     fn new(directory: &Path, retained: u64) -> Self {
         let payload = Bytes::from(vec![0xA5; ENTRY_BYTES]);
         Self { log: create(directory), payload, next: 1, retained }
@@ -59,8 +59,9 @@ impl Appender {
             }),
         );
         if self.next / 100_000 != (self.next - entries) / 100_000 && self.next > self.retained {
-            let mark = PurgeMark { upto: LogIndex(self.next - self.retained), mark: Bytes::new() };
-            self.log.purge(mark, Box::new(|result| result.expect("the purge succeeds")));
+            let point =
+                PurgePoint { upto: LogIndex(self.next - self.retained), log_id: Bytes::new() };
+            self.log.purge(point, Box::new(|result| result.expect("the purge succeeds")));
         }
         durable.recv().expect("the append is answered").expect("the append succeeds");
     }
@@ -73,8 +74,8 @@ fn append(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("log/append");
     for entries in [1, 16, 64, 256, 1024] {
         let directory = bench::temporary(OWN);
-        let mut appender = Appender::new(&directory.path().join("log"), 400_000);
-        let mut totals = Totals::default();
+        let mut appender = LogAppender::new(&directory.path().join("log"), 400_000);
+        let mut totals = BenchTotals::default();
         group.throughput(Throughput::Elements(entries));
         group.bench_function(BenchmarkId::from_parameter(entries), |bencher| {
             bencher.iter_custom(|iterations| {
@@ -108,7 +109,7 @@ fn reopen(criterion: &mut Criterion) {
     for entries in [bench::size(100_000, 1_000), bench::size(1_000_000, 2_000)] {
         let directory = bench::temporary(OWN);
         let path = directory.path().join("log");
-        let mut appender = Appender::new(&path, u64::MAX);
+        let mut appender = LogAppender::new(&path, u64::MAX);
         for _ in 0..entries / 1_000 {
             appender.append(1_000);
         }

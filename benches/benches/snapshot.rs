@@ -59,7 +59,7 @@ fn snapshot(criterion: &mut Criterion) {
 fn build_and_install(group: &mut BenchmarkGroup<'_, WallTime>, runtime: &Runtime, keys: u64) {
     let directory = bench::temporary(OWN);
     let (store, mut state) = create(directory.path());
-    let values = Values::new(keys);
+    let values = RandomValues::new(keys);
     for first in (1..=keys).step_by(BATCH as usize) {
         runtime.block_on(state.wait_for_capacity());
         let last = keys.min(first + BATCH - 1);
@@ -123,7 +123,7 @@ async fn short(keys: u64) -> Replicas {
         builder.settings(|config| config.log_retention_bytes = LOG_BYTES)
     })
     .await;
-    let values = Arc::new(Values::new(keys));
+    let values = Arc::new(RandomValues::new(keys));
     let put = move |store: Store, number: u64| {
         let value = values.of(number);
         async move {
@@ -161,9 +161,9 @@ fn key(number: u64) -> Bytes {
 }
 
 /// Values that do not compress.
-struct Values(Bytes);
+struct RandomValues(Bytes);
 
-impl Values {
+impl RandomValues {
     fn new(keys: u64) -> Self {
         let mut bytes = vec![0; (keys as usize + 1) * VALUE_BYTES];
         StdRng::seed_from_u64(1).fill_bytes(&mut bytes);

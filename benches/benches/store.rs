@@ -7,7 +7,7 @@
 //! Data is stored in the build directory or in `AXON_BENCH_DIR`.
 
 use axon_benches::Replicas;
-use axon_benches::bench::{self, Totals};
+use axon_benches::bench::{self, BenchTotals};
 use axon_core::{Compare, Op, ReadConsistency, Store};
 use axon_testkit::until;
 use bytes::Bytes;
@@ -64,7 +64,7 @@ fn measure<Asked>(
         group.throughput(Throughput::Elements(1)).sample_size(10);
         group.warm_up_time(Duration::from_secs(1)).measurement_time(Duration::from_secs(4));
         for &tasks in all_tasks {
-            let mut totals = Totals::default();
+            let mut totals = BenchTotals::default();
             group.bench_function(BenchmarkId::from_parameter(tasks), |bencher| {
                 // Created only if the filter selects it.
                 let cluster =

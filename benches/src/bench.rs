@@ -46,7 +46,7 @@ pub fn temporary(default: &str) -> TempDir {
 
 /// Totals of all runs of a benchmark, warm-up included.
 #[derive(Debug, Default)]
-pub struct Totals {
+pub struct BenchTotals {
     pub operations: u64,
     pub elapsed: Duration,
     /// CPU time of this process: all replicas and the clients.
@@ -56,7 +56,7 @@ pub struct Totals {
     pub entries: u64,
 }
 
-impl Totals {
+impl BenchTotals {
     /// Adds `operations` done by `run`, which returns how long they took.
     pub fn run(&mut self, operations: u64, run: impl FnOnce() -> Duration) -> Duration {
         let cpu = process_cpu();

@@ -19,14 +19,14 @@ use tokio::task::JoinSet;
 /// A cluster of replicas in this process. Its methods panic on errors, because a benchmark cannot handle
 /// them.
 pub struct Replicas {
-    running: Vec<Replica>,
+    running: Vec<BenchReplica>,
     /// Replicas started so far; directories are not reused.
     started: usize,
     /// The parent of their directories, unless the caller owns it.
     data: Option<TempDir>,
 }
 
-struct Replica {
+struct BenchReplica {
     cluster: Cluster,
     /// For restarts.
     builder: Builder,
@@ -56,7 +56,8 @@ impl Replicas {
         let describe = |number| builders[number as usize - 1].clone();
         let started = axon_testkit::replicas::start(count as u64, describe).await;
         let running = started.into_iter().zip(builders);
-        replicas.running = running.map(|(cluster, builder)| Replica { cluster, builder }).collect();
+        replicas.running =
+            running.map(|(cluster, builder)| BenchReplica { cluster, builder }).collect();
         replicas
     }
 
@@ -84,7 +85,7 @@ impl Replicas {
     /// # Panics
     /// When it cannot be removed.
     pub async fn remove_last(&mut self) {
-        let Replica { cluster, .. } = self.running.pop().expect("one was added");
+        let BenchReplica { cluster, .. } = self.running.pop().expect("one was added");
         // The counter is updated shortly after the snapshot is installed.
         until("a snapshot is installed", async || {
             (cluster.metrics().snapshot_receipts.micros.count() > 0).then_some(())
@@ -104,7 +105,7 @@ impl Replicas {
     /// # Panics
     /// When it does not.
     pub async fn restart(&mut self, at: usize, change: impl FnOnce(Builder) -> Builder) {
-        let Replica { cluster, builder } = &mut self.running[at];
+        let BenchReplica { cluster, builder } = &mut self.running[at];
         let id = cluster.status().expect("it was running until now").node_id;
         let members = cluster.members().expect("it was running until now");
         let own = members.into_iter().find(|member| member.id == id).expect("it is a member");
@@ -153,7 +154,7 @@ impl Replicas {
     /// Returns the leader, if known.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
-        let is_leader = |replica: &Replica| {
+        let is_leader = |replica: &BenchReplica| {
             replica.cluster.status().is_ok_and(|status| status.raft_state == RaftState::Leader)
         };
         self.running.iter().position(is_leader)
@@ -190,7 +191,7 @@ impl Replicas {
 
     async fn add(&mut self, builder: Builder) {
         let cluster = open(builder.clone()).await;
-        self.running.push(Replica { cluster, builder });
+        self.running.push(BenchReplica { cluster, builder });
     }
 }
 

@@ -12,8 +12,8 @@
 
 use axon_core::LogIndex;
 use axon_core::storage::{
-    Completion, Direction, LogMetrics, LogRecord, LogState, LogStore, PurgeMark, Replacement,
-    Result, RowChange, Rows, Space, StateStore, StateView, Storage, StorageEngine, StorageError,
+    Completion, Direction, LogMetrics, LogRecord, LogState, LogStore, PurgePoint, Replacement,
+    Result, RowChange, Rows, StateStore, StateView, Storage, StorageEngine, StorageError, Table,
     is_inverted,
 };
 use axon_core::testing::{LogUnderTest, check_engine, check_log, check_state};
@@ -140,7 +140,7 @@ enum Call {
     Vote(Bytes),
     Committed(Bytes),
     TruncateAfter(Option<LogIndex>),
-    Purge(PurgeMark),
+    Purge(PurgePoint),
     Close,
 }
 
@@ -153,7 +153,7 @@ impl Call {
             Self::Committed(committed) => (b'c', 0, committed),
             Self::TruncateAfter(Some(last)) => (b't', last.0, &Bytes::new()),
             Self::TruncateAfter(None) => (b'e', 0, &Bytes::new()),
-            Self::Purge(mark) => (b'p', mark.upto.0, &mark.mark),
+            Self::Purge(point) => (b'p', point.upto.0, &point.log_id),
             Self::Close => (b'.', 0, &Bytes::new()),
         };
         [&[tag], index.to_le_bytes().as_slice(), payload].concat()
@@ -169,7 +169,7 @@ impl Call {
             b'c' => Self::Committed(frame),
             b't' => Self::TruncateAfter(Some(index)),
             b'e' => Self::TruncateAfter(None),
-            b'p' => Self::Purge(PurgeMark { upto: index, mark: frame }),
+            b'p' => Self::Purge(PurgePoint { upto: index, log_id: frame }),
             _ => Self::Close,
         }
     }
@@ -192,7 +192,7 @@ impl Records {
 
     /// Returns the index that the next entry must have; `None` if a new log may begin anywhere.
     fn next_index(&self) -> Option<LogIndex> {
-        let purged = self.state.purged.as_ref().map(|mark| mark.upto);
+        let purged = self.state.purged.as_ref().map(|point| point.upto);
         self.last_index().or(purged).map(LogIndex::next)
     }
 
@@ -221,10 +221,10 @@ impl Records {
             Call::TruncateAfter(last) => {
                 self.payloads.retain(|index, _| last.is_some_and(|last| *index <= last));
             }
-            Call::Purge(mark) => {
-                if self.state.purged.as_ref().is_none_or(|purged| purged.upto < mark.upto) {
-                    self.payloads = self.payloads.split_off(&mark.upto.next());
-                    self.state.purged = Some(mark);
+            Call::Purge(point) => {
+                if self.state.purged.as_ref().is_none_or(|purged| purged.upto < point.upto) {
+                    self.payloads = self.payloads.split_off(&point.upto.next());
+                    self.state.purged = Some(point);
                 }
             }
             Call::Close => drop(self.fail("the log is closed".into())),
@@ -345,8 +345,8 @@ impl LogStore for JournalLog {
         self.call(vec![Call::TruncateAfter(last)], done);
     }
 
-    fn purge(&self, mark: PurgeMark, done: Completion) {
-        self.call(vec![Call::Purge(mark)], done);
+    fn purge(&self, point: PurgePoint, done: Completion) {
+        self.call(vec![Call::Purge(point)], done);
     }
 
     fn read(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<LogRecord>> {
@@ -394,17 +394,17 @@ impl Drop for JournalLog {
 
 // --- The state.
 
-/// One ordered map for each space. Spaces are numbered from 1.
+/// One ordered map for each table. Tables are numbered from 1.
 #[derive(Clone, Default)]
-struct Table([BTreeMap<Bytes, Bytes>; Space::ALL.len()]);
+struct Tables([BTreeMap<Bytes, Bytes>; Table::ALL.len()]);
 
-impl Table {
-    fn space(&self, space: Space) -> &BTreeMap<Bytes, Bytes> {
-        &self.0[space as usize - 1]
+impl Tables {
+    fn table(&self, table: Table) -> &BTreeMap<Bytes, Bytes> {
+        &self.0[table as usize - 1]
     }
 
-    fn set(&mut self, space: Space, key: Bytes, value: Option<Bytes>) {
-        let map = &mut self.0[space as usize - 1];
+    fn set(&mut self, table: Table, key: Bytes, value: Option<Bytes>) {
+        let map = &mut self.0[table as usize - 1];
         match value {
             Some(value) => drop(map.insert(key, value)),
             None => drop(map.remove(&key)),
@@ -414,50 +414,51 @@ impl Table {
     /// Applies the rows in a frame, which [`encode_row`] has written.
     fn apply(&mut self, mut frame: Bytes) {
         while frame.has_remaining() {
-            let space = Space::ALL[frame.get_u8() as usize - 1];
+            let table = Table::ALL[frame.get_u8() as usize - 1];
             let has_value = frame.get_u8() == 1;
             let key_length = frame.get_u32_le() as usize;
             let value_length = frame.get_u32_le() as usize;
 
             let key = frame.split_to(key_length);
             let value = frame.split_to(value_length);
-            self.set(space, key, has_value.then_some(value));
+            self.set(table, key, has_value.then_some(value));
         }
     }
 }
 
-/// Appends a row to `body`: its space, whether it has a value, the lengths of its key and its
+/// Appends a row to `body`: its table, whether it has a value, the lengths of its key and its
 /// value, and their bytes.
-fn encode_row(body: &mut Vec<u8>, space: Space, key: &[u8], value: Option<&[u8]>) {
-    body.extend([space as u8, u8::from(value.is_some())]);
+fn encode_row(body: &mut Vec<u8>, table: Table, key: &[u8], value: Option<&[u8]>) {
+    body.extend([table as u8, u8::from(value.is_some())]);
     body.extend((key.len() as u32).to_le_bytes());
     body.extend((value.map_or(0, <[u8]>::len) as u32).to_le_bytes());
     body.extend(key);
     body.extend(value.unwrap_or_default());
 }
 
-/// The state. Each commit is one frame, which makes it atomic. A view shares the table as it was.
+/// The state. Each commit is one frame, which makes it atomic. A view shares the tables as they
+/// were.
 #[derive(Clone)]
 struct JournalState {
     directory: PathBuf,
     id: u128,
     journal: Arc<Mutex<Journal>>,
-    current: Arc<Mutex<Arc<Table>>>,
+    current: Arc<Mutex<Arc<Tables>>>,
 }
 
 impl JournalState {
     fn open(directory: &Path, id: u128) -> Result<Self> {
         let (journal, frames) = Journal::open(&directory.join(STATE), id)?;
-        let mut table = Table::default();
+        let mut tables = Tables::default();
         for frame in frames {
-            table.apply(frame);
+            tables.apply(frame);
         }
 
         Ok(Self {
             directory: directory.to_owned(),
             id,
             journal: Arc::new(Mutex::new(journal)),
-            current: Arc::new(Mutex::new(Arc::new(table))),
+            current: Arc::new(Mutex::new(Arc::new(tables))),
         })
     }
 }
@@ -472,16 +473,16 @@ impl StateStore for JournalState {
         let changes: Vec<_> = changes.collect();
 
         let mut body = Vec::new();
-        for RowChange { space, key, value } in &changes {
-            encode_row(&mut body, *space, key, value.as_deref());
+        for RowChange { table, key, value } in &changes {
+            encode_row(&mut body, *table, key, value.as_deref());
         }
         journal.append(&frame(&body))?;
 
-        // If a view shares the table, `make_mut` copies it, so the view never changes.
+        // If a view shares the tables, `make_mut` copies them, so the view never changes.
         let mut current = lock(&self.current);
-        let table = Arc::make_mut(&mut current);
-        for RowChange { space, key, value } in changes {
-            table.set(space, key, value);
+        let tables = Arc::make_mut(&mut current);
+        for RowChange { table, key, value } in changes {
+            tables.set(table, key, value);
         }
         Ok(())
     }
@@ -491,7 +492,7 @@ impl StateStore for JournalState {
         Ok(Box::new(JournalReplacement {
             store: self.clone(),
             journal,
-            table: Table::default(),
+            tables: Tables::default(),
             body: Vec::new(),
         }))
     }
@@ -501,16 +502,16 @@ impl StateStore for JournalState {
     }
 }
 
-struct JournalView(Arc<Table>);
+struct JournalView(Arc<Tables>);
 
 impl StateView for JournalView {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
-        Ok(self.0.space(space).get(key).cloned())
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
+        Ok(self.0.table(table).get(key).cloned())
     }
 
     fn scan(
         &self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
         direction: Direction,
@@ -518,7 +519,7 @@ impl StateView for JournalView {
         if is_inverted(start, end) {
             return Ok(Box::new(std::iter::empty()));
         }
-        let rows = self.0.space(space).range::<[u8], _>((start, end));
+        let rows = self.0.table(table).range::<[u8], _>((start, end));
         let rows = rows.map(|(key, value)| Ok((key.clone(), value.clone())));
         Ok(if direction == Direction::Reverse { Box::new(rows.rev()) } else { Box::new(rows) })
     }
@@ -528,7 +529,7 @@ impl StateView for JournalView {
 struct JournalReplacement {
     store: JournalState,
     journal: Journal,
-    table: Table,
+    tables: Tables,
     /// The rows that are not written yet.
     body: Vec<u8>,
 }
@@ -540,20 +541,20 @@ impl JournalReplacement {
     fn flush(&mut self) -> Result<()> {
         let body = mem::take(&mut self.body);
         self.journal.append(&frame(&body))?;
-        self.table.apply(body.into());
+        self.tables.apply(body.into());
         Ok(())
     }
 }
 
 impl Replacement for JournalReplacement {
-    fn put(&mut self, space: Space, key: &[u8], value: &[u8]) -> Result<()> {
-        encode_row(&mut self.body, space, key, Some(value));
+    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<()> {
+        encode_row(&mut self.body, table, key, Some(value));
         if self.body.len() > LOAD_BYTES { self.flush() } else { Ok(()) }
     }
 
     fn finish(mut self: Box<Self>) -> Result<()> {
         self.flush()?;
-        let Self { store, mut journal, table, .. } = *self;
+        let Self { store, mut journal, tables, .. } = *self;
 
         // The rename is atomic: after a crash, the state is either the old or the new one.
         let mut current = lock(&store.journal);
@@ -563,7 +564,7 @@ impl Replacement for JournalReplacement {
 
         journal.path = path;
         *current = journal;
-        *lock(&store.current) = Arc::new(table);
+        *lock(&store.current) = Arc::new(tables);
         Ok(())
     }
 }

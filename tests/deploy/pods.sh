@@ -228,7 +228,7 @@ route_service() {
 
 certify client-ca
 certify root -CA client-ca.pem -CAkey client-ca.key -addext basicConstraints=CA:false
-certify stranger -CA client-ca.pem -CAkey client-ca.key -addext basicConstraints=CA:false
+certify unknown-user -CA client-ca.pem -CAkey client-ca.key -addext basicConstraints=CA:false
 mkdir forged
 (cd forged && certify root -addext basicConstraints=CA:false)
 ip address add fd00:1::254/128 dev lan nodad
@@ -274,7 +274,7 @@ export AXON_ENDPOINTS=store.default.svc:2379 AXON_CA=$work/ca.pem
 axon login --user root --password-file password >/dev/null
 prints "read \*, write \*, operator, admin" axon whoami
 prints '"user":"root"' ask https --cert root.pem --key root.key
-prints "status 401" ask https --cert stranger.pem --key stranger.key
+prints "status 401" ask https --cert unknown-user.pem --key unknown-user.key
 helm get all store >release.log
 grep -F -f password store-*.{json,log} release.log && echo "FAILED: the password has leaked" && exit 1
 

@@ -9,10 +9,10 @@ mod requests;
 
 use super::encoded;
 use axon_testkit::harness::WAIT_MAX;
-use axon_testkit::harness::etcd::Etcd;
+use axon_testkit::harness::etcd::EtcdProcess;
 use axon_testkit::harness::http::Client;
 use axon_testkit::harness::running::Running;
-use requests::{REVISIONS_BACK_MAX, ROLES, ROOT, Random, Scene, USERS};
+use requests::{REVISIONS_BACK_MAX, ROLES, ROOT, Random, RequestScope, USERS};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -38,13 +38,13 @@ fn start_axon(directory: &Path) -> Running {
 }
 
 /// A server, and the tokens of its users.
-struct Side {
+struct ComparedServer {
     address: SocketAddr,
     client: Client,
     tokens: BTreeMap<&'static str, String>,
 }
 
-impl Side {
+impl ComparedServer {
     /// Creates the users and roles, and enables them.
     async fn prepare(address: SocketAddr) -> Self {
         let mut side = Self { address, client: connect(address), tokens: BTreeMap::new() };
@@ -149,16 +149,16 @@ fn normalised(mut answer: Value) -> Value {
 }
 
 /// Both servers, in the same state.
-struct Comparison {
-    etcd: Side,
-    axon: Side,
+struct ServerPair {
+    etcd: ComparedServer,
+    axon: ComparedServer,
     now: u64,
     compacted: u64,
     /// How to repeat the current sequence.
     context: String,
 }
 
-impl Comparison {
+impl ServerPair {
     async fn call(&mut self, user: &str, method: &str, request: &Value) {
         let (expected, found) = tokio::join!(
             self.etcd.call(user, method, request),
@@ -182,7 +182,7 @@ impl Comparison {
     }
 
     async fn sequence(&mut self, mut random: Random) {
-        if let Scene::Large { keys, bytes } = random.scene {
+        if let RequestScope::Large { keys, bytes } = random.scope {
             let put = |key: &usize| {
                 let value = format!("{}.{}", key.reverse_bits(), ".".repeat(bytes));
                 json!({"request_put": {"key": encoded(format!("l/{key}")), "value": encoded(value)}})
@@ -201,7 +201,7 @@ impl Comparison {
             let (user, method, request) = random.request(self.now);
             self.call(user, method, &request).await;
         }
-        if let Scene::Large { .. } = random.scene {
+        if let RequestScope::Large { .. } = random.scope {
             let all = json!({"key": encoded("l/"), "range_end": encoded("l0"), "prev_kv": true});
             self.call(ROOT, "kv/deleterange", &all).await;
             // Undefined: the order of so many equal key-values. The next sequence sorts them if it reads back this far.
@@ -236,9 +236,10 @@ async fn answers_are_those_of_etcd() {
     let sequences = number("AXON_ETCD_SEQUENCES").unwrap_or(SEQUENCES);
     let first = number("AXON_ETCD_SEED").unwrap_or(1);
     let directory = tempfile::tempdir().unwrap();
-    let (real, own) = (Etcd::start().await, start_axon(directory.path()));
-    let (etcd, axon) = tokio::join!(Side::prepare(real.address), Side::prepare(own.api));
-    let mut comparison = Comparison { etcd, axon, now: 1, compacted: 1, context: String::new() };
+    let (real, own) = (EtcdProcess::start().await, start_axon(directory.path()));
+    let (etcd, axon) =
+        tokio::join!(ComparedServer::prepare(real.address), ComparedServer::prepare(own.api));
+    let mut comparison = ServerPair { etcd, axon, now: 1, compacted: 1, context: String::new() };
     for seed in first..first + sequences {
         comparison.context = format!("AXON_ETCD_SEED={first}, sequence {seed}");
         comparison.sequence(Random::new(seed)).await;

@@ -3,7 +3,7 @@
 use axon_core::Cluster;
 use axon_core::backup::RestoreOptions;
 use axon_server::net::tls::{Certificates, ClientCa, Tls, TlsVersion};
-use axon_server::{Options, Token};
+use axon_server::{BearerToken, Options};
 use axon_testkit::server::{Server, WAIT_MAX};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::fs::{self, File};
@@ -137,7 +137,8 @@ const AUTH_COMMANDS: &str = "
 #[tokio::test]
 #[ignore = "needs etcdctl and etcd"]
 async fn etcdctl_manages_users_and_roles_as_with_etcd() {
-    let (server, etcd) = (Server::start().await, axon_testkit::harness::etcd::Etcd::start().await);
+    let (server, etcd) =
+        (Server::start().await, axon_testkit::harness::etcd::EtcdProcess::start().await);
     for line in AUTH_COMMANDS.trim().lines() {
         let line = line.replace("ROOT", "--user root:root-password");
         let line = line.replace("APP", "--user app:app-password");
@@ -202,7 +203,7 @@ async fn etcdctl_can_show_a_certificate_instead_of_a_token() {
         Certificates::Files { certificate: path("server"), key: path("server-key"), secret: None };
     let client_ca = ClientCa { bundle: &path("ca"), revocation_lists: None };
     let tls = Some(Arc::new(Tls::new(&certificates, Some(client_ca), TlsVersion::V1_3).unwrap()));
-    let token = Token::new("a-token-of-some-length");
+    let token = BearerToken::new("a-token-of-some-length");
     let server = Server::with(Options { tls, token, ..Options::default() }).await;
 
     let [ca, client, client_key] =

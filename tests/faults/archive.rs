@@ -1,13 +1,13 @@
 //! The archive on a real S3 server, `SeaweedFS`.
 
-use crate::{Run, SKIPPED};
+use crate::{SKIPPED, TestRun};
 use axon_core::Store;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup, write_private};
-use axon_testkit::harness::ledger::Ledger;
-use axon_testkit::harness::load::{Latencies, Load};
+use axon_testkit::harness::ledger::PutLedger;
+use axon_testkit::harness::load::{Latencies, SteadyLoad};
 use axon_testkit::harness::node::Node;
 use axon_testkit::harness::process::Process;
-use axon_testkit::harness::stream::Stream;
+use axon_testkit::harness::stream::PutStream;
 use axon_testkit::harness::{Check, WAIT_MAX, command, v1};
 use axon_testkit::{ARCHIVE_KEY, ensure, ports, try_until};
 use futures_util::future::try_join_all;
@@ -34,7 +34,7 @@ struct S3 {
 }
 
 impl S3 {
-    async fn start(run: &Run) -> Check<Self> {
+    async fn start(run: &TestRun) -> Check<Self> {
         command("weed", &["version"]).map_err(|error| format!("{SKIPPED}{error}"))?;
         let home = tempfile::tempdir_in(run.directory()).map_err(|error| error.to_string())?;
         let (root, port, mut weed) = (home.path(), ports::find(1)?, Command::new("weed"));
@@ -115,12 +115,12 @@ pub async fn until_archived(cluster: &Cluster) -> Check {
 }
 
 /// Kills and pauses leaders under load, then destroys all nodes and restores the cluster.
-pub async fn leaders(run: &Run) -> Check<String> {
+pub async fn leaders(run: &TestRun) -> Check<String> {
     let (s3, faults) = (S3::start(run).await?, run.count(FAULTS));
     let interval = format!("--archive-interval={}ms", INTERVAL.as_millis());
     run.on(s3.setup(0, &[&interval, "--log-retention-bytes=0"]), async |cluster| {
         until_archived(cluster).await?;
-        let stream = Stream::start(&cluster.http, &cluster.addresses(), "archive");
+        let stream = PutStream::start(&cluster.http, &cluster.addresses(), "archive");
         for fault in 0..faults {
             tokio::time::sleep(INTERVAL.mul_f64(rand::random())).await;
             let leader = cluster.until_leader().await?;
@@ -136,7 +136,7 @@ pub async fn leaders(run: &Run) -> Check<String> {
             }
             cluster.until_ready().await?;
         }
-        let mut ledger = Ledger::default();
+        let mut ledger = PutLedger::default();
         stream.end(&mut ledger).await?;
         until_archived(cluster).await?;
 
@@ -169,7 +169,7 @@ pub async fn leaders(run: &Run) -> Check<String> {
 }
 
 /// Compares the latency of puts before and while the S3 server is stopped.
-pub async fn hanging_bucket(run: &Run) -> Check<String> {
+pub async fn hanging_bucket(run: &TestRun) -> Check<String> {
     let s3 = S3::start(run).await?;
     run.on(s3.setup(0, &["--log-retention-bytes=0"]), async |cluster| {
         until_archived(cluster).await?;
@@ -191,7 +191,7 @@ async fn steady_puts(cluster: &Cluster, duration: Duration) -> Check<Latencies> 
     let latencies = Arc::new(Mutex::new(Latencies::default()));
     let (http, node, shared) =
         (cluster.http.clone(), cluster.nodes[0].address(), latencies.clone());
-    let load = Load::start(PUTS_PER_SECOND, move |number, due| {
+    let load = SteadyLoad::start(PUTS_PER_SECOND, move |number, due| {
         let (http, latencies) = (http.clone(), shared.clone());
         async move {
             http.write(node, &v1::put(&format!("k{}", number % 1_000), "v".repeat(256))).await?;
@@ -205,7 +205,7 @@ async fn steady_puts(cluster: &Cluster, duration: Duration) -> Check<Latencies> 
 }
 
 /// Saturates clusters with and without an archive in turns, and restores each archive.
-pub async fn cost(run: &Run) -> Check<String> {
+pub async fn cost(run: &TestRun) -> Check<String> {
     let (s3, duration, mut lines) = (S3::start(run).await?, run.time() / ROUNDS, Vec::new());
     for round in 0..ROUNDS {
         let (puts, memory) =

@@ -1,6 +1,6 @@
 //! The memory and the time that the `axon` command takes.
 
-use crate::Run;
+use crate::TestRun;
 use axon_core::{Op, Store};
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::Setup;
@@ -28,7 +28,7 @@ pub fn axon(node: SocketAddr, arguments: &[&str]) -> Check<Command> {
     Ok(command)
 }
 
-pub async fn scale(run: &Run) -> Check<String> {
+pub async fn scale(run: &TestRun) -> Check<String> {
     const BATCH: usize = 500;
     let keys = run.count(1_000_000) / BATCH * BATCH;
     run.on(Setup::default(), async |cluster| {

@@ -4,9 +4,11 @@
 //! read immediately through another node, so that stale reads and lost writes show up.
 
 use axon_core::Revision;
-use axon_testkit::harness::http::{Answer as Response, Call, Http};
+use axon_testkit::harness::http::{Answer as Response, Call, HttpPool};
 use axon_testkit::harness::{Check, v1};
-use axon_testkit::history::{Action, Answer, Condition, Found, History, Known, OpId, Outcome};
+use axon_testkit::history::{
+    ClientAction, ClientOutcome, ClientResponse, FoundKey, History, KeyCondition, KnownFields, OpId,
+};
 use bytes::Bytes;
 use hyper::Method;
 use rand::rngs::StdRng;
@@ -29,12 +31,12 @@ const NO_ANSWER_PAUSE: Duration = Duration::from_millis(50);
 const ATTEMPTS_MAX: usize = 4;
 
 /// The common history of all clients.
-struct Record {
+struct SharedHistory {
     history: Mutex<History>,
     begun: Instant,
 }
 
-impl Record {
+impl SharedHistory {
     fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -43,7 +45,7 @@ impl Record {
         self.begun.elapsed().as_micros() as u64
     }
 
-    fn begin(&self, client: u64, id: Option<&str>, action: Action) -> OpId {
+    fn begin(&self, client: u64, id: Option<&str>, action: ClientAction) -> OpId {
         let mut history = self.history();
         let now = self.now();
         match id {
@@ -52,7 +54,7 @@ impl Record {
         }
     }
 
-    fn end(&self, operation: OpId, outcome: Outcome) {
+    fn end(&self, operation: OpId, outcome: ClientOutcome) {
         let mut history = self.history();
         let now = self.now();
         history.end(operation, now, outcome);
@@ -61,20 +63,20 @@ impl Record {
 
 /// Running clients.
 pub struct Clients {
-    record: Arc<Record>,
+    record: Arc<SharedHistory>,
     stop: Arc<AtomicBool>,
     tasks: JoinSet<Check>,
-    http: Http,
+    http: HttpPool,
     nodes: Vec<SocketAddr>,
 }
 
 impl Clients {
-    pub fn start(http: &Http, nodes: Vec<SocketAddr>, seed: u64) -> Self {
-        let record = Arc::new(Record { history: Mutex::default(), begun: Instant::now() });
+    pub fn start(http: &HttpPool, nodes: Vec<SocketAddr>, seed: u64) -> Self {
+        let record = Arc::new(SharedHistory { history: Mutex::default(), begun: Instant::now() });
         let stop = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
         for number in 0..CLIENTS {
-            let mut client = Client {
+            let mut client = RecordingClient {
                 number,
                 http: http.clone(),
                 nodes: nodes.clone(),
@@ -104,7 +106,7 @@ impl Clients {
         while let Some(ended) = self.tasks.join_next().await {
             ended.map_err(|error| format!("a client panicked: {error}"))??;
         }
-        let mut last = Client {
+        let mut last = RecordingClient {
             number: CLIENTS,
             http: self.http.clone(),
             nodes: self.nodes.clone(),
@@ -115,7 +117,7 @@ impl Clients {
         for key in 0..KEYS {
             for node in 0..self.nodes.len() {
                 let read = last.get(&name(key), node).await?;
-                if !matches!(read, Outcome::Ok(_)) {
+                if !matches!(read, ClientOutcome::Ok(_)) {
                     return Err(format!("node{} does not answer a read at the end", node + 1));
                 }
             }
@@ -128,16 +130,16 @@ fn name(key: u8) -> String {
     format!("chaos/{key}")
 }
 
-struct Client {
+struct RecordingClient {
     number: u64,
-    http: Http,
+    http: HttpPool,
     nodes: Vec<SocketAddr>,
-    record: Arc<Record>,
+    record: Arc<SharedHistory>,
     rng: StdRng,
     values: u64,
 }
 
-impl Client {
+impl RecordingClient {
     /// Does one random operation, then reads what it wrote.
     async fn operate(&mut self) -> Check {
         let key = name(self.rng.random_range(0..KEYS));
@@ -168,7 +170,7 @@ impl Client {
 
     async fn put(&mut self, key: &str, node: usize) -> Check<bool> {
         let value = self.value();
-        let action = Action::Put { key: bytes(key), value: bytes(&value) };
+        let action = ClientAction::Put { key: bytes(key), value: bytes(&value) };
         self.write(node, v1::put(key, value), None, action).await
     }
 
@@ -177,7 +179,7 @@ impl Client {
         let value = self.value();
         let id = format!("once-{value}");
         for attempt in 0..ATTEMPTS_MAX {
-            let action = Action::Put { key: bytes(key), value: bytes(&value) };
+            let action = ClientAction::Put { key: bytes(key), value: bytes(&value) };
             let call = v1::put(key, value.clone()).header("idempotency-key", id.as_str());
             let node = (node + attempt) % self.nodes.len();
             if self.write(node, call, Some(&id), action).await? {
@@ -188,25 +190,25 @@ impl Client {
     }
 
     async fn delete(&mut self, key: &str, node: usize) -> Check<bool> {
-        self.write(node, v1::delete(key), None, Action::Delete { key: bytes(key) }).await
+        self.write(node, v1::delete(key), None, ClientAction::Delete { key: bytes(key) }).await
     }
 
     /// Reads a key and replaces the version that was read.
     async fn swap(&mut self, key: &str, node: usize) -> Check<bool> {
-        let Outcome::Ok(Answer::Got(found)) = self.get(key, node).await? else {
+        let ClientOutcome::Ok(ClientResponse::Got(found)) = self.get(key, node).await? else {
             return Ok(false);
         };
         let value = self.value();
         let call = v1::put(key, value.clone());
         let (when, call) = match found {
-            Found::Present(Known { mod_revision: Some(revision), .. }) => (
-                Condition::mod_revision(bytes(key), revision),
+            FoundKey::Present(KnownFields { mod_revision: Some(revision), .. }) => (
+                KeyCondition::mod_revision(bytes(key), revision),
                 call.header("if-match", format!("\"{revision}\"")),
             ),
-            _ => (Condition::absent(bytes(key)), call.header("if-none-match", "*")),
+            _ => (KeyCondition::absent(bytes(key)), call.header("if-none-match", "*")),
         };
         let another = self.rng.random_range(0..self.nodes.len());
-        self.write(another, call, None, Action::PutIf { when, value: bytes(&value) }).await
+        self.write(another, call, None, ClientAction::PutIf { when, value: bytes(&value) }).await
     }
 
     /// Sends a write; reports whether it was acknowledged.
@@ -215,17 +217,17 @@ impl Client {
         node: usize,
         call: Call,
         id: Option<&str>,
-        action: Action,
+        action: ClientAction,
     ) -> Check<bool> {
         let begun = self.record.begin(self.number, id, action);
         let (outcome, pause) = match self.http.send(self.nodes[node], with_patience(call)).await {
             Ok(answer) => (write_outcome(&answer)?, Duration::ZERO),
-            Err(error) if error.sent => (Outcome::Unknown, NO_ANSWER_PAUSE),
-            Err(_) => (Outcome::Failed, NO_ANSWER_PAUSE),
+            Err(error) if error.sent => (ClientOutcome::Unknown, NO_ANSWER_PAUSE),
+            Err(_) => (ClientOutcome::Failed, NO_ANSWER_PAUSE),
         };
-        let acknowledged = matches!(outcome, Outcome::Ok(Answer::Done { .. }));
+        let acknowledged = matches!(outcome, ClientOutcome::Ok(ClientResponse::Done { .. }));
         // An operation with an unknown outcome has no end.
-        if outcome != Outcome::Unknown {
+        if outcome != ClientOutcome::Unknown {
             self.record.end(begun, outcome);
         }
         tokio::time::sleep(pause).await;
@@ -233,15 +235,15 @@ impl Client {
     }
 
     /// A linearizable read.
-    async fn get(&mut self, key: &str, node: usize) -> Check<Outcome> {
-        let begun = self.record.begin(self.number, None, Action::Get { key: bytes(key) });
+    async fn get(&mut self, key: &str, node: usize) -> Check<ClientOutcome> {
+        let begun = self.record.begin(self.number, None, ClientAction::Get { key: bytes(key) });
         let call = Call::new(Method::GET, v1::kv_path(key));
         let outcome =
             if let Ok(answer) = self.http.send(self.nodes[node], with_patience(call)).await {
                 read_outcome(&answer)?
             } else {
                 tokio::time::sleep(NO_ANSWER_PAUSE).await;
-                Outcome::Failed
+                ClientOutcome::Failed
             };
         self.record.end(begun, outcome.clone());
         Ok(outcome)
@@ -257,36 +259,39 @@ fn bytes(text: &str) -> Bytes {
 }
 
 /// Returns the outcome of a write.
-fn write_outcome(answer: &Response) -> Check<Outcome> {
+fn write_outcome(answer: &Response) -> Check<ClientOutcome> {
     let body = answer.try_json()?;
     match answer.status {
         200 | 201 => {
             let found = |found: bool| {
-                if found { Found::Present(Known::default()) } else { Found::Absent }
+                if found { FoundKey::Present(KnownFields::default()) } else { FoundKey::Absent }
             };
             let before = match body.get("deleted") {
                 Some(deleted) => found(*deleted == 1),
                 None => match body["previous_revision"].as_u64() {
-                    Some(previous) => Found::Present(Known {
+                    Some(previous) => FoundKey::Present(KnownFields {
                         mod_revision: Some(Revision(previous)),
-                        ..Known::default()
+                        ..KnownFields::default()
                     }),
-                    None => Found::Absent,
+                    None => FoundKey::Absent,
                 },
             };
             let revision = Some(Revision(v1::revision(answer)?));
-            Ok(Outcome::Ok(Answer::Done { revision, before }))
+            Ok(ClientOutcome::Ok(ClientResponse::Done { revision, before }))
         }
         412 => {
             let current = body["details"]["current_revision"].as_u64();
-            let found = current.map_or(Found::Absent, |revision| {
-                Found::Present(Known { mod_revision: Some(Revision(revision)), ..Known::default() })
+            let found = current.map_or(FoundKey::Absent, |revision| {
+                FoundKey::Present(KnownFields {
+                    mod_revision: Some(Revision(revision)),
+                    ..KnownFields::default()
+                })
             });
-            Ok(Outcome::Ok(Answer::Conflict { revision: None, found }))
+            Ok(ClientOutcome::Ok(ClientResponse::Conflict { revision: None, found }))
         }
         429 | 503 | 504 | 507 => match body["outcome"].as_str() {
-            Some("not_applied") => Ok(Outcome::Failed),
-            Some("unknown") => Ok(Outcome::Unknown),
+            Some("not_applied") => Ok(ClientOutcome::Failed),
+            Some("unknown") => Ok(ClientOutcome::Unknown),
             _ => Err(format!("a rejection without an outcome: {}", answer.brief())),
         },
         _ => Err(format!("a write was answered with {}", answer.brief())),
@@ -294,18 +299,20 @@ fn write_outcome(answer: &Response) -> Check<Outcome> {
 }
 
 /// Returns the outcome of a read.
-fn read_outcome(answer: &Response) -> Check<Outcome> {
+fn read_outcome(answer: &Response) -> Check<ClientOutcome> {
     match answer.status {
         200 => {
-            let known = Known {
+            let known = KnownFields {
                 value: Some(answer.body.clone()),
                 mod_revision: Some(Revision(v1::etag(answer)?)),
-                ..Known::default()
+                ..KnownFields::default()
             };
-            Ok(Outcome::Ok(Answer::Got(Found::Present(known))))
+            Ok(ClientOutcome::Ok(ClientResponse::Got(FoundKey::Present(known))))
         }
-        404 if answer.code() == "not_found" => Ok(Outcome::Ok(Answer::Got(Found::Absent))),
-        429 | 503 | 504 => Ok(Outcome::Failed),
+        404 if answer.code() == "not_found" => {
+            Ok(ClientOutcome::Ok(ClientResponse::Got(FoundKey::Absent)))
+        }
+        429 | 503 | 504 => Ok(ClientOutcome::Failed),
         _ => Err(format!("a read was answered with {}", answer.brief())),
     }
 }

@@ -4,7 +4,7 @@
 //! It needs libfaketime. A server repeats its last `Date` until time has passed it, so that a clock set back
 //! shows only after a restart.
 
-use crate::{Run, SKIPPED};
+use crate::{SKIPPED, TestRun};
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::http::Call;
@@ -23,7 +23,7 @@ const RUNNING: Duration = Duration::from_secs(5);
 const KEY: &str = "clocks/old";
 const IDEMPOTENCY_KEY: &str = "before-every-jump";
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     let library = clocks::library().ok_or(format!("{SKIPPED}libfaketime is not installed"))?;
     let setup = Setup { clocks: Some(library), ..Setup::with_args(&["--history-age", "60m"]) };
     run.on(setup, async |cluster| {

@@ -1,14 +1,14 @@
 //! Disks that fail, block or are slow. strace changes the result or the duration of a node's
 //! syncs.
 
-use crate::{Run, SKIPPED};
+use crate::{SKIPPED, TestRun};
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
-use axon_testkit::harness::http::Http;
-use axon_testkit::harness::ledger::Ledger;
-use axon_testkit::harness::load::{Latencies, Load};
+use axon_testkit::harness::http::HttpPool;
+use axon_testkit::harness::ledger::PutLedger;
+use axon_testkit::harness::load::{Latencies, SteadyLoad};
 use axon_testkit::harness::process::Process;
-use axon_testkit::harness::stream::Stream;
+use axon_testkit::harness::stream::PutStream;
 use axon_testkit::harness::{Check, WAIT_MAX, v1};
 use axon_testkit::try_until;
 use std::net::SocketAddr;
@@ -60,9 +60,9 @@ pub async fn tamper(cluster: &Cluster, node: usize, action: &str, trace: &Path) 
 
 /// A failed sync of the leader, then of a follower: the process exits with the reason, and no acknowledged
 /// write is lost.
-pub async fn failed(run: &Run) -> Check<String> {
+pub async fn failed(run: &TestRun) -> Check<String> {
     run.on(Setup::default(), async |cluster| {
-        let mut ledger = Ledger::default();
+        let mut ledger = PutLedger::default();
         let leader = cluster.until_leader().await?;
         let one = fail(cluster, leader, "failed/leader", &mut ledger).await?;
         let follower = (cluster.until_leader().await? + 1) % NODES;
@@ -83,9 +83,9 @@ async fn fail(
     cluster: &mut Cluster,
     node: usize,
     prefix: &'static str,
-    ledger: &mut Ledger,
+    ledger: &mut PutLedger,
 ) -> Check<Duration> {
-    let stream = Stream::start(&cluster.http, &cluster.addresses(), prefix);
+    let stream = PutStream::start(&cluster.http, &cluster.addresses(), prefix);
     stream.acknowledged_after(Instant::now()).await?;
     let trace = cluster.root().join(format!("syncs-of-node{}", node + 1));
     let strace = tamper(cluster, node, "error=EIO", &trace).await?;
@@ -119,7 +119,7 @@ fn first_failure(trace: &Path) -> Check<SystemTime> {
 }
 
 /// While the syncs of two of three nodes do not return, no node acknowledges a write.
-pub async fn blocked(run: &Run) -> Check<String> {
+pub async fn blocked(run: &TestRun) -> Check<String> {
     run.on(Setup::default(), async |cluster| {
         let leader = cluster.until_leader().await?;
         let followers = [(leader + 1) % NODES, (leader + 2) % NODES];
@@ -163,7 +163,7 @@ async fn block(cluster: &mut Cluster, nodes: [usize; 2], name: &str) -> Check<us
 }
 
 /// The leader's disk becomes slow: leadership moves, and puts are as fast as before.
-pub async fn slow(run: &Run) -> Check<String> {
+pub async fn slow(run: &TestRun) -> Check<String> {
     run.on(Setup::with_args(&["--sync-p99-max", SYNC_P99_MAX]), async |cluster| {
         let wait = async |_: &mut Cluster| tokio::time::sleep(MEASURED).await;
         let mut before = measure(cluster, wait).await?.0;
@@ -207,7 +207,7 @@ async fn measure<T>(
         (cluster.http.clone(), cluster.addresses(), Arc::clone(&latencies));
     // A put with an idempotency key of an earlier measurement would not be applied.
     let run: u32 = rand::random();
-    let load = Load::start(PUTS_PER_SECOND, move |number, due| {
+    let load = SteadyLoad::start(PUTS_PER_SECOND, move |number, due| {
         let node = nodes[number as usize % NODES];
         put(http.clone(), node, format!("{run:x}-{number}"), due, Arc::clone(&recorded))
     });
@@ -218,7 +218,7 @@ async fn measure<T>(
 }
 
 async fn put(
-    http: Http,
+    http: HttpPool,
     node: SocketAddr,
     id: String,
     due: Instant,

@@ -1,10 +1,10 @@
 //! Nodes that are far apart, or connected by a slow link.
 
-use crate::Run;
+use crate::TestRun;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
-use axon_testkit::harness::http::{Call, Http};
-use axon_testkit::harness::load::{Latencies, Load};
+use axon_testkit::harness::http::{Call, HttpPool};
+use axon_testkit::harness::load::{Latencies, SteadyLoad};
 use axon_testkit::harness::{Check, v1};
 use hyper::Method;
 use std::net::SocketAddr;
@@ -26,13 +26,13 @@ const VALUE_BYTES: usize = 200_000;
 const PAUSE_MILLIS_MAX: f64 = 2_000.0;
 
 /// Calls that must all succeed, and their latencies.
-struct Measured(Load, Arc<Mutex<Latencies>>);
+struct Measured(SteadyLoad, Arc<Mutex<Latencies>>);
 
 impl Measured {
-    fn start(http: &Http, node: SocketAddr, rate: u32, call: fn(u64) -> Call) -> Self {
+    fn start(http: &HttpPool, node: SocketAddr, rate: u32, call: fn(u64) -> Call) -> Self {
         let (http, latencies) = (http.clone(), Arc::<Mutex<Latencies>>::default());
         let recorded = latencies.clone();
-        let load = Load::start(rate, move |number, due| {
+        let load = SteadyLoad::start(rate, move |number, due| {
             let (http, latencies) = (http.clone(), recorded.clone());
             async move {
                 let answer = http.send(node, call(number)).await?;
@@ -50,7 +50,7 @@ impl Measured {
     }
 }
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     let mut figures = String::new();
     for millis in run.args.count.map_or(ROUND_TRIPS_MILLIS.to_vec(), |millis| vec![millis]) {
         let round_trip = Duration::from_millis(millis as u64);
@@ -115,8 +115,8 @@ fn random(bytes: usize) -> Vec<u8> {
 }
 
 /// A second voter joins a large store over a slow link, while much is written and little log is retained.
-pub async fn slow_join(run: &Run) -> Check<String> {
-    let (http, (_root, mut nodes)) = (Http::default(), run.nodes(2)?);
+pub async fn slow_join(run: &TestRun) -> Check<String> {
+    let (http, (_root, mut nodes)) = (HttpPool::default(), run.nodes(2)?);
     let relay = nodes[1].relay()?;
     relay.set_bandwidth(LINK_BYTES_PER_SECOND);
     nodes[0].args.extend(["--log-retention-bytes", "8MiB"].map(Into::into));

@@ -20,7 +20,7 @@ const DELAYED_FAULTS: usize = 3;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
+pub enum ClusterFault {
     KillLeader,
     KillFollower,
     KillMajority,
@@ -41,42 +41,42 @@ pub enum Fault {
 }
 
 /// Faults of processes and disks, and the one of the network that needs no namespace.
-pub const PROCESS_FAULTS: [Fault; 10] = [
-    Fault::KillLeader,
-    Fault::KillFollower,
-    Fault::KillMajority,
-    Fault::KillAll,
-    Fault::PauseLeader,
-    Fault::PauseFollower,
-    Fault::PauseMajority,
-    Fault::Wipe,
-    Fault::DiskFull,
-    Fault::Delay,
+pub const PROCESS_FAULTS: [ClusterFault; 10] = [
+    ClusterFault::KillLeader,
+    ClusterFault::KillFollower,
+    ClusterFault::KillMajority,
+    ClusterFault::KillAll,
+    ClusterFault::PauseLeader,
+    ClusterFault::PauseFollower,
+    ClusterFault::PauseMajority,
+    ClusterFault::Wipe,
+    ClusterFault::DiskFull,
+    ClusterFault::Delay,
 ];
 /// Faults of the network.
-pub const NETWORK_FAULTS: [Fault; 5] = [
-    Fault::Isolate,
-    Fault::IsolateLeader,
-    Fault::ReceivesNothing,
-    Fault::SendsNothing,
-    Fault::Loss,
+pub const NETWORK_FAULTS: [ClusterFault; 5] = [
+    ClusterFault::Isolate,
+    ClusterFault::IsolateLeader,
+    ClusterFault::ReceivesNothing,
+    ClusterFault::SendsNothing,
+    ClusterFault::Loss,
 ];
 /// Faults of the wall clocks.
-pub const CLOCK_FAULTS: [Fault; 2] = [Fault::ClockJump, Fault::ClocksJump];
+pub const CLOCK_FAULTS: [ClusterFault; 2] = [ClusterFault::ClockJump, ClusterFault::ClocksJump];
 
 /// Chooses and causes faults.
-pub struct Faults {
-    pub count: BTreeMap<Fault, usize>,
-    kinds: Vec<Fault>,
+pub struct FaultInjector {
+    pub count: BTreeMap<ClusterFault, usize>,
+    kinds: Vec<ClusterFault>,
     /// The kinds that are still to come in this round.
-    left: Vec<Fault>,
+    left: Vec<ClusterFault>,
     /// The faults until the network is fast again.
     delayed: usize,
     rng: StdRng,
 }
 
-impl Faults {
-    pub fn new(kinds: Vec<Fault>, rng: StdRng) -> Self {
+impl FaultInjector {
+    pub fn new(kinds: Vec<ClusterFault>, rng: StdRng) -> Self {
         Self { count: BTreeMap::new(), left: Vec::new(), delayed: 0, kinds, rng }
     }
 
@@ -102,19 +102,19 @@ impl Faults {
         Duration::from_millis(self.rng.random_range(from_ms..to_ms))
     }
 
-    async fn cause(&mut self, fault: Fault, cluster: &mut Cluster) -> Check {
+    async fn cause(&mut self, fault: ClusterFault, cluster: &mut Cluster) -> Check {
         let any = self.rng.random_range(0..NODES);
         let leader = cluster.leader().await.unwrap_or(any);
         let follower = (leader + self.rng.random_range(1..NODES)) % NODES;
         match fault {
-            Fault::KillLeader => self.kill(cluster, &[leader]).await,
-            Fault::KillFollower => self.kill(cluster, &[follower]).await,
-            Fault::KillMajority => self.kill(cluster, &[leader, follower]).await,
-            Fault::KillAll => self.kill(cluster, &[0, 1, 2]).await,
-            Fault::PauseLeader => self.pause(cluster, &[leader]).await,
-            Fault::PauseFollower => self.pause(cluster, &[follower]).await,
-            Fault::PauseMajority => self.pause(cluster, &[leader, follower]).await,
-            Fault::Wipe => {
+            ClusterFault::KillLeader => self.kill(cluster, &[leader]).await,
+            ClusterFault::KillFollower => self.kill(cluster, &[follower]).await,
+            ClusterFault::KillMajority => self.kill(cluster, &[leader, follower]).await,
+            ClusterFault::KillAll => self.kill(cluster, &[0, 1, 2]).await,
+            ClusterFault::PauseLeader => self.pause(cluster, &[leader]).await,
+            ClusterFault::PauseFollower => self.pause(cluster, &[follower]).await,
+            ClusterFault::PauseMajority => self.pause(cluster, &[leader, follower]).await,
+            ClusterFault::Wipe => {
                 cluster.until_ready().await?;
                 cluster.until_caught_up().await?;
                 cluster.kill(follower).await?;
@@ -122,7 +122,7 @@ impl Faults {
                 cluster.start_node(follower)?;
                 cluster.until_ready().await
             }
-            Fault::DiskFull => {
+            ClusterFault::DiskFull => {
                 let disk = cluster.small_disk.as_ref().ok_or("no small disk")?;
                 disk.fill()?;
                 let time = self.time(2_000, 5_000);
@@ -133,27 +133,27 @@ impl Faults {
                 }
                 Ok(())
             }
-            Fault::Delay => {
+            ClusterFault::Delay => {
                 cluster.set_round_trip(self.time(20, 400));
                 self.delayed = DELAYED_FAULTS;
                 let time = self.time(2_000, 5_000);
                 tokio::time::sleep(time).await;
                 Ok(())
             }
-            Fault::Isolate => self.cut(cluster, |from, to| from == any || to == any).await,
-            Fault::IsolateLeader => {
+            ClusterFault::Isolate => self.cut(cluster, |from, to| from == any || to == any).await,
+            ClusterFault::IsolateLeader => {
                 self.cut(cluster, |from, to| from == leader || to == leader).await
             }
-            Fault::ReceivesNothing => self.cut(cluster, |_, to| to == leader).await,
-            Fault::SendsNothing => self.cut(cluster, |from, _| from == leader).await,
-            Fault::Loss => {
+            ClusterFault::ReceivesNothing => self.cut(cluster, |_, to| to == leader).await,
+            ClusterFault::SendsNothing => self.cut(cluster, |from, _| from == leader).await,
+            ClusterFault::Loss => {
                 cluster.network.as_ref().ok_or("no network")?.lose()?;
                 let time = self.time(2_000, 5_000);
                 tokio::time::sleep(time).await;
                 cluster.network.as_ref().ok_or("no network")?.heal()
             }
-            Fault::ClockJump => self.jump(cluster, &[any]).await,
-            Fault::ClocksJump => self.jump(cluster, &[0, 1, 2]).await,
+            ClusterFault::ClockJump => self.jump(cluster, &[any]).await,
+            ClusterFault::ClocksJump => self.jump(cluster, &[0, 1, 2]).await,
         }
     }
 

@@ -4,10 +4,10 @@
 //! node is then killed and started, so that caches do not hide the damage either. After each flip,
 //! all nodes must vote and have every acknowledged write.
 
-use crate::Run;
+use crate::TestRun;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
-use axon_testkit::harness::ledger::Ledger;
-use axon_testkit::harness::stream::Stream;
+use axon_testkit::harness::ledger::PutLedger;
+use axon_testkit::harness::stream::PutStream;
 use axon_testkit::harness::{Check, WAIT_MAX, v1};
 use axon_testkit::{ensure, try_until};
 use rand::rngs::StdRng;
@@ -26,12 +26,12 @@ const READS: usize = 50;
 /// The files and directories in a data directory.
 const DATA: [&str; 5] = ["log", "state.redb", "values", "identity", "peers"];
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     let flips = run.count(FLIPS);
     let mut rng = StdRng::seed_from_u64(run.seed);
 
     run.on(Setup::with_args(&["--scrub-interval", "2s"]), async |cluster| {
-        let mut ledger = Ledger::default();
+        let mut ledger = PutLedger::default();
         let mut repairs = 0;
 
         for number in 0..flips {
@@ -45,7 +45,7 @@ pub async fn run(run: &Run) -> Check<String> {
 
             let node = rng.random_range(0..NODES);
             let id = cluster.status_number(node, "node_id").await?;
-            let stream = Stream::start(&cluster.http, &cluster.addresses(), "flips");
+            let stream = PutStream::start(&cluster.http, &cluster.addresses(), "flips");
 
             println!("  node{}: {}", node + 1, flip(&cluster.nodes[node].directory, &mut rng)?);
             tokio::time::sleep(RUNNING_MAX.mul_f64(rng.random())).await;
@@ -85,7 +85,7 @@ async fn until_whole(cluster: &Cluster) -> Check {
 }
 
 /// Reads keys from a damaged node until a read fails. What it serves must be correct.
-async fn check_reads(cluster: &Cluster, node: usize, ledger: &Ledger) -> Check {
+async fn check_reads(cluster: &Cluster, node: usize, ledger: &PutLedger) -> Check {
     let address = cluster.nodes[node].address();
     let step = (ledger.acknowledged().len() / READS).max(1);
 

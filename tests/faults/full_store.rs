@@ -2,7 +2,7 @@
 
 use crate::cli::axon;
 use crate::limits::{connect, noise, text};
-use crate::{Run, SKIPPED};
+use crate::{SKIPPED, TestRun};
 use axon_core::{Error, Expiry, Op, Store};
 use axon_testkit::harness::cluster::{Cluster, Setup};
 use axon_testkit::harness::mount::Mount;
@@ -20,7 +20,7 @@ const WRITE_BYTES: usize = 200_000;
 /// The writes that are in flight together.
 const WRITERS: usize = 8;
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     let probe = tempfile::tempdir_in(run.directory()).map_err(text)?;
     Mount::over(probe.path(), 1).map_err(|error| format!("{SKIPPED}cannot mount: {error}"))?;
 

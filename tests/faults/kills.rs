@@ -1,12 +1,12 @@
 //! How soon a cluster works again after processes were killed, and that no acknowledged write is
 //! lost.
 
-use crate::Run;
+use crate::TestRun;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
-use axon_testkit::harness::ledger::Ledger;
+use axon_testkit::harness::ledger::PutLedger;
 use axon_testkit::harness::load::Latencies;
-use axon_testkit::harness::stream::Stream;
+use axon_testkit::harness::stream::PutStream;
 use axon_testkit::harness::{Check, WAIT_MAX};
 use axon_testkit::try_until;
 use std::time::{Duration, Instant};
@@ -25,10 +25,10 @@ const WRITING: Duration = Duration::from_secs(2);
 const SERVING_MAX: Duration = Duration::from_secs(2);
 
 /// Kills one leader after the other under a stream of puts.
-pub async fn leaders(run: &Run) -> Check<String> {
+pub async fn leaders(run: &TestRun) -> Check<String> {
     let kills = run.count(KILLS);
     run.on(Setup::default(), async |cluster| {
-        let stream = Stream::start(&cluster.http, &cluster.addresses(), "leaders");
+        let stream = PutStream::start(&cluster.http, &cluster.addresses(), "leaders");
         let mut gaps = Latencies::default();
         for _ in 0..kills {
             cluster.until_ready().await?;
@@ -40,7 +40,7 @@ pub async fn leaders(run: &Run) -> Check<String> {
             cluster.start_node(leader)?;
         }
         cluster.until_ready().await?;
-        let mut ledger = Ledger::default();
+        let mut ledger = PutLedger::default();
         stream.end(&mut ledger).await?;
         let hashes = cluster.until_equal().await?;
         cluster.until_complete(&ledger).await?;
@@ -56,20 +56,20 @@ pub async fn leaders(run: &Run) -> Check<String> {
 }
 
 /// Kills a follower, the leader and all nodes of a cluster with many keys, while clients write.
-pub async fn restarts(run: &Run) -> Check<String> {
+pub async fn restarts(run: &TestRun) -> Check<String> {
     run.on(Setup::default(), async |cluster| {
         let mut figures = Vec::new();
         for (keys, prefix) in KEYS {
             let value = "v".repeat(VALUE_BYTES);
             let pair = |number| (format!("fill/{number:08}"), value.clone());
             cluster.http.fill(&cluster.addresses(), keys, pair).await?;
-            let stream = Stream::start(&cluster.http, &cluster.addresses(), prefix);
+            let stream = PutStream::start(&cluster.http, &cluster.addresses(), prefix);
             let leader = cluster.until_leader().await?;
             let follower = restart(cluster, &[(leader + 1) % NODES]).await?;
             let leader = cluster.until_leader().await?;
             let leader = restart(cluster, &[leader]).await?;
             let all = restart(cluster, &[0, 1, 2]).await?;
-            let mut ledger = Ledger::default();
+            let mut ledger = PutLedger::default();
             stream.end(&mut ledger).await?;
             let hashes = cluster.until_equal().await?;
             let [one, two, three] = [follower, leader, all].map(|took| took.as_secs_f64());

@@ -1,8 +1,8 @@
 //! A real Kubernetes API server and its controllers, with many and large objects, while Axon fails.
 
-use crate::{Run, SKIPPED};
+use crate::{SKIPPED, TestRun};
 use axon_testkit::harness::cluster::{NODES, Setup};
-use axon_testkit::harness::http::{Call, Http};
+use axon_testkit::harness::http::{Call, HttpPool};
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::{Check, WAIT_MAX, command};
 use axon_testkit::{ensure, ports, try_until};
@@ -35,14 +35,14 @@ pub fn require_programs() -> Check {
     Ok(())
 }
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     require_programs()?;
     let megabytes = run.count(MEGABYTES);
 
     run.on(Setup::default(), async |cluster| {
         let endpoints: Vec<_> =
             cluster.addresses().iter().map(|node| format!("http://{node}")).collect();
-        let flags = Flags {
+        let flags = KubeFlags {
             api_server: format!("--etcd-servers={} --etcd-compaction-interval=1m", endpoints.join(",")),
             // With leader election, it exits during the outage and expects to be restarted.
             controllers: "--leader-elect=false",
@@ -81,19 +81,19 @@ pub async fn run(run: &Run) -> Check<String> {
 }
 
 /// The flags that differ between tests.
-pub struct Flags {
+pub struct KubeFlags {
     pub api_server: String,
     pub controllers: &'static str,
 }
 
 /// What the programs of Kubernetes are started with.
-struct Settings {
+struct KubeSettings {
     directory: PathBuf,
     port: u16,
-    flags: Flags,
+    flags: KubeFlags,
 }
 
-impl Settings {
+impl KubeSettings {
     /// Writes the credentials.
     fn write(&self) -> Check {
         let server = format!("https://127.0.0.1:{}", self.port);
@@ -118,7 +118,7 @@ impl Settings {
     }
 
     fn api_server(&self) -> Check<Process> {
-        let Self { port, flags: Flags { api_server: flags, .. }, .. } = self;
+        let Self { port, flags: KubeFlags { api_server: flags, .. }, .. } = self;
         let arguments = format!(
             "{flags} --secure-port={port} --bind-address=127.0.0.1 --cert-dir=certificates
              --advertise-address=192.0.2.1 --service-cluster-ip-range=10.0.0.0/24 --token-auth-file=tokens
@@ -129,25 +129,25 @@ impl Settings {
 }
 
 pub struct Kubernetes {
-    settings: Settings,
+    settings: KubeSettings,
     api_server: Process,
     controllers: Process,
     /// Adds TLS and the token to requests.
     _proxy: Process,
     pub address: SocketAddr,
-    pub http: Http,
+    pub http: HttpPool,
     megabytes: usize,
     /// The deployments so far.
     checks: Cell<usize>,
 }
 
 impl Kubernetes {
-    pub async fn start(directory: &Path, flags: Flags, megabytes: usize) -> Check<Self> {
+    pub async fn start(directory: &Path, flags: KubeFlags, megabytes: usize) -> Check<Self> {
         let port = ports::find(1)?;
-        let settings = Settings { directory: directory.into(), port, flags };
+        let settings = KubeSettings { directory: directory.into(), port, flags };
         settings.write()?;
 
-        let http = Http::default();
+        let http = HttpPool::default();
         let address = SocketAddr::from(([127, 0, 0, 1], port + 1));
         let api_server = settings.api_server()?;
         let proxy = settings

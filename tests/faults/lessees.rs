@@ -1,11 +1,11 @@
 //! Clients use leases, locks and elections while processes are killed and paused. No lease ends early or late, and writes
 //! under a lock are accepted in the order of the locks' tokens.
 
-use crate::Run;
-use crate::faults::{Fault, Faults, PROCESS_FAULTS};
+use crate::TestRun;
+use crate::faults::{ClusterFault, FaultInjector, PROCESS_FAULTS};
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::Setup;
-use axon_testkit::harness::http::{Answer, Call, Http};
+use axon_testkit::harness::http::{Answer, Call, HttpPool};
 use axon_testkit::harness::{Check, v1};
 use axon_testkit::try_until;
 use hyper::Method;
@@ -27,19 +27,19 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const LOCK_WAIT_SECONDS: u64 = 3;
 
 #[derive(Default)]
-struct Shared {
+struct LeaseStats {
     stop: AtomicBool,
     leases: AtomicU64,
     /// Writes that were accepted under the lock: revision and token.
     accepted: Mutex<BTreeMap<u64, u64>>,
 }
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     let mut kinds = PROCESS_FAULTS.to_vec();
-    kinds.retain(|fault| *fault != Fault::DiskFull);
+    kinds.retain(|fault| *fault != ClusterFault::DiskFull);
     run.on(Setup::with_args(&["--request-timeout", "2s"]), async |cluster| {
         let lessees = Lessees::start(&cluster.http, &cluster.addresses(), run.seed);
-        let mut faults = Faults::new(kinds, StdRng::seed_from_u64(run.seed));
+        let mut faults = FaultInjector::new(kinds, StdRng::seed_from_u64(run.seed));
         let begun = Instant::now();
         while begun.elapsed() < run.time() && !lessees.have_failed() {
             faults.next(cluster).await?;
@@ -60,16 +60,16 @@ pub async fn run(run: &Run) -> Check<String> {
 
 /// Running clients.
 struct Lessees {
-    shared: Arc<Shared>,
+    shared: Arc<LeaseStats>,
     tasks: JoinSet<Check>,
 }
 
 impl Lessees {
-    fn start(http: &Http, nodes: &[SocketAddr], seed: u64) -> Self {
-        let shared = Arc::new(Shared::default());
+    fn start(http: &HttpPool, nodes: &[SocketAddr], seed: u64) -> Self {
+        let shared = Arc::new(LeaseStats::default());
         let mut tasks = JoinSet::new();
         for number in 0..LESSEES {
-            let mut lessee = Lessee {
+            let mut lessee = HttpLeaseClient {
                 http: http.clone(),
                 nodes: nodes.to_vec(),
                 rng: StdRng::seed_from_u64(seed.wrapping_add(1_000 + number)),
@@ -110,14 +110,14 @@ impl Lessees {
     }
 }
 
-struct Lessee {
-    http: Http,
+struct HttpLeaseClient {
+    http: HttpPool,
     nodes: Vec<SocketAddr>,
     rng: StdRng,
-    shared: Arc<Shared>,
+    shared: Arc<LeaseStats>,
 }
 
-impl Lessee {
+impl HttpLeaseClient {
     async fn pause(&mut self, millis_max: u64) {
         tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..=millis_max))).await;
     }
@@ -186,9 +186,9 @@ impl Lessee {
         }
         let lock = lock.try_json()?;
         let (token, lease) = (lock["token"].as_u64().unwrap_or(0), lock["lease"].as_str());
-        let place = format!("chaos/{}", lease.unwrap_or_default());
+        let lock_key = format!("chaos/{}", lease.unwrap_or_default());
         let write = json!({
-            "compare": [{"key": place, "target": "create_revision", "op": "=", "create_revision": token}],
+            "compare": [{"key": lock_key, "target": "create_revision", "op": "=", "create_revision": token}],
             "success": [{"put": {"key": "locked", "value": token.to_string()}}],
         });
         // Longer than the lock lasts, sometimes: it is not kept alive.

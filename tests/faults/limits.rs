@@ -1,6 +1,6 @@
 //! Requests at the documented limits, large values, and a user who sends the costliest requests.
 
-use crate::Run;
+use crate::TestRun;
 use axon_core::config::Limits;
 use axon_core::limits::{COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX};
 use axon_core::{Compare, Error, Expiry, Op, Rejection, Relation, Store, Target, Txn};
@@ -175,12 +175,12 @@ fn check_memory(cluster: &Cluster, step: &str) -> Check<f64> {
 }
 
 /// Takes each limit through a lagging follower, a snapshot, a restart and the archive.
-pub async fn limits(run: &Run) -> Check<String> {
+pub async fn limits(run: &TestRun) -> Check<String> {
     let home = tempfile::tempdir_in(run.directory()).map_err(text)?;
     write_private(&home.path().join("key"), ARCHIVE_KEY)?;
     let archive = format!("--archive={}/archive", home.path().display());
     let key = format!("--archive-key-file={}/key", home.path().display());
-    let args = [&SMALL_NODE[..], &[&archive, &key, "--archive-base-interval=30s"]].concat();
+    let args = [&SMALL_NODE[..], &[&archive, &key, "--archive-base-backup-interval=30s"]].concat();
 
     run.on(Setup::with_args(&args), async |cluster| {
         let mut peak = 0.0_f64;
@@ -230,7 +230,7 @@ pub async fn limits(run: &Run) -> Check<String> {
 }
 
 /// Deletes a gigabyte at once, and overwrites the data of a store ten times.
-pub async fn large_values(run: &Run) -> Check<String> {
+pub async fn large_values(run: &TestRun) -> Check<String> {
     run.on(Setup::default(), async |cluster| {
         let store = connect(cluster, 0).await?;
         let growth = delete_a_gigabyte(cluster, &store).await?;
@@ -294,7 +294,7 @@ async fn overwrite_ten_times(cluster: &Cluster, store: &Store) -> Check<f64> {
 }
 
 /// Lets one user send the costliest requests through all nodes, while another one puts.
-pub async fn costly(run: &Run) -> Check<String> {
+pub async fn costly(run: &TestRun) -> Check<String> {
     let home = tempfile::tempdir_in(run.directory()).map_err(text)?;
     write_secret(&home.path().join("secret"))?;
     let secret = format!("--secret-file={}/secret", home.path().display());
@@ -346,8 +346,8 @@ pub async fn add_users(cluster: &Cluster, users: [(&str, &str); 2]) -> Check<[Ve
         send(Method::PUT, format!("/v1/users/{name}"), user, token).await?;
 
         let login = json!({"user": name, "password": PASSWORD});
-        let session = send(Method::POST, "/v1/login".into(), login, "").await?;
-        Check::Ok(session["token"].as_str().ok_or("no token")?.to_owned())
+        let issued = send(Method::POST, "/v1/login".into(), login, "").await?;
+        Check::Ok(issued["token"].as_str().ok_or("no token")?.to_owned())
     };
 
     let admin = add("admin", json!([{"allow": "admin"}]), "").await?;

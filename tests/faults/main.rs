@@ -52,7 +52,7 @@ const SKIPPED: &str = "SKIPPED: ";
 
 /// Tests Axon's promises on real processes.
 #[derive(Parser)]
-struct Args {
+struct FaultsArgs {
     /// The tests to run, in this order; by default all
     #[arg(value_enum)]
     tests: Vec<Test>,
@@ -173,13 +173,13 @@ enum Test {
 }
 
 /// What the tests of a run share.
-struct Run {
-    args: Args,
+struct TestRun {
+    args: FaultsArgs,
     server: PathBuf,
     seed: u64,
 }
 
-impl Run {
+impl TestRun {
     /// Starts a cluster, runs `test` on it and stops it. Keeps the data after an error.
     async fn on<T>(
         &self,
@@ -276,7 +276,7 @@ fn skip(what: &str, reason: &str) -> Check {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let args = Args::parse();
+    let args = FaultsArgs::parse();
     let outcome = tokio::select! {
         outcome = run(args) => outcome,
         // Dropping the test ends its processes and removes its data.
@@ -291,11 +291,11 @@ async fn main() -> ExitCode {
     }
 }
 
-async fn run(args: Args) -> Check {
+async fn run(args: FaultsArgs) -> Check {
     let seed = args.seed.unwrap_or_else(rand::random);
     println!("faults --seed {seed}");
     let server = binary(args.server.as_deref(), "axon-server")?;
-    let run = Run { args, server, seed };
+    let run = TestRun { args, server, seed };
     let all = Test::value_variants().to_vec();
     let tests = if run.args.tests.is_empty() { &all } else { &run.args.tests };
     for test in tests {

@@ -1,6 +1,6 @@
 //! A leader that resumes after a pause, and a removed node that keeps running.
 
-use crate::Run;
+use crate::TestRun;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::http::Call;
@@ -22,7 +22,7 @@ const OBSERVED: Duration = Duration::from_mins(1);
 const REMOVED: i32 = 4;
 
 /// Pauses the leader while another one replaces a value; the reads it then answers must not be stale.
-pub async fn paused(run: &Run) -> Check<String> {
+pub async fn paused(run: &TestRun) -> Check<String> {
     run.on(Setup::default(), async |cluster| {
         let (mut fresh, mut rejected) = (0, 0);
         for round in 0..PAUSES {
@@ -76,7 +76,7 @@ async fn pause(cluster: &mut Cluster, key: &str) -> Check<(usize, usize)> {
 }
 
 /// Removes a voter that is paused, resumes it, and observes the term of the others.
-pub async fn removed(run: &Run) -> Check<String> {
+pub async fn removed(run: &TestRun) -> Check<String> {
     run.on(Setup::default(), async |cluster| {
         cluster.add_node().await?;
         // The fourth must not be the leader: its pause would start an election.

@@ -3,8 +3,8 @@
 //! Each node has a mount namespace with the test's `/etc/hosts` and `/etc/resolv.conf`. Without an entry in the first,
 //! a lookup goes to a socket that never answers.
 
-use crate::{Run, SKIPPED};
-use axon_testkit::harness::http::{Call, Http};
+use crate::{SKIPPED, TestRun};
+use axon_testkit::harness::http::{Call, HttpPool};
 use axon_testkit::harness::node::Node;
 use axon_testkit::harness::{Check, WAIT_MAX, command, v1};
 use axon_testkit::{ensure, try_until};
@@ -16,12 +16,12 @@ use std::net::{Ipv4Addr, UdpSocket};
 
 const MOUNT: &str = r#"mount --bind "$0/hosts" /etc/hosts && mount --bind "$0/resolv.conf" /etc/resolv.conf && exec "$@""#;
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     let skipped = |error| format!("{SKIPPED}{error}");
     command("unshare", &["--mount", "true"]).map_err(skipped)?;
     let silent = Ipv4Addr::new(127, 53, 0, rand::rng().random_range(1..255));
     let _silent = UdpSocket::bind((silent, 53)).map_err(|error| skipped(error.to_string()))?;
-    let (http, (root, mut nodes)) = (Http::default(), run.nodes(3)?);
+    let (http, (root, mut nodes)) = (HttpPool::default(), run.nodes(3)?);
     let write =
         |file, text: &str| fs::write(root.path().join(file), text).map_err(|it| it.to_string());
     write("resolv.conf", &format!("nameserver {silent}\n"))?;
@@ -68,7 +68,7 @@ pub async fn run(run: &Run) -> Check<String> {
     .await
 }
 
-async fn until_ready(http: &Http, nodes: &[Node]) -> Check {
+async fn until_ready(http: &HttpPool, nodes: &[Node]) -> Check {
     for node in nodes {
         http.until_ready(node.address()).await?;
     }

@@ -2,10 +2,10 @@
 //! bounded, it answers every request with 2xx, 429 or 503, and it serves as before within seconds
 //! after the overload.
 
-use crate::Run;
+use crate::TestRun;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
-use axon_testkit::harness::http::{Call, Http};
+use axon_testkit::harness::http::{Call, HttpPool};
 use axon_testkit::harness::load::Latencies;
 use axon_testkit::harness::proc::memory_mib;
 use axon_testkit::harness::{Check, v1};
@@ -39,7 +39,7 @@ struct Answers {
     missing: AtomicU64,
 }
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     run.on(Setup::default(), async |cluster| overload(cluster, run.time()).await).await
 }
 
@@ -91,7 +91,7 @@ async fn put_all(cluster: &mut Cluster, clients: usize, time: Duration) -> Check
     for client in 0..clients {
         let node = cluster.addresses()[client % NODES];
         let source = [127, 0, 0, 1 + (client % ADDRESSES) as u8];
-        let http = Http::bound_to(Some(source.into()));
+        let http = HttpPool::bound_to(Some(source.into()));
         tasks.spawn(put_until(client, http, node, Arc::clone(&stop), Arc::clone(&answers)));
     }
     let (begun, mut memory) = (Instant::now(), 0.0_f64);
@@ -112,7 +112,7 @@ async fn put_all(cluster: &mut Cluster, clients: usize, time: Duration) -> Check
 
 async fn put_until(
     client: usize,
-    http: Http,
+    http: HttpPool,
     node: SocketAddr,
     stop: Arc<AtomicBool>,
     answers: Arc<Answers>,

@@ -1,11 +1,11 @@
 //! A listing of many keys, page by page while others write, shows exactly the keys and values of one revision
 //! and takes little memory. Read as one stream of lines it is fast.
 
-use crate::Run;
+use crate::TestRun;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, Setup};
-use axon_testkit::harness::http::{Call, Http};
-use axon_testkit::harness::load::Load;
+use axon_testkit::harness::http::{Call, HttpPool};
+use axon_testkit::harness::load::SteadyLoad;
 use axon_testkit::harness::proc::memory_mib;
 use axon_testkit::harness::{Check, v1};
 use bytes::Bytes;
@@ -36,7 +36,7 @@ const LINES_WAIT_MAX: Duration = Duration::from_mins(2);
 /// A hash of a value.
 type Fingerprint = u64;
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     let keys = run.count(KEYS) as u32;
     run.on(Setup::default(), async |cluster| {
         let nodes = cluster.addresses();
@@ -103,7 +103,7 @@ fn fingerprint(value: &str) -> Fingerprint {
 }
 
 /// An acknowledged write.
-struct Write {
+struct AckedWrite {
     revision: u64,
     key: String,
     /// The new value; none if the key was deleted.
@@ -112,14 +112,14 @@ struct Write {
 
 /// Writes at a steady rate: new values, new keys, deletes.
 fn writes(
-    http: &Http,
+    http: &HttpPool,
     nodes: &[SocketAddr],
     keys: u32,
     seed: u64,
-    written: Arc<Mutex<Vec<Write>>>,
-) -> Load {
+    written: Arc<Mutex<Vec<AckedWrite>>>,
+) -> SteadyLoad {
     let (http, nodes) = (http.clone(), nodes.to_vec());
-    Load::start(WRITES, move |number, _| {
+    SteadyLoad::start(WRITES, move |number, _| {
         let mut rng = StdRng::seed_from_u64(seed.wrapping_add(number));
         let mut key = key(rng.random_range(0..keys));
         let kind = rng.random_range(0..10);
@@ -140,7 +140,7 @@ fn writes(
                 let revision = v1::revision(&answer)?;
                 let value = value.as_deref().map(fingerprint);
                 let mut written = written.lock().map_err(|_| "a writer panicked")?;
-                written.push(Write { revision, key, value });
+                written.push(AckedWrite { revision, key, value });
             }
             Ok(())
         }
@@ -148,12 +148,12 @@ fn writes(
 }
 
 /// The content of a listing.
-struct Listed {
+struct ListedKeys {
     revision: u64,
     pairs: Vec<(Box<str>, Fingerprint)>,
 }
 
-impl Listed {
+impl ListedKeys {
     fn add(&mut self, item: &Value) -> Check {
         let pair = item["key"].as_str().zip(item["value"].as_str());
         let (key, value) = pair.ok_or_else(|| format!("an invalid item: {item}"))?;
@@ -169,8 +169,8 @@ impl Listed {
 }
 
 /// Reads all keys page by page.
-async fn pages(http: &Http, node: SocketAddr) -> Check<Listed> {
-    let mut listed = Listed { revision: 0, pairs: Vec::new() };
+async fn pages(http: &HttpPool, node: SocketAddr) -> Check<ListedKeys> {
+    let mut listed = ListedKeys { revision: 0, pairs: Vec::new() };
     let mut query = format!("limit={PAGE}");
     loop {
         let page = http.get_json(node, &format!("/v1/kv?{query}")).await?;
@@ -189,7 +189,7 @@ async fn pages(http: &Http, node: SocketAddr) -> Check<Listed> {
 
 /// Checks that a listing shows exactly the result of the initial load and the writes up to its revision.
 /// Returns the number of keys written later.
-fn check(listed: &Listed, keys: u32, written: &[Write]) -> Check<usize> {
+fn check(listed: &ListedKeys, keys: u32, written: &[AckedWrite]) -> Check<usize> {
     let mut expected: BTreeMap<String, (u64, Option<Fingerprint>)> = (0..keys)
         .map(|number| {
             let key = key(number);
@@ -198,7 +198,7 @@ fn check(listed: &Listed, keys: u32, written: &[Write]) -> Check<usize> {
         })
         .collect();
     let mut later = std::collections::BTreeSet::new();
-    for Write { revision, key, value } in written {
+    for AckedWrite { revision, key, value } in written {
         if *revision > listed.revision {
             later.insert(key);
             continue;
@@ -229,7 +229,7 @@ async fn lines(
     node: usize,
     pid: u32,
     keys: u32,
-    written: &[Write],
+    written: &[AckedWrite],
 ) -> Check<String> {
     let revision = written.iter().map(|write| write.revision).max().unwrap_or_default();
     let before = memory_mib(pid)?;
@@ -252,7 +252,7 @@ async fn lines(
     Ok(format!("{best:.0} lines/s, {growth:+.0} MiB"))
 }
 
-async fn read_lines(http: &Http, node: SocketAddr) -> Check<Vec<Bytes>> {
+async fn read_lines(http: &HttpPool, node: SocketAddr) -> Check<Vec<Bytes>> {
     let call = Call::new(Method::GET, "/v1/kv").header("accept", "application/x-ndjson");
     let response = http.open(node, call).await?;
     ensure!(response.status() == 200, "the lines: {}", response.status());
@@ -264,8 +264,8 @@ async fn read_lines(http: &Http, node: SocketAddr) -> Check<Vec<Bytes>> {
     Ok(text)
 }
 
-fn parse(text: &[Bytes], revision: u64) -> Check<Listed> {
-    let mut listed = Listed { revision, pairs: Vec::new() };
+fn parse(text: &[Bytes], revision: u64) -> Check<ListedKeys> {
+    let mut listed = ListedKeys { revision, pairs: Vec::new() };
     let whole = text.concat();
     ensure!(whole.ends_with(b"\n"), "the last line is incomplete");
     for line in whole.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
@@ -280,18 +280,18 @@ fn parse(text: &[Bytes], revision: u64) -> Check<Listed> {
 mod tests {
     use super::*;
 
-    fn write(revision: u64, number: u32, text: Option<&str>) -> Write {
+    fn write(revision: u64, number: u32, text: Option<&str>) -> AckedWrite {
         let key = key(number);
-        Write { revision, value: text.map(|text| fingerprint(&value(&key, text))), key }
+        AckedWrite { revision, value: text.map(|text| fingerprint(&value(&key, text))), key }
     }
 
-    fn listed(revision: u64, pairs: &[(u32, &str)]) -> Listed {
+    fn listed(revision: u64, pairs: &[(u32, &str)]) -> ListedKeys {
         let pair = |(number, text): &(u32, &str)| {
             let key = key(*number);
             let value = fingerprint(&value(&key, text));
             (key.into_boxed_str(), value)
         };
-        Listed { revision, pairs: pairs.iter().map(pair).collect() }
+        ListedKeys { revision, pairs: pairs.iter().map(pair).collect() }
     }
 
     #[test]

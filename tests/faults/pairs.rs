@@ -1,11 +1,11 @@
 //! Values written through one node are read through another, byte for byte, over both HTTP interfaces. Keys
 //! and values consist of everything a layer might interpret: spaces, slashes, percent signs, quotes, emoji.
 
-use crate::Run;
+use crate::TestRun;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::Setup;
-use axon_testkit::harness::http::{Call, Http, encoded};
-use axon_testkit::harness::ledger::Ledger;
+use axon_testkit::harness::http::{Call, HttpPool, encoded};
+use axon_testkit::harness::ledger::PutLedger;
 use axon_testkit::harness::{Check, v1};
 use futures_util::stream::{self, TryStreamExt};
 use hyper::Method;
@@ -43,7 +43,7 @@ const PIECES: [&str; 20] = [
     "\u{7f}",
 ];
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     let pairs = generate(&mut StdRng::seed_from_u64(run.seed), run.count(PAIRS));
     run.on(Setup::default(), async |cluster| {
         let (http, nodes) = (&cluster.http, cluster.addresses());
@@ -66,7 +66,7 @@ pub async fn run(run: &Run) -> Check<String> {
             let found = get(http, *node, key, true).await?;
             ensure!(found.is_none(), "a deleted key was read as {found:?}");
         }
-        let mut ledger = Ledger::default();
+        let mut ledger = PutLedger::default();
         let count = pairs.len();
         for (key, value) in pairs {
             ledger.acknowledge(key, value);
@@ -79,7 +79,7 @@ pub async fn run(run: &Run) -> Check<String> {
 }
 
 /// Puts as JSON to `/kv`, or as bytes to `/v1/kv`.
-async fn put(http: &Http, node: SocketAddr, key: &str, value: &str, json: bool) -> Check {
+async fn put(http: &HttpPool, node: SocketAddr, key: &str, value: &str, json: bool) -> Check {
     let call = if json {
         let call = Call::new(Method::PUT, format!("/kv/{}", encoded(key)));
         call.header("content-type", "application/json").body(json!({"value": value}).to_string())
@@ -90,7 +90,7 @@ async fn put(http: &Http, node: SocketAddr, key: &str, value: &str, json: bool) 
 }
 
 /// Reads from `/kv` or `/v1/kv`.
-async fn get(http: &Http, node: SocketAddr, key: &str, json: bool) -> Check<Option<String>> {
+async fn get(http: &HttpPool, node: SocketAddr, key: &str, json: bool) -> Check<Option<String>> {
     if !json {
         let found = http.read(node, key).await?;
         return Ok(found.map(|(_, value)| String::from_utf8_lossy(&value).into_owned()));

@@ -1,8 +1,8 @@
 //! A node behind nginx and haproxy, each with the least configuration; and curl, which negotiates HTTP/2.
 
-use crate::{Run, SKIPPED};
+use crate::{SKIPPED, TestRun};
 use axon_testkit::harness::cluster::write_secret;
-use axon_testkit::harness::http::{Call, Http};
+use axon_testkit::harness::http::{Call, HttpPool};
 use axon_testkit::harness::node::Node;
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::{Check, command, v1};
@@ -17,13 +17,13 @@ use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(10);
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     for (program, flag) in
         [("nginx", "-v"), ("haproxy", "-v"), ("curl", "-V"), ("etcdctl", "--help")]
     {
         command(program, &[flag]).map_err(|error| format!("{SKIPPED}{error}"))?;
     }
-    let (http, (root, mut nodes)) = (Http::default(), run.nodes(1)?);
+    let (http, (root, mut nodes)) = (HttpPool::default(), run.nodes(1)?);
     let (node, secret) = (&mut nodes[0], root.path().join("secret"));
     write_secret(&secret)?;
     node.args = vec!["--secret-file".into(), secret.into()];
@@ -50,7 +50,7 @@ fn start(root: &Path, program: &str, arguments: &[&str], settings: &str) -> Chec
     Process::spawn(program, command.args(arguments).arg(&file), &file.with_extension("log"))
 }
 
-async fn watch_through_nginx(http: &Http, node: &Node, root: &Path) -> Check {
+async fn watch_through_nginx(http: &HttpPool, node: &Node, root: &Path) -> Check {
     let (front, back) = (SocketAddr::new(node.host, node.port + 2), node.address());
     let settings = format!(
         "daemon off; master_process off; pid {}/nginx.pid; events {{}}

@@ -1,12 +1,14 @@
 //! The Rust client, through proxies that lose responses, while leaders are killed.
 
-use crate::{Run, consistency};
+use crate::{TestRun, consistency};
 use axon_core::{Bytes, Error, ErrorOutcome, Expect, KeyRange, Revision, Store};
 use axon_testkit::ensure;
 use axon_testkit::harness::Check;
 use axon_testkit::harness::cluster::{Cluster, Setup};
 use axon_testkit::harness::lossy::LossyProxy;
-use axon_testkit::history::{Action, Answer, Condition, History, Outcome, Start};
+use axon_testkit::history::{
+    ClientAction, ClientOutcome, ClientResponse, History, KeyCondition, RecordedStart,
+};
 use futures_util::StreamExt;
 use futures_util::future::{join_all, try_join_all};
 use std::cell::RefCell;
@@ -20,7 +22,7 @@ const KILL_INTERVAL: Duration = Duration::from_secs(2);
 /// So short that some calls end with an unknown outcome.
 const HASTY: Duration = Duration::from_millis(150);
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     run.on(Setup::default(), async |cluster| {
         let proxies = try_join_all(cluster.addresses().into_iter().map(LossyProxy::start)).await;
         let proxies = proxies.map_err(|error| error.to_string())?;
@@ -82,25 +84,26 @@ async fn operate(
         let key = Bytes::from(format!("key{}", rand::random_range(0..KEYS)));
         let value = Bytes::from(format!("{task}-{number}"));
         let record = |action| history.borrow_mut().begin(task, now(), action);
-        let (operation, result): (_, Result<Answer, Error>) = match rand::random_range(0..8) {
+        let (operation, result): (_, Result<ClientResponse, Error>) = match rand::random_range(0..8)
+        {
             0 | 1 => (
-                record(Action::Put { key: key.clone(), value: value.clone() }),
+                record(ClientAction::Put { key: key.clone(), value: value.clone() }),
                 store.put(key, value).await.map(Into::into),
             ),
             2 => (
-                record(Action::Delete { key: key.clone() }),
+                record(ClientAction::Delete { key: key.clone() }),
                 store.delete(key).await.map(Into::into),
             ),
             3 | 4 => (
-                record(Action::PutIf {
-                    when: Condition::mod_revision(key.clone(), seen),
+                record(ClientAction::PutIf {
+                    when: KeyCondition::mod_revision(key.clone(), seen),
                     value: value.clone(),
                 }),
                 store.put_if(key, Expect::ModRevision(seen), value).await.map(Into::into),
             ),
             _ => {
                 let (operation, found) =
-                    (record(Action::Get { key: key.clone() }), store.get(key).await);
+                    (record(ClientAction::Get { key: key.clone() }), store.get(key).await);
                 seen = found.iter().flatten().next().map_or(seen, |it| it.mod_revision);
                 (operation, found.map(Into::into))
             }
@@ -108,7 +111,7 @@ async fn operate(
         history.borrow_mut().end(
             operation,
             now(),
-            result.map_or_else(|error| (&error).into(), Outcome::Ok),
+            result.map_or_else(|error| (&error).into(), ClientOutcome::Ok),
         );
     }
 }
@@ -116,7 +119,7 @@ async fn operate(
 /// Records the events of a watch until it fails.
 async fn watch(store: &Store, history: &RefCell<History>, begun: Instant) -> Error {
     let first = Revision::INITIAL.next();
-    let id = history.borrow_mut().watch(KeyRange::all(), Start::From(first));
+    let id = history.borrow_mut().watch(KeyRange::all(), RecordedStart::From(first));
     let mut watcher = match store.prefix("").watch().from(first).start().await {
         Ok(watcher) => watcher,
         Err(error) => return error,

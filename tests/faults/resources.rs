@@ -1,6 +1,6 @@
 //! What a node costs: memory when idle, syncs and CPU time of a put.
 
-use crate::Run;
+use crate::TestRun;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, Setup};
 use axon_testkit::harness::node::Node;
@@ -18,7 +18,7 @@ const PUTS_PER_SYNC_MIN: f64 = 5.0;
 const IDLE: Duration = Duration::from_secs(20);
 const IDLE_MIB_MAX: f64 = 45.0;
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     run.on(Setup::default(), async |cluster| {
         tokio::time::sleep(IDLE).await;
         let mut idle: f64 = 0.0;

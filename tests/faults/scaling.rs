@@ -4,8 +4,8 @@
 //! one name to all of them. As behind a load balancer, a process gets calls from when it is ready
 //! until just before it is stopped. None of these calls may fail.
 
-use crate::{Run, SKIPPED};
-use axon_testkit::harness::http::{Call, Http};
+use crate::{SKIPPED, TestRun};
+use axon_testkit::harness::http::{Call, HttpPool};
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::{Check, WAIT_MAX, binary, command};
 use axon_testkit::{ensure, try_until};
@@ -31,12 +31,12 @@ const PROCESSES_MAX: usize = 12;
 const CALL_INTERVAL: Duration = Duration::from_millis(100);
 /// How soon after a signal to its holder the job must run elsewhere.
 const HANDOVER_MAX: Duration = Duration::from_secs(1);
-/// The time to live of the job's lock, for which a killed process keeps its place in the queue.
+/// The time to live of the job's lock, for which a killed process keeps its lock key in the queue.
 const LOCK_TTL: Duration = Duration::from_secs(10);
 
 /// Scales, deploys, restarts and kills the processes at random.
-pub async fn run(run: &Run) -> Check<String> {
-    let mut service = Service::create(run).await?;
+pub async fn run(run: &TestRun) -> Check<String> {
+    let mut service = ScaledService::create(run).await?;
     let mut rng = StdRng::seed_from_u64(run.seed);
     let begun = Instant::now();
     let mut rounds = 0;
@@ -67,8 +67,8 @@ pub async fn run(run: &Run) -> Check<String> {
 }
 
 /// Destroys the three voters of five processes, a minute apart.
-pub async fn lose_voters(run: &Run) -> Check<String> {
-    let mut service = Service::create(run).await?;
+pub async fn lose_voters(run: &TestRun) -> Check<String> {
+    let mut service = ScaledService::create(run).await?;
     service.add(2).await?;
 
     // The first three processes were ready before the others started, so they are the voters.
@@ -99,12 +99,12 @@ const STEPS: [Step; 8] = [
     Step::Kill,
 ];
 
-struct Service {
+struct ScaledService {
     /// The running processes. Declared first, so that they end before their files are removed.
     pods: Vec<Pod>,
     root: TempDir,
     program: PathBuf,
-    http: Http,
+    http: HttpPool,
     /// The second byte of all addresses, which keeps concurrent tests apart.
     network: u8,
     next_number: u16,
@@ -122,15 +122,15 @@ struct Pod {
     client: JoinHandle<Check<u64>>,
 }
 
-impl Service {
+impl ScaledService {
     /// Creates the cluster, and starts its voters.
-    async fn create(run: &Run) -> Check<Self> {
+    async fn create(run: &TestRun) -> Check<Self> {
         command("unshare", &["--mount", "true"]).map_err(|error| format!("{SKIPPED}{error}"))?;
         let mut service = Self {
             pods: Vec::new(),
             root: tempfile::tempdir_in(run.directory()).map_err(|error| error.to_string())?,
             program: binary(None, "examples/scaled_service")?,
-            http: Http::default(),
+            http: HttpPool::default(),
             network: rand::rng().random_range(100..200),
             next_number: 0,
             adds: 0,
@@ -165,7 +165,7 @@ impl Service {
                     self.stop(1, Signal::TERM).await?;
                 }
             }
-            // In both cases, a process may leave its place in the lock's queue behind.
+            // In both cases, a process may leave its lock key behind.
             Step::RestartAll => {
                 self.restart(count, Signal::TERM).await?;
                 tokio::time::sleep(LOCK_TTL + 2 * HANDOVER_MAX).await;
@@ -291,7 +291,7 @@ impl Service {
 /// Adds through the process at `address` until the sender of `stopped` is dropped. Returns the
 /// number of adds.
 async fn call_until(address: SocketAddr, mut stopped: oneshot::Receiver<()>) -> Check<u64> {
-    let http = Http::default();
+    let http = HttpPool::default();
     let mut adds = 0;
     while tokio::time::timeout(CALL_INTERVAL, &mut stopped).await.is_err() {
         add(&http, address).await?;
@@ -301,7 +301,7 @@ async fn call_until(address: SocketAddr, mut stopped: oneshot::Receiver<()>) -> 
 }
 
 /// Adds once, without a retry, and returns the sum.
-async fn add(http: &Http, address: SocketAddr) -> Check<u64> {
+async fn add(http: &HttpPool, address: SocketAddr) -> Check<u64> {
     let sent = http.send(address, Call::new(Method::POST, "/visits")).await;
     let answer = sent.map_err(|failure| format!("{address}: {}", failure.reason))?;
     answer.text().parse().map_err(|_| format!("an add failed at {address}: {}", answer.brief()))

@@ -1,10 +1,10 @@
 //! A steady load with checkpoints, compaction, and a follower that is repeatedly away for so long that
 //! it needs a snapshot. Memory, open files, log and state stay bounded, and the history is compacted.
 
-use crate::Run;
+use crate::TestRun;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
-use axon_testkit::harness::load::{Latencies, Load};
+use axon_testkit::harness::load::{Latencies, SteadyLoad};
 use axon_testkit::harness::proc::{disk_mib, memory_mib, open_files_without_clients, state_mib};
 use axon_testkit::harness::{Check, v1};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,14 +29,14 @@ const LOG_MIB_MAX: f64 = 512.0;
 
 /// The resources of a node at a moment.
 #[derive(Debug, Clone, Copy, Default)]
-struct Sample {
+struct ResourceSample {
     memory_mib: f64,
     open_files: usize,
     log_mib: f64,
     state_mib: f64,
 }
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     let (log, history) = (LOG_RETENTION_BYTES.to_string(), HISTORY_BYTES.to_string());
     let setup = Setup::with_args(&["--log-retention-bytes", &log, "--history-bytes", &history]);
     run.on(setup, async |cluster| steady(cluster, run.time()).await).await
@@ -46,7 +46,7 @@ async fn steady(cluster: &mut Cluster, time: Duration) -> Check<String> {
     let latencies = Arc::<Mutex<Latencies>>::default();
     let load = load(cluster, Arc::clone(&latencies));
     let begun = Instant::now();
-    let mut samples: Vec<Sample> = Vec::new();
+    let mut samples: Vec<ResourceSample> = Vec::new();
     let mut away = None;
     let (mut absences, mut changed) = (0, begun);
     while begun.elapsed() < time && !load.has_failed() {
@@ -85,9 +85,9 @@ async fn steady(cluster: &mut Cluster, time: Duration) -> Check<String> {
 }
 
 /// Puts at a steady rate through the first node, which is never away.
-fn load(cluster: &Cluster, latencies: Arc<Mutex<Latencies>>) -> Load {
+fn load(cluster: &Cluster, latencies: Arc<Mutex<Latencies>>) -> SteadyLoad {
     let (http, node) = (cluster.http.clone(), cluster.addresses()[0]);
-    Load::start(PUTS_PER_SECOND, move |number, due| {
+    SteadyLoad::start(PUTS_PER_SECOND, move |number, due| {
         let (http, latencies) = (http.clone(), Arc::clone(&latencies));
         async move {
             let put = v1::put(&format!("steady/{}", number % KEYS), vec![b's'; VALUE_BYTES]);
@@ -99,11 +99,11 @@ fn load(cluster: &Cluster, latencies: Arc<Mutex<Latencies>>) -> Load {
 }
 
 /// Returns the resources of the first node.
-fn sample(cluster: &mut Cluster) -> Check<Sample> {
+fn sample(cluster: &mut Cluster) -> Check<ResourceSample> {
     let node = &mut cluster.nodes[0];
     let pid = node.pid().ok_or("node1 has exited")?;
 
-    Ok(Sample {
+    Ok(ResourceSample {
         memory_mib: memory_mib(pid)?,
         open_files: open_files_without_clients(pid, node.port)?,
         log_mib: disk_mib(&node.directory.join("log")),
@@ -112,11 +112,12 @@ fn sample(cluster: &mut Cluster) -> Check<Sample> {
 }
 
 /// Compares the third quarter of the run with the last: caches and files fill up in the first half.
-fn check_growth(samples: &[Sample]) -> Check<String> {
+fn check_growth(samples: &[ResourceSample]) -> Check<String> {
     let quarter = samples.len() / 4;
     ensure!(quarter > 0, "the run is too short: --seconds");
-    let largest =
-        |samples: &[Sample], of: fn(&Sample) -> f64| samples.iter().map(of).fold(0.0_f64, f64::max);
+    let largest = |samples: &[ResourceSample], of: fn(&ResourceSample) -> f64| {
+        samples.iter().map(of).fold(0.0_f64, f64::max)
+    };
     let (third, last) = samples[2 * quarter..].split_at(quarter);
     let memory = [third, last].map(|part| largest(part, |sample| sample.memory_mib));
     let state = [third, last].map(|part| largest(part, |sample| sample.state_mib));

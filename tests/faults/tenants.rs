@@ -1,6 +1,6 @@
 //! Two users share a cluster, and one of them does its worst.
 
-use crate::Run;
+use crate::TestRun;
 use crate::cli::axon;
 use crate::limits::{add_users, noise, text};
 use axon_core::{Error, Op, Store};
@@ -67,7 +67,7 @@ impl Abuse {
     }
 }
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     let home = tempfile::tempdir_in(run.directory()).map_err(text)?;
     write_secret(&home.path().join("secret"))?;
     let secret = format!("--secret-file={}/secret", home.path().display());

@@ -1,10 +1,10 @@
 //! Two clients on different nodes increment two counters in transactions. No increment is lost, and no
 //! snapshot shows the counters different.
 
-use crate::Run;
+use crate::TestRun;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::Setup;
-use axon_testkit::harness::http::Http;
+use axon_testkit::harness::http::HttpPool;
 use axon_testkit::harness::{Check, v1};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ const INCREMENTS: u64 = 1_000;
 const TRIES_MAX: u64 = 20 * INCREMENTS;
 const COUNTERS: [&str; 2] = ["txn/left", "txn/right"];
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     run.on(Setup::default(), async |cluster| {
         let (http, nodes) = (&cluster.http, cluster.addresses());
         let tries = tokio::select! {
@@ -31,7 +31,7 @@ pub async fn run(run: &Run) -> Check<String> {
 }
 
 /// Increments both counters [`INCREMENTS`] times. Returns the transactions that it took.
-async fn increment(http: &Http, node: SocketAddr) -> Check<u64> {
+async fn increment(http: &HttpPool, node: SocketAddr) -> Check<u64> {
     let (mut known, mut done) = (None, 0);
     for tries in 1..=TRIES_MAX {
         let answer = http.write(node, &v1::txn(&transaction(known))).await?.try_json()?;
@@ -69,7 +69,7 @@ fn transaction(known: Option<(u64, Option<u64>)>) -> Value {
 }
 
 /// Reads the counters through one node after the other, until they differ or go back.
-async fn watch(http: &Http, nodes: &[SocketAddr]) -> String {
+async fn watch(http: &HttpPool, nodes: &[SocketAddr]) -> String {
     let mut before = 0;
     for node in nodes.iter().cycle() {
         match read(http, *node).await {
@@ -82,7 +82,7 @@ async fn watch(http: &Http, nodes: &[SocketAddr]) -> String {
 }
 
 /// Returns both counters of one revision; 0 if absent.
-async fn read(http: &Http, node: SocketAddr) -> Check<(u64, u64)> {
+async fn read(http: &HttpPool, node: SocketAddr) -> Check<(u64, u64)> {
     let page = http.get_json(node, "/v1/kv?prefix=txn/").await?;
     let value = |key: &str| {
         let item = page["items"].as_array()?.iter().find(|item| item["key"] == key)?;

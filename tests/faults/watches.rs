@@ -1,10 +1,10 @@
 //! A watcher that reconnects with `Last-Event-ID` receives every change once and in order, while the leader
 //! and the watcher's own node are killed and restarted.
 
-use crate::Run;
+use crate::TestRun;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, Setup};
-use axon_testkit::harness::http::{Call, Event, Events, Http, OpenError};
+use axon_testkit::harness::http::{Call, HttpPool, OpenError, SseEvent, SseStream};
 use axon_testkit::harness::{Check, WAIT_MAX, v1};
 use axon_testkit::try_until;
 use rand::rngs::StdRng;
@@ -31,14 +31,14 @@ const TXN_KEYS_MAX: usize = 5;
 /// The keys changed by a revision, with their values; none if deleted.
 type Changes = BTreeMap<String, Option<String>>;
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     run.on(Setup::default(), async |cluster| {
         let nodes = cluster.addresses();
         let follower = (cluster.until_leader().await? + 1) % nodes.len();
         let node = Arc::new(AtomicUsize::new(follower));
         let (end, ends) = watch::channel(None);
         let watcher =
-            Watcher { http: cluster.http.clone(), nodes: nodes.clone(), node: Arc::clone(&node) };
+            PrefixWatcher { http: cluster.http.clone(), nodes: nodes.clone(), node: Arc::clone(&node) };
         let watching = tokio::spawn(watcher.run(ends));
         let writers = Writers::start(&cluster.http, &nodes, run.seed);
         let faults = disturb(cluster, &writers, &node).await;
@@ -86,14 +86,14 @@ fn compare(written: &BTreeMap<u64, Changes>, received: &BTreeMap<u64, Changes>) 
 }
 
 /// Watches a prefix, and reconnects to the next node whenever its stream ends.
-struct Watcher {
-    http: Http,
+struct PrefixWatcher {
+    http: HttpPool,
     nodes: Vec<SocketAddr>,
     /// The node it is connected to, modulo their number.
     node: Arc<AtomicUsize>,
 }
 
-impl Watcher {
+impl PrefixWatcher {
     /// Returns the changes up to the revision in `end`, and the number of connections.
     async fn run(
         self,
@@ -103,7 +103,7 @@ impl Watcher {
         let (mut latest, mut reason) = (Instant::now(), String::new());
         while latest.elapsed() < WAIT_MAX {
             let node = self.nodes[self.node.load(Ordering::Relaxed) % self.nodes.len()];
-            match Events::open(&self.http, node, "/v1/watch?prefix=w/&from=1", last).await {
+            match SseStream::open(&self.http, node, "/v1/watch?prefix=w/&from=1", last).await {
                 Ok(mut events) => {
                     opened += 1;
                     while let Ok(Some(event)) = events.try_event().await {
@@ -133,8 +133,8 @@ impl Watcher {
 }
 
 /// Adds an event to what was received. Revisions must increase; a progress event may repeat the last one.
-fn take(event: Event, last: &mut Option<u64>, received: &mut BTreeMap<u64, Changes>) -> Check {
-    let Event { name, id, data } = event;
+fn take(event: SseEvent, last: &mut Option<u64>, received: &mut BTreeMap<u64, Changes>) -> Check {
+    let SseEvent { name, id, data } = event;
     match name.as_str() {
         "change" => {
             let revision = id.ok_or("a change without an id")?;
@@ -180,7 +180,7 @@ struct Writers {
 }
 
 impl Writers {
-    fn start(http: &Http, nodes: &[SocketAddr], seed: u64) -> Self {
+    fn start(http: &HttpPool, nodes: &[SocketAddr], seed: u64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let changes = Arc::new(AtomicU64::new(0));
         let mut tasks = JoinSet::new();
@@ -269,8 +269,8 @@ fn random_write(rng: &mut StdRng, name: &str) -> (Call, Vec<(String, Option<Stri
 fn applied(answer: &Value, requested: Vec<(String, Option<String>)>) -> Check<Changes> {
     let single = requested.len() == 1;
     let mut applied = Changes::new();
-    for (place, (key, value)) in requested.into_iter().enumerate() {
-        let deleted = if single { answer } else { &answer["results"][place]["delete"] };
+    for (index, (key, value)) in requested.into_iter().enumerate() {
+        let deleted = if single { answer } else { &answer["results"][index]["delete"] };
         let deleted = deleted["deleted"].as_u64();
         ensure!(value.is_some() || deleted.is_some(), "a delete was answered with {answer}");
         if value.is_some() || deleted == Some(1) {

@@ -19,7 +19,7 @@ const LAYERS: [(&str, &str); 5] = [
     ),
     (
         "axon-dashboard",
-        "wire files availability report events health plan metrics incidents history webhook ring readers monitor ui",
+        "wire files availability report events health plan metrics incidents history webhook ring subscribers monitor ui",
     ),
     ("axon-server", "wire net auth service api etcd_snapshot embed cli"),
     ("axon-cli", "failure values interrupt terminal context connection commands help"),
@@ -72,13 +72,13 @@ fn read(path: &str) -> String {
 }
 
 /// A Rust file.
-struct Source {
+struct SourceFile {
     path: String,
     text: String,
 }
 
 /// Returns all Rust files under `directory`.
-fn sources(directory: &Path) -> Vec<Source> {
+fn sources(directory: &Path) -> Vec<SourceFile> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
@@ -88,18 +88,18 @@ fn sources(directory: &Path) -> Vec<Source> {
             found.extend(sources(&path));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).unwrap();
-            found.push(Source { path: path.to_str().unwrap().to_owned(), text });
+            found.push(SourceFile { path: path.to_str().unwrap().to_owned(), text });
         }
     }
     found
 }
 
 /// Returns the files of `package` without tests and comments. Their paths are relative to `src`.
-fn production_code(package: &str) -> Vec<Source> {
+fn production_code(package: &str) -> Vec<SourceFile> {
     let directory = root().join(package).join("src");
     let mut files = Vec::new();
 
-    for Source { path, text } in sources(&directory) {
+    for SourceFile { path, text } in sources(&directory) {
         let path = Path::new(&path).strip_prefix(&directory).unwrap().to_str().unwrap();
         if path.contains("tests") {
             continue;
@@ -108,7 +108,7 @@ fn production_code(package: &str) -> Vec<Source> {
         let before_tests = text.split("\nmod tests {").next().unwrap();
         let lines: Vec<&str> =
             before_tests.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
-        files.push(Source { path: path.to_owned(), text: lines.join("\n") });
+        files.push(SourceFile { path: path.to_owned(), text: lines.join("\n") });
     }
     files
 }
@@ -245,7 +245,7 @@ fn modules_have_no_import_cycles() {
 
 #[test]
 fn public_calls_document_their_errors_and_cancel_safety() {
-    for Source { path, text } in sources(&root().join("axon-core/src")) {
+    for SourceFile { path, text } in sources(&root().join("axon-core/src")) {
         if !PUBLIC.iter().any(|public| path.contains(&format!("/src/{public}"))) {
             continue;
         }
@@ -269,7 +269,7 @@ fn public_calls_document_their_errors_and_cancel_safety() {
 
 #[test]
 fn the_two_apis_do_not_know_each_other() {
-    for Source { path, text: code } in production_code("axon-server") {
+    for SourceFile { path, text: code } in production_code("axon-server") {
         for (own, other) in [("api/rest/", "etcd::"), ("api/etcd/", "rest::")] {
             assert!(!path.starts_with(own) || !code.contains(other), "{path} uses {other}");
         }
@@ -278,7 +278,7 @@ fn the_two_apis_do_not_know_each_other() {
 
 #[test]
 fn dependencies_are_used_only_where_they_belong() {
-    for Source { path, text } in production_code("axon-core") {
+    for SourceFile { path, text } in production_code("axon-core") {
         for (name, places) in ONLY_IN {
             // The name must begin a path: `ring::` also occurs in `String::`.
             let name = format!("{name}::");
@@ -293,7 +293,7 @@ fn dependencies_are_used_only_where_they_belong() {
 
 #[test]
 fn files_are_short() {
-    for Source { path, text } in sources(&root()) {
+    for SourceFile { path, text } in sources(&root()) {
         let code = text.lines().map(str::trim);
         let lines = code.filter(|line| !line.is_empty() && !line.starts_with("//")).count();
         assert!(lines <= FILE_LINES_MAX, "{path} has {lines} lines of code");
@@ -382,7 +382,7 @@ fn every_ignored_test_is_run_by_some_target() {
     const REASONS: [&str; 5] =
         ["slow", "needs mounts", "needs etcd", "needs root", "needs the source with planted"];
 
-    for Source { path, text } in sources(&root()) {
+    for SourceFile { path, text } in sources(&root()) {
         let lines: Vec<&str> = text.lines().map(str::trim).collect();
         for [line, next] in lines.array_windows() {
             let Some(rest) = line.strip_prefix("#[ignore") else { continue };

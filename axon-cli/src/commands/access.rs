@@ -1,7 +1,7 @@
 //! `user`, `role`, `token` and `whoami`.
 
 use crate::connection::Axon;
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::terminal::{self, Table, cell};
 use crate::values::{encoded, escaped, timestamp};
 use axon_core::wire::kv::time;
@@ -97,8 +97,8 @@ impl Collection {
     fn suggest(&self, failure: Failure) -> Failure {
         let kind = self.kind;
         match failure.exit {
-            Exit::Condition => failure.hint(format!("`axon {kind} set` changes it")),
-            Exit::Absent => failure.hint(format!("`axon {kind} ls` lists those that exist")),
+            FailureCode::Condition => failure.hint(format!("`axon {kind} set` changes it")),
+            FailureCode::Absent => failure.hint(format!("`axon {kind} ls` lists those that exist")),
             _ => failure,
         }
     }
@@ -121,7 +121,7 @@ enum Verb {
 ///
 /// With the first user, each request needs one. Give it a role with admin, then run `axon login`.
 #[derive(Subcommand)]
-pub enum User {
+pub enum UserCommand {
     /// List the users
     Ls,
     /// Create a user
@@ -154,7 +154,7 @@ pub struct UserSettings {
     no_password: bool,
 }
 
-impl User {
+impl UserCommand {
     pub async fn run(self, axon: &Axon) -> Result {
         match self {
             Self::Ls => {
@@ -202,7 +202,7 @@ impl UserSettings {
 
 /// Manage roles: named sets of permissions
 #[derive(Subcommand)]
-pub enum Role {
+pub enum RoleCommand {
     /// List the roles
     Ls,
     /// Create a role
@@ -239,7 +239,7 @@ pub struct Permissions {
     allow: Vec<String>,
 }
 
-impl Role {
+impl RoleCommand {
     pub async fn run(self, axon: &Axon) -> Result {
         match self {
             Self::Ls => Collection::ROLES.print(axon, ["NAME", "PERMISSIONS"], role_row).await,
@@ -287,17 +287,17 @@ impl Permissions {
 
 /// Manage the tokens with which programs sign in
 #[derive(Subcommand)]
-pub enum Token {
-    /// List tokens and sessions
+pub enum TokenCommand {
+    /// List named tokens and login tokens
     Ls {
         /// Those of another user; '*' for all
         #[arg(long)]
         user: Option<String>,
     },
     /// Create a token, and print it
-    Add(NewToken),
+    Add(NewTokenArgs),
     /// Replace a token, and print the new one. The old one stays valid for an hour
-    Set(NewToken),
+    Set(NewTokenArgs),
     /// Revoke a token
     Rm(TokenName),
 }
@@ -314,7 +314,7 @@ pub struct TokenName {
 
 #[derive(Args)]
 #[command(about = None, long_about = None)]
-pub struct NewToken {
+pub struct NewTokenArgs {
     #[command(flatten)]
     token: TokenName,
     /// After how many days it expires. Default: 90, or as many as the token that it replaces
@@ -322,7 +322,7 @@ pub struct NewToken {
     days: Option<u16>,
 }
 
-impl Token {
+impl TokenCommand {
     pub async fn run(self, axon: &Axon) -> Result {
         match self {
             Self::Ls { user } => {
@@ -337,12 +337,12 @@ impl Token {
 }
 
 fn token_row(token: &Value) -> [String; 4] {
-    let name = token["name"].as_str().unwrap_or("(session)");
+    let name = token["name"].as_str().unwrap_or("(login)");
     let when = |field: &str| cell(token[field].as_u64().map(time).map(timestamp));
     [text(&token["user"]), name.into(), when("expires"), when("used")]
 }
 
-impl NewToken {
+impl NewTokenArgs {
     async fn create(self, axon: &Axon, verb: Verb) -> Result {
         let TokenName { name, user } = self.token;
         let rotate = verb == Verb::Set;
@@ -371,7 +371,7 @@ impl TokenName {
         let Self { name, user } = self;
         let me: Value = axon.get("/v1/me").await?;
         let Some(user) = user.as_deref().or(me["user"].as_str()) else {
-            return Err(Exit::Usage.because("you are not signed in as a user: pass --user"));
+            return Err(FailureCode::Usage.because("you are not signed in as a user: pass --user"));
         };
 
         let target = format!("/v1/tokens/{}/{}", encoded(user), encoded(&name));

@@ -1,10 +1,10 @@
 //! `backup status` and `backup restore`.
 
-use super::bulk::{Writer, check_scope, may_have_expired, report_skipped};
-use super::cluster::ClusterView;
+use super::bulk::{BulkWriter, check_scope, may_have_expired, report_skipped};
+use super::cluster::ClusterReport;
 use super::history::Difference;
 use crate::connection::{Axon, Consent};
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::values::{Raw, counted, duration, escaped, timestamp};
 use crate::{interrupt, terminal};
 use axon_core::archive::{ArchiveError, ArchivedStore, RestorePoint, Selection};
@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 const SHOWN_KEYS: u64 = 20;
 
 /// Returns the status of the archive from the member that has seen most of it.
-pub fn most_recent(cluster: &ClusterView) -> Option<&status::ArchiveStatus> {
+pub fn most_recent(cluster: &ClusterReport) -> Option<&status::ArchiveStatus> {
     let archives = cluster.statuses().filter_map(|status| status.archive.as_ref());
     archives.max_by_key(|archive| {
         let newest = archive.windows.last().map(|window| window.to.time);
@@ -37,7 +37,7 @@ pub fn most_recent(cluster: &ClusterView) -> Option<&status::ArchiveStatus> {
 }
 
 /// Returns what is wrong with the archive.
-fn problems(cluster: &ClusterView) -> Vec<String> {
+fn problems(cluster: &ClusterReport) -> Vec<String> {
     let findings = cluster.health.findings.iter();
     let of_archive = findings.filter(|finding| finding.kind.starts_with("archive_"));
     of_archive.map(|finding| finding.text.clone()).collect()
@@ -60,34 +60,34 @@ pub fn summary(archive: &status::ArchiveStatus) -> Vec<String> {
 }
 
 fn no_archive() -> Failure {
-    Exit::Absent.because("no member has an archive").hint("start the nodes with --archive")
+    FailureCode::Absent.because("no member has an archive").hint("start the nodes with --archive")
 }
 
 /// Show what the archive can restore, its lag, and when a test restore last succeeded
 ///
 /// Exits with 1 if the archive has a problem, and with 3 if there is no archive.
 #[derive(Args)]
-pub struct ArchiveStatus {
+pub struct ArchiveStatusArgs {
     /// First wait, at most so long, until all earlier writes are archived
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     wait: Option<Duration>,
 }
 
-impl ArchiveStatus {
+impl ArchiveStatusArgs {
     pub async fn run(self, axon: &Axon) -> Result {
-        let mut cluster = ClusterView::fetch(axon).await?;
+        let mut cluster = ClusterReport::fetch(axon).await?;
         let begun = Instant::now();
 
         // Wait for the writes before this command, not for those that arrive meanwhile.
         let revision = cluster.statuses().map(|status| status.revision).max();
-        let is_behind = |cluster: &ClusterView| {
+        let is_behind = |cluster: &ClusterReport| {
             let Some(archive) = most_recent(cluster) else { return false };
             let archived = archive.windows.last().map(|window| window.to.revision);
             archived < revision
         };
         while self.wait.is_some_and(|wait| begun.elapsed() < wait) && is_behind(&cluster) {
             tokio::time::sleep(Duration::from_millis(250)).await;
-            cluster = ClusterView::fetch(axon).await?;
+            cluster = ClusterReport::fetch(axon).await?;
         }
 
         let archive = most_recent(&cluster).ok_or_else(no_archive)?;
@@ -103,14 +103,18 @@ impl ArchiveStatus {
         if self.wait.is_some() && is_behind(&cluster) {
             problems.push("the earlier writes were not archived in time".into());
         }
-        if problems.is_empty() { Ok(()) } else { Err(Exit::Failed.because(problems.join("\n"))) }
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(FailureCode::Failed.because(problems.join("\n")))
+        }
     }
 }
 
 /// Bring a prefix back as it was at an archived moment
 ///
 /// Shows the difference first. Keys that were created since are deleted. Keys that have or had a
-/// lease, or whose deadline has passed, stay as they are. It writes in steps, and exits with 4
+/// lease, or whose deadline has passed, stay as they are. It writes in batches, and exits with 4
 /// instead of overwriting a change that is made meanwhile; it may be repeated.
 ///
 /// This machine reads the archive itself, and needs space for the whole store below TMPDIR.
@@ -148,17 +152,17 @@ pub struct RestorePrefix {
 
 /// A key that differs from the archive.
 #[derive(Serialize, Deserialize)]
-struct Step {
+struct PlannedEdit {
     key: Bytes,
     /// The key's mod revision when the plan was made; 0 if it was absent.
     mod_revision: Revision,
 }
 
 /// What a restore changes.
-struct Plan {
-    /// A [`Step`] on each line. They cannot be computed again after the user has answered, because
-    /// the snapshot that they come from may be compacted by then.
-    steps: BufWriter<File>,
+struct RestorePlan {
+    /// A [`PlannedEdit`] on each line. They cannot be computed again after the user has answered,
+    /// because the snapshot that they come from may be compacted by then.
+    edits: BufWriter<File>,
     created: u64,
     changed: u64,
     deleted: u64,
@@ -166,10 +170,10 @@ struct Plan {
     skipped: u64,
 }
 
-impl Plan {
+impl RestorePlan {
     fn new() -> io::Result<Self> {
-        let steps = BufWriter::new(tempfile::tempfile()?);
-        Ok(Self { steps, created: 0, changed: 0, deleted: 0, skipped: 0 })
+        let edits = BufWriter::new(tempfile::tempfile()?);
+        Ok(Self { edits, created: 0, changed: 0, deleted: 0, skipped: 0 })
     }
 
     /// Returns the number of keys to write.
@@ -177,11 +181,11 @@ impl Plan {
         self.created + self.changed + self.deleted
     }
 
-    /// Adds the step that turns `difference.from` into `difference.to`, and returns its verb.
+    /// Adds the edit that turns `difference.from` into `difference.to`, and returns its verb.
     fn add(&mut self, key: &Bytes, difference: Difference<'_>) -> io::Result<&'static str> {
         let mod_revision = difference.from.map(|live| live.mod_revision).unwrap_or_default();
-        let step = Step { key: key.clone(), mod_revision };
-        self.steps.write_all(terminal::json_line(&step).as_bytes())?;
+        let edit = PlannedEdit { key: key.clone(), mod_revision };
+        self.edits.write_all(terminal::json_line(&edit).as_bytes())?;
 
         if difference.from.is_none() {
             self.created += 1;
@@ -227,7 +231,7 @@ impl RestorePrefix {
             return axon.done(&json!({ "keys": 0, "revision": null }), "nothing to restore");
         }
 
-        let Plan { created, changed, deleted, .. } = plan;
+        let RestorePlan { created, changed, deleted, .. } = plan;
         let action =
             format!("create {created}, change {changed} and delete {}", counted(deleted, "key"));
         if !self.consent.confirm(axon, action)? {
@@ -248,14 +252,14 @@ impl RestorePrefix {
                 .map_err(|failure| failure.hint("name the archive with --archive URL"))?,
         };
         let archive = open(&url, self.archive_key_file.as_deref(), self.archive_plaintext)
-            .map_err(|line| Exit::Usage.because(line))?;
+            .map_err(|line| FailureCode::Usage.because(line))?;
 
         let cluster_id = self.from_cluster.unwrap_or(axon.client.cluster_id());
         let selection = Selection { cluster_id: Some(cluster_id), at: self.at };
         let read = archive.read(selection, scratch, progress_bar()).await;
 
         read.map_err(|error| {
-            let failure = Exit::Failed.because(explain(&error));
+            let failure = FailureCode::Failed.because(explain(&error));
             if matches!(error, ArchiveError::OutsideWindow(_)) && self.from_cluster.is_none() {
                 return failure.hint(
                     "for a moment before a restore or a recovery, add --from-cluster OLD_ID",
@@ -266,7 +270,12 @@ impl RestorePrefix {
     }
 
     /// Compares the keys of `now` with the archived ones, and shows how they differ.
-    async fn plan(&self, axon: &Axon, now: &Snapshot, archive: &ArchivedStore) -> Result<Plan> {
+    async fn plan(
+        &self,
+        axon: &Axon,
+        now: &Snapshot,
+        archive: &ArchivedStore,
+    ) -> Result<RestorePlan> {
         let rename = |stored: KeyValue| KeyValue {
             key: [self.destination(), &stored.key[self.prefix.len()..]].concat().into(),
             ..stored
@@ -274,7 +283,7 @@ impl RestorePrefix {
         let mut archived =
             archive.range(&KeyRange::prefix(&self.prefix))?.map(|stored| stored.map(rename));
         let mut live = now.prefix(self.destination()).stream().await?;
-        let mut plan = Plan::new()?;
+        let mut plan = RestorePlan::new()?;
 
         // Both sides are in key order, so each round takes the smallest key from either or both.
         let mut next_live = live.try_next().await?;
@@ -295,7 +304,7 @@ impl RestorePrefix {
             self.plan_key(axon, &mut plan, &key, difference)?;
         }
 
-        plan.steps.flush()?;
+        plan.edits.flush()?;
         Ok(plan)
     }
 
@@ -303,7 +312,7 @@ impl RestorePrefix {
     fn plan_key(
         &self,
         axon: &Axon,
-        plan: &mut Plan,
+        plan: &mut RestorePlan,
         key: &Bytes,
         difference: Difference<'_>,
     ) -> Result {
@@ -329,13 +338,13 @@ impl RestorePrefix {
 
     /// Writes the archived value of each key of `plan`, provided that the key has not changed
     /// since.
-    async fn apply(&self, axon: &Axon, plan: &Plan, archive: &ArchivedStore) -> Result {
-        let mut writer = Writer::new(axon, "restored", terminal::progress(plan.keys())).await?;
-        let mut steps = plan.steps.get_ref();
-        steps.rewind()?;
+    async fn apply(&self, axon: &Axon, plan: &RestorePlan, archive: &ArchivedStore) -> Result {
+        let mut writer = BulkWriter::new(axon, "restored", terminal::progress(plan.keys())).await?;
+        let mut edits = plan.edits.get_ref();
+        edits.rewind()?;
 
-        for line in BufReader::new(steps).lines() {
-            let Step { key, mod_revision } =
+        for line in BufReader::new(edits).lines() {
+            let PlannedEdit { key, mod_revision } =
                 serde_json::from_str(&line?).map_err(io::Error::from)?;
 
             // The plan has the keys of the destination. One that the archive lacks is deleted.
@@ -352,7 +361,7 @@ impl RestorePrefix {
 
 /// Returns the URL of the cluster's archive, and warns of its problems.
 async fn archive_url(axon: &Axon) -> Result<String> {
-    let cluster = ClusterView::fetch(axon).await?;
+    let cluster = ClusterReport::fetch(axon).await?;
     for problem in problems(&cluster) {
         terminal::say(format_args!("warning: {}", escaped(problem)));
     }

@@ -1,8 +1,8 @@
 //! `backup`.
 
-use super::archive::{ArchiveStatus, RestorePrefix};
-use crate::connection::{Axon, Consistency, Options};
-use crate::failure::{Exit, Result};
+use super::archive::{ArchiveStatusArgs, RestorePrefix};
+use crate::connection::{Axon, ConsistencyArgs, GlobalArgs};
+use crate::failure::{FailureCode, Result};
 use crate::interrupt;
 use crate::terminal::{self, NewFile, cell};
 use crate::values::{escaped, size};
@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 ///
 /// `axon-server restore` creates a cluster from a backup or from the archive.
 #[derive(Subcommand)]
-pub enum Backup {
-    Status(ArchiveStatus),
+pub enum BackupCommand {
+    Status(ArchiveStatusArgs),
     Restore(RestorePrefix),
     /// Save the whole store at one revision, with its users and without its history
     Save {
@@ -29,7 +29,7 @@ pub enum Backup {
         #[arg(long, value_name = "FILE")]
         archive_key_file: Option<PathBuf>,
         #[command(flatten)]
-        consistency: Consistency,
+        consistency: ConsistencyArgs,
     },
     /// Verify a backup, and show what it contains
     ///
@@ -43,15 +43,15 @@ pub enum Backup {
     },
 }
 
-impl Backup {
-    pub async fn run(self, options: &Options) -> Result {
+impl BackupCommand {
+    pub async fn run(self, options: &GlobalArgs) -> Result {
         match self {
             Self::Status(status) => status.run(&options.connect().await?).await,
             Self::Restore(restore) => restore.run(&options.connect().await?).await,
             Self::Save { file, archive_key_file, consistency } => {
                 let key_file = archive_key_file.as_deref();
                 if key_file.is_some_and(|key_file| is_same_file(key_file, &file)) {
-                    return Err(Exit::Usage.because("the backup would replace its own key"));
+                    return Err(FailureCode::Usage.because("the backup would replace its own key"));
                 }
                 save(&options.connect_to_read(&consistency).await?, &file, read_key(key_file)?)
                     .await
@@ -69,12 +69,12 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 }
 
 fn read_key(file: Option<&Path>) -> Result<Option<Key>> {
-    file.map(key).transpose().map_err(|line| Exit::Usage.because(line))
+    file.map(key).transpose().map_err(|line| FailureCode::Usage.because(line))
 }
 
 async fn save(axon: &Axon, path: &Path, key: Option<Key>) -> Result {
     if path == "-" && terminal::is_terminal() {
-        return Err(Exit::Usage.because("a backup is not for a terminal: name a file"));
+        return Err(FailureCode::Usage.because("a backup is not for a terminal: name a file"));
     }
     let mut file = NewFile::create(path)?;
     interrupt::set_state(file.state_if_interrupted());
@@ -99,7 +99,7 @@ async fn save(axon: &Axon, path: &Path, key: Option<Key>) -> Result {
     Ok(())
 }
 
-fn inspect(options: &Options, path: &Path, key: Option<Key>) -> Result {
+fn inspect(options: &GlobalArgs, path: &Path, key: Option<Key>) -> Result {
     let contents = axon_core::backup::inspect(decrypted(terminal::open(path)?, key))?;
     let Contents { cluster_id, revision, keys, users, .. } = contents;
     let cluster_id = cluster_id.map(|id| id.to_string());

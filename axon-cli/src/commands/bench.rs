@@ -31,7 +31,7 @@ pub struct Bench {
 }
 
 /// How fast one kind of call is.
-struct Measurement {
+struct BenchResult {
     call: &'static str,
     per_second: f64,
     p50_ms: f64,
@@ -68,7 +68,7 @@ impl Bench {
         &self,
         name: &'static str,
         call: impl AsyncFn(u16) -> Result<(), Error>,
-    ) -> Result<Measurement> {
+    ) -> Result<BenchResult> {
         const HOUR_MICROS: u64 = 3_600_000_000;
         const SIGNIFICANT_DIGITS: u8 = 3;
 
@@ -89,7 +89,7 @@ impl Bench {
 
         let micros = micros.into_inner();
         let millis = |quantile| micros.value_at_quantile(quantile) as f64 / 1e3;
-        Ok(Measurement {
+        Ok(BenchResult {
             call: name,
             per_second: micros.len() as f64 / begun.elapsed().as_secs_f64(),
             p50_ms: millis(0.5),
@@ -98,9 +98,9 @@ impl Bench {
     }
 }
 
-fn print(axon: &Axon, measurements: [Measurement; 2]) -> Result {
+fn print(axon: &Axon, measurements: [BenchResult; 2]) -> Result {
     if axon.json {
-        for Measurement { call, per_second, p50_ms, p99_ms } in measurements {
+        for BenchResult { call, per_second, p50_ms, p99_ms } in measurements {
             terminal::json(&serde_json::json!({
                 "call": call,
                 "per_second": per_second,
@@ -111,7 +111,7 @@ fn print(axon: &Axon, measurements: [Measurement; 2]) -> Result {
         return Ok(());
     }
 
-    let rows = measurements.map(|Measurement { call, per_second, p50_ms, p99_ms }| {
+    let rows = measurements.map(|BenchResult { call, per_second, p50_ms, p99_ms }| {
         let per_second = format!("{per_second:.0}");
         [call.into(), per_second, format!("{p50_ms:.2} ms"), format!("{p99_ms:.2} ms")]
     });

@@ -1,8 +1,8 @@
-//! What the commands on many keys share: a preview, and a [`Writer`] that changes any number of
+//! What the commands on many keys share: a preview, and a [`BulkWriter`] that changes any number of
 //! keys in transactions and keeps track of what was written.
 
 use crate::connection::Axon;
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::values::{Raw, counted, quoted};
 use crate::{interrupt, terminal};
 use axon_core::limits::{COMPARES_MAX, OPERATIONS_MAX};
@@ -17,18 +17,19 @@ const BYTES_MAX: usize = 1 << 20;
 /// How many keys a preview shows.
 pub const PREVIEW_KEYS: usize = 10;
 
-/// A change of many keys, in steps of one transaction each. It is not atomic, and may be repeated.
-pub struct Writer<'a> {
+/// A change of many keys, in batches of one transaction each. It is not atomic, and may be
+/// repeated.
+pub struct BulkWriter<'a> {
     axon: &'a Axon,
     /// The past participle, such as "copied".
     verb: &'static str,
     bar: ProgressBar,
     /// The user who writes, if the cluster has users.
     user: Option<String>,
-    next: Step,
-    /// The number of keys that the committed steps have written.
+    next: PendingBatch,
+    /// The number of keys that the committed batches have written.
     pub written: u64,
-    committed: Option<Committed>,
+    committed: Option<BulkProgress>,
     /// The common prefix of the keys that are written.
     written_prefix: Option<Bytes>,
     /// The common prefix of the keys that were passed to [`take_from`](Self::take_from).
@@ -37,32 +38,32 @@ pub struct Writer<'a> {
 
 /// A transaction that is being collected.
 #[derive(Default)]
-struct Step {
+struct PendingBatch {
     /// By key, so that the last change of a key counts.
     ops: BTreeMap<Bytes, Op>,
     compares: Vec<Compare>,
     bytes: usize,
-    /// The number of calls of [`Writer::write`].
+    /// The number of calls of [`BulkWriter::write`].
     keys: u64,
 }
 
-/// The steps that have succeeded.
+/// The batches that have succeeded.
 #[derive(Clone, Copy)]
-struct Committed {
+struct BulkProgress {
     first: Revision,
     last: Revision,
-    steps: u64,
+    batches: u64,
 }
 
-/// Whether the outcome of all steps so far is known.
+/// Whether the outcome of all batches so far is known.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Outcome {
+enum BulkOutcome {
     Known,
-    /// The last step is in flight, or has failed without an answer.
+    /// The last batch is in flight, or has failed without an answer.
     Unknown,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> BulkWriter<'a> {
     pub async fn new(axon: &'a Axon, verb: &'static str, bar: ProgressBar) -> Result<Self> {
         interrupt::set_state("nothing was changed");
         let user = axon.get::<Me>("/v1/me").await?.user.map(Into::into);
@@ -72,7 +73,7 @@ impl<'a> Writer<'a> {
             verb,
             bar,
             user,
-            next: Step::default(),
+            next: PendingBatch::default(),
             written: 0,
             committed: None,
             written_prefix: None,
@@ -120,32 +121,34 @@ impl<'a> Writer<'a> {
         let Some(first_key) = self.next.ops.keys().next() else { return Ok(()) };
         let keys = format!("{} from {} on", counted(self.next.keys, "key"), quoted(first_key));
 
-        let step = std::mem::take(&mut self.next);
-        let txn = self.axon.store.txn().when(step.compares).then(step.ops.into_values());
+        let batch = std::mem::take(&mut self.next);
+        let txn = self.axon.store.txn().when(batch.compares).then(batch.ops.into_values());
         let done = self.attempt(&keys, txn.commit()).await?;
         if !done.succeeded {
-            return Err(Exit::Condition.because(format!("one of {keys} was changed meanwhile")));
+            return Err(
+                FailureCode::Condition.because(format!("one of {keys} was changed meanwhile"))
+            );
         }
 
-        self.record_step(step.keys, done.revision);
+        self.record_batch(batch.keys, done.revision);
         Ok(())
     }
 
-    /// Awaits the `write` of a step, which changes what `keys` describes. If that has changed
-    /// anything, the caller must [record](Self::record_step) it.
+    /// Awaits the `write` of a batch, which changes what `keys` describes. If that has changed
+    /// anything, the caller must [record](Self::record_batch) it.
     pub async fn attempt<T>(
         &self,
         keys: &str,
         write: impl Future<Output = Result<T, Error>>,
     ) -> Result<T> {
         // A signal may end the command during the write, so the state is set before it.
-        self.set_state(Outcome::Unknown);
+        self.set_state(BulkOutcome::Unknown);
         let advice = format!("{keys} may have been {}", self.verb);
         let result = interrupt::writing(advice, write).await;
 
-        let is_unknown = result.as_ref().is_err_and(|failure| failure.exit == Exit::Unknown);
+        let is_unknown = result.as_ref().is_err_and(|failure| failure.exit == FailureCode::Unknown);
         if !is_unknown {
-            self.set_state(Outcome::Known);
+            self.set_state(BulkOutcome::Known);
         }
 
         result.map_err(|failure| {
@@ -154,29 +157,32 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// Makes the advice on how to undo the change include `key`, which a step will write.
+    /// Makes the advice on how to undo the change include `key`, which a batch will write.
     pub fn expect_key(&mut self, key: &Bytes) {
         narrow(&mut self.written_prefix, key);
     }
 
-    /// Counts a step that has written a number of `keys` under `revision`.
-    pub fn record_step(&mut self, keys: u64, revision: Revision) {
+    /// Counts a batch that has written a number of `keys` under `revision`.
+    pub fn record_batch(&mut self, keys: u64, revision: Revision) {
         self.bar.inc(keys);
         self.written += keys;
 
-        let committed =
-            self.committed.get_or_insert(Committed { first: revision, last: revision, steps: 0 });
+        let committed = self.committed.get_or_insert(BulkProgress {
+            first: revision,
+            last: revision,
+            batches: 0,
+        });
         committed.last = revision;
-        committed.steps += 1;
-        self.set_state(Outcome::Known);
+        committed.batches += 1;
+        self.set_state(BulkOutcome::Known);
     }
 
     /// Sets what the user is told if the command ends now.
-    fn set_state(&self, outcome: Outcome) {
+    fn set_state(&self, outcome: BulkOutcome) {
         let keys = counted(self.written, "key");
         let when = match outcome {
-            Outcome::Known => "so far",
-            Outcome::Unknown => "before that",
+            BulkOutcome::Known => "so far",
+            BulkOutcome::Unknown => "before that",
         };
         let undo = self.undo_advice(outcome);
 
@@ -187,15 +193,17 @@ impl<'a> Writer<'a> {
     }
 
     /// Returns the lines that say how to take back what was written, or may have been.
-    fn undo_advice(&self, outcome: Outcome) -> String {
-        let Some(Committed { first, last, steps }) = self.committed else { return String::new() };
-        let is_known = outcome == Outcome::Known;
+    fn undo_advice(&self, outcome: BulkOutcome) -> String {
+        let Some(BulkProgress { first, last, batches }) = self.committed else {
+            return String::new();
+        };
+        let is_known = outcome == BulkOutcome::Known;
         let command = format!("{} undo {first}", self.axon.command);
         if is_known && first == last {
             return format!("\nto undo: {command}");
         }
 
-        // Others may have written between the steps, so select by user and prefix as well.
+        // Others may have written between the batches, so select by user and prefix as well.
         let until = if is_known { last.to_string() } else { "now".into() };
         let user = match &self.user {
             Some(user) => format!(" --user {}", quoted(user.as_bytes())),
@@ -207,8 +215,8 @@ impl<'a> Writer<'a> {
         let lines: String =
             self.taken_prefix.iter().chain(&self.written_prefix).map(line).collect();
 
-        // If the steps have consecutive revisions, the selection has nothing but them.
-        let has_consecutive_revisions = last.0 - first.0 < steps;
+        // If the batches have consecutive revisions, the selection has nothing but them.
+        let has_consecutive_revisions = last.0 - first.0 < batches;
         if is_known && has_consecutive_revisions {
             return lines;
         }
@@ -226,7 +234,7 @@ impl<'a> Writer<'a> {
 
         let keys = self.written;
         let revision = self.committed.map(|committed| committed.last);
-        let undo = self.undo_advice(Outcome::Known);
+        let undo = self.undo_advice(BulkOutcome::Known);
         let words = format!("{} {}{undo}", self.verb, counted(keys, "key"));
         self.axon.done(&serde_json::json!({ "keys": keys, "revision": revision }), words)
     }
@@ -242,7 +250,7 @@ fn narrow(prefix: &mut Option<Bytes>, key: &Bytes) {
 /// Rejects an empty prefix, unless the user has passed `--all`.
 pub fn check_scope(prefix: &Raw, all: bool) -> Result {
     if prefix.is_empty() && !all {
-        return Err(Exit::Usage
+        return Err(FailureCode::Usage
             .because("an empty prefix means all keys")
             .hint("pass --all if you mean that"));
     }

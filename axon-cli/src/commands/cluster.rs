@@ -1,7 +1,7 @@
 //! `status`, `events` and `member`.
 
 use crate::connection::{Axon, Consent, get};
-use crate::failure::{Exit, Result, malformed};
+use crate::failure::{FailureCode, Result, malformed};
 use crate::terminal::{self, Table, cell};
 use crate::values::{encoded, escaped, size, timestamp};
 use axon_core::NodeId;
@@ -30,29 +30,29 @@ pub async fn ask<T: DeserializeOwned>(
     target: &str,
 ) -> Result<T> {
     if member.address.is_empty() {
-        return Err(Exit::Failed.because("it has no API"));
+        return Err(FailureCode::Failed.because("it has no API"));
     }
     get(&axon.client.member(&member.address)?.with_timeout(MEMBER_TIMEOUT), target).await
 }
 
 /// The cluster as its members see it.
-pub struct ClusterView {
+pub struct ClusterReport {
     /// The status of the leader if that answers, or else of the node that reaches most voters.
     pub status: Status,
     /// The verdict of the same node.
     pub health: Health,
-    pub members: Vec<MemberView>,
+    pub members: Vec<MemberInfo>,
 }
 
 /// A member, and what it says about itself.
-pub struct MemberView {
+pub struct MemberInfo {
     /// Its entry in the list of members.
     pub member: MemberStatus,
     /// Its own status, or why it has not answered.
     pub status: Result<Status>,
 }
 
-impl ClusterView {
+impl ClusterReport {
     /// Asks any node for the members, and then each member for its status.
     pub async fn fetch(axon: &Axon) -> Result<Self> {
         let (first, Members { members, .. }): (NodeStatus, _) =
@@ -66,7 +66,7 @@ impl ClusterView {
             let answer: NodeStatus = ask(axon, member, "/v1/status").await?;
             let id = answer.status.node_id;
             if id != member.id {
-                return Err(Exit::Failed.because(format!("id {id} answers at its address")));
+                return Err(FailureCode::Failed.because(format!("id {id} answers at its address")));
             }
             Ok(answer)
         };
@@ -78,7 +78,7 @@ impl ClusterView {
         let members = members
             .into_iter()
             .zip(answers)
-            .map(|(member, answer)| MemberView { member, status: answer.map(|node| node.status) });
+            .map(|(member, answer)| MemberInfo { member, status: answer.map(|node| node.status) });
         Ok(Self { status, health, members: members.collect() })
     }
 
@@ -99,7 +99,7 @@ impl ClusterView {
     }
 
     /// Returns the state of a member in a word or two.
-    pub fn state(&self, view: &MemberView) -> String {
+    pub fn state(&self, view: &MemberInfo) -> String {
         let is_alive = self.is_alive(&view.member);
         match &view.status {
             Ok(status) if is_alive => status.raft_state.as_str().into(),
@@ -162,7 +162,7 @@ pub async fn status(axon: &Axon) -> Result {
         return terminal::json(&axon.get::<Value>("/v1/status").await?);
     }
 
-    let cluster = ClusterView::fetch(axon).await?;
+    let cluster = ClusterReport::fetch(axon).await?;
     terminal::line(cluster.headline())?;
 
     let headings = ["ID", "NAME", "ADDRESS", "ROLE", "STATE", "REVISION", "FREE", "VERSION"];
@@ -171,7 +171,7 @@ pub async fn status(axon: &Axon) -> Result {
     cluster.print_recent_changes(axon).await?;
 
     // If the cluster hears from a member that has not answered, the cause is on this side.
-    for MemberView { member, status } in &cluster.members {
+    for MemberInfo { member, status } in &cluster.members {
         if let Err(failure) = status
             && cluster.is_alive(member)
         {
@@ -188,7 +188,7 @@ pub async fn status(axon: &Axon) -> Result {
     Ok(())
 }
 
-fn status_row(cluster: &ClusterView, view: &MemberView) -> [String; 8] {
+fn status_row(cluster: &ClusterReport, view: &MemberInfo) -> [String; 8] {
     let MemberStatus { id, name, membership, address, version, .. } = view.member.clone();
     let state = cluster.state(view);
 
@@ -203,7 +203,7 @@ fn status_row(cluster: &ClusterView, view: &MemberView) -> [String; 8] {
 ///
 /// Each member remembers its last 1,024 events since its start.
 #[derive(Args)]
-pub struct Events {
+pub struct EventsArgs {
     /// How many to show
     #[arg(short = 'n', long, value_name = "N", default_value_t = 30)]
     limit: usize,
@@ -214,7 +214,7 @@ pub struct Events {
 
 /// The last event of a member that was read.
 #[derive(Default)]
-struct Position {
+struct EventCursor {
     /// Identifies the start of the member. Its events are numbered anew after each start.
     boot: u64,
     seq: u64,
@@ -226,7 +226,7 @@ struct MemberEvent {
     event: wire::events::Event<'static>,
 }
 
-impl Events {
+impl EventsArgs {
     pub async fn run(self, axon: &Axon) -> Result {
         let mut positions = BTreeMap::new();
         let mut limit = self.limit;
@@ -251,7 +251,7 @@ impl Events {
 /// Returns the events of all members after their `positions`, oldest first, and advances these.
 async fn fetch_new_events(
     axon: &Axon,
-    positions: &mut BTreeMap<NodeId, Position>,
+    positions: &mut BTreeMap<NodeId, EventCursor>,
 ) -> Result<Vec<MemberEvent>> {
     let Members { members, .. } = axon.get("/v1/members").await?;
     let requests = members.iter().map(|member| ask::<wire::Events>(axon, member, "/v1/events"));
@@ -265,7 +265,7 @@ async fn fetch_new_events(
             Ok(log) => {
                 for event in log.events {
                     if log.boot != position.boot || event.seq > position.seq {
-                        *position = Position { boot: log.boot, seq: event.seq };
+                        *position = EventCursor { boot: log.boot, seq: event.seq };
                         events.push(MemberEvent { member: member.name.clone(), event });
                     }
                 }
@@ -305,7 +305,7 @@ impl MemberEvent {
 /// invite`, which prints how to start it. Change one member at a time, and wait until `axon status`
 /// shows the new one as a voter.
 #[derive(Subcommand)]
-pub enum Member {
+pub enum MemberCommand {
     /// List the members
     Ls,
     /// Prepare the start of a new member, and print its command line
@@ -346,7 +346,7 @@ pub enum Member {
     },
 }
 
-impl Member {
+impl MemberCommand {
     pub async fn run(self, axon: &Axon) -> Result {
         match self {
             Self::Ls => list(axon).await,
@@ -426,7 +426,7 @@ async fn check_removal(axon: &Axon, name: &str) -> Result {
     };
 
     match plan["reason"].as_str() {
-        Some(reason) => Err(Exit::Failed.because(escaped(reason))),
+        Some(reason) => Err(FailureCode::Failed.because(escaped(reason))),
         None => Ok(()),
     }
 }
@@ -446,10 +446,10 @@ async fn find(axon: &Axon, member: &str) -> Result<MemberStatus> {
 
     match &members[..] {
         [one] => Ok(one.clone()),
-        [] => Err(Exit::Absent
+        [] => Err(FailureCode::Absent
             .because(format!("no member {member}"))
             .hint("`axon member ls` lists them")),
-        _ => Err(Exit::Usage
+        _ => Err(FailureCode::Usage
             .because(format!("{member} means several members: name one by its id, as in id:3"))),
     }
 }
@@ -474,7 +474,7 @@ async fn list(axon: &Axon) -> Result {
 }
 
 async fn invite(axon: &Axon, host: Option<String>) -> Result {
-    let cluster = ClusterView::fetch(axon).await?;
+    let cluster = ClusterReport::fetch(axon).await?;
     let start = start_command(&cluster, host.as_deref().unwrap_or("HOST"));
 
     if let Some(invitation) = request_invitation(axon, &cluster, host.as_deref()).await? {
@@ -503,7 +503,7 @@ async fn invite(axon: &Axon, host: Option<String>) -> Result {
 /// Asks one member after another for an invitation. Returns `None` if none of them has the secret.
 async fn request_invitation(
     axon: &Axon,
-    cluster: &ClusterView,
+    cluster: &ClusterReport,
     host: Option<&str>,
 ) -> Result<Option<Value>> {
     let body = json!({ "host": host });
@@ -520,7 +520,7 @@ async fn request_invitation(
 }
 
 /// Returns the command that starts a new member on `host`, without the flag by which it joins.
-fn start_command(cluster: &ClusterView, host: &str) -> String {
+fn start_command(cluster: &ClusterReport, host: &str) -> String {
     let run = format!("axon-server run --name NAME --data-dir EMPTY_DIR --listen {host}:PORT");
     let Some(archive) = cluster.statuses().find_map(|status| status.archive.as_ref()) else {
         return run;

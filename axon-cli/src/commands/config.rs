@@ -1,11 +1,11 @@
 //! `config`.
 
 use crate::connection::{Axon, Consent};
-use crate::failure::{Exit, Result, malformed};
+use crate::failure::{FailureCode, Result, malformed};
 use crate::terminal::{self, Table};
 use crate::values::{self, escaped};
 use axon_server::cli::args::format_size;
-use axon_server::wire::settings::{Settings, SettingsChange};
+use axon_server::wire::settings::{ClusterSettings, SettingsChange};
 use clap::{Subcommand, ValueEnum};
 use serde::Deserialize;
 use serde_json::json;
@@ -16,18 +16,18 @@ use std::time::Duration;
 /// They are the same on all members, and take effect at once. The flags of axon-server only give a
 /// new cluster its first ones.
 #[derive(Subcommand)]
-pub enum Config {
+pub enum ConfigCommand {
     /// Show one setting, or all
     Get {
         /// The setting
-        setting: Option<Setting>,
+        setting: Option<SettingName>,
     },
     /// Change a setting
     ///
     /// It asks before it shortens the history, because that cannot be undone.
     Set {
         /// The setting
-        setting: Setting,
+        setting: SettingName,
         /// Its new value
         value: String,
         #[command(flatten)]
@@ -36,7 +36,7 @@ pub enum Config {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-pub enum Setting {
+pub enum SettingName {
     /// What people call the cluster
     Name,
     /// Maximum size of a new key
@@ -57,13 +57,13 @@ pub enum Setting {
     Voters,
 }
 
-impl Setting {
+impl SettingName {
     fn name(self) -> String {
         self.to_possible_value().expect("none is skipped").get_name().into()
     }
 
     /// Returns its value in the form that [`parse`](Self::parse) reads.
-    fn show(self, settings: &Settings) -> String {
+    fn show(self, settings: &ClusterSettings) -> String {
         match self {
             Self::Name => escaped(&settings.name),
             Self::KeyBytesMax => format_size(settings.key_bytes_max as u64),
@@ -106,15 +106,15 @@ impl Setting {
     }
 }
 
-impl Config {
+impl ConfigCommand {
     pub async fn run(self, axon: &Axon) -> Result {
-        let settings: Settings = axon.get("/v1/settings").await?;
+        let settings: ClusterSettings = axon.get("/v1/settings").await?;
 
         match self {
             Self::Get { .. } if axon.json => terminal::json(&settings),
             Self::Get { setting: Some(setting) } => terminal::line(setting.show(&settings)),
             Self::Get { setting: None } => {
-                let all = Setting::value_variants().iter();
+                let all = SettingName::value_variants().iter();
                 let rows = all.map(|setting| [setting.name(), setting.show(&settings)]);
                 Table::new(["SETTING", "VALUE"], rows).print()
             }
@@ -127,13 +127,13 @@ impl Config {
 
 async fn set(
     axon: &Axon,
-    before: &Settings,
-    setting: Setting,
+    before: &ClusterSettings,
+    setting: SettingName,
     value: &str,
     consent: &Consent,
 ) -> Result {
     let name = setting.name();
-    let invalid = |reason| Exit::Usage.because(format!("{name}: {reason}"));
+    let invalid = |reason| FailureCode::Usage.because(format!("{name}: {reason}"));
     let change = setting.parse(value).map_err(invalid)?;
 
     let lowers_bytes = change.history_bytes.is_some_and(|bytes| bytes < before.history_bytes);
@@ -148,6 +148,6 @@ async fn set(
     }
 
     let after = axon.send("PATCH", "/v1/settings", Some(&json!(change))).await?;
-    let settings = Settings::deserialize(&after).map_err(malformed)?;
+    let settings = ClusterSettings::deserialize(&after).map_err(malformed)?;
     axon.done(&after, format_args!("{name} is now {}", setting.show(&settings)))
 }

@@ -1,8 +1,8 @@
 //! `login`, `logout` and `context`.
 
-use crate::connection::{Options, Target};
-use crate::context::{Context, Contexts};
-use crate::failure::{Exit, Result, malformed};
+use crate::connection::{GlobalArgs, TargetCluster};
+use crate::context::{ClusterContext, Contexts};
+use crate::failure::{FailureCode, Result, malformed};
 use crate::interrupt;
 use crate::terminal::{self, Table, cell};
 use axon_core::client::Client;
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 /// Adds the cluster's id to `context`, and the addresses of further members for when a node is
 /// down.
-fn discover(client: &Client, context: &mut Context) {
+fn discover(client: &Client, context: &mut ClusterContext) {
     context.cluster_id = Some(client.cluster_id().to_string());
     context.set_members(client.members());
 }
@@ -21,9 +21,9 @@ fn discover(client: &Client, context: &mut Context) {
 /// Sign in, and make the cluster the current context
 ///
 /// The context has the addresses of all members, the cluster's id, the CA, and a token: that of
-/// --token-file, or of a session that ends after 12 idle hours. The password is not stored.
+/// --token-file, or a login token that expires after 12 idle hours. The password is not stored.
 #[derive(Args)]
-pub struct Login {
+pub struct LoginArgs {
     /// The address of a node. Default: the cluster that other commands would use
     url: Option<String>,
     /// Sign in as this user, with a password
@@ -32,7 +32,7 @@ pub struct Login {
     /// Read the password from a file instead of asking; - for standard input
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
-    /// Also ask for a new password, and set it. That ends your other sessions
+    /// Also ask for a new password, and set it. That signs you out elsewhere
     #[arg(long, requires = "user", conflicts_with = "password_file")]
     change_password: bool,
     /// The name of the context. Default: the one that the cluster has, or its address
@@ -40,12 +40,12 @@ pub struct Login {
     name: Option<String>,
 }
 
-impl Login {
-    pub async fn run(self, mut options: Options) -> Result {
+impl LoginArgs {
+    pub async fn run(self, mut options: GlobalArgs) -> Result {
         if let Some(url) = self.url {
             options.endpoints = vec![url];
         }
-        let Target { name: name_in_use, mut context } = options.resolve()?;
+        let TargetCluster { name: name_in_use, mut context } = options.resolve()?;
 
         let name = self.name.or(name_in_use);
 
@@ -65,10 +65,10 @@ impl Login {
     }
 }
 
-/// Signs in with a password, which it returns. Puts the token of the new session into `context`.
+/// Signs in with a password, which it returns. Puts the new login token into `context`.
 async fn sign_in(
-    options: &Options,
-    context: &mut Context,
+    options: &GlobalArgs,
+    context: &mut ClusterContext,
     user: &str,
     password_file: Option<&Path>,
 ) -> Result<String> {
@@ -87,21 +87,22 @@ async fn sign_in(
     let client = request.password(user, &password).client().await?;
     discover(&client, context);
 
-    // The client keeps its own token private, so the context needs a session of its own.
+    // The client keeps its own token private, so the context needs a login token of its own.
     let answer = client.request("POST", "/v1/login", Some(&credentials)).await?;
-    let session: NewToken = serde_json::from_slice(&answer).map_err(malformed)?;
-    context.token = Some(session.token);
+    let issued: NewToken = serde_json::from_slice(&answer).map_err(malformed)?;
+    context.token = Some(issued.token);
 
-    // End the second session, which the client has opened for itself if the cluster asked for one.
+    // Revoke the second login token, which the client has created for itself if the cluster asked
+    // for one.
     let _ = client.request("POST", "/v1/logout", None).await;
     Ok(password)
 }
 
-/// Asks for a new password of `user`, who is `signed_in`, and sets it. That ends the session, so
-/// its context gets the next one.
+/// Asks for a new password of `user`, who is `signed_in`, and sets it. That revokes the login
+/// token, so its context gets the next one.
 async fn change_password(
-    options: &Options,
-    signed_in: &Context,
+    options: &GlobalArgs,
+    signed_in: &ClusterContext,
     user: &str,
     current: &str,
 ) -> Result {
@@ -112,11 +113,11 @@ async fn change_password(
     let answer = interrupt::writing("the password may have been changed", changing).await?;
     terminal::say(format_args!("changed the password of {user}"));
 
-    let session: NewToken = serde_json::from_slice(&answer).map_err(malformed)?;
+    let issued: NewToken = serde_json::from_slice(&answer).map_err(malformed)?;
     Contexts::update(|all| {
         let stored = all.contexts.values_mut().find(|stored| stored.token == signed_in.token);
         if let Some(stored) = stored {
-            stored.token = Some(session.token);
+            stored.token = Some(issued.token);
         }
         Ok(())
     })
@@ -124,7 +125,7 @@ async fn change_password(
 
 /// Stores `context` and makes it the current one. Without a `name`, it replaces a context of the
 /// same cluster, or else is named after its first address.
-fn store_as_current(all: &mut Contexts, name: Option<String>, context: Context) -> Result {
+fn store_as_current(all: &mut Contexts, name: Option<String>, context: ClusterContext) -> Result {
     let same_cluster =
         all.contexts.iter().find(|(_, stored)| stored.cluster_id == context.cluster_id);
     let name = name
@@ -135,7 +136,7 @@ fn store_as_current(all: &mut Contexts, name: Option<String>, context: Context) 
         && stored.cluster_id.is_some()
         && stored.cluster_id != context.cluster_id
     {
-        return Err(Exit::Condition
+        return Err(FailureCode::Condition
             .because(format!("context {name} is for another cluster"))
             .hint("choose another --name, or `axon context rm` it"));
     }
@@ -146,9 +147,9 @@ fn store_as_current(all: &mut Contexts, name: Option<String>, context: Context) 
     Ok(())
 }
 
-pub async fn logout(options: &Options) -> Result {
-    let Target { name, context } = options.resolve()?;
-    let name = name.ok_or_else(|| Exit::Usage.because("no context is in use"))?;
+pub async fn logout(options: &GlobalArgs) -> Result {
+    let TargetCluster { name, context } = options.resolve()?;
+    let name = name.ok_or_else(|| FailureCode::Usage.because("no context is in use"))?;
 
     // The token is forgotten first, so that this works without the cluster.
     Contexts::update(|all| {
@@ -158,13 +159,13 @@ pub async fn logout(options: &Options) -> Result {
     terminal::say(format_args!("context {name} has no token any more"));
 
     let request = options.request(&context)?;
-    let end_session = async { request.client().await?.request("POST", "/v1/logout", None).await };
-    match end_session.await {
+    let sign_out = async { request.client().await?.request("POST", "/v1/logout", None).await };
+    match sign_out.await {
         Err(error) if error.is_retryable() => {
-            interrupt::set_state("the session stays valid until it expires");
+            interrupt::set_state("the login token stays valid until it expires");
             Err(error.into())
         }
-        // Other errors are expected: only sessions can be ended, and only once.
+        // Other errors are expected: only login tokens can be revoked this way, and only once.
         _ => Ok(()),
     }
 }
@@ -180,7 +181,7 @@ pub async fn logout(options: &Options) -> Result {
 /// uses TLS for a member, unless that is on this machine and was reported without TLS. If none of
 /// its addresses works any more, run `axon login ADDRESS --context NAME`.
 #[derive(Subcommand)]
-pub enum Command {
+pub enum ContextCommand {
     /// Connect to a cluster, and store it with --ca, --cert and --token-file
     Add {
         /// The name of the context
@@ -203,8 +204,8 @@ pub enum Command {
     },
 }
 
-impl Command {
-    pub async fn run(self, options: &Options) -> Result {
+impl ContextCommand {
+    pub async fn run(self, options: &GlobalArgs) -> Result {
         match self {
             Self::Add { name, addresses } => add(options, &name, addresses).await,
             Self::Use { name } => Contexts::update(|all| {
@@ -223,14 +224,15 @@ impl Command {
     }
 }
 
-async fn add(options: &Options, name: &str, endpoints: Vec<String>) -> Result {
-    let mut context = options.with_credentials(Context { endpoints, ..Context::default() })?;
+async fn add(options: &GlobalArgs, name: &str, endpoints: Vec<String>) -> Result {
+    let mut context =
+        options.with_credentials(ClusterContext { endpoints, ..ClusterContext::default() })?;
     let client = options.request(&context)?.client().await?;
     discover(&client, &mut context);
 
     Contexts::update(|all| {
         if all.contexts.contains_key(name) {
-            return Err(Exit::Condition.because(format!("context {name} exists")));
+            return Err(FailureCode::Condition.because(format!("context {name} exists")));
         }
         all.contexts.insert(name.to_owned(), context);
         Ok(())
@@ -240,7 +242,7 @@ async fn add(options: &Options, name: &str, endpoints: Vec<String>) -> Result {
     Ok(())
 }
 
-fn list(options: &Options) -> Result {
+fn list(options: &GlobalArgs) -> Result {
     let Contexts { current, contexts } = Contexts::load()?;
     let is_current = |name: &str| current.as_deref() == Some(name);
 

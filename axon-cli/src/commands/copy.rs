@@ -1,11 +1,11 @@
 //! `rm`, `cp` and `mv`, on single keys and on whole prefixes.
 
 use super::bulk::{
-    Writer, check_scope, is_past_deadline, may_have_expired, preview_query, report_skipped,
+    BulkWriter, check_scope, is_past_deadline, may_have_expired, preview_query, report_skipped,
 };
 use super::scope::{absent_without_prefix, none_below};
 use crate::connection::{Axon, Consent};
-use crate::failure::{Exit, Result};
+use crate::failure::{FailureCode, Result};
 use crate::values::{self, Moment, Raw, counted, escaped};
 use crate::{interrupt, terminal};
 use axon_core::limits::{LIMIT_MAX, OPERATIONS_MAX};
@@ -18,7 +18,7 @@ use std::ops::Bound;
 
 /// Delete keys
 ///
-/// A prefix is deleted atomically up to about 40,000 keys, and in steps beyond that.
+/// A prefix is deleted atomically up to about 40,000 keys, and in batches beyond that.
 #[derive(Args)]
 pub struct Remove {
     /// The keys
@@ -38,9 +38,11 @@ impl Remove {
     pub async fn run(self, axon: &Axon) -> Result {
         match &self.keys[..] {
             [prefix] if self.prefix => self.remove_prefix(axon, prefix).await,
-            _ if self.prefix => Err(Exit::Usage.because("--prefix takes one KEY")),
+            _ if self.prefix => Err(FailureCode::Usage.because("--prefix takes one KEY")),
             [] => self.remove_prefix(axon, &Raw::default()).await,
-            _ if self.all => Err(Exit::Usage.because("--all cannot be used with single keys")),
+            _ if self.all => {
+                Err(FailureCode::Usage.because("--all cannot be used with single keys"))
+            }
             // Single keys need no confirmation. In a dry run, `confirm` only prints the action.
             keys if self.consent.dry_run => {
                 let names: Vec<_> = keys.iter().map(Raw::to_string).collect();
@@ -71,7 +73,7 @@ impl Remove {
         });
         match atomic.await? {
             Some(done) => report_deleted(axon, done.deleted, done.revision),
-            None => remove_in_steps(axon, KeyRange::prefix(prefix), count).await,
+            None => remove_in_batches(axon, KeyRange::prefix(prefix), count).await,
         }
     }
 }
@@ -103,8 +105,8 @@ async fn remove_keys(axon: &Axon, mut keys: Vec<Raw>) -> Result {
 }
 
 /// Deletes the `count` keys that are in `range` now.
-async fn remove_in_steps(axon: &Axon, mut range: KeyRange, count: u64) -> Result {
-    let mut writer = Writer::new(axon, "deleted", terminal::progress(count)).await?;
+async fn remove_in_batches(axon: &Axon, mut range: KeyRange, count: u64) -> Result {
+    let mut writer = BulkWriter::new(axon, "deleted", terminal::progress(count)).await?;
     let mut first_revision = None;
 
     loop {
@@ -144,11 +146,11 @@ fn report_deleted(axon: &Axon, deleted: u64, revision: Revision) -> Result {
 ///
 /// Existing keys are overwritten. A copy gets the lease or the deadline of its source. With --at,
 /// keys that had a lease or have expired are left out of a prefix, and keys that were created since
-/// stay. A prefix is read at one revision, and written in steps.
+/// stay. A prefix is read at one revision, and written in batches.
 #[derive(Args)]
 pub struct Copy {
     #[command(flatten)]
-    transfer: Transfer,
+    transfer: CopyArgs,
     /// Copy what the source was at a revision or a time
     #[arg(long, value_name = "REV|TIME")]
     at: Option<Moment>,
@@ -156,29 +158,29 @@ pub struct Copy {
 
 impl Copy {
     pub async fn run(self, axon: &Axon) -> Result {
-        self.transfer.run(axon, Mode::Copy, self.at).await
+        self.transfer.run(axon, CopyMode::Copy, self.at).await
     }
 }
 
 /// Rename a key or a prefix
 ///
 /// Existing keys are overwritten. Each key moves atomically and keeps its expiry; a prefix moves in
-/// steps.
+/// batches.
 #[derive(Args)]
 pub struct Move {
     #[command(flatten)]
-    transfer: Transfer,
+    transfer: CopyArgs,
 }
 
 impl Move {
     pub async fn run(self, axon: &Axon) -> Result {
-        self.transfer.run(axon, Mode::Move, None).await
+        self.transfer.run(axon, CopyMode::Move, None).await
     }
 }
 
 #[derive(Args)]
 #[command(about = None, long_about = None)]
-struct Transfer {
+struct CopyArgs {
     /// The key or the prefix
     source: Raw,
     /// Its new name
@@ -195,12 +197,12 @@ struct Transfer {
 
 /// Whether the source stays.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Mode {
+enum CopyMode {
     Copy,
     Move,
 }
 
-impl Mode {
+impl CopyMode {
     const fn verb(self) -> &'static str {
         match self {
             Self::Copy => "copy",
@@ -216,7 +218,7 @@ impl Mode {
     }
 
     /// Stores `source` under `key`, with its expiry. A move deletes it in the same transaction.
-    async fn write(self, writer: &mut Writer<'_>, source: &KeyValue, key: Bytes) -> Result {
+    async fn write(self, writer: &mut BulkWriter<'_>, source: &KeyValue, key: Bytes) -> Result {
         writer.write(key, Some(source.value.clone()), Expiry::of(source)).await?;
         if self == Self::Move {
             writer.take_from(source);
@@ -225,10 +227,10 @@ impl Mode {
     }
 }
 
-impl Transfer {
-    async fn run(self, axon: &Axon, mode: Mode, at: Option<Moment>) -> Result {
+impl CopyArgs {
+    async fn run(self, axon: &Axon, mode: CopyMode, at: Option<Moment>) -> Result {
         if self.source == self.destination && at.is_none() {
-            return Err(Exit::Usage.because("the source and the destination are the same"));
+            return Err(FailureCode::Usage.because("the source and the destination are the same"));
         }
 
         if self.prefix {
@@ -238,12 +240,14 @@ impl Transfer {
         }
     }
 
-    async fn transfer_key(&self, axon: &Axon, mode: Mode, at: Option<Moment>) -> Result {
+    async fn transfer_key(&self, axon: &Axon, mode: CopyMode, at: Option<Moment>) -> Result {
         let Self { source, destination, .. } = self;
         let found = values::key_at(&axon.store, source, at).await?;
         let found = found.ok_or_else(|| absent_without_prefix(source))?;
         if is_past_deadline(&found) {
-            return Err(Exit::Absent.because(format!("that version of {source} has expired")));
+            return Err(
+                FailureCode::Absent.because(format!("that version of {source} has expired"))
+            );
         }
 
         // A single key needs no confirmation. In a dry run, `confirm` only prints the action.
@@ -252,12 +256,12 @@ impl Transfer {
             return Ok(());
         }
 
-        let mut writer = Writer::new(axon, mode.participle(), ProgressBar::hidden()).await?;
+        let mut writer = BulkWriter::new(axon, mode.participle(), ProgressBar::hidden()).await?;
         mode.write(&mut writer, &found, destination.0.clone()).await?;
         writer.finish().await
     }
 
-    async fn transfer_prefix(&self, axon: &Axon, mode: Mode, at: Option<Moment>) -> Result {
+    async fn transfer_prefix(&self, axon: &Axon, mode: CopyMode, at: Option<Moment>) -> Result {
         let Self { source, destination, .. } = self;
         check_scope(source, self.all)?;
         check_scope(destination, self.all)?;
@@ -266,7 +270,7 @@ impl Transfer {
         let overlap = source.starts_with(destination) || destination.starts_with(source);
         if overlap && at.is_none() {
             let message = format!("{source} and {destination} overlap");
-            return Err(Exit::Usage.because(message).hint("go through a third prefix"));
+            return Err(FailureCode::Usage.because(message).hint("go through a third prefix"));
         }
 
         let query = values::snapshot(&axon.store, at).await?.prefix(source);
@@ -280,7 +284,8 @@ impl Transfer {
             return Ok(());
         }
 
-        let mut writer = Writer::new(axon, mode.participle(), terminal::progress(count)).await?;
+        let mut writer =
+            BulkWriter::new(axon, mode.participle(), terminal::progress(count)).await?;
         let mut skipped = 0;
         let mut keys = query.stream().await?;
         while let Some(found) = keys.try_next().await? {

@@ -1,16 +1,16 @@
 //! `doctor`: the findings about the cluster, each with its remedy.
 
 use super::archive;
-use super::cluster::ClusterView;
+use super::cluster::ClusterReport;
 use crate::connection::Axon;
-use crate::failure::{Exit, Result};
+use crate::failure::{FailureCode, Result};
 use crate::terminal;
 use crate::values::{counted, escaped};
 use axon_core::status::{Finding, Severity};
 use console::style;
 
 pub async fn run(axon: &Axon) -> Result {
-    let cluster = ClusterView::fetch(axon).await?;
+    let cluster = ClusterReport::fetch(axon).await?;
     let findings = &cluster.health.findings;
 
     if axon.json {
@@ -25,7 +25,9 @@ pub async fn run(axon: &Axon) -> Result {
 
     let problems = findings.iter().filter(|finding| finding.severity > Severity::Info).count();
     if problems > 0 {
-        return Err(Exit::Failed.because(format!("found {}", counted(problems as u64, "problem"))));
+        return Err(
+            FailureCode::Failed.because(format!("found {}", counted(problems as u64, "problem")))
+        );
     }
     Ok(())
 }
@@ -42,7 +44,7 @@ fn print_finding(finding: &Finding) -> Result {
     terminal::line(format_args!("{severity}  {kind}: {text}\n          {remedy}"))
 }
 
-fn print_archive(cluster: &ClusterView) -> Result {
+fn print_archive(cluster: &ClusterReport) -> Result {
     let Some(archive) = archive::most_recent(cluster) else {
         return terminal::line("archive   off: --archive turns continuous backup on");
     };

@@ -1,8 +1,8 @@
 //! `export`: keys and values as lines of JSON.
 
 use super::bulk::preview_query;
-use super::scope::Scope;
-use crate::connection::{Axon, Consistency};
+use super::scope::ScopeArgs;
+use crate::connection::{Axon, ConsistencyArgs};
 use crate::failure::Result;
 use crate::interrupt;
 use crate::terminal::{self, NewFile};
@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 #[derive(Args)]
 // A job that has forgotten the flag would save one key, and nobody would notice.
 #[command(mut_arg("key", |key| key.requires("prefix").help("The prefix. Default: all keys")))]
-pub struct Export {
+pub struct ExportArgs {
     #[command(flatten)]
-    scope: Scope,
+    scope: ScopeArgs,
     /// The file; - for standard output
     #[arg(short, long, value_name = "FILE", default_value = "-")]
     output: PathBuf,
@@ -33,10 +33,10 @@ pub struct Export {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    pub consistency: Consistency,
+    pub consistency: ConsistencyArgs,
 }
 
-impl Export {
+impl ExportArgs {
     pub async fn run(&self, axon: &Axon) -> Result {
         let snapshot = values::snapshot(&axon.store, self.at).await?;
         let query = snapshot.range(self.scope.range()?);

@@ -1,8 +1,8 @@
 //! `history`, `diff` and `undo`.
 
-use super::scope::{Scope, absent, absent_without_prefix};
-use crate::connection::{Axon, Consent, Consistency};
-use crate::failure::{Exit, Result};
+use super::scope::{ScopeArgs, absent, absent_without_prefix};
+use crate::connection::{Axon, Consent, ConsistencyArgs};
+use crate::failure::{FailureCode, Result};
 use crate::interrupt;
 use crate::terminal::{self, Table, cell};
 use crate::values::{self, Moment, Raw, counted, escaped, escaped_except, size, timestamp};
@@ -21,7 +21,7 @@ const PLAN_KEYS: usize = 20;
 ///
 /// Users are known only if the cluster has users. `axon undo REV` takes a change back.
 #[derive(Args)]
-pub struct History {
+pub struct HistoryArgs {
     /// The key
     key: Raw,
     /// How many versions to show, newest first
@@ -34,10 +34,10 @@ pub struct History {
     #[arg(long, value_name = "REV|TIME")]
     at: Option<Moment>,
     #[command(flatten)]
-    pub consistency: Consistency,
+    pub consistency: ConsistencyArgs,
 }
 
-impl History {
+impl HistoryArgs {
     pub async fn run(&self, axon: &Axon) -> Result {
         // One more than the limit tells whether there are older versions.
         let limit = usize::from(self.limit);
@@ -94,7 +94,7 @@ pub struct Diff {
     #[arg(long, value_name = "REV|TIME")]
     to: Option<Moment>,
     #[command(flatten)]
-    pub consistency: Consistency,
+    pub consistency: ConsistencyArgs,
 }
 
 impl Diff {
@@ -247,7 +247,7 @@ pub struct UndoChanges {
     user: Option<String>,
     /// Restore each key that can be restored, even if that undoes only a part of a revision
     ///
-    /// A revision of more than 512 keys needs it, because it is restored in several steps.
+    /// A revision of more than 512 keys needs it, because it is restored in several batches.
     #[arg(long)]
     partial: bool,
     #[command(flatten)]
@@ -291,10 +291,10 @@ impl UndoChanges {
             None => (Undo::revision(self.revision()?), &self.second),
         };
         if self.prefix && key.is_none() {
-            return Err(Exit::Usage.because("--prefix needs a KEY"));
+            return Err(FailureCode::Usage.because("--prefix needs a KEY"));
         }
 
-        undo = undo.range(Scope { key: key.clone(), prefix: self.prefix }.range()?);
+        undo = undo.range(ScopeArgs { key: key.clone(), prefix: self.prefix }.range()?);
         if let Some(user) = &self.user {
             undo = undo.user(user.clone());
         }
@@ -310,7 +310,7 @@ impl UndoChanges {
     fn revision(&self) -> Result<Revision> {
         let text = escaped(self.first.as_deref().unwrap_or_default());
         let invalid =
-            |_| Exit::Usage.because(format!("expected a revision or --since, not {text}"));
+            |_| FailureCode::Usage.because(format!("expected a revision or --since, not {text}"));
         text.parse().map(Revision).map_err(invalid)
     }
 }
@@ -344,12 +344,12 @@ fn check_complete(plan: &UndoPlan) -> Result {
 
     if inseparable > 0 {
         let keys = counted(inseparable, "key");
-        return Err(Exit::Condition
+        return Err(FailureCode::Condition
             .because(format!("{keys} stayed as is, because a revision cannot be undone whole"))
             .hint("--partial restores what it can"));
     }
     if changed > 0 {
-        return Err(Exit::Condition
+        return Err(FailureCode::Condition
             .because(format!("{} changed again later, and stayed as is", counted(changed, "key")))
             .hint("--until REV includes the later changes; `axon cp KEY KEY --at REV` restores any version"));
     }
@@ -389,7 +389,7 @@ fn describe_skip(reason: &SkipReason) -> String {
             format!("changed at revision {revision} by {user}")
         }
         SkipReason::Linked => "changed together with a key that has changed again".into(),
-        SkipReason::TooLarge => "changed together with too many keys for one step".into(),
+        SkipReason::TooLarge => "changed together with too many keys for one transaction".into(),
         SkipReason::Expired => "it would have expired by now".into(),
         SkipReason::Lock => "part of a lock".into(),
     }

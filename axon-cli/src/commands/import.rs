@@ -1,15 +1,15 @@
 //! `import`: sends the lines of an export to `POST /v1/import`, which decides what they mean.
 
-use super::bulk::{PREVIEW_KEYS, Writer, preview, report_skipped};
-use super::scope::Scope;
+use super::bulk::{BulkWriter, PREVIEW_KEYS, preview, report_skipped};
+use super::scope::ScopeArgs;
 use crate::connection::{Axon, Consent};
-use crate::failure::{Exit, Failure, Result, malformed};
+use crate::failure::{Failure, FailureCode, Result, malformed};
 use crate::values::{counted, escaped};
 use crate::{interrupt, terminal};
 use axon_core::limits::OPERATIONS_MAX;
 use axon_core::wire::NDJSON;
 use axon_core::{Bytes, Error, Revision};
-use axon_server::wire::import::{Action, Imported};
+use axon_server::wire::import::{ImportAction, Imported};
 use clap::Args;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek};
@@ -26,16 +26,16 @@ const LINE_BYTES_MAX: u64 = 128 << 20;
 /// Existing keys are overwritten, and keep their expiry unless the line has a deadline. Keys that
 /// had a lease or have expired are left out. You need permission to read the keys, too.
 #[derive(Args)]
-pub struct Import {
+pub struct ImportArgs {
     /// The file; - for standard input
     file: PathBuf,
     #[command(flatten)]
-    scope: Scope,
+    scope: ScopeArgs,
     #[command(flatten)]
     consent: Consent,
 }
 
-impl Import {
+impl ImportArgs {
     pub async fn run(self, axon: &Axon) -> Result {
         interrupt::set_state("nothing was changed");
         let file = self.open().map_err(Failure::of_file(&self.file))?;
@@ -44,7 +44,7 @@ impl Import {
         report_skipped(plan.skipped);
         if plan.keys == 0 {
             let message = format!("{} has no keys to import", self.file.display());
-            return Err(Exit::Absent.because(message));
+            return Err(FailureCode::Absent.because(message));
         }
 
         preview(plan.first_keys.iter().cloned(), plan.keys);
@@ -55,9 +55,9 @@ impl Import {
     }
 
     /// Has the cluster check the whole file, and returns what importing it would do.
-    async fn check(&self, axon: &Axon, file: &File) -> Result<Plan> {
-        let mut plan = Plan::default();
-        let mut parts = Parts::new(file)?;
+    async fn check(&self, axon: &Axon, file: &File) -> Result<ImportPlan> {
+        let mut plan = ImportPlan::default();
+        let mut parts = ImportChunks::new(file)?;
 
         while let Some(part) = parts.read_next().map_err(Failure::of_file(&self.file))? {
             let target = format!("{}&dry_run=true", self.target(&part)?);
@@ -71,13 +71,13 @@ impl Import {
         Ok(plan)
     }
 
-    async fn write(&self, axon: &Axon, file: &File, plan: &Plan) -> Result {
-        let mut writer = Writer::new(axon, "imported", terminal::progress(plan.keys)).await?;
+    async fn write(&self, axon: &Axon, file: &File, plan: &ImportPlan) -> Result {
+        let mut writer = BulkWriter::new(axon, "imported", terminal::progress(plan.keys)).await?;
         for key in plan.bounds.iter().flatten() {
             writer.expect_key(key);
         }
 
-        let mut parts = Parts::new(file)?;
+        let mut parts = ImportChunks::new(file)?;
         while let Some(part) = parts.read_next().map_err(Failure::of_file(&self.file))? {
             let last_line = part.first_line + part.lines as u64 - 1;
             let keys = format!("the keys of lines {} to {last_line}", part.first_line);
@@ -86,14 +86,14 @@ impl Import {
             let answer = writer.attempt(&keys, send(axon, &target, part)).await?;
             let done: Imported<'_> = serde_json::from_slice(&answer).map_err(malformed)?;
             if !done.keys.is_empty() {
-                writer.record_step(done.keys.len() as u64, Revision(done.revision));
+                writer.record_batch(done.keys.len() as u64, Revision(done.revision));
             }
         }
         writer.finish().await
     }
 
     /// Returns the path and the query of the request for `part`.
-    fn target(&self, part: &Part) -> Result<String> {
+    fn target(&self, part: &ImportChunk) -> Result<String> {
         Ok(format!("/v1/import?{}&first_line={}", self.scope.query()?, part.first_line))
     }
 
@@ -112,7 +112,7 @@ impl Import {
 }
 
 /// Sends `part` under a new idempotency key, with which the client retries it if a node fails.
-async fn send(axon: &Axon, target: &str, part: Part) -> Result<Bytes, Error> {
+async fn send(axon: &Axon, target: &str, part: ImportChunk) -> Result<Bytes, Error> {
     let key = format!("{:032x}", rand::random::<u128>());
     let headers = [("content-type", NDJSON), ("idempotency-key", &key)];
     axon.client.request_with("POST", target, &headers, part.body.into()).await
@@ -120,7 +120,7 @@ async fn send(axon: &Axon, target: &str, part: Part) -> Result<Bytes, Error> {
 
 /// What the dry run has found.
 #[derive(Default)]
-struct Plan {
+struct ImportPlan {
     /// The number of keys to import.
     keys: u64,
     /// The number of those that have another value now.
@@ -133,7 +133,7 @@ struct Plan {
     bounds: Option<[Bytes; 2]>,
 }
 
-impl Plan {
+impl ImportPlan {
     fn add(&mut self, checked: Imported<'_>) -> Result {
         self.keys += checked.keys.len() as u64;
         self.overwritten += checked.overwritten as u64;
@@ -142,7 +142,8 @@ impl Plan {
         for imported in checked.keys {
             let key = imported.key.decode("key", imported.key_encoding).map_err(malformed)?;
             if self.first_keys.len() < PREVIEW_KEYS {
-                let note = if imported.action == Action::Overwrite { " (overwritten)" } else { "" };
+                let note =
+                    if imported.action == ImportAction::Overwrite { " (overwritten)" } else { "" };
                 self.first_keys.push(format!("{}{note}", escaped(&key)));
             }
 
@@ -165,7 +166,7 @@ impl Plan {
 }
 
 /// The lines of one request.
-struct Part {
+struct ImportChunk {
     body: Vec<u8>,
     /// The number of its first line in the file, from 1.
     first_line: u64,
@@ -173,7 +174,7 @@ struct Part {
 }
 
 /// Splits a file into parts.
-struct Parts<'a> {
+struct ImportChunks<'a> {
     reader: BufReader<&'a File>,
     /// A line that was read, and did not fit into the last part; or empty.
     pending: Vec<u8>,
@@ -181,7 +182,7 @@ struct Parts<'a> {
     next_line: u64,
 }
 
-impl<'a> Parts<'a> {
+impl<'a> ImportChunks<'a> {
     /// Starts at the beginning of `file`.
     fn new(mut file: &'a File) -> io::Result<Self> {
         file.rewind()?;
@@ -189,8 +190,8 @@ impl<'a> Parts<'a> {
     }
 
     /// Returns the next part; `None` at the end of the file.
-    fn read_next(&mut self) -> io::Result<Option<Part>> {
-        let mut part = Part { body: Vec::new(), first_line: self.next_line, lines: 0 };
+    fn read_next(&mut self) -> io::Result<Option<ImportChunk>> {
+        let mut part = ImportChunk { body: Vec::new(), first_line: self.next_line, lines: 0 };
 
         while part.lines < OPERATIONS_MAX {
             if self.pending.is_empty() {

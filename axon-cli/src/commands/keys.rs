@@ -1,8 +1,8 @@
 //! `get`, `put`, `edit`, `add` and `txn`.
 
 use super::scope::{absent_without_prefix, none_below};
-use crate::connection::{Axon, Consistency};
-use crate::failure::{Exit, Result};
+use crate::connection::{Axon, ConsistencyArgs};
+use crate::failure::{FailureCode, Result};
 use crate::values::{self, Moment, Raw, escaped};
 use crate::{interrupt, terminal};
 use axon_core::wire::{kv, txn};
@@ -29,7 +29,7 @@ pub struct Get {
     #[arg(long, value_name = "REV|TIME")]
     at: Option<Moment>,
     #[command(flatten)]
-    pub consistency: Consistency,
+    pub consistency: ConsistencyArgs,
 }
 
 impl Get {
@@ -73,7 +73,7 @@ impl Get {
 ///
 /// Without --ttl or --lease, the key becomes permanent.
 #[derive(Args)]
-pub struct Put {
+pub struct PutArgs {
     /// The key
     key: Raw,
     /// The value; - for standard input
@@ -96,7 +96,7 @@ pub struct Put {
     if_revision: Option<u64>,
 }
 
-impl Put {
+impl PutArgs {
     pub async fn run(self, axon: &Axon) -> Result {
         let value: Bytes = match self.value {
             Some(Raw(value)) if value != "-" => value,
@@ -134,7 +134,7 @@ fn report_put(axon: &Axon, key: &Raw, swap: Swap) -> Result {
         }
         Swap::Conflict(None) => "does not exist".into(),
     };
-    Err(Exit::Condition.because(format!("not stored: {key} {state}")))
+    Err(FailureCode::Condition.because(format!("not stored: {key} {state}")))
 }
 
 /// Change a value in your editor
@@ -142,12 +142,12 @@ fn report_put(axon: &Axon, key: &Raw, swap: Swap) -> Result {
 /// The editor is $VISUAL or $EDITOR. The key keeps its expiry. If somebody else changes it
 /// meanwhile, nothing is stored, and your text stays in a file.
 #[derive(Args)]
-pub struct Edit {
+pub struct EditArgs {
     /// The key; it may be new
     key: Raw,
 }
 
-impl Edit {
+impl EditArgs {
     pub async fn run(self, axon: &Axon) -> Result {
         let found = axon.store.get(&self.key).await?;
         let (expected, old) = match found {
@@ -196,7 +196,7 @@ fn run_editor(path: &Path) -> Result {
     let editor = match variable("VISUAL").or_else(|| variable("EDITOR")) {
         Some(editor) => editor,
         None if std::io::stdin().is_terminal() => "vi".into(),
-        None => return Err(Exit::Usage.because("no terminal, and EDITOR is not set")),
+        None => return Err(FailureCode::Usage.because("no terminal, and EDITOR is not set")),
     };
 
     // Ctrl-C in the editor must not end this process.
@@ -208,14 +208,14 @@ fn run_editor(path: &Path) -> Result {
 
     if !status.success() {
         let message = format!("{editor} has failed ({status}); nothing was changed");
-        return Err(Exit::Failed.because(message));
+        return Err(FailureCode::Failed.because(message));
     }
     Ok(())
 }
 
 /// Add to a counter, and print the sum
 #[derive(Args)]
-pub struct Add {
+pub struct AddArgs {
     /// The key; an absent one counts as 0
     key: Raw,
     /// The amount, which may be negative
@@ -223,7 +223,7 @@ pub struct Add {
     amount: i64,
 }
 
-impl Add {
+impl AddArgs {
     pub async fn run(self, axon: &Axon) -> Result {
         let add = Op::add(&self.key, self.amount);
         let done = axon.write_once(async |store| store.txn().then([add]).commit().await).await?;
@@ -254,9 +254,9 @@ pub struct Transact {
 
 impl Transact {
     pub async fn run(self, axon: &Axon) -> Result {
-        let invalid = |fault: txn::Fault| {
-            Exit::Failed
-                .because(format!("invalid transaction at `{}`: {}", fault.place, fault.reason))
+        let invalid = |fault: txn::TxnJsonError| {
+            FailureCode::Failed
+                .because(format!("invalid transaction at `{}`: {}", fault.path, fault.reason))
         };
         let txn = txn::parse(&terminal::read(&self.file)?).map_err(invalid)?;
 
@@ -267,7 +267,9 @@ impl Transact {
         terminal::json(&txn::TxnAnswer::from(&done))?;
 
         if !done.succeeded {
-            return Err(Exit::Condition.because("the compares do not hold; `failure` was applied"));
+            return Err(
+                FailureCode::Condition.because("the compares do not hold; `failure` was applied")
+            );
         }
         Ok(())
     }

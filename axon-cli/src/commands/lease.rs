@@ -1,7 +1,7 @@
 //! `lease`.
 
 use crate::connection::Axon;
-use crate::failure::{Exit, Result};
+use crate::failure::{FailureCode, Result};
 use crate::interrupt;
 use crate::terminal::{self, Table};
 use crate::values::{self, counted, escaped};
@@ -17,7 +17,7 @@ const KEYS_SHOWN: usize = 3;
 
 /// Manage leases, which delete their keys when they end
 #[derive(Subcommand)]
-pub enum Lease {
+pub enum LeaseCommand {
     /// List the leases with their first keys
     Ls,
     /// Create a lease, and print its id
@@ -44,7 +44,7 @@ pub enum Lease {
     },
 }
 
-impl Lease {
+impl LeaseCommand {
     pub async fn run(self, axon: &Axon) -> Result {
         match self {
             Self::Ls => list(axon).await,
@@ -125,7 +125,7 @@ async fn keep_alive(axon: &Axon, id: LeaseId) -> Result {
             Ok(_) => renewed = begun,
             Err(error) if error.is_retryable() && renewed.elapsed() < ttl => {}
             Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {
-                return Err(Exit::Absent.because("the lease has ended"));
+                return Err(FailureCode::Absent.because("the lease has ended"));
             }
             Err(error) => return Err(error.into()),
         }

@@ -1,7 +1,7 @@
 //! `ls` and `du`. They read pages without values, and hold one at a time.
 
 use super::scope::{ImpliedPrefix, none_below};
-use crate::connection::{Axon, Consistency};
+use crate::connection::{Axon, ConsistencyArgs};
 use crate::failure::{Result, malformed};
 use crate::terminal::{self, Table, cell};
 use crate::values::{Moment, Raw, counted, encoded, escaped, size, timestamp};
@@ -41,12 +41,12 @@ async fn for_each_page(
 }
 
 /// A listed key, with the size of its value instead of the value.
-struct Listed {
+struct ListedKey {
     key_value: KeyValue,
     value_bytes: u64,
 }
 
-impl Listed {
+impl ListedKey {
     fn decode(envelope: Envelope) -> Result<Self> {
         let value_bytes = envelope.value_bytes().unwrap_or_default() as u64;
         Ok(Self { key_value: envelope.into_key_value().map_err(malformed)?, value_bytes })
@@ -57,7 +57,7 @@ impl Listed {
 ///
 /// A folder is a common prefix up to the next /. All of a listing is of one revision.
 #[derive(Args)]
-pub struct List {
+pub struct ListArgs {
     /// List only the keys that begin with this
     prefix: Option<Raw>,
     #[command(flatten)]
@@ -72,19 +72,19 @@ pub struct List {
     #[arg(long, value_name = "REV|TIME")]
     at: Option<Moment>,
     #[command(flatten)]
-    pub consistency: Consistency,
+    pub consistency: ConsistencyArgs,
 }
 
 /// A line of a listing. Lines are ordered by name.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Line {
+struct ListLine {
     name: Bytes,
     is_folder: bool,
     /// What `-l` shows before the name; otherwise empty.
     columns: String,
 }
 
-impl Line {
+impl ListLine {
     /// Prints the name escaped for a person, and exactly into a pipe.
     fn print(&self) -> Result {
         if !terminal::is_terminal() {
@@ -99,7 +99,7 @@ impl Line {
     }
 }
 
-impl List {
+impl ListArgs {
     pub async fn run(&self, axon: &Axon) -> Result {
         let parameters = self.parameters(axon).await?;
         let prefix = self.prefix.clone().unwrap_or_default();
@@ -146,24 +146,24 @@ impl List {
             lines.push(self.folder_line(folder.into_child().map_err(malformed)?));
         }
         for item in items {
-            lines.push(self.key_line(Listed::decode(item)?));
+            lines.push(self.key_line(ListedKey::decode(item)?));
         }
 
         lines.sort();
-        lines.iter().try_for_each(Line::print)
+        lines.iter().try_for_each(ListLine::print)
     }
 
-    fn folder_line(&self, folder: Child) -> Line {
+    fn folder_line(&self, folder: Child) -> ListLine {
         let columns = if self.long {
             let at_least = if folder.count >= Child::COUNT_MAX { ">=" } else { "" };
             columns(&format!("{at_least}{}", counted(folder.count, "key")), "-", "-")
         } else {
             String::new()
         };
-        Line { name: folder.prefix, is_folder: true, columns }
+        ListLine { name: folder.prefix, is_folder: true, columns }
     }
 
-    fn key_line(&self, listed: Listed) -> Line {
+    fn key_line(&self, listed: ListedKey) -> ListLine {
         let KeyValue { key, mod_revision, lease, expires_at, .. } = listed.key_value;
         let columns = if self.long {
             let expiry = expires_at.map_or_else(|| cell(lease), timestamp);
@@ -171,7 +171,7 @@ impl List {
         } else {
             String::new()
         };
-        Line { name: key, is_folder: false, columns }
+        ListLine { name: key, is_folder: false, columns }
     }
 }
 
@@ -183,7 +183,7 @@ fn columns(size: &str, revision: &str, expiry: &str) -> String {
 ///
 /// Counts the bytes of current keys and values, without their history.
 #[derive(Args)]
-pub struct Usage {
+pub struct DuArgs {
     /// Count only the keys that begin with this
     prefix: Option<Raw>,
     #[command(flatten)]
@@ -192,12 +192,12 @@ pub struct Usage {
     #[arg(short = 'n', long, value_name = "N", default_value_t = 20)]
     limit: u16,
     #[command(flatten)]
-    pub consistency: Consistency,
+    pub consistency: ConsistencyArgs,
 }
 
 /// A folder, or a key outside of any. Entries are ordered by size.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Entry {
+struct UsageEntry {
     bytes: u64,
     keys: u64,
     name: Bytes,
@@ -208,10 +208,10 @@ struct Entry {
 struct Tally {
     limit: usize,
     /// The smallest of them is at the top.
-    largest: BinaryHeap<Reverse<Entry>>,
+    largest: BinaryHeap<Reverse<UsageEntry>>,
     /// The entry of the last key. The keys of a folder are adjacent, so the earlier ones are final.
-    current: Entry,
-    total: Entry,
+    current: UsageEntry,
+    total: UsageEntry,
 }
 
 impl Tally {
@@ -247,7 +247,7 @@ fn entry_name(key: &Bytes, prefix: &[u8]) -> Bytes {
     }
 }
 
-impl Usage {
+impl DuArgs {
     pub async fn run(&self, axon: &Axon) -> Result {
         let prefix = self.prefix.clone().unwrap_or_default();
         let bar = terminal::progress(axon.store.prefix(&prefix).count().await?.count);
@@ -256,7 +256,8 @@ impl Usage {
         let count = |page: Page| {
             bar.inc(page.items.len() as u64);
             for item in page.items {
-                let Listed { key_value: KeyValue { key, .. }, value_bytes } = Listed::decode(item)?;
+                let ListedKey { key_value: KeyValue { key, .. }, value_bytes } =
+                    ListedKey::decode(item)?;
                 tally.add(entry_name(&key, &prefix), key.len() as u64 + value_bytes);
             }
             Ok(())
@@ -270,13 +271,13 @@ impl Usage {
         let Tally { largest, total, .. } = tally;
         let entries = largest.into_sorted_vec().into_iter().map(|Reverse(entry)| entry);
         if axon.json {
-            for Entry { bytes, keys, name } in entries {
+            for UsageEntry { bytes, keys, name } in entries {
                 terminal::json(&json!({ "name": escaped(name), "keys": keys, "bytes": bytes }))?;
             }
             return Ok(());
         }
 
-        let row = |Entry { bytes, keys, name }| {
+        let row = |UsageEntry { bytes, keys, name }| {
             let share = format!("{:.0}%", 100.0 * bytes as f64 / total.bytes as f64);
             [size(bytes), share, keys.to_string(), escaped(name)]
         };

@@ -5,7 +5,7 @@
 //! the job must also end in time if `axon` itself is stopped or killed.
 
 use crate::connection::Axon;
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::interrupt::{self, Signals};
 use crate::terminal;
 use crate::values::{self, Raw};
@@ -46,14 +46,14 @@ const NO_GROUP: i32 = 0;
 /// machine is paused, or if both processes of axon get SIGKILL: let what the command changes check
 /// the token.
 #[derive(Args)]
-pub struct Lock {
+pub struct LockArgs {
     /// The name of the lock
     name: Raw,
     #[command(flatten)]
-    job: Job,
+    job: JobArgs,
 }
 
-impl Lock {
+impl LockArgs {
     pub async fn run(self, axon: &Axon) -> Result {
         let Self { name, job } = self;
         let acquire =
@@ -73,7 +73,7 @@ pub struct Elect {
     /// What the others learn about the leader
     value: Raw,
     #[command(flatten)]
-    job: Job,
+    job: JobArgs,
 }
 
 impl Elect {
@@ -89,7 +89,7 @@ impl Elect {
 
 #[derive(Args)]
 #[command(about = None, long_about = None)]
-struct Job {
+struct JobArgs {
     /// How long the others wait if this machine dies
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = values::duration)]
     ttl: Duration,
@@ -101,7 +101,7 @@ struct Job {
     command: Vec<OsString>,
 }
 
-impl Job {
+impl JobArgs {
     /// Takes a lease, waits for `acquire` with it, runs the job, and revokes the lease.
     async fn run(
         self,
@@ -119,7 +119,7 @@ impl Job {
 
         let acquired = tokio::select! {
             acquired = acquire(&lease, self.wait.unwrap_or(FOREVER)) => acquired.map_err(not_run),
-            _ = signals.next() => Err(Exit::Interrupted.because("interrupted")),
+            _ = signals.next() => Err(FailureCode::Interrupted.because("interrupted")),
             never = announce_wait() => match never {},
         };
 
@@ -128,7 +128,7 @@ impl Job {
             Err(failure) => Err(failure.clone()),
         };
 
-        // Revoking the lease releases the lock, or gives up the place in its queue.
+        // Revoking the lease releases the lock, or leaves its queue.
         let is_released = tokio::select! {
             revoked = lease.revoke() => revoked.is_ok(),
             _ = signals.next() => false,
@@ -192,7 +192,7 @@ impl Job {
 
         if is_lost {
             let message = "the lock was lost, or could not be renewed; the command was ended";
-            return Err(Exit::Failed.because(message));
+            return Err(FailureCode::Failed.because(message));
         }
         exit_like(status)
     }
@@ -226,7 +226,7 @@ pub fn exit_like(status: ExitStatus) -> Result {
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     match code {
         Some(0) => Ok(()),
-        code => Err(Exit::Child(code.unwrap_or(1) as u8).because("")),
+        code => Err(FailureCode::Child(code.unwrap_or(1) as u8).because("")),
     }
 }
 
@@ -310,12 +310,12 @@ impl WatchdogInput {
 }
 
 /// A line that [`WatchdogInput::arm`] has written.
-struct Order {
+struct WatchdogCommand {
     group: i32,
     deadline: Duration,
 }
 
-impl Order {
+impl WatchdogCommand {
     fn parse(line: &str) -> Option<Self> {
         let (group, millis) = line.split_once(' ')?;
         let group = group.parse().ok()?;
@@ -346,7 +346,7 @@ impl Watchdog {
         let mut group = None;
         let mut time_left = Duration::MAX;
         while let Ok(line) = lines.recv_timeout(time_left) {
-            let Some(order) = Order::parse(&line) else { return Ok(()) };
+            let Some(order) = WatchdogCommand::parse(&line) else { return Ok(()) };
             group = Some(order.group);
             time_left = order.deadline.saturating_sub(uptime());
         }

@@ -25,7 +25,7 @@ mod top;
 mod upgrade;
 mod watch;
 
-use crate::connection::Options;
+use crate::connection::GlobalArgs;
 use crate::failure::Result;
 use crate::terminal;
 use clap::{Parser, Subcommand};
@@ -52,9 +52,9 @@ use clap::{Parser, Subcommand};
 #[command(name = "axon", version)]
 pub struct Cli {
     #[command(subcommand)]
-    command: Command,
+    command: CliCommand,
     #[command(flatten)]
-    options: Options,
+    options: GlobalArgs,
 }
 
 /// The heading of each group of commands in the help, and the name of its first command.
@@ -65,31 +65,31 @@ pub const GROUPS: [(&str, &str); 7] = [
     ("Monitoring", "status"),
     ("Administration", "member"),
     ("Access control", "user"),
-    ("Sessions and setup", "login"),
+    ("Login and setup", "login"),
 ];
 
 #[derive(Subcommand)]
-enum Command {
+enum CliCommand {
     Get(keys::Get),
-    Put(keys::Put),
+    Put(keys::PutArgs),
     Rm(copy::Remove),
-    Ls(list::List),
-    Du(list::Usage),
-    Edit(keys::Edit),
+    Ls(list::ListArgs),
+    Du(list::DuArgs),
+    Edit(keys::EditArgs),
     Cp(copy::Copy),
     Mv(copy::Move),
-    Watch(watch::Watch),
-    Add(keys::Add),
+    Watch(watch::WatchArgs),
+    Add(keys::AddArgs),
     Txn(keys::Transact),
-    Export(export::Export),
-    Import(import::Import),
-    History(history::History),
+    Export(export::ExportArgs),
+    Import(import::ImportArgs),
+    History(history::HistoryArgs),
     Diff(history::Diff),
     Undo(history::UndoChanges),
-    Lock(lock::Lock),
+    Lock(lock::LockArgs),
     Elect(lock::Elect),
     #[command(subcommand)]
-    Lease(lease::Lease),
+    Lease(lease::LeaseCommand),
     /// Show the members, their roles and their health
     Status,
     /// Find what is wrong with the cluster, and say what to do
@@ -98,32 +98,32 @@ enum Command {
     /// with its remedy. Exits with 1 if a finding is a warning or critical.
     Doctor,
     Top(top::Top),
-    Events(cluster::Events),
+    Events(cluster::EventsArgs),
     Bench(bench::Bench),
     #[command(subcommand)]
-    Member(cluster::Member),
+    Member(cluster::MemberCommand),
     #[command(subcommand)]
-    Config(config::Config),
+    Config(config::ConfigCommand),
     #[command(subcommand)]
-    Quota(quota::Quota),
+    Quota(quota::QuotaCommand),
     #[command(subcommand)]
-    Backup(backup::Backup),
-    Migrate(migrate::Migrate),
+    Backup(backup::BackupCommand),
+    Migrate(migrate::MigrateArgs),
     #[command(subcommand)]
-    Upgrade(upgrade::Upgrade),
+    Upgrade(upgrade::UpgradeCommand),
     #[command(subcommand)]
-    User(access::User),
+    User(access::UserCommand),
     #[command(subcommand)]
-    Role(access::Role),
+    Role(access::RoleCommand),
     #[command(subcommand)]
-    Token(access::Token),
-    Login(contexts::Login),
-    /// End the session of a context, and forget its token
+    Token(access::TokenCommand),
+    Login(contexts::LoginArgs),
+    /// Sign out of a context, and forget its token
     Logout,
     /// Show the cluster, your user and its permissions
     Whoami,
     #[command(subcommand)]
-    Context(contexts::Command),
+    Context(contexts::ContextCommand),
     /// Print the completion script for a shell
     Completion {
         /// The shell
@@ -140,57 +140,61 @@ impl Cli {
         let connect = async || options.connect().await;
 
         match command {
-            Command::Get(args) => {
+            CliCommand::Get(args) => {
                 args.run(&options.connect_to_read(&args.consistency).await?).await
             }
-            Command::Put(args) => args.run(&connect().await?).await,
-            Command::Rm(args) => args.run(&connect().await?).await,
-            Command::Ls(args) => args.run(&options.connect_to_read(&args.consistency).await?).await,
-            Command::Du(args) => args.run(&options.connect_to_read(&args.consistency).await?).await,
-            Command::Edit(args) => args.run(&connect().await?).await,
-            Command::Cp(args) => args.run(&connect().await?).await,
-            Command::Mv(args) => args.run(&connect().await?).await,
-            Command::Watch(args) => args.run(&connect().await?).await,
-            Command::Add(args) => args.run(&connect().await?).await,
-            Command::Txn(args) => args.run(&connect().await?).await,
-            Command::Export(args) => {
+            CliCommand::Put(args) => args.run(&connect().await?).await,
+            CliCommand::Rm(args) => args.run(&connect().await?).await,
+            CliCommand::Ls(args) => {
                 args.run(&options.connect_to_read(&args.consistency).await?).await
             }
-            Command::Import(args) => args.run(&connect().await?).await,
-            Command::History(args) => {
+            CliCommand::Du(args) => {
                 args.run(&options.connect_to_read(&args.consistency).await?).await
             }
-            Command::Diff(args) => {
+            CliCommand::Edit(args) => args.run(&connect().await?).await,
+            CliCommand::Cp(args) => args.run(&connect().await?).await,
+            CliCommand::Mv(args) => args.run(&connect().await?).await,
+            CliCommand::Watch(args) => args.run(&connect().await?).await,
+            CliCommand::Add(args) => args.run(&connect().await?).await,
+            CliCommand::Txn(args) => args.run(&connect().await?).await,
+            CliCommand::Export(args) => {
                 args.run(&options.connect_to_read(&args.consistency).await?).await
             }
-            Command::Undo(args) => args.run(&connect().await?).await,
-            Command::Lock(args) => args.run(&connect().await?).await,
-            Command::Elect(args) => args.run(&connect().await?).await,
-            Command::Lease(args) => args.run(&connect().await?).await,
-            Command::Status => cluster::status(&connect().await?).await,
-            Command::Doctor => doctor::run(&connect().await?).await,
-            Command::Top(args) => args.run(&connect().await?).await,
-            Command::Events(args) => args.run(&connect().await?).await,
-            Command::Bench(args) => args.run(&connect().await?).await,
-            Command::Member(args) => args.run(&connect().await?).await,
-            Command::Config(args) => args.run(&connect().await?).await,
-            Command::Quota(args) => args.run(&connect().await?).await,
-            Command::Backup(args) => args.run(&options).await,
-            Command::Migrate(args) => args.run(&connect().await?).await,
-            Command::Upgrade(args) => args.run(&connect().await?).await,
-            Command::User(args) => args.run(&connect().await?).await,
-            Command::Role(args) => args.run(&connect().await?).await,
-            Command::Token(args) => args.run(&connect().await?).await,
-            Command::Login(args) => args.run(options).await,
-            Command::Logout => contexts::logout(&options).await,
-            Command::Whoami => access::whoami(&connect().await?).await,
-            Command::Context(args) => args.run(&options).await,
-            Command::Completion { shell } => {
+            CliCommand::Import(args) => args.run(&connect().await?).await,
+            CliCommand::History(args) => {
+                args.run(&options.connect_to_read(&args.consistency).await?).await
+            }
+            CliCommand::Diff(args) => {
+                args.run(&options.connect_to_read(&args.consistency).await?).await
+            }
+            CliCommand::Undo(args) => args.run(&connect().await?).await,
+            CliCommand::Lock(args) => args.run(&connect().await?).await,
+            CliCommand::Elect(args) => args.run(&connect().await?).await,
+            CliCommand::Lease(args) => args.run(&connect().await?).await,
+            CliCommand::Status => cluster::status(&connect().await?).await,
+            CliCommand::Doctor => doctor::run(&connect().await?).await,
+            CliCommand::Top(args) => args.run(&connect().await?).await,
+            CliCommand::Events(args) => args.run(&connect().await?).await,
+            CliCommand::Bench(args) => args.run(&connect().await?).await,
+            CliCommand::Member(args) => args.run(&connect().await?).await,
+            CliCommand::Config(args) => args.run(&connect().await?).await,
+            CliCommand::Quota(args) => args.run(&connect().await?).await,
+            CliCommand::Backup(args) => args.run(&options).await,
+            CliCommand::Migrate(args) => args.run(&connect().await?).await,
+            CliCommand::Upgrade(args) => args.run(&connect().await?).await,
+            CliCommand::User(args) => args.run(&connect().await?).await,
+            CliCommand::Role(args) => args.run(&connect().await?).await,
+            CliCommand::Token(args) => args.run(&connect().await?).await,
+            CliCommand::Login(args) => args.run(options).await,
+            CliCommand::Logout => contexts::logout(&options).await,
+            CliCommand::Whoami => access::whoami(&connect().await?).await,
+            CliCommand::Context(args) => args.run(&options).await,
+            CliCommand::Completion { shell } => {
                 let mut script = Vec::new();
                 clap_complete::generate(shell, &mut parser(), "axon", &mut script);
                 terminal::write(&script)
             }
-            Command::Watchdog(args) => args.run(),
+            CliCommand::Watchdog(args) => args.run(),
         }
     }
 }

@@ -14,14 +14,14 @@ use serde_json::json;
 /// A quota counts keys and their current values, but no history. A write that would exceed it fails
 /// with exit code 4. Deletes always pass. From 80 %, `axon doctor` and the dashboard warn of it.
 #[derive(Subcommand)]
-pub enum Quota {
+pub enum QuotaCommand {
     /// List the quotas, and how full they are
     Ls,
     /// Create or replace a quota
     #[command(group(ArgGroup::new("limit").required(true).multiple(true)))]
     Set {
         #[command(flatten)]
-        subject: Subject,
+        subject: QuotaScope,
         #[command(flatten)]
         _implied: ImpliedPrefix,
         /// The most bytes of keys and values
@@ -34,7 +34,7 @@ pub enum Quota {
     /// Remove a quota
     Rm {
         #[command(flatten)]
-        subject: Subject,
+        subject: QuotaScope,
         #[command(flatten)]
         _implied: ImpliedPrefix,
     },
@@ -43,7 +43,7 @@ pub enum Quota {
 #[derive(Args)]
 #[command(about = None, long_about = None)]
 #[group(required = true, multiple = false)]
-pub struct Subject {
+pub struct QuotaScope {
     /// The prefix
     #[arg(value_parser = non_empty)]
     prefix: Option<Raw>,
@@ -60,7 +60,7 @@ fn non_empty(prefix: &str) -> Result<Raw, &'static str> {
     Ok(std::ffi::OsString::from(prefix).into())
 }
 
-impl Subject {
+impl QuotaScope {
     fn target(&self) -> String {
         format!("/v1/quotas?prefix={}", encoded(self.prefix.as_deref().unwrap_or_default()))
     }
@@ -70,7 +70,7 @@ impl Subject {
     }
 }
 
-impl Quota {
+impl QuotaCommand {
     pub async fn run(self, axon: &Axon) -> Result {
         match self {
             Self::Ls => list(axon).await,

@@ -2,7 +2,7 @@
 //!
 //! `--prefix` takes no value, as in `etcdctl`, so it may come before or after the argument.
 
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::values::{Raw, encoded};
 use axon_core::{Error, KeyRange};
 use clap::Args;
@@ -10,7 +10,7 @@ use clap::Args;
 /// The keys of a command that works on all keys by default.
 #[derive(Args)]
 #[command(about = None, long_about = None)]
-pub struct Scope {
+pub struct ScopeArgs {
     /// Only this key. Default: all keys
     pub key: Option<Raw>,
     /// Take all keys that begin with KEY
@@ -18,7 +18,7 @@ pub struct Scope {
     pub prefix: bool,
 }
 
-impl Scope {
+impl ScopeArgs {
     pub fn range(&self) -> Result<KeyRange> {
         match &self.key {
             None => Ok(KeyRange::all()),
@@ -41,7 +41,7 @@ impl Scope {
     /// Returns the failure for a prefix, or a store, without keys.
     pub fn absent(&self) -> Failure {
         match &self.key {
-            None => Exit::Absent.because("the store has no keys"),
+            None => FailureCode::Absent.because("the store has no keys"),
             Some(prefix) => none_below(prefix),
         }
     }
@@ -56,7 +56,7 @@ pub struct ImpliedPrefix {
 }
 
 pub fn absent(key: &Raw) -> Failure {
-    Exit::Absent.because(format!("no key {key}"))
+    FailureCode::Absent.because(format!("no key {key}"))
 }
 
 /// Like [`absent`], for a command that has `--prefix`. Points to it if `key` looks like a prefix.
@@ -68,5 +68,5 @@ pub fn absent_without_prefix(key: &Raw) -> Failure {
 }
 
 pub fn none_below(prefix: &Raw) -> Failure {
-    Exit::Absent.because(format!("no keys begin with {prefix}"))
+    FailureCode::Absent.because(format!("no keys begin with {prefix}"))
 }

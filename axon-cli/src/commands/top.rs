@@ -1,6 +1,6 @@
 //! `top`: a live view of the members, their rates, and who causes the load.
 
-use super::cluster::{ClusterView, ask};
+use super::cluster::{ClusterReport, ask};
 use crate::connection::Axon;
 use crate::failure::Result;
 use crate::terminal::{self, Table, cell};
@@ -39,20 +39,20 @@ pub struct Top {
 }
 
 /// What the members report at one time.
-struct Sample {
+struct LoadSample {
     time: Instant,
-    cluster: ClusterView,
-    reports: BTreeMap<NodeId, Report>,
+    cluster: ClusterReport,
+    reports: BTreeMap<NodeId, MemberLoad>,
 }
 
 /// The load on one member.
-struct Report {
+struct MemberLoad {
     counters: Counters,
     usage: Usage,
 }
 
 /// What is shown.
-struct View {
+struct TopView {
     headline: String,
     /// Reads and writes a second, over all members.
     rate: u64,
@@ -100,10 +100,10 @@ impl Rates {
 
 impl Top {
     pub async fn run(self, axon: &Axon) -> Result {
-        let first = Sample::take(axon).await?;
+        let first = LoadSample::take(axon).await?;
 
         if axon.json {
-            for (id, Report { counters, usage }) in &first.reports {
+            for (id, MemberLoad { counters, usage }) in &first.reports {
                 terminal::json(&json!({ "id": id, "counters": counters, "usage": usage }))?;
             }
             Ok(())
@@ -116,9 +116,9 @@ impl Top {
 }
 
 /// Prints the rates between the `first` sample and a second one.
-async fn print_once(axon: &Axon, first: &Sample) -> Result {
+async fn print_once(axon: &Axon, first: &LoadSample) -> Result {
     tokio::time::sleep(INTERVAL).await;
-    let view = Sample::take(axon).await?.view(first);
+    let view = LoadSample::take(axon).await?.view(first);
 
     terminal::line(view.headline)?;
     for table in &view.tables {
@@ -128,9 +128,9 @@ async fn print_once(axon: &Axon, first: &Sample) -> Result {
     Ok(())
 }
 
-impl Sample {
+impl LoadSample {
     async fn take(axon: &Axon) -> Result<Self> {
-        let cluster = ClusterView::fetch(axon).await?;
+        let cluster = ClusterReport::fetch(axon).await?;
         let time = Instant::now();
 
         // A member that does not answer is left out.
@@ -138,7 +138,7 @@ impl Sample {
             let answers =
                 tokio::try_join!(ask(axon, member, "/v1/counters"), ask(axon, member, "/v1/usage"));
             let (counters, usage) = answers.ok()?;
-            Some((member.id, Report { counters, usage }))
+            Some((member.id, MemberLoad { counters, usage }))
         });
         let reports = join_all(requests).await.into_iter().flatten().collect();
 
@@ -146,7 +146,7 @@ impl Sample {
     }
 
     /// Returns what to show for the time since the sample `before`.
-    fn view(&self, before: &Self) -> View {
+    fn view(&self, before: &Self) -> TopView {
         let mut rate = 0;
         let mut rows = Vec::new();
         for view in &self.cluster.members {
@@ -177,7 +177,7 @@ impl Sample {
             self.consumers("CLIENT", |usage| &usage.addresses),
             self.consumers("PREFIX", |usage| &usage.prefixes),
         ];
-        View { headline: self.cluster.headline(), rate, tables }
+        TopView { headline: self.cluster.headline(), rate, tables }
     }
 
     /// Returns the requests of one `kind` that `member` has served since the sample `before`.
@@ -199,7 +199,7 @@ impl Sample {
     /// Returns the heaviest consumers of one `kind`, over all members.
     fn consumers(&self, heading: &'static str, kind: fn(&Usage) -> &[Consumer]) -> Table {
         let mut by_name = BTreeMap::<&str, Rates>::new();
-        for Report { usage, .. } in self.reports.values() {
+        for MemberLoad { usage, .. } in self.reports.values() {
             for Consumer { name, load } in kind(usage) {
                 by_name.entry(name).or_default().add(load, usage.seconds);
             }
@@ -234,14 +234,14 @@ impl Drop for Screen {
 
 impl Screen {
     /// Shows a new sample each second, until the user quits.
-    async fn run(&mut self, axon: &Axon, mut last: Sample) -> Result {
+    async fn run(&mut self, axon: &Axon, mut last: LoadSample) -> Result {
         let mut view = last.view(&last);
         let mut rates = VecDeque::new();
 
         loop {
             let mut next = std::pin::pin!(async {
                 tokio::time::sleep(INTERVAL).await;
-                Sample::take(axon).await
+                LoadSample::take(axon).await
             });
 
             // A slow cluster must not keep the user from quitting.
@@ -283,7 +283,7 @@ fn wants_to_quit() -> Result<bool> {
 }
 
 /// Draws the headline, the tables, and in the remaining space a chart of `rates`, newest first.
-fn draw(frame: &mut Frame, view: &View, rates: &VecDeque<u64>) {
+fn draw(frame: &mut Frame, view: &TopView, rates: &VecDeque<u64>) {
     let mut heights = vec![Constraint::Length(2)];
     heights.extend(view.tables.iter().map(|table| Constraint::Max(table.rows.len() as u16 + 2)));
     heights.push(Constraint::Fill(1));

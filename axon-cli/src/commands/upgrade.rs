@@ -1,7 +1,7 @@
 //! `upgrade`.
 
 use crate::connection::{Axon, Consent};
-use crate::failure::{Exit, Result};
+use crate::failure::{FailureCode, Result};
 use crate::terminal::{self, Table, cell};
 use crate::values::escaped;
 use axon_server::wire::{self, Members};
@@ -12,14 +12,14 @@ use clap::Subcommand;
 /// Restart the nodes with the new program, one at a time. Until the upgrade is finished, each can
 /// go back to the old one.
 #[derive(Subcommand)]
-pub enum Upgrade {
+pub enum UpgradeCommand {
     /// Show what each member runs, and what holds the upgrade up
     Status,
     /// Let the cluster use new formats; no node can go back afterwards
     Finish(Consent),
 }
 
-impl Upgrade {
+impl UpgradeCommand {
     pub async fn run(self, axon: &Axon) -> Result {
         let status: wire::Upgrade = axon.get("/v1/upgrade").await?;
         match self {
@@ -51,7 +51,7 @@ async fn finish(axon: &Axon, status: &wire::Upgrade, consent: &Consent) -> Resul
         return axon.done(status, summary(status));
     }
     if !obstacles.is_empty() {
-        return Err(Exit::Condition.because(describe(status)));
+        return Err(FailureCode::Condition.because(describe(status)));
     }
 
     if !consent.confirm(axon, format_args!("raise the cluster version to {target} for good"))? {

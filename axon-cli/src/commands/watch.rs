@@ -2,7 +2,7 @@
 
 use super::lock::exit_like;
 use crate::connection::Axon;
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::interrupt::{self, TakenOver};
 use crate::terminal;
 use crate::values::{self, Moment, Raw, escaped};
@@ -32,7 +32,7 @@ use tokio::process::{Child, Command};
 /// and ends the watch when the command has exited. Either way, axon prints the --from that resumes
 /// with the unfinished revision, so a command may see a change twice.
 #[derive(Args)]
-pub struct Watch {
+pub struct WatchArgs {
     /// The key
     key: Raw,
     /// Watch all keys that begin with KEY
@@ -46,7 +46,7 @@ pub struct Watch {
     command: Vec<OsString>,
 }
 
-impl Watch {
+impl WatchArgs {
     pub async fn run(self, axon: &Axon) -> Result {
         let store = &axon.store;
         let watch =
@@ -56,7 +56,7 @@ impl Watch {
             from => values::snapshot(store, from).await?.revision().next(),
         };
         let mut watcher = watch.from(next).start().await?;
-        let mut handler = Handler::new(self.command)?;
+        let mut handler = ExecHandler::new(self.command)?;
 
         loop {
             interrupt::set_state(format!("to resume, pass --from {next}"));
@@ -70,7 +70,7 @@ impl Watch {
                 WatchEvent::Progress(revision) => next = next.max(revision.next()),
                 WatchEvent::Resync { from, to } => {
                     interrupt::set_state(format!("to skip them, pass --from {}", to.next()));
-                    return Err(Exit::Failed.because(format!(
+                    return Err(FailureCode::Failed.because(format!(
                         "revisions {from} to {to} were compacted before they were read, or are too \
                          large"
                     )));
@@ -109,14 +109,14 @@ fn print_change(revision: Revision, user: Option<&str>, change: &WatchChange) ->
 }
 
 /// Runs the user's command for each change.
-struct Handler {
+struct ExecHandler {
     /// The program and its arguments.
     command: Vec<OsString>,
     /// Also held between two commands. Otherwise a signal that arrives as one ends would be lost.
     taken_over: TakenOver,
 }
 
-impl Handler {
+impl ExecHandler {
     /// Returns `None` if there is no command.
     fn new(command: Vec<OsString>) -> Result<Option<Self>> {
         if command.is_empty() {
@@ -129,7 +129,7 @@ impl Handler {
     async fn next_event(&mut self, watcher: &mut Watcher) -> Result<Option<WatchEvent>> {
         tokio::select! {
             biased;
-            _ = self.taken_over.signals.next() => Err(Exit::Interrupted.because("interrupted")),
+            _ = self.taken_over.signals.next() => Err(FailureCode::Interrupted.because("interrupted")),
             event = watcher.try_next() => Ok(event?),
         }
     }
@@ -180,7 +180,7 @@ impl Handler {
         writing.abort();
 
         if is_interrupted {
-            return Err(Exit::Interrupted.because("interrupted"));
+            return Err(FailureCode::Interrupted.because("interrupted"));
         }
         exit_like(status).map_err(|failure| {
             let key = values::quoted(change.key());

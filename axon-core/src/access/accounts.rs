@@ -58,9 +58,9 @@ impl Accounts {
 }
 
 impl Access {
-    /// Adds `accounts` in place of the users and roles of the same names, whose sessions end. If
-    /// there is a user among them, permissions are enforced from then on. Returns the items that
-    /// may have changed.
+    /// Adds `accounts` in place of the users and roles of the same names, whose login tokens are
+    /// revoked. If there is a user among them, permissions are enforced from then on. Returns the
+    /// items that may have changed.
     ///
     /// # Errors
     /// As [`apply`](Self::apply).

@@ -25,7 +25,7 @@ pub enum Amendment {
     },
     /// Removes a user, unless that is the last one and permissions are enforced.
     RemoveUser(String),
-    /// Replaces the password of an existing user, and ends the user's sessions.
+    /// Replaces the password of an existing user, and revokes the user's login tokens.
     SetPassword {
         /// The user's name.
         user: String,

@@ -2,7 +2,7 @@
 //!
 //! A server checks a request when it arrives, against what its replica has applied. The author may
 //! lose its rights before the command is in the log. So every replica checks the author again, at
-//! the command's place in the log.
+//! the command's position in the log.
 
 use super::{Access, Amendment, Edit, NewToken, Permission, Token, TokenDigest};
 use crate::error::Rejection;
@@ -30,8 +30,8 @@ pub enum Author {
         /// The token that was presented; `None` for a client certificate.
         token: Option<TokenDigest>,
     },
-    /// A user who has presented its password. May only begin a session, and replace that password
-    /// or its hash.
+    /// A user who has presented its password. May only create a login token, and replace that
+    /// password or its hash.
     Password {
         /// The user's name.
         name: String,
@@ -124,7 +124,7 @@ impl Access {
             Author::Password { name, hash } => {
                 let password = self.users.get(name).and_then(|user| user.password.as_ref());
 
-                // Signing in adds a session, which is a token without a name.
+                // Signing in adds a login token, which has no name.
                 let is_own = match edit {
                     Edit::AddToken(NewToken { user, name: None, .. })
                     | Edit::Amend(Amendment::SetPassword { user, .. })
@@ -157,12 +157,12 @@ impl Access {
             return Err(Rejection::NotAuthorized);
         }
 
-        // Only a session may create a token for its own user. Otherwise the thief of a named token
-        // or a certificate would keep access after its end.
+        // Only a login token may create a token for its own user. Otherwise the thief of a named
+        // token or a certificate would keep access after its end.
         let presented = token.and_then(|digest| self.tokens.get(digest));
-        let has_session = presented.is_some_and(Token::is_session);
+        let has_login_token = presented.is_some_and(Token::is_login_token);
         let adds_own_token = is_own && matches!(edit, Edit::AddToken(_));
-        if adds_own_token && !has_session {
+        if adds_own_token && !has_login_token {
             return Err(Rejection::SelfRenewal);
         }
         Ok(())

@@ -6,8 +6,6 @@
 //!
 //! * Without a user there is nothing to check. While permissions are
 //!   [enforced](Access::is_enforced), at least one user is an administrator with a password.
-//! * A *session* is a token without a name, which a user gets by signing in. It is unrelated to the
-//!   sessions that number writes.
 //! * Passwords and tokens are stored as hashes, which the caller computes.
 //! * An [`Edit`] is checked against its [`Author`] when it is applied, and a write against its
 //!   [`Authorization`].
@@ -51,8 +49,8 @@ const HOST_BYTES_MAX: usize = 255;
 pub const USERS_MAX: usize = 10_000;
 /// The most roles.
 pub const ROLES_MAX: usize = 1_000;
-/// The most tokens, including sessions. A further one ends the least recently used session of the
-/// user who has most.
+/// The most tokens, including login tokens. A further one evicts the least recently used login
+/// token of the user who has most.
 pub const TOKENS_MAX: usize = 20_000;
 /// The most roles of a user.
 pub const ROLES_OF_USER_MAX: usize = 32;
@@ -60,13 +58,13 @@ pub const ROLES_OF_USER_MAX: usize = 32;
 pub const PERMISSIONS_MAX: usize = 4096;
 /// The most bytes in the keys of a role's permissions.
 pub const PERMISSION_BYTES_MAX: usize = 512 << 10;
-/// The most tokens of a user, without sessions and previous ones.
+/// The most named tokens of a user, without previous ones.
 pub const TOKENS_OF_USER_MAX: usize = 64;
-/// The most sessions of a user; a further one ends the least recently used. Each client of etcd has
-/// a session of its own.
-pub const SESSIONS_OF_USER_MAX: usize = 1_000;
-/// How long a session stays valid after its last recorded use, in seconds.
-pub const SESSION_SECONDS: u64 = 12 * 3600;
+/// The most login tokens of a user; a further one evicts the least recently used. Each client of
+/// etcd has a login token of its own.
+pub const LOGIN_TOKENS_OF_USER_MAX: usize = 1_000;
+/// How long a login token stays valid after its last recorded use, in seconds.
+pub const LOGIN_TOKEN_SECONDS: u64 = 12 * 3600;
 /// How long the previous token of a name stays valid once there is a new one, in seconds.
 pub const ROTATION_SECONDS: u64 = 3600;
 
@@ -77,9 +75,9 @@ pub struct User {
     pub password: Option<String>,
     /// The names of the user's roles.
     pub roles: BTreeSet<String>,
-    /// The log entry that created the user, or last ended one of the user's sessions on purpose: by
-    /// signing out, or with a new password. A session that is gone while this stays the same has
-    /// only aged.
+    /// The log entry that created the user, or last revoked one of the user's login tokens on
+    /// purpose: by signing out, or with a new password. A login token that is gone while this stays
+    /// the same has only aged.
     pub signed_out: LogIndex,
 }
 
@@ -113,7 +111,7 @@ pub struct Access {
 pub enum PasswordChange {
     /// It stays.
     Keep,
-    /// The new hash, or `None` for no password. Ends the user's sessions.
+    /// The new hash, or `None` for no password. Revokes the user's login tokens.
     Replace(Option<String>),
 }
 
@@ -150,9 +148,10 @@ pub enum Edit {
         /// The name of the tokens.
         name: String,
     },
-    /// Removes one token or session.
+    /// Removes one token.
     Revoke(TokenDigest),
-    /// Records that a token was used. A session is then valid for another [`SESSION_SECONDS`].
+    /// Records that a token was used. A login token is then valid for another
+    /// [`LOGIN_TOKEN_SECONDS`].
     RecordUse {
         /// Its hash.
         digest: TokenDigest,
@@ -165,7 +164,7 @@ pub enum Edit {
     Invite(InvitationId, OpenInvitation),
     /// Uses or revokes an invitation, listed or not. It is rejected the second time.
     CloseInvitation(InvitationId),
-    /// Stores another hash of a user's password. The user's sessions stay.
+    /// Stores another hash of a user's password. The user's login tokens stay.
     Rehash {
         /// The user's name.
         user: String,
@@ -320,7 +319,7 @@ impl Access {
         Err(Rejection::FirstUserNotAdmin)
     }
 
-    /// Creates or changes a user. A new password ends the user's sessions.
+    /// Creates or changes a user. A new password revokes the user's login tokens.
     fn set_user(
         &mut self,
         name: String,
@@ -330,7 +329,7 @@ impl Access {
     ) -> Result<Vec<Item>, Rejection> {
         let mut items = Vec::new();
         if let PasswordChange::Replace(_) = &password {
-            items = self.remove_tokens(|token| token.user == name && token.is_session());
+            items = self.remove_tokens(|token| token.user == name && token.is_login_token());
         }
         if let Some(unknown) = roles.iter().flatten().find(|role| !self.roles.contains_key(*role)) {
             // The rejection is stored, and nothing has checked the length of this name.

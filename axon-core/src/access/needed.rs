@@ -23,7 +23,7 @@ impl Permission {
     /// Passes to `require` each permission that it takes to use another user's lease with `keys`:
     /// to write each key, or all keys if the lease has none. Stops at the first error.
     ///
-    /// Commands apply this rule at their place in the log, and keepalives on their replica.
+    /// Commands apply this rule at their position in the log, and keepalives on their replica.
     pub(crate) fn require_for_foreign_lease<E>(
         keys: impl Iterator<Item = Result<Bytes, E>>,
         mut require: impl FnMut(Self) -> Result<(), E>,
@@ -51,10 +51,12 @@ impl Write {
     pub fn needed_permissions(&self) -> Vec<Permission> {
         match self {
             Self::Put { key, .. } | Self::Delete { key } => vec![write(key)],
-            // One step of a range delete, which removes the first keys of `range`.
-            Self::DeleteStep(range) => vec![Permission::Write(range.clone())],
-            // A turn is a brief lock on its ranges: it makes other writers of these keys wait.
-            Self::Turn(turn) => turn.ranges.iter().cloned().map(Permission::Write).collect(),
+            // One batch of a range delete, which removes the first keys of `range`.
+            Self::DeleteBatch(range) => vec![Permission::Write(range.clone())],
+            // The lock makes other writers of these keys wait.
+            Self::AdvisoryLock(lock) => {
+                lock.ranges.iter().cloned().map(Permission::Write).collect()
+            }
             Self::Txn(txn) => txn.needed_permissions(),
             Self::Commit(commit) => {
                 let mut needed = needed_by_ops(&commit.writes);

@@ -202,12 +202,12 @@ fn numbered(number: usize) -> TokenDigest {
 }
 
 #[test]
-fn the_sessions_of_others_keep_nobody_from_signing_in() {
+fn the_login_tokens_of_others_keep_nobody_from_signing_in() {
     let mut access = administered();
     add(&mut access, token(digest(200), "root", None, 0)).unwrap();
-    let session = Token { user: "busy".into(), ..access.tokens[&digest(200)].clone() };
+    let login_token = Token { user: "busy".into(), ..access.tokens[&digest(200)].clone() };
     for number in 1..TOKENS_MAX {
-        access.tokens.insert(numbered(number), session.clone());
+        access.tokens.insert(numbered(number), login_token.clone());
     }
 
     add(&mut access, token(digest(201), "root", None, 1)).unwrap();
@@ -238,24 +238,26 @@ fn an_amendment_does_not_open_the_cluster_by_removing_its_last_user() {
 }
 
 #[test]
-fn sessions_are_bounded_and_end_with_the_password() {
+fn login_tokens_are_bounded_and_end_with_the_password() {
     let mut access = administered();
     add(&mut access, token(digest(200), "root", Some("ci"), 0)).unwrap();
-    for number in 0..=SESSIONS_OF_USER_MAX {
+    for number in 0..=LOGIN_TOKENS_OF_USER_MAX {
         add(&mut access, token(numbered(number), "root", None, number as u64)).unwrap();
     }
-    assert!(!access.tokens.contains_key(&numbered(0)), "the oldest session has ended");
-    assert_eq!(access.tokens.len(), SESSIONS_OF_USER_MAX + 1);
+    assert!(!access.tokens.contains_key(&numbered(0)), "the oldest login token was evicted");
+    assert_eq!(access.tokens.len(), LOGIN_TOKENS_OF_USER_MAX + 1);
     access.edit(set_user("root", &[ADMIN])).unwrap();
     assert_eq!(numbers(&access), [200], "the password was replaced");
     assert!(add(&mut access, token(digest(1), "nobody", None, 0)).is_err());
 }
 
 #[test]
-fn use_extends_only_a_session_that_is_still_valid() {
-    for (name, now, expires) in
-        [(None, DAY - 1, DAY - 1 + SESSION_SECONDS), (None, DAY, DAY), (Some("ci"), DAY - 1, DAY)]
-    {
+fn use_extends_only_a_login_token_that_is_still_valid() {
+    for (name, now, expires) in [
+        (None, DAY - 1, DAY - 1 + LOGIN_TOKEN_SECONDS),
+        (None, DAY, DAY),
+        (Some("ci"), DAY - 1, DAY),
+    ] {
         let mut access = administered();
         add(&mut access, token(digest(1), "root", name, 0)).unwrap();
         assert!(access.tokens[&digest(1)].should_record_use(now));
@@ -308,8 +310,9 @@ fn an_edit_is_checked_against_its_author() {
 
     let user = |name: &str, number| Author::User { name: name.into(), token: Some(digest(number)) };
     let password = |hash: &str| Author::Password { name: "ada".into(), hash: hash.into() };
-    let session = |name| Edit::AddToken(token(digest(9), name, None, 0));
-    let edits = [set_user("new", &[]), session("root"), Edit::Revoke(digest(2)), session("ada")];
+    let login_token = |name| Edit::AddToken(token(digest(9), name, None, 0));
+    let edits =
+        [set_user("new", &[]), login_token("root"), Edit::Revoke(digest(2)), login_token("ada")];
 
     for (author, permitted) in [
         (Author::Trusted, [true; 4]),
@@ -392,7 +395,7 @@ proptest! {
         needed in any_range(),
     ) {
         let keys = (1..=3).flat_map(|len| (0..3_usize.pow(len)).map(move |number| {
-            (0..len).map(|place| (number / 3_usize.pow(place) % 3) as u8).collect::<Vec<u8>>()
+            (0..len).map(|position| (number / 3_usize.pow(position) % 3) as u8).collect::<Vec<u8>>()
         }));
         let reads: Vec<_> = granted.iter().cloned().map(Permission::Read).collect();
         let roles = reads.chunks(ranges_per_role).map(|ranges| Role::new(ranges.to_vec()));

@@ -1,13 +1,14 @@
-//! Tokens and sessions.
+//! Named tokens and login tokens.
 //!
-//! Sessions expire and are evicted by their last use. Recording a use is a write, so servers do it
-//! only once an hour. That is too rare for eviction: a script can sign in a thousand times within a
-//! minute. So sessions get a second chance, as pages do in the clock algorithm. Each sign-in clears
-//! the last use of a few older sessions, and those that are still in use record a new one at once.
+//! Login tokens expire and are evicted by their last use. Recording a use is a write, so servers do
+//! it only once an hour. That is too rare for eviction: a script can sign in a thousand times
+//! within a minute. So login tokens get a second chance, as pages do in the clock algorithm. Each
+//! sign-in clears the last use of a few older login tokens, and those that are still in use record
+//! a new one at once.
 
 use super::{
-    Access, Applied, Item, ROTATION_SECONDS, SESSION_SECONDS, SESSIONS_OF_USER_MAX, TOKENS_MAX,
-    TOKENS_OF_USER_MAX,
+    Access, Applied, Item, LOGIN_TOKEN_SECONDS, LOGIN_TOKENS_OF_USER_MAX, ROTATION_SECONDS,
+    TOKENS_MAX, TOKENS_OF_USER_MAX,
 };
 use crate::error::{Limit, Rejection};
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 /// How precisely the last use of a token is recorded.
 const LAST_USE_PRECISION_SECONDS: u64 = 3600;
-/// The most sessions whose last use one sign-in clears. Each may cause a write.
+/// The most login tokens whose last use one sign-in clears. Each may cause a write.
 const CLEARED_PER_SIGN_IN: usize = 4;
 
 /// The hash of a token: SHA-256.
@@ -30,7 +31,7 @@ pub struct NewToken {
     pub digest: TokenDigest,
     /// The user.
     pub user: String,
-    /// Its name, which its successor gets as well; `None` for a session.
+    /// Its name, which its successor gets as well; `None` for a login token.
     pub name: Option<String>,
     /// The present time, in seconds since 1970. If the cluster's wall clock is later, that counts.
     pub created: u64,
@@ -43,14 +44,14 @@ pub struct NewToken {
 pub struct Token {
     /// The user.
     pub user: String,
-    /// Its name; `None` for a session.
+    /// Its name; `None` for a login token.
     pub name: Option<String>,
     /// When it was created.
     pub created: u64,
     /// When it expires.
     pub expires: u64,
     /// When it was last used, to the hour. `None` for a named token that was never used, and for a
-    /// session that may be evicted unless it is used again.
+    /// login token that may be evicted unless it is used again.
     pub used: Option<u64>,
     /// When it expires in cluster time, which never runs fast.
     pub(super) deadline_millis: u64,
@@ -67,7 +68,7 @@ impl Access {
     pub(crate) fn expiring_tokens(&self, now: u64, within: Duration) -> Vec<&Token> {
         // A token that was replaced expires early, so the latest one of a name expires last.
         let mut latest = BTreeMap::new();
-        for token in self.tokens.values().filter(|token| !token.is_session()) {
+        for token in self.tokens.values().filter(|token| !token.is_login_token()) {
             let known = latest.entry((&token.user, &token.name)).or_insert(token);
             if token.expires > known.expires {
                 *known = token;
@@ -82,7 +83,7 @@ impl Access {
         latest.into_values().filter(is_expiring).collect()
     }
 
-    /// Adds a token or a session, and removes those that have expired or must make room for it.
+    /// Adds a token, and removes those that have expired or must make room for it.
     pub(super) fn add_token(&mut self, new: NewToken, at: Applied) -> Result<Vec<Item>, Rejection> {
         if !self.users.contains_key(&new.user) {
             return Err(Rejection::UserNotFound);
@@ -94,13 +95,14 @@ impl Access {
         let NewToken { digest, user, name, created, seconds } = new;
         if name.is_some() {
             // The predecessor of the same name does not count, so a rotation needs no spare token.
-            let has_other_name =
-                |token: &&Token| token.user == user && !token.is_session() && token.name != name;
+            let has_other_name = |token: &&Token| {
+                token.user == user && !token.is_login_token() && token.name != name
+            };
             let others = self.tokens.values().filter(has_other_name).count();
             Limit::TokensPerUser.check(others + 1, TOKENS_OF_USER_MAX)?;
         }
         if self.tokens.len() >= TOKENS_MAX {
-            let Some(evicted) = self.evict_session() else {
+            let Some(evicted) = self.evict_login_token() else {
                 return Err(Rejection::LimitReached {
                     what: Limit::Tokens,
                     limit: TOKENS_MAX as u64,
@@ -120,8 +122,8 @@ impl Access {
         Ok(items)
     }
 
-    /// Makes room for `new` among the user's sessions, or among the user's tokens of that name. Of
-    /// those tokens only the latest stays, and only for a while.
+    /// Makes room for `new` among the user's login tokens, or among the user's tokens of that name.
+    /// Of those tokens only the latest stays, and only for a while.
     fn retire_predecessors(&mut self, new: &NewToken, at: Applied) -> Vec<Item> {
         // Sorted by expiry, so that those which expire first are removed.
         let before = self.tokens.clone();
@@ -129,7 +131,7 @@ impl Access {
         predecessors.retain(|(_, token)| token.user == new.user && token.name == new.name);
         predecessors.sort_by_key(|(_, token)| token.deadline_millis);
 
-        let kept_max = if new.name.is_some() { 1 } else { SESSIONS_OF_USER_MAX - 1 };
+        let kept_max = if new.name.is_some() { 1 } else { LOGIN_TOKENS_OF_USER_MAX - 1 };
         let (removed, kept) = predecessors.split_at(predecessors.len().saturating_sub(kept_max));
 
         let mut items = Vec::new();
@@ -148,16 +150,17 @@ impl Access {
         items
     }
 
-    /// Clears the last use of a few of one user's `sessions`, which are in the order of eviction.
-    fn clear_last_uses(&mut self, sessions: &[(&TokenDigest, &Token)]) -> Vec<Item> {
-        let is_eviction_far = self.tokens.len() < SESSIONS_OF_USER_MAX / 4;
+    /// Clears the last use of a few of one user's `login_tokens`, which are in the order of
+    /// eviction.
+    fn clear_last_uses(&mut self, login_tokens: &[(&TokenDigest, &Token)]) -> Vec<Item> {
+        let is_eviction_far = self.tokens.len() < LOGIN_TOKENS_OF_USER_MAX / 4;
         if is_eviction_far {
             return Vec::new();
         }
 
         // The newest quarter is left alone, so that a short-lived client causes no further write.
-        let older = &sessions[..sessions.len() * 3 / 4];
-        let recorded = older.iter().filter(|(_, session)| session.used.is_some());
+        let older = &login_tokens[..login_tokens.len() * 3 / 4];
+        let recorded = older.iter().filter(|(_, token)| token.used.is_some());
 
         let mut items = Vec::new();
         for &(digest, _) in recorded.take(CLEARED_PER_SIGN_IN) {
@@ -167,16 +170,17 @@ impl Access {
         items
     }
 
-    /// Records the use of a token, and extends it if it is a session that has not expired. `now` is
-    /// the wall clock of the node that has served the request.
+    /// Records the use of a token, and extends it if it is a login token that has not expired.
+    /// `now` is the wall clock of the node that has served the request.
     pub(super) fn record_use(&mut self, digest: TokenDigest, now: u64, at: Applied) -> Vec<Item> {
         let Some(token) = self.tokens.get_mut(&digest) else { return Vec::new() };
         let now = now.max(at.wall_seconds);
         token.used = token.used.max(Some(now));
 
-        if token.is_session() && now < token.expires {
-            token.expires = token.expires.max(now.saturating_add(SESSION_SECONDS));
-            token.deadline_millis = token.deadline_millis.max(at.millis + SESSION_SECONDS * 1_000);
+        if token.is_login_token() && now < token.expires {
+            token.expires = token.expires.max(now.saturating_add(LOGIN_TOKEN_SECONDS));
+            token.deadline_millis =
+                token.deadline_millis.max(at.millis + LOGIN_TOKEN_SECONDS * 1_000);
         }
         vec![Item::Token(digest)]
     }
@@ -195,7 +199,7 @@ impl Access {
         Ok(removed)
     }
 
-    /// Removes a token or a session: its user signs out.
+    /// Removes a token: its user signs out.
     pub(super) fn revoke(&mut self, digest: TokenDigest, at: Applied) -> Vec<Item> {
         let Some(Token { user, .. }) = self.tokens.remove(&digest) else { return Vec::new() };
         if let Some(user) = self.users.get_mut(&user) {
@@ -204,16 +208,16 @@ impl Access {
         vec![Item::Token(digest), Item::User(user)]
     }
 
-    /// Ends the least recently used session of the user who has most, so that no user can keep
-    /// others from signing in.
-    fn evict_session(&mut self) -> Option<Item> {
+    /// Evicts the least recently used login token of the user who has most, so that no user can
+    /// keep others from signing in.
+    fn evict_login_token(&mut self) -> Option<Item> {
         let mut by_user: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        for (digest, session) in self.tokens.iter().filter(|(_, token)| token.is_session()) {
-            by_user.entry(&session.user).or_default().push((session.deadline_millis, *digest));
+        for (digest, token) in self.tokens.iter().filter(|(_, token)| token.is_login_token()) {
+            by_user.entry(&token.user).or_default().push((token.deadline_millis, *digest));
         }
 
-        let sessions = by_user.into_values().max_by_key(Vec::len)?;
-        let (_, oldest) = sessions.into_iter().min()?;
+        let login_tokens = by_user.into_values().max_by_key(Vec::len)?;
+        let (_, oldest) = login_tokens.into_iter().min()?;
         self.tokens.remove(&oldest);
         Some(Item::Token(oldest))
     }
@@ -231,8 +235,8 @@ impl Token {
         self.used.is_none_or(|used| now.saturating_sub(used) >= LAST_USE_PRECISION_SECONDS)
     }
 
-    /// Reports whether it is a session, rather than a named token.
-    pub(super) fn is_session(&self) -> bool {
+    /// Reports whether it is a login token, rather than a named token.
+    pub(super) fn is_login_token(&self) -> bool {
         self.name.is_none()
     }
 

@@ -117,7 +117,7 @@ impl Encryption {
             _ => return Err(damaged("checksum mismatch")),
         };
 
-        let header = Header::parse(checked).ok_or_else(|| damaged("invalid header"))?;
+        let header = EncryptionHeader::parse(checked).ok_or_else(|| damaged("invalid header"))?;
         check_format(path, header.format.into(), format_min)?;
 
         let (authenticated, content) = checked.split_at_mut(header.bytes);
@@ -150,7 +150,7 @@ fn check_format(path: &str, found: u32, format_min: u32) -> Result<(), StorageEr
     Ok(())
 }
 
-struct Header {
+struct EncryptionHeader {
     format: u8,
     key_id: [u8; 8],
     salt: [u8; 32],
@@ -159,7 +159,7 @@ struct Header {
     bytes: usize,
 }
 
-impl Header {
+impl EncryptionHeader {
     fn parse(object: &[u8]) -> Option<Self> {
         let (&format, rest) = object.strip_prefix(MAGIC)?.split_first()?;
         let (&key_id, rest) = rest.split_first_chunk()?;

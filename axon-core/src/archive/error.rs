@@ -70,7 +70,7 @@ pub enum ArchiveError {
         "the cluster's clock jumped or was wrong after revision {0}: restore to a revision instead of a time"
     )]
     WrongClock(Revision),
-    /// A migration has made the requested revision in one step with later ones, up to this one.
+    /// A migration has made the requested revision in one batch with later ones, up to this one.
     #[error(
         "that revision was copied from etcd together with later ones: the next that can be restored is {0}"
     )]
@@ -127,7 +127,7 @@ fn joined(items: impl Iterator<Item = String>) -> String {
 /// Describes what can be restored.
 pub(super) fn describe_windows(windows: &[ArchiveWindow]) -> String {
     if windows.is_empty() {
-        return "no base yet".into();
+        return "no base backup yet".into();
     }
     joined(windows.iter().map(|window| format!("{} to {}", window.from, window.to)))
 }

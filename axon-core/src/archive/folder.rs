@@ -3,7 +3,9 @@
 
 use super::Archive;
 use super::error::{ArchiveError, Result};
-use super::objects::{BASES, Base, HEAD, Head, ORIGIN, SEGMENTS, Segment, index_in};
+use super::objects::{
+    ArchiveSegment, BASE_BACKUPS, BaseBackup, HEAD, Head, ORIGIN, SEGMENTS, index_in,
+};
 use crate::error::Error;
 use crate::runtime::{self, codec};
 use crate::types::{ClusterId, LogIndex};
@@ -41,22 +43,22 @@ pub(super) fn separate_damage<T>(result: Result<T>) -> Result<Result<T>> {
 }
 
 /// What could be read from a folder that may be damaged.
-pub(super) struct Readable<T> {
+pub(super) struct ReadableObjects<T> {
     pub(super) found: T,
     /// The damage behind which there may be more.
     pub(super) damage: Option<ArchiveError>,
 }
 
-/// A segment, a part or a base in a listing.
+/// A segment, a part or a base backup in a listing.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Listed {
+pub(super) struct ListedObject {
     /// The log index at the start of its name.
     pub(super) index: LogIndex,
     pub(super) name: String,
 }
 
-impl Listed {
-    /// Returns the part of the name that all versions of a base share.
+impl ListedObject {
+    /// Returns the part of the name that all versions of a base backup share.
     fn stem(&self) -> Option<&str> {
         self.name.split('.').next()
     }
@@ -64,12 +66,12 @@ impl Listed {
 
 /// The folder of one cluster. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Folder {
+pub(super) struct ArchiveFolder {
     pub(super) archive: Archive,
     pub(super) cluster_id: ClusterId,
 }
 
-impl Folder {
+impl ArchiveFolder {
     /// Returns the folders of all clusters in `archive`.
     pub(super) async fn all(archive: &Archive) -> Result<Vec<Self>> {
         let mut names = within(REQUEST_DEADLINE, archive.bucket.folders()).await?;
@@ -157,12 +159,13 @@ impl Folder {
         within(REQUEST_DEADLINE, self.archive.bucket.delete(&self.path(name))).await
     }
 
-    /// Returns the segments, the parts or the bases, in order.
-    pub(super) async fn list(&self, kind: &str) -> Result<Vec<Listed>> {
+    /// Returns the segments, the parts or the base backups, in order.
+    pub(super) async fn list(&self, kind: &str) -> Result<Vec<ListedObject>> {
         let names = within(LIST_DEADLINE, self.archive.bucket.list(&self.path(kind))).await?;
 
-        let parse =
-            |name: String| Some(Listed { index: index_in(&name)?, name: format!("{kind}/{name}") });
+        let parse = |name: String| {
+            Some(ListedObject { index: index_in(&name)?, name: format!("{kind}/{name}") })
+        };
         let mut listed: Vec<_> = names.into_iter().filter_map(parse).collect();
         listed.sort_unstable();
         Ok(listed)
@@ -171,7 +174,8 @@ impl Folder {
     /// Returns the first index of each segment, in order.
     pub(super) async fn segments(&self) -> Result<Vec<LogIndex>> {
         let listed = self.list(SEGMENTS).await?;
-        let segments = listed.iter().filter(|object| object.name == Segment::name(object.index));
+        let segments =
+            listed.iter().filter(|object| object.name == ArchiveSegment::name(object.index));
         Ok(segments.map(|segment| segment.index).collect())
     }
 
@@ -181,7 +185,7 @@ impl Folder {
         // A name alone proves nothing: a foreign object may follow the segment with that entry.
         let candidates = firsts.partition_point(|first| *first <= index);
         for position in (1..candidates).rev() {
-            let segment = self.get::<Segment>(&Segment::name(firsts[position])).await;
+            let segment = self.get::<ArchiveSegment>(&ArchiveSegment::name(firsts[position])).await;
             if separate_damage(segment)?.is_ok() {
                 return Ok(position);
             }
@@ -189,9 +193,9 @@ impl Folder {
         Ok(0)
     }
 
-    /// Reports whether the folder has neither a base nor a segment.
+    /// Reports whether the folder has neither a base backup nor a segment.
     pub(super) async fn is_empty(&self) -> Result<bool> {
-        Ok(self.list(BASES).await?.is_empty() && self.segments().await?.is_empty())
+        Ok(self.list(BASE_BACKUPS).await?.is_empty() && self.segments().await?.is_empty())
     }
 
     /// Checks the permission to write to the archive `id`, and that the bucket honours conditional
@@ -205,10 +209,10 @@ impl Folder {
     }
 
     /// Finds the end of the log.
-    pub(super) async fn find_head(&self) -> Result<Readable<Head>> {
+    pub(super) async fn find_head(&self) -> Result<ReadableObjects<Head>> {
         let mut head = match separate_damage(self.get::<Head>(HEAD).await)? {
-            Ok(found) => Readable { found, damage: None },
-            Err(damage) => Readable { found: Head::default(), damage: Some(damage) },
+            Ok(found) => ReadableObjects { found, damage: None },
+            Err(damage) => ReadableObjects { found: Head::default(), damage: Some(damage) },
         };
 
         // A writer may have stopped between a segment and the head. Then the newest segment that
@@ -218,7 +222,7 @@ impl Folder {
             if first <= head.found.index {
                 break;
             }
-            match separate_damage(self.get::<Segment>(&Segment::name(first)).await)? {
+            match separate_damage(self.get::<ArchiveSegment>(&ArchiveSegment::name(first)).await)? {
                 Ok(segment) => {
                     head.found = segment.head;
                     break;
@@ -236,25 +240,29 @@ impl Folder {
         Ok(head)
     }
 
-    /// Returns the newest readable version of each base, in order. Those that are `known` are not
-    /// downloaded again.
-    pub(super) async fn bases(&self, known: &[Base]) -> Result<Readable<Vec<Base>>> {
-        let known: BTreeMap<_, _> = known.iter().map(|base| (base.name(), base)).collect();
-        let listed = self.list(BASES).await?;
+    /// Returns the newest readable version of each base backup, in order. Those that are `known`
+    /// are not downloaded again.
+    pub(super) async fn backups(
+        &self,
+        known: &[BaseBackup],
+    ) -> Result<ReadableObjects<Vec<BaseBackup>>> {
+        let known: BTreeMap<_, _> = known.iter().map(|backup| (backup.name(), backup)).collect();
+        let listed = self.list(BASE_BACKUPS).await?;
 
-        let mut bases = Vec::new();
+        let mut backups = Vec::new();
         let mut damage = None;
 
-        // The listing is sorted, so the versions of a base are adjacent, and the newest is last.
+        // The listing is sorted, so the versions of a base backup are adjacent, and the newest is
+        // last.
         for versions in listed.chunk_by(|one, next| one.stem() == next.stem()) {
-            for Listed { name, .. } in versions.iter().rev() {
-                let base = match known.get(name) {
-                    Some(base) => Ok(Base::clone(base)),
+            for ListedObject { name, .. } in versions.iter().rev() {
+                let backup = match known.get(name) {
+                    Some(backup) => Ok(BaseBackup::clone(backup)),
                     None => separate_damage(self.get(name).await)?,
                 };
-                match base {
-                    Ok(base) => {
-                        bases.push(base);
+                match backup {
+                    Ok(backup) => {
+                        backups.push(backup);
                         break;
                     }
                     // Retention has just deleted it.
@@ -263,6 +271,6 @@ impl Folder {
                 }
             }
         }
-        Ok(Readable { found: bases, damage })
+        Ok(ReadableObjects { found: backups, damage })
     }
 }

@@ -1,17 +1,16 @@
 //! Continuous backup to a directory or an S3 bucket, from which any moment can be restored. Feature
 //! `archive`.
 //!
-//! Replicas upload their applied log entries as *segments*, and now and then a snapshot of the
-//! state as a *base*. A restore loads a base and replays the log after it. The unit is the applied
-//! entry because the change feed lacks users, leases and sessions, and the log's files have
-//! uncommitted tails.
+//! Replicas upload their applied log entries as segments, and now and then a base backup. A
+//! restore loads a base backup and replays the log after it. The unit is the applied entry because
+//! the change feed lacks users, leases and sessions, and the log's files have uncommitted tails.
 //!
 //! * No call on the store waits for the archive. If all replicas are lost, so are the writes of the
 //!   last [`archive_interval`](crate::Config::archive_interval) and of one upload.
-//! * A follower restores each base, replays the log after it, and compares the state hash with the
-//!   cluster's. [`Status::archive`](crate::status::Status::archive) and the findings report the
-//!   result.
-//! * Retention deletes only what precedes a verified base.
+//! * A follower restores each base backup, replays the log after it, and compares the state hash
+//!   with the cluster's. [`Status::archive`](crate::status::Status::archive) and the findings
+//!   report the result.
+//! * Retention deletes only what precedes a verified base backup.
 //! * A restore reaches exactly the requested moment, or fails.
 //!
 //! ```
@@ -51,7 +50,7 @@ pub use encryption::{Encryption, Key};
 pub use error::ArchiveError;
 pub use replay::{Progress, RestorePoint};
 pub use restore::{ArchivedStore, Selection};
-pub use users::Users;
+pub use users::RestoredUsers;
 
 use crate::error::ConfigError;
 use std::fmt;

@@ -3,14 +3,15 @@
 //! | name | content | |
 //! |---|---|---|
 //! | `origin` | a random id | tells whether this is the archive that the cluster has recorded |
-//! | `log/FIRST_INDEX` | [`Segment`] | one chain: each begins after the previous one |
+//! | `log/FIRST_INDEX` | [`ArchiveSegment`] | one chain: each begins after the previous one |
 //! | `head` | [`Head`] | how far the chain reaches at least; replaced after each segment |
 //! | `part/INDEX-RANDOM.NUMBER` | chunks of a snapshot | |
-//! | `base/INDEX-RANDOM.VERSION` | [`Base`] | written after its parts; each verification adds a version |
+//! | `base/INDEX-RANDOM.VERSION` | [`BaseBackup`] | written after its parts; each verification adds a version |
 //!
 //! The head is rewritten after each segment. Otherwise the loss of the last segment would shorten a
 //! restore silently; and a get is cheaper than a listing. A verification writes a new version of
-//! the base's manifest, under a new name. So one listing shows which bases have a new result.
+//! the base backup's manifest, under a new name. So one listing shows which base backups have a new
+//! result.
 
 use crate::machine::Metadata;
 use crate::mvcc::{Summary, View};
@@ -29,7 +30,7 @@ pub(super) const ORIGIN: &str = "origin";
 pub(super) const HEAD: &str = "head";
 pub(super) const SEGMENTS: &str = "log";
 pub(super) const PARTS: &str = "part";
-pub(super) const BASES: &str = "base";
+pub(super) const BASE_BACKUPS: &str = "base";
 
 /// A segment or a part ends once it has this size. It is small because an object is in memory
 /// several times while it is encoded, encrypted and sent.
@@ -41,7 +42,7 @@ const BLOCK_BYTES_MAX: usize = 32 << 20;
 /// Beyond this, the oldest gaps count as one.
 const GAPS_MAX: usize = 100;
 
-/// Returns the log index at the start of the name of a segment, a part or a base.
+/// Returns the log index at the start of the name of a segment, a part or a base backup.
 pub(super) fn index_in(name: &str) -> Option<LogIndex> {
     name.get(..20)?.parse().ok().map(LogIndex)
 }
@@ -101,7 +102,7 @@ pub(super) struct Head {
     /// The [digest](super::users::digest) of the users at `point`.
     pub(super) users: u64,
     /// `None` until there is a command after the last gap.
-    pub(super) fingerprint: Option<Fingerprint>,
+    pub(super) fingerprint: Option<LogDigest>,
     /// The bytes of all entries so far.
     pub(super) log_bytes: u64,
     /// Oldest first. The first one is the time before the archive.
@@ -123,7 +124,7 @@ impl Head {
     pub(super) fn append(&mut self, record: &LogRecord) {
         self.index = record.index;
         self.log_bytes += record.payload.len() as u64;
-        self.fingerprint = Fingerprint::after(self.fingerprint, record);
+        self.fingerprint = LogDigest::after(self.fingerprint, record);
     }
 
     /// Continues after `to`, without the entries in between.
@@ -142,12 +143,12 @@ impl Head {
 /// A digest of the last command and the entries after it. Terms and indexes do not tell the logs of
 /// two copies of a cluster apart, but the clocks in a command do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Fingerprint {
+pub(super) struct LogDigest {
     pub(super) first: LogIndex,
     digest: u64,
 }
 
-impl Fingerprint {
+impl LogDigest {
     /// Returns the fingerprint of a log once `record` is appended. Each command starts a new one.
     pub(super) fn after(before: Option<Self>, record: &LogRecord) -> Option<Self> {
         let is_command = entry::stamp(record).is_some();
@@ -165,13 +166,13 @@ pub(super) struct Gap {
 
 /// Consecutive entries, from the index in its name to that of its head.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Segment {
+pub(super) struct ArchiveSegment {
     pub(super) head: Head,
     /// Empty for a gap, which is a link of the chain like any other.
-    pub(super) blocks: Vec<Block>,
+    pub(super) blocks: Vec<EntryBlock>,
 }
 
-impl Segment {
+impl ArchiveSegment {
     pub(super) fn name(first: LogIndex) -> String {
         format!("{SEGMENTS}/{first:020}")
     }
@@ -179,9 +180,9 @@ impl Segment {
 
 /// Entries with their indexes, compressed (lz4 block).
 #[derive(Serialize, Deserialize)]
-pub(super) struct Block(pub(super) Bytes);
+pub(super) struct EntryBlock(pub(super) Bytes);
 
-impl Block {
+impl EntryBlock {
     pub(super) fn new(records: &[LogRecord]) -> Self {
         let entries: Vec<_> =
             records.iter().map(|record| (record.index, &record.payload)).collect();
@@ -198,10 +199,10 @@ impl Block {
     }
 }
 
-/// The manifest of a snapshot. Unlike a backup, the snapshot has the history, which later commands
-/// read and the hash covers.
+/// The manifest of a base backup. Unlike a snapshot backup, it has the history, which later
+/// commands read and the hash covers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Base {
+pub(super) struct BaseBackup {
     pub(super) point: Point,
     /// Tells uploads at the same index apart.
     pub(super) nonce: u64,
@@ -214,23 +215,23 @@ pub(super) struct Base {
     pub(super) verification: Option<Verification>,
 }
 
-/// The result of loading a base and replaying the log after it.
+/// The result of loading a base backup and replaying the log after it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Verification {
     /// When it ended.
     pub(super) wall_millis: u64,
-    /// The last state that was restored; `None` if the base itself is damaged.
+    /// The last state that was restored; `None` if the base backup itself is damaged.
     pub(super) reached: Option<Point>,
     pub(super) error: Option<String>,
 }
 
-impl Base {
+impl BaseBackup {
     fn id(&self) -> String {
         format!("{:020}-{:016x}", self.point.index, self.nonce)
     }
 
     pub(super) fn name(&self) -> String {
-        format!("{BASES}/{}.{:010}", self.id(), self.version)
+        format!("{BASE_BACKUPS}/{}.{:010}", self.id(), self.version)
     }
 
     pub(super) fn part_name(&self, number: u64) -> String {
@@ -247,7 +248,8 @@ impl Base {
         self.verification.as_ref().filter(|verification| verification.error.is_some())
     }
 
-    /// Reports whether the base itself, rather than the log after it, has failed its verification.
+    /// Reports whether the base backup itself, rather than the log after it, has failed its
+    /// verification.
     pub(super) fn is_damaged(&self) -> bool {
         self.failure().is_some_and(|failure| failure.reached.is_none())
     }

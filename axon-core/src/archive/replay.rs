@@ -1,15 +1,12 @@
-//! Loads a base and replays the log after it. Restores and verifications share this code.
-//!
-//! A *base* is a snapshot of the state, and a *segment* is an object with consecutive log entries.
-//! A command's *stamp* has the leader's wall clock and the cluster time.
+//! Loads a base backup and replays the log after it. Restores and verifications share this code.
 //!
 //! The state belongs to no running replica: no lease expires, and nothing is compacted, unless the
 //! log says so. Its hash is compared with the cluster's at the end of each segment that has one. A
 //! replay to a revision stops inside an entry or a command if the revision is there.
 
 use super::error::{ArchiveError, Result};
-use super::folder::{Folder, separate_damage};
-use super::objects::{Base, Block, Point, Segment};
+use super::folder::{ArchiveFolder, separate_damage};
+use super::objects::{ArchiveSegment, BaseBackup, EntryBlock, Point};
 use crate::config::Config;
 use crate::error::StorageError;
 use crate::machine::clock::Stamp;
@@ -97,12 +94,12 @@ impl RestorePoint {
 /// What a restore is doing. Fractions go from 0 to 1.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Progress {
-    /// It has loaded this fraction of a base.
-    Base(f64),
+    /// It has loaded this fraction of a base backup.
+    BaseBackup(f64),
     /// It has replayed this fraction of the log.
     Log(f64),
-    /// It continues with an older base, because of this damage. The result is the same.
-    SkippedBase(ArchiveError),
+    /// It continues with an older base backup, because of this damage. The result is the same.
+    SkippedBaseBackup(ArchiveError),
 }
 
 /// A temporary state. Dropping it removes its files, which blocks.
@@ -146,11 +143,11 @@ impl Scratch {
 }
 
 /// Downloads of segments, in order: the index in each one's name, and its path and contents.
-type Segments = BoxStream<'static, (LogIndex, Result<(String, Segment)>)>;
+type Segments = BoxStream<'static, (LogIndex, Result<(String, ArchiveSegment)>)>;
 
 /// A restore of one state.
 pub(super) struct Replay<'a> {
-    pub(super) folder: &'a Folder,
+    pub(super) folder: &'a ArchiveFolder,
     pub(super) state: &'a Arc<dyn StateStore>,
     /// Its memory budget.
     pub(super) config: Config,
@@ -170,8 +167,8 @@ pub(super) struct Reached {
 }
 
 impl Reached {
-    pub(super) fn new(base: &Base) -> Self {
-        Self { point: base.point, mismatch: None }
+    pub(super) fn new(backup: &BaseBackup) -> Self {
+        Self { point: backup.point, mismatch: None }
     }
 
     /// Records a `replayed` state, and compares it with the `expected` one if that is at its entry.
@@ -222,11 +219,11 @@ impl Replay<'_> {
         output
     }
 
-    /// Replaces the state by `base`.
-    pub(super) async fn load(&self, base: &Base) -> Result<()> {
+    /// Replaces the state by `backup`.
+    pub(super) async fn load(&self, backup: &BaseBackup) -> Result<()> {
         let damaged = |error| match error {
             StorageError::Corrupt { reason, .. } => {
-                ArchiveError::damaged(&self.folder.path(&base.name()), reason)
+                ArchiveError::damaged(&self.folder.path(&backup.name()), reason)
             }
             error => error.into(),
         };
@@ -236,11 +233,11 @@ impl Replay<'_> {
         let mut sink =
             runtime::blocking(move || SnapshotSink::begin(&*state, Some(cluster_id))).await?;
 
-        let manifest = base.clone();
-        let names = (0..base.parts).map(move |number| manifest.part_name(number));
+        let manifest = backup.clone();
+        let names = (0..backup.parts).map(move |number| manifest.part_name(number));
         let mut parts = self.download::<Vec<Bytes>>(names).enumerate();
         while let Some((number, part)) = parts.next().await {
-            (self.progress)(Progress::Base(number as f64 / base.parts as f64));
+            (self.progress)(Progress::BaseBackup(number as f64 / backup.parts as f64));
             let (_, chunks) = part?;
             let loading = runtime::blocking(move || {
                 for chunk in &chunks {
@@ -254,7 +251,7 @@ impl Replay<'_> {
         runtime::blocking(move || sink.verify()?.install()).await.map_err(damaged)
     }
 
-    /// Replays the log after the loaded base up to `at`, and not beyond the entry `last`.
+    /// Replays the log after the loaded base backup up to `at`, and not beyond the entry `last`.
     ///
     /// Updates `reached` on the way, so that after an error it says what can still be restored.
     pub(super) async fn run(
@@ -325,7 +322,7 @@ impl Replay<'_> {
         let earlier = self.folder.count_before(&firsts, index.next()).await?;
         firsts.drain(..earlier);
 
-        let downloads = self.download(firsts.clone().into_iter().map(Segment::name));
+        let downloads = self.download(firsts.clone().into_iter().map(ArchiveSegment::name));
         Ok(stream::iter(firsts).zip(downloads).boxed())
     }
 
@@ -335,7 +332,7 @@ impl Replay<'_> {
         &self,
         segments: &mut Segments,
         point: &Point,
-    ) -> Result<(String, Segment)> {
+    ) -> Result<(String, ArchiveSegment)> {
         let mut error = self.missing(point);
         while let Some((first, download)) = segments.next().await
             && first <= point.index.next()
@@ -349,7 +346,12 @@ impl Replay<'_> {
     }
 
     /// Returns the entries of `block` that follow `point`. Fails if entries are missing in between.
-    fn records_after(&self, point: &Point, block: &Block, path: &str) -> Result<Vec<LogRecord>> {
+    fn records_after(
+        &self,
+        point: &Point,
+        block: &EntryBlock,
+        path: &str,
+    ) -> Result<Vec<LogRecord>> {
         let Some(mut records) = block.records() else {
             return Err(ArchiveError::damaged(path, "invalid block"));
         };
@@ -362,7 +364,7 @@ impl Replay<'_> {
     }
 
     fn missing(&self, after: &Point) -> ArchiveError {
-        ArchiveError::Missing(self.folder.path(&Segment::name(after.index.next())))
+        ArchiveError::Missing(self.folder.path(&ArchiveSegment::name(after.index.next())))
     }
 }
 

@@ -1,8 +1,8 @@
 //! Restores a moment of an archive: as a new cluster, or as a store to read from.
 //!
-//! It chooses a *base* (a snapshot of the state) before that moment, and replays the log after it.
-//! The *head* says where the archived log ends: `index` is its last entry, and `point` the last
-//! entry whose revision and time are known. The two differ while a *backlog* is uploaded.
+//! It chooses a base backup before that moment, and replays the log after it.
+//! In the head of the archived log, `index` is the last entry, and `point` the last
+//! entry whose revision and time are known. The two differ while a backlog is uploaded.
 //!
 //! A restore can often work around a damaged object. [`separate_damage`] therefore passes on the
 //! other errors with `?`, and leaves an inner result whose `Err` is the damage.
@@ -10,10 +10,10 @@
 use super::Archive;
 use super::catalog::Catalog;
 use super::error::{ArchiveError, Result, describe_windows};
-use super::folder::{Folder, separate_damage};
-use super::objects::{Base, ORIGIN};
+use super::folder::{ArchiveFolder, separate_damage};
+use super::objects::{BaseBackup, ORIGIN};
 use super::replay::{Progress, Reached, Replay, RestorePoint, Scratch};
-use super::users::{self, Users};
+use super::users::{self, RestoredUsers};
 use crate::access::Access;
 use crate::backup::{Contents, PendingRestore, RestoreTarget, Restored};
 use crate::config::Config;
@@ -41,20 +41,21 @@ impl Archive {
     pub(crate) async fn restore(
         &self,
         selection: Selection,
-        users: Option<Users>,
+        users: Option<RestoredUsers>,
         target: RestoreTarget,
         progress: impl Fn(Progress) + Sync,
     ) -> Result<Restored> {
-        let source = Source::select(self, selection.cluster_id, &progress).await?;
+        let source = SourceFolder::select(self, selection.cluster_id, &progress).await?;
         let scratch_path = target.data_dir.join(SCRATCH);
         let restore = runtime::blocking(move || PendingRestore::begin(target)).await?;
         let Replayed { access: then, .. } =
             source.replay(selection.at, &restore.storage.state).await?;
 
         // The restored users are replaced by the newest ones, if those differ and are wanted.
-        let may_use_latest = selection.at != RestorePoint::Latest && users != Some(Users::Then);
+        let may_use_latest =
+            selection.at != RestorePoint::Latest && users != Some(RestoredUsers::Then);
         let latest = if may_use_latest {
-            let accepts_changes = users == Some(Users::Latest);
+            let accepts_changes = users == Some(RestoredUsers::Latest);
             source.later_access(&then, accepts_changes, scratch_path).await?
         } else {
             None
@@ -71,7 +72,7 @@ impl Archive {
 
     /// Returns the clusters that have a folder here.
     pub(crate) async fn clusters(&self) -> Result<Vec<ClusterId>> {
-        Ok(Folder::all(self).await?.into_iter().map(|folder| folder.cluster_id).collect())
+        Ok(ArchiveFolder::all(self).await?.into_iter().map(|folder| folder.cluster_id).collect())
     }
 
     /// Restores a moment of the archive for reading, into a new directory below `parent`, which
@@ -87,7 +88,7 @@ impl Archive {
         parent: &Path,
         progress: impl Fn(Progress) + Sync,
     ) -> Result<ArchivedStore> {
-        let source = Source::select(self, selection.cluster_id, &progress).await?;
+        let source = SourceFolder::select(self, selection.cluster_id, &progress).await?;
         let name = format!("axon-{:032x}", runtime::random_u128());
         let scratch = scratch_on_disk(parent.join(name)).await?;
 
@@ -142,17 +143,17 @@ struct Replayed {
 }
 
 /// The folder that is restored.
-struct Source<'a> {
-    folder: Folder,
+struct SourceFolder<'a> {
+    folder: ArchiveFolder,
     catalog: Catalog,
     /// Why the log may reach beyond the head of the catalog.
     head_damage: Option<ArchiveError>,
-    /// Why a base may be missing from the catalog.
-    base_damage: Option<ArchiveError>,
+    /// Why a base backup may be missing from the catalog.
+    backup_damage: Option<ArchiveError>,
     progress: &'a (dyn Fn(Progress) + Sync),
 }
 
-impl<'a> Source<'a> {
+impl<'a> SourceFolder<'a> {
     /// Opens the folder of the cluster `id`, or else the only one that is not empty.
     async fn select(
         archive: &Archive,
@@ -160,7 +161,7 @@ impl<'a> Source<'a> {
         progress: &'a (dyn Fn(Progress) + Sync),
     ) -> Result<Self> {
         let mut folders = Vec::new();
-        for folder in Folder::all(archive).await? {
+        for folder in ArchiveFolder::all(archive).await? {
             let is_candidate = match id {
                 Some(id) => id == folder.cluster_id,
                 None => !folder.is_empty().await?,
@@ -190,15 +191,16 @@ impl<'a> Source<'a> {
         }
     }
 
-    async fn open(folder: Folder, progress: &'a (dyn Fn(Progress) + Sync)) -> Result<Self> {
+    async fn open(folder: ArchiveFolder, progress: &'a (dyn Fn(Progress) + Sync)) -> Result<Self> {
         use ArchiveError::{KeyRequired, NotEncrypted, WrongKey};
 
-        // The bases are read first. A base is uploaded only once the log has reached it, so the
-        // head then reaches all of them. In the other order, a new base could be beyond the head.
-        let bases = folder.bases(&[]).await?;
+        // The base backups are read first. A base backup is uploaded only once the log has reached
+        // it, so the head then reaches all of them. In the other order, a new base backup could be
+        // beyond the head.
+        let backups = folder.backups(&[]).await?;
 
         // With the wrong key or format, every object looks damaged. The origin tells which it is.
-        if bases.found.is_empty() {
+        if backups.found.is_empty() {
             let origin = separate_damage(folder.get::<u128>(ORIGIN).await)?;
             if let Err(error @ (WrongKey | KeyRequired | NotEncrypted)) = origin {
                 return Err(error);
@@ -208,16 +210,16 @@ impl<'a> Source<'a> {
         let head = folder.find_head().await?;
         Ok(Self {
             folder,
-            catalog: Catalog { head: head.found, bases: bases.found },
+            catalog: Catalog { head: head.found, backups: backups.found },
             head_damage: head.damage,
-            base_damage: bases.damage,
+            backup_damage: backups.damage,
             progress,
         })
     }
 
-    /// Returns the bases from which the log leads to `at`, newest first.
-    fn bases_for(&self, at: RestorePoint) -> Result<Vec<&Base>> {
-        let Catalog { head, bases } = &self.catalog;
+    /// Returns the base backups from which the log leads to `at`, newest first.
+    fn backups_for(&self, at: RestorePoint) -> Result<Vec<&BaseBackup>> {
+        let Catalog { head, backups } = &self.catalog;
         let is_latest = at == RestorePoint::Latest;
 
         // The goal and the positions are in the unit of `at`: revisions, milliseconds, or log
@@ -235,47 +237,49 @@ impl<'a> Source<'a> {
             return Err(ArchiveError::Incomplete { reached: window.to.revision, cause });
         }
 
-        let leads_there = |base: &&Base| {
-            // During a backlog a base may be beyond the head's `point`. It still leads to the end.
-            let starts_before = is_latest || at.position_of(&base.point) <= goal;
-            starts_before && goal <= at.position_of(&self.catalog.end_of(base))
+        let leads_there = |backup: &&BaseBackup| {
+            // During a backlog a base backup may be beyond the head's `point`. It still leads to
+            // the end.
+            let starts_before = is_latest || at.position_of(&backup.point) <= goal;
+            starts_before && goal <= at.position_of(&self.catalog.end_of(backup))
         };
-        Ok(bases.iter().rev().filter(leads_there).collect())
+        Ok(backups.iter().rev().filter(leads_there).collect())
     }
 
-    /// Restores `at` into `state`, from the newest base that can be loaded, and makes a checkpoint.
+    /// Restores `at` into `state`, from the newest base backup that can be loaded, and makes a
+    /// checkpoint.
     async fn replay(&self, at: RestorePoint, state: &Arc<dyn StateStore>) -> Result<Replayed> {
         let Self { folder, catalog, progress, .. } = self;
         let replay =
             Replay { folder, state, config: Config::default(), is_background: false, progress };
 
-        let mut last_damage = self.base_damage.clone();
-        for base in self.bases_for(at)? {
+        let mut last_damage = self.backup_damage.clone();
+        for backup in self.backups_for(at)? {
             if let Some(damage) = last_damage {
-                progress(Progress::SkippedBase(damage));
+                progress(Progress::SkippedBaseBackup(damage));
             }
-            match separate_damage(replay.load(base).await)? {
-                Ok(()) => return self.replay_log(&replay, base, at).await,
+            match separate_damage(replay.load(backup).await)? {
+                Ok(()) => return self.replay_log(&replay, backup, at).await,
                 Err(damage) => last_damage = Some(damage),
             }
         }
         Err(last_damage.unwrap_or_else(|| ArchiveError::OutsideWindow(catalog.windows())))
     }
 
-    /// Replays the log from the loaded `base` up to `at`.
+    /// Replays the log from the loaded `backup` up to `at`.
     async fn replay_log(
         &self,
         replay: &Replay<'_>,
-        base: &Base,
+        backup: &BaseBackup,
         at: RestorePoint,
     ) -> Result<Replayed> {
         // The latest moment includes a backlog, whose revisions and times are not known yet.
         let last = match at {
             RestorePoint::Latest => self.catalog.head.index,
-            _ => self.catalog.end_of(base).index,
+            _ => self.catalog.end_of(backup).index,
         };
 
-        let mut reached = Reached::new(base);
+        let mut reached = Reached::new(backup);
         let replayer = match separate_damage(replay.run(at, last, &mut reached).await)? {
             Ok(replayer) => replayer,
             Err(error @ ArchiveError::WrongClock(_)) => return Err(error),

@@ -1,7 +1,7 @@
 //! How users, roles and tokens differ between two moments.
 //!
 //! Signing in and using a token are not changes. Signing out is one, because a restore would revive
-//! the session.
+//! the login token.
 
 use crate::access::Access;
 use crate::runtime::codec;
@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The users, roles and tokens that a restored cluster gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Users {
+pub enum RestoredUsers {
     /// Those of the restored moment, even if they were revoked since.
     Then,
     /// The newest ones in the archive.

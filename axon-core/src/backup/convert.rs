@@ -6,10 +6,10 @@
 use crate::machine::clock::ClusterTime;
 use crate::machine::deletions::Deletions;
 use crate::machine::revision_times::RevisionTimes;
-use crate::machine::rows::{Reader, put_varint};
+use crate::machine::rows::{RowReader, put_varint};
 use crate::machine::settings::{self, StoredSettings};
 use crate::machine::wall_clock::WallClock;
-use crate::machine::{Metadata, corrupt, key_queues, leases, nodes, places};
+use crate::machine::{Metadata, corrupt, key_queues, leases, lock_keys, nodes};
 use crate::migration::{Migration, MigrationState};
 use crate::mvcc::Summary;
 use crate::runtime::codec;
@@ -38,7 +38,7 @@ pub(super) fn system_rows(state: &dyn StateStore, format: u16) -> Result<()> {
     let view = state.view()?;
     let mut summary = Summary::read(&*view)?.unwrap_or_default();
     let mut changes = BTreeMap::new();
-    summary.metadata.places = 0;
+    summary.metadata.lock_keys = 0;
 
     for found in Summary::system_rows(&*view, &[])? {
         let (key, row) = found?;
@@ -57,10 +57,10 @@ pub(super) fn system_rows(state: &dyn StateStore, format: u16) -> Result<()> {
             // The backup may lack the index of lock keys.
             [leases::LEASED_KEY, ..] => {
                 if let Some(lease) = leases::lease_of_key(&key)
-                    && let Some(indexed) = places::row_key(lease, &leases::leased_key(key)?)
+                    && let Some(indexed) = lock_keys::row_key(lease, &leases::leased_key(key)?)
                 {
-                    summary.metadata.places += 1;
-                    changes.insert(indexed, Some(places::ROW));
+                    summary.metadata.lock_keys += 1;
+                    changes.insert(indexed, Some(lock_keys::ROW));
                 }
             }
             _ => {}
@@ -71,7 +71,7 @@ pub(super) fn system_rows(state: &dyn StateStore, format: u16) -> Result<()> {
 
 /// Adds the end marker of the nonces, which rows from before the list of banned nodes lack.
 fn joiners(row: &Bytes) -> Result<Bytes> {
-    let mut reader = Reader::new("joiners", row, 1)?;
+    let mut reader = RowReader::new("joiners", row, 1)?;
     while reader.remaining() > 0 {
         if reader.varint()? == nodes::END_OF_NONCES {
             return Ok(row.clone());
@@ -88,7 +88,7 @@ fn joiners(row: &Bytes) -> Result<Bytes> {
 fn totals(row: &Bytes) -> Result<Bytes> {
     const OTHER_NUMBERS: usize = 8;
 
-    let mut reader = Reader::new("totals", row, 1)?;
+    let mut reader = RowReader::new("totals", row, 1)?;
     let _hash: [u8; 16] = reader.array()?;
     for _ in 0..OTHER_NUMBERS {
         reader.varint()?;
@@ -101,7 +101,7 @@ fn totals(row: &Bytes) -> Result<Bytes> {
 /// Decodes the metadata in the layouts 1 to 4, each of which added some fields.
 fn metadata(row: &Bytes) -> Result<Metadata> {
     let layout = row.first().map_or(1, |layout| (*layout).clamp(1, 4));
-    let mut reader = Reader::new("metadata", row, layout)?;
+    let mut reader = RowReader::new("metadata", row, layout)?;
 
     let mut metadata = Metadata {
         revision: Revision(reader.varint()?),
@@ -126,7 +126,7 @@ fn metadata(row: &Bytes) -> Result<Metadata> {
     }
     if layout >= 3 {
         metadata.wall_clock.decode_jumps(&mut reader)?;
-        metadata.places = reader.varint()?;
+        metadata.lock_keys = reader.varint()?;
     }
     if layout >= 4 {
         metadata.expiry_millis = reader.varint()?;
@@ -148,7 +148,8 @@ fn metadata(row: &Bytes) -> Result<Metadata> {
         metadata.ancestor = (ancestor != 0).then_some(ClusterId(ancestor));
     }
     if reader.remaining() > 0 {
-        let migration = Migration { source: reader.varint()?, base: Revision(reader.varint()?) };
+        let migration =
+            Migration { source: reader.varint()?, start_revision: Revision(reader.varint()?) };
         metadata.migration = Some(match reader.varint()? {
             0 => MigrationState::Finished(migration),
             _ => MigrationState::Following(migration),

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::machine::commands::{
     Bootstrap, CLUSTER_VERSION, ChangeSettings, Command, Migrate, Outcome,
 };
-use crate::migration::{Change, Migration, REVISION_MAX, STEP_COST, Step};
+use crate::migration::{BATCH_COST, Migration, REVISION_MAX, SourceChange, Step};
 use crate::raft::engine::offline::Replayer;
 use crate::runtime;
 use crate::settings::{self, Settings};
@@ -17,8 +17,8 @@ use crate::store::unexpected;
 use crate::types::{ClusterId, LeaseId, Limits, NodeId, Revision};
 use std::collections::BTreeMap;
 
-/// The leases in one step.
-const STEP_LEASES: usize = 1_000;
+/// The leases in one batch.
+const BATCH_LEASES: usize = 1_000;
 
 /// The contents of another store.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub struct ForeignStore<Changes> {
 
 /// See `Builder::restore_foreign`.
 pub(crate) async fn restore_foreign(
-    store: ForeignStore<impl Iterator<Item = Result<Change, Error>>>,
+    store: ForeignStore<impl Iterator<Item = Result<SourceChange, Error>>>,
     target: RestoreTarget,
 ) -> Result<Restored, Error> {
     let restore = PendingRestore::begin(target)?;
@@ -68,7 +68,7 @@ struct Loader {
 impl Loader {
     async fn load(
         &mut self,
-        store: ForeignStore<impl Iterator<Item = Result<Change, Error>>>,
+        store: ForeignStore<impl Iterator<Item = Result<SourceChange, Error>>>,
     ) -> Result<(), Error> {
         let cluster_id = ClusterId(runtime::random_u128());
         let settings = Settings::default();
@@ -80,9 +80,9 @@ impl Loader {
         };
         self.execute(bootstrap.into()).await?;
 
-        // The base is the first revision whose history is complete. A restore keeps no history, so
-        // all revisions are below it.
-        let migration = Migration { source: 0, base: REVISION_MAX };
+        // The start revision is the first revision whose history is complete. A restore keeps no
+        // history, so all revisions are below it.
+        let migration = Migration { source: 0, start_revision: REVISION_MAX };
         self.migrate(Step::Begin { migration, revision: Revision::INITIAL }).await?;
 
         let mut changes = Vec::new();
@@ -94,14 +94,14 @@ impl Loader {
             cost += change.cost();
             let revision = change.revision();
             changes.push(change);
-            if cost >= STEP_COST {
+            if cost >= BATCH_COST {
                 self.apply(std::mem::take(&mut changes), revision).await?;
                 cost = 0;
             }
         }
         self.apply(changes, store.revision).await?;
 
-        for leases in Vec::from_iter(store.leases).chunks(STEP_LEASES) {
+        for leases in Vec::from_iter(store.leases).chunks(BATCH_LEASES) {
             let granted = leases.iter().copied().collect();
             self.migrate(Step::Leases { granted, ended: [].into() }).await?;
         }
@@ -110,16 +110,16 @@ impl Loader {
         self.migrate(Step::Finish { revision, accounts: store.accounts }).await
     }
 
-    /// Applies `changes` up to the revision `last`. A large revision may take several steps, each
+    /// Applies `changes` up to the revision `last`. A large revision may take several batches, each
     /// of which must raise the store's revision, so that may run ahead of `last`. This does no
     /// harm, because the restore ends by setting a new revision.
-    async fn apply(&mut self, changes: Vec<Change>, last: Revision) -> Result<(), Error> {
+    async fn apply(&mut self, changes: Vec<SourceChange>, last: Revision) -> Result<(), Error> {
         let after = self.replayer.view().revision();
         self.migrate(Step::Apply { after, upto: last.max(after.next()), changes }).await
     }
 
     /// Raises the limits of the new cluster, if `change` exceeds them.
-    async fn raise_limits(&mut self, change: &Change) -> Result<(), Error> {
+    async fn raise_limits(&mut self, change: &SourceChange) -> Result<(), Error> {
         let key_bytes_max = self.limits.key_bytes_max.max(change.key().len());
         let value_bytes_max = self.limits.value_bytes_max.max(change.value_bytes());
 

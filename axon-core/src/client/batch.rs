@@ -7,15 +7,15 @@
 //! Requests have no deadline of their own: one ends when all its callers have their results, or
 //! have given up.
 //!
-//! Each caller has an [`Activity`], in which its request records the progress of transfers. Without
-//! progress, `failover.rs` soon sends the call to another node as well.
+//! Each caller has a [`TransferActivity`], in which its request records the progress of transfers.
+//! Without progress, `failover.rs` soon sends the call to another node as well.
 
 use super::endpoint::Endpoint;
-use super::http::{Activity, Body, Connections, Request, upload_time};
+use super::http::{Body, ConnectionPool, HttpRequest, TransferActivity, upload_time};
 use super::link::Link;
 use crate::error::{Error, Limit, Stage, check_len};
 use crate::runtime;
-use crate::wire::batch::{Answer, BODY_BYTES_MAX, CALLS_MAX, Call, Reply};
+use crate::wire::batch::{BODY_BYTES_MAX, BatchAnswer, BatchCall, CALLS_MAX, Reply};
 use bytes::Bytes;
 use hyper::Method;
 use std::sync::Arc;
@@ -37,10 +37,10 @@ const SLOT_TIME: Duration = Duration::from_millis(20);
 
 /// The most requests in flight, each on a connection of its own.
 const REQUESTS_MAX: usize = 32;
-/// Further requests that may start, one every [`SPARE_INTERVAL`]. Writes that wait for a
-/// [turn](crate::txn::KeyTurn) may keep all the other requests open, which would hold up the commit
-/// that they wait for. At this rate, the spare ones are not used up before the longest turn (2 s)
-/// has ended.
+/// Further requests that may start, one every [`SPARE_INTERVAL`]. Writes that wait for an [advisory
+/// lock](crate::txn::AdvisoryLock) may keep all the other requests open, which would hold up the
+/// commit that they wait for. At this rate, the spare ones are not used up before the longest lock
+/// (2 s) has expired.
 const SPARE_REQUESTS: usize = 16;
 const SPARE_INTERVAL: Duration = Duration::from_millis(125);
 
@@ -51,9 +51,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A caller that waits for its reply.
 #[derive(Debug)]
-struct Caller {
+struct PendingCall {
     reply: oneshot::Sender<Result<Reply<'static>, Error>>,
-    activity: Activity,
+    activity: TransferActivity,
 }
 
 /// A call that waits for a batch.
@@ -61,25 +61,25 @@ struct Caller {
 struct QueuedCall {
     /// The encoded call, without a newline.
     line: Vec<u8>,
-    caller: Caller,
+    caller: PendingCall,
 }
 
 /// The calls of one request.
 #[derive(Default)]
-struct Batch {
+struct CallBatch {
     body: Vec<u8>,
     /// The caller of each line of the body; `None` once it has its reply.
-    callers: Vec<Option<Caller>>,
+    callers: Vec<Option<PendingCall>>,
 }
 
 /// The queue of calls for one node. Dropping it ends the task that sends them.
 #[derive(Debug)]
-pub(super) struct Batcher {
+pub(super) struct CallBatcher {
     queue: mpsc::Sender<QueuedCall>,
 }
 
-impl Batcher {
-    pub(super) fn start(link: Arc<Link>, connections: Arc<Connections>) -> Self {
+impl CallBatcher {
+    pub(super) fn start(link: Arc<Link>, connections: Arc<ConnectionPool>) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_CALLS);
         runtime::spawn(dispatch(link, connections, waiting));
         Self { queue }
@@ -88,8 +88,8 @@ impl Batcher {
     /// Sends `call` once. Not cancel safe: the call may already be on its way.
     pub(super) async fn call(
         &self,
-        call: &Call,
-        activity: Activity,
+        call: &BatchCall,
+        activity: TransferActivity,
     ) -> Result<Reply<'static>, Error> {
         let line = call.encode();
         let bytes_with_newline = line.len() + 1;
@@ -97,7 +97,7 @@ impl Batcher {
 
         // The other ends of both channels are dropped early only if the runtime shuts down.
         let (reply, replied) = oneshot::channel();
-        let queued = QueuedCall { line, caller: Caller { reply, activity } };
+        let queued = QueuedCall { line, caller: PendingCall { reply, activity } };
         self.queue.send(queued).await.map_err(|_| Error::ShutDown)?;
 
         match replied.await.map_err(|_| Error::ShutDown)?? {
@@ -110,7 +110,7 @@ impl Batcher {
 /// Forms batches from the `waiting` calls, and sends each in a task of its own.
 async fn dispatch(
     link: Arc<Link>,
-    connections: Arc<Connections>,
+    connections: Arc<ConnectionPool>,
     mut waiting: mpsc::Receiver<QueuedCall>,
 ) {
     let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
@@ -132,7 +132,7 @@ async fn dispatch(
         // callers that are ready can join this batch.
         tokio::task::yield_now().await;
 
-        let Batch { body, mut callers } = take_batch(&mut next, &mut waiting);
+        let CallBatch { body, mut callers } = take_batch(&mut next, &mut waiting);
         if callers.is_empty() {
             continue;
         }
@@ -169,8 +169,11 @@ async fn acquire_request(
 
 /// Takes `next` and as many `waiting` calls as fit into a batch, except those whose callers have
 /// given up. Leaves the first call that does not fit in `next`.
-fn take_batch(next: &mut Option<QueuedCall>, waiting: &mut mpsc::Receiver<QueuedCall>) -> Batch {
-    let mut batch = Batch::default();
+fn take_batch(
+    next: &mut Option<QueuedCall>,
+    waiting: &mut mpsc::Receiver<QueuedCall>,
+) -> CallBatch {
+    let mut batch = CallBatch::default();
     while let Some(call) = next.take().or_else(|| waiting.try_recv().ok()) {
         let bytes = batch.body.len() + call.line.len();
         let is_full = batch.callers.len() == CALLS_MAX || bytes > BATCH_BYTES_MAX;
@@ -191,9 +194,9 @@ fn take_batch(next: &mut Option<QueuedCall>, waiting: &mut mpsc::Receiver<Queued
 /// Sends one batch, and takes each caller that gets its reply out of `callers`.
 async fn send(
     link: &Link,
-    connections: &Connections,
+    connections: &ConnectionPool,
     body: Vec<u8>,
-    callers: &mut [Option<Caller>],
+    callers: &mut [Option<PendingCall>],
     slot: OwnedSemaphorePermit,
 ) -> Result<(), Error> {
     // Keep the callers from failing over while the upload may still be in progress.
@@ -207,7 +210,7 @@ async fn send(
     let mut needs_probe = upload_time > PROBE_AFTER;
     let mut probe = std::pin::pin!(probe_times_out(link, connections));
 
-    let request = Request::to(Method::POST, "/v1/batch", body.into()).ndjson();
+    let request = HttpRequest::to(Method::POST, "/v1/batch", body.into()).ndjson();
     let mut ticks = tokio::time::interval_at(runtime::now() + SLOT_TIME, SLOT_TIME);
     let mut slot = Some(slot);
     let mut sending = std::pin::pin!(link.send(connections, &request));
@@ -242,7 +245,7 @@ async fn send(
 async fn deliver_answers(
     endpoint: &Endpoint,
     answers: &mut Body,
-    callers: &mut [Option<Caller>],
+    callers: &mut [Option<PendingCall>],
     ticks: &mut Interval,
 ) -> Result<(), Error> {
     // Silence is no error here: the callers have their own deadlines.
@@ -269,7 +272,7 @@ async fn deliver_answers(
                 continue;
             }
         };
-        let Some(Answer { index, result }) = answer else { break };
+        let Some(BatchAnswer { index, result }) = answer else { break };
 
         let Some(caller) = callers.get_mut(index).and_then(Option::take) else {
             return Err(endpoint.malformed("unknown index"));
@@ -285,14 +288,14 @@ async fn deliver_answers(
 }
 
 /// Waits for [`PROBE_AFTER`], and then reports whether a small request to the node times out.
-async fn probe_times_out(link: &Link, connections: &Connections) -> bool {
+async fn probe_times_out(link: &Link, connections: &ConnectionPool) -> bool {
     sleep(PROBE_AFTER).await;
 
-    let request = Request::to(Method::GET, "/livez", Bytes::new());
+    let request = HttpRequest::to(Method::GET, "/livez", Bytes::new());
     timeout(PROBE_TIMEOUT, Box::pin(link.send(connections, &request))).await.is_err()
 }
 
 /// Reports whether each caller has its reply, or has given up.
-fn nobody_waits(callers: &[Option<Caller>]) -> bool {
+fn nobody_waits(callers: &[Option<PendingCall>]) -> bool {
     callers.iter().flatten().all(|caller| caller.reply.is_closed())
 }

@@ -2,7 +2,7 @@
 
 use super::Client;
 use super::endpoint::{Endpoint, invalid};
-use super::failover::{Mode, Nodes};
+use super::failover::{NodePool, Routing};
 use super::http::Connectors;
 use super::link::{Credentials, Link, Login};
 use super::remote::Remote;
@@ -58,7 +58,7 @@ impl Store {
             cluster_id: None,
             follows_restores: false,
             wait: Duration::ZERO,
-            mode: Mode::Discover,
+            mode: Routing::Discover,
             timeout: TIMEOUT_DEFAULT,
         }
     }
@@ -75,7 +75,7 @@ pub struct Connect {
     cluster_id: Option<ClusterId>,
     follows_restores: bool,
     wait: Duration,
-    mode: Mode,
+    mode: Routing,
     timeout: Duration,
 }
 
@@ -111,7 +111,7 @@ impl Connect {
         self
     }
 
-    /// Signs in with a password, and again whenever that session has ended.
+    /// Signs in with a password, and again whenever the login token is no longer valid.
     pub fn password(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
         self.credentials.login = Some(Login { user: user.into(), password: password.into() });
         self
@@ -144,7 +144,7 @@ impl Connect {
     /// Uses only the given endpoints, not the addresses that members advertise. Use this behind a
     /// proxy or a load balancer.
     pub fn without_discovery(self) -> Self {
-        Self { mode: Mode::GivenEndpoints, ..self }
+        Self { mode: Routing::GivenEndpoints, ..self }
     }
 
     /// Sets how long connecting may take, and each call [by default](Store::with_timeout).
@@ -170,7 +170,7 @@ impl Connect {
     }
 
     /// Connects to the endpoints, and retries for as long as the caller wants to wait.
-    async fn find_nodes(&self) -> Result<Arc<Nodes>, Error> {
+    async fn find_nodes(&self) -> Result<Arc<NodePool>, Error> {
         let wants_tls = self.ca.is_some() || self.identity.is_some();
         let endpoints = self.endpoints.iter().map(|text| Endpoint::parse(text, wants_tls));
         let endpoints = endpoints.collect::<Result<Vec<_>, _>>()?;
@@ -186,7 +186,7 @@ impl Connect {
         let begun = runtime::now();
         loop {
             let connecting =
-                Nodes::connect(link.clone(), endpoints.clone(), self.mode, self.timeout);
+                NodePool::connect(link.clone(), endpoints.clone(), self.mode, self.timeout);
             match connecting.await {
                 Err(error) if error.is_retryable() && begun.elapsed() < self.wait => {
                     tokio::time::sleep(RETRY_INTERVAL).await;

@@ -4,19 +4,15 @@
 //!   leader, once it has answered this client at its advertised address.
 //! * A node that fails moves to the end of the list, and the call is sent to the next one. Its
 //!   connections are not used again: behind a load balancer, new ones may lead to another node.
-//! * A call that transfers nothing for a while is *hedged*: it is sent to the next node as well.
+//! * A call that transfers nothing for a while is hedged: it is sent to the next node as well.
 //!   The first attempt continues, because a slow node cannot be told from a dead one.
 //! * An advertised address may mean nothing on this network, as behind a port-forward. So a node
 //!   that has never answered is hedged sooner, and another cluster at its address is no error.
 //! * An error has the outcome `NotApplied` only if that is known of every attempt.
-//!
-//! A *call* is what the user asks for, an *attempt* one try of it on one node. A *round* is as many
-//! failed attempts as it takes to try every node. To *refresh* is to ask a node for the members and
-//! the leader.
 
-use super::batch::Batcher;
+use super::batch::CallBatcher;
 use super::endpoint::Endpoint;
-use super::http::{Activity, Body, Connections, Request};
+use super::http::{Body, ConnectionPool, HttpRequest, TransferActivity};
 use super::link::Link;
 use crate::error::{Error, ErrorKind, ErrorOutcome, Rejection, Stage};
 use crate::runtime::{self, Backoff, lock};
@@ -53,7 +49,7 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a request does if it is sent twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(super) enum Idempotence {
     /// Nothing that matters, such as a read.
     None,
     /// It is applied once: a write in a session, or with an idempotency key.
@@ -64,44 +60,44 @@ pub(super) enum Effect {
 
 /// An endpoint with its connections and the queue of its calls. Replaced when a call to it fails.
 #[derive(Debug)]
-pub(super) struct Node {
+pub(super) struct RemoteNode {
     pub(super) endpoint: Arc<Endpoint>,
-    pub(super) batcher: Batcher,
-    connections: Arc<Connections>,
+    pub(super) batcher: CallBatcher,
+    connections: Arc<ConnectionPool>,
     /// Whether its endpoint has ever answered this client.
     has_answered: AtomicBool,
 }
 
-impl Node {
+impl RemoteNode {
     fn new(link: &Arc<Link>, endpoint: Endpoint) -> Arc<Self> {
         let endpoint = Arc::new(endpoint);
-        let connections = Arc::new(Connections::new(&link.connectors, endpoint.clone()));
-        let batcher = Batcher::start(link.clone(), connections.clone());
+        let connections = Arc::new(ConnectionPool::new(&link.connectors, endpoint.clone()));
+        let batcher = CallBatcher::start(link.clone(), connections.clone());
         Arc::new(Self { endpoint, batcher, connections, has_answered: AtomicBool::new(false) })
     }
 }
 
 /// One attempt of a call.
 pub(super) struct CallAttempt {
-    pub(super) node: Arc<Node>,
+    pub(super) node: Arc<RemoteNode>,
     /// How long the node may take.
     pub(super) timeout: Duration,
-    pub(super) activity: Activity,
+    pub(super) activity: TransferActivity,
 }
 
 /// The nodes that a client knows.
 #[derive(Debug)]
-pub(super) struct Nodes {
+pub(super) struct NodePool {
     pub(super) link: Arc<Link>,
     /// The endpoints that the user has named. They stay in the list, members or not.
     given: Vec<Endpoint>,
-    state: Mutex<State>,
-    mode: Mode,
+    state: Mutex<PoolState>,
+    mode: Routing,
 }
 
 /// Which nodes may get a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
+pub(super) enum Routing {
     /// The given endpoints, and the members that they report.
     Discover,
     /// Only the given endpoints.
@@ -111,21 +107,22 @@ pub(super) enum Mode {
 }
 
 #[derive(Debug)]
-struct State {
+struct PoolState {
     /// Never empty.
-    list: VecDeque<Arc<Node>>,
-    leader: Option<Arc<Node>>,
+    list: VecDeque<Arc<RemoteNode>>,
+    leader: Option<Arc<RemoteNode>>,
     /// The members, as last reported by a node that had a leader.
     members: Vec<Endpoint>,
     /// When to ask for the members again; `None` without discovery.
     refresh_at: Option<Instant>,
 }
 
-impl Nodes {
-    fn new(link: Arc<Link>, endpoints: Vec<Endpoint>, mode: Mode) -> Arc<Self> {
-        let list = endpoints.iter().map(|endpoint| Node::new(&link, endpoint.clone())).collect();
-        let refresh_at = if mode == Mode::Discover { Some(runtime::now()) } else { None };
-        let state = State { list, leader: None, members: Vec::new(), refresh_at };
+impl NodePool {
+    fn new(link: Arc<Link>, endpoints: Vec<Endpoint>, mode: Routing) -> Arc<Self> {
+        let list =
+            endpoints.iter().map(|endpoint| RemoteNode::new(&link, endpoint.clone())).collect();
+        let refresh_at = if mode == Routing::Discover { Some(runtime::now()) } else { None };
+        let state = PoolState { list, leader: None, members: Vec::new(), refresh_at };
         Arc::new(Self { link, given: endpoints, state: Mutex::new(state), mode })
     }
 
@@ -134,7 +131,7 @@ impl Nodes {
     pub(super) async fn connect(
         link: Arc<Link>,
         endpoints: Vec<Endpoint>,
-        mode: Mode,
+        mode: Routing,
         limit: Duration,
     ) -> Result<Arc<Self>, Error> {
         let nodes = Self::new(link, endpoints, mode);
@@ -143,7 +140,7 @@ impl Nodes {
         nodes.prefer(&node);
 
         // If another node leads, the refresh stays due, so that the first call looks for it.
-        if mode == Mode::Discover {
+        if mode == Routing::Discover {
             let unconfirmed_leader = nodes.update_members(&node, &found);
             if unconfirmed_leader.is_none() {
                 lock(&nodes.state).refresh_at = Some(runtime::now() + REFRESH_INTERVAL);
@@ -154,7 +151,7 @@ impl Nodes {
 
     /// Asks the nodes in their order, and returns the first answer. Starts the next request as soon
     /// as one has failed, or after [`CONNECT_STAGGER`].
-    async fn ask_any(&self, limit: Duration) -> Result<(Arc<Node>, Endpoints), Error> {
+    async fn ask_any(&self, limit: Duration) -> Result<(Arc<RemoteNode>, Endpoints), Error> {
         let mut untried = lock(&self.state).list.clone();
         let mut asking = FuturesUnordered::new();
         let mut error = None;
@@ -175,8 +172,8 @@ impl Nodes {
 
     /// Returns a list of only the member at `address`, whose calls are not retried.
     pub(super) fn only(&self, address: &str) -> Result<Arc<Self>, Error> {
-        let endpoint = self.choose(Effect::None).endpoint.sibling(address, &self.given)?;
-        Ok(Self::new(self.link.clone(), vec![endpoint], Mode::SingleMember))
+        let endpoint = self.choose(Idempotence::None).endpoint.sibling(address, &self.given)?;
+        Ok(Self::new(self.link.clone(), vec![endpoint], Routing::SingleMember))
     }
 
     pub(super) fn members(&self) -> Vec<Endpoint> {
@@ -184,16 +181,16 @@ impl Nodes {
     }
 
     /// Returns the node for the next attempt.
-    pub(super) fn choose(&self, effect: Effect) -> Arc<Node> {
+    pub(super) fn choose(&self, effect: Idempotence) -> Arc<RemoteNode> {
         let state = lock(&self.state);
         match &state.leader {
-            Some(leader) if effect != Effect::None => leader.clone(),
+            Some(leader) if effect != Idempotence::None => leader.clone(),
             _ => state.list[0].clone(),
         }
     }
 
     /// Directs the next attempts away from `failed`, and gives its endpoint new connections.
-    pub(super) fn avoid(&self, failed: &Arc<Node>) {
+    pub(super) fn avoid(&self, failed: &Arc<RemoteNode>) {
         let mut state = lock(&self.state);
         state.leader.take_if(|leader| Arc::ptr_eq(leader, failed));
 
@@ -205,7 +202,7 @@ impl Nodes {
         // Of all calls that fail together, only the first still finds the node in the list. So the
         // list rotates once.
         let Some(at) = state.position_of(failed) else { return };
-        state.list[at] = Node::new(&self.link, (*failed.endpoint).clone());
+        state.list[at] = RemoteNode::new(&self.link, (*failed.endpoint).clone());
         state.list[at].has_answered.store(self.is_proven(failed), Ordering::Relaxed);
         if at == 0 {
             state.list.rotate_left(1);
@@ -213,12 +210,12 @@ impl Nodes {
     }
 
     /// Reports whether the user has named the endpoint of `node`, or it has answered before.
-    fn is_proven(&self, node: &Node) -> bool {
+    fn is_proven(&self, node: &RemoteNode) -> bool {
         node.has_answered.load(Ordering::Relaxed) || self.given.contains(&node.endpoint)
     }
 
     /// Makes `node` the first of the list.
-    fn prefer(&self, node: &Arc<Node>) {
+    fn prefer(&self, node: &Arc<RemoteNode>) {
         let mut state = lock(&self.state);
         if let Some(at) = state.position_of(node) {
             state.list.rotate_left(at);
@@ -229,7 +226,7 @@ impl Nodes {
     /// `limit` has passed.
     pub(super) async fn retry<T, F: Future<Output = Result<T, Error>>>(
         self: &Arc<Self>,
-        effect: Effect,
+        effect: Idempotence,
         limit: Duration,
         attempt: impl Fn(CallAttempt) -> F,
     ) -> Retried<T> {
@@ -237,8 +234,8 @@ impl Nodes {
         self.refresh_if_due(begun);
 
         let schedule = Schedule::new(begun, limit);
-        let activity = Activity::default();
-        let start = |node: Arc<Node>, now: Instant| {
+        let activity = TransferActivity::default();
+        let start = |node: Arc<RemoteNode>, now: Instant| {
             let timeout = schedule.attempt_timeout(now);
             let call = CallAttempt { node: node.clone(), timeout, activity: activity.clone() };
             await_attempt(node, attempt(call))
@@ -250,7 +247,7 @@ impl Nodes {
         let mut hedge_delay = self.hedge_delay(&latest_node, effect, schedule.limit, 0);
         let mut running = FuturesUnordered::from_iter([start(latest_node.clone(), begun)]);
         let mut timer = std::pin::pin!(sleep_until(begun + hedge_delay));
-        let mut failures = Failures::default();
+        let mut failures = FailedAttempts::default();
 
         loop {
             let event = tokio::select! {
@@ -310,12 +307,12 @@ impl Nodes {
     /// Returns how long an attempt at `node` may be silent, while `running` others are unanswered.
     fn hedge_delay(
         &self,
-        node: &Node,
-        effect: Effect,
+        node: &RemoteNode,
+        effect: Idempotence,
         limit: Duration,
         running: usize,
     ) -> Duration {
-        if self.mode == Mode::SingleMember || effect == Effect::Each {
+        if self.mode == Routing::SingleMember || effect == Idempotence::Each {
             return limit;
         }
 
@@ -329,17 +326,18 @@ impl Nodes {
     /// Records a failed attempt. Returns the pause before the next one, or `None` to give up.
     fn after_failure(
         &self,
-        node: &Arc<Node>,
+        node: &Arc<RemoteNode>,
         error: Error,
-        effect: Effect,
-        failures: &mut Failures,
+        effect: Idempotence,
+        failures: &mut FailedAttempts,
     ) -> Option<Duration> {
         // A request that has failed at the stage of HTTP may have reached the node.
         let may_have_applied = error.outcome() == ErrorOutcome::Unknown
             || matches!(error, Error::Unreachable { stage: Stage::Http, .. });
         failures.may_have_applied |= may_have_applied;
 
-        // Keep only the cause. `Failures::finish` sets the outcome, for all attempts together.
+        // Keep only the cause. `FailedAttempts::finish` sets the outcome, for all attempts
+        // together.
         let error = match error {
             Error::Indeterminate { cause } => *cause,
             Error::OtherCluster { .. } if !self.is_proven(node) => {
@@ -350,8 +348,8 @@ impl Nodes {
 
         let another_node_may_help =
             error.kind() == ErrorKind::Unavailable || matches!(error, Error::OtherCluster { .. });
-        let may_apply_twice = may_have_applied && effect == Effect::Each;
-        let may_retry = self.mode != Mode::SingleMember && !may_apply_twice;
+        let may_apply_twice = may_have_applied && effect == Idempotence::Each;
+        let may_retry = self.mode != Routing::SingleMember && !may_apply_twice;
         if !may_retry || !another_node_may_help {
             failures.error = Some(error);
             return None;
@@ -384,22 +382,22 @@ impl Nodes {
 
     /// Returns how many attempts it takes until all nodes have probably had one.
     fn attempts_in_round(&self) -> u32 {
-        let at_least = if self.mode == Mode::Discover { 1 } else { BALANCED_ATTEMPTS };
+        let at_least = if self.mode == Routing::Discover { 1 } else { BALANCED_ATTEMPTS };
         lock(&self.state).list.len().max(at_least) as u32
     }
 
     /// Sends `request`, and returns the whole body of the response.
     pub(super) async fn fetch(
         self: &Arc<Self>,
-        request: &Request,
+        request: &HttpRequest,
         limit: Duration,
     ) -> Result<Bytes, Error> {
         let effect = if request.method == Method::GET {
-            Effect::None
+            Idempotence::None
         } else if request.headers.contains_key("idempotency-key") {
-            Effect::Once
+            Idempotence::Once
         } else {
-            Effect::Each
+            Idempotence::Each
         };
 
         let attempt = |attempt| async move { self.send(&attempt, request).await?.bytes().await };
@@ -409,20 +407,20 @@ impl Nodes {
     /// Sends a `GET`, and returns the node that answers, with the unread body of its response.
     pub(super) async fn open(
         self: &Arc<Self>,
-        request: &Request,
+        request: &HttpRequest,
         limit: Duration,
-    ) -> Result<(Arc<Node>, Body), Error> {
+    ) -> Result<(Arc<RemoteNode>, Body), Error> {
         let attempt = |attempt: CallAttempt| async move {
             self.send(&attempt, request).await.map(|body| (attempt.node, body))
         };
-        self.retry(Effect::None, limit, attempt).await.result
+        self.retry(Idempotence::None, limit, attempt).await.result
     }
 
     /// Sends `request` to the node of `attempt`. Reading the body counts as the attempt's activity.
     pub(super) async fn send(
         &self,
         attempt: &CallAttempt,
-        request: &Request,
+        request: &HttpRequest,
     ) -> Result<Body, Error> {
         let mut body = self.link.send(&attempt.node.connections, request).await?;
         body.activity = attempt.activity.clone();
@@ -430,8 +428,12 @@ impl Nodes {
     }
 
     /// Asks `node` for its cluster, the members and the leader.
-    async fn ask(&self, node: Arc<Node>, limit: Duration) -> Result<(Arc<Node>, Endpoints), Error> {
-        let request = Request::to(Method::GET, "/v1/endpoints", Bytes::new());
+    async fn ask(
+        &self,
+        node: Arc<RemoteNode>,
+        limit: Duration,
+    ) -> Result<(Arc<RemoteNode>, Endpoints), Error> {
+        let request = HttpRequest::to(Method::GET, "/v1/endpoints", Bytes::new());
         let asking = async { self.link.send(&node.connections, &request).await?.json().await };
 
         let Ok(found) = timeout(limit, asking).await else {
@@ -459,7 +461,7 @@ impl Nodes {
 
     /// Learns the members and the leader from `node`. After an error, the client continues with
     /// what it knows.
-    async fn refresh(&self, node: Arc<Node>) {
+    async fn refresh(&self, node: Arc<RemoteNode>) {
         let Ok((node, found)) = self.ask(node, REFRESH_TIMEOUT).await else { return };
         let Some(leader) = self.update_members(&node, &found) else { return };
 
@@ -471,7 +473,7 @@ impl Nodes {
 
     /// Updates the list with what `node` has reported. Returns the leader if it is a new one that
     /// has yet to answer this client.
-    fn update_members(&self, node: &Arc<Node>, found: &Endpoints) -> Option<Arc<Node>> {
+    fn update_members(&self, node: &Arc<RemoteNode>, found: &Endpoints) -> Option<Arc<RemoteNode>> {
         let endpoint_of = |address: &String| node.endpoint.sibling(address, &self.given).ok();
         let members: Vec<Endpoint> = found.members.iter().filter_map(endpoint_of).collect();
 
@@ -486,7 +488,7 @@ impl Nodes {
         });
         for member in members {
             if state.list.iter().all(|known| *known.endpoint != member) {
-                state.list.push_back(Node::new(&self.link, member));
+                state.list.push_back(RemoteNode::new(&self.link, member));
             }
         }
 
@@ -508,14 +510,14 @@ impl Nodes {
     }
 }
 
-impl State {
+impl PoolState {
     /// Returns the position of `node` in the list, or `None` if it was replaced or removed.
-    fn position_of(&self, node: &Arc<Node>) -> Option<usize> {
+    fn position_of(&self, node: &Arc<RemoteNode>) -> Option<usize> {
         self.list.iter().position(|known| Arc::ptr_eq(known, node))
     }
 
     /// Sends writes to `leader`, unless its connections have failed meanwhile.
-    fn set_leader(&mut self, leader: Arc<Node>) {
+    fn set_leader(&mut self, leader: Arc<RemoteNode>) {
         if self.position_of(&leader).is_some() {
             self.leader = Some(leader);
         }
@@ -526,7 +528,7 @@ impl State {
 enum CallEvent<T> {
     Success(T),
     Failure {
-        node: Arc<Node>,
+        node: Arc<RemoteNode>,
         error: Error,
     },
     /// A pause has ended, a hedge may be due, or the deadline has come.
@@ -535,7 +537,7 @@ enum CallEvent<T> {
 
 /// Waits for an `attempt` that was sent to `node`.
 async fn await_attempt<T>(
-    node: Arc<Node>,
+    node: Arc<RemoteNode>,
     attempt: impl Future<Output = Result<T, Error>>,
 ) -> CallEvent<T> {
     match attempt.await {
@@ -577,7 +579,7 @@ impl Schedule {
     /// Returns `None` if it is silent, or has reached its deadline.
     fn postpone_hedge(
         &self,
-        activity: &Activity,
+        activity: &TransferActivity,
         hedge_delay: Duration,
         now: Instant,
     ) -> Option<Instant> {
@@ -600,7 +602,7 @@ pub(super) struct Retried<T> {
 
 /// The failed attempts of a call.
 #[derive(Default)]
-struct Failures {
+struct FailedAttempts {
     /// The error to report if no later attempt succeeds.
     error: Option<Error>,
     /// The number of failures that made the client avoid a node.
@@ -609,12 +611,17 @@ struct Failures {
     may_have_applied: bool,
 }
 
-impl Failures {
+impl FailedAttempts {
     /// Ends the call with `result`, while `unanswered` attempts are still on their way.
-    fn finish<T>(self, result: Result<T, Error>, effect: Effect, unanswered: usize) -> Retried<T> {
+    fn finish<T>(
+        self,
+        result: Result<T, Error>,
+        effect: Idempotence,
+        unanswered: usize,
+    ) -> Retried<T> {
         let was_repeated = self.may_have_applied || unanswered > 0;
         let result = match result {
-            Err(error) if was_repeated && effect != Effect::None => Err(error.after_attempt()),
+            Err(error) if was_repeated && effect != Idempotence::None => Err(error.after_attempt()),
             result => result,
         };
         Retried { result, was_repeated }

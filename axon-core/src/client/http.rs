@@ -38,7 +38,7 @@ type Pool = legacy::Client<Connector, Full<Bytes>>;
 
 /// A request that can be sent to any node, and more than once.
 #[derive(Debug, Clone)]
-pub(super) struct Request {
+pub(super) struct HttpRequest {
     pub(super) method: Method,
     target: PathAndQuery,
     body: Bytes,
@@ -50,7 +50,7 @@ pub(super) struct Request {
     is_watch: bool,
 }
 
-impl Request {
+impl HttpRequest {
     pub(super) fn new(method: &str, target: &str, body: Bytes) -> Result<Self, Error> {
         let method = method.parse().map_err(|_| invalid("method", "is not an HTTP method"))?;
         let target = target.parse().map_err(|error| invalid("target", format!("{error}")))?;
@@ -84,9 +84,9 @@ pub(super) fn upload_time(bytes: usize) -> Duration {
 /// The time until which a call is known to transfer data. It keeps a slow transfer from being
 /// mistaken for a silent node. Clones share that time.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Activity(Arc<Mutex<Option<Instant>>>);
+pub(super) struct TransferActivity(Arc<Mutex<Option<Instant>>>);
 
-impl Activity {
+impl TransferActivity {
     /// Records an upload that begins now, and may take `time`.
     pub(super) fn record_upload(&self, time: Duration) {
         *lock(&self.0) = Some(runtime::now() + time);
@@ -130,7 +130,7 @@ impl Connectors {
 }
 
 /// The connections to one endpoint. Dropping this closes those that are idle.
-pub(super) struct Connections {
+pub(super) struct ConnectionPool {
     pub(super) endpoint: Arc<Endpoint>,
     /// HTTP/1.1, which costs a node least: a connection for each request in flight.
     requests: Pool,
@@ -140,9 +140,9 @@ pub(super) struct Connections {
     lacks_http2: AtomicBool,
 }
 
-opaque_debug!(Connections);
+opaque_debug!(ConnectionPool);
 
-impl Connections {
+impl ConnectionPool {
     pub(super) fn new(connectors: &Connectors, endpoint: Arc<Endpoint>) -> Self {
         let requests = legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
@@ -165,7 +165,7 @@ impl Connections {
     /// Sends `request` with `headers`, and returns the status and the body of the response.
     pub(super) async fn send(
         &self,
-        request: &Request,
+        request: &HttpRequest,
         headers: &HeaderMap,
     ) -> Result<(StatusCode, Body), Error> {
         let response = if request.is_watch && !self.lacks_http2.load(Ordering::Relaxed) {
@@ -180,7 +180,7 @@ impl Connections {
             incoming: response.into_body(),
             buffer: BytesMut::new(),
             searched: 0,
-            activity: Activity::default(),
+            activity: TransferActivity::default(),
         };
         Ok((status, body))
     }
@@ -188,7 +188,7 @@ impl Connections {
     /// Tries HTTP/2, and falls back to HTTP/1.1. If only that works, later watches use it at once.
     async fn send_watch(
         &self,
-        request: &Request,
+        request: &HttpRequest,
         headers: &HeaderMap,
     ) -> Result<Response<Incoming>, Error> {
         match self.send_on(&self.watches, request, headers).await {
@@ -204,7 +204,7 @@ impl Connections {
     async fn send_on(
         &self,
         pool: &Pool,
-        request: &Request,
+        request: &HttpRequest,
         headers: &HeaderMap,
     ) -> Result<Response<Incoming>, Error> {
         let mut sent = hyper::Request::new(Full::new(request.body.clone()));
@@ -228,7 +228,7 @@ pub(super) struct Body {
     /// The bytes at the start of `buffer` that are known to have no newline.
     searched: usize,
     /// Records when parts arrive.
-    pub(super) activity: Activity,
+    pub(super) activity: TransferActivity,
 }
 
 impl Body {

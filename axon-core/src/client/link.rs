@@ -1,7 +1,7 @@
 //! What all requests of a client have in common: its credentials, and the cluster that it expects.
 
 use super::endpoint::invalid;
-use super::http::{Body, Connections, Connectors, Request};
+use super::http::{Body, ConnectionPool, Connectors, HttpRequest};
 use crate::error::{Error, Stage};
 use crate::runtime::lock;
 use crate::types::{ClusterId, Revision};
@@ -35,7 +35,7 @@ pub(super) struct Link {
     /// The header with the current token.
     authorization: Mutex<Option<HeaderValue>>,
     /// The request that signs in. Locked while it is sent.
-    login: Option<tokio::sync::Mutex<Request>>,
+    login: Option<tokio::sync::Mutex<HttpRequest>>,
     /// The cluster that requests name; `None` until the first answer, unless the user has set it.
     cluster_id: Mutex<Option<ClusterId>>,
     /// The first cluster that this one descends from. A restored cluster has the same ancestor.
@@ -58,7 +58,7 @@ impl Link {
     ) -> Result<Self, Error> {
         let login = credentials.login.as_ref().map(|Login { user, password }| {
             let body = serde_json::json!({ "user": user, "password": password }).to_string();
-            tokio::sync::Mutex::new(Request::to(Method::POST, "/v1/login", body.into()))
+            tokio::sync::Mutex::new(HttpRequest::to(Method::POST, "/v1/login", body.into()))
         });
 
         Ok(Self {
@@ -78,7 +78,7 @@ impl Link {
     }
 
     /// Makes all later requests name the cluster that has answered with `found`.
-    pub(super) fn pin(&self, to: &Connections, found: &Endpoints) -> Result<(), Error> {
+    pub(super) fn pin(&self, to: &ConnectionPool, found: &Endpoints) -> Result<(), Error> {
         let id = found.cluster_id.parse().map_err(|reason| to.endpoint.malformed(reason))?;
         *lock(&self.cluster_id) = Some(id);
         *lock(&self.ancestor_id) = Some(found.ancestor_id.clone());
@@ -101,7 +101,11 @@ impl Link {
     ///
     /// The request is repeated only after the node has rejected its token or its cluster id. So it
     /// takes effect at most once.
-    pub(super) async fn send(&self, to: &Connections, request: &Request) -> Result<Body, Error> {
+    pub(super) async fn send(
+        &self,
+        to: &ConnectionPool,
+        request: &HttpRequest,
+    ) -> Result<Body, Error> {
         let expected = self.cluster_id();
         match self.send_signed_in(to, request, expected).await {
             Err(Error::OtherCluster { .. }) if self.follows_restores => {
@@ -114,8 +118,8 @@ impl Link {
 
     /// Pins the cluster behind `to`, if it was restored from this one. Otherwise changes nothing,
     /// so that a repeated request is rejected again.
-    async fn follow_restore(&self, to: &Connections) -> Result<(), Error> {
-        let request = Request::to(Method::GET, "/v1/endpoints", Bytes::new());
+    async fn follow_restore(&self, to: &ConnectionPool) -> Result<(), Error> {
+        let request = HttpRequest::to(Method::GET, "/v1/endpoints", Bytes::new());
         let found: Endpoints = self.send_signed_in(to, &request, None).await?.json().await?;
 
         // A restored cluster starts above all revisions of the old one. A related cluster that does
@@ -138,8 +142,8 @@ impl Link {
     /// Sends `request`. If its token is rejected and there is a password, signs in and repeats it.
     async fn send_signed_in(
         &self,
-        to: &Connections,
-        request: &Request,
+        to: &ConnectionPool,
+        request: &HttpRequest,
         cluster_id: Option<ClusterId>,
     ) -> Result<Body, Error> {
         let first_token = lock(&self.authorization).clone();
@@ -163,8 +167,8 @@ impl Link {
 
 /// Sends `login`, and returns the header with the new token.
 async fn sign_in(
-    to: &Connections,
-    login: &Request,
+    to: &ConnectionPool,
+    login: &HttpRequest,
     cluster_id: Option<ClusterId>,
 ) -> Result<HeaderValue, Error> {
     #[derive(Deserialize)]
@@ -178,8 +182,8 @@ async fn sign_in(
 
 /// Sends `request` once with these headers, and converts an unsuccessful response to an error.
 async fn send_as(
-    to: &Connections,
-    request: &Request,
+    to: &ConnectionPool,
+    request: &HttpRequest,
     cluster_id: Option<ClusterId>,
     authorization: Option<HeaderValue>,
 ) -> Result<Body, Error> {

@@ -42,10 +42,10 @@ use crate::store::Store;
 use crate::types::ClusterId;
 use bytes::Bytes;
 use endpoint::invalid;
-use failover::{Effect, Nodes};
+use failover::{Idempotence, NodePool};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use http::Request;
+use http::HttpRequest;
 use hyper::header::HeaderName;
 use remote::Remote;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ use std::time::Duration;
 pub struct Client {
     remote: Arc<Remote>,
     /// The nodes that get the requests of this handle: all of them, or one [member](Self::member).
-    nodes: Arc<Nodes>,
+    nodes: Arc<NodePool>,
     timeout: Duration,
 }
 
@@ -78,7 +78,7 @@ impl Client {
     /// Returns the URL of the node that gets the next read.
     #[must_use]
     pub fn endpoint(&self) -> String {
-        self.nodes.choose(Effect::None).endpoint.to_string()
+        self.nodes.choose(Idempotence::None).endpoint.to_string()
     }
 
     /// Returns the URLs of the members, to connect to later. As for [`Store::connect`], they have
@@ -145,7 +145,7 @@ impl Client {
         headers: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Bytes, Error> {
-        let mut request = Request::new(method, target, body)?;
+        let mut request = HttpRequest::new(method, target, body)?;
         for (name, value) in headers {
             let malformed = || invalid("headers", format!("{name:?} is not a valid header"));
             let name: HeaderName = name.parse().map_err(|_| malformed())?;
@@ -167,7 +167,7 @@ impl Client {
         &self,
         target: &str,
     ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
-        let request = Request::new("GET", target, Bytes::new())?;
+        let request = HttpRequest::new("GET", target, Bytes::new())?;
         let runtime = self.remote.runtime.clone();
         let timeout = self.timeout;
         let (_, body) = runtime.run(self.nodes.open(&request, timeout)).await?;

@@ -6,9 +6,9 @@
 //! Each read passes a function that converts the response. It runs within the attempt, so a
 //! malformed response counts as a failure of that node, and the next one is tried.
 
-use super::failover::{CallAttempt, Effect, Nodes, Retried};
-use super::http::Request;
-use super::target::{Target, encoded};
+use super::failover::{CallAttempt, Idempotence, NodePool, Retried};
+use super::http::HttpRequest;
+use super::target::{RequestTarget, encoded};
 use super::watch::Subscription;
 use crate::error::{Error, ErrorOutcome, Rejection};
 use crate::runtime::TaskRuntime;
@@ -22,7 +22,7 @@ use crate::store::{
 use crate::types::{KeyValue, LeaseId, Revision, SessionId, key_bytes};
 use crate::watch::{Interest, WatchEvent};
 use crate::wire;
-use crate::wire::batch::{Action, Call, NewSession, Reply};
+use crate::wire::batch::{BatchAction, BatchCall, NewSession, Reply};
 use crate::wire::kv::{self, Envelope, Folder, HistoryEntry};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -55,7 +55,7 @@ const URL_KEY_BYTES_MAX: usize = 16 << 10;
 
 /// A connection to a cluster as a backend.
 pub(super) struct Remote {
-    pub(super) nodes: Arc<Nodes>,
+    pub(super) nodes: Arc<NodePool>,
     session: Session,
     /// One permit for each write in flight. Further writes wait here, in order.
     writes: Semaphore,
@@ -65,12 +65,12 @@ pub(super) struct Remote {
 
 impl fmt::Debug for Remote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Client({})", self.nodes.choose(Effect::None).endpoint)
+        write!(f, "Client({})", self.nodes.choose(Idempotence::None).endpoint)
     }
 }
 
 impl Remote {
-    pub(super) fn new(runtime: TaskRuntime, nodes: Arc<Nodes>) -> Self {
+    pub(super) fn new(runtime: TaskRuntime, nodes: Arc<NodePool>) -> Self {
         let session = Session::new(SessionId::CLIENT_WINDOW);
         let writes = Semaphore::new(SessionId::CLIENT_WINDOW as usize);
         Self { nodes, session, writes, contention: Contention::default(), runtime }
@@ -114,16 +114,16 @@ impl Remote {
     /// Sends `call` in a batch, and returns what `convert` makes of the reply.
     async fn call<T>(
         &self,
-        call: &Call,
+        call: &BatchCall,
         timeout: Duration,
         convert: impl Fn(Reply<'static>) -> Converted<T>,
     ) -> Retried<T> {
         // Only writes have an id, by which the cluster applies them once.
-        let effect = if call.id.is_some() { Effect::Once } else { Effect::None };
+        let effect = if call.id.is_some() { Idempotence::Once } else { Idempotence::None };
 
         let convert = &convert;
         let attempt = |CallAttempt { node, timeout, activity }| {
-            let call = Call { timeout: Some(timeout), ..call.clone() };
+            let call = BatchCall { timeout: Some(timeout), ..call.clone() };
             async move {
                 let reply = node.batcher.call(&call, activity).await?;
                 convert(reply).map_err(|reason| node.endpoint.malformed(reason))
@@ -133,9 +133,13 @@ impl Remote {
     }
 
     /// Returns the call for `action`, as fresh as `options` require.
-    fn read_call(&self, options: ReadOptions, action: Action) -> Call {
+    fn read_call(&self, options: ReadOptions, action: BatchAction) -> BatchCall {
         let consistency = self.min_revision(options).map(ReadConsistency::AtLeast);
-        Call { consistency: consistency.unwrap_or_default(), at: options.at, ..Call::new(action) }
+        BatchCall {
+            consistency: consistency.unwrap_or_default(),
+            at: options.at,
+            ..BatchCall::new(action)
+        }
     }
 
     /// Returns the revision that `options` select.
@@ -144,14 +148,14 @@ impl Remote {
             Reply::Snapshot { revision } => Ok(self.observe(Revision(revision))),
             _ => Err("not a revision".into()),
         };
-        let call = self.read_call(options, Action::Snapshot);
+        let call = self.read_call(options, BatchAction::Snapshot);
         self.call(&call, options.timeout, convert).await.result
     }
 
     /// Sends a request that may be repeated, and returns what `convert` makes of the response.
     async fn fetch<D: DeserializeOwned, T>(
         &self,
-        request: Request,
+        request: HttpRequest,
         timeout: Duration,
         convert: impl Fn(D) -> Converted<T>,
     ) -> Result<T> {
@@ -161,12 +165,12 @@ impl Remote {
             let document = self.nodes.send(&attempt, request).await?.json().await?;
             convert(document).map_err(|reason| attempt.node.endpoint.malformed(reason))
         };
-        self.nodes.retry(Effect::None, timeout, attempt).await.result
+        self.nodes.retry(Idempotence::None, timeout, attempt).await.result
     }
 
     /// Returns the target for `path`, as fresh as `options` require.
-    fn read_target(&self, path: impl Display, options: ReadOptions) -> Target {
-        let target = Target::new(path).with_some("revision", options.at);
+    fn read_target(&self, path: impl Display, options: ReadOptions) -> RequestTarget {
+        let target = RequestTarget::new(path).with_some("revision", options.at);
         target.with_some("min_revision", self.min_revision(options))
     }
 
@@ -186,9 +190,9 @@ impl Remote {
             Ok(Some(LeaseStatus { id, ttl, remaining }))
         };
 
-        let call = Call::new(match op {
-            LeaseOp::KeepAlive => Action::KeepAlive(id),
-            LeaseOp::TimeToLive => Action::Lease(id),
+        let call = BatchCall::new(match op {
+            LeaseOp::KeepAlive => BatchAction::KeepAlive(id),
+            LeaseOp::TimeToLive => BatchAction::Lease(id),
         });
         match self.call(&call, timeout, convert).await.result {
             Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => Ok(None),
@@ -201,7 +205,7 @@ impl Remote {
         let convert = |NewSession { session }| {
             u64::from_str_radix(&session, 16).map(SessionId).map_err(|error| error.to_string())
         };
-        let request = Request::to(Method::POST, "/v1/sessions", Bytes::new());
+        let request = HttpRequest::to(Method::POST, "/v1/sessions", Bytes::new());
 
         self.fetch(request, timeout, convert).await.map_err(|mut error| {
             // The caller gets this error for its write, which was not sent. Whether a session was
@@ -224,7 +228,7 @@ fn revision_of(result: &WriteResult) -> Option<Revision> {
         WriteResult::Deleted(deleted) => Some(deleted.revision),
         WriteResult::Txn(done) => Some(done.revision),
         WriteResult::Committed(revision) => Some(*revision),
-        WriteResult::Step { done, .. } => Some(done.revision),
+        WriteResult::DeletedBatch { done, .. } => Some(done.revision),
         _ => None,
     }
 }
@@ -252,7 +256,7 @@ impl Backend for Remote {
     }
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
-        let WriteRequest { write, idempotency_key, turn, timeout, .. } = request;
+        let WriteRequest { write, idempotency_key, lock_id, timeout, .. } = request;
 
         // A transaction takes a number for each operation: see `SessionId::CLIENT_WINDOW`.
         let sequence_numbers = match &write {
@@ -260,7 +264,8 @@ impl Backend for Remote {
             _ => 1,
         };
         let is_revoke = matches!(write, Write::RevokeLease(_));
-        let mut call = Call { idempotency_key, turn, ..Call::new(Action::Write(write)) };
+        let mut call =
+            BatchCall { idempotency_key, lock_id, ..BatchCall::new(BatchAction::Write(write)) };
 
         let deadline = Deadline::after(timeout);
         let _permit = self.admit(deadline).await?;
@@ -306,7 +311,8 @@ impl Backend for Remote {
     }
 
     async fn compact(&self, options: ReadOptions, revision: Revision) -> Result<()> {
-        let request = Target::new("/v1/compact").with("revision", revision).request("POST")?;
+        let request =
+            RequestTarget::new("/v1/compact").with("revision", revision).request("POST")?;
         self.nodes.fetch(&request, options.timeout).await.map(drop)
     }
 
@@ -321,7 +327,7 @@ impl Backend for Remote {
             self.observe(Revision(revision));
             kv.map(Envelope::into_key_value).transpose()
         };
-        let call = self.read_call(options, Action::Get(key_bytes(key)));
+        let call = self.read_call(options, BatchAction::Get(key_bytes(key)));
         self.call(&call, options.timeout, convert).await.result
     }
 
@@ -354,13 +360,15 @@ impl Backend for Remote {
         self.fetch(target.request("GET")?, options.timeout, convert).await
     }
 
-    async fn places(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
+    async fn lock_keys(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
         let convert = |reply| {
-            let Reply::Places { items, revision } = reply else { return Err("not a queue".into()) };
+            let Reply::LockKeys { items, revision } = reply else {
+                return Err("not a queue".into());
+            };
             let items = convert_all(items, Envelope::into_key_value)?;
             Ok(Page { items, next: None, revision: self.observe(Revision(revision)) })
         };
-        let call = self.read_call(options, Action::Places(name));
+        let call = self.read_call(options, BatchAction::LockKeys(name));
         self.call(&call, options.timeout, convert).await.result
     }
 
@@ -457,7 +465,7 @@ impl Backend for Remote {
     ) -> Result<Vec<KeyVersion>> {
         // `below` already excludes the versions after the snapshot's revision, so any node that has
         // reached that revision can answer.
-        let target = Target::new(format_args!("/v1/history/{}", encoded(&key)));
+        let target = RequestTarget::new(format_args!("/v1/history/{}", encoded(&key)));
         let target = target.with_some("min_revision", options.at);
 
         let mut versions = Vec::new();
@@ -491,8 +499,8 @@ impl Backend for Remote {
 
     async fn plan_undo(&self, options: ReadOptions, undo: Undo) -> Result<PlannedUndo> {
         let target = match undo.start {
-            Start::Revision(revision) => Target::new("/v1/undo").with("revision", revision),
-            Start::Time(time) => Target::new("/v1/undo").with("since", time_parameter(time)),
+            Start::Revision(revision) => RequestTarget::new("/v1/undo").with("revision", revision),
+            Start::Time(time) => RequestTarget::new("/v1/undo").with("since", time_parameter(time)),
         };
 
         // By default the response lists only the first keys, but applying the plan needs all.
@@ -521,8 +529,8 @@ impl Backend for Remote {
         };
 
         // The node looks the key up for the user of the client's credentials.
-        let idempotency_key = Some(IdempotencyKey { key: key.clone(), step: 0 });
-        let call = Call { idempotency_key, ..Call::new(Action::Committed) };
+        let idempotency_key = Some(IdempotencyKey { key: key.clone(), batch_index: 0 });
+        let call = BatchCall { idempotency_key, ..BatchCall::new(BatchAction::Committed) };
         self.call(&call, options.timeout, convert).await.result
     }
 
@@ -547,8 +555,9 @@ impl Backend for Remote {
         while ids.len() < limit {
             let after = ids.last().copied().or(after);
             let page_limit = LEASES_MAX.min(limit - ids.len());
-            let target =
-                Target::new("/v1/leases").with_some("after", after).with("limit", page_limit);
+            let target = RequestTarget::new("/v1/leases")
+                .with_some("after", after)
+                .with("limit", page_limit);
             let convert = |page: wire::lease::Leases| {
                 let ids = convert_all(page.leases, |lease| lease.id.parse::<LeaseId>())?;
                 Ok((ids, page.next.is_some()))
@@ -574,9 +583,10 @@ impl Backend for Remote {
         let mut keys = Vec::<Bytes>::new();
         while keys.len() < limit {
             let after = keys.last().map(AsRef::as_ref).or(after).map(encoded);
-            let target = Target::new(format_args!("/v1/leases/{id}")).with_some("after", after);
+            let target =
+                RequestTarget::new(format_args!("/v1/leases/{id}")).with_some("after", after);
             let convert = |lease: wire::lease::Lease| {
-                let keys = convert_all(lease.keys, wire::lease::Key::into_bytes)?;
+                let keys = convert_all(lease.keys, wire::lease::LeasedKey::into_bytes)?;
                 Ok((keys, lease.more))
             };
 

@@ -1,6 +1,6 @@
 //! Builds the path and the query of a request.
 
-use super::http::Request;
+use super::http::HttpRequest;
 use crate::error::Error;
 use crate::types::KeyRange;
 use crate::wire::range::bounds;
@@ -10,9 +10,9 @@ use std::fmt::{Display, Write};
 
 /// A path with its query. Values are inserted as they are: pass keys through [`encoded`].
 #[derive(Clone)]
-pub(super) struct Target(String);
+pub(super) struct RequestTarget(String);
 
-impl Target {
+impl RequestTarget {
     pub(super) fn new(path: impl Display) -> Self {
         Self(format!("{path}?"))
     }
@@ -40,8 +40,8 @@ impl Target {
         self.with("start", encoded(&start)).with("end", encoded(&end))
     }
 
-    pub(super) fn request(&self, method: &str) -> Result<Request, Error> {
-        Request::new(method, &self.0, Bytes::new())
+    pub(super) fn request(&self, method: &str) -> Result<HttpRequest, Error> {
+        HttpRequest::new(method, &self.0, Bytes::new())
     }
 }
 

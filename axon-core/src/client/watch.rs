@@ -6,9 +6,9 @@
 //! Nodes are asked for progress every few seconds at least, so a silent connection is a dead one.
 //! If the caller wants progress less often, the surplus events are dropped here.
 
-use super::failover::{Node, Nodes};
+use super::failover::{NodePool, RemoteNode};
 use super::http::Body;
-use super::target::Target;
+use super::target::RequestTarget;
 use crate::error::{Error, Stage};
 use crate::runtime;
 use crate::types::Revision;
@@ -28,11 +28,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The state of a watch, which outlives its connections.
 pub(super) struct Subscription {
-    nodes: Arc<Nodes>,
+    nodes: Arc<NodePool>,
     interest: Interest,
     timeout: Duration,
     pub(super) progress: ProgressRequester,
-    connection: Option<(Arc<Node>, Body)>,
+    connection: Option<(Arc<RemoteNode>, Body)>,
     /// The next revision to deliver; `None` until the end of the initial state.
     next: Option<Revision>,
     /// When the last event was delivered, or else when the watch was created.
@@ -42,7 +42,7 @@ pub(super) struct Subscription {
 
 impl Subscription {
     pub(super) fn new(
-        nodes: Arc<Nodes>,
+        nodes: Arc<NodePool>,
         interest: Interest,
         next: Option<Revision>,
         timeout: Duration,
@@ -67,7 +67,7 @@ impl Subscription {
         // watch from 1 gets the same events.
         let from = self.next.map(|next| next.max(Revision::INITIAL));
 
-        let target = Target::new("/v1/watch")
+        let target = RequestTarget::new("/v1/watch")
             .with_range(range)
             .with_some("from", from)
             .with("initial", from.is_none())
@@ -136,7 +136,7 @@ impl Subscription {
 
     /// Returns the next event from a node. Reconnects after errors, for as long as the timeout.
     ///
-    /// A failure to reconnect is final, because [`Nodes::open`] has already retried.
+    /// A failure to reconnect is final, because [`NodePool::open`] has already retried.
     async fn receive(&mut self) -> Result<WatchEvent, Error> {
         let mut first_failure = None;
         loop {
@@ -188,7 +188,7 @@ impl Subscription {
 }
 
 /// Reads the next event from the response of `node`. Any end of the response is an error.
-async fn read_event(node: &Node, body: &mut Body) -> Result<WatchEvent, Error> {
+async fn read_event(node: &RemoteNode, body: &mut Body) -> Result<WatchEvent, Error> {
     let Some(line) = body.line::<EventLine>(Some(SILENCE_MAX)).await? else {
         return Err(node.endpoint.failed(Stage::Http, "the watch has ended"));
     };

@@ -40,7 +40,7 @@ impl Cluster {
     #[must_use]
     pub fn is_access_current(&self) -> bool {
         self.inner.config.admits_any_peer()
-            || self.inner.running().is_ok_and(|running| running.replica.is_current())
+            || self.inner.running().is_ok_and(|running| running.replica.is_caught_up())
     }
 
     /// Waits until the users, roles and tokens differ from `known`, and returns them. Cancel safe.
@@ -65,8 +65,8 @@ impl Cluster {
     /// Returns a store for the requests of a client whose rights may end at any moment.
     ///
     /// Each write carries what `authorize` returns when it is made. If that no longer holds at its
-    /// place in the log, it fails with [`Error::Unauthenticated`] or [`Error::Forbidden`], and
-    /// changes nothing. Reads are not checked, and neither is giving up a place in a queue.
+    /// position in the log, it fails with [`Error::Unauthenticated`] or [`Error::Forbidden`], and
+    /// changes nothing. Reads are not checked, and neither is removing a lock key.
     pub fn store_authorized_by(
         &self,
         authorize: impl Fn() -> Authorization + Send + Sync + 'static,

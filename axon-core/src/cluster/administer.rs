@@ -4,7 +4,7 @@
 use super::{Cluster, RETRY_INTERVAL};
 use crate::backup::Backup;
 use crate::error::{Error, ErrorOutcome};
-use crate::raft::peers::message::{Reply, Request};
+use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::status::UpgradeStatus;
@@ -52,7 +52,7 @@ impl Cluster {
     /// ```
     pub async fn promote(&self, id: NodeId) -> Result<(), Error> {
         self.check_member(id).await?;
-        self.ask_leader(Request::Promote(id)).await.map(drop)
+        self.ask_leader(PeerRequest::Promote(id)).await.map(drop)
     }
 
     /// Removes a member for good: it needs an empty data directory to join again. If it was a
@@ -85,7 +85,7 @@ impl Cluster {
     /// ```
     pub async fn remove(&self, id: NodeId) -> Result<(), Error> {
         self.check_member(id).await?;
-        self.ask_leader(Request::Remove(id)).await.map(drop)
+        self.ask_leader(PeerRequest::Remove(id)).await.map(drop)
     }
 
     /// Returns the id of the member called `name`, for [`remove`](Self::remove) and the like.
@@ -159,8 +159,8 @@ impl Cluster {
         if let Some(to) = to {
             self.check_member(to).await?;
         }
-        match self.ask_leader(Request::Transfer(to)).await? {
-            Reply::Leader(leader) => Ok(leader),
+        match self.ask_leader(PeerRequest::Transfer(to)).await? {
+            PeerReply::Leader(leader) => Ok(leader),
             other => Err(Error::Conflict { reason: format!("unexpected reply: {other:?}") }),
         }
     }
@@ -262,7 +262,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::Conflict`] if a member is unreachable or runs an older release; those of a write.
     pub async fn finish_upgrade(&self) -> Result<u16, Error> {
-        self.ask_leader(Request::FinishUpgrade).await?;
+        self.ask_leader(PeerRequest::FinishUpgrade).await?;
         Ok(self.upgrade_status()?.current)
     }
 
@@ -280,7 +280,7 @@ impl Cluster {
     }
 
     /// Sends `request` to the leader, in a task of the replica.
-    async fn ask_leader(&self, request: Request) -> Result<Reply, Error> {
+    async fn ask_leader(&self, request: PeerRequest) -> Result<PeerReply, Error> {
         let replica = self.inner.replica()?;
         let timeout = self.inner.config.request_timeout * 2;
         self.inner.run(async move { ask_until_decided(&replica, &request, timeout).await }).await
@@ -290,9 +290,9 @@ impl Cluster {
 /// Repeats `request` until a leader decides it, the quorum is lost, or `timeout` has passed.
 async fn ask_until_decided(
     replica: &Replica,
-    request: &Request,
+    request: &PeerRequest,
     timeout: Duration,
-) -> Result<Reply, Error> {
+) -> Result<PeerReply, Error> {
     let begun = runtime::now();
     loop {
         let seeds = &[];
@@ -300,25 +300,26 @@ async fn ask_until_decided(
         let timed_out = begun.elapsed() >= timeout;
 
         match reply {
-            Reply::WouldLoseQuorum { reason, alive, needed, voters } => {
+            PeerReply::WouldLoseQuorum { reason, alive, needed, voters } => {
                 return Err(Error::WouldLoseQuorum { reason, alive, needed, voters });
             }
-            Reply::Refused { reason } => return Err(Error::Conflict { reason }),
-            Reply::Unavailable(reason) if timed_out => return Err(Error::Conflict { reason }),
-            Reply::Unavailable(_) | Reply::NotLeader(_) => {
+            PeerReply::Refused { reason } => return Err(Error::Conflict { reason }),
+            PeerReply::Unavailable(reason) if timed_out => return Err(Error::Conflict { reason }),
+            PeerReply::Unavailable(_) | PeerReply::NotLeader(_) => {
                 if timed_out || replica.peers().quorum().lost {
                     return Err(replica.unavailable(begun, ErrorOutcome::NotApplied));
                 }
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
-            Reply::Done => {
+            PeerReply::Done => {
                 // The next caller must see the change on this replica, too. But a removed replica
                 // receives no more entries.
-                let removes_itself = matches!(request, Request::Remove(id) if *id == replica.id());
+                let removes_itself =
+                    matches!(request, PeerRequest::Remove(id) if *id == replica.id());
                 if !removes_itself {
                     catch_up(replica).await;
                 }
-                return Ok(Reply::Done);
+                return Ok(PeerReply::Done);
             }
             reply => return Ok(reply),
         }

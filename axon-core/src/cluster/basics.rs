@@ -3,7 +3,7 @@
 use super::Cluster;
 use crate::config::Config;
 use crate::error::{Error, ErrorOutcome};
-use crate::lifecycle::life::Phase;
+use crate::lifecycle::life::ReplicaPhase;
 use crate::raft::replica::StopMode;
 use crate::store::Store;
 use std::path::Path;
@@ -63,9 +63,9 @@ impl Cluster {
     pub async fn shutdown(&self) -> Result<(), Error> {
         self.inner.request_stop(StopMode::Orderly);
         let mut phase = self.inner.phase.subscribe();
-        let has_stopped = |phase: &Phase| matches!(phase, Phase::Stopped { .. });
+        let has_stopped = |phase: &ReplicaPhase| matches!(phase, ReplicaPhase::Stopped { .. });
         match phase.wait_for(has_stopped).await.as_deref() {
-            Ok(Phase::Stopped { result, .. }) => result.clone(),
+            Ok(ReplicaPhase::Stopped { result, .. }) => result.clone(),
             _ => Ok(()),
         }
     }
@@ -100,9 +100,11 @@ impl Cluster {
     /// ```
     pub async fn stopped(&self) -> Error {
         let mut phase = self.inner.phase.subscribe();
-        let has_ended = |phase: &Phase| matches!(phase, Phase::Halted(_) | Phase::Stopped { .. });
+        let has_ended = |phase: &ReplicaPhase| {
+            matches!(phase, ReplicaPhase::Halted(_) | ReplicaPhase::Stopped { .. })
+        };
         match phase.wait_for(has_ended).await.as_deref() {
-            Ok(Phase::Halted(cause) | Phase::Stopped { cause, .. }) => cause.clone(),
+            Ok(ReplicaPhase::Halted(cause) | ReplicaPhase::Stopped { cause, .. }) => cause.clone(),
             _ => Error::ShutDown,
         }
     }

@@ -165,7 +165,7 @@ impl Builder {
     /// Sets how many replicas of a new cluster vote. The default is the number of listed
     /// [`members`](Self::members), and at least three.
     ///
-    /// All other replicas are *standbys*. They serve reads and writes like voters, and take over
+    /// All other replicas are standbys. They serve reads and writes like voters, and take over
     /// the vote of a replica that shuts down or fails. To change the number in an existing cluster,
     /// use [`Cluster::change_settings`].
     pub fn voters(mut self, count: usize) -> Self {

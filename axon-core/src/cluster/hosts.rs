@@ -2,7 +2,7 @@
 
 use super::Cluster;
 use crate::error::Error;
-use crate::raft::peers::message::{Reply, Request};
+use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::types::NodeId;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -51,14 +51,14 @@ impl Cluster {
         let reply = if id == replica.id() {
             Ok(self.inner.host.reply(&request))
         } else {
-            let request = Request::Host(request);
+            let request = PeerRequest::Host(request);
             let asking = replica.peers().ask(id, &member.peer_address, &request, RESPONSE_TIMEOUT);
             self.inner.runtime.run(asking).await
         };
 
         let reason = match reply {
-            Ok(Reply::Host(response)) => return Ok(response),
-            Ok(Reply::Unavailable(reason) | Reply::Unsupported(reason)) => reason,
+            Ok(PeerReply::Host(response)) => return Ok(response),
+            Ok(PeerReply::Unavailable(reason) | PeerReply::Unsupported(reason)) => reason,
             Ok(_) => "it rejects this replica".into(),
             Err(error) => error.to_string(),
         };

@@ -25,11 +25,12 @@ impl Cluster {
     /// use axon_core::migration::{Migration, Step};
     ///
     /// // A source without keys, at revision 70.
-    /// let base = Revision(70);
+    /// let start = Revision(70);
+    /// let migration = Migration { source: 1, start_revision: start };
     /// for step in [
-    ///     Step::Begin { migration: Migration { source: 1, base }, revision: Revision::INITIAL },
-    ///     Step::Apply { after: Revision::INITIAL, upto: base, changes: Vec::new() },
-    ///     Step::Finish { revision: base, accounts: Accounts::default() },
+    ///     Step::Begin { migration, revision: Revision::INITIAL },
+    ///     Step::Apply { after: Revision::INITIAL, upto: start, changes: Vec::new() },
+    ///     Step::Finish { revision: start, accounts: Accounts::default() },
     /// ] {
     ///     cluster.migrate(Authorization::TRUSTED, step).await?;
     /// }

@@ -137,16 +137,16 @@ impl Cluster {
     pub fn evict(&self, key: &[u8]) {
         if let Ok(running) = self.inner.running() {
             let view = running.replica.reader().view();
-            view.state_version.base.cache.remove(crate::storage::Space::Kv, key);
+            view.state_version.checkpoint.cache.remove(crate::storage::Table::Kv, key);
         }
     }
 
-    /// Returns a reference to the base of the current state. It is dead once a checkpoint has
-    /// replaced that base, and nothing pins its memory and its pages.
+    /// Returns a reference to the checkpoint of the current state. It is dead once a newer
+    /// checkpoint has replaced it, and nothing pins its memory and its pages.
     #[doc(hidden)]
-    pub fn base(&self) -> Option<std::sync::Weak<dyn Send + Sync>> {
+    pub fn weak_checkpoint(&self) -> Option<std::sync::Weak<dyn Send + Sync>> {
         let view = self.inner.running().ok()?.replica.reader().view();
-        Some(Arc::downgrade(&view.state_version.base) as _)
+        Some(Arc::downgrade(&view.state_version.checkpoint) as _)
     }
 
     /// Stops the replica without handing anything over, and waits until its directory is free.

@@ -208,7 +208,7 @@ impl Cluster {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
-    /// use axon_core::status::Change;
+    /// use axon_core::status::MemberChange;
     ///
     /// let myself = cluster.status()?.node_id;
     /// let voters = cluster.view()?.after(Change::Stop(myself)).health().voters;

@@ -3,12 +3,12 @@
 
 use super::builder::Builder;
 #[cfg(feature = "archive")]
-use crate::archive::{Archive, ArchiveError, Progress, Selection, Users};
+use crate::archive::{Archive, ArchiveError, Progress, RestoredUsers, Selection};
 use crate::backup::{self, RestoreOptions, RestoreTarget, Restored};
 use crate::error::{ConfigError, Error};
 use crate::lifecycle::recovery::{self, Survey};
 use crate::lifecycle::startup;
-use crate::migration::Change;
+use crate::migration::SourceChange;
 use std::io::Read;
 use std::path::PathBuf;
 
@@ -54,8 +54,8 @@ impl Builder {
     /// runtime.
     ///
     /// If users changed after that moment, `users` must choose between the old and the new ones.
-    /// Unless it is [`Users::Then`], the newest state is then restored as well, which takes as much
-    /// time and space again.
+    /// Unless it is [`RestoredUsers::Then`], the newest state is then restored as well, which takes
+    /// as much time and space again.
     ///
     /// Not cancel safe: if the future is dropped during its last step, the cluster is still
     /// created.
@@ -68,7 +68,7 @@ impl Builder {
         &self,
         archive: &Archive,
         selection: Selection,
-        users: Option<Users>,
+        users: Option<RestoredUsers>,
         options: RestoreOptions,
         progress: impl Fn(Progress) + Sync,
     ) -> Result<Restored, ArchiveError> {
@@ -88,7 +88,7 @@ impl Builder {
     #[cfg(feature = "serve")]
     pub async fn restore_foreign(
         &self,
-        store: backup::ForeignStore<impl Iterator<Item = Result<Change, Error>>>,
+        store: backup::ForeignStore<impl Iterator<Item = Result<SourceChange, Error>>>,
         options: RestoreOptions,
     ) -> Result<Restored, Error> {
         backup::restore_foreign(store, self.restore_target(options)?).await

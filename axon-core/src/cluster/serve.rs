@@ -103,7 +103,7 @@ impl Cluster {
     }
 
     /// Runs `read`, a long read of a [`LocalSnapshot`], on a thread that may block. A few such
-    /// reads run at a time, and the others wait their turn.
+    /// reads run at a time, and the others are queued.
     ///
     /// Cancel safe: a read that has begun ends by itself.
     ///
@@ -240,8 +240,8 @@ impl Cluster {
         Ok(bytes)
     }
 
-    /// Applies one write, if `authorization` holds at its place in the log. If it has an id, it is
-    /// applied once, whichever replicas it is sent to and however often.
+    /// Applies one write, if `authorization` holds at its position in the log. If it has an id, it
+    /// is applied once, whichever replicas it is sent to and however often.
     ///
     /// Not cancel safe: if the future is dropped, the write may still be applied.
     ///

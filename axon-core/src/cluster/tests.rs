@@ -11,7 +11,9 @@ use crate::config::{Origin, Promotion};
 use crate::error::{RefusalCode, TransportError};
 use crate::raft::engine::types::ChangeMembers;
 use crate::raft::peers::ask_address;
-use crate::raft::peers::message::{self, Announcement, Claim, JoinRequest, Reply, Request};
+use crate::raft::peers::message::{
+    self, Announcement, Claim, PeerJoinRequest, PeerReply, PeerRequest,
+};
 use crate::raft::replica::Replica;
 use crate::raft::replica::change::change_membership;
 use crate::runtime::{self, simulation};
@@ -32,13 +34,13 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Replicas by number, on one network. The reachable one with the lowest number starts elections
 /// first.
 #[derive(Default)]
-struct TestCluster {
+struct TestReplicas {
     network: MemNetwork,
     replicas: BTreeMap<u64, Cluster>,
     voters: Option<usize>,
 }
 
-impl TestCluster {
+impl TestReplicas {
     /// Starts replica `number`, and waits until it is a member.
     async fn start(&mut self, number: u64, name: &str, promotion: Promotion) {
         let shortest = Duration::from_millis(400 + 150 * number);
@@ -116,13 +118,13 @@ impl TestCluster {
 }
 
 /// Runs `test` with several seeds, which vary all timers.
-fn simulated(test: impl AsyncFn(TestCluster)) {
+fn simulated(test: impl AsyncFn(TestReplicas)) {
     for seed in 1..=3 {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         runtime.unwrap().block_on(async {
             simulation::begin(seed);
-            test(TestCluster::default()).await;
+            test(TestReplicas::default()).await;
             simulation::end();
         });
     }
@@ -173,7 +175,7 @@ fn the_next_leader_finishes_a_replacement_and_keeps_learners() {
 
         let is_leader = |number: &u64| cluster.replica(*number).is_leader();
         let leader = (3..=7).find(is_leader).unwrap();
-        let recorded = |cluster: &TestCluster| cluster.events(leader, &["promoted", "removed"]);
+        let recorded = |cluster: &TestReplicas| cluster.events(leader, &["promoted", "removed"]);
         cluster.until("it is recorded", |cluster| !recorded(cluster).is_empty()).await;
         assert_eq!(recorded(&cluster), ["node2 (id 7) was promoted to voter, in place of id 2"]);
 
@@ -221,8 +223,8 @@ fn a_member_that_moves_during_its_removal_does_not_undo_it() {
         ban(&replica, NodeId(4)).await.unwrap();
         replica.enter_joint_config(set(&[1, 2, 3])).await;
         let announcement = Announcement { id, nonce: 0, member: moved };
-        let reply = replica.submit_change(Request::Announce(announcement)).await;
-        assert!(matches!(reply, Reply::Done), "{reply:?}");
+        let reply = replica.submit_change(PeerRequest::Announce(announcement)).await;
+        assert!(matches!(reply, PeerReply::Done), "{reply:?}");
         cluster.until_voters(1, &[1, 2, 3]).await;
         assert_eq!(cluster.members(1), [1, 2, 3]);
     });
@@ -281,14 +283,16 @@ fn a_removed_member_can_only_learn_that_it_is_removed() {
         let reply = open.stream.next().await.unwrap().unwrap();
         assert!(String::from_utf8_lossy(&reply).contains("was removed"), "{reply:?}");
 
-        let answer = cluster.replica(2).ask(None, "n4", &Request::Ping).await;
+        let answer = cluster.replica(2).ask(None, "n4", &PeerRequest::Ping).await;
         assert!(answer.is_none(), "its answers do not count: {answer:?}");
 
         let announcement = Announcement { id: NodeId(4), nonce: 0, member };
-        for request in [Request::Ping, Request::ReadIndex, Request::Announce(announcement)] {
+        for request in
+            [PeerRequest::Ping, PeerRequest::ReadIndex, PeerRequest::Announce(announcement)]
+        {
             let hello = myself.hello(Lane::Control);
             let reply = ask_address(&transport, "n1", hello, &request, DEADLINE).await.unwrap();
-            assert!(matches!(reply, Reply::Removed), "{reply:?}");
+            assert!(matches!(reply, PeerReply::Removed), "{reply:?}");
         }
 
         for lane in [Lane::Replication, Lane::Snapshot] {
@@ -301,62 +305,62 @@ fn a_removed_member_can_only_learn_that_it_is_removed() {
 }
 
 /// Returns one request of each kind, from the node `id`. None of them changes the membership.
-fn all_requests(id: NodeId, replica: &Replica) -> Vec<Request> {
+fn all_requests(id: NodeId, replica: &Replica) -> Vec<PeerRequest> {
     let member = replica.member(id).map(|entry| entry.member).unwrap_or_default();
     let vote = Vote::new(0, id.0);
     let nobody = NodeId(99);
-    let join = JoinRequest { nonce: 7, member: Member::default(), former_id: None };
+    let join = PeerJoinRequest { nonce: 7, member: Member::default(), former_id: None };
     let cluster_id = replica.peers().myself().cluster_id;
     vec![
-        Request::Vote(VoteRequest::new(vote, None).into()),
-        Request::PreVote(VoteRequest::new(vote, None).into()),
-        Request::TransferLeader(TransferLeaderRequest::new(vote, nobody.0, None).into()),
-        Request::ReadIndex,
-        Request::Ping,
-        Request::Join(join.clone()),
-        Request::Announce(Announcement { id, nonce: 0, member: member.clone() }),
-        Request::Announce(Announcement { id: NodeId(3), nonce: 0, member }),
-        Request::Promote(nobody),
-        Request::Remove(nobody),
-        Request::FinishUpgrade,
-        Request::Release(id),
-        Request::Transfer(Some(nobody)),
-        Request::Gossip { from: String::new(), message: "".into() },
-        Request::RecordedHash(LogIndex(1)),
-        Request::Claim(Claim { cluster_id, name: String::new(), quorum: false }),
-        Request::Identify,
-        Request::Introduce(String::new()),
-        Request::Replace(join),
-        Request::Leases(Vec::new()),
-        Request::Host(bytes::Bytes::new()),
+        PeerRequest::Vote(VoteRequest::new(vote, None).into()),
+        PeerRequest::PreVote(VoteRequest::new(vote, None).into()),
+        PeerRequest::TransferLeader(TransferLeaderRequest::new(vote, nobody.0, None).into()),
+        PeerRequest::ReadIndex,
+        PeerRequest::Ping,
+        PeerRequest::Join(join.clone()),
+        PeerRequest::Announce(Announcement { id, nonce: 0, member: member.clone() }),
+        PeerRequest::Announce(Announcement { id: NodeId(3), nonce: 0, member }),
+        PeerRequest::Promote(nobody),
+        PeerRequest::Remove(nobody),
+        PeerRequest::FinishUpgrade,
+        PeerRequest::Release(id),
+        PeerRequest::Transfer(Some(nobody)),
+        PeerRequest::Gossip { from: String::new(), message: "".into() },
+        PeerRequest::RecordedHash(LogIndex(1)),
+        PeerRequest::Claim(Claim { cluster_id, name: String::new(), quorum: false }),
+        PeerRequest::Identify,
+        PeerRequest::Introduce(String::new()),
+        PeerRequest::Replace(join),
+        PeerRequest::Leases(Vec::new()),
+        PeerRequest::Host(bytes::Bytes::new()),
     ]
 }
 
 const MEMBERS: &[&str] = &["member", "certified member"];
 
 /// Returns who may send a request. A new kind needs a line here, and one in [`all_requests`].
-fn senders(request: &Request) -> &'static [&'static str] {
+fn senders(request: &PeerRequest) -> &'static [&'static str] {
     match request {
-        Request::Join(_) | Request::Replace(_) => &["member", "joining"],
-        Request::Claim(_) => &["member", "certified member", "joining", "certified, emptied"],
-        Request::Announce(Announcement { id: NodeId(3), .. }) => &[],
-        Request::Announce(_)
-        | Request::Vote(_)
-        | Request::PreVote(_)
-        | Request::TransferLeader(_)
-        | Request::ReadIndex
-        | Request::Ping
-        | Request::Promote(_)
-        | Request::Remove(_)
-        | Request::Release(_)
-        | Request::FinishUpgrade
-        | Request::Transfer(_)
-        | Request::Gossip { .. }
-        | Request::RecordedHash(_)
-        | Request::Identify
-        | Request::Introduce(_)
-        | Request::Leases(_)
-        | Request::Host(_) => MEMBERS,
+        PeerRequest::Join(_) | PeerRequest::Replace(_) => &["member", "joining"],
+        PeerRequest::Claim(_) => &["member", "certified member", "joining", "certified, emptied"],
+        PeerRequest::Announce(Announcement { id: NodeId(3), .. }) => &[],
+        PeerRequest::Announce(_)
+        | PeerRequest::Vote(_)
+        | PeerRequest::PreVote(_)
+        | PeerRequest::TransferLeader(_)
+        | PeerRequest::ReadIndex
+        | PeerRequest::Ping
+        | PeerRequest::Promote(_)
+        | PeerRequest::Remove(_)
+        | PeerRequest::Release(_)
+        | PeerRequest::FinishUpgrade
+        | PeerRequest::Transfer(_)
+        | PeerRequest::Gossip { .. }
+        | PeerRequest::RecordedHash(_)
+        | PeerRequest::Identify
+        | PeerRequest::Introduce(_)
+        | PeerRequest::Leases(_)
+        | PeerRequest::Host(_) => MEMBERS,
     }
 }
 
@@ -397,14 +401,14 @@ fn every_peer_message_is_served_to_exactly_those_who_may_send_it() {
 
             for (name, frame, allowed) in messages {
                 let reply = rpc::decode(&simulation::on_node(1, leader.handle(&peer, frame)).await);
-                let served = !matches!(reply, Ok(Reply::Removed | Reply::Unsupported(_)));
+                let served = !matches!(reply, Ok(PeerReply::Removed | PeerReply::Unsupported(_)));
                 assert_eq!(served, allowed.contains(&sender), "{sender}: {name}: {reply:?}");
             }
         }
     });
 }
 
-/// An old base keeps the engine from reusing any page, so the state file would grow with each
+/// An old checkpoint keeps the engine from reusing any page, so the state file would grow with each
 /// write.
 #[test]
 fn waiting_handles_do_not_pin_the_state() {
@@ -412,7 +416,7 @@ fn waiting_handles_do_not_pin_the_state() {
         cluster.start_voters(1).await;
         let replica = cluster.replica(1);
         let store = cluster.replicas[&1].store();
-        let base = Arc::downgrade(&replica.reader().view().state_version.base);
+        let checkpoint = Arc::downgrade(&replica.reader().view().state_version.checkpoint);
 
         let lock = store.lock("job").await.unwrap();
         let watcher = store.prefix("").watch().with_initial_state().start().await.unwrap();
@@ -420,7 +424,9 @@ fn waiting_handles_do_not_pin_the_state() {
         let checkpoint = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
             replica.checkpointer().checkpoint_now().await.unwrap();
-            cluster.until("the old base is dropped", |_| base.strong_count() == 0).await;
+            cluster
+                .until("the old checkpoint is dropped", |_| checkpoint.strong_count() == 0)
+                .await;
         };
 
         tokio::select! {

@@ -2,7 +2,7 @@
 //!
 //! Several times a second, each replica exchanges what it knows with some others. So all replicas
 //! learn about each other, including what each says about itself and whether it is alive. Messages
-//! are requests on the control lane ([`Host::send`]); there is no separate port.
+//! are requests on the control lane ([`DiscoveryHost::send`]); there is no separate port.
 //!
 //! * Gossip decides nothing except which addresses to dial, and a dial names the id that it
 //!   expects.
@@ -94,7 +94,7 @@ pub(crate) struct LocalState {
 }
 
 /// The replica that runs the discovery.
-pub(crate) trait Host: Send + Sync + 'static {
+pub(crate) trait DiscoveryHost: Send + Sync + 'static {
     /// Sends a message to `address`. Never waits; a message that cannot be sent is dropped.
     fn send(&self, address: &str, message: Bytes);
     /// Returns the current data to publish.
@@ -168,7 +168,7 @@ impl Discovery {
         self: Arc<Self>,
         generation: u64,
         queue: mpsc::Receiver<Gossip>,
-        host: Arc<dyn Host>,
+        host: Arc<dyn DiscoveryHost>,
     ) {
         let mut retired = self.retired.subscribe();
         tokio::select! {
@@ -182,7 +182,7 @@ impl Discovery {
         &self,
         mut generation: u64,
         queue: mpsc::Receiver<Gossip>,
-        host: Arc<dyn Host>,
+        host: Arc<dyn DiscoveryHost>,
     ) {
         // chitchat takes ownership of its socket, but the queue must outlive each session.
         let queue = Arc::new(tokio::sync::Mutex::new(queue));
@@ -278,7 +278,7 @@ enum SessionEnd {
 struct GossipSession<'a> {
     me: &'a LocalNode,
     generation: u64,
-    host: &'a dyn Host,
+    host: &'a dyn DiscoveryHost,
     /// Maps chitchat's pseudo addresses to real ones; shared with the transport.
     book: &'a Mutex<wire::AddressBook>,
     handle: &'a ChitchatHandle,

@@ -19,7 +19,7 @@ struct TestHost {
     nodes: Mutex<Vec<NodeInfo>>,
 }
 
-impl Host for TestHost {
+impl DiscoveryHost for TestHost {
     fn send(&self, address: &str, message: Bytes) {
         let Some(net) = self.net.upgrade() else { return };
         if let Some(inbox) = net.0.lock().unwrap().get(address) {

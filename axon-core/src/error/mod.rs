@@ -131,12 +131,12 @@ pub enum Error {
         /// Why the values cannot be read.
         cause: Box<Self>,
     },
-    /// A call that writes in steps has failed after its first one. Repeat it to apply the rest.
+    /// A batched write has failed after its first batch. Repeat it to apply the rest.
     #[error("the write was applied in part, up to revision {revision}: {cause}")]
     PartlyApplied {
-        /// The store's revision after the last step that is known to be applied.
+        /// The store's revision after the last batch that is known to be applied.
         revision: Revision,
-        /// Why the next step has failed.
+        /// Why the next batch has failed.
         cause: Box<Self>,
     },
     /// The requested revision does not exist yet.
@@ -334,8 +334,8 @@ impl Error {
         Self::ResultLost { revision, cause: Box::new(self) }
     }
 
-    /// Wraps this error for a write whose steps up to `revision` were applied.
-    pub(crate) fn after_step(self, revision: Revision) -> Self {
+    /// Wraps this error for a write whose batches up to `revision` were applied.
+    pub(crate) fn after_batch(self, revision: Revision) -> Self {
         Self::PartlyApplied { revision, cause: Box::new(self) }
     }
 

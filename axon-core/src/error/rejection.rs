@@ -100,7 +100,7 @@ rejections! {
     /// A named token or a client certificate would create a token for its own user, which could
     /// outlive it.
     SelfRenewal =>
-        Denied("only a session can create tokens for its own user: sign in with a password");
+        Denied("only a login token can create tokens for its own user: sign in with a password");
 
     /// The user does not exist.
     UserNotFound => NotFound("there is no such user");
@@ -215,7 +215,7 @@ limits! {
     Compares => "compares in a transaction",
     Reads => "reads in a transaction",
     NestingLevels => "levels of nested transactions",
-    LockedRanges => "ranges in a turn",
+    LockedRanges => "ranges in an advisory lock",
     PageItems => "items in a page",
     BatchCalls => "calls in a batch",
     SettingChanges => "changes of settings",

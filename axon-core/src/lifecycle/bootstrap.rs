@@ -2,27 +2,28 @@
 //! ([`Origin::Members`]).
 //!
 //! A replica with an empty directory sends a join request to every other listed replica, and joins
-//! the cluster of any that has one. If none has, the replica whose address sorts first (the
-//! *creator*) creates the cluster, after all others have answered twice that they have none. Such
-//! an answer is a *denial*.
+//! the cluster of any that has one. If none has, the replica whose address sorts first creates the
+//! cluster, after all others have answered twice that they have none.
 //!
 //! * No cluster is created while a listed replica belongs to one. Each answer carries the nonce of
 //!   the replica's directory, which lasts until the replica joins or loses its disk. So two equal
 //!   answers mean that the replica had no cluster from the first to the second, and between the two
 //!   rounds this was true of all replicas at once.
 //! * A replica that has told the creator that it has no cluster does not accept an id that it
-//!   requested before. The member that granted the id may have lost its disk since, and denied too.
-//!   The replica would then join the old cluster while the creator makes a new one.
+//!   requested before. The member that granted the id may have lost its disk since, and answered
+//!   `NoCluster` too. The replica would then join the old cluster while the creator makes a new
+//!   one.
 //! * There is no time limit on the wait for replicas that do not answer.
 //! * Different lists create nothing. An answer names the creator according to the sender's own
 //!   list, and only that replica may count the answer.
 //!
 //! Unlisted members cannot be asked, so they introduce themselves (`tasks/introduce.rs`).
-//! The creator waits for that a moment, and a replica that has heard from one denies nothing.
+//! The creator waits for that a moment, and a replica that has heard from one never answers
+//! `NoCluster`.
 
 use crate::config::{Config, Origin};
 use crate::error::RefusalCode;
-use crate::raft::peers::message::{Control, Reply, Request};
+use crate::raft::peers::message::{Control, PeerReply, PeerRequest};
 use crate::runtime::{self, codec, lock};
 use crate::tasks::introduce::INTRODUCED_WITHIN;
 use crate::transport::rpc::{self, Handler, Hello, Refusal};
@@ -45,8 +46,8 @@ const CHANNELS_MAX: usize = 32;
 const REQUESTS_IN_FLIGHT_MAX: usize = 4;
 /// How long a member that has introduced itself is taken to be running.
 const INTRODUCTION_VALID: Duration = Duration::from_secs(5);
-/// The count of denials once the replica has decided to join or create a cluster. From then on it
-/// no longer answers that it has none.
+/// The count of `NoCluster` replies once the replica has decided to join or create a cluster. From
+/// then on it no longer answers that it has none.
 const DECIDED: u64 = u64::MAX;
 
 /// A replica without a cluster, which answers the join requests of others.
@@ -56,7 +57,7 @@ pub(crate) struct JoiningNode {
     /// The replica that creates the cluster, by this replica's list.
     creator: Option<String>,
     /// How often it has told the creator that it has no cluster, or [`DECIDED`].
-    denials: AtomicU64,
+    replies_sent: AtomicU64,
     /// Why its files are quarantined, if it rejoins its cluster under a new id.
     quarantine: Option<String>,
     /// The address of the last member that has introduced itself, and when it did.
@@ -70,13 +71,14 @@ impl JoiningNode {
             _ => None,
         };
 
-        // A replica that rejoins has a cluster. Its denial could let the creator make a second one.
-        let denials = AtomicU64::new(if quarantine.is_some() { DECIDED } else { 0 });
+        // A replica that rejoins has a cluster. A `NoCluster` reply could let the creator make a
+        // second one.
+        let replies_sent = AtomicU64::new(if quarantine.is_some() { DECIDED } else { 0 });
         Self {
             name: config.name.clone(),
             nonce,
             creator,
-            denials,
+            replies_sent,
             quarantine,
             introduced: Mutex::default(),
         }
@@ -102,44 +104,49 @@ impl JoiningNode {
         }
     }
 
-    /// Returns the number of denials, to be read before a join request.
-    pub(crate) fn denials(&self) -> u64 {
-        self.denials.load(Ordering::SeqCst)
+    /// Returns the number of `NoCluster` replies, to be read before a join request.
+    pub(crate) fn no_cluster_replies(&self) -> u64 {
+        self.replies_sent.load(Ordering::SeqCst)
     }
 
-    /// Decides to accept the id that was requested when `denials` was read, so that this replica no
-    /// longer answers that it has no cluster. Returns `false` if there was another denial since.
-    pub(crate) fn try_decide_to_join(&self, denials: u64) -> bool {
-        let decided =
-            self.denials.compare_exchange(denials, DECIDED, Ordering::SeqCst, Ordering::SeqCst);
+    /// Decides to accept the id that was requested when `replies` was read, so that this replica no
+    /// longer answers that it has no cluster. Returns `false` if there was another such reply
+    /// since.
+    pub(crate) fn try_decide_to_join(&self, replies: u64) -> bool {
+        let decided = self.replies_sent.compare_exchange(
+            replies,
+            DECIDED,
+            Ordering::SeqCst,
+            Ordering::SeqCst,
+        );
         decided.is_ok()
     }
 
     /// Decides to create a cluster, so that this replica no longer answers that it has none.
     /// Returns `false` if it had decided already.
     pub(crate) fn try_decide_to_create(&self) -> bool {
-        self.denials.swap(DECIDED, Ordering::SeqCst) != DECIDED
+        self.replies_sent.swap(DECIDED, Ordering::SeqCst) != DECIDED
     }
 
     /// Answers the join request of the replica at the address `dialer`.
-    fn reply_to(&self, dialer: &str) -> Reply {
+    fn reply_to(&self, dialer: &str) -> PeerReply {
         if let Some(member) = self.introduced_member() {
-            return Reply::Elsewhere { leader: None, members: vec![member] };
+            return PeerReply::Elsewhere { leader: None, members: vec![member] };
         }
 
         // Without a list of its own, this replica cannot tell who the creator is.
         let may_be_creator = self.creator.as_deref().is_none_or(|creator| creator == dialer);
 
-        // Only a denial that the creator may get is counted, because only that one can lead to a
+        // Only a reply that the creator may get is counted, because only that one can lead to a
         // new cluster. The check for a decision and the count are one atomic step.
-        let count_denial = |denials| match denials {
+        let count_reply = |replies| match replies {
             DECIDED => None,
-            _ => Some(denials + u64::from(may_be_creator)),
+            _ => Some(replies + u64::from(may_be_creator)),
         };
 
-        match self.denials.fetch_update(Ordering::SeqCst, Ordering::SeqCst, count_denial) {
-            Ok(_) => Reply::NoCluster { nonce: self.nonce, creator: self.creator.clone() },
-            Err(_) => Reply::Unavailable("about to join or create a cluster".into()),
+        match self.replies_sent.fetch_update(Ordering::SeqCst, Ordering::SeqCst, count_reply) {
+            Ok(_) => PeerReply::NoCluster { nonce: self.nonce, creator: self.creator.clone() },
+            Err(_) => PeerReply::Unavailable("about to join or create a cluster".into()),
         }
     }
 }
@@ -153,15 +160,15 @@ impl Handler for JoiningNode {
         };
 
         codec::encode(&match request {
-            Some(Request::Join(join) | Request::Replace(join)) => {
+            Some(PeerRequest::Join(join) | PeerRequest::Replace(join)) => {
                 self.reply_to(&join.member.peer_address)
             }
             // A replica that rejoins knows its cluster, and must not be led to another one.
-            Some(Request::Introduce(address)) if self.quarantine.is_none() => {
+            Some(PeerRequest::Introduce(address)) if self.quarantine.is_none() => {
                 *lock(&self.introduced) = Some((address, runtime::now()));
-                Reply::Done
+                PeerReply::Done
             }
-            _ => Reply::Unsupported("this replica has no cluster yet".into()),
+            _ => PeerReply::Unsupported("this replica has no cluster yet".into()),
         })
     }
 }
@@ -206,7 +213,7 @@ pub(crate) enum RoundResult {
 
 /// A replica's answer that it has no cluster.
 #[derive(PartialEq, Eq)]
-struct Denial {
+struct NoClusterReply {
     nonce: u128,
     /// The replica that creates the cluster, according to the sender's list.
     creator: Option<String>,
@@ -217,10 +224,10 @@ pub(crate) struct BootstrapPoll {
     own_address: String,
     /// The listed replicas; empty if there is no list.
     listed: BTreeSet<String>,
-    /// The denials of the current round, by address.
-    denials: BTreeMap<String, Denial>,
-    /// The denials of the last complete round.
-    last_round: BTreeMap<String, Denial>,
+    /// The `NoCluster` replies of the current round, by address.
+    replies: BTreeMap<String, NoClusterReply>,
+    /// The `NoCluster` replies of the last complete round.
+    last_round: BTreeMap<String, NoClusterReply>,
     /// Whether the current round has found a replica that belongs to a cluster, or is about to.
     found_cluster: bool,
     /// Since when the answers have been the same.
@@ -236,7 +243,7 @@ impl BootstrapPoll {
         Self {
             own_address: own_address.to_owned(),
             listed,
-            denials: BTreeMap::new(),
+            replies: BTreeMap::new(),
             last_round: BTreeMap::new(),
             found_cluster: false,
             unchanged_since: runtime::now(),
@@ -244,13 +251,13 @@ impl BootstrapPoll {
     }
 
     /// Records the reply of the replica at `address` to a join request.
-    pub(crate) fn record(&mut self, address: &str, reply: &Reply) {
+    pub(crate) fn record(&mut self, address: &str, reply: &PeerReply) {
         match reply {
-            Reply::NoCluster { nonce, creator } if self.listed.contains(address) => {
-                let denial = Denial { nonce: *nonce, creator: creator.clone() };
-                self.denials.insert(address.to_owned(), denial);
+            PeerReply::NoCluster { nonce, creator } if self.listed.contains(address) => {
+                let no_cluster = NoClusterReply { nonce: *nonce, creator: creator.clone() };
+                self.replies.insert(address.to_owned(), no_cluster);
             }
-            Reply::NoCluster { .. } => {}
+            PeerReply::NoCluster { .. } => {}
             _ => self.found_cluster = true,
         }
     }
@@ -258,13 +265,13 @@ impl BootstrapPoll {
     /// Ends a round. `reason` says why no replica accepted this one.
     pub(crate) fn end_round(&mut self, reason: String) -> RoundResult {
         // Equal rounds confirm that no listed replica had a cluster in between.
-        if self.denials != self.last_round {
+        if self.replies != self.last_round {
             self.unchanged_since = runtime::now();
         }
         let is_confirmed = self.unchanged_since.elapsed() >= INTRODUCED_WITHIN;
         let found_cluster = std::mem::take(&mut self.found_cluster);
-        self.last_round = std::mem::take(&mut self.denials);
-        let denials = &self.last_round;
+        self.last_round = std::mem::take(&mut self.replies);
+        let replies = &self.last_round;
 
         let creator = match self.listed.first() {
             Some(creator) if !found_cluster => creator,
@@ -273,7 +280,7 @@ impl BootstrapPoll {
 
         let others = self.listed.iter().filter(|address| **address != self.own_address);
         let missing: Vec<&str> =
-            others.filter(|address| !denials.contains_key(*address)).map(String::as_str).collect();
+            others.filter(|address| !replies.contains_key(*address)).map(String::as_str).collect();
         if !missing.is_empty() {
             return RoundResult::Wait(format!(
                 "no cluster was found, and bootstrap needs an answer from all listed members; \
@@ -282,15 +289,15 @@ impl BootstrapPoll {
             ));
         }
 
-        let mut named_creators = denials.values().filter_map(|denial| denial.creator.as_ref());
+        let mut named_creators = replies.values().filter_map(|reply| reply.creator.as_ref());
         if named_creators.any(|named| named != creator) {
             return RoundResult::Wait(
                 "the member lists differ: use the same list for all replicas".into(),
             );
         }
 
-        let nonces: BTreeSet<u128> = denials.values().map(|denial| denial.nonce).collect();
-        if nonces.len() < denials.len() {
+        let nonces: BTreeSet<u128> = replies.values().map(|reply| reply.nonce).collect();
+        if nonces.len() < replies.len() {
             return RoundResult::Wait(
                 "two of the listed addresses belong to the same replica".into(),
             );
@@ -320,12 +327,12 @@ mod tests {
         Config { origin: Origin::Members(members), ..Config::default() }
     }
 
-    fn none(nonce: u128) -> Reply {
-        Reply::NoCluster { nonce, creator: Some("a".into()) }
+    fn none(nonce: u128) -> PeerReply {
+        PeerReply::NoCluster { nonce, creator: Some("a".into()) }
     }
 
     /// Runs a round with these answers.
-    fn round(poll: &mut BootstrapPoll, answers: &[(&str, Reply)]) -> RoundResult {
+    fn round(poll: &mut BootstrapPoll, answers: &[(&str, PeerReply)]) -> RoundResult {
         for (address, reply) in answers {
             poll.record(address, reply);
         }
@@ -350,7 +357,7 @@ mod tests {
             RoundResult::RetrySoon(_)
         ));
 
-        let member = Reply::Elsewhere { leader: None, members: Vec::new() };
+        let member = PeerReply::Elsewhere { leader: None, members: Vec::new() };
         let found = round(&mut poll, &[("b", none(3)), ("c", member)]);
         assert_eq!(found, RoundResult::Wait("why".into()));
         assert!(matches!(
@@ -381,23 +388,23 @@ mod tests {
     }
 
     #[test]
-    fn rejects_an_id_requested_before_a_denial() {
+    fn rejects_an_id_requested_before_a_no_cluster_reply() {
         let joining_node = JoiningNode::new(&config(&["a", "b"]), 7, None);
-        let asked = joining_node.denials();
-        assert!(matches!(joining_node.reply_to("a"), Reply::NoCluster { nonce: 7, .. }));
+        let asked = joining_node.no_cluster_replies();
+        assert!(matches!(joining_node.reply_to("a"), PeerReply::NoCluster { nonce: 7, .. }));
         assert!(!joining_node.try_decide_to_join(asked));
 
-        let asked = joining_node.denials();
+        let asked = joining_node.no_cluster_replies();
         assert!(
-            matches!(joining_node.reply_to("c"), Reply::NoCluster { .. }),
+            matches!(joining_node.reply_to("c"), PeerReply::NoCluster { .. }),
             "it creates nothing"
         );
         assert!(joining_node.try_decide_to_join(asked));
-        assert!(matches!(joining_node.reply_to("a"), Reply::Unavailable(_)));
+        assert!(matches!(joining_node.reply_to("a"), PeerReply::Unavailable(_)));
 
         let rejoining = JoiningNode::new(&config(&["a", "b"]), 7, Some("damaged".into()));
-        assert!(matches!(rejoining.reply_to("a"), Reply::Unavailable(_)));
-        assert!(rejoining.try_decide_to_join(rejoining.denials()));
+        assert!(matches!(rejoining.reply_to("a"), PeerReply::Unavailable(_)));
+        assert!(rejoining.try_decide_to_join(rejoining.no_cluster_replies()));
         assert!(!rejoining.try_decide_to_create(), "it creates no other cluster");
     }
 }

@@ -22,7 +22,7 @@ pub(crate) const WITHOUT_SECRET: &str = "without one, any program on this machin
      restart every member with the same secret (--secret-file)";
 
 /// Why a replica cannot go on as it is.
-pub(super) enum End {
+pub(super) enum StopReason {
     Halt(Error),
     Repair(Quarantine),
 }
@@ -34,8 +34,9 @@ pub(super) async fn wait(
     directory: Option<Arc<DataDir>>,
     identity: Identity,
     departure: impl Future<Output = Departure>,
-) -> End {
-    let repair = |reason| End::Repair(repair::plan(&identity, replica.rejoin_addresses(), reason));
+) -> StopReason {
+    let repair =
+        |reason| StopReason::Repair(repair::plan(&identity, replica.rejoin_addresses(), reason));
 
     tokio::select! {
         fault = replica.faulted() => match replica.storage_fault() {
@@ -43,7 +44,7 @@ pub(super) async fn wait(
             Some(StorageError::Io { kind: io::ErrorKind::NotFound, .. }) => {
                 keep_last_copy(&replica).await
             }
-            _ => End::Halt(fault),
+            _ => StopReason::Halt(fault),
         },
         () = wait_until_deleted(&replica, &config) => keep_last_copy(&replica).await,
         reason = tasks::repair::wait_until_due(&replica, &config) => {
@@ -54,28 +55,28 @@ pub(super) async fn wait(
         halt_order = integrity::must_halt(&replica) => {
             let quarantine = integrity::quarantine(&replica, directory, halt_order).await;
             match quarantine.resolution {
-                Resolution::Manual => End::Halt(Error::Halted { cause: quarantine.reason }),
-                _ => End::Repair(quarantine),
+                Resolution::Manual => StopReason::Halt(Error::Halted { cause: quarantine.reason }),
+                _ => StopReason::Repair(quarantine),
             }
         }
         departure = departure => match departure {
-            Departure::Removed => End::Halt(Error::Removed { id: replica.id() }),
-            Departure::Duplicate(other) => End::Halt(replica.halt_as_duplicate(&other).await),
+            Departure::Removed => StopReason::Halt(Error::Removed { id: replica.id() }),
+            Departure::Duplicate(other) => StopReason::Halt(replica.halt_as_duplicate(&other).await),
             Departure::Forgotten(leader) => {
                 let peers = [vec![leader], replica.rejoin_addresses()].concat();
                 let reason = "the cluster has removed this replica while it was gone".into();
                 let rejoin = repair::plan(&identity, peers, reason);
-                End::Repair(Quarantine { cause: Cause::Forgotten, ..rejoin })
+                StopReason::Repair(Quarantine { cause: Cause::Forgotten, ..rejoin })
             }
         },
         cause = users_without_secret(&replica), if config.admits_any_peer() => {
             replica.stop_core().await;
-            End::Halt(cause)
+            StopReason::Halt(cause)
         }
         cause = replica.claimed_elsewhere(), if identity.created_cluster() => {
             // No other node may join this cluster any more.
             replica.stop_core().await;
-            End::Halt(cause)
+            StopReason::Halt(cause)
         }
     }
 }
@@ -95,7 +96,7 @@ async fn wait_until_deleted(replica: &Replica, config: &Config) {
 
 /// Takes a replica whose files were deleted out of its cluster, and never returns. It must not
 /// halt, because its process would exit, and the open files may be the last copy of the data.
-async fn keep_last_copy(replica: &Replica) -> End {
+async fn keep_last_copy(replica: &Replica) -> StopReason {
     replica.state_health().mark_deleted();
     replica.stop_core().await;
     replica.checkpointer().close().await;

@@ -8,9 +8,9 @@
 
 use crate::config::Config;
 use crate::discovery::{
-    Discovery, Gossip, Host, LocalNode, LocalState, MESSAGE_BYTES_MAX, NodeInfo,
+    Discovery, DiscoveryHost, Gossip, LocalNode, LocalState, MESSAGE_BYTES_MAX, NodeInfo,
 };
-use crate::raft::peers::message::Request;
+use crate::raft::peers::message::PeerRequest;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, simulation};
 use crate::status::SeenNode;
@@ -84,11 +84,11 @@ struct ReplicaHost {
     in_flight: Arc<Semaphore>,
 }
 
-impl Host for ReplicaHost {
+impl DiscoveryHost for ReplicaHost {
     fn send(&self, address: &str, message: Bytes) {
         let Ok(permit) = self.in_flight.clone().try_acquire_owned() else { return };
         let client = self.replica.peers().client_at(address);
-        let request = Request::Gossip { from: self.from.clone(), message };
+        let request = PeerRequest::Gossip { from: self.from.clone(), message };
         runtime::spawn(async move {
             // The response is empty; waiting for it limits the messages in flight.
             let _ = client.request(request.encode(), SEND_DEADLINE).await;

@@ -1,14 +1,14 @@
 //! The shared state behind every [`Cluster`](crate::Cluster) and [`Store`](crate::Store) of a
 //! replica. When the last of them is dropped, the replica stops.
 
-use super::life::{Lifecycle, Phase, RunningReplica};
+use super::life::{Lifecycle, ReplicaPhase, RunningReplica};
 use super::plugins::Plugins;
 use super::resources::{self, Resources};
 use crate::admission::Admission;
 use crate::config::{Config, Origin, RuntimeChoice};
 use crate::error::{ConfigError, Error, StorageError};
 use crate::mvcc::watch::Hub;
-use crate::raft::peers::host::Host;
+use crate::raft::peers::host::HostSettings;
 use crate::raft::replica::{Replica, StopMode};
 use crate::runtime::{self, ScanPool, TaskRuntime, simulation};
 use crate::session::Session;
@@ -30,8 +30,8 @@ const SCAN_THREADS: usize = 8;
 const LOOKUP_THREADS: usize = 8;
 /// The most values that are read from the disk for a server, and that it has not taken yet.
 const SERVER_READS_MAX: usize = 16;
-/// Threads that read the short steps of pages, counts and streams.
-const STEP_THREADS: usize = 8;
+/// Threads that read the pages of queries, counts and streams.
+const PAGE_THREADS: usize = 8;
 /// The most threads that read the later pages of long ranges.
 const BULK_SCAN_THREADS_MAX: usize = 4;
 
@@ -42,7 +42,7 @@ pub(crate) struct Handle {
     pub(crate) admission: Admission,
     scans: ScanPool,
     pub(crate) lookups: ScanPool,
-    pub(crate) steps: ScanPool,
+    pub(crate) pages: ScanPool,
     /// Has no more threads than there are cores. More would not finish sooner, and would make
     /// writes wait for the CPU.
     pub(crate) bulk_scans: ScanPool,
@@ -50,12 +50,12 @@ pub(crate) struct Handle {
     pub(crate) server_reads: Semaphore,
     pub(crate) contention: Contention,
     pub(crate) held_leases: Arc<HeldLeases>,
-    pub(crate) host: Host,
+    pub(crate) host: HostSettings,
     pub(crate) calls: CallCounters,
     pub(crate) write_recorder: Arc<WriteRecorder>,
     /// Set before the replica is returned.
     pub(crate) transport: OnceLock<Arc<dyn Transport>>,
-    pub(crate) phase: watch::Sender<Phase>,
+    pub(crate) phase: watch::Sender<ReplicaPhase>,
     stop: watch::Sender<Option<StopMode>>,
     /// Identifies the replica's [`Resources`].
     resources: u64,
@@ -95,7 +95,7 @@ impl Handle {
             let runtime = task_runtime(config.runtime)?;
             let listens = plugins.transport.is_none();
             let resources = Resources::new(&config, listens);
-            let (phase, _) = watch::channel(Phase::Joining("starting".into()));
+            let (phase, _) = watch::channel(ReplicaPhase::Joining("starting".into()));
             let (stop, stop_receiver) = watch::channel(None);
 
             let config = Arc::new(config);
@@ -105,12 +105,12 @@ impl Handle {
                 admission: Admission::new(),
                 scans: ScanPool::new(SCAN_THREADS),
                 lookups: ScanPool::new(LOOKUP_THREADS),
-                steps: ScanPool::new(STEP_THREADS),
+                pages: ScanPool::new(PAGE_THREADS),
                 bulk_scans: ScanPool::new(runtime::cores().min(BULK_SCAN_THREADS_MAX)),
                 server_reads: Semaphore::new(SERVER_READS_MAX),
                 contention: Contention::default(),
                 held_leases: Arc::new(HeldLeases::new()),
-                host: Host::default(),
+                host: HostSettings::default(),
                 calls: CallCounters::default(),
                 write_recorder: Arc::new(WriteRecorder::new(config)),
                 transport: OnceLock::new(),
@@ -177,7 +177,7 @@ impl Handle {
         &self,
         timeout: Duration,
     ) -> Result<(Arc<Replica>, Duration), Error> {
-        let is_joining = |phase: &Phase| matches!(phase, Phase::Joining(_));
+        let is_joining = |phase: &ReplicaPhase| matches!(phase, ReplicaPhase::Joining(_));
         if !is_joining(&self.phase.borrow()) {
             return Ok((self.replica()?, Duration::ZERO));
         }
@@ -197,9 +197,9 @@ impl Handle {
 
     pub(crate) fn running(&self) -> Result<Arc<RunningReplica>, Error> {
         match &*self.phase.borrow() {
-            Phase::Running(running) => Ok(running.clone()),
-            Phase::Joining(reason) => Err(Error::NotReady { reason: reason.clone() }),
-            Phase::Halted(cause) | Phase::Stopped { cause, .. } => Err(cause.clone()),
+            ReplicaPhase::Running(running) => Ok(running.clone()),
+            ReplicaPhase::Joining(reason) => Err(Error::NotReady { reason: reason.clone() }),
+            ReplicaPhase::Halted(cause) | ReplicaPhase::Stopped { cause, .. } => Err(cause.clone()),
         }
     }
 

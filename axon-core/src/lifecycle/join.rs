@@ -1,8 +1,7 @@
 //! Joins a cluster with an empty data directory, or in place of a quarantined replica.
 //!
 //! The node sends rounds of join requests until a leader assigns it an id, or until `bootstrap.rs`
-//! chooses it to create the cluster. Meanwhile it answers other empty nodes with a *denial*: that
-//! it has no cluster. The *creator* is the one listed node that may act on these answers.
+//! chooses it to create the cluster. Meanwhile it tells other empty nodes that it has no cluster.
 //!
 //! * The node stores a nonce before its first request. The same nonce gets the same id, so a
 //!   request can be repeated, even after a crash.
@@ -15,7 +14,7 @@ use super::startup::{self, Environment, OpenedReplica};
 use crate::config::{Config, Origin};
 use crate::error::{Error, StorageError};
 use crate::raft::peers;
-use crate::raft::peers::message::{JoinRequest, Reply, Request};
+use crate::raft::peers::message::{PeerJoinRequest, PeerReply, PeerRequest};
 use crate::runtime::{self, Backoff};
 use crate::storage::identity::quarantine::Quarantine;
 use crate::storage::identity::{Identity, IdentityOrigin};
@@ -127,8 +126,8 @@ impl Joiner<'_> {
         // A replica that rejoins after a quarantine replaces its own old member.
         let replaces = self.config.replace || self.quarantine.is_some();
         let former_id = self.quarantine.map(|quarantine| quarantine.node_id);
-        let join = JoinRequest { nonce, member: self.environment.member.clone(), former_id };
-        let request = if replaces { Request::Replace(join) } else { Request::Join(join) };
+        let join = PeerJoinRequest { nonce, member: self.environment.member.clone(), former_id };
+        let request = if replaces { PeerRequest::Replace(join) } else { PeerRequest::Join(join) };
 
         let mut poll = BootstrapPoll::new(self.config, &self.environment.member.peer_address);
         let mut failures = 0;
@@ -215,7 +214,7 @@ impl Joiner<'_> {
     async fn ask_each(
         &self,
         targets: &mut JoinTargets,
-        request: &Request,
+        request: &PeerRequest,
         joining_node: &JoiningNode,
         poll: &mut BootstrapPoll,
     ) -> Result<Accepted, String> {
@@ -231,7 +230,7 @@ impl Joiner<'_> {
 
             // An id is not accepted if this node has told the creator meanwhile that it has no
             // cluster: the creator may be making a new one. So the count is read before asking.
-            let denials = joining_node.denials();
+            let replies = joining_node.no_cluster_replies();
             let hello = joining_node.hello();
             let asking = peers::ask_address(
                 &self.environment.transport,
@@ -246,20 +245,20 @@ impl Joiner<'_> {
             }
 
             match reply {
-                Ok(Reply::Joined { cluster_id, id }) => {
-                    if joining_node.try_decide_to_join(denials) {
+                Ok(PeerReply::Joined { cluster_id, id }) => {
+                    if joining_node.try_decide_to_join(replies) {
                         targets.learn(vec![address]);
                         return Ok(Accepted { cluster_id, node_id: id });
                     }
                     reason = format!("retrying the join request to {address}");
                 }
                 // This answer says the least, so it replaces only the initial reason.
-                Ok(Reply::NoCluster { .. }) => {
+                Ok(PeerReply::NoCluster { .. }) => {
                     if tried.is_empty() {
                         reason = format!("{address} has no cluster yet");
                     }
                 }
-                Ok(Reply::Elsewhere { leader: named, members }) => {
+                Ok(PeerReply::Elsewhere { leader: named, members }) => {
                     reason = match &named {
                         Some(leader) => format!("{address} redirects to the leader at {leader}"),
                         None => format!("{address} knows no leader"),
@@ -267,16 +266,16 @@ impl Joiner<'_> {
                     targets.learn(members);
                     leader = named;
                 }
-                Ok(Reply::Refused { reason: text, .. }) => {
+                Ok(PeerReply::Refused { reason: text, .. }) => {
                     rejection = Some(format!("{address}: {text}"));
                 }
-                Ok(Reply::Removed) => {
+                Ok(PeerReply::Removed) => {
                     rejection = Some(format!(
                         "{address}: this node's certificate was used or revoked: move its \
                          directory aside, remove its old member, and invite the node again"
                     ));
                 }
-                Ok(Reply::Unavailable(text)) => reason = format!("{address}: {text}"),
+                Ok(PeerReply::Unavailable(text)) => reason = format!("{address}: {text}"),
                 Ok(other) => reason = format!("{address}: unexpected reply: {other:?}"),
                 Err(error) => reason = error.to_string(),
             }

@@ -5,9 +5,9 @@
 //! * A replica that needs a repair (`repair.rs`) is stopped, repaired and started again. Its handles
 //!   stay valid, and see it join.
 //! * A replica that has halted keeps its directory locked until it is stopped.
-//! * When it reports [`Phase::Stopped`], the data directory and the address are free.
+//! * When it reports [`ReplicaPhase::Stopped`], the data directory and the address are free.
 
-use super::end::{self, End};
+use super::end::{self, StopReason};
 use super::gossip::{self, GossipHandle};
 use super::join::Joiner;
 use super::plugins::Plugins;
@@ -21,9 +21,9 @@ use crate::mvcc::watch::Hub;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::peers::Myself;
 use crate::raft::peers::claims;
-use crate::raft::peers::host::Host;
+use crate::raft::peers::host::HostSettings;
 use crate::raft::replica::{Replica, StopMode};
-use crate::raft::{self, Parts};
+use crate::raft::{self, ReplicaParts};
 use crate::runtime;
 use crate::settings::Settings;
 use crate::status::events::EventKind;
@@ -54,7 +54,7 @@ const CLOSE_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The phase of a replica's lifecycle.
 #[derive(Clone)]
-pub(crate) enum Phase {
+pub(crate) enum ReplicaPhase {
     /// The replica starts or asks to join. Has the reason why it does not run yet.
     Joining(String),
     Running(Arc<RunningReplica>),
@@ -85,17 +85,17 @@ impl RunningReplica {
 /// The state of the task that runs a replica.
 pub(crate) struct Lifecycle {
     pub(crate) config: Arc<Config>,
-    pub(crate) phase: watch::Sender<Phase>,
+    pub(crate) phase: watch::Sender<ReplicaPhase>,
     pub(crate) stop: watch::Receiver<Option<StopMode>>,
     pub(crate) resources: Resources,
-    pub(crate) host: Host,
+    pub(crate) host: HostSettings,
     pub(crate) held_leases: Arc<HeldLeases>,
 }
 
 /// A started replica, and the event that ends it.
 struct StartedReplica {
     running: Arc<RunningReplica>,
-    ended: BoxFuture<'static, End>,
+    ended: BoxFuture<'static, StopReason>,
 }
 
 /// The caller of `start`, which waits until the replica runs, asks to join, or has failed.
@@ -115,15 +115,16 @@ impl Starter {
 }
 
 impl Drop for Lifecycle {
-    /// Reports [`Phase::Stopped`] if the task has not, because it was aborted or failed to start.
+    /// Reports [`ReplicaPhase::Stopped`] if the task has not, because it was aborted or failed to
+    /// start.
     fn drop(&mut self) {
         self.phase.send_if_modified(|phase| {
             let cause = match phase {
-                Phase::Stopped { .. } => return false,
-                Phase::Halted(cause) => cause.clone(),
-                Phase::Joining(_) | Phase::Running(_) => Error::ShutDown,
+                ReplicaPhase::Stopped { .. } => return false,
+                ReplicaPhase::Halted(cause) => cause.clone(),
+                ReplicaPhase::Joining(_) | ReplicaPhase::Running(_) => Error::ShutDown,
             };
-            *phase = Phase::Stopped { cause, result: Ok(()) };
+            *phase = ReplicaPhase::Stopped { cause, result: Ok(()) };
             true
         });
     }
@@ -161,21 +162,21 @@ impl Lifecycle {
             Err(error) if caller.is_waiting() => return caller.notify(Err(error)),
             Err(error) => {
                 // `start` has already returned a handle, which learns of the error from the phase.
-                let _ = self.phase.send_replace(Phase::Halted(error.clone()));
+                let _ = self.phase.send_replace(ReplicaPhase::Halted(error.clone()));
                 stop_requested(&mut self.stop).await;
-                Phase::Stopped { cause: error, result: Ok(()) }
+                ReplicaPhase::Stopped { cause: error, result: Ok(()) }
             }
         };
         let _ = self.phase.send_replace(stopped);
     }
 
-    /// Starts the replica, and starts it again after each repair. Returns its [`Phase::Stopped`],
-    /// or why it cannot start.
+    /// Starts the replica, and starts it again after each repair. Returns its
+    /// [`ReplicaPhase::Stopped`], or why it cannot start.
     async fn serve(
         &mut self,
         environment: &Environment,
         caller: &mut Starter,
-    ) -> Result<Phase, Error> {
+    ) -> Result<ReplicaPhase, Error> {
         let stored =
             environment.on_disk(|directory, _| directory.map_or(Ok(None), DataDir::quarantine));
         let mut started = match self.start(environment, stored.await?, caller).await {
@@ -195,7 +196,7 @@ impl Lifecycle {
             };
 
             if end.is_none() {
-                let _ = self.phase.send_replace(Phase::Running(running.clone()));
+                let _ = self.phase.send_replace(ReplicaPhase::Running(running.clone()));
                 caller.notify(Ok(environment.transport.clone()));
                 end = tokio::select! {
                     _ = stop_requested(&mut self.stop) => None,
@@ -204,10 +205,10 @@ impl Lifecycle {
             }
 
             let quarantine = match end {
-                Some(End::Repair(quarantine)) => quarantine,
-                Some(End::Halt(cause)) => {
+                Some(StopReason::Repair(quarantine)) => quarantine,
+                Some(StopReason::Halt(cause)) => {
                     running.retire(&cause);
-                    let _ = self.phase.send_replace(Phase::Halted(cause.clone()));
+                    let _ = self.phase.send_replace(ReplicaPhase::Halted(cause.clone()));
                     caller.notify(Ok(environment.transport.clone()));
                     return Ok(self.stop_on_request(&running.replica, cause).await);
                 }
@@ -220,7 +221,7 @@ impl Lifecycle {
             };
             running.replica.state_health().mark_corrupt(&reason);
             running.retire(&Error::NotReady { reason: reason.clone() });
-            let _ = self.phase.send_replace(Phase::Joining(reason));
+            let _ = self.phase.send_replace(ReplicaPhase::Joining(reason));
             running.replica.stop(StopMode::Immediate).await?;
             drop(running);
 
@@ -228,8 +229,8 @@ impl Lifecycle {
         }
     }
 
-    /// Waits until `replica` is asked to stop, and stops it. Returns its [`Phase::Stopped`].
-    async fn stop_on_request(&mut self, replica: &Replica, cause: Error) -> Phase {
+    /// Waits until `replica` is asked to stop, and stops it. Returns its [`ReplicaPhase::Stopped`].
+    async fn stop_on_request(&mut self, replica: &Replica, cause: Error) -> ReplicaPhase {
         let mode = stop_requested(&mut self.stop).await;
         if mode == StopMode::Orderly {
             replica.mark_stopping();
@@ -239,7 +240,7 @@ impl Lifecycle {
             replica.finish_commands().await;
             replica.archiving().finish().await;
         }
-        Phase::Stopped { cause, result: replica.stop(mode).await }
+        ReplicaPhase::Stopped { cause, result: replica.stop(mode).await }
     }
 
     /// Opens the transport and locks the directory. Changes nothing if it fails.
@@ -310,7 +311,7 @@ impl Lifecycle {
             caller.notify(Ok(environment.transport.clone()));
 
             let joiner = Joiner { config: &config, environment, quarantine: quarantine.as_ref() };
-            let on_wait = |reason| drop(self.phase.send_replace(Phase::Joining(reason)));
+            let on_wait = |reason| drop(self.phase.send_replace(ReplicaPhase::Joining(reason)));
             let stopped = stop_requested(&mut self.stop).map(drop);
             joiner.join(on_wait, stopped).await?
         };
@@ -353,7 +354,7 @@ impl Lifecycle {
             peer_address: member.peer_address.clone(),
         };
 
-        let parts = Parts {
+        let parts = ReplicaParts {
             myself,
             own_entry: member.clone(),
             storage,

@@ -57,7 +57,7 @@ const RECOVERING: &str = "recovering";
 /// A replica found in a directory.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
-pub struct Replica {
+pub struct StoredReplica {
     /// The directory.
     pub data_dir: PathBuf,
     /// Its cluster, id and name.
@@ -70,7 +70,7 @@ pub struct Replica {
     pub quarantine: Option<String>,
 }
 
-impl Replica {
+impl StoredReplica {
     /// Returns its damage, if it is damaged and can still be used.
     #[must_use]
     pub fn damage(&self) -> Option<&Damage> {
@@ -91,7 +91,7 @@ impl Replica {
 
 /// The surviving replicas of a cluster. Locks their directories while it exists.
 pub struct Survey {
-    replicas: Vec<Replica>,
+    replicas: Vec<StoredReplica>,
     /// The directories, in the order of `replicas`.
     locks: Vec<DataDir>,
     /// The swap of an interrupted recovery. Its directory is that of the best replica.
@@ -139,7 +139,7 @@ pub(crate) fn survey(
     let paths = distinct_paths(directories)?;
     let locks = paths.iter().map(|path| DataDir::lock(path)).collect::<Result<Vec<_>, _>>()?;
     let swaps = locks.iter().map(DataDir::swap).collect::<Result<Vec<_>, _>>()?;
-    let replicas: Vec<Replica> = locks
+    let replicas: Vec<StoredReplica> = locks
         .iter()
         .zip(&swaps)
         .map(|(lock, swap)| inspect(lock, swap.as_ref(), plugged.as_deref()))
@@ -180,7 +180,7 @@ fn distinct_paths(directories: &[PathBuf]) -> Result<Vec<PathBuf>, Error> {
 }
 
 /// Returns the cluster of all replicas whose identity can be read.
-fn common_cluster_id(replicas: &[Replica]) -> Result<ClusterId, Error> {
+fn common_cluster_id(replicas: &[StoredReplica]) -> Result<ClusterId, Error> {
     let mut clusters = replicas.iter().filter_map(|replica| {
         let (cluster_id, ..) = replica.identity.as_ref().ok()?;
         Some((*cluster_id, &replica.data_dir))
@@ -205,7 +205,7 @@ fn common_cluster_id(replicas: &[Replica]) -> Result<ClusterId, Error> {
 
 /// Returns the position of the replica that an election would choose (Raft thesis, section 3.6.1).
 /// Among equals, that is the first. One that is not sound is chosen only if none is.
-fn most_up_to_date(replicas: &[Replica]) -> Option<usize> {
+fn most_up_to_date(replicas: &[StoredReplica]) -> Option<usize> {
     let mut best = None;
     let mut best_rank = None;
     for (position, replica) in replicas.iter().enumerate() {
@@ -226,12 +226,12 @@ fn inspect(
     directory: &DataDir,
     swap: Option<&FileSwap>,
     plugged: Option<&dyn StorageEngine>,
-) -> Replica {
+) -> StoredReplica {
     let data_dir = directory.path().to_owned();
     if let Some(FileSwap { lost, node_id, name, .. }) = swap {
         let status = Err(identity::recovery_unfinished(&data_dir));
         let identity = Ok((*lost, *node_id, name.clone()));
-        return Replica { data_dir, identity, status, unfinished: true, quarantine: None };
+        return StoredReplica { data_dir, identity, status, unfinished: true, quarantine: None };
     }
 
     let identity = existing_identity(directory);
@@ -243,7 +243,7 @@ fn inspect(
     });
 
     let identity = identity.map(|found| (found.cluster_id, found.node_id, found.name));
-    Replica { data_dir, identity, status, unfinished: false, quarantine }
+    StoredReplica { data_dir, identity, status, unfinished: false, quarantine }
 }
 
 fn existing_identity(directory: &DataDir) -> Result<Identity, StorageError> {
@@ -256,7 +256,7 @@ fn read_status(
     identity: &Identity,
     plugged: Option<&dyn StorageEngine>,
 ) -> Result<OfflineStatus, StorageError> {
-    let Readable { storage, log_damage } = open_read_only(path, identity, plugged)?;
+    let ReadableStorage { storage, log_damage } = open_read_only(path, identity, plugged)?;
     let mut status = offline::status(&storage)?;
     if let Some(cause) = log_damage {
         status.damage.get_or_insert(Damage::new(cause)).has_lost_writes = true;
@@ -265,7 +265,7 @@ fn read_status(
 }
 
 /// The storage of a replica, as far as it can be read.
-struct Readable {
+struct ReadableStorage {
     storage: Storage,
     /// Why the log ends early, if it does.
     log_damage: Option<StorageError>,
@@ -276,7 +276,7 @@ fn open_read_only(
     path: &Path,
     identity: &Identity,
     plugged: Option<&dyn StorageEngine>,
-) -> Result<Readable, StorageError> {
+) -> Result<ReadableStorage, StorageError> {
     let engine = || DiskEngine::on(Arc::new(ScratchDisk::new(Arc::new(RealDisk))), CACHE_BYTES);
     let exists = match plugged {
         Some(plugged) => plugged.exists(path)?,
@@ -290,7 +290,7 @@ fn open_read_only(
     if let Some(plugged) = plugged {
         let storage = plugged.open(path, identity.log_id)?;
         offline::check_continues(&*storage.log, &*storage.state)?;
-        return Ok(Readable { storage, log_damage: None });
+        return Ok(ReadableStorage { storage, log_damage: None });
     }
 
     let state = engine().open_state(path)?;
@@ -301,10 +301,10 @@ fn open_read_only(
     };
 
     match open_log(OnDamage::Skip) {
-        Ok(log) => Ok(Readable { storage: Storage { log, state }, log_damage: None }),
+        Ok(log) => Ok(ReadableStorage { storage: Storage { log, state }, log_damage: None }),
         Err(cause @ (StorageError::Corrupt { .. } | StorageError::Mismatch { .. })) => {
             let log = open_log(OnDamage::Stop).unwrap_or_else(|_| Arc::new(MemLog::new()));
-            Ok(Readable { storage: Storage { log, state }, log_damage: Some(cause) })
+            Ok(ReadableStorage { storage: Storage { log, state }, log_damage: Some(cause) })
         }
         Err(error) => Err(error),
     }
@@ -313,7 +313,7 @@ fn open_read_only(
 impl Survey {
     /// Returns the replicas, in the order of their directories.
     #[must_use]
-    pub fn replicas(&self) -> &[Replica] {
+    pub fn replicas(&self) -> &[StoredReplica] {
         &self.replicas
     }
 
@@ -326,13 +326,13 @@ impl Survey {
     /// Returns the replica to recover from: the one that an election would choose. `None` if none
     /// can be read.
     #[must_use]
-    pub fn best(&self) -> Option<&Replica> {
+    pub fn best(&self) -> Option<&StoredReplica> {
         self.best.map(|position| &self.replicas[position])
     }
 
     /// Returns the replicas that have later writes than the best one, but are damaged or
     /// quarantined. To recover from one of them, survey its directory alone.
-    pub fn passed_over(&self) -> impl Iterator<Item = &Replica> {
+    pub fn passed_over(&self) -> impl Iterator<Item = &StoredReplica> {
         let log_end = |status: &OfflineStatus| (status.term, status.last_index);
         let best_end = self.best_status().map(log_end);
         self.replicas
@@ -357,7 +357,7 @@ impl Survey {
         let Some(status) = self.best_status() else { return false };
 
         // The log may have a sweep, which cannot be applied to a damaged history.
-        let can_start = |replica: &Replica| replica.is_sound() && replica.damage().is_none();
+        let can_start = |replica: &StoredReplica| replica.is_sound() && replica.damage().is_none();
         status.configs.iter().all(|voters| {
             let usable = voters.iter().filter(|id| self.has(**id, can_start)).count();
             usable > voters.len() / 2
@@ -368,7 +368,7 @@ impl Survey {
         self.best()?.status.as_ref().ok()
     }
 
-    fn has(&self, id: NodeId, holds: fn(&Replica) -> bool) -> bool {
+    fn has(&self, id: NodeId, holds: fn(&StoredReplica) -> bool) -> bool {
         self.replicas.iter().any(|replica| replica.node_id() == Some(id) && holds(replica))
     }
 
@@ -463,7 +463,8 @@ async fn build(survey: &Survey, best: usize) -> Result<FileSwap, Error> {
     let member = Member { name: old.name.clone(), cluster_version: CLUSTER_VERSION, ..old_member };
 
     let cluster_id = ClusterId(runtime::random_u128());
-    let highest_id = survey.replicas.iter().filter_map(Replica::node_id).max().unwrap_or_default();
+    let highest_id =
+        survey.replicas.iter().filter_map(StoredReplica::node_id).max().unwrap_or_default();
     let first = FirstReplica { cluster_id, member, log_id, highest_id, certain_revision };
     let NewCluster { node_id, revision, keys } = start_new_cluster(&new_directory, storage, first)?;
 

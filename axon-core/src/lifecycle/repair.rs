@@ -18,7 +18,7 @@ use crate::runtime;
 use crate::storage::Storage;
 use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
 use crate::storage::identity::{DataDir, Identity};
-use crate::storage::space::SpaceLevel;
+use crate::storage::space::DiskPressure;
 use std::sync::Arc;
 
 /// Returns the quarantine of a replica whose other members are at the addresses `peers`.
@@ -160,8 +160,8 @@ pub(super) async fn maintain(replica: Arc<Replica>, directory: Arc<DataDir>, ide
             }
         }
 
-        let is_tight = replica.disk_guard().policy().own.level >= SpaceLevel::Tight;
-        if may_have_old_files && (is_tight || replica.refused_snapshot_bytes().is_some()) {
+        let is_under_pressure = replica.disk_guard().policy().own.level >= DiskPressure::Moderate;
+        if may_have_old_files && (is_under_pressure || replica.refused_snapshot_bytes().is_some()) {
             may_have_old_files = !attempt(&directory, DataDir::remove_quarantined_files).await;
         }
         ticks.next().await;

@@ -10,17 +10,16 @@
 //!
 //! The caller's thread reads only what is in memory. Anything that may block on the disk runs on
 //! a thread pool for its kind of read, so that short reads never wait behind long ones: `lookups`
-//! reads a few rows, `steps` runs the bounded steps of queries (`scan.rs`), `scans` runs other
+//! reads a few rows, `pages` reads the pages of queries (`scan.rs`), `scans` runs other
 //! reads, and `bulk_scans` continues ranges that are longer than a page.
 //!
-//! A *view* is the replica's state at one log index, with the history up to there. A call comes
-//! either from the *host process*, which embeds the replica and is trusted, or from a *server's
-//! client*, whose writes carry an authorization.
+//! Calls from the process that embeds the replica are trusted. Writes from a server's clients carry
+//! an authorization.
 
+mod advisory_locks;
 mod query;
 mod scan;
 mod snapshot;
-mod turns;
 mod undo;
 mod write;
 
@@ -38,7 +37,7 @@ use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::raft::replica::Replica;
 use crate::runtime::{self, ScanPool, TaskRuntime};
 use crate::status::calls::CallKind;
-use crate::storage::Space;
+use crate::storage::Table;
 use crate::store::{
     Backend, Contention, Counted, Deadline, HeldLeases, KeyValueStream, KeyVersion, LeaseOp,
     LeaseStatus, Listing, Page, PlannedUndo, RangeRead, ReadConsistency, ReadOptions, StoredCommit,
@@ -234,7 +233,7 @@ impl Local {
             let end = end.as_ref().map(AsRef::as_ref);
 
             let view = snapshot.view()?;
-            let rows = view.rows(Space::System, start, end)?.take(limit);
+            let rows = view.rows(Table::System, start, end)?.take(limit);
             let keys = rows.map(|row| {
                 let (key, _) = row?;
                 Ok(key)
@@ -404,9 +403,9 @@ impl Backend for Local {
         self.with_metrics(CallKind::Read, || self.read_listing(options, read, delimiter)).await
     }
 
-    async fn places(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
+    async fn lock_keys(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
         let snapshot = self.snapshot(options).await?;
-        self.handle.steps.run(move || snapshot.places(&name)).await
+        self.handle.pages.run(move || snapshot.lock_keys(&name)).await
     }
 
     async fn count(&self, options: ReadOptions, read: &RangeRead) -> Result<Counted> {

@@ -1,6 +1,6 @@
 //! Reads ranges of this replica: pages, folders, counts and streams.
 
-use super::scan::{Capacity, Collected, Collector, Folder, KeyValues};
+use super::scan::{Capacity, Collected, Collector, FolderCollector, KeyValues};
 use super::{Local, LocalSnapshot, PageOptions, RangePage};
 use crate::error::Error;
 use crate::runtime::{self, ScanPool};
@@ -30,7 +30,7 @@ impl Local {
         }
     }
 
-    /// Counts the keys of a range, in steps between which the deadline is checked.
+    /// Counts the keys of a range, in chunks between which the deadline is checked.
     pub(super) async fn read_count(
         &self,
         options: ReadOptions,
@@ -44,9 +44,9 @@ impl Local {
         loop {
             query.deadline.check()?;
 
-            // The counter moves to the pool's thread for one step, and back.
+            // The counter moves to the pool's thread for one chunk, and back.
             let count;
-            (count, counter) = query.threads.run(move || (counter.step(), counter)).await;
+            (count, counter) = query.threads.run(move || (counter.advance(), counter)).await;
             if let Some(count) = count? {
                 return Ok(Counted { count, revision });
             }
@@ -116,7 +116,7 @@ impl Local {
             reverse: *reverse,
             cluster,
             fingerprint,
-            threads: self.handle.steps.clone(),
+            threads: self.handle.pages.clone(),
             deadline,
         })
     }
@@ -150,7 +150,7 @@ impl StartedQuery {
 
     /// Reads a page in which the keys that contain `delimiter` are grouped into children.
     async fn read_folder(&self, read: &RangeRead, delimiter: Bytes) -> Result<Listing, Error> {
-        let folder = Folder {
+        let folder = FolderCollector {
             prefix: read.range.as_prefix().unwrap_or_default(),
             delimiter,
             items: Vec::new(),
@@ -160,7 +160,7 @@ impl StartedQuery {
             keys_only: read.keys_only,
         };
         let Collected { collector, has_more } = self.collect(folder).await?;
-        let Folder { items, children, last, .. } = collector;
+        let FolderCollector { items, children, last, .. } = collector;
 
         let next = match last {
             Some(last) if has_more => Some(self.cursor(last)),

@@ -1,16 +1,15 @@
-//! Scans: read ranges in bounded steps.
+//! Scans: read ranges in bounded pages.
 //!
 //! A range may be huge, and most of its keys may be absent at the requested revision. So it is read
-//! in steps of a bounded number of rows and bytes, each on a thread that may block. Between steps
+//! in pages of a bounded number of rows and bytes, each on a thread that may block. Between pages
 //! the deadline is checked, and other scans run. A [`Collector`] decides what becomes of the
 //! key-values.
 //!
-//! A *folder* is a listing of a prefix with a delimiter. Keys that have the delimiter after that
-//! prefix are not listed: they are counted under a *child*, their prefix up to and including the
-//! delimiter.
+//! A listing with a delimiter groups keys by their common prefixes, like S3's `ListObjects`, and
+//! counts the keys of each.
 
 use crate::error::Error;
-use crate::machine::rows::Version;
+use crate::machine::rows::VersionRow;
 use crate::mvcc::View;
 use crate::runtime::ScanPool;
 use crate::storage;
@@ -21,17 +20,17 @@ use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// The limits of a step: a few milliseconds of a thread.
-const STEP_ROWS: usize = 1_000;
-const STEP_BYTES: usize = 256 << 10;
+/// The limits of a page: a few milliseconds of a thread.
+const SCAN_PAGE_ROWS: usize = 1_000;
+const SCAN_PAGE_BYTES: usize = 256 << 10;
 
 /// Receives the key-values of a scan.
 pub(super) trait Collector: Send + 'static {
-    /// Reports whether the collector needs no values, which then do not count towards a step.
+    /// Reports whether the collector needs no values, which then do not count towards a page.
     fn keys_only(&self) -> bool;
 
     /// Takes a key of `view`, and returns how to continue.
-    fn take(&mut self, view: &View, key: Bytes, version: &Version) -> storage::Result<Flow>;
+    fn take(&mut self, view: &View, key: Bytes, version: &VersionRow) -> storage::Result<Flow>;
 }
 
 /// How a scan continues.
@@ -44,9 +43,9 @@ pub(super) enum Flow {
     Full,
 }
 
-/// Why a step ended.
+/// Why a page ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum StepEnd {
+pub(super) enum PageEnd {
     /// Its budget is used up.
     More,
     /// The collector is full, and there is at least one more key-value.
@@ -64,16 +63,16 @@ pub(super) struct Scan {
     pub(super) reverse: bool,
 }
 
-/// What a step has read so far.
+/// What a page has read so far.
 #[derive(Default)]
-struct StepUsage {
+struct PageUsage {
     rows: usize,
     bytes: usize,
 }
 
-impl StepUsage {
+impl PageUsage {
     fn is_over_budget(&self) -> bool {
-        self.rows >= STEP_ROWS || self.bytes >= STEP_BYTES
+        self.rows >= SCAN_PAGE_ROWS || self.bytes >= SCAN_PAGE_BYTES
     }
 }
 
@@ -93,24 +92,24 @@ pub(super) struct Collected<C> {
 }
 
 impl Scan {
-    /// Reads the next step. Blocks on the disk.
-    pub(super) fn step(&mut self, collector: &mut impl Collector) -> storage::Result<StepEnd> {
-        let mut usage = StepUsage::default();
+    /// Reads the next page. Blocks on the disk.
+    pub(super) fn read_page(&mut self, collector: &mut impl Collector) -> storage::Result<PageEnd> {
+        let mut usage = PageUsage::default();
 
         // Each skipped prefix ends one walk. The next one begins after it, on the same budget.
         loop {
             let position = match self.walk(collector, &mut usage)? {
                 WalkEnd::At(position) => position,
-                WalkEnd::CollectorFull => return Ok(StepEnd::Full),
-                WalkEnd::EndOfRange => return Ok(StepEnd::End),
+                WalkEnd::CollectorFull => return Ok(PageEnd::Full),
+                WalkEnd::EndOfRange => return Ok(PageEnd::End),
             };
 
             let Some(rest) = position.rest(&self.rest, self.reverse) else {
-                return Ok(StepEnd::End);
+                return Ok(PageEnd::End);
             };
             self.rest = rest;
             if usage.is_over_budget() {
-                return Ok(StepEnd::More);
+                return Ok(PageEnd::More);
             }
         }
     }
@@ -119,7 +118,7 @@ impl Scan {
     fn walk(
         &self,
         collector: &mut impl Collector,
-        usage: &mut StepUsage,
+        usage: &mut PageUsage,
     ) -> storage::Result<WalkEnd> {
         let keys_only = collector.keys_only();
 
@@ -152,7 +151,7 @@ impl Scan {
 
     /// Reads until `collector` is full or the range ends.
     ///
-    /// Cancel safe: the current step ends by itself.
+    /// Cancel safe: the read of the current page ends by itself.
     pub(super) async fn collect<C: Collector>(
         self,
         mut collector: C,
@@ -163,16 +162,16 @@ impl Scan {
         loop {
             deadline.check()?;
 
-            // The scan and the collector move to the pool's thread for one step, and back.
-            let step = move || {
-                let end = scan.step(&mut collector)?;
+            // The scan and the collector move to the pool's thread for one page, and back.
+            let read = move || {
+                let end = scan.read_page(&mut collector)?;
                 Ok::<_, Error>((scan, collector, end))
             };
             let end;
-            (scan, collector, end) = threads.run(step).await?;
+            (scan, collector, end) = threads.run(read).await?;
 
-            if end != StepEnd::More {
-                return Ok(Collected { collector, has_more: end == StepEnd::Full });
+            if end != PageEnd::More {
+                return Ok(Collected { collector, has_more: end == PageEnd::Full });
             }
         }
     }
@@ -189,7 +188,7 @@ impl Collector for ValueSizes {
         true
     }
 
-    fn take(&mut self, _: &View, key: Bytes, version: &Version) -> storage::Result<Flow> {
+    fn take(&mut self, _: &View, key: Bytes, version: &VersionRow) -> storage::Result<Flow> {
         self.found.push_back((key, version.value.size()));
         Ok(Flow::Continue)
     }
@@ -217,7 +216,7 @@ impl Capacity {
 }
 
 /// Returns the bytes of a key-value, with or without the value.
-fn size(key: &[u8], version: &Version, keys_only: bool) -> usize {
+fn size(key: &[u8], version: &VersionRow, keys_only: bool) -> usize {
     if keys_only { key.len() } else { key.len() + version.value.size() }
 }
 
@@ -225,7 +224,7 @@ fn size(key: &[u8], version: &Version, keys_only: bool) -> usize {
 fn key_value(
     view: &View,
     key: Bytes,
-    version: &Version,
+    version: &VersionRow,
     keys_only: bool,
 ) -> storage::Result<KeyValue> {
     if keys_only { Ok(version.key_value(key, Bytes::new())) } else { view.key_value(key, version) }
@@ -243,7 +242,7 @@ impl Collector for KeyValues {
         self.keys_only
     }
 
-    fn take(&mut self, view: &View, key: Bytes, version: &Version) -> storage::Result<Flow> {
+    fn take(&mut self, view: &View, key: Bytes, version: &VersionRow) -> storage::Result<Flow> {
         let bytes = size(&key, version, self.keys_only);
         if !self.capacity.reserve(bytes, self.items.is_empty()) {
             return Ok(Flow::Full);
@@ -255,7 +254,7 @@ impl Collector for KeyValues {
 }
 
 /// Collects the content of a folder: key-values, and the folders in it.
-pub(super) struct Folder {
+pub(super) struct FolderCollector {
     /// The common prefix of its keys.
     pub(super) prefix: Bytes,
     /// At least one byte.
@@ -268,7 +267,7 @@ pub(super) struct Folder {
     pub(super) keys_only: bool,
 }
 
-impl Folder {
+impl FolderCollector {
     /// Returns the length of the child's prefix in `key`; `None` when the key is directly in the
     /// folder.
     fn child_prefix_len(&self, key: &[u8]) -> Option<usize> {
@@ -300,12 +299,12 @@ impl Folder {
     }
 }
 
-impl Collector for Folder {
+impl Collector for FolderCollector {
     fn keys_only(&self) -> bool {
         self.keys_only
     }
 
-    fn take(&mut self, view: &View, key: Bytes, version: &Version) -> storage::Result<Flow> {
+    fn take(&mut self, view: &View, key: Bytes, version: &VersionRow) -> storage::Result<Flow> {
         if let Some(len) = self.child_prefix_len(&key) {
             return Ok(self.take_in_child(&key[..len]));
         }

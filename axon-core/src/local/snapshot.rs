@@ -4,13 +4,13 @@
 //! older one that is not compacted. Writes never affect a snapshot. Compaction does only if the
 //! snapshot is held for so long that it loses its view ([`HeldView`]).
 
-use super::scan::{Capacity, KeyValues, Scan, StepEnd, ValueSizes};
+use super::scan::{Capacity, KeyValues, PageEnd, Scan, ValueSizes};
 use crate::error::{Error, Limit, Rejection, check_len};
-use crate::machine::rows::Header;
-use crate::machine::{leases, places};
+use crate::machine::rows::RevisionHeader;
+use crate::machine::{leases, lock_keys};
 use crate::migration::MigrationState;
 use crate::mvcc::{HeldView, KeyCounter, View};
-use crate::storage::Space;
+use crate::storage::Table;
 use crate::store::cursor::CursorPosition;
 use crate::store::{KeyVersion, PAGE_BYTES_MAX, Page, history_end};
 use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision, key_bytes};
@@ -112,7 +112,7 @@ impl LocalSnapshot {
     /// [`Rejection::LeaseNotFound`].
     pub fn owns_lease(&self, name: &str, lease: LeaseId) -> Result<bool, Error> {
         let view = self.view()?;
-        let row = view.row(Space::System, &leases::row_key(lease))?;
+        let row = view.row(Table::System, &leases::row_key(lease))?;
         let row = row.ok_or(Rejection::LeaseNotFound { lease })?;
         let owner = leases::LeaseRow::decode(&row)?.owner;
         if owner != leases::SHARED {
@@ -123,7 +123,7 @@ impl LocalSnapshot {
         let (start, end) = leases::key_rows_after(lease, None);
         let start = start.as_ref().map(AsRef::as_ref);
         let end = end.as_ref().map(AsRef::as_ref);
-        let first_key = view.rows(Space::System, start, end)?.next().transpose()?;
+        let first_key = view.rows(Table::System, start, end)?.next().transpose()?;
         Ok(first_key.is_none())
     }
 
@@ -135,15 +135,15 @@ impl LocalSnapshot {
         Ok(self.view()?.metadata().migration)
     }
 
-    /// Reads the places in the queue of the lock or the election `name`, oldest first and without
-    /// their values. A place is the leased key of one holder or waiter. The index of places has no
-    /// history: this reads the newest state of the snapshot.
+    /// Reads the keys in the queue of the lock or the election `name`, oldest first and without
+    /// their values. The index of lock keys has no history: this reads the newest state of the
+    /// snapshot.
     ///
     /// # Errors
     /// [`Rejection::TooLarge`] if they take more than [`PAGE_BYTES_MAX`]; [`Error::Storage`].
-    pub fn places(&self, name: &[u8]) -> Result<Page, Error> {
+    pub fn lock_keys(&self, name: &[u8]) -> Result<Page, Error> {
         let view = self.view()?;
-        let prefix = places::rows_of(name);
+        let prefix = lock_keys::rows_of(name);
         let rows = KeyRange::prefix(&prefix);
         let start = rows.start.as_ref().map(AsRef::as_ref);
         let end = rows.end.as_ref().map(AsRef::as_ref);
@@ -153,7 +153,7 @@ impl LocalSnapshot {
         let mut items = Vec::new();
         let mut bytes = 0;
 
-        for row in view.rows(Space::System, start, end)? {
+        for row in view.rows(Table::System, start, end)? {
             // The index has only the part of each key that follows the name.
             let (row_key, _) = row?;
             let key = [name, &row_key[prefix.len()..]].concat();
@@ -164,7 +164,7 @@ impl LocalSnapshot {
             items.extend(newest.page(&KeyRange::key(key), options)?.items);
         }
 
-        items.sort_by_key(|place| place.create_revision);
+        items.sort_by_key(|lock_key| lock_key.create_revision);
         Ok(Page { items, next: None, revision: view.revision() })
     }
 
@@ -205,12 +205,12 @@ impl LocalSnapshot {
         let mut page = KeyValues { items: Vec::new(), capacity, keys_only };
 
         let mut scan = self.scan(range.clone(), reverse)?;
-        let rest = match (scan.step(&mut page)?, page.items.last()) {
-            (StepEnd::End, _) => None,
-            (StepEnd::Full, Some(last)) => {
+        let rest = match (scan.read_page(&mut page)?, page.items.last()) {
+            (PageEnd::End, _) => None,
+            (PageEnd::Full, Some(last)) => {
                 CursorPosition::Key(last.key.clone()).rest(range, reverse)
             }
-            (StepEnd::Full | StepEnd::More, _) => Some(scan.rest),
+            (PageEnd::Full | PageEnd::More, _) => Some(scan.rest),
         };
         Ok(RangePage { items: page.items, rest })
     }
@@ -229,13 +229,13 @@ impl LocalSnapshot {
         let mut sizes = ValueSizes::default();
         let mut has_more = true;
 
-        // Refill the buffer when it is empty. One step may find nothing, if its keys are all absent
+        // Refill the buffer when it is empty. One page may find nothing, if its keys are all absent
         // at this revision.
         Ok(std::iter::from_fn(move || {
             while sizes.found.is_empty() && has_more {
-                let step = scan.step(&mut sizes);
-                has_more = matches!(step, Ok(StepEnd::More));
-                if let Err(error) = step {
+                let page_end = scan.read_page(&mut sizes);
+                has_more = matches!(page_end, Ok(PageEnd::More));
+                if let Err(error) = page_end {
                     return Some(Err(error.into()));
                 }
             }
@@ -250,13 +250,13 @@ impl LocalSnapshot {
     pub fn count(&self, range: &KeyRange) -> Result<u64, Error> {
         let mut counter = self.counter(range)?;
         loop {
-            if let Some(count) = counter.step()? {
+            if let Some(count) = counter.advance()? {
                 return Ok(count);
             }
         }
     }
 
-    /// Like [`count`](Self::count), but in steps, between which other scans can run. Reads nothing
+    /// Like [`count`](Self::count), but in chunks, between which other scans can run. Reads nothing
     /// yet.
     ///
     /// # Errors
@@ -292,7 +292,7 @@ impl LocalSnapshot {
             };
 
             let header = view.header(revision)?;
-            let time = header.as_ref().map(Header::time);
+            let time = header.as_ref().map(RevisionHeader::time);
             let user = header.and_then(|header| header.author);
             versions.push(KeyVersion { revision, key_value, user, time });
         }
@@ -309,7 +309,7 @@ impl LocalSnapshot {
         if revision > self.at {
             return Ok(None);
         }
-        Ok(header.as_ref().map(Header::time))
+        Ok(header.as_ref().map(RevisionHeader::time))
     }
 
     /// Returns the last revision of this snapshot that was made at or before `time`. May block on

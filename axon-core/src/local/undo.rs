@@ -1,10 +1,9 @@
 //! Plans an undo from the history.
 //!
-//! An [`Undo`] *selects* changes by their revisions, their keys and their user. The selected
-//! changes of each key form *runs*: changes that follow each other with no unselected change in
-//! between. Undoing a key's last run restores the version before that run.
+//! An [`Undo`] selects changes by their revisions, their keys and their user. Undoing a key's last
+//! run of consecutive selected changes restores the version before that run.
 //!
-//! Runs that share a revision are linked into a *group*, so that no revision is undone in part. If
+//! Runs that share a revision are grouped, so that no revision is undone in part. If
 //! an unselected change has followed any run of a group, the whole group is skipped.
 
 use super::LocalSnapshot;
@@ -13,8 +12,8 @@ use crate::machine::leases::{self, LeaseRow};
 use crate::machine::rows::KeyChange;
 use crate::mvcc::View;
 use crate::runtime;
-use crate::storage::Space;
-use crate::store::undo::{Start, StepSize};
+use crate::storage::Table;
+use crate::store::undo::{BatchSize, Start};
 use crate::store::{Deadline, PlannedUndo, Restore, SkipReason, Skipped, UNDO_BYTES_MAX, Undo};
 use crate::txn::Expiry;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
@@ -27,7 +26,7 @@ use std::time::Duration;
 const KEY_OVERHEAD_BYTES: usize = 100;
 
 /// Consecutive changes of a key that are all selected.
-struct Run {
+struct ChangeRun {
     first: Revision,
     last: Revision,
     /// The run's number in the [`Groups`].
@@ -38,7 +37,7 @@ struct Run {
 #[derive(Default)]
 struct SelectedChanges {
     /// The last run of each key.
-    runs: BTreeMap<Bytes, Run>,
+    runs: BTreeMap<Bytes, ChangeRun>,
     groups: Groups,
     /// The numbers of earlier runs, which cannot be undone because an unselected change followed.
     overwritten: Vec<usize>,
@@ -145,7 +144,7 @@ fn skip_incomplete_groups(
     skipped: &mut Vec<Skipped>,
     blocked: &BTreeSet<usize>,
 ) {
-    let mut sizes = BTreeMap::<usize, StepSize>::new();
+    let mut sizes = BTreeMap::<usize, BatchSize>::new();
     for key in restore.iter() {
         sizes.entry(key.group).or_default().add(key);
     }
@@ -243,7 +242,8 @@ impl SelectedChanges {
         }
 
         let number = self.groups.add();
-        self.runs.insert(key_bytes(&change.key), Run { first: revision, last: revision, number });
+        self.runs
+            .insert(key_bytes(&change.key), ChangeRun { first: revision, last: revision, number });
         self.bytes += change.key.len() + KEY_OVERHEAD_BYTES;
         Ok(number)
     }
@@ -264,7 +264,7 @@ fn skip_reason(
         return Ok(Some(SkipReason::Changed { revision, user }));
     }
 
-    if old.into_iter().chain(current).any(KeyValue::is_place) {
+    if old.into_iter().chain(current).any(KeyValue::is_lock_key) {
         return Ok(Some(SkipReason::Lock));
     }
 
@@ -278,7 +278,7 @@ fn skip_reason(
 
 /// Reports whether `lease` is gone, or is being removed.
 fn has_ended(view: &View, lease: LeaseId) -> Result<bool, Error> {
-    match view.row(Space::System, &leases::row_key(lease))? {
+    match view.row(Table::System, &leases::row_key(lease))? {
         Some(row) => Ok(LeaseRow::decode(&row)?.is_ending()),
         None => Ok(true),
     }

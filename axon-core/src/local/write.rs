@@ -2,7 +2,8 @@
 //!
 //! A write passes these steps:
 //!
-//! 1. It waits for the turns that other transactions have on its keys (`turns.rs`).
+//! 1. It waits for the advisory locks that other transactions hold on its keys
+//!    (`advisory_locks.rs`).
 //! 2. It becomes a [`Command`], wrapped with its idempotency key and its authorization.
 //! 3. It is checked against the size limits. Only what no attempt could have passed is rejected
 //!    here; the current limits are enforced at apply.
@@ -29,13 +30,13 @@ use crate::raft::replica::Replica;
 use crate::runtime::{self, codec};
 use crate::sizes::RETURNED_BYTES_MAX;
 use crate::status::write_timer::{WritePhase, WriteTimer};
-use crate::storage::Space;
+use crate::storage::Table;
 use crate::store::{
     Deadline, Deleted, DeletedRange, IDEMPOTENCY_KEY_BYTES_MAX, IdempotencyKey, OpResult,
     RESULT_BYTES_MAX, StoredCommit, TxnResult, Write, WriteRequest, WriteResult, Written,
     unexpected,
 };
-use crate::txn::{Expiry, KeyTurn, Op, Txn};
+use crate::txn::{AdvisoryLock, Expiry, Op, Txn};
 use crate::types::{KeyValue, Limits, RequestId, Revision, SessionId};
 use bytes::Bytes;
 use std::net::IpAddr;
@@ -43,10 +44,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Keys that one step of a range delete removes.
-const DELETE_STEP_KEYS: u64 = 1_000;
+/// Keys that one batch of a range delete removes.
+const DELETE_BATCH_KEYS: u64 = 1_000;
 
-/// What [`stored_key`] adds to a user's name and an idempotency key: two lengths, and the step.
+/// What [`stored_key`] adds to a user's name and an idempotency key: two lengths, and the batch
+/// index.
 const STORED_KEY_OVERHEAD_BYTES: usize = 2 + size_of::<u32>();
 
 const _: () = assert!(
@@ -68,15 +70,15 @@ enum FollowUp {
     Nothing,
     /// Match the outcomes with the operations of this transaction.
     CompleteTxn(Txn),
-    /// Wait until this turn begins.
-    AwaitTurn(KeyTurn),
+    /// Wait until this advisory lock is granted.
+    AwaitLock(AdvisoryLock),
 }
 
 impl FollowUp {
     fn of(write: &Write) -> Self {
         match write {
             Write::Txn(txn) => Self::CompleteTxn(txn.clone()),
-            Write::Turn(turn) => Self::AwaitTurn(turn.clone()),
+            Write::AdvisoryLock(lock) => Self::AwaitLock(lock.clone()),
             _ => Self::Nothing,
         }
     }
@@ -95,7 +97,7 @@ impl Write {
                 commit.check_read_count()?;
                 Txn { then: commit.writes.clone(), ..Txn::default() }.check_counts()
             }
-            Self::Turn(turn) => turn.check_range_count(),
+            Self::AdvisoryLock(lock) => lock.check_range_count(),
             _ => Ok(()),
         }
     }
@@ -110,9 +112,9 @@ impl Local {
         request: WriteRequest,
         mut authorization: Authorization,
     ) -> Result<WriteResult, Error> {
-        let WriteRequest { write, user, address, idempotency_key, id, turn, timeout } = request;
+        let WriteRequest { write, user, address, idempotency_key, id, lock_id, timeout } = request;
         let timer = self.handle.write_recorder.timer(Tenant::of(user.clone(), address));
-        let timeout = self.yield_to_turns(&write, turn, &timer, timeout).await;
+        let timeout = self.yield_to_locks(&write, lock_id, &timer, timeout).await;
         let deadline = Deadline::after(timeout);
 
         let follow_up = FollowUp::of(&write);
@@ -121,8 +123,8 @@ impl Local {
         // The fingerprint lets the state machine tell a repeated write from another one that
         // reuses the key. `lookup` is needed only if the disk is full.
         let mut lookup = None;
-        if let Some(IdempotencyKey { key, step }) = idempotency_key {
-            let key = stored_key(user.as_deref(), &key, step);
+        if let Some(IdempotencyKey { key, batch_index }) = idempotency_key {
+            let key = stored_key(user.as_deref(), &key, batch_index);
             let fingerprint = xxh3_128(&codec::encode(&command));
             let authorization = authorization.clone();
             lookup = Some(IdempotencyLookup { key: key.clone(), fingerprint, authorization });
@@ -148,9 +150,9 @@ impl Local {
         };
 
         match (outcome, follow_up) {
-            (Outcome::Done, FollowUp::AwaitTurn(turn)) => {
-                Box::pin(self.wait_for_turn(&turn, deadline)).await?;
-                Ok(WriteResult::Turn)
+            (Outcome::Done, FollowUp::AwaitLock(lock)) => {
+                Box::pin(self.wait_for_lock(&lock, deadline)).await?;
+                Ok(WriteResult::AdvisoryLock)
             }
             // This gets the full timeout again, because a result that is lost cannot be read later.
             (Outcome::Txn(outcome), FollowUp::CompleteTxn(txn)) => {
@@ -178,7 +180,7 @@ impl Local {
 
         let view = replica.reader().view();
         let find = move || {
-            let row = |row: &Bytes| view.row(Space::System, row);
+            let row = |row: &Bytes| view.row(Table::System, row);
             idempotency::earlier_outcome(&key, fingerprint, view.metadata().clock, row)
         };
         Ok(self.scan(find).await?)
@@ -297,7 +299,7 @@ impl Local {
             let _admitted = admitted;
             Ok(reader.evaluate(command)?)
         };
-        run_until(deadline, &self.handle.steps, evaluate).await
+        run_until(deadline, &self.handle.pages, evaluate).await
     }
 
     /// Rejects a command that is invalid, or exceeds the highest limits that the cluster has ever
@@ -399,11 +401,11 @@ impl LocalSnapshot {
     /// [`Rejection::IdempotencyMismatch`] if another kind of write has used the key.
     pub fn committed(&self, user: Option<&str>, key: &[u8]) -> Result<Option<StoredCommit>, Error> {
         let view = self.view()?;
-        // A commit is a write with a single step.
-        let step = 0;
-        let key = stored_key(user, key, step);
+        // A commit is a write with a single batch.
+        let batch_index = 0;
+        let key = stored_key(user, key, batch_index);
 
-        let row = |row: &Bytes| view.row(Space::System, row);
+        let row = |row: &Bytes| view.row(Table::System, row);
         let Some(record) = idempotency::used(&key, view.metadata().clock, row)? else {
             return Ok(None);
         };
@@ -447,10 +449,10 @@ fn command_for(write: Write) -> Command {
         Write::Delete { key } => Delete { key }.into(),
         Write::Txn(txn) => txn.into(),
         Write::Commit(commit) => commit.into(),
-        Write::DeleteStep(range) => DeleteRange { range, limit: DELETE_STEP_KEYS }.into(),
+        Write::DeleteBatch(range) => DeleteRange { range, limit: DELETE_BATCH_KEYS }.into(),
         Write::GrantLease { id, ttl_millis } => GrantLease { lease: id, ttl_millis }.into(),
         Write::RevokeLease(lease) => RevokeLease { lease }.into(),
-        Write::Turn(turn) => turn.into(),
+        Write::AdvisoryLock(lock) => lock.into(),
     }
 }
 
@@ -462,7 +464,7 @@ fn authorized(command: Command, authorization: Authorization) -> Command {
     Authorized { authorization, command: Box::new(command) }.into()
 }
 
-/// Converts the outcome of any write but a transaction or a turn.
+/// Converts the outcome of any write but a transaction or an advisory lock.
 fn result_of(outcome: Outcome) -> Result<WriteResult, Error> {
     Ok(match outcome {
         Outcome::Put(PutOutcome { revision, previous }) => {
@@ -478,7 +480,7 @@ fn result_of(outcome: Outcome) -> Result<WriteResult, Error> {
         }
         Outcome::DeletedRange(DeleteRangeOutcome { revision, deleted, more })
         | Outcome::LeaseRevoked(RevokeLeaseOutcome { revision, deleted, more }) => {
-            WriteResult::Step { done: DeletedRange { revision, deleted }, more }
+            WriteResult::DeletedBatch { done: DeletedRange { revision, deleted }, more }
         }
         Outcome::Committed(revision) => WriteResult::Committed(revision),
         Outcome::Conflict(read) => WriteResult::Conflict(read),
@@ -490,13 +492,13 @@ fn result_of(outcome: Outcome) -> Result<WriteResult, Error> {
 }
 
 /// Returns an idempotency key as the state machine stores it. A call may make several writes under
-/// one key, which `step` numbers from 0.
-fn stored_key(user: Option<&str>, key: &[u8], step: u32) -> Bytes {
+/// one key, which `batch_index` numbers from 0.
+fn stored_key(user: Option<&str>, key: &[u8], batch_index: u32) -> Bytes {
     let user = user.unwrap_or_default();
 
     // The lengths keep the user "ab" with the key "c" apart from the user "a" with the key "bc".
     let lengths = [user.len() as u8, key.len() as u8];
-    [&lengths, user.as_bytes(), key, &step.to_be_bytes()].concat().into()
+    [&lengths, user.as_bytes(), key, &batch_index.to_be_bytes()].concat().into()
 }
 
 /// Returns the highest revision at which a value must still be read. The outcome of such a get is

@@ -8,7 +8,7 @@ use super::{Context, corrupt};
 use crate::access::{Access, Applied, InvitationId, Item, Role, TokenDigest};
 use crate::error::Rejection;
 use crate::runtime::codec::{self, DecodeError};
-use crate::storage::{Result, Space};
+use crate::storage::{Result, Table};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ pub(super) fn change(
         let old = row(context.access, &item);
         let new = row(&changed, &item);
         if old != new {
-            context.batch.change(Space::System, key(&item), old, new);
+            context.batch.change(Table::System, key(&item), old, new);
         }
     }
 

@@ -2,8 +2,8 @@
 //!
 //! * A deadline is part of a key's version. Only the current version is in the index, so an
 //!   overwrite or a delete leaves nothing behind.
-//! * Deadlines are measured in *expiry time*, which leaders stamp into the log. It keeps running
-//!   while the cluster is down, and ignores jumps of a wall clock (`raft/expiry_clock.rs`).
+//! * Deadlines are measured by the expiry clock, whose time leaders write into the log. It keeps
+//!   running while the cluster is down, and ignores jumps of a wall clock (`raft/expiry_clock.rs`).
 //! * A key exists until [`ExpireKeys`](super::commands::ExpireKeys) deletes it.
 //!
 //! The rows, in `system`: the key is `f6`, the deadline (big endian), and the key. The row is
@@ -11,7 +11,7 @@
 
 use super::rows::KeyDeadline;
 use super::{Batch, Metadata, corrupt};
-use crate::storage::{Result, Space};
+use crate::storage::{Result, Table};
 use bytes::Bytes;
 
 /// The first byte of the keys of its rows.
@@ -61,12 +61,12 @@ pub(super) fn move_key(
     }
 
     if let Some(due_millis) = from {
-        batch.change(Space::System, row_key(due_millis, key), Some(ROW), None);
+        batch.change(Table::System, row_key(due_millis, key), Some(ROW), None);
         metadata.expiring_keys -= 1;
     }
 
     if let Some(due_millis) = to {
-        batch.change(Space::System, row_key(due_millis, key), None, Some(ROW));
+        batch.change(Table::System, row_key(due_millis, key), None, Some(ROW));
         if metadata.expiring_keys == 0 || due_millis < metadata.next_due_millis {
             metadata.next_due_millis = due_millis;
         }

@@ -7,7 +7,7 @@
 //! Like the timestamp cache of `CockroachDB`, the summary stays bounded by losing precision. It
 //! errs only on the safe side: it may report a delete in a range that had none.
 
-use super::rows::{Reader, common_prefix, put_varint};
+use super::rows::{RowReader, common_prefix, put_varint};
 use crate::storage::Result;
 use crate::types::{KeyRange, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -19,10 +19,10 @@ const PREFIX_BYTES_MAX: usize = 128;
 
 /// The prefixes of deleted keys, sorted. None starts with another one. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Deletions(Arc<Vec<Entry>>);
+pub struct Deletions(Arc<Vec<DeletedPrefix>>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Entry {
+struct DeletedPrefix {
     prefix: Bytes,
     /// The last revision that deleted a key with the prefix.
     last_deleted: Revision,
@@ -52,25 +52,25 @@ impl Deletions {
 
     pub(super) fn encode(&self, out: &mut BytesMut) {
         put_varint(out, self.0.len() as u64);
-        for Entry { prefix, last_deleted } in self.0.iter() {
+        for DeletedPrefix { prefix, last_deleted } in self.0.iter() {
             put_varint(out, last_deleted.0);
             put_varint(out, prefix.len() as u64);
             out.put_slice(prefix);
         }
     }
 
-    pub(crate) fn decode(reader: &mut Reader) -> Result<Self> {
+    pub(crate) fn decode(reader: &mut RowReader) -> Result<Self> {
         let mut entries = Vec::new();
         for _ in 0..reader.varint()? {
             let last_deleted = Revision(reader.varint()?);
             let len = reader.varint()?;
-            entries.push(Entry { prefix: reader.bytes(len)?, last_deleted });
+            entries.push(DeletedPrefix { prefix: reader.bytes(len)?, last_deleted });
         }
         Ok(Self(Arc::new(entries)))
     }
 }
 
-impl Entry {
+impl DeletedPrefix {
     /// Reports whether `range` may have a key with this prefix.
     fn overlaps(&self, range: &KeyRange) -> bool {
         let starts_inside = match &range.start {
@@ -82,7 +82,7 @@ impl Entry {
 }
 
 /// Records a delete below `prefix`.
-fn insert(entries: &mut Vec<Entry>, prefix: &[u8], revision: Revision) {
+fn insert(entries: &mut Vec<DeletedPrefix>, prefix: &[u8], revision: Revision) {
     let at = entries.partition_point(|entry| *entry.prefix <= *prefix);
 
     // If an entry covers the prefix already, it is the one before.
@@ -98,12 +98,13 @@ fn insert(entries: &mut Vec<Entry>, prefix: &[u8], revision: Revision) {
     let covered = at..at + covered_count;
     let revisions = entries[covered.clone()].iter().map(|entry| entry.last_deleted);
     let last_deleted = revisions.fold(revision, Ord::max);
-    entries.splice(covered, [Entry { prefix: Bytes::copy_from_slice(prefix), last_deleted }]);
+    entries
+        .splice(covered, [DeletedPrefix { prefix: Bytes::copy_from_slice(prefix), last_deleted }]);
 }
 
 /// Merges the neighbours with the longest common prefix, so that keys far from any delete stay
 /// uncovered.
-fn merge_most_similar(entries: &mut Vec<Entry>) {
+fn merge_most_similar(entries: &mut Vec<DeletedPrefix>) {
     let common = entries.windows(2).map(|pair| common_prefix(&pair[0].prefix, &pair[1].prefix));
     let longest = common.max_by_key(|prefix| prefix.len()).unwrap_or_default().to_vec();
 

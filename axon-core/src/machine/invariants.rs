@@ -4,11 +4,16 @@
 
 use super::commands::Outcome;
 use super::{Batch, Metadata};
-use crate::storage::Space;
+use crate::storage::Table;
 
 /// Asserts that a command with `outcome` may have led from `before` to `after`, and written
 /// `batch`.
-pub(super) fn assert_step(before: &Metadata, after: &Metadata, batch: &Batch, outcome: &Outcome) {
+pub(super) fn assert_transition(
+    before: &Metadata,
+    after: &Metadata,
+    batch: &Batch,
+    outcome: &Outcome,
+) {
     assert_revisions(before, after, batch, outcome);
     assert_compaction(before, after);
 
@@ -27,7 +32,7 @@ fn assert_revisions(before: &Metadata, after: &Metadata, batch: &Batch, outcome:
     // went back, the difference wraps around and fails the assertion.
     let revisions = after.revision.0.wrapping_sub(start.0);
     let rows = batch.changes.iter().filter(|change| {
-        let is_new_row = change.space == Space::Changes && change.new.is_some();
+        let is_new_row = change.table == Table::Changes && change.new.is_some();
         let is_loaded = is_loading && change.key == start.0.to_be_bytes()[..];
         is_new_row && !is_loaded
     });

@@ -9,8 +9,8 @@
 //! (varints) and the key. Only the ends and the size of each queue are in memory.
 
 use super::clock::ClusterTime;
-use super::rows::{self, Reader, put_varint};
-use super::{Change, corrupt};
+use super::rows::{self, RowReader, put_varint};
+use super::{RowUpdate, corrupt};
 use crate::storage::Result;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ impl Entry {
     }
 
     pub fn decode(row: &Bytes) -> Result<Self> {
-        let mut reader = Reader::new("an idempotency key", row, FORMAT)?;
+        let mut reader = RowReader::new("an idempotency key", row, FORMAT)?;
         let bytes = reader.varint()?;
         let at = ClusterTime::at(reader.varint()?);
         Ok(Self { bytes, at, key: reader.rest() })
@@ -63,7 +63,7 @@ pub(super) fn row_key(user: &[u8], number: u64) -> Bytes {
 
 /// The entries of one user. There is at least one.
 #[derive(Debug, PartialEq, Eq)]
-struct Queue {
+struct UserQueue {
     numbers: Range<u64>,
     bytes: u64,
     /// The time of the newest entry.
@@ -73,7 +73,7 @@ struct Queue {
 /// The queues of all users.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct KeyQueues {
-    by_user: BTreeMap<Bytes, Queue>,
+    by_user: BTreeMap<Bytes, UserQueue>,
     bytes: u64,
 }
 
@@ -96,12 +96,12 @@ impl KeyQueues {
     /// Returns the user whose keys are evicted next: one whose keys have all outlived their
     /// `lifetime`, or else the one who has the most.
     pub(super) fn victim(&self, now: ClusterTime, lifetime: Duration) -> Option<&Bytes> {
-        let rank = |queue: &Queue| (now.since(queue.newest) >= lifetime, queue.bytes);
+        let rank = |queue: &UserQueue| (now.since(queue.newest) >= lifetime, queue.bytes);
         self.by_user.iter().max_by_key(|(_, queue)| rank(queue)).map(|(user, _)| user)
     }
 
     /// Applies the change of a row, which appends an entry to its queue or removes the first one.
-    pub(super) fn update(&mut self, change: &Change) -> Result<()> {
+    pub(super) fn update(&mut self, change: &RowUpdate) -> Result<()> {
         let broken = || corrupt("idempotency keys", "an entry is out of order");
         let (user, number) = change.key[1..].split_last_chunk::<8>().ok_or_else(broken)?;
         let number = rows::number(number)?;
@@ -109,7 +109,7 @@ impl KeyQueues {
         match (&change.old, &change.new) {
             (None, Some(row)) => {
                 let Entry { bytes, at, .. } = Entry::decode(row)?;
-                let empty = Queue { numbers: number..number, bytes: 0, newest: at };
+                let empty = UserQueue { numbers: number..number, bytes: 0, newest: at };
                 let queue = self.by_user.entry(Bytes::copy_from_slice(user)).or_insert(empty);
                 if number != queue.numbers.end {
                     return Err(broken());

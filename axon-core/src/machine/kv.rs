@@ -1,4 +1,4 @@
-//! Edits of keys: writes the spaces `kv`, `changes` and `history`.
+//! Edits of keys: writes the tables `kv`, `changes` and `history`.
 //!
 //! A command collects its changes as [`KeyEdit`]s, at most one for each key, and [`commit`]s them
 //! together.
@@ -10,22 +10,21 @@
 //!   has no gaps above the swept revision.
 //! * A superseded version is in one of two places. Most are inlined in the row of `changes` that
 //!   superseded them, which is cheap because an engine appends these rows. The others are in
-//!   `history` with the tombstones. That space is in key order, so each row costs an engine a page.
+//!   `history` with the tombstones. That table is in key order, so each row costs an engine a page.
 //! * `history` has the last version of a removed key, and at least one of any [`CHAIN_MAX`]
 //!   consecutive versions. So a read finds a key that no longer exists, and reaches any version in
-//!   a few steps.
+//!   a few lookups.
 //! * Only [`commit`] adds to the history. It increments the revision by one, however many keys
 //!   change. Before a store has any history, a migration may [`load`] keys and skip revisions.
 //!
-//! A separate value is *released* when only the history still needs it. A *sweep* later removes
-//! what compacted revisions have superseded; the last of them so far is the *swept* revision.
+//! After a compaction, a sweep deletes the superseded versions and their values.
 
 use super::abort::Result;
 use super::meter::{MeteredRows, keyed_row_cost};
-use super::rows::{self, KeyChange, KeyDeadline, Kind, Value, ValueRef, Version};
+use super::rows::{self, KeyChange, KeyDeadline, Value, ValueRef, VersionKind, VersionRow};
 use super::{Batch, Context, Metadata, corrupt, deadlines, leases, values};
-use crate::migration::Change;
-use crate::storage::Space;
+use crate::migration::SourceChange;
+use crate::storage::Table;
 use crate::types::{KeyRange, LeaseId, Revision};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +42,7 @@ const INLINED_KEYS_MAX: usize = 8;
 /// The current version of a key, as a row and decoded.
 pub(crate) struct Current {
     row: Bytes,
-    pub version: Version,
+    pub version: VersionRow,
 }
 
 /// What an edit does to the value of its key.
@@ -103,7 +102,7 @@ impl KeyEdit {
 
     /// Returns the version that this edit creates at `revision`, or `None` if it removes the key.
     /// A new value is still inline here, whatever its size.
-    pub fn after(&self, revision: Revision) -> Option<Version> {
+    pub fn after(&self, revision: Revision) -> Option<VersionRow> {
         let before = self.before.as_ref().map(|before| &before.version);
         let value = match &self.value {
             ValueEdit::Put(bytes) => Value::Inline(bytes.clone()),
@@ -111,7 +110,7 @@ impl KeyEdit {
             ValueEdit::Remove => return None,
         };
 
-        Some(Version {
+        Some(VersionRow {
             create_revision: before.map_or(revision, |before| before.create_revision),
             mod_revision: revision,
             version: before.map_or(1, |before| before.version.saturating_add(1)),
@@ -139,7 +138,11 @@ impl KeyEdit {
     /// Describes this edit for the row of `changes`, with the `superseded` row if that is inlined.
     fn describe(&self, superseded: Option<Bytes>) -> KeyChange {
         KeyChange {
-            kind: if self.value == ValueEdit::Remove { Kind::Delete } else { Kind::Put },
+            kind: if self.value == ValueEdit::Remove {
+                VersionKind::Delete
+            } else {
+                VersionKind::Put
+            },
             previous: self.previous(),
             key: self.key.clone(),
             superseded,
@@ -168,7 +171,7 @@ impl KeyEdit {
             && let Some(Current { row, version }) = &self.before
         {
             let history_key = history_key(batch, &self.key, version.mod_revision);
-            batch.change(Space::History, history_key, None, Some(row.clone()));
+            batch.change(Table::History, history_key, None, Some(row.clone()));
         }
 
         // Encode the new version, whose value may be stored separately, or write a tombstone.
@@ -180,14 +183,14 @@ impl KeyEdit {
         } else {
             assert!(self.before.is_some(), "an absent key is removed");
             let tombstone_key = history_key(batch, &self.key, revision);
-            batch.change(Space::History, tombstone_key, None, Some(rows::tombstone()));
+            batch.change(Table::History, tombstone_key, None, Some(rows::tombstone()));
             None
         };
 
         // The memtable keeps `old` in memory for earlier views. The inlined copy is a slice of the
         // row of `changes`, which is there anyway, so it takes no further memory.
         let old = inlined.or(self.before.map(|before| before.row));
-        batch.change(Space::Kv, self.key, old, new);
+        batch.change(Table::Kv, self.key, old, new);
     }
 }
 
@@ -238,7 +241,7 @@ fn write_changes_row(
     });
 
     let key = batch.row(|out| out.extend_from_slice(&metadata.revision.0.to_be_bytes()));
-    batch.change(Space::Changes, key, None, Some(row.clone()));
+    batch.change(Table::Changes, key, None, Some(row.clone()));
 
     inlined_at.map(|range| range.map(|range| row.slice(range)))
 }
@@ -248,14 +251,14 @@ fn write_changes_row(
 /// No change may be newer than `revision`, and the store must not have a history yet.
 pub(crate) fn load(
     context: &mut Context<'_>,
-    written: &mut Written,
+    written: &mut WrittenKeys,
     revision: Revision,
-    changes: &[Change],
+    changes: &[SourceChange],
 ) -> Result<()> {
-    // Only the last revision keeps a row in `changes`. An earlier step may have left one.
+    // Only the last revision keeps a row in `changes`. An earlier command may have left one.
     let former_key = rows::number_key(context.metadata.revision.0);
-    if let Some(row) = context.rows.get(Space::Changes, &former_key)? {
-        context.batch.change(Space::Changes, former_key, Some(row), None);
+    if let Some(row) = context.rows.get(Table::Changes, &former_key)? {
+        context.batch.change(Table::Changes, former_key, Some(row), None);
     }
     context.metadata.revision = revision;
 
@@ -271,7 +274,11 @@ pub(crate) fn load(
 
 /// Writes the row of `changes` for the `revision` that a load has reached, so that a watch can
 /// start there, as it can after a sweep.
-fn write_loaded_changes_row(context: &mut Context<'_>, revision: Revision, changes: &[Change]) {
+fn write_loaded_changes_row(
+    context: &mut Context<'_>,
+    revision: Revision,
+    changes: &[SourceChange],
+) {
     // Go backwards, because only the last change of each key counts.
     let mut keys = BTreeSet::new();
     let of_revision = changes.iter().rev().take_while(|change| change.revision() == revision);
@@ -284,17 +291,23 @@ fn write_loaded_changes_row(context: &mut Context<'_>, revision: Revision, chang
         let author = None;
         rows::put_header(out, context.metadata.wall_clock.millis(), author);
         for change in last_changes.into_iter().rev() {
-            let kind = if change.stored().is_some() { Kind::Put } else { Kind::Delete };
+            let kind =
+                if change.stored().is_some() { VersionKind::Put } else { VersionKind::Delete };
             let key = change.key().clone();
             let change = KeyChange { kind, key, previous: None, superseded: None, released: None };
             rows::put_change(out, &change);
         }
     });
-    context.batch.change(Space::Changes, rows::number_key(revision.0), None, Some(row));
+    context.batch.change(Table::Changes, rows::number_key(revision.0), None, Some(row));
 }
 
 /// Replaces the version `before` with that of `change`, without adding it to the history.
-fn overwrite(metadata: &mut Metadata, batch: &mut Batch, before: Option<Current>, change: &Change) {
+fn overwrite(
+    metadata: &mut Metadata,
+    batch: &mut Batch,
+    before: Option<Current>,
+    change: &SourceChange,
+) {
     let lease_before = before.as_ref().and_then(|before| before.version.lease);
     let lease = change.stored().and_then(|stored| stored.lease);
     if lease_before != lease {
@@ -312,7 +325,7 @@ fn overwrite(metadata: &mut Metadata, batch: &mut Batch, before: Option<Current>
 
     let old = before.map(|before| before.row);
     let new = change.stored().map(|stored| {
-        rows::encode_version(&Version {
+        rows::encode_version(&VersionRow {
             create_revision: stored.create_revision,
             mod_revision: stored.mod_revision,
             version: stored.version,
@@ -322,24 +335,24 @@ fn overwrite(metadata: &mut Metadata, batch: &mut Batch, before: Option<Current>
         })
     });
     if old != new {
-        batch.change(Space::Kv, change.key().clone(), old, new);
+        batch.change(Table::Kv, change.key().clone(), old, new);
     }
 }
 
 /// The keys that a command has written so far, which its [`MeteredRows`] do not show yet.
 #[derive(Default)]
-pub(crate) struct Written {
+pub(crate) struct WrittenKeys {
     rows: BTreeMap<Bytes, Option<Bytes>>,
     /// How many changes of the batch are in `rows`.
     seen: usize,
 }
 
-impl Written {
+impl WrittenKeys {
     /// Like [`current`], for a command that may have changed `key` itself. It first takes in the
     /// changes that the batch has got since the last call.
     pub fn current(&mut self, context: &Context<'_>, key: &Bytes) -> Result<Option<Current>> {
         let changes = &context.batch.changes;
-        for change in changes[self.seen..].iter().filter(|change| change.space == Space::Kv) {
+        for change in changes[self.seen..].iter().filter(|change| change.table == Table::Kv) {
             self.rows.insert(change.key.clone(), change.new.clone());
         }
         self.seen = changes.len();
@@ -357,7 +370,7 @@ pub(crate) fn current(
     store: &MeteredRows,
     key: &Bytes,
 ) -> Result<Option<Current>> {
-    store.get(Space::Kv, key)?.map(|row| decode(metadata, row)).transpose()
+    store.get(Table::Kv, key)?.map(|row| decode(metadata, row)).transpose()
 }
 
 /// Reads the keys of `range` in order, each with its current version.
@@ -366,23 +379,23 @@ pub(crate) fn scan<'a, 'rows>(
     store: &'a MeteredRows<'rows>,
     range: &KeyRange,
 ) -> Result<impl Iterator<Item = Result<(Bytes, Current)>> + use<'a, 'rows>> {
-    let rows = store.scan(Space::Kv, &range.start, &range.end)?;
+    let rows = store.scan(Table::Kv, &range.start, &range.end)?;
     Ok(rows.map(|row| {
         let (key, row) = row?;
         Ok((key, decode(metadata, row)?))
     }))
 }
 
-/// One step of a removal that may take several.
-pub(crate) struct Step {
+/// One batch of a removal that may take several.
+pub(crate) struct RemovalBatch {
     pub removals: Vec<KeyEdit>,
-    /// Whether keys are left for another step.
+    /// Whether keys are left for another batch.
     pub more: bool,
 }
 
-impl Step {
+impl RemovalBatch {
     /// Takes the first of `keys`: at least one, at most `keys_max`, and no more once the meter
-    /// reports that the step is full.
+    /// reports that the batch is full.
     pub fn take(
         store: &MeteredRows,
         keys: impl Iterator<Item = Result<(Bytes, Current)>>,
@@ -397,7 +410,7 @@ impl Step {
                 return Ok(Self { removals, more: true });
             }
             removals.push(KeyEdit::removal(key, current));
-            is_full = removals.len() as u64 >= keys_max || store.is_step_full();
+            is_full = removals.len() as u64 >= keys_max || store.is_batch_full();
         }
         Ok(Self { removals, more: false })
     }

@@ -10,8 +10,7 @@
 //! * Leases from a migration have no owner, and neither have those that clients created before
 //!   permissions were enforced. Any user may use one while it has no keys.
 //! * All keys of a lease are removed under one revision. Only a lease with thousands of keys takes
-//!   several [steps](super::kv::Step). After the first step it is *ending*, and accepts no more
-//!   keys.
+//!   several [batches](super::kv::RemovalBatch). After the first batch it accepts no more keys.
 //!
 //! The rows, in `system`, with the lease in big endian and times as varints of milliseconds:
 //!
@@ -22,11 +21,11 @@
 
 use super::abort;
 use super::meter::{KEY_PERMISSION_COST, MeteredRows};
-use super::rows::{Reader, put_varint};
-use super::{Batch, Change, Context, Metadata, corrupt, places};
+use super::rows::{RowReader, put_varint};
+use super::{Batch, Context, Metadata, RowUpdate, corrupt, lock_keys};
 use crate::access::Permission;
 use crate::error::{Limit, Rejection};
-use crate::storage::{Result, Space};
+use crate::storage::{Result, Table};
 use crate::types::{KeyRange, LeaseId, LogIndex};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -64,7 +63,7 @@ pub struct LeaseRow {
 impl LeaseRow {
     /// Decodes its row.
     pub fn decode(row: &Bytes) -> Result<Self> {
-        let mut reader = Reader::new("a lease", row, FORMAT)?;
+        let mut reader = RowReader::new("a lease", row, FORMAT)?;
         let ttl_millis = reader.varint()?;
         let remaining_millis = reader.varint()?;
         Ok(Self { ttl_millis, remaining_millis, owner: reader.rest() })
@@ -136,7 +135,7 @@ pub(super) fn prefixed(kind: u8, lease: LeaseId, rest: &[u8]) -> Bytes {
 
 /// Reads a lease.
 pub(super) fn read(store: &MeteredRows, lease: LeaseId) -> abort::Result<Option<LeaseRow>> {
-    let row = store.get(Space::System, &row_key(lease))?;
+    let row = store.get(Table::System, &row_key(lease))?;
     Ok(row.as_ref().map(LeaseRow::decode).transpose()?)
 }
 
@@ -160,14 +159,14 @@ pub(super) fn authorize(context: &Context<'_>, lease: LeaseId) -> abort::Result<
 
 fn has_keys(store: &MeteredRows, lease: LeaseId) -> abort::Result<bool> {
     let (start, end) = key_rows_after(lease, None);
-    Ok(store.scan(Space::System, &start, &end)?.next().transpose()?.is_some())
+    Ok(store.scan(Table::System, &start, &end)?.next().transpose()?.is_some())
 }
 
 /// Rejects the command unless the permissions of `user` let it use `lease`, which it does not own.
 fn authorize_keys(context: &Context<'_>, user: &str, lease: LeaseId) -> abort::Result<()> {
     let check_cost = KEY_PERMISSION_COST * context.access.permissions(user).count() as u64;
     let (start, end) = key_rows_after(lease, None);
-    let keys = context.rows.scan(Space::System, &start, &end)?.map(|found| {
+    let keys = context.rows.scan(Table::System, &start, &end)?.map(|found| {
         context.rows.charge(check_cost)?;
         Ok(leased_key(found?.0)?)
     });
@@ -199,7 +198,7 @@ pub(super) fn choose_id(
     // After a collision, take the next free id.
     loop {
         let lease = LeaseId(CHOSEN_PREFIX | (number & CHOSEN_BITS));
-        if store.get(Space::System, &row_key(lease))?.is_none() {
+        if store.get(Table::System, &row_key(lease))?.is_none() {
             return Ok(lease);
         }
         number = number.wrapping_add(1);
@@ -214,7 +213,7 @@ pub struct LeaseCounts {
 
 impl LeaseCounts {
     /// Applies the change of a lease's row.
-    pub(super) fn update(&mut self, change: &Change) -> Result<()> {
+    pub(super) fn update(&mut self, change: &RowUpdate) -> Result<()> {
         match (&change.old, &change.new) {
             (None, Some(row)) => {
                 let owner = Bytes::copy_from_slice(&LeaseRow::decode(row)?.owner);
@@ -260,7 +259,7 @@ pub(super) fn grant(
 
     let row = LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner };
     let row = context.batch.row(|out| row.encode(out));
-    context.batch.change(Space::System, row_key(lease), None, Some(row));
+    context.batch.change(Table::System, row_key(lease), None, Some(row));
     context.metadata.leases += 1;
     Ok(())
 }
@@ -272,7 +271,7 @@ pub(super) fn import(
     ttl_millis: u64,
 ) -> abort::Result<()> {
     let key = row_key(lease);
-    let old = context.rows.get(Space::System, &key)?;
+    let old = context.rows.get(Table::System, &key)?;
 
     let owner = if let Some(row) = &old {
         LeaseRow::decode(row)?.owner
@@ -284,7 +283,7 @@ pub(super) fn import(
     let row = LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner };
     let new = Some(context.batch.row(|out| row.encode(out)));
     if old != new {
-        context.batch.change(Space::System, key, old, new);
+        context.batch.change(Table::System, key, old, new);
     }
     Ok(())
 }
@@ -292,10 +291,10 @@ pub(super) fn import(
 /// Removes a lease, unless it has keys. So this never makes a revision.
 pub(super) fn remove_if_unused(context: &mut Context<'_>, lease: LeaseId) -> abort::Result<()> {
     let key = row_key(lease);
-    let Some(row) = context.rows.get(Space::System, &key)? else { return Ok(()) };
+    let Some(row) = context.rows.get(Table::System, &key)? else { return Ok(()) };
 
     if !has_keys(context.rows, lease)? {
-        context.batch.change(Space::System, key, Some(row), None);
+        context.batch.change(Table::System, key, Some(row), None);
         context.metadata.leases -= 1;
     }
     Ok(())
@@ -310,19 +309,19 @@ pub(super) fn set_remaining(
     remaining_millis: u64,
 ) -> abort::Result<()> {
     let key = row_key(lease);
-    let Some(row) = store.get(Space::System, &key)? else { return Ok(()) };
+    let Some(row) = store.get(Table::System, &key)? else { return Ok(()) };
     let known = LeaseRow::decode(&row)?;
 
     // At least 1, because 0 would mark the lease as ending.
     let remaining_millis = remaining_millis.clamp(1, known.ttl_millis.max(1));
     if !known.is_ending() && known.remaining_millis != remaining_millis {
         let new = batch.row(|out| LeaseRow { remaining_millis, ..known }.encode(out));
-        batch.change(Space::System, key, Some(row), Some(new));
+        batch.change(Table::System, key, Some(row), Some(new));
     }
     Ok(())
 }
 
-/// Detaches `key` from one lease and attaches it to another. Keeps the index of [`places`] up to
+/// Detaches `key` from one lease and attaches it to another. Keeps the index of [`lock_keys`] up to
 /// date.
 pub(super) fn move_key(
     metadata: &mut Metadata,
@@ -332,20 +331,20 @@ pub(super) fn move_key(
     to: Option<LeaseId>,
 ) {
     if let Some(lease) = from {
-        batch.change(Space::System, prefixed(LEASED_KEY, lease, key), Some(KEY_ROW), None);
+        batch.change(Table::System, prefixed(LEASED_KEY, lease, key), Some(KEY_ROW), None);
         metadata.leased_keys -= 1;
-        if let Some(row_key) = places::row_key(lease, key) {
-            batch.change(Space::System, row_key, Some(places::ROW), None);
-            metadata.places -= 1;
+        if let Some(row_key) = lock_keys::row_key(lease, key) {
+            batch.change(Table::System, row_key, Some(lock_keys::ROW), None);
+            metadata.lock_keys -= 1;
         }
     }
 
     if let Some(lease) = to {
-        batch.change(Space::System, prefixed(LEASED_KEY, lease, key), None, Some(KEY_ROW));
+        batch.change(Table::System, prefixed(LEASED_KEY, lease, key), None, Some(KEY_ROW));
         metadata.leased_keys += 1;
-        if let Some(row_key) = places::row_key(lease, key) {
-            batch.change(Space::System, row_key, None, Some(places::ROW));
-            metadata.places += 1;
+        if let Some(row_key) = lock_keys::row_key(lease, key) {
+            batch.change(Table::System, row_key, None, Some(lock_keys::ROW));
+            metadata.lock_keys += 1;
         }
     }
 }

@@ -4,7 +4,7 @@ use super::clock::{ClusterTime, Stamp};
 use super::corrupt;
 use super::deletions::Deletions;
 use super::revision_times::RevisionTimes;
-use super::rows::{Reader, put_varint};
+use super::rows::{RowReader, put_varint};
 use super::wall_clock::WallClock;
 use crate::error::StorageError;
 use crate::migration::MigrationState;
@@ -54,8 +54,8 @@ pub struct Metadata {
     pub leases: u64,
     /// The number of keys that are attached to a lease.
     pub leased_keys: u64,
-    /// The number of leased keys that are in the index of [`places`](super::places).
-    pub places: u64,
+    /// The number of leased keys that are in the index of [`lock_keys`](super::lock_keys).
+    pub lock_keys: u64,
     /// Expiry time, in which the [`deadlines`](super::deadlines) of keys are measured.
     pub expiry_millis: u64,
     /// The wall clock at that expiry time. Unlike `wall_clock`, it follows every correction.
@@ -107,7 +107,7 @@ impl Default for Metadata {
             revision_times: RevisionTimes::default(),
             leases: 0,
             leased_keys: 0,
-            places: 0,
+            lock_keys: 0,
             expiry_millis: 0,
             expiry_wall_millis: 0,
             expiring_keys: 0,
@@ -198,7 +198,7 @@ impl Metadata {
         self.deletions.encode(&mut out);
         put_varint(&mut out, self.next_value_id);
         put_varint(&mut out, self.released_value_bytes);
-        put_varint(&mut out, self.places);
+        put_varint(&mut out, self.lock_keys);
         put_varint(&mut out, self.expiry_millis);
         put_varint(&mut out, self.expiry_wall_millis);
         put_varint(&mut out, self.expiring_keys);
@@ -212,7 +212,7 @@ impl Metadata {
 
     /// Decodes the row.
     pub fn decode(row: &Bytes) -> Result<Self> {
-        let mut reader = Reader::new("metadata", row, METADATA_FORMAT)?;
+        let mut reader = RowReader::new("metadata", row, METADATA_FORMAT)?;
 
         // The fields are read in the order in which they stand here.
         let mut metadata = Self {
@@ -233,7 +233,7 @@ impl Metadata {
             deletions: Deletions::decode(&mut reader)?,
             next_value_id: reader.varint()?,
             released_value_bytes: reader.varint()?,
-            places: reader.varint()?,
+            lock_keys: reader.varint()?,
             expiry_millis: reader.varint()?,
             expiry_wall_millis: reader.varint()?,
             expiring_keys: reader.varint()?,

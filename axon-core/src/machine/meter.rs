@@ -8,14 +8,14 @@
 //!   time and the memory that the command takes.
 //! * The cost depends only on the command and the rows, never on caches, batches or settings. So
 //!   every replica rejects the same commands.
-//! * A command that exceeds its cost limit is rolled back. Work that is done in steps (sweeps,
-//!   expiry of leases, range deletes) ends its step instead: see [`MeteredRows::is_step_full`].
+//! * A command that exceeds its cost limit is rolled back. Work that is done in batches (sweeps,
+//!   expiry of leases, range deletes) ends its batch instead: see [`MeteredRows::is_batch_full`].
 
 use super::ReadRows;
 use super::abort::Result;
 use crate::error::Rejection;
 use crate::sizes::{COST_MAX, RETURNED_BYTES_MAX, Sizes};
-use crate::storage::{Row, Space};
+use crate::storage::{Row, Table};
 use bytes::Bytes;
 use std::cell::Cell;
 use std::ops::Bound;
@@ -76,8 +76,8 @@ impl<'a> MeteredRows<'a> {
     }
 
     /// Reads one row.
-    pub fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
-        let row = self.rows.get(space, key)?;
+    pub fn get(&self, table: Table, key: &Bytes) -> Result<Option<Bytes>> {
+        let row = self.rows.get(table, key)?;
         self.charge(keyed_row_cost(key, row.as_ref().map_or(0, Bytes::len)))?;
         Ok(row)
     }
@@ -85,7 +85,7 @@ impl<'a> MeteredRows<'a> {
     /// Reads the rows between two bounds, in key order and lazily.
     pub fn scan(
         &self,
-        space: Space,
+        table: Table,
         start: &Bound<Bytes>,
         end: &Bound<Bytes>,
     ) -> Result<impl Iterator<Item = Result<Row>> + use<'_, 'a>> {
@@ -93,7 +93,7 @@ impl<'a> MeteredRows<'a> {
 
         let start = start.as_ref().map(AsRef::as_ref);
         let end = end.as_ref().map(AsRef::as_ref);
-        let rows = self.rows.scan(space, start, end)?;
+        let rows = self.rows.scan(table, start, end)?;
 
         Ok(rows.map(|row| {
             let (key, row) = row?;
@@ -130,12 +130,12 @@ impl<'a> MeteredRows<'a> {
         Ok(())
     }
 
-    /// Reports whether a command that works in steps has read enough for this one.
-    pub fn is_step_full(&self) -> bool {
-        self.cost.get() >= Sizes::current().step_cost
+    /// Reports whether a command that works in batches has read enough for this one.
+    pub fn is_batch_full(&self) -> bool {
+        self.cost.get() >= Sizes::current().batch_cost
     }
 
-    /// Lets a command finish whatever it costs. Only for housekeeping that works in steps, which
+    /// Lets a command finish whatever it costs. Only for housekeeping that works in batches, which
     /// has no client that could correct it after a rejection.
     pub fn lift_limit(&self) {
         self.cost_limit.set(u64::MAX);

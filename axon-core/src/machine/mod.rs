@@ -20,7 +20,7 @@
 //! The tables that all users share (sessions, leases and idempotency keys) are charged to the user
 //! who adds to them. These sums are only in memory, and are rebuilt from the rows.
 //!
-//! A *space* is one table of the state. The space `system` has the sessions, leases,
+//! The `system` table has the sessions, leases,
 //! users, quotas, settings and idempotency keys: the first byte of a row's key tells its kind.
 //! Every row except a value begins with the version byte of its layout ([`rows`]).
 //!
@@ -37,10 +37,10 @@ mod invariants;
 pub mod key_queues;
 pub mod kv;
 pub mod leases;
+pub mod lock_keys;
 mod metadata;
 pub mod meter;
 pub mod nodes;
-pub mod places;
 pub mod quotas;
 pub(crate) mod rebuild;
 pub mod revision_times;
@@ -55,12 +55,12 @@ pub use metadata::Metadata;
 use crate::access::{Access, Permission};
 use crate::error::{Rejection, StorageError};
 use crate::machine::commands::{
-    Command, CommandResult, Comparison, LoggedCommand, Outcome, RecordArchive,
+    Command, CommandResult, HashComparison, LoggedCommand, Outcome, RecordArchive,
 };
 use crate::runtime::codec;
 use crate::settings::Settings;
 use crate::sizes::Sizes;
-use crate::storage::{Result, Row, Space};
+use crate::storage::{Result, Row, Table};
 use crate::types::{KeyRange, LogIndex, Revision};
 use abort::Abort;
 use bytes::{Bytes, BytesMut};
@@ -69,7 +69,7 @@ use key_queues::KeyQueues;
 use leases::LeaseCounts;
 use meter::{MeteredRows, RANGE_PERMISSION_COST, keyed_row_cost, row_cost};
 use nodes::Joiners;
-use quotas::Quotas;
+use quotas::QuotaTracker;
 use session::Sessions;
 use settings::StoredSettings;
 use std::ops::{Bound, Range};
@@ -79,12 +79,12 @@ use values::ValueChange;
 /// Reads the current rows, which include the changes of all earlier commands.
 pub trait ReadRows {
     /// Reads one row.
-    fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>>;
+    fn get(&self, table: Table, key: &Bytes) -> Result<Option<Bytes>>;
 
     /// Reads the rows between two bounds, in key order and lazily.
     fn scan(
         &self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
     ) -> Result<Box<dyn Iterator<Item = Result<Row>> + '_>>;
@@ -92,9 +92,9 @@ pub trait ReadRows {
 
 /// One change of a row. It includes the old row, which must be subtracted from the state hash.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
-    /// The row's space.
-    pub space: Space,
+pub struct RowUpdate {
+    /// The row's table.
+    pub table: Table,
     /// The row's key.
     pub key: Bytes,
     /// The row before the change; `None`: there was none.
@@ -108,13 +108,13 @@ pub struct Change {
 pub struct Batch {
     /// The changes, oldest first. The caller drains them after each command, so that the next one
     /// reads them through [`ReadRows`].
-    pub changes: Vec<Change>,
-    /// The changes of the space `values`, which the caller drains likewise.
+    pub changes: Vec<RowUpdate>,
+    /// The changes of the table `values`, which the caller drains likewise.
     pub values: Vec<ValueChange>,
     /// The last command's request about the hash of the state. Taken with the changes.
     pub hash_request: Option<HashRequest>,
-    /// The turn that the last command has announced. Taken with the changes.
-    pub turn: Option<commands::AnnouncedTurn>,
+    /// The advisory lock that the last command has announced. Taken with the changes.
+    pub advisory_lock: Option<commands::AnnouncedLock>,
     /// The user who makes the changes of this command, if known.
     pub author: Option<Bytes>,
     /// The position of this command in its log entry.
@@ -137,7 +137,7 @@ pub enum HashRequest {
     /// Record the hash at this entry.
     Record,
     /// Compare the recorded hash with those of all members, some of which differ.
-    Compare(Comparison),
+    Compare(HashComparison),
 }
 
 /// Rows are allocated from chunks of this size, dozens from each. A row keeps its whole chunk
@@ -146,8 +146,8 @@ const CHUNK_BYTES: usize = 32 << 10;
 
 impl Batch {
     /// Records a change.
-    pub fn change(&mut self, space: Space, key: Bytes, old: Option<Bytes>, new: Option<Bytes>) {
-        self.changes.push(Change { space, key, old, new });
+    pub fn change(&mut self, table: Table, key: Bytes, old: Option<Bytes>, new: Option<Bytes>) {
+        self.changes.push(RowUpdate { table, key, old, new });
     }
 
     /// Builds a row, mostly without an allocation of its own.
@@ -171,10 +171,10 @@ impl Batch {
 
     /// Reports whether the batch changes a key, or creates or ends a lease.
     fn changes_data(&self) -> bool {
-        self.changes.iter().any(|Change { space, key, old, new }| {
-            let is_lease = *space == Space::System && leases::lease_of(key).is_some();
+        self.changes.iter().any(|RowUpdate { table, key, old, new }| {
+            let is_lease = *table == Table::System && leases::lease_of(key).is_some();
             let creates_or_ends_lease = is_lease && old.is_some() != new.is_some();
-            *space == Space::Kv || creates_or_ends_lease
+            *table == Table::Kv || creates_or_ends_lease
         })
     }
 
@@ -200,7 +200,7 @@ pub(crate) struct Context<'a> {
     /// The settings; `None` before [`Bootstrap`](crate::machine::commands::Bootstrap).
     pub settings: &'a mut Option<Arc<StoredSettings>>,
     /// The quotas, with the usage before this command.
-    pub quotas: &'a mut Quotas,
+    pub quotas: &'a mut QuotaTracker,
     /// The leases of each user, before this command.
     pub lease_counts: &'a LeaseCounts,
     /// The idempotency keys of each user, before this command.
@@ -267,7 +267,7 @@ pub struct StateMachine {
     /// The settings; `None` before [`Bootstrap`](crate::machine::commands::Bootstrap).
     pub settings: Option<Arc<StoredSettings>>,
     /// The quotas.
-    pub quotas: Quotas,
+    pub quotas: QuotaTracker,
     /// The leases of each user.
     pub lease_counts: LeaseCounts,
     /// The idempotency keys of each user.
@@ -278,11 +278,11 @@ pub struct StateMachine {
 
 impl StateMachine {
     /// The ranges of `system` that [`load`](Self::load) needs: all rows but those of deadlines,
-    /// places and leased keys, and the outcomes of idempotency keys.
+    /// lock keys and leased keys, and the outcomes of idempotency keys.
     pub const LOADED: [Range<&'static [u8]>; 4] = [
         &[]..&[deadlines::PREFIX],
-        &[deadlines::PREFIX + 1]..&[places::PREFIX],
-        &[places::PREFIX + 1]..&[leases::LEASED_KEY],
+        &[deadlines::PREFIX + 1]..&[lock_keys::PREFIX],
+        &[lock_keys::PREFIX + 1]..&[leases::LEASED_KEY],
         &[key_queues::PREFIX]..&[key_queues::PREFIX + 1],
     ];
 
@@ -307,7 +307,7 @@ impl StateMachine {
                 // Leases and the queues of idempotency keys stay on disk. Only their totals for
                 // each user are in memory.
                 [leases::LEASE..=u8::MAX, ..] => {
-                    let added = Change { space: Space::System, key, old: None, new: Some(row) };
+                    let added = RowUpdate { table: Table::System, key, old: None, new: Some(row) };
                     machine.update_totals(&added)?;
                 }
                 _ => machine.sessions.load(&key, &row)?,
@@ -317,12 +317,12 @@ impl StateMachine {
     }
 
     /// Updates the totals of the rows that stay on disk, if `change` affects them.
-    fn update_totals(&mut self, change: &Change) -> Result<()> {
-        match (change.space, change.key.first()) {
-            (Space::System, Some(&leases::LEASE)) => self.lease_counts.update(change),
-            (Space::System, Some(&key_queues::PREFIX)) => self.key_queues.update(change),
+    fn update_totals(&mut self, change: &RowUpdate) -> Result<()> {
+        match (change.table, change.key.first()) {
+            (Table::System, Some(&leases::LEASE)) => self.lease_counts.update(change),
+            (Table::System, Some(&key_queues::PREFIX)) => self.key_queues.update(change),
             // These rows are only ever added.
-            (Space::System, Some(&RecordArchive::PREFIX)) => {
+            (Table::System, Some(&RecordArchive::PREFIX)) => {
                 self.archives += 1;
                 Ok(())
             }
@@ -410,7 +410,12 @@ impl StateMachine {
 
         match self.apply_within_limits(command, rows, batch, index) {
             Ok(result) => {
-                invariants::assert_step(&metadata_before, &self.metadata, batch, &result.outcome);
+                invariants::assert_transition(
+                    &metadata_before,
+                    &self.metadata,
+                    batch,
+                    &result.outcome,
+                );
                 for change in &batch.changes {
                     self.update_totals(change)?;
                 }
@@ -478,7 +483,7 @@ impl StateMachine {
             access::row_count(&self.access),
             self.metadata.leases,
             self.metadata.leased_keys,
-            self.metadata.places,
+            self.metadata.lock_keys,
             self.metadata.expiring_keys,
             self.key_queues.entries(),
             self.metadata.idempotency_keys(),

@@ -4,10 +4,10 @@
 //! does not use up another one. The table of nonces is bounded: the oldest is dropped first, and
 //! its node gets a new id if it asks again.
 //!
-//! The same row lists the *banned* ids: those that an operator has removed. Any other removed
+//! The same row bans the ids that an operator has removed. Any other removed
 //! replica may rejoin under a new id.
 
-use super::rows::{Reader, put_varint};
+use super::rows::{RowReader, put_varint};
 use crate::storage::Result;
 use crate::types::NodeId;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -100,7 +100,7 @@ impl Joiners {
 
     /// Decodes the row.
     pub fn decode(row: &Bytes) -> Result<Self> {
-        let mut reader = Reader::new("joiners", row, FORMAT)?;
+        let mut reader = RowReader::new("joiners", row, FORMAT)?;
         let mut nonces = BTreeMap::new();
         loop {
             let id = NodeId(reader.varint()?);

@@ -3,20 +3,20 @@
 //! * The usage is derived from the batch that a command has written, so no command can evade a
 //!   quota.
 //! * A command is rejected only if it raises a usage, and that usage ends above its limit.
-//! * The keys that are older than their quota are counted in steps, in key order. Changes count
-//!   only for keys that the steps have passed, so the usage is exact after the last step.
+//! * The keys that are older than their quota are counted in batches, in key order. Changes count
+//!   only for keys that the count has passed, so the usage is exact after the last batch.
 //! * A quota's row is written once a batch, and its content depends only on the log up to there.
 //!
-//! The rows, in `system`: the key is `f9` and the prefix, the row an [`Account`] encoded by
+//! The rows, in `system`: the key is `f9` and the prefix, the row a [`QuotaUsage`] encoded by
 //! [`codec`]. All rows are in memory as well.
 
 use super::abort;
 use super::meter::MeteredRows;
-use super::{Batch, Change, Metadata, ReadRows, corrupt, kv, rows};
+use super::{Batch, Metadata, ReadRows, RowUpdate, corrupt, kv, rows};
 use crate::error::{Limit, Rejection};
 use crate::runtime::codec;
 use crate::settings::{Quota, QuotaStatus};
-use crate::storage::{Result, Space};
+use crate::storage::{Result, Table};
 use crate::types::KeyRange;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ pub const PREFIX: u8 = 0xf9;
 
 /// A quota with its usage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Account {
+struct QuotaUsage {
     quota: Quota,
     bytes: u64,
     keys: u64,
@@ -39,9 +39,9 @@ struct Account {
 
 /// Returns the `row` of the quota of `prefix` as it was before any key was counted.
 pub(super) fn uncounted(prefix: &[u8], row: &Bytes) -> Result<Bytes> {
-    let Account { quota, .. } = codec::decode(row).map_err(|error| corrupt("a quota", error))?;
+    let QuotaUsage { quota, .. } = codec::decode(row).map_err(|error| corrupt("a quota", error))?;
     let uncounted = Some(Bytes::copy_from_slice(prefix));
-    Ok(codec::encode(&Account { quota, bytes: 0, keys: 0, uncounted }))
+    Ok(codec::encode(&QuotaUsage { quota, bytes: 0, keys: 0, uncounted }))
 }
 
 /// A change of a usage.
@@ -53,7 +53,7 @@ struct Delta {
 
 impl Delta {
     /// Returns the effect of a change of `kv`.
-    fn of(change: &Change) -> Result<Self> {
+    fn of(change: &RowUpdate) -> Result<Self> {
         let mut delta = Self::default();
         for (row, sign) in [(&change.old, -1), (&change.new, 1)] {
             if let Some(row) = row {
@@ -68,13 +68,13 @@ impl Delta {
 
 /// All quotas. Cheap to clone between batches.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Quotas {
-    by_prefix: Arc<BTreeMap<Bytes, Account>>,
+pub struct QuotaTracker {
+    by_prefix: Arc<BTreeMap<Bytes, QuotaUsage>>,
     /// The prefixes whose rows have changed since the last flush.
     dirty: BTreeSet<Bytes>,
 }
 
-impl Quotas {
+impl QuotaTracker {
     /// Adds the quota of a row.
     pub(super) fn load(&mut self, prefix: &[u8], row: &Bytes) -> Result<()> {
         let account = codec::decode(row).map_err(|error| corrupt("a quota", error))?;
@@ -118,7 +118,7 @@ impl Quotas {
     pub(super) fn set(&mut self, prefix: &[u8], quota: Quota) {
         // The command's buffer may be large, and must not stay in memory.
         let prefix = Bytes::copy_from_slice(prefix);
-        let new = Account { quota, bytes: 0, keys: 0, uncounted: Some(prefix.clone()) };
+        let new = QuotaUsage { quota, bytes: 0, keys: 0, uncounted: Some(prefix.clone()) };
 
         self.dirty.insert(prefix.clone());
 
@@ -133,16 +133,16 @@ impl Quotas {
         Arc::make_mut(&mut self.by_prefix).remove(prefix);
     }
 
-    /// Counts keys that are older than their quotas, until there are none or the step is full.
-    pub(super) fn count_step(
+    /// Counts keys that are older than their quotas, until there are none or the batch is full.
+    pub(super) fn count_batch(
         &mut self,
         metadata: &Metadata,
         store: &MeteredRows,
     ) -> abort::Result<()> {
-        while !store.is_step_full()
+        while !store.is_batch_full()
             && let Some(prefix) = self.next_uncounted().cloned()
         {
-            // Taking `uncounted` marks the count as complete, unless the step ends early below.
+            // Taking `uncounted` marks the count as complete, unless the batch ends early below.
             let account = self.account_mut(&prefix);
             let start = account.uncounted.take().map_or(Bound::Unbounded, Bound::Included);
             let rest = KeyRange { start, ..KeyRange::prefix(&prefix) };
@@ -158,21 +158,21 @@ impl Quotas {
 
                 account.bytes += (key.len() + current.version.value.size()) as u64;
                 account.keys += 1;
-                is_full = store.is_step_full();
+                is_full = store.is_batch_full();
             }
         }
         Ok(())
     }
 
     /// Adds the `changes` of a command to the usage. Changes nothing if it rejects the command.
-    pub(super) fn charge(&mut self, changes: &[Change]) -> abort::Result<()> {
+    pub(super) fn charge(&mut self, changes: &[RowUpdate]) -> abort::Result<()> {
         if self.by_prefix.is_empty() {
             return Ok(());
         }
 
         let deltas = self.deltas(changes)?;
         for (prefix, delta) in &deltas {
-            let Account { quota, bytes, keys, .. } = self.by_prefix[prefix];
+            let QuotaUsage { quota, bytes, keys, .. } = self.by_prefix[prefix];
             check(prefix, Limit::Bytes, bytes, delta.bytes, quota.bytes)?;
             check(prefix, Limit::Keys, keys, delta.keys, quota.keys)?;
         }
@@ -186,14 +186,14 @@ impl Quotas {
     }
 
     /// Sums up `changes` for each quota that they concern.
-    fn deltas(&self, changes: &[Change]) -> Result<BTreeMap<Bytes, Delta>> {
+    fn deltas(&self, changes: &[RowUpdate]) -> Result<BTreeMap<Bytes, Delta>> {
         let mut deltas = BTreeMap::<Bytes, Delta>::new();
 
-        for change in changes.iter().filter(|change| change.space == Space::Kv) {
+        for change in changes.iter().filter(|change| change.table == Table::Kv) {
             let Delta { bytes, keys } = Delta::of(change)?;
 
             for (prefix, account) in self.covering(&change.key) {
-                // A key that is not counted yet is left to the step that will count it.
+                // A key that is not counted yet is left to the batch that will count it.
                 let is_counted = account.uncounted.as_ref().is_none_or(|first| change.key < first);
                 if is_counted {
                     let sum = deltas.entry(prefix.clone()).or_default();
@@ -206,7 +206,7 @@ impl Quotas {
     }
 
     /// Returns the quotas whose prefixes `key` begins with, longest first.
-    fn covering<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = (&'a Bytes, &'a Account)> {
+    fn covering<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = (&'a Bytes, &'a QuotaUsage)> {
         // Every further match is a prefix of `rest`. Each round looks at the last quota that sorts
         // at or before it, and shortens it.
         let mut rest = Some(key);
@@ -229,7 +229,7 @@ impl Quotas {
     }
 
     /// Returns an account that is about to change, and marks it for the next flush.
-    fn account_mut(&mut self, prefix: &Bytes) -> &mut Account {
+    fn account_mut(&mut self, prefix: &Bytes) -> &mut QuotaUsage {
         self.dirty.insert(prefix.clone());
         Arc::make_mut(&mut self.by_prefix).get_mut(prefix).expect("the quota exists")
     }
@@ -238,10 +238,10 @@ impl Quotas {
     pub(super) fn flush(&mut self, store: &impl ReadRows, batch: &mut Batch) -> Result<()> {
         while let Some(prefix) = self.dirty.pop_first() {
             let key = Bytes::from([&[PREFIX], &prefix[..]].concat());
-            let old = store.get(Space::System, &key)?;
+            let old = store.get(Table::System, &key)?;
             let new = self.by_prefix.get(&prefix).map(codec::encode);
             if old != new {
-                batch.change(Space::System, key, old, new);
+                batch.change(Table::System, key, old, new);
             }
         }
         Ok(())

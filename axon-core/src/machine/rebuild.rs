@@ -3,8 +3,8 @@
 //! If nothing was lost, the result is the same rows.
 
 use super::leases::{self, LeaseRow};
-use super::rows::Version;
-use super::{Metadata, deadlines, key_queues, places, quotas};
+use super::rows::VersionRow;
+use super::{Metadata, deadlines, key_queues, lock_keys, quotas};
 use crate::storage::Result;
 use crate::types::LeaseId;
 use bytes::{Bytes, BytesMut};
@@ -20,14 +20,16 @@ pub(crate) struct SystemRows(BTreeMap<Bytes, Bytes>);
 impl SystemRows {
     /// Adds a stored row, unless [`add_key`](Self::add_key) derives it from a key.
     pub(crate) fn add_row(&mut self, key: Bytes, row: Bytes) {
-        if !matches!(key.first(), Some(&(leases::LEASED_KEY | places::PREFIX | deadlines::PREFIX)))
-        {
+        if !matches!(
+            key.first(),
+            Some(&(leases::LEASED_KEY | lock_keys::PREFIX | deadlines::PREFIX))
+        ) {
             self.0.insert(key, row);
         }
     }
 
     /// Adds the rows that the `version` of `key` needs. Call it after all stored rows are added.
-    pub(crate) fn add_key(&mut self, key: &[u8], version: &Version) {
+    pub(crate) fn add_key(&mut self, key: &[u8], version: &VersionRow) {
         if let Some(deadline) = version.deadline {
             self.0.insert(deadlines::row_key(deadline.due_millis, key), deadlines::ROW);
         }
@@ -38,8 +40,8 @@ impl SystemRows {
 
     fn attach(&mut self, lease: LeaseId, key: &[u8]) {
         self.0.insert(leases::prefixed(leases::LEASED_KEY, lease, key), leases::KEY_ROW);
-        if let Some(place) = places::row_key(lease, key) {
-            self.0.insert(place, places::ROW);
+        if let Some(indexed) = lock_keys::row_key(lease, key) {
+            self.0.insert(indexed, lock_keys::ROW);
         }
 
         self.0.entry(leases::row_key(lease)).or_insert_with(|| {
@@ -71,7 +73,7 @@ impl SystemRows {
     pub(crate) fn finish(self, metadata: &mut Metadata) -> BTreeMap<Bytes, Bytes> {
         metadata.leases = self.starting_with(leases::LEASE).count() as u64;
         metadata.leased_keys = self.starting_with(leases::LEASED_KEY).count() as u64;
-        metadata.places = self.starting_with(places::PREFIX).count() as u64;
+        metadata.lock_keys = self.starting_with(lock_keys::PREFIX).count() as u64;
         metadata.expiring_keys = self.starting_with(deadlines::PREFIX).count() as u64;
         self.0
     }

@@ -10,7 +10,7 @@
 
 use super::clock::ClusterTime;
 use super::corrupt;
-use super::rows::{Reader, put_varint};
+use super::rows::{RowReader, put_varint};
 use crate::storage::Result;
 use crate::types::Revision;
 use bytes::BytesMut;
@@ -84,7 +84,7 @@ impl RevisionTimes {
         }
     }
 
-    pub(crate) fn decode(reader: &mut Reader) -> Result<Self> {
+    pub(crate) fn decode(reader: &mut RowReader) -> Result<Self> {
         let out_of_range = || corrupt("revision times", "out of range");
         let count = reader.varint()?;
         if count > SAMPLES_MAX as u64 {
@@ -178,7 +178,7 @@ mod tests {
         let mut out = BytesMut::new();
         out.put_u8(1);
         samples.encode(&mut out);
-        let mut reader = Reader::new("revision times", &out.freeze(), 1).unwrap();
+        let mut reader = RowReader::new("revision times", &out.freeze(), 1).unwrap();
         assert_eq!(RevisionTimes::decode(&mut reader).unwrap(), samples);
 
         let last = *samples.0.last().unwrap();

@@ -1,6 +1,6 @@
 //! The layout of rows and their keys.
 //!
-//! | space | key | row |
+//! | table | key | row |
 //! |---|---|---|
 //! | kv | the key | a version |
 //! | history | escaped key, mod revision (big endian) | a version, or only `1` for a tombstone |
@@ -9,7 +9,7 @@
 //! | sessions | session id (big endian) | see [`session`](super::session) |
 //! | sessions | `f6`, deadline (big endian), key | see [`deadlines`](super::deadlines) |
 //! | sessions | `f7`, location | see [`RecordArchive`](super::commands::RecordArchive) |
-//! | sessions | `f8`, escaped name, rest of the key | see [`places`](super::places) |
+//! | sessions | `f8`, escaped name, rest of the key | see [`lock_keys`](super::lock_keys) |
 //! | sessions | `f9`, prefix | see [`quotas`](super::quotas) |
 //! | sessions | `fa` | see [`settings`](super::settings) |
 //! | sessions | `fb`, kind, name | see [`access`](super::access) |
@@ -71,12 +71,12 @@ pub fn put_varint(out: &mut BytesMut, mut number: u64) {
 }
 
 /// Reads the fields of a row. Its errors name the row.
-pub struct Reader {
+pub struct RowReader {
     what: &'static str,
     rest: Bytes,
 }
 
-impl Reader {
+impl RowReader {
     /// Starts after the version byte, which must be `format`.
     pub fn new(what: &'static str, row: &Bytes, format: u8) -> Result<Self> {
         match row.first() {
@@ -95,16 +95,16 @@ impl Reader {
     #[inline]
     pub fn varint(&mut self) -> Result<u64> {
         let mut number = 0_u64;
-        for (place, byte) in self.rest.iter().take(VARINT_BYTES_MAX).enumerate() {
+        for (index, byte) in self.rest.iter().take(VARINT_BYTES_MAX).enumerate() {
             let bits = u64::from(byte & 0x7f);
-            let overflows = place == VARINT_BYTES_MAX - 1 && bits > 1;
+            let overflows = index == VARINT_BYTES_MAX - 1 && bits > 1;
             if overflows {
                 break;
             }
 
-            number |= bits << (7 * place);
+            number |= bits << (7 * index);
             if byte & 0x80 == 0 {
-                self.rest.advance(place + 1);
+                self.rest.advance(index + 1);
                 return Ok(number);
             }
         }
@@ -168,7 +168,7 @@ impl ValueRef {
         out.put_u64(self.digest);
     }
 
-    fn decode(reader: &mut Reader) -> Result<Self> {
+    fn decode(reader: &mut RowReader) -> Result<Self> {
         let id = reader.varint()?;
         let len = reader.varint()?;
         let digest = u64::from_be_bytes(reader.array()?);
@@ -197,7 +197,7 @@ impl Value {
 
 /// A version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Version {
+pub struct VersionRow {
     /// The revision that created the key.
     pub create_revision: Revision,
     /// The revision that stored this version.
@@ -221,7 +221,7 @@ pub struct KeyDeadline {
     pub wall_millis: u64,
 }
 
-impl Version {
+impl VersionRow {
     /// Returns the version together with its key, and with `value` in place of its own.
     pub fn key_value<V>(&self, key: Bytes, value: V) -> KeyValue<V> {
         let Self { create_revision, mod_revision, version, lease, .. } = *self;
@@ -232,7 +232,7 @@ impl Version {
 
 /// Encodes a version row. It gets an allocation of its own, so that the memory is freed when the
 /// version is superseded.
-pub fn encode_version(version: &Version) -> Bytes {
+pub fn encode_version(version: &VersionRow) -> Bytes {
     let (format, value_bytes) = match &version.value {
         Value::Inline(bytes) => (FORMAT, bytes.len()),
         Value::Separate(_) => (FORMAT_SEPARATE, size_of::<ValueRef>()),
@@ -257,12 +257,12 @@ pub fn encode_version(version: &Version) -> Bytes {
 }
 
 /// Decodes a version row; an inline value shares its bytes.
-pub fn version(row: &Bytes) -> Result<Version> {
+pub fn version(row: &Bytes) -> Result<VersionRow> {
     let first = row.first().copied().unwrap_or_default();
     let flags = first & HAS_DEADLINE;
     let is_separate = first == FORMAT_SEPARATE | flags;
     let format = if is_separate { FORMAT_SEPARATE } else { FORMAT };
-    let mut reader = Reader::new("a version", row, format | flags)?;
+    let mut reader = RowReader::new("a version", row, format | flags)?;
 
     let create_revision = reader.varint()?;
     let mod_revision = create_revision
@@ -282,7 +282,7 @@ pub fn version(row: &Bytes) -> Result<Version> {
         Value::Inline(reader.rest())
     };
 
-    Ok(Version {
+    Ok(VersionRow {
         create_revision: Revision(create_revision),
         mod_revision: Revision(mod_revision),
         version,
@@ -298,7 +298,7 @@ pub fn tombstone() -> Bytes {
 }
 
 /// Decodes a history row; `None` is a tombstone.
-pub fn history(row: &Bytes) -> Result<Option<Version>> {
+pub fn history(row: &Bytes) -> Result<Option<VersionRow>> {
     if row.as_ref() == [FORMAT] { Ok(None) } else { version(row).map(Some) }
 }
 
@@ -365,7 +365,7 @@ pub fn history_key(encoded: &[u8]) -> Result<(Bytes, Revision)> {
 
 /// What a revision did to a key. The numbers are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum VersionKind {
     /// The key was stored.
     Put = 1,
     /// The key was removed.
@@ -376,7 +376,7 @@ pub enum Kind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyChange {
     /// What happened to it.
-    pub kind: Kind,
+    pub kind: VersionKind,
     /// The revision of the version that it superseded; `None` when the key was absent.
     pub previous: Option<Revision>,
     /// The key.
@@ -422,14 +422,14 @@ pub fn put_change(out: &mut BytesMut, change: &KeyChange) {
 
 /// When and by whom a revision was made.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Header {
+pub struct RevisionHeader {
     /// Milliseconds since 1970.
     pub millis: u64,
     /// The user, if known.
     pub author: Option<Arc<str>>,
 }
 
-impl Header {
+impl RevisionHeader {
     /// Returns the time of the revision.
     pub fn time(&self) -> SystemTime {
         time(self.millis)
@@ -441,11 +441,11 @@ struct SplitChanges {
     millis: u64,
     /// Empty if the user is unknown.
     author: Bytes,
-    changes: Reader,
+    changes: RowReader,
 }
 
 fn split_header(row: &Bytes) -> Result<SplitChanges> {
-    let mut reader = Reader::new("a changes row", row, FORMAT)?;
+    let mut reader = RowReader::new("a changes row", row, FORMAT)?;
     let millis = reader.varint()?;
     let author_len = reader.varint()?;
     let author = reader.bytes(author_len)?;
@@ -453,11 +453,11 @@ fn split_header(row: &Bytes) -> Result<SplitChanges> {
 }
 
 /// Decodes the header of a changes row.
-pub fn header(row: &Bytes) -> Result<Header> {
+pub fn header(row: &Bytes) -> Result<RevisionHeader> {
     let SplitChanges { millis, author, .. } = split_header(row)?;
     let name = str::from_utf8(&author).map_err(|error| corrupt("a changes row", error))?;
     let author = if name.is_empty() { None } else { Some(name.into()) };
-    Ok(Header { millis, author })
+    Ok(RevisionHeader { millis, author })
 }
 
 /// Decodes the changes of a changes row.
@@ -471,11 +471,11 @@ pub fn changes(row: &Bytes) -> Result<Vec<KeyChange>> {
 }
 
 /// Reads what [`put_change`] appended.
-fn take_change(reader: &mut Reader) -> Result<KeyChange> {
+fn take_change(reader: &mut RowReader) -> Result<KeyChange> {
     let [tag] = reader.array()?;
     let kind = match tag & !(HAS_SUPERSEDED | HAS_RELEASED) {
-        1 => Kind::Put,
-        2 => Kind::Delete,
+        1 => VersionKind::Put,
+        2 => VersionKind::Delete,
         other => return Err(corrupt("a changes row", format_args!("kind {other}"))),
     };
 

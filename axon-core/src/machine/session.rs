@@ -27,10 +27,10 @@
 
 use super::clock::ClusterTime;
 use super::commands::{OpOutcome, Outcome};
-use super::rows::{self, Reader, put_varint};
+use super::rows::{self, RowReader, put_varint};
 use super::{Batch, ReadRows, corrupt};
 use crate::error::Rejection;
-use crate::storage::{Result, Space};
+use crate::storage::{Result, Table};
 use crate::types::{RequestId, SessionId};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -269,10 +269,10 @@ impl Sessions {
     pub fn flush(&mut self, store: &impl ReadRows, batch: &mut Batch) -> Result<()> {
         while let Some(id) = self.dirty.pop_first() {
             let key = rows::number_key(id.0);
-            let old = store.get(Space::System, &key)?;
+            let old = store.get(Table::System, &key)?;
             let new = self.open.get(&id).map(|session| batch.row(|out| session.encode(out)));
             if old != new {
-                batch.change(Space::System, key, old, new);
+                batch.change(Table::System, key, old, new);
             }
         }
         Ok(())
@@ -341,7 +341,7 @@ impl SessionState {
     }
 
     fn decode(row: &Bytes) -> Result<Self> {
-        let mut reader = Reader::new("a session", row, FORMAT)?;
+        let mut reader = RowReader::new("a session", row, FORMAT)?;
         let user_len = reader.varint()?;
         let user = Bytes::copy_from_slice(&reader.bytes(user_len)?);
         let floor = reader.varint()?;

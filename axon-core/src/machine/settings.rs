@@ -10,12 +10,12 @@
 //! in memory as well.
 
 use super::abort;
-use super::rows::{self, Version};
-use super::{Change, Context, corrupt};
+use super::rows::{self, VersionRow};
+use super::{Context, RowUpdate, corrupt};
 use crate::error::{Limit, Rejection};
 use crate::runtime::codec;
 use crate::settings::Settings;
-use crate::storage::{Result, Space};
+use crate::storage::{Result, Table};
 use crate::types::Limits;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -51,22 +51,22 @@ pub(super) fn store(context: &mut Context<'_>, current: Settings) {
     let new = StoredSettings { current, highest_limits };
 
     let key = Bytes::from_static(&[KEY]);
-    context.batch.change(Space::System, key, old.map(codec::encode), Some(codec::encode(&new)));
+    context.batch.change(Table::System, key, old.map(codec::encode), Some(codec::encode(&new)));
     *context.settings = Some(Arc::new(new));
 }
 
 /// Rejects a command whose `changes` create a key or store a value that is over the `limits`.
 ///
 /// A key or a value that was stored before a limit was lowered may stay.
-pub(super) fn check_limits(limits: Limits, changes: &[Change]) -> abort::Result<()> {
-    for Change { space, key, old, new } in changes {
-        let (Space::Kv, Some(new)) = (space, new) else { continue };
+pub(super) fn check_limits(limits: Limits, changes: &[RowUpdate]) -> abort::Result<()> {
+    for RowUpdate { table, key, old, new } in changes {
+        let (Table::Kv, Some(new)) = (table, new) else { continue };
 
         if old.is_none() && key.len() > limits.key_bytes_max {
             return Err(too_large(Limit::Key, limits.key_bytes_max, key.len()));
         }
 
-        let Version { value, .. } = rows::version(new)?;
+        let VersionRow { value, .. } = rows::version(new)?;
         if value.size() > limits.value_bytes_max {
             let previous = old.as_ref().map(rows::version).transpose()?;
             let is_kept = previous.is_some_and(|previous| previous.value == value);

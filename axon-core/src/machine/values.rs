@@ -10,18 +10,18 @@
 //! * Ids only grow, and are equal on all replicas. So hashes, snapshots and plug-in engines see
 //!   ordinary rows. The row of a value never changes.
 //! * Consecutive versions of a key may share a value. The revision that supersedes the last of them
-//!   *releases* the value, and the sweep of that revision removes it.
+//!   releases the value, and the sweep of that revision removes it.
 
 use super::abort;
 use super::meter::{MeteredRows, row_cost};
 use super::rows::{self, Value, ValueRef};
 use super::{Batch, Metadata, ReadRows, corrupt};
 use crate::sizes::Sizes;
-use crate::storage::{Result, Space};
+use crate::storage::{Result, Table};
 use crate::types::Revision;
 use bytes::Bytes;
 
-/// One change of the space `values`.
+/// One change of the table `values`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValueChange {
     /// The value's reference. The hash of the state needs nothing else.
@@ -71,7 +71,7 @@ pub fn read(store: &dyn ReadRows, value: &Value) -> Result<Bytes> {
     match value {
         Value::Inline(bytes) => Ok(bytes.clone()),
         Value::Separate(reference) => {
-            let row = store.get(Space::Values, &rows::number_key(reference.id))?;
+            let row = store.get(Table::Values, &rows::number_key(reference.id))?;
             row.ok_or_else(|| corrupt("a value", format_args!("id {} is missing", reference.id)))
         }
     }

@@ -5,16 +5,16 @@
 //! behind has no effect. But if all clocks jump into the future and return, every later revision
 //! would stay in the future. Therefore:
 //!
-//! * A *jump* is an advance of the wall clock that cluster time does not share. A downtime is a
-//!   jump, too.
+//! * Forward jumps are detected by comparing the wall clock with cluster time. Downtime looks like
+//!   a jump, too.
 //! * The clock may go back, but only to undo a jump of about that size.
-//! * The revisions in between keep their rows. A *correction* caps the time that is read from them.
+//! * The revisions in between keep their rows. A correction caps the time that is read from them.
 //!
 //! [Cluster time](super::clock) is the other clock in the log. It never jumps, and advances only
 //! while there is a leader.
 
 use super::corrupt;
-use super::rows::{Reader, put_varint};
+use super::rows::{RowReader, put_varint};
 use crate::storage::Result;
 use crate::types::Revision;
 use bytes::BytesMut;
@@ -132,7 +132,7 @@ impl WallClock {
         }
     }
 
-    pub(crate) fn decode_jumps(&mut self, reader: &mut Reader) -> Result<()> {
+    pub(crate) fn decode_jumps(&mut self, reader: &mut RowReader) -> Result<()> {
         let mut jumps = Vec::new();
         for _ in 0..read_count(reader, JUMPS_MAX)? {
             jumps.push(reader.varint()?);
@@ -149,7 +149,7 @@ impl WallClock {
     }
 }
 
-fn read_count(reader: &mut Reader, max: usize) -> Result<u64> {
+fn read_count(reader: &mut RowReader, max: usize) -> Result<u64> {
     let count = reader.varint()?;
     if count > max as u64 {
         return Err(corrupt("wall clock", "too many jumps"));

@@ -2,7 +2,7 @@
 
 use super::row_checksums::add_checksum;
 use super::view::StateVersion;
-use crate::storage::{Direction, Result, RowChange, Rows, Space, StateView};
+use crate::storage::{Direction, Result, RowChange, Rows, StateView, Table};
 use bytes::{Bytes, BytesMut};
 use std::ops::{Bound, RangeBounds};
 
@@ -14,20 +14,20 @@ pub(super) struct AppliedRows {
 }
 
 impl StateView for AppliedRows {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
         let only = Bound::Included(key);
-        let found = self.scan(space, only, only, Direction::Forward)?.next().transpose()?;
+        let found = self.scan(table, only, only, Direction::Forward)?.next().transpose()?;
         Ok(found.map(|(_, row)| row))
     }
 
     fn scan(
         &self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
         direction: Direction,
     ) -> Result<Rows<'_>> {
-        if space == Space::Meta {
+        if table == Table::Meta {
             let mut rows = self.meta.clone();
             rows.retain(|row| RangeBounds::<[u8]>::contains(&(start, end), &row.key[..]));
             if direction == Direction::Reverse {
@@ -38,10 +38,10 @@ impl StateView for AppliedRows {
             ));
         }
 
-        let rows = self.state_version.layers().scan(space, start, end, direction)?.present();
+        let rows = self.state_version.layers().scan(table, start, end, direction)?.present();
         Ok(Box::new(rows.map(move |found| {
             let (key, row) = found?;
-            let checksummed = add_checksum(space, &key, &row, &mut BytesMut::new());
+            let checksummed = add_checksum(table, &key, &row, &mut BytesMut::new());
             Ok((key, checksummed))
         })))
     }

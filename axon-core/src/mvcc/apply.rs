@@ -2,11 +2,8 @@
 //!
 //! Each command reads the changes of all commands before it, because they are moved after every
 //! command. Readers see none of them until the batch is complete and published.
-//!
-//! A *batch* of entries is not the [`Batch`] of the state machine, which holds the changes of one
-//! command at a time.
 
-use super::base::{self, Position};
+use super::checkpoint::{self, Position};
 use super::row_checksums::{RowHasher, TotalsChange};
 use super::scan_cache::{CommandRows, ScanCache};
 use super::scrub_progress::ScrubProgress;
@@ -14,11 +11,11 @@ use super::view::{HashRecord, StateVersion};
 use super::{LeaseChange, StateEntry};
 use crate::config::Config;
 use crate::error::{Rejection, StorageError};
-use crate::machine::commands::{AnnouncedTurn, Comparison, LoggedCommand, Outcome, packed};
+use crate::machine::commands::{AnnouncedLock, HashComparison, LoggedCommand, Outcome, packed};
 use crate::machine::values::ValueChange;
-use crate::machine::{Batch, Change, HashRequest, StateMachine, decode, leases, rows};
+use crate::machine::{Batch, HashRequest, RowUpdate, StateMachine, decode, leases, rows};
 use crate::runtime;
-use crate::storage::{Result, Space, StateView};
+use crate::storage::{Result, StateView, Table};
 use crate::types::LogIndex;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -32,14 +29,15 @@ const HASH_RECORDS_MAX: usize = 16;
 /// The phase of the running checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CheckpointPhase {
-    /// It waits for the log or for disk space. Clearing [`Core::checkpoint`] cancels it.
+    /// It waits for the log or for disk space. Clearing [`ApplyState::checkpoint_phase`] cancels
+    /// it.
     Waiting,
     /// It writes to the engine, and can no longer be cancelled.
     Committing,
 }
 
 /// The state that apply and checkpoints share. Its lock is never held during a write to the disk.
-pub(super) struct Core {
+pub(super) struct ApplyState {
     pub machine: StateMachine,
     pub batch: Batch,
     hasher: RowHasher,
@@ -50,16 +48,16 @@ pub(super) struct Core {
     pub scrub: ScrubProgress,
 
     /// The comparison of hashes in this batch.
-    pub comparison: Option<Comparison>,
-    /// The turns that this batch has announced.
-    pub turns: Vec<AnnouncedTurn>,
+    pub comparison: Option<HashComparison>,
+    /// The advisory locks that this batch has announced.
+    pub advisory_locks: Vec<AnnouncedLock>,
     /// The changes of leases in this batch.
     pub lease_changes: Vec<LeaseChange>,
 
     /// Since when there is work for the next checkpoint; `None` if there is none.
     pub dirty_since: Option<Instant>,
     /// The phase of the running checkpoint, if there is one.
-    pub checkpoint: Option<CheckpointPhase>,
+    pub checkpoint_phase: Option<CheckpointPhase>,
     /// Whether no checkpoint may begin, because a snapshot is being installed or the replica stops.
     pub checkpoints_stopped: bool,
     /// Bytes of the memtables that were written since memory was last returned to the operating
@@ -67,23 +65,23 @@ pub(super) struct Core {
     pub freed_bytes: usize,
 }
 
-impl Core {
+impl ApplyState {
     /// Reads the state from a view of the engine.
     pub(super) fn load(view: Arc<dyn StateView>, config: &Config) -> Result<Self> {
-        let (base, machine) = base::load(view, config.memory().row_cache_bytes)?;
-        let scrub = ScrubProgress::load(&base).unwrap_or_default();
+        let (checkpoint, machine) = checkpoint::load(view, config.memory().row_cache_bytes)?;
+        let scrub = ScrubProgress::load(&checkpoint).unwrap_or_default();
 
         let state_version = StateVersion {
             active: Arc::default(),
             sequence: 0,
             frozen: None,
-            position: base.position.clone(),
+            position: checkpoint.position.clone(),
             metadata: machine.metadata.clone(),
-            totals: base.totals,
+            totals: checkpoint.totals,
             settings: machine.settings.clone(),
             quotas: machine.quotas.clone(),
             exceeded_quota: None,
-            base: Arc::new(base),
+            checkpoint: Arc::new(checkpoint),
             hash_records: Arc::default(),
             counts: Arc::default(),
         };
@@ -96,18 +94,18 @@ impl Core {
             state_version,
             scrub,
             comparison: None,
-            turns: Vec::new(),
+            advisory_locks: Vec::new(),
             lease_changes: Vec::new(),
             dirty_since: None,
-            checkpoint: None,
+            checkpoint_phase: None,
             checkpoints_stopped: false,
             freed_bytes: 0,
         })
     }
 
     /// Returns the `meta` rows for a checkpoint of everything that is applied.
-    pub(super) fn summary(&self) -> base::Summary {
-        base::Summary {
+    pub(super) fn summary(&self) -> checkpoint::Summary {
+        checkpoint::Summary {
             position: self.state_version.position.clone(),
             metadata: self.state_version.metadata.clone(),
             joiners: self.machine.joiners.clone(),
@@ -184,7 +182,7 @@ impl Core {
                 Some(HashRequest::Compare(comparison)) => self.comparison = Some(comparison),
                 None => {}
             }
-            self.turns.extend(self.batch.turn.take());
+            self.advisory_locks.extend(self.batch.advisory_lock.take());
         }
 
         // A hash record describes the state after a whole entry.
@@ -205,7 +203,7 @@ impl Core {
         let rows = CommandRows { layers: state_version.layers(), cache: scan_cache };
 
         batch.position = position;
-        batch.store_keys = state_version.totals.rows[Space::Kv.index()];
+        batch.store_keys = state_version.totals.rows[Table::Kv.index()];
         let outcome = machine.apply_decoded(&rows, batch, entry.index, entry.stamp, command);
         if let Ok(Outcome::Rejected(Rejection::QuotaExceeded { prefix, .. })) = &outcome
             && prefix.is_empty()
@@ -244,18 +242,18 @@ impl Core {
         let Self { batch, hasher, scan_cache, state_version, scrub, lease_changes, .. } = self;
 
         for change in batch.changes.drain(..) {
-            let Change { space, ref key, ref old, ref new } = change;
-            let is_history = matches!(space, Space::History | Space::Changes);
+            let RowUpdate { table, ref key, ref old, ref new } = change;
+            let is_history = matches!(table, Table::History | Table::Changes);
             let is_rewrite = old.is_some() && new.is_some();
             assert!(!(is_history && is_rewrite), "history is rewritten");
 
-            let mut digest = |row: &Option<Bytes>| Some(hasher.digest(space, key, row.as_ref()?));
-            let difference = TotalsChange { space, old: digest(old), new: digest(new) };
+            let mut digest = |row: &Option<Bytes>| Some(hasher.digest(table, key, row.as_ref()?));
+            let difference = TotalsChange { table, old: digest(old), new: digest(new) };
             state_version.totals.update(difference);
             scrub.record(key, difference);
 
-            scan_cache.update(space, key, new.as_ref());
-            if space == Space::System
+            scan_cache.update(table, key, new.as_ref());
+            if table == Table::System
                 && let Some(lease) = leases::lease_of(key)
             {
                 lease_changes.push((lease, new.clone()));
@@ -265,17 +263,17 @@ impl Core {
         }
 
         for ValueChange { reference, bytes } in batch.values.drain(..) {
-            let space = Space::Values;
+            let table = Table::Values;
             let key = rows::number_key(reference.id);
             let difference = match bytes {
-                Some(_) => TotalsChange { space, old: None, new: Some(reference.into()) },
-                None => TotalsChange { space, old: Some(reference.into()), new: None },
+                Some(_) => TotalsChange { table, old: None, new: Some(reference.into()) },
+                None => TotalsChange { table, old: Some(reference.into()), new: None },
             };
             state_version.totals.update(difference);
             scrub.record(&key, difference);
 
             // The memtable uses `old` only for rows of `kv`.
-            state_version.insert(Change { space, key, old: None, new: bytes });
+            state_version.insert(RowUpdate { table, key, old: None, new: bytes });
         }
     }
 }

@@ -1,408 +1,399 @@
-//! Checkpoints: write the memtable into the engine, one at a time, while apply continues.
+//! The checkpointed state in the engine: the rows, and in `meta` their [`Summary`].
 //!
-//! A checkpoint starts when the memtable is large, by the [timer](super::checkpoint_timer), or on
-//! request:
-//!
-//! 1. [`begin`] freezes the memtable together with the counters of that moment.
-//! 2. A task waits until this node's own log is durable up to there, and the disk has space.
-//! 3. A thread writes the sorted rows in one commit, opens the new base, and drops the frozen
-//!    memtable.
-//!
-//! These rules hold:
-//!
-//! * **A checkpoint commits only once the log is durable up to its position.** Raft applies entries
-//!   that a majority has synced, even if this node has not yet. A state that is ahead of its own
-//!   log could not be opened again.
-//! * At most one checkpoint runs, and reads see the frozen memtable until its rows are in the base.
-//! * After a failed checkpoint the replica halts. The log still has what was not written.
-//! * Therefore a checkpoint does not start to write while the disk may be too full for it. It is
-//!   postponed until there is space, and can be cancelled meanwhile.
+//! The `meta` rows are the log position, the metadata, the joining nodes and the totals. They are
+//! committed together with the rows that they describe, and read from the same view. Either all
+//! four exist, or nothing was ever applied and the engine is empty.
 
-use super::SharedState;
-use super::apply::{CheckpointPhase, Core};
-use super::base::{Base, Position, Summary};
-use super::memtable::Memtable;
-use super::prefetch::read_ahead;
-use super::row_checksums::add_checksum;
-use super::scan_cache::ScanCache;
-use crate::error::StorageError;
-use crate::runtime::{self, Pace, lock};
-use crate::storage::{Reclaim, Result, RowChange, Space, space};
-use bytes::BytesMut;
+use super::row_cache::RowCache;
+use super::row_checksums::{RowHasher, Totals, add_checksum, verify_checksum};
+use crate::access::Access;
+use crate::machine::rows::{RowReader, put_varint};
+use crate::machine::{Metadata, StateMachine, access, corrupt, nodes::Joiners};
+use crate::runtime;
+use crate::storage::{
+    Direction, Result, Row, RowChange, Rows, StateStore, StateView, Table, all_rows,
+};
+use crate::types::{KeyRange, LogIndex, Revision};
+use bytes::{BufMut, Bytes, BytesMut};
+use std::collections::BTreeMap;
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How often a postponed checkpoint checks the disk space.
-const SPACE_INTERVAL: Duration = Duration::from_millis(250);
-/// Rows with their checksums are allocated from blocks of this size.
-const ARENA_BYTES: usize = 8 << 10;
-
-/// A frozen memtable to be written, with the counters of its state version.
-pub(crate) struct CheckpointJob {
-    inner: Arc<SharedState>,
-    memtable: Arc<Memtable>,
-    summary: Summary,
-    scrub_progress: RowChange,
+/// A position in the log, with the data that Raft needs there.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Position {
+    /// The last entry that was applied.
+    pub index: LogIndex,
+    /// Opaque: Raft's id of that entry. Empty when nothing was applied yet.
+    pub log_id: Bytes,
+    /// Opaque: the membership as of that entry.
+    pub membership: Bytes,
 }
 
-/// A handle that requests checkpoints. Cheap to clone.
-#[derive(Clone)]
-pub struct Checkpointer {
-    pub(crate) inner: Arc<SharedState>,
+impl Position {
+    /// Reports whether nothing was applied yet.
+    #[must_use]
+    pub fn is_start(&self) -> bool {
+        self.log_id.is_empty()
+    }
+
+    /// Reports whether a state at this position includes everything of one at `other`.
+    #[must_use]
+    pub fn covers(&self, other: &Self) -> bool {
+        other.is_start() || (!self.is_start() && self.index >= other.index)
+    }
 }
 
-impl Checkpointer {
-    /// Writes a checkpoint of everything applied so far, and returns its position.
+const POSITION: &[u8] = b"position";
+const JOINERS: &[u8] = b"joiners";
+const TOTALS: &[u8] = b"totals";
+
+const POSITION_FORMAT: u8 = 1;
+
+fn encode_position(position: &Position) -> Bytes {
+    let Position { index, log_id, membership } = position;
+    let mut out = BytesMut::with_capacity(32 + log_id.len() + membership.len());
+    out.put_u8(POSITION_FORMAT);
+    put_varint(&mut out, index.0);
+    put_varint(&mut out, log_id.len() as u64);
+    out.extend_from_slice(log_id);
+    out.extend_from_slice(membership);
+    out.freeze()
+}
+
+fn decode_position(row: &Bytes) -> Result<Position> {
+    let mut reader = RowReader::new("position", row, POSITION_FORMAT)?;
+    let index = LogIndex(reader.varint()?);
+    let len = reader.varint()?;
+    let log_id = reader.bytes(len)?;
+    Ok(Position { index, log_id, membership: reader.rest() })
+}
+
+/// The `meta` rows of a checkpoint.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Summary {
+    pub position: Position,
+    pub metadata: Metadata,
+    pub joiners: Joiners,
+    pub totals: Totals,
+}
+
+impl Summary {
+    /// The key of the row with the state machine's metadata.
+    pub(crate) const METADATA: &[u8] = b"state_machine";
+
+    /// Returns the checksummed rows in key order.
+    pub(crate) fn rows(&self) -> Vec<RowChange> {
+        let rows = [
+            (JOINERS, self.joiners.encode()),
+            (POSITION, encode_position(&self.position)),
+            (Self::METADATA, self.metadata.encode()),
+            (TOTALS, self.totals.encode()),
+        ];
+
+        let mut arena = BytesMut::new();
+        rows.into_iter()
+            .map(|(key, row)| RowChange {
+                table: Table::Meta,
+                key: Bytes::from_static(key),
+                value: Some(add_checksum(Table::Meta, key, &row, &mut arena)),
+            })
+            .collect()
+    }
+
+    /// Reads the rows; `None` when nothing was ever applied.
+    pub(crate) fn read(view: &dyn StateView) -> Result<Option<Self>> {
+        let row = |key: &[u8]| match view.get(Table::Meta, key)? {
+            Some(checksummed) => verify_checksum(Table::Meta, key, checksummed).map(Some),
+            None => Ok(None),
+        };
+
+        match (row(JOINERS)?, row(POSITION)?, row(Self::METADATA)?, row(TOTALS)?) {
+            (Some(joiners), Some(position), Some(metadata), Some(totals)) => Ok(Some(Self {
+                position: decode_position(&position)?,
+                metadata: Metadata::decode(&metadata)?,
+                joiners: Joiners::decode(&joiners)?,
+                totals: Totals::decode(&totals)?,
+            })),
+            // Only an engine without any rows may lack them.
+            (None, None, None, None) if all_rows(view, None).next().transpose()?.is_none() => {
+                Ok(None)
+            }
+            _ => Err(corrupt("meta", "rows are missing")),
+        }
+    }
+
+    /// Turns the state in `store` into the first state of a new cluster: gives it new revisions
+    /// (see [`renumber`](super::renumber)), and lets `change` edit the `meta` rows.
     ///
-    /// Waits until this node's log is durable up to there. Cancel safe: the checkpoint continues by
-    /// itself.
-    pub async fn checkpoint_now(&self) -> Result<Position> {
-        let target = self.inner.core().state_version.position.clone();
-        self.inner.wait_until(|core| self.advance_to(&target, core)).await
+    /// The old cluster is known to have committed the state up to the revision `certain`.
+    pub(crate) fn start_new_cluster<T>(
+        store: &dyn StateStore,
+        certain: Revision,
+        change: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
+        let view = store.view()?;
+        let mut summary =
+            Self::read(&*view)?.ok_or_else(|| corrupt("meta", "nothing was ever applied"))?;
+        drop(view);
+
+        summary.renumber(store, certain)?;
+
+        let result = change(&mut summary)?;
+        store.commit(&mut summary.rows().into_iter())?;
+        Ok(result)
     }
 
-    /// Returns the position of the base if it covers `target`, or the fault that prevents that.
-    /// Otherwise starts a checkpoint, unless one is running, and returns `None`.
-    fn advance_to(&self, target: &Position, core: &mut Core) -> Option<Result<Position>> {
-        if let Err(fault) = self.inner.faults.check() {
-            return Some(Err(fault));
-        }
-        if core.state_version.base.position.covers(target) {
-            return Some(Ok(core.state_version.base.position.clone()));
-        }
+    /// Reads the `system` rows whose keys start with `prefix`.
+    pub(crate) fn system_rows<'a>(view: &'a dyn StateView, prefix: &[u8]) -> Result<Rows<'a>> {
+        let KeyRange { start, end } = KeyRange::prefix(prefix);
+        let start = start.as_ref().map(|key| &key[..]);
+        let end = end.as_ref().map(|key| &key[..]);
 
-        begin(&self.inner, core);
-        None
+        let rows = view.scan(Table::System, start, end, Direction::Forward)?;
+        Ok(Box::new(rows.map(|found| {
+            let (key, checksummed) = found?;
+            let row = verify_checksum(Table::System, &key, checksummed)?;
+            Ok((key, row))
+        })))
     }
 
-    /// Returns the position of the last checkpoint.
-    pub(crate) fn position(&self) -> Position {
-        self.inner.state_version().base.position.clone()
-    }
+    /// Changes `system` rows in `store`, which no replica has open, and writes this summary with
+    /// their new totals. `None` removes a row.
+    pub(crate) fn commit_system_rows(
+        mut self,
+        store: &dyn StateStore,
+        rows: BTreeMap<Bytes, Option<Bytes>>,
+    ) -> Result<()> {
+        let table = Table::System;
+        let view = store.view()?;
+        let mut hasher = RowHasher::default();
+        let mut changes = Vec::with_capacity(rows.len());
 
-    /// Reports whether the disk has space for a checkpoint now.
-    pub fn has_disk_space(&self) -> bool {
-        let state_version = self.inner.state_version();
-        let memtable = state_version.frozen.as_ref().unwrap_or(&state_version.active);
-        memtable.footprint().fits(&*self.inner.store)
-    }
-
-    /// Returns the free disk space that the checkpoints of everything applied may need.
-    pub(crate) fn needed_bytes(&self) -> u64 {
-        self.inner.state_version().footprint().needed_bytes()
-    }
-
-    /// Returns the size of the engine's files. Blocks on the disk.
-    pub(crate) fn file_bytes(&self) -> u64 {
-        self.inner.store.disk_bytes()
-    }
-
-    /// Returns the unused space inside of the engine's files.
-    pub(crate) fn reusable_bytes(&self) -> u64 {
-        self.inner.store.reusable_bytes()
-    }
-
-    /// Starts a checkpoint because disk space is short: only then can the log be purged, and the
-    /// space of removed rows be returned. Until [`relax`](Self::relax) is called, checkpoints run
-    /// at full speed and return all the space that they can. May block while a command is applied.
-    pub(crate) fn hurry(&self) {
-        let inner = &self.inner;
-        inner.measure_free_space();
-        let mut core = inner.core();
-
-        // Earlier checkpoints may have left garbage, even if nothing has changed since.
-        let was_urgent = inner.is_urgent.swap(true, Ordering::Relaxed);
-        if !was_urgent && !core.state_version.position.is_start() {
-            core.dirty_since.get_or_insert_with(runtime::now);
-        }
-
-        begin(inner, &mut core);
-        inner.pacer.set(Pace::Full);
-    }
-
-    /// Ends the long reads whose old checkpoints take too much of a scarce disk. Blocks on the disk.
-    pub(crate) fn release_costly_pins(&self) {
-        self.inner.release_costly_pins();
-    }
-
-    /// Makes a checkpoint that does not fit a fault. Offline, nobody would free space for it.
-    pub(crate) fn fail_on_shortage(&self) {
-        self.inner.is_offline.store(true, Ordering::Relaxed);
-    }
-
-    /// Undoes [`hurry`](Self::hurry).
-    pub(crate) fn relax(&self) {
-        self.inner.is_urgent.store(false, Ordering::Relaxed);
-    }
-
-    /// Reports whether a checkpoint waits for disk space.
-    pub fn is_postponed(&self) -> bool {
-        self.inner.postponed.load(Ordering::Relaxed)
-    }
-
-    /// Cancels a waiting checkpoint and prevents new ones, because the replica stops. Returns when
-    /// nothing writes to the state any more.
-    pub async fn close(&self) {
-        self.inner.stop_checkpoints().await;
-        self.inner.checkpoint_changed.send_replace(());
-    }
-}
-
-/// Starts a checkpoint if the memtable is large enough, and paces the running one and the writes.
-/// Called after each batch.
-pub(super) fn schedule(inner: &Arc<SharedState>, core: &mut Core) {
-    let budget = inner.budget(core);
-    if core.state_version.active.bytes() >= budget.checkpoint_bytes {
-        begin(inner, core);
-    }
-
-    lock(&inner.throttle).record(core.state_version.active.bytes(), &budget);
-    inner.pacer.set(choose_pace(inner, core, budget.checkpoint_bytes));
-}
-
-/// Returns the pace for the running checkpoint. The next one is due when the active memtable has
-/// `due_bytes`, and this one should end well before: until it does, both memtables take memory.
-fn choose_pace(inner: &SharedState, core: &Core, due_bytes: usize) -> Pace {
-    let interval = inner.config.checkpoint_interval;
-    let has_time = core.dirty_since.is_none_or(|since| since.elapsed() < interval);
-    let bytes = core.state_version.active.bytes();
-
-    if inner.is_urgent.load(Ordering::Relaxed) {
-        Pace::Full
-    } else if bytes < due_bytes / 5 && has_time {
-        Pace::Slow
-    } else if bytes < due_bytes / 3 {
-        Pace::Normal
-    } else {
-        Pace::Full
-    }
-}
-
-/// Starts a checkpoint if the memtables are about to outgrow the free disk space. Returns whether
-/// apply should wait for it.
-///
-/// The leader admits only what a majority has room for. But this replica may be in the minority, or
-/// apply a long backlog at once.
-pub(super) fn make_room(inner: &Arc<SharedState>, core: &mut Core) -> bool {
-    let free_bytes = inner.free_bytes.load(Ordering::Relaxed);
-    if !core.state_version.footprint().takes_half_of(free_bytes) {
-        return false;
-    }
-
-    begin(inner, core);
-    inner.pacer.set(Pace::Full);
-
-    // A postponed checkpoint may wait indefinitely. Apply must not wait for it, or reads and
-    // changes of membership would stall too.
-    !inner.postponed.load(Ordering::Relaxed)
-}
-
-/// Starts a checkpoint, unless one is running, checkpoints are stopped, or there is nothing to
-/// write.
-pub(super) fn begin(inner: &Arc<SharedState>, core: &mut Core) {
-    let may_begin = core.checkpoint.is_none() && !core.checkpoints_stopped;
-    let is_dirty = core.dirty_since.is_some();
-    if !may_begin || !is_dirty || inner.faults.check().is_err() {
-        return;
-    }
-
-    let state_version = &mut core.state_version;
-    assert!(state_version.frozen.is_none(), "an unwritten memtable is dropped");
-    assert!(state_version.position.covers(&state_version.base.position), "a checkpoint goes back");
-
-    // Freeze the active memtable, with the counters that describe exactly its last change.
-    let next = Arc::new(state_version.active.successor());
-    let memtable = std::mem::replace(&mut state_version.active, next);
-    state_version.frozen = Some(memtable.clone());
-    let summary = core.summary();
-    let scrub_progress = core.scrub.row(summary.totals.hash);
-
-    core.checkpoint = Some(CheckpointPhase::Waiting);
-    core.dirty_since = None;
-
-    // The cached spans share memory with the frozen memtable, which they must not keep alive.
-    core.scan_cache = ScanCache::default();
-
-    inner.pacer.set(Pace::Normal);
-    inner.publish(core);
-
-    let job = CheckpointJob { inner: inner.clone(), memtable, summary, scrub_progress };
-    runtime::spawn(queue_when_ready(job));
-}
-
-/// Hands `job` to the checkpoint thread once the log is durable up to its position, and the disk
-/// has space for it.
-async fn queue_when_ready(job: CheckpointJob) {
-    let index = job.summary.position.index;
-    let mut durable = job.inner.durable.clone();
-    if durable.wait_for(|durable| *durable >= index).await.is_err() {
-        let reason = format!("the log was closed before entry {index} was durable");
-        job.inner.faults.latch(&StorageError::mismatch("the state", reason));
-        return;
-    }
-
-    if !job.wait_for_space().await {
-        return;
-    }
-
-    let queue = job.inner.queue.clone();
-    if queue.push(job).is_err() {
-        // Unreachable: the worker lives as long as a handle on its queue, and this is one.
-        tracing::error!("the checkpoint worker has stopped");
-    }
-}
-
-/// The work of the checkpoint thread.
-pub(super) fn run_all(jobs: Vec<CheckpointJob>) {
-    for job in jobs {
-        job.run();
-    }
-}
-
-impl CheckpointJob {
-    /// Reports whether this is still the running checkpoint, and was not cancelled.
-    fn is_wanted(&self, core: &Core) -> bool {
-        let frozen = core.state_version.frozen.as_ref();
-        core.checkpoint.is_some()
-            && frozen.is_some_and(|frozen| Arc::ptr_eq(frozen, &self.memtable))
-    }
-
-    /// Waits for disk space. Returns `false` when the checkpoint was cancelled meanwhile.
-    async fn wait_for_space(&self) -> bool {
-        let inner = &self.inner;
-        let footprint = self.memtable.footprint();
-
-        while !footprint.fits(&*inner.store) {
-            let is_wanted = self.is_wanted(&inner.core());
-            if !is_wanted {
-                inner.postponed.store(false, Ordering::Relaxed);
-                return false;
+        for (key, new) in rows {
+            if let Some(checksummed) = view.get(table, &key)? {
+                self.totals.remove(
+                    &mut hasher,
+                    table,
+                    &key,
+                    &verify_checksum(table, &key, checksummed)?,
+                );
+            }
+            if let Some(row) = &new {
+                self.totals.add(&mut hasher, table, &key, row);
             }
 
-            if inner.is_offline.load(Ordering::Relaxed) {
-                // The error is about the whole state, which is deleted after the failure.
-                let written_bytes = inner.core().state_version.base.totals.disk_bytes();
-                let needed_bytes = written_bytes + footprint.needed_bytes();
-                let free_bytes = written_bytes + inner.store.free_bytes().unwrap_or_default();
-                inner.faults.latch(&space::shortage(needed_bytes, free_bytes));
-                return false;
-            }
-
-            let was_postponed = inner.postponed.swap(true, Ordering::Relaxed);
-            if !was_postponed {
-                tracing::warn!("checkpoint postponed: not enough disk space");
-
-                // Apply may be waiting for this checkpoint, and can stop now: see `make_room`.
-                inner.checkpoint_changed.send_replace(());
-            }
-            tokio::time::sleep(SPACE_INTERVAL).await;
+            let value = new.map(|row| add_checksum(table, &key, &row, &mut BytesMut::new()));
+            changes.push(RowChange { table, key, value });
         }
-
-        inner.postponed.store(false, Ordering::Relaxed);
-        true
+        store.commit(&mut changes.into_iter().chain(self.rows()))
     }
 
-    /// Writes the checkpoint, unless it was cancelled. Blocks on the disk.
-    fn run(self) {
-        let inner = &self.inner;
-
-        let mut core = inner.core();
-        if !self.is_wanted(&core) {
-            return;
+    /// Reads the users, roles and tokens of a state.
+    pub(crate) fn access(view: &dyn StateView) -> Result<Access> {
+        let mut access = Access::default();
+        for found in Self::system_rows(view, &[access::PREFIX])? {
+            let (key, row) = found?;
+            access::load(&mut access, &key, &row)?;
         }
-        core.checkpoint = Some(CheckpointPhase::Committing);
-        lock(&inner.throttle).begin(core.state_version.active.bytes());
-        drop(core);
+        Ok(access)
+    }
 
+    /// Replaces the users, roles and tokens of the state in `store`, which no replica has open.
+    pub(crate) fn replace_access(store: &dyn StateStore, new: &Access) -> Result<()> {
+        let view = store.view()?;
+        let old = Self::access(&*view)?;
+
+        // Delete all old rows. A new row with the same key then takes the place of the deletion.
+        let mut rows: BTreeMap<_, _> = access::all_rows(&old).map(|(key, _)| (key, None)).collect();
+        rows.extend(access::all_rows(new).map(|(key, row)| (key, Some(row))));
+        Self::read(&*view)?.unwrap_or_default().commit_system_rows(store, rows)
+    }
+}
+
+/// A moving average of the time that the engine takes to read a key. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct ReadLatency {
+    nanos: Arc<AtomicU64>,
+}
+
+impl ReadLatency {
+    /// About how many reads the average covers.
+    const READS: u64 = 64;
+    /// Several times as long as a read from memory takes.
+    const HIGH: Duration = Duration::from_micros(40);
+    /// The most that one read counts for. Its thread may just have waited for a processor.
+    const SAMPLE_MAX: Duration = Duration::from_micros(500);
+
+    /// Runs `read`, and adds its time to the average. Concurrent calls may lose a sample.
+    pub(super) fn measure<T>(&self, read: impl FnOnce() -> T) -> T {
         let began = runtime::now();
-        match runtime::catch_panic("a checkpoint", || self.write()) {
-            Ok(()) => lock(&inner.checkpoint_micros).record(began.elapsed().as_micros() as u64),
-            // A frozen memtable that is not committed stays, so reads remain correct.
-            Err(error) => inner.faults.latch(&error),
-        }
+        let result = read();
+        let sample = began.elapsed().min(Self::SAMPLE_MAX).as_nanos() as u64;
 
-        let mut core = inner.core();
-        lock(&inner.throttle).end();
-        core.checkpoint = None;
-        drop(core);
-
-        inner.measure_free_space();
-        inner.checkpoint_changed.send_replace(());
+        let earlier = self.nanos.load(Ordering::Relaxed) * (Self::READS - 1);
+        self.nanos.store((earlier + sample) / Self::READS, Ordering::Relaxed);
+        result
     }
 
-    /// Publishes the engine's last commit in place of the old base and the frozen memtable.
-    fn switch_base(&self) -> Result<()> {
-        let Self { inner, memtable, summary, .. } = self;
-        let view = inner.store.view()?;
-        let cache = inner.state_version().base.cache.successor(memtable.newest_unsorted(Space::Kv));
-        let latency = inner.state_version().base.latency.clone();
-        let position = summary.position.clone();
-        let base = Base { view, cache, latency, position, totals: summary.totals };
+    /// Reports whether recent reads have waited for the disk.
+    pub(super) fn is_high(&self) -> bool {
+        Duration::from_nanos(self.nanos.load(Ordering::Relaxed)) > Self::HIGH
+    }
+}
 
-        let mut core = inner.core();
-        let old_base = std::mem::replace(&mut core.state_version.base, Arc::new(base));
-        if let Some(frozen) = core.state_version.frozen.take() {
-            core.freed_bytes += frozen.bytes();
+/// An open checkpoint: a view of the engine, which all readers share until the next one.
+pub(crate) struct Checkpoint {
+    pub view: Arc<dyn StateView>,
+    pub cache: RowCache,
+    pub latency: ReadLatency,
+    pub position: Position,
+    /// The totals of exactly its rows.
+    pub totals: Totals,
+}
+
+impl Checkpoint {
+    /// Reads one row.
+    pub(crate) fn get(&self, table: Table, key: &Bytes) -> Result<Option<Bytes>> {
+        let is_cacheable = matches!(table, Table::Kv | Table::Values);
+        if is_cacheable && let Some(row) = self.cached(table, key) {
+            return row;
         }
-        inner.publish(&mut core);
-        drop(core);
 
-        // Not under the lock: apply must not wait while the engine closes a view.
-        drop(old_base);
-        inner.renew_held_views();
-        Ok(())
+        let read = || self.view.get(table, key);
+        let checksummed = if table == Table::Kv { self.latency.measure(read) } else { read() }?;
+        if checksummed.is_none() && table == Table::Kv {
+            let only = Bound::Included(&key[..]);
+            if self.scan_keys(only, only, Direction::Forward)?.next().is_some() {
+                return Err(corrupt("a search has missed a key", key.escape_ascii()));
+            }
+        }
+
+        if is_cacheable {
+            self.cache.insert(table, key, checksummed.clone());
+        }
+        checksummed.map(|checksummed| verify_checksum(table, key, checksummed)).transpose()
     }
 
-    /// Commits the frozen memtable to the engine, and opens the result as a new base.
-    fn write(&self) -> Result<()> {
-        let Self { inner, summary, .. } = self;
-        let Summary { position, totals, .. } = summary;
-
-        // `queue_when_ready` has waited for this already. But a faulty leader can make the log go
-        // back since then, so it is an error and not an assertion.
-        let durable = *inner.durable.borrow();
-        if durable < position.index {
-            let index = position.index;
-            let reason = format!("checkpoint at entry {index} is ahead of the log at {durable}");
-            return Err(StorageError::mismatch("the state", reason));
-        }
-
-        let mut changes = Space::ALL.into_iter().flat_map(|space| self.changes(space));
-        inner.store.commit(&mut changes)?;
-
-        // Reclaim space before the new base is opened, which would keep the old files.
-        let is_urgent = inner.is_urgent.load(Ordering::Relaxed);
-        let has_garbage =
-            inner.store.reclaim(Reclaim { live_bytes: totals.table_bytes(), is_urgent })?;
-
-        // Only a checkpoint reclaims space. Without this, the remaining garbage would stay on the
-        // disk until the next entry is applied.
-        if has_garbage {
-            inner.core().dirty_since.get_or_insert_with(runtime::now);
-        }
-        self.switch_base()?;
-
-        // Each step can reuse the pages of the earlier ones only if no view keeps them.
-        while !inner.core().checkpoints_stopped && inner.store.merge_deferred()? {
-            self.switch_base()?;
-            inner.release_costly_pins();
-        }
-        Ok(())
+    /// Reads one row if it is cached.
+    pub(crate) fn cached(&self, table: Table, key: &[u8]) -> Option<Result<Option<Bytes>>> {
+        let checksummed = self.cache.get(table, key)?;
+        Some(checksummed.map(|checksummed| verify_checksum(table, key, checksummed)).transpose())
     }
 
-    /// Returns the checksummed rows of `space` in key order.
-    fn changes(&self, space: Space) -> Box<dyn Iterator<Item = RowChange> + '_> {
-        if space == Space::Meta {
-            return Box::new(self.summary.rows().into_iter().chain([self.scrub_progress.clone()]));
+    /// Reads the rows between two bounds, in ascending or descending order of keys.
+    pub(crate) fn scan(
+        &self,
+        table: Table,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Result<Rows<'_>> {
+        if table == Table::Kv {
+            return self.scan_keys(start, end, direction);
+        }
+        let rows = self.view.scan(table, start, end, direction)?;
+        Ok(Box::new(rows.map(move |row| verify_row(table, row?))))
+    }
+
+    /// Reads rows of `kv`, and verifies that the range has no others.
+    ///
+    /// An absent key has no checksum. But a search that a flipped bit has misled ends next to a
+    /// damaged row, or between two rows that do not enclose the key. So this also reads the row on
+    /// either side of the range.
+    fn scan_keys(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Result<Rows<'_>> {
+        let (first, opposite) = match direction {
+            Direction::Forward => (start, Direction::Reverse),
+            Direction::Reverse => (end, Direction::Forward),
+        };
+        let outside = match first {
+            Bound::Included(key) => Some(Bound::Excluded(key)),
+            Bound::Excluded(key) => Some(Bound::Included(key)),
+            Bound::Unbounded => None,
+        };
+        if let Some(outside) = outside {
+            drop(self.keys_from(outside, opposite)?);
         }
 
-        let mut arena = BytesMut::with_capacity(ARENA_BYTES);
-        let view = self.inner.state_version().base.view.clone();
-        Box::new(read_ahead(view, space, self.memtable.newest(space)).map(move |(key, row)| {
-            runtime::throttle();
-            let value = row.map(|row| add_checksum(space, &key, &row, &mut arena));
-            RowChange { space, key, value }
-        }))
+        // Only the bound that the scan moves towards can end it.
+        let range = match direction {
+            Direction::Forward => (Bound::Unbounded, end.map(Bytes::copy_from_slice)),
+            Direction::Reverse => (start.map(Bytes::copy_from_slice), Bound::Unbounded),
+        };
+        let rows = self.keys_from(first, direction)?;
+        Ok(Box::new(rows.take_while(move |row| match row {
+            Ok((key, _)) => range.contains(key),
+            Err(_) => true,
+        })))
     }
+
+    /// Reads the rows of `kv` from `first` on. Fails at once if the first row is damaged, or on the
+    /// wrong side of that bound.
+    fn keys_from(
+        &self,
+        first: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Result<impl Iterator<Item = Result<Row>> + use<'_>> {
+        let (start, end) = match direction {
+            Direction::Forward => (first, Bound::Unbounded),
+            Direction::Reverse => (Bound::Unbounded, first),
+        };
+        let checksummed = self.view.scan(Table::Kv, start, end, direction)?;
+        let mut rows = checksummed.map(|row| verify_row(Table::Kv, row?));
+
+        let first_row = rows.next().transpose()?;
+        if let Some((key, _)) = &first_row
+            && !RangeBounds::<[u8]>::contains(&(start, end), &key[..])
+        {
+            return Err(corrupt("a search has ended at the wrong key", key.escape_ascii()));
+        }
+        Ok(first_row.map(Ok).into_iter().chain(rows))
+    }
+}
+
+fn verify_row(table: Table, (key, checksummed): Row) -> Result<Row> {
+    let row = verify_checksum(table, &key, checksummed)?;
+    Ok((key, row))
+}
+
+/// Reads the checkpoint and the state machine from a view of the engine.
+pub(crate) fn load(
+    view: Arc<dyn StateView>,
+    cache_bytes: usize,
+) -> Result<(Checkpoint, StateMachine)> {
+    let Summary { position, metadata, joiners, totals } =
+        Summary::read(&*view)?.unwrap_or_default();
+
+    // Read the rows of `system` from which the state machine rebuilds its state in memory.
+    let scan = |keys: Range<&[u8]>| {
+        view.scan(
+            Table::System,
+            Bound::Included(keys.start),
+            Bound::Excluded(keys.end),
+            Direction::Forward,
+        )
+    };
+    let scans = StateMachine::LOADED.into_iter().map(scan).collect::<Result<Vec<_>>>()?;
+    let rows = scans.into_iter().flatten().map(|row| {
+        let (key, checksummed) = row?;
+        let row = verify_checksum(Table::System, &key, checksummed)?;
+        Ok((key, row))
+    });
+
+    let machine = StateMachine::load(metadata, joiners, rows)?;
+
+    // Checksums cannot detect a row that is missing, but the totals have counted it.
+    if totals.rows[Table::System.index()] != machine.system_rows() {
+        return Err(corrupt("system", "rows are missing"));
+    }
+
+    let cache = RowCache::new(cache_bytes);
+    Ok((Checkpoint { view, cache, latency: ReadLatency::default(), position, totals }, machine))
 }

@@ -9,10 +9,10 @@
 //! After a burst of writes, the timer returns the memory of the dropped memtables to the operating
 //! system. glibc would keep it, and Axon cannot choose the allocator of its host.
 
-use super::apply::Core;
-use super::{SharedState, checkpoint};
+use super::apply::ApplyState;
+use super::{SharedState, checkpointer};
 use crate::runtime;
-use crate::storage::Space;
+use crate::storage::Table;
 use std::sync::{Arc, Weak};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -84,22 +84,22 @@ fn on_timer(inner: &Arc<SharedState>, trigger: Trigger) -> TimerAction {
         return TimerAction { due, slow_scans, memtable_bytes, should_trim: false };
     }
 
-    let is_quiet = core.checkpoint.is_none() && memtable_bytes < QUIET_BYTES;
+    let is_quiet = core.checkpoint_phase.is_none() && memtable_bytes < QUIET_BYTES;
     let should_trim = is_quiet && core.freed_bytes >= TRIM_BYTES;
     if should_trim {
         core.freed_bytes = 0;
         core.state_version.active.shrink();
     }
 
-    checkpoint::begin(inner, &mut core);
+    checkpointer::begin(inner, &mut core);
 
-    let is_written = core.checkpoint.is_none() && core.dirty_since.is_none();
+    let is_written = core.checkpoint_phase.is_none() && core.dirty_since.is_none();
     let due = (!is_written).then(|| runtime::now() + inner.config.checkpoint_interval);
     TimerAction { due, slow_scans, memtable_bytes: core.state_version.active.bytes(), should_trim }
 }
 
 /// Returns until when the changes in the memtable may wait; `None` if there is no reason to wait.
-fn next_check(inner: &SharedState, core: &Core, bytes_before: usize) -> Option<Instant> {
+fn next_check(inner: &SharedState, core: &ApplyState, bytes_before: usize) -> Option<Instant> {
     let interval = inner.config.checkpoint_interval;
     let since = core.dirty_since?;
     if since.elapsed() < interval {
@@ -107,7 +107,7 @@ fn next_check(inner: &SharedState, core: &Core, bytes_before: usize) -> Option<I
     }
 
     let full_bytes = inner.budget(core).checkpoint_bytes;
-    let is_large = core.state_version.totals.table_bytes_of(Space::Kv) > full_bytes as u64;
+    let is_large = core.state_version.totals.table_bytes_of(Table::Kv) > full_bytes as u64;
     let grows_quickly = core.state_version.active.bytes() > bytes_before + full_bytes / CHECKS_MAX;
     (is_large && grows_quickly).then(|| runtime::now() + interval / CHECKS_PER_INTERVAL)
 }

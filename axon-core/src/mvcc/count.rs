@@ -8,21 +8,21 @@
 //!
 //! The later pages of a list need none of that: each page leaves the count for the next one.
 
-use super::count_cache::{Block, CountCache, CountChange, RangeAt};
+use super::count_cache::{CountBlock, CountCache, CountChange, RangeAt};
 use super::view::View;
 use crate::error::Error;
-use crate::machine::rows::Kind;
+use crate::machine::rows::VersionKind;
 use crate::runtime::lock;
 use crate::sizes::Sizes;
-use crate::storage::{Result, Space};
+use crate::storage::{Result, Table};
 use crate::types::{KeyRange, Revision};
 use bytes::Bytes;
 use std::ops::Bound;
 
-/// The bytes of keys after which a step ends.
-const STEP_BYTES: usize = 1 << 20;
-/// The changed keys after which a step ends.
-const STEP_CHANGES: u64 = 2_000;
+/// The bytes of keys after which a chunk ends.
+const CHUNK_BYTES: usize = 1 << 20;
+/// The changed keys after which a chunk ends.
+const CHUNK_CHANGES: u64 = 2_000;
 
 /// The lowest possible key, since none is empty.
 const FIRST_KEY: &[u8] = b"\0";
@@ -35,7 +35,7 @@ enum Missing {
     Rows { next_block: Option<Bytes> },
 }
 
-/// Counts the keys of a range in short steps. Created by
+/// Counts the keys of a range in small chunks. Created by
 /// `LocalSnapshot::counter`.
 #[derive(Clone)]
 pub struct KeyCounter {
@@ -76,7 +76,7 @@ impl KeyCounter {
         // The totals have the current number of all keys.
         let is_all_keys = start.as_ref() <= FIRST_KEY && end.is_none();
         let total = if is_all_keys && at == view.revision() {
-            Some(view.totals().rows[Space::Kv.index()])
+            Some(view.totals().rows[Table::Kv.index()])
         } else {
             let range = RangeAt { at, start: start.clone(), end: end.clone() };
             lock(&view.state_version.counts).take_remainder(&range)
@@ -91,12 +91,12 @@ impl KeyCounter {
         counter
     }
 
-    /// Takes a step of a few milliseconds. Returns the number of keys after the last one. May block
-    /// on the disk.
+    /// Counts one chunk, which takes a few milliseconds. Returns the number of keys after the last
+    /// one. May block on the disk.
     ///
     /// # Errors
     /// If the state cannot be read from the disk.
-    pub fn step(&mut self) -> std::result::Result<Option<u64>, Error> {
+    pub fn advance(&mut self) -> std::result::Result<Option<u64>, Error> {
         if self.total.is_none() {
             match self.consult_cache() {
                 Missing::Changes(after) => self.read_changes(after)?,
@@ -132,7 +132,7 @@ impl KeyCounter {
     }
 
     /// Returns the blocks of `cache` in the rest of the range, whatever their revisions are.
-    fn blocks<'a>(&'a self, cache: &'a CountCache) -> impl Iterator<Item = &'a Block> {
+    fn blocks<'a>(&'a self, cache: &'a CountCache) -> impl Iterator<Item = &'a CountBlock> {
         let blocks = cache.starting_from(&self.next).map(|(_, block)| block);
         blocks.take_while(|block| self.covers(block))
     }
@@ -140,27 +140,27 @@ impl KeyCounter {
     /// Counts the keys of those blocks. Reading more changes than that to update them saves
     /// nothing.
     fn cached_keys(&self, cache: &CountCache) -> u64 {
-        self.blocks(cache).map(Block::keys).sum()
+        self.blocks(cache).map(CountBlock::keys).sum()
     }
 
     /// Estimates how many rows this count need not read because of `cache`.
     fn saved_rows(&self, cache: &CountCache) -> u64 {
         let changes_max = self.cached_keys(cache);
-        let is_useful = |block: &&Block| {
+        let is_useful = |block: &&CountBlock| {
             block.keys_at(self.at).is_some() || self.can_extend(block, changes_max)
         };
-        self.blocks(cache).filter(is_useful).map(Block::keys).sum()
+        self.blocks(cache).filter(is_useful).map(CountBlock::keys).sum()
     }
 
     /// Reports whether `block` ends within the range.
-    fn covers(&self, block: &Block) -> bool {
+    fn covers(&self, block: &CountBlock) -> bool {
         self.end.as_ref().is_none_or(|end| block.end <= *end)
     }
 
     /// Reports whether `block` is behind this count, and can be brought up to date from the changes
     /// since. Each revision has at least one change, so it may be at most `changes_max` revisions
     /// behind.
-    fn can_extend(&self, block: &Block, changes_max: u64) -> bool {
+    fn can_extend(&self, block: &CountBlock, changes_max: u64) -> bool {
         let is_old = block.until < self.at;
         let is_compacted = block.until < self.view.compacted_revision();
         is_old && !is_compacted && self.at.0 - block.until.0 <= changes_max
@@ -204,7 +204,7 @@ impl KeyCounter {
         }
     }
 
-    /// Reads one step of the changes `after` a revision, and brings the blocks up to date with
+    /// Reads one chunk of the changes `after` a revision, and brings the blocks up to date with
     /// them.
     fn read_changes(&mut self, after: Revision) -> Result<()> {
         let mut count_changes = Vec::new();
@@ -227,7 +227,7 @@ impl KeyCounter {
                 bytes += change.key.len();
 
                 let was_present = change.previous.is_some();
-                let is_present = change.kind == Kind::Put;
+                let is_present = change.kind == VersionKind::Put;
                 if was_present != is_present {
                     let difference = if is_present { 1 } else { -1 };
                     count_changes.push(CountChange { revision, key: change.key, difference });
@@ -235,8 +235,8 @@ impl KeyCounter {
             }
 
             reached = revision;
-            let is_step_full = changed_keys >= STEP_CHANGES || bytes >= STEP_BYTES;
-            if revision == self.at || is_step_full {
+            let is_chunk_full = changed_keys >= CHUNK_CHANGES || bytes >= CHUNK_BYTES;
+            if revision == self.at || is_chunk_full {
                 break;
             }
         }
@@ -268,7 +268,7 @@ impl KeyCounter {
             keys += u64::from(existed);
             bytes += key.len();
 
-            if rows >= Sizes::current().count_block_rows || bytes >= STEP_BYTES {
+            if rows >= Sizes::current().count_block_rows || bytes >= CHUNK_BYTES {
                 block_end = Some(KeyRange::key_after(&key));
                 break;
             }
@@ -281,7 +281,7 @@ impl KeyCounter {
         let Some(end) = block_end else { return Ok(Some(self.keys)) };
         let start = std::mem::replace(&mut self.next, end.clone());
         if start != self.start {
-            let block = Block::new(end, keys, self.at);
+            let block = CountBlock::new(end, keys, self.at);
             lock(&self.view.state_version.counts).both[self.cache].insert(start, block);
         }
         Ok(None)

@@ -26,7 +26,7 @@ struct Sum {
 }
 
 /// The keys from the block's start up to its end.
-pub(super) struct Block {
+pub(super) struct CountBlock {
     /// The first key after the block.
     pub end: Bytes,
     /// Newest first. There is at least one.
@@ -35,7 +35,7 @@ pub(super) struct Block {
     pub until: Revision,
 }
 
-impl Block {
+impl CountBlock {
     /// Returns a block that has this number of `keys` at `revision`.
     pub(super) fn new(end: Bytes, keys: u64, revision: Revision) -> Self {
         Self { end, sums: [Sum { since: revision, keys }].into(), until: revision }
@@ -125,7 +125,7 @@ impl CountCaches {
 /// The blocks that were counted. They do not overlap.
 #[derive(Default)]
 pub(super) struct CountCache {
-    by_start: BTreeMap<Bytes, Block>,
+    by_start: BTreeMap<Bytes, CountBlock>,
     bytes: usize,
 }
 
@@ -134,18 +134,18 @@ impl CountCache {
     pub(super) fn starting_from(
         &self,
         key: &Bytes,
-    ) -> impl Iterator<Item = (&Bytes, &Block)> + use<'_> {
+    ) -> impl Iterator<Item = (&Bytes, &CountBlock)> + use<'_> {
         self.by_start.range::<Bytes, _>(key..)
     }
 
     /// Returns the block that has `key`.
-    fn around(&mut self, key: &Bytes) -> Option<&mut Block> {
+    fn around(&mut self, key: &Bytes) -> Option<&mut CountBlock> {
         let (_, block) = self.by_start.range_mut::<Bytes, _>(..=key).next_back()?;
         (*key < block.end).then_some(block)
     }
 
     /// Adds a block, and removes those that it overlaps.
-    pub(super) fn insert(&mut self, start: Bytes, block: Block) {
+    pub(super) fn insert(&mut self, start: Bytes, block: CountBlock) {
         while let Some((other_start, other)) =
             self.by_start.range::<Bytes, _>(..&block.end).next_back()
             && start < other.end
@@ -164,10 +164,10 @@ impl CountCache {
     /// Makes room by merging adjacent blocks, up to three times their mean size so that none grows
     /// far beyond the others. Clears the cache if that frees too little.
     fn merge_blocks(&mut self) {
-        let keys: u64 = self.by_start.values().map(Block::keys).sum();
+        let keys: u64 = self.by_start.values().map(CountBlock::keys).sum();
         let keys_max = 3 * keys / self.by_start.len() as u64;
 
-        let mut merged: Vec<(Bytes, Block)> = Vec::new();
+        let mut merged: Vec<(Bytes, CountBlock)> = Vec::new();
         for (start, block) in std::mem::take(self).by_start {
             if let Some((_, previous)) = merged.last_mut()
                 && (&previous.end, previous.until) == (&start, block.until)
@@ -222,7 +222,7 @@ mod tests {
         let at = Revision(7);
         let mut cache = CountCache::default();
         for number in 0..BLOCKS {
-            cache.insert(number_key(number), Block::new(number_key(number + 1), 1, at));
+            cache.insert(number_key(number), CountBlock::new(number_key(number + 1), 1, at));
         }
 
         let mut keys = 0;

@@ -8,7 +8,7 @@
 //! what a majority has room for (`raft/health/disk_guard.rs`).
 
 use crate::machine::meter::long_key_cost;
-use crate::storage::{Space, StateStore};
+use crate::storage::{StateStore, Table};
 use bytes::Bytes;
 
 /// Bytes that an engine may write for each commit.
@@ -24,11 +24,11 @@ pub(super) struct Footprint {
 
 impl Footprint {
     /// Returns the footprint of storing `row`, or of removing it.
-    pub(super) fn of_change(space: Space, key: &[u8], row: Option<&Bytes>) -> Self {
+    pub(super) fn of_change(table: Table, key: &[u8], row: Option<&Bytes>) -> Self {
         let bytes = ROW_BYTES + (key.len() + row.map_or(0, Bytes::len)) as u64;
 
         // A separate value is written once. Any other row goes into a page that may be half empty.
-        let is_in_page = row.is_some() && space != Space::Values;
+        let is_in_page = row.is_some() && table != Table::Values;
         Self { bytes: if is_in_page { 2 * bytes + long_key_cost(key.len()) } else { bytes } }
     }
 

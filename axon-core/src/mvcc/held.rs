@@ -2,12 +2,11 @@
 //!
 //! A view keeps its memtables in memory, even after they are checkpointed. Slow readers that began
 //! at different times would keep a memtable each. So they hold their views through a slot, a
-//! [`HeldView`]. When the obsolete memtables reach a limit, the oldest slots are *renewed*: they
-//! get the newest view instead. Their readers continue in its history, unless their revision is
-//! compacted.
+//! [`HeldView`]. When the obsolete memtables reach a limit, the oldest slots are refreshed to the
+//! newest view. Their readers continue in its history, unless their revision is compacted.
 //!
-//! A view also keeps the pages and files of its base. So all slots get the newest view while disk
-//! space is short.
+//! A view also keeps the pages and files of its checkpoint. So all slots get the newest view while
+//! disk space is short.
 
 use super::view::{StateVersion, View};
 use crate::error::Error;
@@ -66,7 +65,7 @@ impl HeldViews {
         }
     }
 
-    /// Returns the views that must be renewed, and forgets those that nobody holds any more.
+    /// Returns the views that must be refreshed, and forgets those that nobody holds any more.
     ///
     /// Going from newer to older views, it adds up the memtables that only they keep alive. The
     /// view at which the sum reaches `bytes_max` is over the limit, and so are all older ones.
@@ -95,7 +94,7 @@ impl HeldViews {
 }
 
 /// Gives the readers of `held` the `newest` view.
-pub(super) fn renew(held: &HeldView, newest: &View) {
+pub(super) fn refresh(held: &HeldView, newest: &View) {
     let obsolete = std::mem::replace(&mut *write_lock(&held.0), newest.clone());
 
     // Not under the lock: freeing a memtable takes a while.

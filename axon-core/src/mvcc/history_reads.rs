@@ -15,8 +15,8 @@ mod neighbours;
 mod walk;
 
 use super::view::View;
-use crate::machine::rows::{self, Value, Version};
-use crate::storage::{Direction, Result, Space};
+use crate::machine::rows::{self, Value, VersionRow};
+use crate::storage::{Direction, Result, Table};
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
 use neighbours::{KeyEvent, NEVER, Neighbours};
@@ -31,7 +31,7 @@ impl View {
     }
 
     /// Like [`get_at`](Self::get_at), but reads no separate value.
-    pub(crate) fn version_at(&self, key: &Bytes, at: Revision) -> Result<Option<Version>> {
+    pub(crate) fn version_at(&self, key: &Bytes, at: Revision) -> Result<Option<VersionRow>> {
         if at >= self.revision() {
             return self.report_error(self.current_version(key));
         }
@@ -54,7 +54,7 @@ impl View {
     /// they are not, and `Some(Ok(None))` that the key is known to be absent.
     fn cached(&self, key: &[u8]) -> Option<Result<Option<KeyValue>>> {
         let layers = self.state_version.layers();
-        let version = match layers.cached(Space::Kv, key)?.and_then(decode_version) {
+        let version = match layers.cached(Table::Kv, key)?.and_then(decode_version) {
             Ok(Some(version)) => version,
             Ok(None) => return Some(Ok(None)),
             Err(error) => return Some(Err(error)),
@@ -64,7 +64,7 @@ impl View {
             Value::Inline(bytes) => Ok(bytes.clone()),
             Value::Separate(reference) => {
                 // A value that is missing is left to the blocking read, which reports it.
-                let row = layers.cached(Space::Values, &reference.id.to_be_bytes())?;
+                let row = layers.cached(Table::Values, &reference.id.to_be_bytes())?;
                 row.transpose()?
             }
         };
@@ -72,8 +72,8 @@ impl View {
     }
 
     /// Reads the version of `key` in `kv`.
-    fn current_version(&self, key: &Bytes) -> Result<Option<Version>> {
-        decode_version(self.row(Space::Kv, key)?)
+    fn current_version(&self, key: &Bytes) -> Result<Option<VersionRow>> {
+        decode_version(self.row(Table::Kv, key)?)
     }
 
     /// Reads the last change of `key` up to revision `at`.
@@ -145,7 +145,7 @@ impl View {
         &self,
         key: &[u8],
         below: Option<Revision>,
-    ) -> Result<impl Iterator<Item = Result<(Revision, Option<Version>)>> + Send + use<'_>> {
+    ) -> Result<impl Iterator<Item = Result<(Revision, Option<VersionRow>)>> + Send + use<'_>> {
         let key = Bytes::copy_from_slice(key);
         let below = below.unwrap_or(NEVER);
 
@@ -157,7 +157,7 @@ impl View {
     }
 
     /// Returns the keys of `range` at revision `at`, which must be neither compacted nor in the
-    /// future. It includes absent keys, so that the caller can stop after any number of steps.
+    /// future. It includes absent keys, so that the caller can stop after any number of keys.
     pub(crate) fn walk(
         &self,
         range: &KeyRange,
@@ -185,7 +185,7 @@ struct KeyEvents<'a> {
 
 impl KeyEvents<'_> {
     /// Returns the next older revision that changed the key, with the version that it stored.
-    fn next_event(&mut self) -> Result<Option<(Revision, Option<Version>)>> {
+    fn next_event(&mut self) -> Result<Option<(Revision, Option<VersionRow>)>> {
         let Some(at) = self.next.take() else { return Ok(None) };
         let event = self.view.report_error(self.view.last_change(&self.key, at))?;
         let Some(KeyEvent { revision, version }) = event else { return Ok(None) };
@@ -206,7 +206,7 @@ impl KeyEvents<'_> {
 }
 
 /// Decodes the row of a version; `None` if there is no row, or it is a tombstone.
-fn decode_version(row: Option<Bytes>) -> Result<Option<Version>> {
+fn decode_version(row: Option<Bytes>) -> Result<Option<VersionRow>> {
     row.map_or(Ok(None), |row| rows::history(&row))
 }
 

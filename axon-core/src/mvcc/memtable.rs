@@ -17,11 +17,11 @@
 //! entry, and become rows only at a checkpoint.
 
 use super::footprint::Footprint;
-use crate::machine::Change;
+use crate::machine::RowUpdate;
 use crate::machine::meter::long_key_cost;
 use crate::runtime::{read_lock, write_lock};
 use crate::storage::merge::KeyRow;
-use crate::storage::{Direction, Space, is_inverted};
+use crate::storage::{Direction, Table, is_inverted};
 use bytes::Bytes;
 use indexmap::IndexMap;
 use indexmap::map::Entry;
@@ -47,7 +47,7 @@ const SKIPPED_ROW_BYTES: usize = 256;
 /// Changes in memory.
 #[derive(Default)]
 pub(crate) struct Memtable {
-    spaces: [SpaceRows; Space::ALL.len()],
+    tables: [TableRows; Table::ALL.len()],
     bytes: AtomicUsize,
     footprint_bytes: AtomicU64,
     /// The deleted rows that scans have read since `slow_scans` was last notified.
@@ -58,16 +58,16 @@ pub(crate) struct Memtable {
 }
 
 #[derive(Default)]
-struct SpaceRows {
-    /// The ordered index: the position in the table of each key, except for the keys that were
-    /// added since the last scan. It is locked before the table.
+struct TableRows {
+    /// The ordered index: the position in the map of each key, except for the keys that were
+    /// added since the last scan. It is locked before the map.
     order: RwLock<BTreeMap<Bytes, usize>>,
-    table: RwLock<Table>,
+    map: RwLock<RowMap>,
 }
 
-/// All versions of all rows of a space.
+/// All versions of all rows of a table.
 #[derive(Default)]
-struct Table {
+struct RowMap {
     /// Each key with its newest version, in the order of their first insertion.
     keys: IndexMap<Bytes, RowVersion>,
     superseded: Vec<RowVersion>,
@@ -80,7 +80,7 @@ struct RowVersion {
     older: Option<u32>,
 }
 
-impl Table {
+impl RowMap {
     /// Goes back from the newest `version` of a key to the one at `sequence`; `None` if all are
     /// newer.
     fn version<'a>(&'a self, mut version: &'a RowVersion, sequence: u64) -> Option<&'a RowVersion> {
@@ -97,19 +97,19 @@ impl Table {
     }
 }
 
-impl SpaceRows {
+impl TableRows {
     /// Adds the keys that exist now to the ordered index.
     fn update_index(&self) {
-        let count = read_lock(&self.table).keys.len();
+        let count = read_lock(&self.map).keys.len();
 
         while read_lock(&self.order).len() < count {
             let mut order = write_lock(&self.order);
             let first = order.len();
 
             // Copy a few keys at a time, so that the writer does not wait while they are inserted.
-            let table = read_lock(&self.table);
-            let new: Vec<Bytes> = table.keys[first..].keys().take(CHUNK_MAX).cloned().collect();
-            drop(table);
+            let map = read_lock(&self.map);
+            let new: Vec<Bytes> = map.keys[first..].keys().take(CHUNK_MAX).cloned().collect();
+            drop(map);
 
             order.extend(new.into_iter().zip(first..));
         }
@@ -118,40 +118,40 @@ impl SpaceRows {
 
 impl Memtable {
     /// Returns an empty memtable with capacity for slightly more rows than this one has, because
-    /// the writer stalls while a table grows.
+    /// the writer stalls while a map grows.
     pub(crate) fn successor(&self) -> Self {
-        let spaces = self.spaces.each_ref().map(|rows| {
-            let Table { keys, superseded } = &*read_lock(&rows.table);
-            let table = Table {
+        let tables = self.tables.each_ref().map(|rows| {
+            let RowMap { keys, superseded } = &*read_lock(&rows.map);
+            let map = RowMap {
                 keys: IndexMap::with_capacity(keys.len() * 9 / 8),
                 superseded: Vec::with_capacity(superseded.len() * 9 / 8),
             };
-            SpaceRows { table: RwLock::new(table), order: RwLock::default() }
+            TableRows { map: RwLock::new(map), order: RwLock::default() }
         });
-        Self { spaces, slow_scans: self.slow_scans.clone(), ..Self::default() }
+        Self { tables, slow_scans: self.slow_scans.clone(), ..Self::default() }
     }
 
     /// Frees the unused capacity.
     pub(crate) fn shrink(&self) {
-        for rows in &self.spaces {
-            let Table { keys, superseded } = &mut *write_lock(&rows.table);
+        for rows in &self.tables {
+            let RowMap { keys, superseded } = &mut *write_lock(&rows.map);
             keys.shrink_to_fit();
             superseded.shrink_to_fit();
         }
     }
 
     /// Adds the new row of `change` as a version, whose `sequence` must be the highest so far.
-    pub(crate) fn insert(&self, change: Change, sequence: u64) {
-        let Change { space, key, old, new } = change;
-        assert_ne!(space, Space::Meta, "only a checkpoint writes these rows");
+    pub(crate) fn insert(&self, change: RowUpdate, sequence: u64) {
+        let RowUpdate { table, key, old, new } = change;
+        assert_ne!(table, Table::Meta, "only a checkpoint writes these rows");
 
         // Only the one writer changes the counters, so it needs no atomic additions.
         let length = |row: &Option<Bytes>| row.as_ref().map_or(0, Bytes::len);
         let mut bytes = self.bytes() + VERSION_OVERHEAD + length(&new);
-        let added = Footprint::of_change(space, &key, new.as_ref());
+        let added = Footprint::of_change(table, &key, new.as_ref());
         self.footprint_bytes.store(self.footprint().bytes + added.bytes, Ordering::Relaxed);
 
-        let Table { keys, superseded } = &mut *write_lock(&self.spaces[space.index()].table);
+        let RowMap { keys, superseded } = &mut *write_lock(&self.tables[table.index()].map);
         match keys.entry(key) {
             Entry::Occupied(mut known) => {
                 assert!(sequence > known.get().sequence, "a version is not the newest");
@@ -163,7 +163,7 @@ impl Memtable {
                 // A superseded row of `kv` is also copied to `changes` or `history`, and counted
                 // there. `old` shares the memory of that copy, so keeping it instead frees the
                 // original.
-                if space == Space::Kv {
+                if table == Table::Kv {
                     debug_assert_eq!(before.row, old);
                     bytes -= length(&before.row);
                     before.row = old;
@@ -184,22 +184,22 @@ impl Memtable {
 
     /// Reads a row at `sequence`; `None` if only an older layer may have it.
     #[allow(clippy::option_option, reason = "the inner one is a row or its deletion")]
-    pub(crate) fn get(&self, space: Space, key: &[u8], sequence: u64) -> Option<Option<Bytes>> {
-        let table = read_lock(&self.spaces[space.index()].table);
-        let newest = table.keys.get(key)?;
-        let version = table.version(newest, sequence)?;
+    pub(crate) fn get(&self, table: Table, key: &[u8], sequence: u64) -> Option<Option<Bytes>> {
+        let map = read_lock(&self.tables[table.index()].map);
+        let newest = map.keys.get(key)?;
+        let version = map.version(newest, sequence)?;
         Some(version.row.clone())
     }
 
     /// Reads the rows between two bounds at `sequence`, in ascending or descending order of keys.
     pub(crate) fn scan(
         &self,
-        space: Space,
+        table: Table,
         (start, end): (Bound<&[u8]>, Bound<&[u8]>),
         sequence: u64,
         direction: Direction,
     ) -> MemtableScan<'_> {
-        let rows = &self.spaces[space.index()];
+        let rows = &self.tables[table.index()];
         rows.update_index();
 
         let rest = Some((start.map(Bytes::copy_from_slice), end.map(Bytes::copy_from_slice)));
@@ -218,21 +218,21 @@ impl Memtable {
 
     /// Returns the newest row of each key, in key order. Only for a frozen memtable, because the
     /// iterator would block the writer.
-    pub(crate) fn newest(&self, space: Space) -> impl Iterator<Item = KeyRow> + '_ {
-        let table = read_lock(&self.spaces[space.index()].table);
+    pub(crate) fn newest(&self, table: Table) -> impl Iterator<Item = KeyRow> + '_ {
+        let map = read_lock(&self.tables[table.index()].map);
 
         // The stable sort is fast on runs that are in order already, as those of `changes` are.
-        let mut keys: Vec<_> = table.keys.keys().zip(0..).collect();
+        let mut keys: Vec<_> = map.keys.keys().zip(0..).collect();
         keys.sort_by_key(|(key, _)| *key);
         let positions: Vec<usize> = keys.into_iter().map(|(_, position)| position).collect();
 
-        positions.into_iter().map(move |position| table.newest_at(position))
+        positions.into_iter().map(move |position| map.newest_at(position))
     }
 
     /// Like [`newest`](Self::newest), but in the order in which the keys were first written.
-    pub(crate) fn newest_unsorted(&self, space: Space) -> impl Iterator<Item = KeyRow> + '_ {
-        let table = read_lock(&self.spaces[space.index()].table);
-        (0..table.keys.len()).map(move |position| table.newest_at(position))
+    pub(crate) fn newest_unsorted(&self, table: Table) -> impl Iterator<Item = KeyRow> + '_ {
+        let map = read_lock(&self.tables[table.index()].map);
+        (0..map.keys.len()).map(move |position| map.newest_at(position))
     }
 
     /// Returns the memory in use, roughly.
@@ -249,7 +249,7 @@ impl Memtable {
 /// Rows of a memtable in order of keys.
 pub(crate) struct MemtableScan<'a> {
     memtable: &'a Memtable,
-    rows: &'a SpaceRows,
+    rows: &'a TableRows,
     /// The keys that were not read yet; `None` at the end.
     rest: Option<(Bound<Bytes>, Bound<Bytes>)>,
     sequence: u64,
@@ -269,14 +269,14 @@ impl MemtableScan<'_> {
         }
 
         let order = read_lock(&self.rows.order);
-        let table = read_lock(&self.rows.table);
+        let map = read_lock(&self.rows.map);
         let mut keys = order.range::<[u8], _>((start, end));
         let mut last = None;
 
         for _ in 0..self.chunk {
             let (key, position) =
                 if self.direction == Direction::Reverse { keys.next_back()? } else { keys.next()? };
-            if let Some(version) = table.version(&table.keys[*position], self.sequence) {
+            if let Some(version) = map.version(&map.keys[*position], self.sequence) {
                 self.buffered.push_back((key.clone(), version.row.clone()));
             }
             last = Some(key);
@@ -328,8 +328,8 @@ mod tests {
     }
 
     fn put(memtable: &Memtable, key: Bytes, sequence: u64, new: Option<Bytes>) {
-        let old = memtable.get(Space::Kv, &key, sequence).flatten();
-        memtable.insert(Change { space: Space::Kv, key, old, new }, sequence);
+        let old = memtable.get(Table::Kv, &key, sequence).flatten();
+        memtable.insert(RowUpdate { table: Table::Kv, key, old, new }, sequence);
     }
 
     #[test]
@@ -341,10 +341,10 @@ mod tests {
 
         let old = Some(copy.clone());
         let new = Some(second);
-        memtable.insert(Change { space: Space::Kv, key: bytes("k"), old, new }, 2);
+        memtable.insert(RowUpdate { table: Table::Kv, key: bytes("k"), old, new }, 2);
 
         assert!(first.is_unique());
-        assert_eq!(memtable.get(Space::Kv, b"k", 1).flatten().unwrap().as_ptr(), copy.as_ptr());
+        assert_eq!(memtable.get(Table::Kv, b"k", 1).flatten().unwrap().as_ptr(), copy.as_ptr());
         assert_eq!(memtable.bytes(), before + VERSION_OVERHEAD);
     }
 
@@ -355,11 +355,11 @@ mod tests {
         put(&memtable, bytes("k"), 5, None);
         put(&memtable, bytes("kk"), 6, Some(bytes("six")));
 
-        let get = |sequence| memtable.get(Space::Kv, &bytes("k"), sequence);
+        let get = |sequence| memtable.get(Table::Kv, &bytes("k"), sequence);
         assert!(get(1).is_none());
         assert_eq!(get(4).unwrap(), Some(bytes("two")));
         assert_eq!(get(5).unwrap(), None);
-        assert!(memtable.get(Space::History, &bytes("k"), 9).is_none());
+        assert!(memtable.get(Table::History, &bytes("k"), 9).is_none());
     }
 
     fn keys(rows: impl Iterator<Item = (Bytes, Option<Bytes>)>) -> String {
@@ -375,12 +375,12 @@ mod tests {
 
         let check = |start, end, sequence, expected: &str| {
             assert_eq!(
-                keys(memtable.scan(Space::Kv, (start, end), sequence, Direction::Forward)),
+                keys(memtable.scan(Table::Kv, (start, end), sequence, Direction::Forward)),
                 expected
             );
             let back: String = expected.chars().rev().collect();
             assert_eq!(
-                keys(memtable.scan(Space::Kv, (start, end), sequence, Direction::Reverse)),
+                keys(memtable.scan(Table::Kv, (start, end), sequence, Direction::Reverse)),
                 back
             );
         };
@@ -392,7 +392,7 @@ mod tests {
         check(Bound::Included(b"c"), Bound::Included(b"b"), 9, "");
         assert_eq!(
             keys(memtable.scan(
-                Space::Meta,
+                Table::Meta,
                 (Bound::Unbounded, Bound::Unbounded),
                 9,
                 Direction::Forward
@@ -414,10 +414,10 @@ mod tests {
         }
 
         let rows =
-            memtable.scan(Space::Kv, (Bound::Unbounded, Bound::Unbounded), 1, Direction::Forward);
+            memtable.scan(Table::Kv, (Bound::Unbounded, Bound::Unbounded), 1, Direction::Forward);
         assert_eq!(rows.map(|(key, _)| key).collect::<Vec<_>>(), keys);
         for key in &keys {
-            assert_eq!(memtable.get(Space::Kv, key, 1).unwrap(), None);
+            assert_eq!(memtable.get(Table::Kv, key, 1).unwrap(), None);
         }
     }
 
@@ -434,9 +434,9 @@ mod tests {
         for sequence in 1..=100 {
             let all = (Bound::Unbounded, Bound::Unbounded);
             let rows: Vec<_> =
-                memtable.scan(Space::Kv, all, sequence, Direction::Forward).collect();
+                memtable.scan(Table::Kv, all, sequence, Direction::Forward).collect();
             let mut back: Vec<_> =
-                memtable.scan(Space::Kv, all, sequence, Direction::Reverse).collect();
+                memtable.scan(Table::Kv, all, sequence, Direction::Reverse).collect();
             back.reverse();
             assert_eq!(rows, back);
 

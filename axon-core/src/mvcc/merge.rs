@@ -1,10 +1,10 @@
-//! Merges the layers of a state, the memtables and the base, into one ordered map.
+//! Merges the layers of a state, the memtables and the checkpoint, into one ordered map.
 
-use super::base::Base;
+use super::checkpoint::Checkpoint;
 use super::memtable::Memtable;
 use crate::machine::ReadRows;
 use crate::storage::merge::{Layer, Merge};
-use crate::storage::{Direction, Result, Row, Space};
+use crate::storage::{Direction, Result, Row, Table};
 use bytes::Bytes;
 use std::ops::Bound;
 
@@ -14,47 +14,47 @@ pub(crate) struct Layers<'a> {
     pub active: &'a Memtable,
     pub sequence: u64,
     pub frozen: Option<&'a Memtable>,
-    pub base: &'a Base,
+    pub checkpoint: &'a Checkpoint,
 }
 
 impl<'a> Layers<'a> {
     /// Reads one row.
-    pub(crate) fn get(self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
-        match self.in_memtables(space, key) {
+    pub(crate) fn get(self, table: Table, key: &Bytes) -> Result<Option<Bytes>> {
+        match self.in_memtables(table, key) {
             Some(row) => Ok(row),
-            None => self.base.get(space, key),
+            None => self.checkpoint.get(table, key),
         }
     }
 
     /// Reads one row if it is in memory.
-    pub(crate) fn cached(self, space: Space, key: &[u8]) -> Option<Result<Option<Bytes>>> {
-        match self.in_memtables(space, key) {
+    pub(crate) fn cached(self, table: Table, key: &[u8]) -> Option<Result<Option<Bytes>>> {
+        match self.in_memtables(table, key) {
             Some(row) => Some(Ok(row)),
-            None => self.base.cached(space, key),
+            None => self.checkpoint.cached(table, key),
         }
     }
 
-    /// Reads one row from the memtables; `None` if only the base may have it.
+    /// Reads one row from the memtables; `None` if only the checkpoint may have it.
     #[allow(clippy::option_option, reason = "the inner one is a row or its deletion")]
-    pub(super) fn in_memtables(self, space: Space, key: &[u8]) -> Option<Option<Bytes>> {
-        self.memtables().find_map(|(memtable, sequence)| memtable.get(space, key, sequence))
+    pub(super) fn in_memtables(self, table: Table, key: &[u8]) -> Option<Option<Bytes>> {
+        self.memtables().find_map(|(memtable, sequence)| memtable.get(table, key, sequence))
     }
 
     /// Reads the rows between two bounds, in ascending or descending order of keys.
     pub(crate) fn scan(
         self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
         direction: Direction,
     ) -> Result<Merge<'a>> {
         let mut layers: Vec<Layer<'a>> = Vec::with_capacity(3);
         for (memtable, sequence) in self.memtables() {
-            layers.push(Box::new(memtable.scan(space, (start, end), sequence, direction).map(Ok)));
+            layers.push(Box::new(memtable.scan(table, (start, end), sequence, direction).map(Ok)));
         }
 
-        let base = self.base.scan(space, start, end, direction)?;
-        layers.push(Box::new(base.map(|row| row.map(|(key, row)| (key, Some(row))))));
+        let checkpoint = self.checkpoint.scan(table, start, end, direction)?;
+        layers.push(Box::new(checkpoint.map(|row| row.map(|(key, row)| (key, Some(row))))));
 
         Ok(Merge::new(layers, direction))
     }
@@ -68,16 +68,16 @@ impl<'a> Layers<'a> {
 }
 
 impl ReadRows for Layers<'_> {
-    fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
-        Layers::get(*self, space, key)
+    fn get(&self, table: Table, key: &Bytes) -> Result<Option<Bytes>> {
+        Layers::get(*self, table, key)
     }
 
     fn scan(
         &self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
     ) -> Result<Box<dyn Iterator<Item = Result<Row>> + '_>> {
-        Ok(Box::new(Layers::scan(*self, space, start, end, Direction::Forward)?.present()))
+        Ok(Box::new(Layers::scan(*self, table, start, end, Direction::Forward)?.present()))
     }
 }

@@ -1,11 +1,11 @@
 //! The state of a replica: recent changes in memory (the memtable) on top of a checkpoint in an
-//! engine (the base).
+//! engine.
 //!
 //! Apply changes only memory, because a majority has the entries in its logs. Now and then a
 //! checkpoint writes the changes into the engine, in one commit that also records the last entry.
 //!
-//! * The base at entry X and the log after X make up the whole state, at any moment and after any
-//!   crash.
+//! * The checkpoint at entry X and the log after X make up the whole state, at any moment and after
+//!   any crash.
 //! * A [`View`] shows the state after a complete batch, and never changes. Views never hold up
 //!   apply for long.
 //! * The state hash is updated with every change. A checkpoint has the hash of exactly its rows.
@@ -14,28 +14,26 @@
 //! The owner of the [`State`] must pass entries in order, each once, and report how far the log is
 //! durable. The state needs a runtime around it ([`runtime::spawn`]).
 //!
-//! Terms:
+//! Reads below the compacted revision fail. A background sweep deletes the rows that only those
+//! reads needed.
 //!
-//! * The *totals* are the number of rows, their bytes, and the hash of the state.
-//! * Reads below the *compacted* revision fail. The rows that only those reads needed are removed
-//!   later, and so far up to the *swept* revision.
-//! * [`Throttle`] slows writes down for a checkpoint. [`runtime::throttle`] does the opposite: it
-//!   pauses a checkpoint, or other background work, for the sake of requests.
+//! [`Throttle`] slows writes down for a checkpoint, and [`runtime::throttle`] pauses background
+//! work for the sake of requests.
 //!
-//! To follow a write, read [`apply`], [`memtable`] and [`checkpoint`]. To follow a read, read
+//! To follow a write, read [`apply`], [`memtable`] and [`checkpointer`]. To follow a read, read
 //! [`reader`], [`view`] and [`merge`].
 
+mod advisory_locks;
 mod applied_rows;
 mod apply;
-mod base;
 mod checkpoint;
 mod checkpoint_timer;
+mod checkpointer;
 mod count;
 mod count_cache;
 mod footprint;
 mod held;
 mod history_reads;
-mod key_turns;
 mod memtable;
 mod merge;
 mod pins;
@@ -54,13 +52,13 @@ mod verify;
 mod view;
 pub mod watch;
 
-pub use base::Position;
-pub(crate) use base::Summary;
-pub use checkpoint::Checkpointer;
+pub use advisory_locks::AdvisoryLocks;
+pub use checkpoint::Position;
+pub(crate) use checkpoint::Summary;
+pub use checkpointer::Checkpointer;
 pub use count::KeyCounter;
 pub(crate) use footprint::COMMIT_BYTES;
 pub(crate) use held::HeldView;
-pub use key_turns::KeyTurns;
 pub(crate) use pins::Pinned;
 pub use reader::StateReader;
 #[cfg(feature = "testing")]
@@ -76,14 +74,14 @@ use crate::access::Access;
 use crate::config::{Config, MemoryBudget};
 use crate::error::StorageError;
 use crate::machine::clock::Stamp;
-use crate::machine::commands::{Comparison, Outcome};
+use crate::machine::commands::{HashComparison, Outcome};
 use crate::runtime::histogram::Histogram;
 use crate::runtime::{self, AbortOnDrop, FaultLatch, Pacer, WorkerQueue, lock};
-use crate::storage::{Result, Space, StateStore};
+use crate::storage::{Result, StateStore, Table};
 use crate::types::{LeaseId, LogIndex, Revision};
-use apply::{CheckpointPhase, Core};
+use apply::{ApplyState, CheckpointPhase};
 use bytes::Bytes;
-use checkpoint::CheckpointJob;
+use checkpointer::CheckpointJob;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use throttle::Throttle;
@@ -113,7 +111,7 @@ pub struct StateMetrics {
     pub checkpoint_micros: Histogram,
     /// Current bytes of the memtables.
     pub memtable_bytes: u64,
-    /// Current bytes of the base on disk.
+    /// Current bytes of the checkpoint on disk.
     pub disk_bytes: u64,
 }
 
@@ -130,7 +128,7 @@ pub(crate) type LeaseChange = (LeaseId, Option<Bytes>);
 pub(crate) struct SharedState {
     store: Arc<dyn StateStore>,
     config: Arc<Config>,
-    core: Mutex<Core>,
+    core: Mutex<ApplyState>,
     faults: FaultLatch,
     scrubbed_at_open: bool,
 
@@ -144,8 +142,8 @@ pub(crate) struct SharedState {
     applied_entries: AtomicU64,
     access: Sender<Arc<Access>>,
     /// The last comparison of state hashes that found a difference.
-    compared: Sender<Option<Comparison>>,
-    turns: KeyTurns,
+    compared: Sender<Option<HashComparison>>,
+    advisory_locks: AdvisoryLocks,
     /// The published changes of leases; `None` if nobody follows them. They are not in `core`,
     /// because a long command holds that lock.
     lease_changes: Mutex<Option<Vec<LeaseChange>>>,
@@ -173,7 +171,7 @@ pub(crate) struct SharedState {
 }
 
 impl SharedState {
-    fn core(&self) -> MutexGuard<'_, Core> {
+    fn core(&self) -> MutexGuard<'_, ApplyState> {
         self.core.lock().unwrap_or_else(|poisoned| {
             // The thread that panicked may have applied half a batch.
             self.faults.latch(&StorageError::mismatch("the state", "a panic interrupted a batch"));
@@ -182,12 +180,12 @@ impl SharedState {
     }
 
     /// Returns the limits of the memtables.
-    fn budget(&self, core: &Core) -> MemoryBudget {
-        self.config.memory_for(core.state_version.totals.rows[Space::Kv.index()])
+    fn budget(&self, core: &ApplyState) -> MemoryBudget {
+        self.config.memory_for(core.state_version.totals.rows[Table::Kv.index()])
     }
 
     /// Makes the current state of `core` visible to readers.
-    fn publish(&self, core: &mut Core) {
+    fn publish(&self, core: &mut ApplyState) {
         // Users come first. Otherwise a reader could see data that was written after the first user
         // was added, and still believe that there are no users.
         self.publish_access(&core.machine.access);
@@ -243,10 +241,10 @@ impl SharedState {
     }
 
     fn sample_space(&self) -> pins::SpaceSample {
-        let base = &self.state_version().base;
+        let checkpoint = &self.state_version().checkpoint;
         pins::SpaceSample {
-            checkpoint: base.position.index,
-            state_bytes: base.totals.all_bytes(),
+            checkpoint: checkpoint.position.index,
+            state_bytes: checkpoint.totals.all_bytes(),
             free_bytes: self.free_bytes.load(Ordering::Relaxed),
         }
     }
@@ -259,25 +257,25 @@ impl SharedState {
 
     /// Bounds the memory and the disk space that only slow readers keep, by giving them the newest
     /// view. While disk space is short, all of them get it.
-    fn renew_held_views(&self) {
+    fn refresh_held_views(&self) {
         let is_urgent = self.is_urgent.load(Ordering::Relaxed);
         let bytes_max = if is_urgent { 0 } else { self.config.memory().memtable_bytes_max };
 
         // Lock before taking `newest`. Otherwise a newer view could be tracked in between, and
-        // renewing it would take its readers back to an older state.
+        // refreshing it would take its readers back to an older state.
         let mut tracked = lock(&self.held);
         let newest = View { state_version: self.state_version(), faults: self.faults.clone() };
         let over_limit = tracked.over_limit(&newest.state_version, bytes_max);
         drop(tracked);
 
         for view in &over_limit {
-            held::renew(view, &newest);
+            held::refresh(view, &newest);
         }
     }
 
     /// Calls `check` until it returns a value: at once, whenever a checkpoint changes its state,
     /// and at the first fault.
-    async fn wait_until<T>(&self, mut check: impl FnMut(&mut Core) -> Option<T>) -> T {
+    async fn wait_until<T>(&self, mut check: impl FnMut(&mut ApplyState) -> Option<T>) -> T {
         let mut checkpoint_changed = self.checkpoint_changed.subscribe();
         let mut faults = self.faults.subscribe();
 
@@ -298,10 +296,10 @@ impl SharedState {
     async fn stop_checkpoints(&self) {
         self.wait_until(|core| {
             core.checkpoints_stopped = true;
-            if core.checkpoint == Some(CheckpointPhase::Waiting) {
-                core.checkpoint = None;
+            if core.checkpoint_phase == Some(CheckpointPhase::Waiting) {
+                core.checkpoint_phase = None;
             }
-            core.checkpoint.is_none().then_some(())
+            core.checkpoint_phase.is_none().then_some(())
         })
         .await;
     }
@@ -338,7 +336,7 @@ impl State {
             faults.report_failed_read(&damage.cause);
         }
 
-        let core = Core::load(view, &config)?;
+        let core = ApplyState::load(view, &config)?;
         let pacer = Pacer::default();
         let view =
             View { state_version: Arc::new(core.state_version.clone()), faults: faults.clone() };
@@ -355,13 +353,13 @@ impl State {
             applied: Sender::new(core.state_version.position.index),
             access: Sender::new(core.machine.access.clone()),
             compared: Sender::default(),
-            turns: KeyTurns::default(),
+            advisory_locks: AdvisoryLocks::default(),
             checkpoint_changed: Sender::default(),
             durable,
             queue: runtime::background_worker(
                 "axon-checkpoint",
                 pacer.clone(),
-                checkpoint::run_all,
+                checkpointer::run_all,
             ),
             pacer,
             throttle: Mutex::default(),
@@ -400,15 +398,15 @@ impl State {
         if let Some(comparison) = core.comparison.take() {
             inner.compared.send_replace(Some(comparison));
         }
-        for turn in core.turns.drain(..) {
-            inner.turns.record(turn);
+        for announced in core.advisory_locks.drain(..) {
+            inner.advisory_locks.record(announced);
         }
 
         // The index is announced last, so that whoever waits for it sees all of the above.
         inner.applied_entries.fetch_add(entries.len() as u64, Ordering::Relaxed);
         inner.applied.send_replace(core.state_version.position.index);
 
-        checkpoint::schedule(inner, &mut core);
+        checkpointer::schedule(inner, &mut core);
         Ok(outcomes)
     }
 
@@ -423,16 +421,17 @@ impl State {
     /// outgrow the free disk space.
     pub async fn wait_for_capacity(&mut self) {
         let inner = &self.inner;
-        let has_capacity = |core: &mut Core| {
+        let has_capacity = |core: &mut ApplyState| {
             let is_full =
                 core.state_version.active.bytes() >= inner.budget(core).memtable_bytes_max;
 
             // `make_room` starts a checkpoint if disk space is short. A full memtable has started
             // one already, unless the previous one still runs.
-            let needs_room = is_full || checkpoint::make_room(inner, core);
+            let needs_room = is_full || checkpointer::make_room(inner, core);
 
             // Only a running checkpoint can make room, and after a fault none will.
-            let must_wait = needs_room && core.checkpoint.is_some() && inner.faults.check().is_ok();
+            let must_wait =
+                needs_room && core.checkpoint_phase.is_some() && inner.faults.check().is_ok();
             if must_wait { None } else { Some(()) }
         };
         inner.wait_until(has_capacity).await;
@@ -465,7 +464,7 @@ impl State {
         let config = inner.config.clone();
         let loaded = runtime::paced(move || {
             snapshot.install()?;
-            Core::load(store.view()?, &config)
+            ApplyState::load(store.view()?, &config)
         })
         .await
         .inspect_err(|error| inner.faults.latch(error))?;

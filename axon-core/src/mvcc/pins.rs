@@ -1,7 +1,7 @@
 //! Pins: the holds of long readers on an old checkpoint, which end when disk space is short.
 //!
 //! The engine cannot reuse the pages, or free the files, that a view still reads. So during a slow
-//! backup every write takes new space, and no delete returns any. On a scarce disk, a pin is
+//! backup every write takes new space, and no delete returns any. Under disk pressure, a pin is
 //! released once it may have cost a quarter of the free space. Until then its reader continues, so
 //! a full store can still be backed up.
 
@@ -40,7 +40,7 @@ impl<T: Send> Release for Mutex<Option<T>> {
     }
 }
 
-/// The rows of a checkpoint, for a reader that goes through all of them in steps.
+/// The rows of a checkpoint, for a reader that goes through all of them in chunks.
 #[derive(Clone)]
 pub(crate) struct PinnedRows {
     pub(super) view: Pinned<Arc<dyn StateView>>,
@@ -53,15 +53,15 @@ impl PinnedRows {
         Self { view: Pinned::new(view), faults: FaultLatch::default() }
     }
 
-    /// Runs one step, and reports its error to the replica. Fails with a
+    /// Reads one chunk, and reports any error to the replica. Fails with a
     /// [shortage](StorageError::is_shortage) if the view was released.
-    pub(super) fn read<T>(&self, step: impl FnOnce(&dyn StateView) -> Result<T>) -> Result<T> {
+    pub(super) fn read<T>(&self, read: impl FnOnce(&dyn StateView) -> Result<T>) -> Result<T> {
         let Some(view) = self.view.get() else {
             let reason = "it was released to free disk space: try again";
             let error = io::Error::new(io::ErrorKind::StorageFull, reason);
             return Err(StorageError::io("cannot read", "an old checkpoint", &error));
         };
-        step(&*view).inspect_err(|error| self.faults.report_failed_read(error))
+        read(&*view).inspect_err(|error| self.faults.report_failed_read(error))
     }
 }
 

@@ -9,11 +9,11 @@
 //! Outcomes never depend on this. A read that fails here is reported when it is repeated.
 
 use super::State;
-use super::base::ReadLatency;
+use super::checkpoint::ReadLatency;
 use crate::machine::commands::{Command, LoggedCommand, packed};
 use crate::runtime::{self, codec};
 use crate::storage::merge::KeyRow;
-use crate::storage::{Space, StateView};
+use crate::storage::{StateView, Table};
 use crate::txn::{Op, Read, Txn};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -33,7 +33,7 @@ const PROBE_INTERVAL: usize = 32;
 impl State {
     /// Reports whether recent reads were slow enough to make a [prefetch](Self::prefetch) pay off.
     pub fn reads_wait_for_disk(&self) -> bool {
-        self.inner.state_version().base.latency.is_high()
+        self.inner.state_version().checkpoint.latency.is_high()
     }
 
     /// Caches the rows of the keys that the [packed] commands of `entries` name. Cancel safe.
@@ -48,15 +48,15 @@ impl State {
         }
         keys.truncate(KEYS_MAX);
         keys.dedup();
-        keys.retain(|key| state_version.layers().cached(Space::Kv, key).is_none());
+        keys.retain(|key| state_version.layers().cached(Table::Kv, key).is_none());
 
         let thread_keys = keys.len().div_ceil(THREADS_MAX).max(THREAD_KEYS_MIN);
         let reads = keys.chunks(thread_keys).map(|keys| {
             let keys = keys.to_vec();
-            let base = state_version.base.clone();
+            let checkpoint = state_version.checkpoint.clone();
             runtime::blocking(move || {
                 for key in &keys {
-                    let _ = base.get(Space::Kv, key);
+                    let _ = checkpoint.get(Table::Kv, key);
                 }
             })
         });
@@ -68,16 +68,16 @@ impl State {
 /// the engine would otherwise wait for the disk.
 pub(super) fn read_ahead(
     view: Arc<dyn StateView>,
-    space: Space,
+    table: Table,
     mut changes: impl Iterator<Item = KeyRow>,
 ) -> impl Iterator<Item = KeyRow> {
     let latency = ReadLatency::default();
     let next_rows = move || {
         let rows: Vec<KeyRow> = changes.by_ref().take(AHEAD_ROWS).collect();
-        let read = |(key, _): &KeyRow| drop(view.get(space, key));
+        let read = |(key, _): &KeyRow| drop(view.get(table, key));
 
         // Values are only appended and removed, which reads none of them.
-        if space != Space::Values && rows.len() == AHEAD_ROWS {
+        if table != Table::Values && rows.len() == AHEAD_ROWS {
             for row in rows.iter().step_by(PROBE_INTERVAL) {
                 latency.measure(|| read(row));
             }

@@ -3,10 +3,10 @@
 //! It hands out [`View`]s for rows, and has shortcuts for what is in memory. All of it is as of the
 //! last applied batch.
 
+use super::advisory_locks::AdvisoryLocks;
 use super::applied_rows::AppliedRows;
-use super::base::Position;
+use super::checkpoint::Position;
 use super::held::HeldView;
-use super::key_turns::KeyTurns;
 use super::pins::{Pinned, PinnedRows};
 use super::scan_cache::{CommandRows, ScanCache};
 use super::transfer::SnapshotSource;
@@ -14,8 +14,8 @@ use super::view::{HashRecord, View};
 use super::{LeaseChange, SharedState, StateMetrics};
 use crate::access::Access;
 use crate::error::StorageError;
-use crate::machine::commands::{Comparison, LoggedCommand, Outcome};
-use crate::machine::quotas::Quotas;
+use crate::machine::commands::{HashComparison, LoggedCommand, Outcome};
+use crate::machine::quotas::QuotaTracker;
 use crate::machine::settings::StoredSettings;
 use crate::machine::{self, Metadata};
 use crate::runtime::{FaultLatch, lock, read_lock};
@@ -66,7 +66,7 @@ impl StateReader {
 
     /// Opens the last checkpoint as a snapshot. Blocks on the disk.
     pub(crate) fn checkpointed_snapshot(&self) -> Result<SnapshotSource, StorageError> {
-        SnapshotSource::of(self.pin_rows(self.inner.state_version().base.view.clone()))
+        SnapshotSource::of(self.pin_rows(self.inner.state_version().checkpoint.view.clone()))
     }
 
     /// Opens everything that is applied as a snapshot, which keeps the memtables in memory. May
@@ -124,16 +124,16 @@ impl StateReader {
     }
 
     /// Returns a receiver of comparisons that found a difference.
-    pub fn compared(&self) -> watch::Receiver<Option<Comparison>> {
+    pub fn compared(&self) -> watch::Receiver<Option<HashComparison>> {
         self.inner.compared.subscribe()
     }
 
-    /// Returns the turns of transactions.
-    pub(crate) fn turns(&self) -> &KeyTurns {
-        &self.inner.turns
+    /// Returns the advisory locks of transactions.
+    pub(crate) fn advisory_locks(&self) -> &AdvisoryLocks {
+        &self.inner.advisory_locks
     }
 
-    /// Reports whether every row of the base was verified when it was opened.
+    /// Reports whether every row of the checkpoint was verified when it was opened.
     pub fn was_scrubbed_at_open(&self) -> bool {
         self.inner.scrubbed_at_open
     }
@@ -143,9 +143,10 @@ impl StateReader {
         self.inner.faults.damage()
     }
 
-    /// Reads the whole base, and fails if more than its history is damaged. Blocks on the disk.
+    /// Reads the whole checkpoint, and fails if more than its history is damaged. Blocks on the
+    /// disk.
     pub(crate) fn verify_current_data(&self) -> Result<(), StorageError> {
-        let view = self.inner.state_version().base.view.clone();
+        let view = self.inner.state_version().checkpoint.view.clone();
         match super::salvage::assess(&*view)? {
             Some(damage) if !damage.spares_current_data() => Err(damage.cause),
             _ => Ok(()),
@@ -159,7 +160,7 @@ impl StateReader {
 
     /// Returns the position of the last checkpoint.
     pub fn checkpoint_position(&self) -> Position {
-        self.inner.state_version().base.position.clone()
+        self.inner.state_version().checkpoint.position.clone()
     }
 
     /// Returns the counters after the last applied batch.
@@ -173,7 +174,7 @@ impl StateReader {
     }
 
     /// Returns the quotas after the last applied batch.
-    pub(crate) fn quotas(&self) -> Quotas {
+    pub(crate) fn quotas(&self) -> QuotaTracker {
         self.inner.state_version().quotas.clone()
     }
 

@@ -10,14 +10,14 @@
 //! * A key keeps its mod revision if the old cluster certainly made this change at that revision.
 //!   Otherwise it gets the first new revision.
 
-use super::base::Summary;
+use super::checkpoint::Summary;
 use super::row_checksums::{RowHasher, Totals, add_checksum, verify_checksum};
 use crate::error::StorageError;
 use crate::machine::rows::{self, ValueRef};
 use crate::machine::values;
 use crate::machine::wall_clock::WallClock;
 use crate::runtime;
-use crate::storage::{Direction, Result, Row, RowChange, Space, StateStore, StateView};
+use crate::storage::{Direction, Result, Row, RowChange, StateStore, StateView, Table};
 use crate::types::Revision;
 use bytes::{Bytes, BytesMut};
 use std::ops::Bound;
@@ -70,10 +70,10 @@ impl Summary {
 
         let mut failure = None;
         if has_uncertain_keys {
-            rewriter.rewrite_space(store, &*view, Space::Kv, &mut failure)?;
+            rewriter.rewrite_table(store, &*view, Table::Kv, &mut failure)?;
         }
-        rewriter.rewrite_space(store, &*view, Space::History, &mut failure)?;
-        rewriter.rewrite_space(store, &*view, Space::Changes, &mut failure)?;
+        rewriter.rewrite_table(store, &*view, Table::History, &mut failure)?;
+        rewriter.rewrite_table(store, &*view, Table::Changes, &mut failure)?;
         if let Some(error) = failure {
             return Err(error);
         }
@@ -97,19 +97,19 @@ struct Rewriter<'a> {
 }
 
 impl Rewriter<'_> {
-    /// Rewrites all rows of `space` in one commit.
+    /// Rewrites all rows of `table` in one commit.
     ///
     /// A commit takes an iterator that cannot fail. So a row that cannot be read ends the commit
     /// early, and its error is left in `failure`.
-    fn rewrite_space(
+    fn rewrite_table(
         &mut self,
         store: &dyn StateStore,
         view: &dyn StateView,
-        space: Space,
+        table: Table,
         failure: &mut Option<StorageError>,
     ) -> Result<()> {
-        let rows = view.scan(space, Bound::Unbounded, Bound::Unbounded, Direction::Forward)?;
-        let changes = rows.map(|row| self.rewrite(space, row?)).filter_map(Result::transpose);
+        let rows = view.scan(table, Bound::Unbounded, Bound::Unbounded, Direction::Forward)?;
+        let changes = rows.map(|row| self.rewrite(table, row?)).filter_map(Result::transpose);
 
         let mut until_failure = changes.map_while(|change| match change {
             Ok(change) => Some(change),
@@ -123,20 +123,20 @@ impl Rewriter<'_> {
 
     /// Returns the change of a row; `None` if it stays as it is. A row of `kv` is renumbered, and a
     /// row of `history` or `changes` is deleted.
-    fn rewrite(&mut self, space: Space, (key, checksummed): Row) -> Result<Option<RowChange>> {
-        let row = verify_checksum(space, &key, checksummed)?;
+    fn rewrite(&mut self, table: Table, (key, checksummed): Row) -> Result<Option<RowChange>> {
+        let row = verify_checksum(table, &key, checksummed)?;
 
         let mut value = None;
-        if space == Space::Kv {
+        if table == Table::Kv {
             let Some(renumbered) = self.renumber_version(&row)? else { return Ok(None) };
-            self.totals.add(&mut self.hasher, space, &key, &renumbered);
-            value = Some(add_checksum(space, &key, &renumbered, &mut BytesMut::new()));
-        } else if space == Space::Changes {
+            self.totals.add(&mut self.hasher, table, &key, &renumbered);
+            value = Some(add_checksum(table, &key, &renumbered, &mut BytesMut::new()));
+        } else if table == Table::Changes {
             self.released.extend(values::released_by(&key, &row, self.swept)?);
         }
 
-        self.totals.remove(&mut self.hasher, space, &key, &row);
-        Ok(Some(RowChange { space, key, value }))
+        self.totals.remove(&mut self.hasher, table, &key, &row);
+        Ok(Some(RowChange { table, key, value }))
     }
 
     /// Returns the row of a version with the first new revision in place of its uncertain ones;
@@ -160,7 +160,7 @@ impl Rewriter<'_> {
 
         store.commit(&mut self.released.into_iter().map(|value| {
             self.totals.remove_value(value);
-            RowChange { space: Space::Values, key: rows::number_key(value.id), value: None }
+            RowChange { table: Table::Values, key: rows::number_key(value.id), value: None }
         }))
     }
 }

@@ -1,18 +1,19 @@
-//! A cache of the base's rows of `kv` and `values`.
+//! A cache of the checkpoint's rows of `kv` and `values`.
 //!
 //! It lies above the engine for two reasons. redb cannot tell whether a read will block, while a
 //! hit here never waits for the disk. And a hash lookup is cheaper than a descent through a tree.
 //!
-//! Successive bases share the cache, and each has a generation. Older bases may still be read.
+//! Successive checkpoints share the cache, and each has a generation. Older checkpoints may still
+//! be read.
 //!
 //! * An entry holds for its own generation and all later ones. A checkpoint replaces the entries of
-//!   the keys that it has changed before its base is published.
+//!   the keys that it has changed before its checkpoint is published.
 //! * Only the newest generation adds entries.
 //! * Rows keep their checksums.
 
 use super::row_checksums::add_checksum;
 use crate::runtime::{self, read_lock, write_lock};
-use crate::storage::Space;
+use crate::storage::Table;
 use crate::storage::merge::KeyRow;
 use bytes::{Bytes, BytesMut};
 use quick_cache::unsync::Cache;
@@ -24,7 +25,7 @@ const ROW_BYTES_MAX: usize = 64 << 10;
 /// Memory of an entry besides its key and its row, roughly.
 const ENTRY_OVERHEAD: usize = 192;
 
-/// The cache, as one base sees it.
+/// The cache, as one checkpoint sees it.
 pub(crate) struct RowCache {
     generation: u64,
     shared: Arc<RwLock<CachedRows>>,
@@ -36,11 +37,11 @@ struct CachedRows {
 }
 
 #[derive(PartialEq, Eq, Hash)]
-struct RowKey(Space, Box<[u8]>);
+struct RowKey(Table, Box<[u8]>);
 
 /// A [`RowKey`] for a lookup, with the same hash.
 #[derive(Hash)]
-struct BorrowedKey<'a>(Space, &'a [u8]);
+struct BorrowedKey<'a>(Table, &'a [u8]);
 
 impl Equivalent<RowKey> for BorrowedKey<'_> {
     fn equivalent(&self, other: &RowKey) -> bool {
@@ -74,19 +75,19 @@ impl RowCache {
 
     /// Returns the checksummed row of `key`; `None` if only the engine knows.
     #[allow(clippy::option_option, reason = "the inner one is a row or its absence")]
-    pub(crate) fn get(&self, space: Space, key: &[u8]) -> Option<Option<Bytes>> {
+    pub(crate) fn get(&self, table: Table, key: &[u8]) -> Option<Option<Bytes>> {
         let shared = read_lock(&self.shared);
-        let row = shared.rows.get(&BorrowedKey(space, key))?;
+        let row = shared.rows.get(&BorrowedKey(table, key))?;
 
-        // The entry of a later base may differ from the row in this one.
+        // The entry of a later checkpoint may differ from the row in this one.
         if row.generation > self.generation {
             return None;
         }
         Some(row.checksummed.clone())
     }
 
-    /// Records the checksummed row that this base has for `key`.
-    pub(crate) fn insert(&self, space: Space, key: &[u8], checksummed: Option<Bytes>) {
+    /// Records the checksummed row that this checkpoint has for `key`.
+    pub(crate) fn insert(&self, table: Table, key: &[u8], checksummed: Option<Bytes>) {
         let mut shared = write_lock(&self.shared);
         if shared.newest_generation != self.generation {
             return;
@@ -94,36 +95,37 @@ impl RowCache {
 
         // A row that is too large must still displace the entry of an earlier generation.
         if checksummed.as_ref().is_some_and(|checksummed| checksummed.len() > ROW_BYTES_MAX) {
-            shared.rows.remove(&BorrowedKey(space, key));
+            shared.rows.remove(&BorrowedKey(table, key));
         } else {
             let row = CachedRow { generation: self.generation, checksummed };
-            shared.rows.insert(RowKey(space, key.into()), row);
+            shared.rows.insert(RowKey(table, key.into()), row);
         }
     }
 
-    pub(crate) fn remove(&self, space: Space, key: &[u8]) {
-        write_lock(&self.shared).rows.remove(&BorrowedKey(space, key));
+    pub(crate) fn remove(&self, table: Table, key: &[u8]) {
+        write_lock(&self.shared).rows.remove(&BorrowedKey(table, key));
     }
 
-    /// Returns the cache of the next base, which differs from this one in the `changed` rows of
-    /// `kv`. Values need no update: a value never changes, and no row refers to a removed one.
+    /// Returns the cache of the next checkpoint, which differs from this one in the `changed` rows
+    /// of `kv`. Values need no update: a value never changes, and no row refers to a removed one.
     pub(crate) fn successor(&self, changed: impl Iterator<Item = KeyRow>) -> Self {
         let next = Self { generation: self.generation + 1, shared: self.shared.clone() };
 
-        // Stop the inserts of this base first. Otherwise one of its readers could cache an old row
-        // after the loop below has replaced it, and the next base would return that row.
+        // Stop the inserts of this checkpoint first. Otherwise one of its readers could cache an
+        // old row after the loop below has replaced it, and the next checkpoint would return that
+        // row.
         let newest =
             std::mem::replace(&mut write_lock(&self.shared).newest_generation, next.generation);
-        assert_eq!(newest, self.generation, "a base has two successors");
+        assert_eq!(newest, self.generation, "a checkpoint has two successors");
 
         for (key, row) in changed {
             runtime::throttle();
             match row.filter(|row| row.len() <= ROW_BYTES_MAX) {
                 Some(row) => {
-                    let checksummed = add_checksum(Space::Kv, &key, &row, &mut BytesMut::new());
-                    next.insert(Space::Kv, &key, Some(checksummed));
+                    let checksummed = add_checksum(Table::Kv, &key, &row, &mut BytesMut::new());
+                    next.insert(Table::Kv, &key, Some(checksummed));
                 }
-                None => self.remove(Space::Kv, &key),
+                None => self.remove(Table::Kv, &key),
             }
         }
         next
@@ -139,24 +141,24 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_base_gets_only_its_own_rows(
+        fn any_checkpoint_gets_only_its_own_rows(
             bytes_max in select(&[0, 700, 1 << 20]),
             steps in vec((0..4_u8, any::<Option<Index>>(), select(&[0, 1, 900, ROW_BYTES_MAX, ROW_BYTES_MAX + 1])), 1..60),
         ) {
-            let mut bases = vec![(RowCache::new(bytes_max), [const { None }; 4])];
+            let mut checkpoints = vec![(RowCache::new(bytes_max), [const { None }; 4])];
             for (number, (key, reader, len)) in (0..).zip(steps) {
                 if let Some(reader) = reader {
-                    let (cache, rows) = reader.get(&bases);
+                    let (cache, rows) = reader.get(&checkpoints);
                     let stored = rows[usize::from(key)].clone();
-                    match cache.get(Space::Kv, &[key]) {
+                    match cache.get(Table::Kv, &[key]) {
                         Some(cached) => prop_assert!(cached == stored),
-                        None => cache.insert(Space::Kv, &[key], stored),
+                        None => cache.insert(Table::Kv, &[key], stored),
                     }
-                } else if let Some((cache, rows)) = bases.last() {
+                } else if let Some((cache, rows)) = checkpoints.last() {
                     let row = (len > 0).then(|| Bytes::from(vec![number; len]));
                     let mut rows = rows.clone();
-                    rows[usize::from(key)] = row.as_ref().map(|row| add_checksum(Space::Kv, &[key], row, &mut BytesMut::new()));
-                    bases.push((cache.successor([(vec![key].into(), row)].into_iter()), rows));
+                    rows[usize::from(key)] = row.as_ref().map(|row| add_checksum(Table::Kv, &[key], row, &mut BytesMut::new()));
+                    checkpoints.push((cache.successor([(vec![key].into(), row)].into_iter()), rows));
                 }
             }
         }

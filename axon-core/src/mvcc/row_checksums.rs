@@ -1,7 +1,7 @@
 //! Detects silent corruption: a checksum on each row, and a hash over all rows.
 //!
 //! An engine may return bytes that were never written: redb does not verify its pages when it
-//! reads. So every row is stored with a CRC32C over its space, key and content, which each read
+//! reads. So every row is stored with a CRC32C over its table, key and content, which each read
 //! checks.
 //!
 //! A checksum detects neither a missing or outdated row, nor a bug in apply, nor a bit that flipped
@@ -9,17 +9,17 @@
 //! the sum of a hash of each row, so it can be updated with every change ([`Totals`]).
 
 use crate::machine::corrupt;
-use crate::machine::rows::{self, Reader, ValueRef, put_varint};
-use crate::storage::{Result, Space};
+use crate::machine::rows::{self, RowReader, ValueRef, put_varint};
+use crate::storage::{Result, Table};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::ops::Range;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 const CHECKSUM_BYTES: usize = 4;
 
-fn checksum(space: Space, key: &[u8], row: &[u8]) -> u32 {
-    // The space, and then the length of the key, which marks where the row begins.
-    let mut head = [space as u8; 5];
+fn checksum(table: Table, key: &[u8], row: &[u8]) -> u32 {
+    // The table, and then the length of the key, which marks where the row begins.
+    let mut head = [table as u8; 5];
     head[1..].copy_from_slice(&(key.len() as u32).to_le_bytes());
     let crc = crc32c::crc32c_append(crc32c::crc32c(&head), key);
     crc32c::crc32c_append(crc, row)
@@ -27,20 +27,20 @@ fn checksum(space: Space, key: &[u8], row: &[u8]) -> u32 {
 
 /// Returns `row` with its checksum appended, for the engine. `arena` is reused once the rows in it
 /// are dropped.
-pub(crate) fn add_checksum(space: Space, key: &[u8], row: &[u8], arena: &mut BytesMut) -> Bytes {
+pub(crate) fn add_checksum(table: Table, key: &[u8], row: &[u8], arena: &mut BytesMut) -> Bytes {
     arena.reserve(row.len() + CHECKSUM_BYTES);
     arena.extend_from_slice(row);
-    arena.put_u32_le(checksum(space, key, row));
+    arena.put_u32_le(checksum(table, key, row));
     arena.split().freeze()
 }
 
 /// Verifies a row from the engine, and removes its checksum.
-pub(crate) fn verify_checksum(space: Space, key: &[u8], mut checksummed: Bytes) -> Result<Bytes> {
+pub(crate) fn verify_checksum(table: Table, key: &[u8], mut checksummed: Bytes) -> Result<Bytes> {
     let stored = checksummed.last_chunk::<CHECKSUM_BYTES>().copied().map(u32::from_le_bytes);
     let row_bytes = checksummed.len().saturating_sub(CHECKSUM_BYTES);
-    if stored != Some(checksum(space, key, &checksummed[..row_bytes])) {
+    if stored != Some(checksum(table, key, &checksummed[..row_bytes])) {
         let key = key.escape_ascii();
-        return Err(corrupt("row checksum mismatch", format_args!("{space:?} {key}")));
+        return Err(corrupt("row checksum mismatch", format_args!("{table:?} {key}")));
     }
 
     checksummed.truncate(row_bytes);
@@ -50,14 +50,14 @@ pub(crate) fn verify_checksum(space: Space, key: &[u8], mut checksummed: Bytes) 
 /// Changes a checksummed row, and updates its checksum.
 #[cfg(any(test, feature = "testing"))]
 pub(crate) fn edit_with_checksum(
-    space: Space,
+    table: Table,
     key: &[u8],
     checksummed: &mut BytesMut,
     change: impl FnOnce(&mut [u8]),
 ) -> Bytes {
     checksummed.truncate(checksummed.len().saturating_sub(CHECKSUM_BYTES));
     change(checksummed);
-    add_checksum(space, key, checksummed, &mut BytesMut::new())
+    add_checksum(table, key, checksummed, &mut BytesMut::new())
 }
 
 /// Bytes that an engine stores with each row, including its checksum.
@@ -70,18 +70,18 @@ const VALUE_KEY_BYTES: u64 = size_of::<u64>() as u64;
 pub struct Totals {
     /// The sum of the hashes of the rows.
     pub hash: u128,
-    /// The number of rows of each space, in the order of [`Space::ALL`]. Those of `meta` are not
+    /// The number of rows of each table, in the order of [`Table::ALL`]. Those of `meta` are not
     /// counted.
-    pub rows: [u64; Space::ALL.len()],
+    pub rows: [u64; Table::ALL.len()],
     /// The bytes of those rows and their keys.
-    pub bytes: [u64; Space::ALL.len()],
+    pub bytes: [u64; Table::ALL.len()],
 }
 
 const TOTALS_FORMAT: u8 = 1;
 
-/// The positions of the spaces before `meta`, and of the one after it.
-const TABLES: Range<usize> = 0..Space::Meta.index();
-const VALUES: usize = Space::Values.index();
+/// The positions of the tables before `meta`, and of the one after it.
+const BEFORE_META: Range<usize> = 0..Table::Meta.index();
+const VALUES: usize = Table::Values.index();
 
 impl Totals {
     /// Returns the bytes of all rows and their keys.
@@ -93,13 +93,13 @@ impl Totals {
     /// Estimates the size of the rows in an engine, without the bytes of separate values. It allows
     /// for an overhead for each row, and for partly filled pages.
     pub(crate) fn table_bytes(&self) -> u64 {
-        Space::ALL.into_iter().map(|space| self.table_bytes_of(space)).sum()
+        Table::ALL.into_iter().map(|table| self.table_bytes_of(table)).sum()
     }
 
-    /// Returns the share of one space in [`table_bytes`](Self::table_bytes).
-    pub(crate) fn table_bytes_of(&self, space: Space) -> u64 {
-        let index = space.index();
-        let bytes = if TABLES.contains(&index) { self.bytes[index] } else { 0 };
+    /// Returns the share of one table in [`table_bytes`](Self::table_bytes).
+    pub(crate) fn table_bytes_of(&self, table: Table) -> u64 {
+        let index = table.index();
+        let bytes = if BEFORE_META.contains(&index) { self.bytes[index] } else { 0 };
         (bytes + self.rows[index] * ROW_OVERHEAD_BYTES) * 3 / 2
     }
 
@@ -113,7 +113,7 @@ impl Totals {
         let mut out = BytesMut::with_capacity(96);
         out.put_u8(TOTALS_FORMAT);
         out.put_u128(self.hash);
-        for number in self.rows[TABLES].iter().chain(&self.bytes[TABLES]) {
+        for number in self.rows[BEFORE_META].iter().chain(&self.bytes[BEFORE_META]) {
             put_varint(&mut out, *number);
         }
         put_varint(&mut out, self.rows[VALUES]);
@@ -122,9 +122,9 @@ impl Totals {
     }
 
     pub(crate) fn decode(row: &Bytes) -> Result<Self> {
-        let mut reader = Reader::new("totals", row, TOTALS_FORMAT)?;
+        let mut reader = RowReader::new("totals", row, TOTALS_FORMAT)?;
         let mut totals = Self { hash: u128::from_be_bytes(reader.array()?), ..Self::default() };
-        for number in totals.rows[TABLES].iter_mut().chain(&mut totals.bytes[TABLES]) {
+        for number in totals.rows[BEFORE_META].iter_mut().chain(&mut totals.bytes[BEFORE_META]) {
             *number = reader.varint()?;
         }
         totals.rows[VALUES] = reader.varint()?;
@@ -134,53 +134,53 @@ impl Totals {
     }
 
     /// Adds a row, unless it is one of `meta`.
-    pub(crate) fn add(&mut self, hasher: &mut RowHasher, space: Space, key: &[u8], row: &[u8]) {
-        match space {
-            Space::Meta => {}
+    pub(crate) fn add(&mut self, hasher: &mut RowHasher, table: Table, key: &[u8], row: &[u8]) {
+        match table {
+            Table::Meta => {}
             // A malformed key needs no error here. It gives a wrong hash, which is detected when
             // the totals are compared.
-            Space::Values => {
+            Table::Values => {
                 self.add_value(ValueRef::new(rows::number(key).unwrap_or(u64::MAX), row));
             }
-            _ => self.count(space, hasher.digest(space, key, row)),
+            _ => self.count(table, hasher.digest(table, key, row)),
         }
     }
 
-    /// Removes a row of any space but `meta` and `values`. A value is [removed](Self::remove_value)
+    /// Removes a row of any table but `meta` and `values`. A value is [removed](Self::remove_value)
     /// by its reference, so that it need not be read.
-    pub(crate) fn remove(&mut self, hasher: &mut RowHasher, space: Space, key: &[u8], row: &[u8]) {
-        self.discount(space, hasher.digest(space, key, row));
+    pub(crate) fn remove(&mut self, hasher: &mut RowHasher, table: Table, key: &[u8], row: &[u8]) {
+        self.discount(table, hasher.digest(table, key, row));
     }
 
     /// Adds the row of a value.
     pub(crate) fn add_value(&mut self, value: ValueRef) {
-        self.count(Space::Values, value.into());
+        self.count(Table::Values, value.into());
     }
 
     /// Removes the row of a value.
     pub(crate) fn remove_value(&mut self, value: ValueRef) {
-        self.discount(Space::Values, value.into());
+        self.discount(Table::Values, value.into());
     }
 
     /// Replaces one row by another.
     pub(super) fn update(&mut self, change: TotalsChange) {
         if let Some(old) = change.old {
-            self.discount(change.space, old);
+            self.discount(change.table, old);
         }
         if let Some(new) = change.new {
-            self.count(change.space, new);
+            self.count(change.table, new);
         }
     }
 
-    fn count(&mut self, space: Space, RowDigest { hash, bytes }: RowDigest) {
-        let index = space.index();
+    fn count(&mut self, table: Table, RowDigest { hash, bytes }: RowDigest) {
+        let index = table.index();
         self.hash = self.hash.wrapping_add(hash);
         self.rows[index] += 1;
         self.bytes[index] += bytes;
     }
 
-    fn discount(&mut self, space: Space, RowDigest { hash, bytes }: RowDigest) {
-        let index = space.index();
+    fn discount(&mut self, table: Table, RowDigest { hash, bytes }: RowDigest) {
+        let index = table.index();
         self.hash = self.hash.wrapping_sub(hash);
         self.rows[index] = self.rows[index].saturating_sub(1);
         self.bytes[index] = self.bytes[index].saturating_sub(bytes);
@@ -203,7 +203,7 @@ impl From<ValueRef> for RowDigest {
 /// What a change of one row does to the [`Totals`].
 #[derive(Clone, Copy)]
 pub(super) struct TotalsChange {
-    pub space: Space,
+    pub table: Table,
     pub old: Option<RowDigest>,
     pub new: Option<RowDigest>,
 }
@@ -218,14 +218,14 @@ pub(crate) struct RowHasher {
 const COPIED_BYTES_MAX: usize = 4 << 10;
 
 impl RowHasher {
-    /// Returns the digest of a row of any space but `meta` and `values`.
-    pub(super) fn digest(&mut self, space: Space, key: &[u8], row: &[u8]) -> RowDigest {
-        RowDigest { hash: self.hash(space, key, row), bytes: (key.len() + row.len()) as u64 }
+    /// Returns the digest of a row of any table but `meta` and `values`.
+    pub(super) fn digest(&mut self, table: Table, key: &[u8], row: &[u8]) -> RowDigest {
+        RowDigest { hash: self.hash(table, key, row), bytes: (key.len() + row.len()) as u64 }
     }
 
-    fn hash(&mut self, space: Space, key: &[u8], row: &[u8]) -> u128 {
+    fn hash(&mut self, table: Table, key: &[u8], row: &[u8]) -> u128 {
         self.buffer.clear();
-        self.buffer.push(space as u8);
+        self.buffer.push(table as u8);
         self.buffer.extend_from_slice(&(key.len() as u32).to_le_bytes());
         self.buffer.extend_from_slice(key);
 
@@ -249,23 +249,23 @@ mod tests {
     #[test]
     fn a_large_row_has_the_hash_of_its_bytes() {
         let row: Vec<u8> = (0..=250).cycle().take(3 * COPIED_BYTES_MAX).collect();
-        let bytes = [&[Space::Kv as u8, 1, 0, 0, 0, b'k'][..], &row].concat();
-        assert_eq!(RowHasher::default().hash(Space::Kv, b"k", &row), xxh3_128(&bytes));
+        let bytes = [&[Table::Kv as u8, 1, 0, 0, 0, b'k'][..], &row].concat();
+        assert_eq!(RowHasher::default().hash(Table::Kv, b"k", &row), xxh3_128(&bytes));
     }
 
     #[test]
     fn a_checksummed_row_is_rejected_after_any_change_or_under_another_key() {
-        let checksummed = add_checksum(Space::Kv, b"key", b"row", &mut BytesMut::new());
-        assert_eq!(verify_checksum(Space::Kv, b"key", checksummed.clone()).unwrap(), "row");
-        assert!(verify_checksum(Space::Kv, b"kex", checksummed.clone()).is_err());
-        assert!(verify_checksum(Space::History, b"key", checksummed.clone()).is_err());
+        let checksummed = add_checksum(Table::Kv, b"key", b"row", &mut BytesMut::new());
+        assert_eq!(verify_checksum(Table::Kv, b"key", checksummed.clone()).unwrap(), "row");
+        assert!(verify_checksum(Table::Kv, b"kex", checksummed.clone()).is_err());
+        assert!(verify_checksum(Table::History, b"key", checksummed.clone()).is_err());
 
         for bit in 0..checksummed.len() * 8 {
             let mut flipped = checksummed.to_vec();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(verify_checksum(Space::Kv, b"key", flipped.into()).is_err());
+            assert!(verify_checksum(Table::Kv, b"key", flipped.into()).is_err());
         }
-        assert!(verify_checksum(Space::Kv, b"key", Bytes::from_static(b"abc")).is_err());
+        assert!(verify_checksum(Table::Kv, b"key", Bytes::from_static(b"abc")).is_err());
     }
 
     #[test]
@@ -274,14 +274,14 @@ mod tests {
         let mut two = Totals::default();
         let mut hasher = RowHasher::default();
 
-        one.add(&mut hasher, Space::Kv, b"a", b"1");
-        one.add(&mut hasher, Space::Kv, b"b", b"2");
-        two.add(&mut hasher, Space::Kv, b"b", b"2");
-        two.add(&mut hasher, Space::Kv, b"c", b"3");
-        two.add(&mut hasher, Space::Kv, b"a", b"1");
+        one.add(&mut hasher, Table::Kv, b"a", b"1");
+        one.add(&mut hasher, Table::Kv, b"b", b"2");
+        two.add(&mut hasher, Table::Kv, b"b", b"2");
+        two.add(&mut hasher, Table::Kv, b"c", b"3");
+        two.add(&mut hasher, Table::Kv, b"a", b"1");
         assert_ne!(one, two);
 
-        two.remove(&mut hasher, Space::Kv, b"c", b"3");
+        two.remove(&mut hasher, Table::Kv, b"c", b"3");
         assert_eq!(one, two);
         assert_eq!(one.bytes, [4, 0, 0, 0, 0, 0]);
         assert_eq!(Totals::decode(&one.encode()).unwrap(), one);

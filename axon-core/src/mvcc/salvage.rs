@@ -1,18 +1,18 @@
 //! Finds out how far a state is damaged, and copies what is left of its current data.
 //!
-//! The *current data* is all but the history: the keys with their values, and the rows of
+//! The copy has everything but the history: the keys with their values, and the rows of
 //! `system`, such as leases and users. A row is copied only if its checksum is right.
 //!
 //! Both need the rows of `meta`. Both read the whole state, and block on the disk.
 
-use super::base::Summary;
+use super::checkpoint::Summary;
 use super::row_checksums::{RowHasher, Totals, add_checksum, verify_checksum};
 use super::verify;
 use crate::error::StorageError;
 use crate::machine::rebuild::SystemRows;
 use crate::machine::rows::{self, Value};
 use crate::runtime;
-use crate::storage::{Direction, Replacement, Result, Space, StateStore, StateView, space};
+use crate::storage::{Direction, Replacement, Result, StateStore, StateView, Table, space};
 use crate::types::KeyRange;
 use bytes::{Bytes, BytesMut};
 use std::ops::Bound;
@@ -72,23 +72,23 @@ pub(crate) fn assess(view: &dyn StateView) -> Result<Option<Damage>> {
     // If no row is unreadable or missing, nothing tells which one is wrong.
     damage.is_inconsistent = found.is_ok_and(|found| found.rows == expected.rows);
 
-    let mut count_lost = |space: Space| -> Result<u64> {
+    let mut count_lost = |table: Table| -> Result<u64> {
         let mut intact = 0;
-        visit_rows(view, space, &mut |key, row| {
+        visit_rows(view, table, &mut |key, row| {
             if row.is_some() {
                 intact += 1;
-                damage.is_inconsistent |= read_row(view, space, &key)? != row;
-            } else if space == Space::Kv && damage.lost_key_names.len() < LISTED_KEYS_MAX {
+                damage.is_inconsistent |= read_row(view, table, &key)? != row;
+            } else if table == Table::Kv && damage.lost_key_names.len() < LISTED_KEYS_MAX {
                 damage.lost_key_names.push(key);
             }
             Ok(())
         })?;
 
-        damage.is_inconsistent |= intact > expected.rows[space.index()];
-        Ok(expected.rows[space.index()].saturating_sub(intact))
+        damage.is_inconsistent |= intact > expected.rows[table.index()];
+        Ok(expected.rows[table.index()].saturating_sub(intact))
     };
-    let lost_keys = count_lost(Space::Kv)?;
-    let lost_records = count_lost(Space::System)?;
+    let lost_keys = count_lost(Table::Kv)?;
+    let lost_records = count_lost(Table::System)?;
     Ok(Some(Damage { lost_keys, lost_records, ..damage }))
 }
 
@@ -123,19 +123,19 @@ impl StateCopy {
     fn write(mut self, view: &dyn StateView, mut summary: Summary) -> Result<()> {
         let mut system = SystemRows::default();
         let mut intact = 0;
-        visit_rows(view, Space::System, &mut |key, row| {
+        visit_rows(view, Table::System, &mut |key, row| {
             if let Some(row) = row {
                 system.add_row(key, row);
                 intact += 1;
             }
             Ok(())
         })?;
-        if intact != summary.totals.rows[Space::System.index()] {
+        if intact != summary.totals.rows[Table::System.index()] {
             system.forget_idempotency_keys(&mut summary.metadata);
         }
 
         let mut value_ids = Vec::new();
-        visit_rows(view, Space::Kv, &mut |key, row| {
+        visit_rows(view, Table::Kv, &mut |key, row| {
             let Some(row) = row else { return Ok(()) };
             let version = rows::version(&row)?;
             if let Value::Separate(reference) = version.value {
@@ -143,15 +143,15 @@ impl StateCopy {
                 value_ids.push(reference.id);
             }
             system.add_key(&key, &version);
-            self.put(Space::Kv, &key, &row)
+            self.put(Table::Kv, &key, &row)
         })?;
 
-        let keys = |totals: &Totals| totals.rows[Space::Kv.index()];
+        let keys = |totals: &Totals| totals.rows[Table::Kv.index()];
         if keys(&self.totals) != keys(&summary.totals) {
             system.reset_quota_usage()?;
         }
         for (key, row) in system.finish(&mut summary.metadata) {
-            self.put(Space::System, &key, &row)?;
+            self.put(Table::System, &key, &row)?;
         }
 
         // Transactions in the log conflict if their snapshot is older than this revision.
@@ -160,41 +160,41 @@ impl StateCopy {
         summary.metadata.requested_compaction = requested_compaction;
         summary.totals = self.totals;
         for row in summary.rows() {
-            self.rows.put(row.space, &row.key, &row.value.unwrap_or_default())?;
+            self.rows.put(row.table, &row.key, &row.value.unwrap_or_default())?;
         }
 
         value_ids.sort_unstable();
         for key in value_ids.into_iter().map(rows::number_key) {
-            let checksummed = view.get(Space::Values, &key)?.unwrap_or_default();
-            verify_checksum(Space::Values, &key, checksummed.clone())?;
-            self.rows.put(Space::Values, &key, &checksummed)?;
+            let checksummed = view.get(Table::Values, &key)?.unwrap_or_default();
+            verify_checksum(Table::Values, &key, checksummed.clone())?;
+            self.rows.put(Table::Values, &key, &checksummed)?;
         }
         self.rows.finish()
     }
 
-    fn put(&mut self, space: Space, key: &[u8], row: &[u8]) -> Result<()> {
-        self.totals.add(&mut self.hasher, space, key, row);
-        self.rows.put(space, key, &add_checksum(space, key, row, &mut BytesMut::new()))
+    fn put(&mut self, table: Table, key: &[u8], row: &[u8]) -> Result<()> {
+        self.totals.add(&mut self.hasher, table, key, row);
+        self.rows.put(table, key, &add_checksum(table, key, row, &mut BytesMut::new()))
     }
 }
 
-/// Calls `visit` with each key of `space` that can be reached, and with its row if that is intact.
+/// Calls `visit` with each key of `table` that can be reached, and with its row if that is intact.
 /// Intact rows come in order.
 fn visit_rows(
     view: &dyn StateView,
-    space: Space,
+    table: Table,
     visit: &mut dyn FnMut(Bytes, Option<Bytes>) -> Result<()>,
 ) -> Result<()> {
     let mut last = Bytes::new();
     let mut start = Bytes::new();
 
     loop {
-        let scan = view.scan(space, Bound::Included(&start), Bound::Unbounded, Direction::Forward);
+        let scan = view.scan(table, Bound::Included(&start), Bound::Unbounded, Direction::Forward);
         for found in unless_corrupt(scan)?.into_iter().flatten() {
             let Some((key, checksummed)) = unless_corrupt(found)? else { break };
             runtime::throttle();
 
-            let Ok(row) = verify_checksum(space, &key, checksummed) else {
+            let Ok(row) = verify_checksum(table, &key, checksummed) else {
                 visit(key, None)?;
                 continue;
             };
@@ -202,13 +202,13 @@ fn visit_rows(
             // A damaged pointer may lead to a page for a second time.
             if key > last {
                 last = key.clone();
-                let is_intact = space != Space::Kv || has_value(view, &row)?;
+                let is_intact = table != Table::Kv || has_value(view, &row)?;
                 visit(key, is_intact.then_some(row))?;
             }
         }
 
         // The scan has ended, but perhaps only at a page that cannot be read.
-        let Some(next) = next_reachable(view, space, &last.clone().max(start)) else {
+        let Some(next) = next_reachable(view, table, &last.clone().max(start)) else {
             return Ok(());
         };
         start = next;
@@ -217,15 +217,15 @@ fn visit_rows(
 
 /// Returns the lowest key after `last` that a backward scan reaches. The scans begin ever further
 /// away, at the ends of the prefixes of `last`, until one begins beyond the damage.
-fn next_reachable(view: &dyn StateView, space: Space, last: &Bytes) -> Option<Bytes> {
+fn next_reachable(view: &dyn StateView, table: Table, last: &Bytes) -> Option<Bytes> {
     (0..=last.len()).rev().find_map(|prefix_len| {
         let end = KeyRange::prefix(last.slice(..prefix_len)).end;
         let end = end.as_ref().map(AsRef::as_ref);
-        let rows = view.scan(space, Bound::Unbounded, end, Direction::Reverse).ok()?;
+        let rows = view.scan(table, Bound::Unbounded, end, Direction::Reverse).ok()?;
 
         let readable = rows.map_while(Result::ok);
         let intact = readable
-            .filter(|(key, checksummed)| verify_checksum(space, key, checksummed.clone()).is_ok());
+            .filter(|(key, checksummed)| verify_checksum(table, key, checksummed.clone()).is_ok());
         intact.map(|(key, _)| key).take_while(|key| key > last).last()
     })
 }
@@ -234,13 +234,13 @@ fn next_reachable(view: &dyn StateView, space: Space, last: &Bytes) -> Option<By
 fn has_value(view: &dyn StateView, row: &Bytes) -> Result<bool> {
     let Some(version) = unless_corrupt(rows::version(row))? else { return Ok(false) };
     let Value::Separate(reference) = version.value else { return Ok(true) };
-    Ok(read_row(view, Space::Values, &rows::number_key(reference.id))?.is_some())
+    Ok(read_row(view, Table::Values, &rows::number_key(reference.id))?.is_some())
 }
 
 /// Reads one row; `None` if it is missing or damaged.
-fn read_row(view: &dyn StateView, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
-    let checksummed = unless_corrupt(view.get(space, key))?.flatten();
-    Ok(checksummed.and_then(|checksummed| verify_checksum(space, key, checksummed).ok()))
+fn read_row(view: &dyn StateView, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
+    let checksummed = unless_corrupt(view.get(table, key))?.flatten();
+    Ok(checksummed.and_then(|checksummed| verify_checksum(table, key, checksummed).ok()))
 }
 
 /// Turns damage into `None`. Other errors may pass, so they must not count as a loss.

@@ -3,15 +3,12 @@
 //! A deleted row stays in a memtable until a checkpoint, and a scan must step over it. The meter
 //! cannot charge for that, because replicas make their checkpoints at different times. So some
 //! deletes would make any number of cheap scans slow. Instead, a scan that meets a deleted row
-//! caches the rest of its span with the live rows in it, and later scans read that span from the
-//! cache.
+//! caches the live rows from there to the last row that it reads, and later scans read that key
+//! span from the cache.
 //!
 //! * The cache is bounded, and is cleared when it is full. So the deleted rows may be stepped over
 //!   again, but only after commands have paid for reading as many bytes as the cache holds.
 //! * Writes keep it up to date.
-//!
-//! A *span* is an interval of keys whose live rows are all in the cache. It reaches from the first
-//! deleted row that a scan has met to the last row that it has read.
 
 use super::memtable::as_slice;
 use super::merge::Layers;
@@ -19,7 +16,7 @@ use crate::machine::ReadRows;
 use crate::machine::meter::{ROW_COST, row_cost};
 use crate::sizes::Sizes;
 use crate::storage::merge::{KeyRow, Merge};
-use crate::storage::{Direction, Result, Row, Space};
+use crate::storage::{Direction, Result, Row, Table};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,7 +27,7 @@ fn memory(key: &[u8], value: &[u8]) -> u64 {
     row_cost(key.len() + value.len())
 }
 
-/// The spans of one space, with all their live rows.
+/// The spans of one table, with all their live rows.
 #[derive(Default)]
 struct Spans {
     /// The last key of each span by its first one. They do not overlap. The keys share the memory
@@ -59,7 +56,7 @@ impl Spans {
     }
 
     /// Adds a span, and merges it with those that it overlaps.
-    fn add(&mut self, span: Span) {
+    fn add(&mut self, span: ScannedSpan) {
         for (key, row) in span.rows {
             self.set(&key, Some(&row));
         }
@@ -82,7 +79,7 @@ impl Spans {
 }
 
 /// What a scan has read since its first deleted row.
-struct Span {
+struct ScannedSpan {
     first: Bytes,
     last: Bytes,
     /// All live rows from the first key to the last.
@@ -93,28 +90,28 @@ struct Span {
 /// Spans of keys in which scans have met deleted rows.
 #[derive(Default)]
 pub(super) struct ScanCache {
-    by_space: RefCell<[Spans; Space::ALL.len()]>,
+    by_table: RefCell<[Spans; Table::ALL.len()]>,
 }
 
 impl ScanCache {
     /// Records that `key` has `row` from now on.
-    pub(super) fn update(&mut self, space: Space, key: &Bytes, row: Option<&Bytes>) {
-        let spans = &mut self.by_space.get_mut()[space.index()];
+    pub(super) fn update(&mut self, table: Table, key: &Bytes, row: Option<&Bytes>) {
+        let spans = &mut self.by_table.get_mut()[table.index()];
         if spans.around(key).is_some() {
             spans.set(key, row);
             self.clear_if_full();
         }
     }
 
-    fn add(&self, space: Space, span: Span) {
-        self.by_space.borrow_mut()[space.index()].add(span);
+    fn add(&self, table: Table, span: ScannedSpan) {
+        self.by_table.borrow_mut()[table.index()].add(span);
         self.clear_if_full();
     }
 
     fn clear_if_full(&self) {
-        let bytes: u64 = self.by_space.borrow().iter().map(|spans| spans.bytes).sum();
+        let bytes: u64 = self.by_table.borrow().iter().map(|spans| spans.bytes).sum();
         if bytes > Sizes::current().scan_cache_bytes {
-            self.by_space.take();
+            self.by_table.take();
         }
     }
 }
@@ -126,24 +123,24 @@ pub(super) struct CommandRows<'a> {
 }
 
 impl ReadRows for CommandRows<'_> {
-    fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
-        self.layers.get(space, key)
+    fn get(&self, table: Table, key: &Bytes) -> Result<Option<Bytes>> {
+        self.layers.get(table, key)
     }
 
     fn scan(
         &self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
     ) -> Result<Box<dyn Iterator<Item = Result<Row>> + '_>> {
-        assert_ne!(space, Space::Values, "changes of values do not update the cache");
+        assert_ne!(table, Table::Values, "changes of values do not update the cache");
 
-        let mut scan = Scan {
+        let mut scan = CachedScan {
             layers: self.layers,
             cache: self.cache,
-            space,
+            table,
             end: end.map(Bytes::copy_from_slice),
-            source: Source::Layers(self.layers.scan(space, start, end, Direction::Forward)?),
+            source: RowSource::Layers(self.layers.scan(table, start, end, Direction::Forward)?),
             span: None,
         };
         Ok(Box::new(std::iter::from_fn(move || scan.next_row().transpose())))
@@ -151,29 +148,29 @@ impl ReadRows for CommandRows<'_> {
 }
 
 /// Where a scan finds its next row.
-enum Source<'a> {
+enum RowSource<'a> {
     Layers(Merge<'a>),
     /// In the cache, after this key.
     Cache(Bytes),
 }
 
 /// A scan that alternates between the layers and the cache.
-struct Scan<'a> {
+struct CachedScan<'a> {
     layers: Layers<'a>,
     cache: &'a ScanCache,
-    space: Space,
+    table: Table,
     end: Bound<Bytes>,
-    source: Source<'a>,
+    source: RowSource<'a>,
     /// Dropping the scan adds this to the cache.
-    span: Option<Span>,
+    span: Option<ScannedSpan>,
 }
 
-impl Scan<'_> {
+impl CachedScan<'_> {
     fn next_row(&mut self) -> Result<Option<Row>> {
         loop {
             let found = match &mut self.source {
-                Source::Layers(merge) => merge.next().transpose()?,
-                Source::Cache(after) => {
+                RowSource::Layers(merge) => merge.next().transpose()?,
+                RowSource::Cache(after) => {
                     let after = after.clone();
                     self.next_cached(&after)?
                 }
@@ -196,7 +193,7 @@ impl Scan<'_> {
     /// `None` ends the scan. A key without a row is a deleted one, which only the layers have.
     fn next_cached(&mut self, after: &Bytes) -> Result<Option<KeyRow>> {
         let cache = self.cache;
-        let spans = &cache.by_space.borrow()[self.space.index()];
+        let spans = &cache.by_table.borrow()[self.table.index()];
 
         let span_end = match spans.around(after) {
             Some((_, last)) => last,
@@ -208,7 +205,7 @@ impl Scan<'_> {
             // The cache has all live rows of the span, so the rest of it can be skipped.
             return self.resume_in_layers(span_end);
         };
-        self.source = Source::Cache(key.clone());
+        self.source = RowSource::Cache(key.clone());
 
         // The span may reach beyond the end of this scan.
         let is_in_range = match &self.end {
@@ -223,10 +220,10 @@ impl Scan<'_> {
     fn resume_in_layers(&mut self, after: &[u8]) -> Result<Option<KeyRow>> {
         let end = as_slice(&self.end);
         let mut merge =
-            self.layers.scan(self.space, Bound::Excluded(after), end, Direction::Forward)?;
+            self.layers.scan(self.table, Bound::Excluded(after), end, Direction::Forward)?;
 
         let found = merge.next().transpose()?;
-        self.source = Source::Layers(merge);
+        self.source = RowSource::Layers(merge);
         Ok(found)
     }
 
@@ -244,24 +241,24 @@ impl Scan<'_> {
 
     /// Begins or extends the span. If `key` is in a cached span, the scan continues in the cache.
     fn record_deleted(&mut self, key: Bytes) {
-        if self.cache.by_space.borrow()[self.space.index()].around(&key).is_some() {
-            self.source = Source::Cache(key.clone());
+        if self.cache.by_table.borrow()[self.table.index()].around(&key).is_some() {
+            self.source = RowSource::Cache(key.clone());
         }
 
         match &mut self.span {
             Some(span) => span.last = key,
             None => {
                 self.span =
-                    Some(Span { first: key.clone(), last: key, rows: Vec::new(), bytes: 0 });
+                    Some(ScannedSpan { first: key.clone(), last: key, rows: Vec::new(), bytes: 0 });
             }
         }
     }
 }
 
-impl Drop for Scan<'_> {
+impl Drop for CachedScan<'_> {
     fn drop(&mut self) {
         if let Some(span) = self.span.take() {
-            self.cache.add(self.space, span);
+            self.cache.add(self.table, span);
         }
     }
 }
@@ -270,8 +267,8 @@ impl Drop for Scan<'_> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::machine::Change;
-    use crate::mvcc::{base, memtable::Memtable};
+    use crate::machine::RowUpdate;
+    use crate::mvcc::{checkpoint, memtable::Memtable};
     use crate::runtime::simulation;
     use crate::sizes::SHRINK_MAX;
     use crate::storage::StateStore;
@@ -290,7 +287,7 @@ mod tests {
             // The cache is full after a few large rows.
             simulation::set_shrink(SHRINK_MAX);
 
-            let (base, _) = base::load(MemState::new().view().unwrap(), 0).unwrap();
+            let (checkpoint, _) = checkpoint::load(MemState::new().view().unwrap(), 0).unwrap();
             let active = Memtable::default();
             let mut cache = ScanCache::default();
             let mut sequence = 0;
@@ -303,16 +300,16 @@ mod tests {
                     _ => (0..0, None),
                 };
                 for key in numbers.map(key) {
-                    cache.update(Space::System, &key, new.as_ref());
+                    cache.update(Table::System, &key, new.as_ref());
                     sequence += 1;
-                    active.insert(Change { space: Space::System, key, old: None, new: new.clone() }, sequence);
+                    active.insert(RowUpdate { table: Table::System, key, old: None, new: new.clone() }, sequence);
                 }
 
                 // Some scans end early.
-                let layers = Layers { active: &active, sequence, frozen: None, base: &base };
+                let layers = Layers { active: &active, sequence, frozen: None, checkpoint: &checkpoint };
                 let bounds = [key(count), key(count + first)];
                 let scan = |rows: &dyn ReadRows| -> Vec<_> {
-                    let found = rows.scan(Space::System, Bound::Included(&bounds[0]), Bound::Excluded(&bounds[1]));
+                    let found = rows.scan(Table::System, Bound::Included(&bounds[0]), Bound::Excluded(&bounds[1]));
                     found.unwrap().take(if kind == 3 { 2 } else { usize::MAX }).collect()
                 };
                 prop_assert_eq!(scan(&CommandRows { layers, cache: &cache }), scan(&layers));

@@ -4,20 +4,20 @@
 //! checksum of a row detect that another row is missing or outdated. A scrub computes the totals of
 //! all rows, and compares them with those that apply has maintained.
 //!
-//! * A small base is verified when it is opened. `tasks/scrub.rs` schedules all other scrubs.
-//! * Each step reads the next range of the current state. A scrub holds no view between its steps,
+//! * A small checkpoint is verified when it is opened. `tasks/scrub.rs` schedules all other scrubs.
+//! * Each chunk is the next range of the current state. A scrub holds no view between its chunks,
 //!   so the engine can reuse its pages. Apply [corrects](super::scrub_progress) the totals of the
 //!   ranges that were read before.
 
-use super::base::{Position, Summary};
+use super::checkpoint::{Position, Summary};
 use super::row_checksums::RowHasher;
 use super::scrub_progress::{Covered, ScrubProgress, Unread};
 use super::verify::{check_search, compare};
 use super::view::StateVersion;
-use super::{SharedState, StateReader, checkpoint};
+use super::{SharedState, StateReader, checkpointer};
 use crate::machine::corrupt;
 use crate::runtime;
-use crate::storage::{Direction, Result, Space};
+use crate::storage::{Direction, Result, Table};
 use crate::types::KeyRange;
 use bytes::Bytes;
 use std::ops::Bound;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 /// An idle replica writes a checkpoint to store the progress, each time it has read this much.
 const SAVE_BYTES: u64 = 256 << 20;
 
-/// A running scrub. It does nothing between two steps. Only one may run on a state at a time.
+/// A running scrub. It does nothing between two chunks. Only one may run on a state at a time.
 pub struct Scrub {
     inner: Arc<SharedState>,
     position: Position,
@@ -53,27 +53,27 @@ impl Scrub {
     /// verified.
     ///
     /// # Errors
-    /// The corruption that was found, or a failure of the disk. The next step starts a new scrub.
-    pub fn step(&mut self, bytes: u64) -> Result<bool> {
+    /// The corruption that was found, or a failure of the disk. The next call starts a new scrub.
+    pub fn verify_chunk(&mut self, bytes: u64) -> Result<bool> {
         let mut core = self.inner.core();
         let state_version = core.state_version.clone();
-        let mut covered = core.scrub.begin_step();
+        let mut covered = core.scrub.begin_chunk();
         drop(core);
 
         self.was_resumed |= self.rows_read == 0 && covered.unread.is_some();
         let saves_before = self.bytes_read / SAVE_BYTES;
         let result = self.read(&state_version, &mut covered, bytes);
-        self.position = state_version.base.position.clone();
+        self.position = state_version.checkpoint.position.clone();
 
         let mut core = self.inner.core();
         if result == Ok(false) {
-            core.scrub.end_step(covered);
+            core.scrub.end_chunk(covered);
         } else {
             core.scrub = ScrubProgress::default();
         }
         if self.bytes_read / SAVE_BYTES > saves_before && core.dirty_since.is_none() {
             core.dirty_since = Some(runtime::now());
-            checkpoint::begin(&self.inner, &mut core);
+            checkpointer::begin(&self.inner, &mut core);
         }
         drop(core);
 
@@ -89,50 +89,50 @@ impl Scrub {
     ) -> Result<bool> {
         let limit = self.bytes_read.saturating_add(bytes);
         if covered.unread.is_none() {
-            covered.unread = next_space(state_version, None)?;
+            covered.unread = next_table(state_version, None)?;
         }
 
-        while let Some(Unread { space, first, last }) = covered.unread.clone() {
+        while let Some(Unread { table, first, last }) = covered.unread.clone() {
             let start = Bound::Included(&first[..]);
             let end = Bound::Included(&last[..]);
             for found in
-                state_version.layers().scan(space, start, end, Direction::Forward)?.present()
+                state_version.layers().scan(table, start, end, Direction::Forward)?.present()
             {
                 let (key, row) = found?;
                 runtime::throttle();
 
-                if state_version.layers().in_memtables(space, &key).is_none() {
-                    check_search(&*state_version.base.view, space, &key, &row)?;
+                if state_version.layers().in_memtables(table, &key).is_none() {
+                    check_search(&*state_version.checkpoint.view, table, &key, &row)?;
                 }
-                covered.totals.add(&mut self.hasher, space, &key, &row);
+                covered.totals.add(&mut self.hasher, table, &key, &row);
 
                 self.rows_read += 1;
                 self.bytes_read += (key.len() + row.len()) as u64;
                 if self.bytes_read >= limit {
-                    covered.unread = Some(Unread { space, first: KeyRange::key_after(&key), last });
+                    covered.unread = Some(Unread { table, first: KeyRange::key_after(&key), last });
                     return Ok(false);
                 }
             }
-            covered.unread = next_space(state_version, Some(space))?;
+            covered.unread = next_table(state_version, Some(table))?;
         }
 
         compare(covered.totals, state_version.totals)?;
 
-        let summary = Summary::read(&*state_version.base.view)?.unwrap_or_default();
-        if summary.position != state_version.base.position
-            || summary.totals != state_version.base.totals
+        let summary = Summary::read(&*state_version.checkpoint.view)?.unwrap_or_default();
+        if summary.position != state_version.checkpoint.position
+            || summary.totals != state_version.checkpoint.totals
         {
             return Err(corrupt("meta", "does not match the last checkpoint"));
         }
         Ok(true)
     }
 
-    /// Reports whether the first step has continued an unfinished scrub.
+    /// Reports whether the first chunk has continued an unfinished scrub.
     pub fn was_resumed(&self) -> bool {
         self.was_resumed
     }
 
-    /// Returns the position of the checkpoint that the last step has read.
+    /// Returns the position of the checkpoint from which the last chunk was read.
     pub fn position(&self) -> &Position {
         &self.position
     }
@@ -148,16 +148,16 @@ impl Scrub {
     }
 }
 
-/// Returns the rows of the first space after `previous` that has any. The totals are themselves a
-/// row of `meta`, and do not cover that space.
-fn next_space(state_version: &StateVersion, previous: Option<Space>) -> Result<Option<Unread>> {
-    let is_left = |space: &Space| Some(*space) > previous && *space != Space::Meta;
+/// Returns the rows of the first table after `previous` that has any. The totals are themselves a
+/// row of `meta`, and do not cover that table.
+fn next_table(state_version: &StateVersion, previous: Option<Table>) -> Result<Option<Unread>> {
+    let is_left = |table: &Table| Some(*table) > previous && *table != Table::Meta;
 
-    for space in Space::ALL.into_iter().filter(is_left) {
+    for table in Table::ALL.into_iter().filter(is_left) {
         let all = Bound::Unbounded;
-        let mut rows = state_version.layers().scan(space, all, all, Direction::Reverse)?;
+        let mut rows = state_version.layers().scan(table, all, all, Direction::Reverse)?;
         if let Some((last, _)) = rows.next().transpose()? {
-            return Ok(Some(Unread { space, first: Bytes::new(), last }));
+            return Ok(Some(Unread { table, first: Bytes::new(), last }));
         }
     }
     Ok(None)

@@ -3,25 +3,25 @@
 //! Apply keeps these totals up to date, so they always describe the current state. Each checkpoint
 //! stores them in a row of `meta`, and a scrub continues there after a restart.
 
-use super::base::Base;
+use super::checkpoint::Checkpoint;
 use super::row_checksums::{Totals, TotalsChange, add_checksum};
 use crate::runtime::codec;
-use crate::storage::{RowChange, Space};
+use crate::storage::{RowChange, Table};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 /// The key of the row in `meta`. It sorts after those of the summary. The row concerns only this
 /// replica's disk, so snapshots and backups leave it out.
 pub(super) const KEY: &[u8] = b"verified";
-/// A step that misses more changes than this, because its disk hangs, is repeated.
+/// A chunk that misses more changes than this, because its disk hangs, is repeated.
 const MISSED_MAX: usize = 1 << 18;
 
-/// The rows that a scrub has yet to read: a range of one space, and all later spaces.
+/// The rows that a scrub has yet to read: a range of one table, and all later tables.
 #[derive(Clone)]
 pub(super) struct Unread {
-    pub space: Space,
+    pub table: Table,
     pub first: Bytes,
-    /// The last key of the space when the scrub reached it. Rows that are appended later count as
+    /// The last key of the table when the scrub reached it. Rows that are appended later count as
     /// covered, or a scrub would never catch up with a fast writer.
     pub last: Bytes,
 }
@@ -37,10 +37,10 @@ pub(super) struct Covered {
 
 impl Covered {
     fn record(&mut self, key: &Bytes, change: TotalsChange) {
-        let Some(Unread { space, first, last }) = &self.unread else { return };
+        let Some(Unread { table, first, last }) = &self.unread else { return };
 
-        let is_outside_range = change.space == *space && (key < first || key > last);
-        if change.space < *space || is_outside_range {
+        let is_outside_range = change.table == *table && (key < first || key > last);
+        if change.table < *table || is_outside_range {
             self.totals.update(change);
         }
     }
@@ -51,7 +51,7 @@ impl Covered {
 struct StoredProgress {
     /// The hash of the whole state. If it differs, a repair or a recovery has changed rows since.
     state_hash: u128,
-    space: u8,
+    table: u8,
     first: Bytes,
     last: Bytes,
     totals: Bytes,
@@ -61,7 +61,7 @@ struct StoredProgress {
 #[derive(Default)]
 pub(super) struct ScrubProgress {
     covered: Covered,
-    /// The changes since the running step has taken its view; `None` between steps.
+    /// The changes since the view of the current chunk was taken; `None` between chunks.
     missed: Option<Vec<(Bytes, TotalsChange)>>,
 }
 
@@ -76,15 +76,15 @@ impl ScrubProgress {
         }
     }
 
-    /// Returns what is covered of the current state, for a step to extend.
-    pub(super) fn begin_step(&mut self) -> Covered {
+    /// Returns what is covered of the current state, for a chunk to extend.
+    pub(super) fn begin_chunk(&mut self) -> Covered {
         self.missed = Some(Vec::new());
         self.covered.clone()
     }
 
-    /// Takes the result of a step, unless a snapshot has replaced the state meanwhile, or the step
-    /// has missed too many changes.
-    pub(super) fn end_step(&mut self, mut covered: Covered) {
+    /// Takes the result of a chunk, unless a snapshot has replaced the state meanwhile, or the
+    /// chunk has missed too many changes.
+    pub(super) fn end_chunk(&mut self, mut covered: Covered) {
         let Some(missed) = self.missed.take() else { return };
         for (key, change) in missed {
             covered.record(&key, change);
@@ -94,24 +94,25 @@ impl ScrubProgress {
 
     /// Returns the change that stores the progress in the checkpoint that has `state_hash`.
     pub(super) fn row(&self, state_hash: u128) -> RowChange {
-        let value = self.covered.unread.clone().map(|Unread { space, first, last }| {
-            let space = space as u8;
+        let value = self.covered.unread.clone().map(|Unread { table, first, last }| {
+            let table = table as u8;
             let totals = self.covered.totals.encode();
-            let stored = StoredProgress { state_hash, space, first, last, totals };
-            add_checksum(Space::Meta, KEY, &codec::encode(&stored), &mut BytesMut::new())
+            let stored = StoredProgress { state_hash, table, first, last, totals };
+            add_checksum(Table::Meta, KEY, &codec::encode(&stored), &mut BytesMut::new())
         });
-        RowChange { space: Space::Meta, key: Bytes::from_static(KEY), value }
+        RowChange { table: Table::Meta, key: Bytes::from_static(KEY), value }
     }
 
-    /// Reads the progress that `base` has stored. `None` if that is missing, damaged or outdated.
-    pub(super) fn load(base: &Base) -> Option<Self> {
-        let row = base.get(Space::Meta, &Bytes::from_static(KEY)).ok()??;
-        let StoredProgress { state_hash, space, first, last, totals } = codec::decode(&row).ok()?;
-        if state_hash != base.totals.hash {
+    /// Reads the progress that `checkpoint` has stored. `None` if that is missing, damaged or
+    /// outdated.
+    pub(super) fn load(checkpoint: &Checkpoint) -> Option<Self> {
+        let row = checkpoint.get(Table::Meta, &Bytes::from_static(KEY)).ok()??;
+        let StoredProgress { state_hash, table, first, last, totals } = codec::decode(&row).ok()?;
+        if state_hash != checkpoint.totals.hash {
             return None;
         }
 
-        let unread = Some(Unread { space: Space::from_number(space)?, first, last });
+        let unread = Some(Unread { table: Table::from_number(table)?, first, last });
         let totals = Totals::decode(&totals).ok()?;
         Some(Self { covered: Covered { unread, totals }, missed: None })
     }

@@ -5,7 +5,7 @@ use super::*;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::{Delete, LoggedCommand, packed};
 use crate::storage::memory::MemState;
-use crate::storage::{Direction, Replacement, RowChange, Rows, Space, StateView};
+use crate::storage::{Direction, Replacement, RowChange, Rows, StateView, Table};
 use std::ops::Bound;
 
 /// An empty store that panics when it commits, or reads a key.
@@ -30,12 +30,12 @@ impl StateStore for Broken {
 }
 
 impl StateView for Broken {
-    fn get(&self, space: Space, _: &[u8]) -> Result<Option<Bytes>> {
-        assert!(space != Space::Kv, "broken read");
+    fn get(&self, table: Table, _: &[u8]) -> Result<Option<Bytes>> {
+        assert!(table != Table::Kv, "broken read");
         Ok(None)
     }
 
-    fn scan(&self, _: Space, _: Bound<&[u8]>, _: Bound<&[u8]>, _: Direction) -> Result<Rows<'_>> {
+    fn scan(&self, _: Table, _: Bound<&[u8]>, _: Bound<&[u8]>, _: Direction) -> Result<Rows<'_>> {
         Ok(Box::new(std::iter::empty()))
     }
 }

@@ -22,11 +22,11 @@ const DELAY_MIN: Duration = Duration::from_millis(1);
 pub(super) struct Throttle {
     /// How long the last checkpoint took.
     last_duration: Duration,
-    running: Option<Checkpoint>,
+    running: Option<RunningCheckpoint>,
 }
 
 /// A checkpoint that is being written.
-struct Checkpoint {
+struct RunningCheckpoint {
     began: Instant,
     /// The size of the active memtable after the last batch, and the time of that batch.
     memtable_bytes: usize,
@@ -40,7 +40,7 @@ impl Throttle {
     pub(super) fn begin(&mut self, memtable_bytes: usize) {
         let now = runtime::now();
         self.running =
-            Some(Checkpoint { began: now, memtable_bytes, applied_at: now, resume_at: now });
+            Some(RunningCheckpoint { began: now, memtable_bytes, applied_at: now, resume_at: now });
     }
 
     /// Records that the checkpoint has ended.
@@ -60,7 +60,7 @@ impl Throttle {
         let previous_batch = std::mem::replace(&mut checkpoint.applied_at, now);
         checkpoint.memtable_bytes = memtable_bytes;
 
-        // Below this size, `checkpoint::choose_pace` still pauses the checkpoint for the sake of
+        // Below this size, `checkpointer::choose_pace` still pauses the checkpoint for the sake of
         // requests. It may end early once it runs at full speed, so writes are not delayed yet.
         if memtable_bytes < budget.checkpoint_bytes / 3 {
             return;

@@ -1,4 +1,4 @@
-//! Snapshot transfer: sends the rows of a base as a stream of chunks, and loads them.
+//! Snapshot transfer: sends the rows of a checkpoint as a stream of chunks, and loads them.
 //!
 //! This is also the format of backups. It does not depend on the engine: rows are sent with
 //! the checksums that core gave them. A chunk:
@@ -7,7 +7,7 @@
 //! crc32c u32 | number u32 | kind u8 | bytes u32 | content, compressed (lz4 block)    little endian
 //! 0  header   "AXSN", format u16, cluster id (0 or 1 and u128), index u64,
 //!             length u32 and log id, membership
-//! 1  rows     space u8, key length u32, row length u32, key, row and checksum; sorted and unique;
+//! 1  rows     table u8, key length u32, row length u32, key, row and checksum; sorted and unique;
 //!             a row may continue in the next chunks
 //! 2  trailer  rows in the stream u64
 //! ```
@@ -19,7 +19,7 @@
 //!
 //! Everything here blocks on the disk.
 
-use super::base::{Position, Summary};
+use super::checkpoint::{Position, Summary};
 use super::pins::PinnedRows;
 use super::row_checksums::{RowHasher, Totals, add_checksum, verify_checksum};
 use super::scrub_progress;
@@ -28,7 +28,7 @@ use crate::machine::{rows, values};
 use crate::runtime;
 use crate::sizes::{ROW_BYTES_MAX, Sizes};
 use crate::storage::{
-    Direction, Replacement, Result, Row, Rows, Space, StateStore, StateView, all_rows, space,
+    Direction, Replacement, Result, Row, Rows, StateStore, StateView, Table, all_rows, space,
 };
 use crate::types::{ClusterId, LogIndex, Revision};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -49,7 +49,7 @@ const HEADER: u8 = 0;
 const ROWS: u8 = 1;
 const TRAILER: u8 = 2;
 const FRAME_BYTES: usize = 13;
-/// The space and the two lengths of a row.
+/// The table and the two lengths of a row.
 const ROW_HEAD_BYTES: usize = 9;
 /// A chunk also ends once this much history was left out, so that the receiver does not wait long.
 const SKIPPED_BYTES_MAX: usize = 4 << 20;
@@ -63,7 +63,7 @@ fn broken(reason: impl std::fmt::Display) -> StorageError {
 pub struct ResumePoint {
     chunks: u32,
     rows: u64,
-    /// The number of the space, and the key, of the last complete row.
+    /// The number of the table, and the key, of the last complete row.
     last: Option<(u8, Bytes)>,
     has_trailer: bool,
 }
@@ -79,7 +79,7 @@ pub struct SnapshotSource {
     /// How many rows were encoded.
     rows: u64,
     /// The last row that was read.
-    last: Option<(Space, Bytes)>,
+    last: Option<(Table, Bytes)>,
     /// Whether all rows were read.
     is_read: bool,
     /// The encoded rows that are not sent yet.
@@ -102,8 +102,8 @@ struct OmittedHistory {
 impl OmittedHistory {
     /// Leaves a row out if only the history needs it: subtracts it from `totals`, and returns
     /// `true`. Rows must come in order.
-    fn omit(&mut self, totals: &mut Totals, space: Space, key: &[u8], row: &Bytes) -> Result<bool> {
-        if space == Space::Changes {
+    fn omit(&mut self, totals: &mut Totals, table: Table, key: &[u8], row: &Bytes) -> Result<bool> {
+        if table == Table::Changes {
             // `meta`, which has the totals, is sent before `values`. So a value that will be left
             // out must be subtracted now, and not when its row comes.
             for value in values::released_by(key, row, self.swept)? {
@@ -112,13 +112,13 @@ impl OmittedHistory {
             }
         }
 
-        match space {
-            Space::History | Space::Changes => {
-                totals.remove(&mut self.hasher, space, key, row);
+        match table {
+            Table::History | Table::Changes => {
+                totals.remove(&mut self.hasher, table, key, row);
                 Ok(true)
             }
-            Space::Values => Ok(self.released.remove(&rows::number(key)?)),
-            Space::Kv | Space::System | Space::Meta => Ok(false),
+            Table::Values => Ok(self.released.remove(&rows::number(key)?)),
+            Table::Kv | Table::System | Table::Meta => Ok(false),
         }
     }
 }
@@ -162,7 +162,7 @@ impl SnapshotSource {
             source.next_chunk()?;
         }
         if let Some((tag, key)) = last {
-            source.last = Some((space_of(tag)?, key));
+            source.last = Some((table_of(tag)?, key));
         }
         Ok(Self { number: chunks, rows, ended: has_trailer, ..source })
     }
@@ -250,14 +250,14 @@ impl SnapshotSource {
     fn read_rows(&mut self, view: &dyn StateView, bytes: usize) -> Result<()> {
         let mut skipped = 0;
         for row in all_rows(view, self.last.take()) {
-            let (space, (key, mut checksummed)) = row?;
-            if space == Space::Meta && key == scrub_progress::KEY {
+            let (table, (key, mut checksummed)) = row?;
+            if table == Table::Meta && key == scrub_progress::KEY {
                 continue;
             }
             runtime::throttle();
-            let row = verify_checksum(space, &key, checksummed.clone())?;
+            let row = verify_checksum(table, &key, checksummed.clone())?;
 
-            if space == Space::Meta {
+            if table == Table::Meta {
                 // Send the row of `summary`, which differs from the stored one if the history is
                 // left out. `meta` sorts after the history, so the totals are final by now.
                 let current = self.summary.rows().into_iter().find(|row| row.key == key);
@@ -265,16 +265,16 @@ impl SnapshotSource {
             }
 
             if let Some(omitted) = &mut self.omitted
-                && omitted.omit(&mut self.summary.totals, space, &key, &row)?
+                && omitted.omit(&mut self.summary.totals, table, &key, &row)?
             {
                 skipped += key.len() + row.len();
             } else {
-                put_row(&mut self.unsent, space, &key, &checksummed);
+                put_row(&mut self.unsent, table, &key, &checksummed);
                 self.rows = self.rows.saturating_add(1);
             }
 
             if self.unsent.len() >= bytes || skipped >= SKIPPED_BYTES_MAX {
-                self.last = Some((space, key));
+                self.last = Some((table, key));
                 return Ok(());
             }
         }
@@ -284,12 +284,12 @@ impl SnapshotSource {
     }
 }
 
-fn space_of(tag: u8) -> Result<Space> {
-    Space::from_number(tag).ok_or_else(|| broken(format_args!("a row of space {tag}")))
+fn table_of(tag: u8) -> Result<Table> {
+    Table::from_number(tag).ok_or_else(|| broken(format_args!("a row of table {tag}")))
 }
 
-fn put_row(out: &mut BytesMut, space: Space, key: &[u8], checksummed: &[u8]) {
-    out.put_u8(space as u8);
+fn put_row(out: &mut BytesMut, table: Table, key: &[u8], checksummed: &[u8]) {
+    out.put_u8(table as u8);
     out.put_u32_le(key.len() as u32);
     out.put_u32_le(checksummed.len() as u32);
     out.extend_from_slice(key);
@@ -351,7 +351,7 @@ fn unframe(seed: u32, number: u32, chunk: &[u8]) -> Result<(u8, Bytes)> {
 pub struct SnapshotSink {
     replacement: Box<dyn Replacement>,
     /// Whether a row is stored.
-    keeps: fn(Space, &[u8]) -> bool,
+    keeps: fn(Table, &[u8]) -> bool,
     /// Brings a `meta` row to the current format. It must keep the order of the keys.
     convert_meta: fn(Row) -> Result<Row>,
     /// The cluster that the snapshot must belong to, if known.
@@ -361,14 +361,14 @@ pub struct SnapshotSink {
     /// The number of the next chunk.
     number: u32,
     /// `None` before the first chunk.
-    header: Option<Header>,
+    header: Option<TransferHeader>,
     /// The totals of the rows so far.
     totals: Totals,
     hasher: RowHasher,
     /// How many rows were received.
     rows: u64,
     /// The last row that was received.
-    last: Option<(Space, Bytes)>,
+    last: Option<(Table, Bytes)>,
     /// The start of a row that continues in the next chunk.
     partial: BytesMut,
     /// The checksummed rows of `meta`, by key.
@@ -381,7 +381,7 @@ pub struct SnapshotSink {
     ended: bool,
 }
 
-struct Header {
+struct TransferHeader {
     position: Position,
     cluster_id: Option<ClusterId>,
 }
@@ -409,8 +409,8 @@ impl SnapshotSink {
         })
     }
 
-    /// Verifies all rows, but stores only those whose space and key `keeps` accepts.
-    pub(crate) fn keeping(self, keeps: fn(Space, &[u8]) -> bool) -> Self {
+    /// Verifies all rows, but stores only those whose table and key `keeps` accepts.
+    pub(crate) fn keeping(self, keeps: fn(Table, &[u8]) -> bool) -> Self {
         Self { keeps, ..self }
     }
 
@@ -428,7 +428,7 @@ impl SnapshotSink {
     /// Discards an incomplete row, and returns where to [resume](SnapshotSource::resume).
     pub fn rewind(&mut self) -> ResumePoint {
         self.partial.clear();
-        let last = self.last.clone().map(|(space, key)| (space as u8, key));
+        let last = self.last.clone().map(|(table, key)| (table as u8, key));
         ResumePoint { chunks: self.number, rows: self.rows, last, has_trailer: self.ended }
     }
 
@@ -462,7 +462,7 @@ impl SnapshotSink {
     }
 
     /// Decodes the header, and checks its format and its cluster.
-    fn take_header(&self, mut rest: Bytes) -> Result<Header> {
+    fn take_header(&self, mut rest: Bytes) -> Result<TransferHeader> {
         if rest.len() < MAGIC.len() + size_of::<u16>()
             || rest.split_to(MAGIC.len()).as_ref() != MAGIC
         {
@@ -495,7 +495,7 @@ impl SnapshotSink {
             let reason = format!("cluster id mismatch: got {theirs}, expected {ours}");
             return Err(StorageError::mismatch("the snapshot", reason));
         }
-        Ok(Header { position: Position { index, log_id, membership: rest }, cluster_id })
+        Ok(TransferHeader { position: Position { index, log_id, membership: rest }, cluster_id })
     }
 
     /// Loads the rows that `content` completes, and keeps the start of the next one.
@@ -503,7 +503,7 @@ impl SnapshotSink {
         self.partial.extend_from_slice(content);
 
         while let Some(mut head) = self.partial.get(..ROW_HEAD_BYTES) {
-            let space = space_of(head.get_u8())?;
+            let table = table_of(head.get_u8())?;
             let key_bytes = head.get_u32_le() as usize;
             let bytes = key_bytes.saturating_add(head.get_u32_le() as usize);
             if bytes > ROW_BYTES_MAX {
@@ -517,36 +517,36 @@ impl SnapshotSink {
             let mut checksummed = self.partial.split_to(bytes).freeze();
             let key = checksummed.split_to(key_bytes);
             runtime::throttle();
-            self.take_row(space, key, checksummed)?;
+            self.take_row(table, key, checksummed)?;
         }
         Ok(())
     }
 
-    fn take_row(&mut self, space: Space, mut key: Bytes, mut checksummed: Bytes) -> Result<()> {
-        if let Some((last_space, last_key)) = &self.last
-            && (*last_space, last_key) >= (space, &key)
+    fn take_row(&mut self, table: Table, mut key: Bytes, mut checksummed: Bytes) -> Result<()> {
+        if let Some((last_table, last_key)) = &self.last
+            && (*last_table, last_key) >= (table, &key)
         {
             return Err(broken("rows out of order"));
         }
 
-        let row = verify_checksum(space, &key, checksummed.clone())?;
-        self.totals.add(&mut self.hasher, space, &key, &row);
+        let row = verify_checksum(table, &key, checksummed.clone())?;
+        self.totals.add(&mut self.hasher, table, &key, &row);
 
-        if space == Space::Meta {
+        if table == Table::Meta {
             let (new_key, new_row) = (self.convert_meta)((key, row))?;
             key = new_key;
-            checksummed = add_checksum(space, &key, &new_row, &mut BytesMut::new());
+            checksummed = add_checksum(table, &key, &new_row, &mut BytesMut::new());
             self.meta.push((key.clone(), checksummed.clone()));
         }
-        if !self.is_disk_full && (self.keeps)(space, &key) {
-            match self.replacement.put(space, &key, &checksummed) {
+        if !self.is_disk_full && (self.keeps)(table, &key) {
+            match self.replacement.put(table, &key, &checksummed) {
                 Err(error) if error.is_disk_full() => self.is_disk_full = true,
                 stored => stored?,
             }
         }
 
         self.rows += 1;
-        self.last = Some((space, key));
+        self.last = Some((table, key));
         Ok(())
     }
 
@@ -578,11 +578,11 @@ impl SnapshotSink {
 struct MetaRows(Vec<(Bytes, Bytes)>);
 
 impl StateView for MetaRows {
-    fn get(&self, _: Space, key: &[u8]) -> Result<Option<Bytes>> {
+    fn get(&self, _: Table, key: &[u8]) -> Result<Option<Bytes>> {
         Ok(self.0.iter().find(|(known, _)| known == key).map(|(_, row)| row.clone()))
     }
 
-    fn scan(&self, _: Space, _: Bound<&[u8]>, _: Bound<&[u8]>, _: Direction) -> Result<Rows<'_>> {
+    fn scan(&self, _: Table, _: Bound<&[u8]>, _: Bound<&[u8]>, _: Direction) -> Result<Rows<'_>> {
         Ok(Box::new(std::iter::empty()))
     }
 }

@@ -1,28 +1,26 @@
-//! Reads every row of a base and compares their totals with the expected ones.
-//!
-//! The *totals* are the number of rows, their bytes and their hash.
+//! Reads every row of a checkpoint and checks their number, total size and hash.
 
 use super::row_checksums::{RowHasher, Totals, verify_checksum};
 use crate::machine::corrupt;
 use crate::runtime;
-use crate::storage::{Result, Space, StateView, all_rows};
+use crate::storage::{Result, StateView, Table, all_rows};
 use bytes::Bytes;
 
 /// Fails unless a search for `key` finds the `row` that a scan has found. Damage to the engine's
 /// index can mislead a search while a scan still succeeds.
 pub(super) fn check_search(
     view: &dyn StateView,
-    space: Space,
+    table: Table,
     key: &[u8],
     row: &Bytes,
 ) -> Result<()> {
-    if let Some(checksummed) = view.get(space, key)?
-        && verify_checksum(space, key, checksummed)? == row
+    if let Some(checksummed) = view.get(table, key)?
+        && verify_checksum(table, key, checksummed)? == row
     {
         return Ok(());
     }
-    let place = format!("{space:?} {}", key.escape_ascii());
-    Err(corrupt("a row cannot be found by its key", place))
+    let location = format!("{table:?} {}", key.escape_ascii());
+    Err(corrupt("a row cannot be found by its key", location))
 }
 
 /// Fails if the totals that were `found` are not the `expected` ones.
@@ -38,23 +36,23 @@ pub(super) fn compare(found: Totals, expected: Totals) -> Result<()> {
     Err(corrupt("state hash mismatch", reason))
 }
 
-/// Reads every row of a base, and returns their totals.
+/// Reads every row of a checkpoint, and returns their totals.
 pub fn scrub(view: &dyn StateView) -> Result<Totals> {
     let mut totals = Totals::default();
     let mut hasher = RowHasher::default();
 
     for found in all_rows(view, None) {
-        let (space, (key, checksummed)) = found?;
+        let (table, (key, checksummed)) = found?;
 
-        // The totals are themselves a row of `meta`, and do not cover that space.
-        if space == Space::Meta {
+        // The totals are themselves a row of `meta`, and do not cover that table.
+        if table == Table::Meta {
             continue;
         }
         runtime::throttle();
 
-        let row = verify_checksum(space, &key, checksummed)?;
-        check_search(view, space, &key, &row)?;
-        totals.add(&mut hasher, space, &key, &row);
+        let row = verify_checksum(table, &key, checksummed)?;
+        check_search(view, table, &key, &row)?;
+        totals.add(&mut hasher, table, &key, &row);
     }
     Ok(totals)
 }

@@ -1,29 +1,29 @@
 //! Immutable views of the state.
 //!
 //! A [`View`] has three layers, newest first: the active memtable at a sequence number, the frozen
-//! memtable while a checkpoint runs, and the base. It never changes while apply continues.
+//! memtable while a checkpoint runs, and the last checkpoint. It never changes while apply
+//! continues.
 //!
 //! * Drop a view soon, because it keeps a memtable in memory and a view of the engine open.
 //! * Its calls may block on the disk.
 //! * A read that fails, for example at a corrupt row, is reported to the replica.
 //!
 //! Reads at earlier revisions are in [`history_reads`](super::history_reads). They fail below the
-//! *compacted* revision. The rows that only such reads needed are removed later, and so far up to
-//! the *swept* revision.
+//! compacted revision, even if the rows have not been deleted yet.
 
-use super::base::{Base, Position};
+use super::checkpoint::{Checkpoint, Position};
 use super::count_cache::CountCaches;
 use super::footprint::Footprint;
 use super::memtable::Memtable;
 use super::merge::Layers;
 use super::row_checksums::Totals;
-use crate::machine::quotas::Quotas;
-use crate::machine::rows::{self, Header, KeyChange, Version};
+use crate::machine::quotas::QuotaTracker;
+use crate::machine::rows::{self, KeyChange, RevisionHeader, VersionRow};
 use crate::machine::settings::StoredSettings;
-use crate::machine::{Change, Metadata, corrupt, values};
+use crate::machine::{Metadata, RowUpdate, corrupt, values};
 use crate::runtime::FaultLatch;
 use crate::settings::QuotaStatus;
-use crate::storage::{Direction, Result, Row, Space};
+use crate::storage::{Direction, Result, Row, Table};
 use crate::types::{KeyRange, KeyValue, LogIndex, Revision};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -45,7 +45,8 @@ pub struct HashRecord {
     pub hash: u128,
 }
 
-/// The memtables, the base and the counters after one batch, like a `SuperVersion` in `RocksDB`.
+/// The memtables, the checkpoint and the counters after one batch, like a `SuperVersion` in
+/// `RocksDB`.
 #[derive(Clone)]
 pub(crate) struct StateVersion {
     /// The memtable that apply writes to.
@@ -54,12 +55,12 @@ pub(crate) struct StateVersion {
     pub sequence: u64,
     /// The memtable that a checkpoint is writing.
     pub frozen: Option<Arc<Memtable>>,
-    pub base: Arc<Base>,
+    pub checkpoint: Arc<Checkpoint>,
     pub position: Position,
     pub metadata: Metadata,
     pub totals: Totals,
     pub settings: Option<Arc<StoredSettings>>,
-    pub quotas: Quotas,
+    pub quotas: QuotaTracker,
     /// The quota of the whole store when it last rejected a write. Only in memory.
     pub exceeded_quota: Option<QuotaStatus>,
     /// The latest hashes that were recorded, oldest first.
@@ -71,12 +72,12 @@ pub(crate) struct StateVersion {
 impl StateVersion {
     /// Returns the layers. Their reads do not latch faults: the caller must.
     pub(crate) fn layers(&self) -> Layers<'_> {
-        let Self { active, sequence, frozen, base, .. } = self;
-        Layers { active, sequence: *sequence, frozen: frozen.as_deref(), base }
+        let Self { active, sequence, frozen, checkpoint, .. } = self;
+        Layers { active, sequence: *sequence, frozen: frozen.as_deref(), checkpoint }
     }
 
     /// Adds `change` to the active memtable, under the next sequence number.
-    pub(super) fn insert(&mut self, change: Change) {
+    pub(super) fn insert(&mut self, change: RowUpdate) {
         self.sequence += 1;
         self.active.insert(change, self.sequence);
     }
@@ -139,14 +140,14 @@ impl View {
     /// `changes`.
     pub fn history_bytes(&self) -> u64 {
         let StateVersion { totals, metadata, .. } = &*self.state_version;
-        let bytes = |space: Space| totals.bytes[space.index()];
-        bytes(Space::History) + bytes(Space::Changes) + metadata.released_value_bytes
+        let bytes = |table: Table| totals.bytes[table.index()];
+        bytes(Table::History) + bytes(Table::Changes) + metadata.released_value_bytes
     }
 
     /// Returns the most disk space that removing the history may free.
     pub(crate) fn history_disk_bytes(&self) -> u64 {
         let StateVersion { totals, metadata, .. } = &*self.state_version;
-        let rows = totals.table_bytes_of(Space::History) + totals.table_bytes_of(Space::Changes);
+        let rows = totals.table_bytes_of(Table::History) + totals.table_bytes_of(Table::Changes);
         2 * rows + metadata.released_value_bytes
     }
 
@@ -157,7 +158,7 @@ impl View {
     }
 
     /// Reads the value of `version`, which must not be swept, and returns both with their key.
-    pub fn key_value(&self, key: Bytes, version: &Version) -> Result<KeyValue> {
+    pub fn key_value(&self, key: Bytes, version: &VersionRow) -> Result<KeyValue> {
         let value =
             self.report_error(values::read(&self.state_version.layers(), &version.value))?;
         Ok(version.key_value(key, value))
@@ -171,7 +172,7 @@ impl View {
     ) -> Result<impl Iterator<Item = Result<(Revision, Vec<KeyChange>)>> + Send + '_> {
         let mut next = self.first_changes(from)?;
         let start = rows::number_key(next.0);
-        let mut rows = self.rows(Space::Changes, Bound::Included(&start), Bound::Unbounded)?;
+        let mut rows = self.rows(Table::Changes, Bound::Included(&start), Bound::Unbounded)?;
 
         Ok(std::iter::from_fn(move || {
             let revision = next;
@@ -201,9 +202,9 @@ impl View {
 
             for KeyChange { key, kind, previous, superseded, .. } in changes {
                 let not_inlined = previous.filter(|_| superseded.is_none());
-                let tombstone = (kind == rows::Kind::Delete).then_some(revision);
+                let tombstone = (kind == rows::VersionKind::Delete).then_some(revision);
                 for stored in not_inlined.into_iter().chain(tombstone) {
-                    let row = self.row(Space::History, &rows::encode_history_key(&key, stored))?;
+                    let row = self.row(Table::History, &rows::encode_history_key(&key, stored))?;
                     self.report_error(row.ok_or_else(|| corrupt("history", "a row is missing")))?;
                 }
             }
@@ -220,7 +221,7 @@ impl View {
 
         // The swept revision keeps its row, so reading can start there. But the first revision of
         // an empty or a restored store never had one.
-        let row = self.row(Space::Changes, &rows::number_key(swept.0))?;
+        let row = self.row(Table::Changes, &rows::number_key(swept.0))?;
         Ok(if row.is_some() { swept } else { swept.next() })
     }
 
@@ -258,21 +259,21 @@ impl View {
     }
 
     /// Returns when and by whom `revision` was made; `None` if that is not stored any more.
-    pub fn header(&self, revision: Revision) -> Result<Option<Header>> {
-        let row = self.row(Space::Changes, &rows::number_key(revision.0))?;
+    pub fn header(&self, revision: Revision) -> Result<Option<RevisionHeader>> {
+        let row = self.row(Table::Changes, &rows::number_key(revision.0))?;
         let metadata = &self.state_version.metadata;
 
         let stored = match row {
             Some(row) => self.report_error(rows::header(&row))?,
             // After a restore, the swept revision has no row.
             None if revision == self.swept_revision() && revision > Revision::INITIAL => {
-                Header { millis: metadata.swept_millis, author: None }
+                RevisionHeader { millis: metadata.swept_millis, author: None }
             }
             None => return Ok(None),
         };
 
         let millis = metadata.wall_clock.time_of(revision, stored.millis);
-        Ok(Some(Header { millis, ..stored }))
+        Ok(Some(RevisionHeader { millis, ..stored }))
     }
 
     /// Returns the last revision that was made at or before `millis`; `None` if that is older than
@@ -300,21 +301,21 @@ impl View {
 
     /// Reads the version that `change` superseded; `None` if the key was absent. The change must
     /// not be swept.
-    pub fn superseded_by(&self, change: &KeyChange) -> Result<Option<Version>> {
+    pub fn superseded_by(&self, change: &KeyChange) -> Result<Option<VersionRow>> {
         let KeyChange { previous: Some(previous), key, superseded, .. } = change else {
             return Ok(None);
         };
 
         let row = match superseded {
             Some(row) => Some(row.clone()),
-            None => self.row(Space::History, &rows::encode_history_key(key, *previous))?,
+            None => self.row(Table::History, &rows::encode_history_key(key, *previous))?,
         };
         self.report_error(row.map(|row| rows::version(&row)).transpose())
     }
 
     /// Reads the version of `key` that `revision` has stored according to its changes, which must
     /// not be swept. A missing version is a fault.
-    pub fn stored_by(&self, key: &Bytes, revision: Revision) -> Result<Version> {
+    pub fn stored_by(&self, key: &Bytes, revision: Revision) -> Result<VersionRow> {
         match self.version_at(key, revision)? {
             Some(version) if version.mod_revision == revision => Ok(version),
             _ => {
@@ -325,20 +326,20 @@ impl View {
         }
     }
 
-    /// Reads one row of any space but `meta`.
-    pub fn row(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
-        self.report_error(self.state_version.layers().get(space, key))
+    /// Reads one row of any table but `meta`.
+    pub fn row(&self, table: Table, key: &Bytes) -> Result<Option<Bytes>> {
+        self.report_error(self.state_version.layers().get(table, key))
     }
 
-    /// Reads the rows of any space but `meta` between two bounds, in key order.
+    /// Reads the rows of any table but `meta` between two bounds, in key order.
     pub fn rows<'view>(
         &'view self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
     ) -> Result<impl Iterator<Item = Result<Row>> + Send + use<'view>> {
         let merged = self.report_error(self.state_version.layers().scan(
-            space,
+            table,
             start,
             end,
             Direction::Forward,

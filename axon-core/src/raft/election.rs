@@ -27,10 +27,10 @@
 use super::engine::apply::Raft;
 use super::engine::role::{Role, RoleWatch};
 use super::engine::types::{LogId, StoredMembership, TypeConfig, Vote, without_log};
-use super::health::followers::Sample;
-use super::leader::{Leader, LeaderClient, halted};
+use super::health::followers::FollowerSample;
+use super::leader::{LeaderClient, LeaderTracker, halted};
 use super::peers::contact::PreVote;
-use super::peers::message::{Reply, Request};
+use super::peers::message::{PeerReply, PeerRequest};
 use super::peers::network::transfer_time;
 use super::peers::votes::RequestVote;
 use super::peers::{Peers, is_majority};
@@ -183,14 +183,14 @@ fn update_followers(leader_client: &LeaderClient, metrics: &RaftMetrics<TypeConf
         let transfer = transfer_time(peers.append_bytes(id));
 
         // A slow disk is no stall, since another leader would not make it faster.
-        let step_time =
+        let progress_timeout =
             peers.timing().election_timeout().end / 2 + transfer + peers.append_time(id);
 
-        samples.push(Sample {
+        samples.push(FollowerSample {
             id,
             matched: matched.map_or(0, |matched| matched.index),
             snapshot_bytes: pong.map_or(0, |pong| pong.snapshot_bytes),
-            step_time,
+            progress_timeout,
         });
     }
 
@@ -236,7 +236,7 @@ pub(crate) async fn probe_leader(leader_client: &LeaderClient, peer: NodeId) {
     let peers = &leader_client.peers;
     let leader = leader_client.leader();
     let address = match &leader {
-        Some(Leader::At(id, address)) if *id == peer => address,
+        Some(LeaderTracker::At(id, address)) if *id == peer => address,
         _ => return,
     };
 
@@ -319,12 +319,12 @@ async fn wins_pre_vote(
     let peers = &leader_client.peers;
     let membership = membership.membership();
     let last_log_id = leader_client.raft.data_metrics().borrow_watched().last_log;
-    let request = &Request::PreVote(RequestVote::new(vote, last_log_id));
+    let request = &PeerRequest::PreVote(RequestVote::new(vote, last_log_id));
 
     // Returns `id` if that voter grants the pre-vote.
     let ask = async |id: NodeId| {
         let address = peers.address_of(id, membership.get_node(&id.0)?);
-        let Ok(Reply::Vote(reply)) = peers.ask(id, &address, request, PRE_VOTE_DEADLINE).await
+        let Ok(PeerReply::Vote(reply)) = peers.ask(id, &address, request, PRE_VOTE_DEADLINE).await
         else {
             return None;
         };

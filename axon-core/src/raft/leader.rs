@@ -24,7 +24,7 @@ use crate::runtime;
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::sizes::Sizes;
-use crate::status::{Counters, Quorum, WritePhase};
+use crate::status::{Quorum, ReplicaCounters, WritePhase};
 use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -38,8 +38,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest time for a step of housekeeping.
-const STEP_DEADLINE: Duration = Duration::from_secs(5);
+/// The longest time for a housekeeping command.
+const HOUSEKEEPING_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a quorum may take to confirm the leader on a fast network.
 pub(crate) const CONFIRM_DEADLINE: Duration = Duration::from_millis(500);
 /// How long a new leader may take to apply what its predecessors wrote, before it tries again.
@@ -58,12 +58,12 @@ pub(crate) struct LeaderClient {
     pub(crate) disk_guard: Arc<DiskGuard>,
     pub(crate) lag: Lag,
     pub(crate) followers: Followers,
-    pub(crate) counters: Counters,
+    pub(crate) counters: ReplicaCounters,
 }
 
 /// The leader, as seen from this replica.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) enum Leader {
+pub(crate) enum LeaderTracker {
     Here,
     /// Another replica, with its peer address.
     At(NodeId, String),
@@ -71,7 +71,7 @@ pub(crate) enum Leader {
 
 /// A leader and the term in which it leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Leadership {
+pub(crate) struct LeaderTerm {
     pub(crate) id: NodeId,
     pub(crate) term: u64,
 }
@@ -101,29 +101,29 @@ impl LeaderClient {
             disk_guard: Arc::default(),
             lag: Lag::default(),
             followers: Followers::default(),
-            counters: Counters::default(),
+            counters: ReplicaCounters::default(),
         }
     }
 
     /// Returns the leader, if known.
-    pub(crate) fn leader(&self) -> Option<Leader> {
+    pub(crate) fn leader(&self) -> Option<LeaderTracker> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let id = self.leadership(&metrics)?.id;
         if id == self.peers.myself().id {
-            return Some(Leader::Here);
+            return Some(LeaderTracker::Here);
         }
 
         let member = metrics.membership_config.membership().get_node(&id.0)?;
-        Some(Leader::At(id, member.peer_address.clone()))
+        Some(LeaderTracker::At(id, member.peer_address.clone()))
     }
 
     pub(crate) fn is_leader(&self) -> bool {
-        self.leader() == Some(Leader::Here)
+        self.leader() == Some(LeaderTracker::Here)
     }
 
     /// Waits until a replica other than `leader` is known to lead.
-    pub(crate) async fn wait_until_replaced(&self, leader: &Leader) {
+    pub(crate) async fn wait_until_replaced(&self, leader: &LeaderTracker) {
         loop {
             tokio::time::sleep(LEADER_INTERVAL).await;
             if self.leader().is_some_and(|current| current != *leader) {
@@ -138,12 +138,12 @@ impl LeaderClient {
     }
 
     /// Returns the leader and its term, if known. A heartbeat of a later term overrides `metrics`.
-    pub(crate) fn leadership(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<Leadership> {
+    pub(crate) fn leadership(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<LeaderTerm> {
         let (id, term) = match self.lag.leader_after(metrics.current_term) {
             Some(later) => later,
             None => (metrics.current_leader?, metrics.current_term),
         };
-        Some(Leadership { id: NodeId(id), term })
+        Some(LeaderTerm { id: NodeId(id), term })
     }
 
     /// Returns the most specific error for a call that could not be served.
@@ -258,10 +258,10 @@ impl LeaderClient {
     }
 
     /// Returns what a batch that has got no reply from `leader` is most likely waiting for.
-    pub(crate) fn stalled_phase(&self, leader: &Leader) -> WritePhase {
+    pub(crate) fn stalled_phase(&self, leader: &LeaderTracker) -> WritePhase {
         match leader {
-            Leader::Here => self.log.next_phase(),
-            Leader::At(..) => WritePhase::Leader,
+            LeaderTracker::Here => self.log.next_phase(),
+            LeaderTracker::At(..) => WritePhase::Leader,
         }
     }
 
@@ -326,30 +326,31 @@ impl LeaderClient {
         }
     }
 
-    /// Writes a step of this leader's [housekeeping](super::health::disk_guard), as soon as there is
-    /// room for it, and waits until it is applied. The step must be safe to apply twice.
-    pub(crate) async fn write_step(&self, step: Command) -> Result<(), Error> {
+    /// Writes a command of this leader's [housekeeping](super::health::disk_guard), as soon as
+    /// there is room for it, and waits until it is applied. The command must be safe to apply
+    /// twice.
+    pub(crate) async fn write_housekeeping(&self, command: Command) -> Result<(), Error> {
         let begun = runtime::now();
-        match tokio::time::timeout(STEP_DEADLINE, self.admit_and_write_step(step)).await {
+        match tokio::time::timeout(HOUSEKEEPING_DEADLINE, self.admit_housekeeping(command)).await {
             Ok(Ok(Some(_))) => Ok(()),
             Ok(Err(error)) => Err(error),
             Ok(Ok(None)) | Err(_) => Err(self.unavailable(begun, ErrorOutcome::Unknown)),
         }
     }
 
-    /// Returns the outcome of `step`, or `None` if this replica does not lead a quorum.
-    async fn admit_and_write_step(&self, step: Command) -> Result<Option<Outcome>, Error> {
-        while !self.disk_guard.allows_step() {
+    /// Returns the outcome of `command`, or `None` if this replica does not lead a quorum.
+    async fn admit_housekeeping(&self, command: Command) -> Result<Option<Outcome>, Error> {
+        while !self.disk_guard.allows_housekeeping() {
             self.disk_guard.next_tick().await;
         }
-        self.disk_guard.charge_step();
+        self.disk_guard.charge_housekeeping();
         self.reader.throttle_writes().await;
 
         // Any entry ends the downtime, so none may come before the expiry clock has counted it.
         if !self.peers.is_acknowledged() || !self.expiry_clock.is_synchronized() {
             return Ok(None);
         }
-        self.write_in_term(self.term(), &LoggedCommand::repeatable(step)).await
+        self.write_in_term(self.term(), &LoggedCommand::repeatable(command)).await
     }
 
     /// Serves a batch that the replica named `from` forwarded, and returns the encoded results.

@@ -31,4 +31,4 @@ pub(crate) mod read_index;
 pub(crate) mod replica;
 pub(crate) mod ticker;
 
-pub(crate) use replica::{Parts, start};
+pub(crate) use replica::{ReplicaParts, start};

@@ -7,7 +7,7 @@
 //!
 //! Invariant: every caller gets its result, at its deadline at the latest.
 
-use super::leader::{Leader, LeaderClient};
+use super::leader::{LeaderClient, LeaderTracker};
 use super::peers::message::{self, BatchReply, BatchTraces, Proposed};
 use super::peers::timing::Overlap;
 use crate::admission::AdmissionPermit;
@@ -128,7 +128,7 @@ impl Proposer {
 }
 
 /// Sends queued commands and retries in batches, until the [`Proposer`] is dropped. A batch needs
-/// one of [`BATCHES_IN_FLIGHT_MAX`] *slots* to start.
+/// one of [`BATCHES_IN_FLIGHT_MAX`] slots to start.
 async fn dispatch(
     leader_client: Arc<LeaderClient>,
     mut queue: mpsc::UnboundedReceiver<PendingCommand>,
@@ -289,7 +289,7 @@ impl BatchSender {
     /// Sends `batch` in a task, which holds `slot` until the next batch may start.
     fn spawn(
         self,
-        leader: Leader,
+        leader: LeaderTracker,
         batch: Vec<PendingCommand>,
         slot: OwnedSemaphorePermit,
         overlap: Overlap,
@@ -302,12 +302,13 @@ impl BatchSender {
         });
     }
 
-    async fn send(self, leader: Leader, mut batch: Vec<PendingCommand>) {
-        tracing::trace!(target: "axon_steps", commands = batch.len(), "batch formed");
+    async fn send(self, leader: LeaderTracker, mut batch: Vec<PendingCommand>) {
+        tracing::trace!(target: "axon_phases", commands = batch.len(), "batch formed");
         assert!(batch.len() <= BATCH_COMMANDS_MAX, "the leader would reject so many commands");
 
         // This phase gets the time that the leader doesn't account for.
-        let phase = if leader == Leader::Here { WritePhase::Batch } else { WritePhase::Forward };
+        let phase =
+            if leader == LeaderTracker::Here { WritePhase::Batch } else { WritePhase::Forward };
         enter_phase(&batch, phase);
 
         let begun = runtime::now();
@@ -321,7 +322,7 @@ impl BatchSender {
             let phase = self.leader_client.stalled_phase(&leader);
             BatchReply { results: vec![result; batch.len()], phases: vec![(phase, now - begun)] }
         });
-        tracing::trace!(target: "axon_steps", "batch answered");
+        tracing::trace!(target: "axon_phases", "batch answered");
         assert_eq!(results.len(), batch.len(), "not one result for each command");
 
         let mut retries = Vec::new();
@@ -355,7 +356,7 @@ impl BatchSender {
     /// Sends `batch` once and waits for its results. Meanwhile, fails each command at its deadline.
     async fn attempt(
         &self,
-        leader: &Leader,
+        leader: &LeaderTracker,
         batch: &mut [PendingCommand],
     ) -> Result<BatchReply, AttemptError> {
         // The batch is in flight until its last deadline, and at least for `ABANDONED_AFTER`.
@@ -381,7 +382,7 @@ impl BatchSender {
                     return Err(AttemptError::OutcomeUnknown);
                 }
                 // A leader that is cut off never answers.
-                () = self.leader_client.wait_until_replaced(leader), if *leader != Leader::Here => {
+                () = self.leader_client.wait_until_replaced(leader), if *leader != LeaderTracker::Here => {
                     return Err(AttemptError::OutcomeUnknown);
                 }
                 () = tokio::time::sleep_until(wake_at) => self.fail_overdue(batch),
@@ -401,12 +402,12 @@ impl BatchSender {
     /// Writes `commands` to the log of `leader`, and returns one result for each.
     async fn write(
         &self,
-        leader: &Leader,
+        leader: &LeaderTracker,
         commands: Vec<Bytes>,
         traces: BatchTraces,
         deadline: Instant,
     ) -> Result<BatchReply, AttemptError> {
-        let Leader::At(id, address) = leader else {
+        let LeaderTracker::At(id, address) = leader else {
             return Ok(self.leader_client.write_local(commands).await);
         };
         let LeaderClient { peers, counters, .. } = &*self.leader_client;

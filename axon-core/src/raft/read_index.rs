@@ -7,8 +7,8 @@
 //!
 //! Reads have no timers of their own: the task that holds them checks their deadlines as it waits.
 
-use super::leader::{Confirmation, Leader, LeaderClient};
-use super::peers::message::{Reply, Request};
+use super::leader::{Confirmation, LeaderClient, LeaderTracker};
+use super::peers::message::{PeerReply, PeerRequest};
 use super::peers::timing::Overlap;
 use crate::error::{Error, ErrorOutcome};
 use crate::runtime;
@@ -225,12 +225,19 @@ async fn run_round(leader_client: &LeaderClient) -> Result<LogIndex, RoundError>
     }
 }
 
-async fn ask_leader(leader_client: &LeaderClient, leader: &Leader) -> Result<LogIndex, RoundError> {
+async fn ask_leader(
+    leader_client: &LeaderClient,
+    leader: &LeaderTracker,
+) -> Result<LogIndex, RoundError> {
     match leader {
-        Leader::Here => confirm(leader_client).await,
-        Leader::At(id, address) => {
-            match leader_client.peers.ask(*id, address, &Request::ReadIndex, ROUND_DEADLINE).await {
-                Ok(Reply::ReadIndex(index)) => Ok(LogIndex(index)),
+        LeaderTracker::Here => confirm(leader_client).await,
+        LeaderTracker::At(id, address) => {
+            match leader_client
+                .peers
+                .ask(*id, address, &PeerRequest::ReadIndex, ROUND_DEADLINE)
+                .await
+            {
+                Ok(PeerReply::ReadIndex(index)) => Ok(LogIndex(index)),
                 _ => Err(RoundError::Retry),
             }
         }

@@ -2,8 +2,8 @@
 //!
 //! Low priority is not enough. A busy thread keeps its processor for milliseconds while other
 //! threads become ready, and a put passes through several threads. A sync of the log also waits
-//! behind everything that the disk was given before. So background work proceeds in small steps,
-//! and only as fast as it must, like the spread checkpoints of Postgres.
+//! behind everything that the disk was given before. So background work proceeds in short time
+//! slices, and only as fast as it must, like the spread checkpoints of Postgres.
 
 use super::{lock, now, try_sleep};
 use std::cell::RefCell;
@@ -12,10 +12,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long work runs between two pauses.
-const STEP_MAX: Duration = Duration::from_micros(200);
+const SLICE_MAX: Duration = Duration::from_micros(200);
 /// How long a pace lasts unless it is set again. Without requests, pauses gain nothing.
 const SETTING_LIFETIME: Duration = Duration::from_millis(100);
-/// The longest pause, however long a step took.
+/// The longest pause, however long a time slice took.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 
 /// How fast background work proceeds.
@@ -39,11 +39,11 @@ impl Pace {
         }
     }
 
-    /// Returns the pause after a step that took `worked`.
+    /// Returns the pause after a time slice that took `worked`.
     fn pause(self, worked: Duration) -> Option<Duration> {
         match self {
             Self::Slow => Some(PAUSE_MAX.min(worked * 7)),
-            Self::Normal => Some(STEP_MAX / 2),
+            Self::Normal => Some(SLICE_MAX / 2),
             Self::Full => None,
         }
     }
@@ -56,14 +56,14 @@ pub(crate) struct Pacer {
     setting: Arc<Mutex<Option<(Pace, Instant)>>>,
 }
 
-/// The current step of paced work.
-struct Step {
+/// The current time slice of paced work.
+struct TimeSlice {
     pacer: Pacer,
     since: Instant,
 }
 
 thread_local! {
-    static STEP: RefCell<Option<Step>> = const { RefCell::new(None) };
+    static SLICE: RefCell<Option<TimeSlice>> = const { RefCell::new(None) };
 }
 
 impl Pacer {
@@ -96,11 +96,11 @@ impl Pacer {
         struct Unpace;
         impl Drop for Unpace {
             fn drop(&mut self) {
-                STEP.set(None);
+                SLICE.set(None);
             }
         }
 
-        STEP.set(Some(Step { pacer: self.clone(), since: now() }));
+        SLICE.set(Some(TimeSlice { pacer: self.clone(), since: now() }));
         let _unpace = Unpace;
         work()
     }
@@ -108,16 +108,16 @@ impl Pacer {
 
 /// Returns the pace of the work on this thread.
 pub(crate) fn pace() -> Pace {
-    STEP.with_borrow(|step| step.as_ref().map_or(Pace::Normal, |step| step.pacer.get()))
+    SLICE.with_borrow(|slice| slice.as_ref().map_or(Pace::Normal, |slice| slice.pacer.get()))
 }
 
 /// Pauses paced work, such as a checkpoint, if it has run for a while and is in no hurry. Returns
 /// whether it paused. Does nothing on a thread whose work is not paced.
 pub fn throttle() -> bool {
-    STEP.with_borrow_mut(|step| {
-        let Some(Step { pacer, since }) = step else { return false };
+    SLICE.with_borrow_mut(|slice| {
+        let Some(TimeSlice { pacer, since }) = slice else { return false };
         let worked = since.elapsed();
-        if worked < STEP_MAX {
+        if worked < SLICE_MAX {
             return false;
         }
 
@@ -134,9 +134,9 @@ pub fn throttle() -> bool {
 mod tests {
     use super::*;
 
-    /// Works for longer than a step, and calls [`throttle`].
+    /// Works for longer than a time slice, and calls [`throttle`].
     fn work_long() -> bool {
-        std::thread::sleep(STEP_MAX);
+        std::thread::sleep(SLICE_MAX);
         throttle()
     }
 

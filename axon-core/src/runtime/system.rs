@@ -112,7 +112,7 @@ mod windows {
         Ok(file.metadata()?.len())
     }
 
-    /// Returns a size that is never scarce.
+    /// Returns a size that never causes disk pressure.
     pub(crate) fn space(_: &Path) -> io::Result<FreeAndTotal> {
         Ok((u64::MAX / 2, u64::MAX / 2))
     }

@@ -65,7 +65,7 @@ pub enum EventKind {
     DiskBack,
     /// Syncs of the log take too long, or one does not return.
     DiskSlow,
-    /// The base of the state was read and verified.
+    /// The checkpoint was read and verified.
     Scrubbed,
     /// A state is damaged or differs from the majority's, or no majority agrees.
     StateDiffers,
@@ -130,7 +130,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// Creates an event. It gets its number and its time when it is [added](Events::add).
+    /// Creates an event. It gets its number and its time when it is [added](EventBuffer::add).
     pub(crate) fn new(kind: EventKind, text: impl Into<String>) -> Self {
         Self { seq: 0, time_millis: 0, kind, member: None, term: None, text: text.into() }
     }
@@ -156,25 +156,25 @@ pub struct RecentEvents {
 
 /// The latest events of one replica.
 #[derive(Debug)]
-pub struct Events {
+pub struct EventBuffer {
     boot: u64,
-    ring: Mutex<Ring>,
+    ring: Mutex<EventRing>,
 }
 
 #[derive(Debug, Default)]
-struct Ring {
+struct EventRing {
     /// The number of the latest event.
     last: u64,
     events: VecDeque<Event>,
 }
 
-impl Default for Events {
+impl Default for EventBuffer {
     fn default() -> Self {
         Self { boot: runtime::wall_clock_millis(), ring: Mutex::default() }
     }
 }
 
-impl Events {
+impl EventBuffer {
     /// Identifies this start of the replica by its time, in milliseconds since 1970.
     #[must_use]
     pub const fn boot(&self) -> u64 {
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn retains_the_latest_events_and_numbers_them() {
-        let events = Events::default();
+        let events = EventBuffer::default();
         for number in 0..EVENTS_MAX + 3 {
             events.record(EventKind::DiskLow, format!("{number}"));
         }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A type that has another form in JSON.
-pub(super) trait Field: Sized {
+pub(super) trait JsonField: Sized {
     type Json: Serialize + for<'de> Deserialize<'de>;
 
     fn to_json(&self) -> Self::Json;
@@ -16,15 +16,17 @@ pub(super) trait Field: Sized {
     fn from_json(json: Self::Json) -> Option<Self>;
 }
 
-pub(super) fn serialize<T: Field, S: Serializer>(field: &T, out: S) -> Result<S::Ok, S::Error> {
+pub(super) fn serialize<T: JsonField, S: Serializer>(field: &T, out: S) -> Result<S::Ok, S::Error> {
     field.to_json().serialize(out)
 }
 
-pub(super) fn deserialize<'de, T: Field, D: Deserializer<'de>>(input: D) -> Result<T, D::Error> {
+pub(super) fn deserialize<'de, T: JsonField, D: Deserializer<'de>>(
+    input: D,
+) -> Result<T, D::Error> {
     T::from_json(T::Json::deserialize(input)?).ok_or_else(|| D::Error::custom("invalid value"))
 }
 
-impl<T: Field> Field for Option<T> {
+impl<T: JsonField> JsonField for Option<T> {
     type Json = Option<T::Json>;
 
     fn to_json(&self) -> Self::Json {
@@ -40,7 +42,7 @@ impl<T: Field> Field for Option<T> {
 }
 
 /// Milliseconds, to three decimals.
-impl Field for Duration {
+impl JsonField for Duration {
     type Json = f64;
 
     fn to_json(&self) -> f64 {
@@ -53,7 +55,7 @@ impl Field for Duration {
 }
 
 /// Milliseconds since 1970.
-impl Field for SystemTime {
+impl JsonField for SystemTime {
     type Json = u64;
 
     fn to_json(&self) -> u64 {
@@ -66,7 +68,7 @@ impl Field for SystemTime {
 }
 
 /// 32 hexadecimal digits.
-impl Field for u128 {
+impl JsonField for u128 {
     type Json = String;
 
     fn to_json(&self) -> String {
@@ -78,7 +80,7 @@ impl Field for u128 {
     }
 }
 
-impl Field for ClusterId {
+impl JsonField for ClusterId {
     type Json = String;
 
     fn to_json(&self) -> String {

@@ -9,19 +9,19 @@ use crate::types::Revision;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Declares [`Counters`]. Each line is `field: "name of the metric", "description";`.
+/// Declares [`ReplicaCounters`]. Each line is `field: "name of the metric", "description";`.
 macro_rules! counters {
     ($($field:ident: $name:literal, $help:literal;)*) => {
         /// What the parts of a replica count. To count something else, add a line below and
         /// increment its field.
         #[derive(Default)]
-        pub(crate) struct Counters {
+        pub(crate) struct ReplicaCounters {
             $(pub(crate) $field: AtomicU64,)*
         }
 
-        impl Counters {
+        impl ReplicaCounters {
             pub(crate) fn read(&self) -> Vec<Measurement> {
-                let mut list = List(Vec::new());
+                let mut list = MeasurementList(Vec::new());
                 $(list.counter($name, $help, self.$field.load(Ordering::Relaxed));)*
                 list.0
             }
@@ -69,9 +69,9 @@ pub struct Metrics {
     pub checkpoint_micros: Histogram,
     /// Bytes in the memtables.
     pub memtable_bytes: u64,
-    /// Bytes of the state's base on disk.
+    /// Bytes of the checkpoint on disk.
     pub state_disk_bytes: u64,
-    /// Bytes of the state's rows with their keys. The rest of the base is mostly free space.
+    /// Bytes of the state's rows with their keys. The rest of the checkpoint is mostly free space.
     pub state_row_bytes: u64,
     /// The cluster version.
     pub cluster_version: u16,
@@ -131,8 +131,9 @@ pub enum MeasuredValue {
 
 const MICROS_PER_SECOND: f64 = 1e6;
 
-/// Adds measurements without labels to a [`List`]. Each line is `kind "name", value, "help";`,
-/// where `kind` is the method to call: `gauge`, `counter` or `histogram`.
+/// Adds measurements without labels to a [`MeasurementList`]. Each line is
+/// `kind "name", value, "help";`, where `kind` is the method to call: `gauge`, `counter` or
+/// `histogram`.
 macro_rules! measure {
     ($list:ident: $($kind:ident $name:literal, $value:expr, $help:literal;)*) => {
         $($list.$kind($name, $help, $value);)*
@@ -166,7 +167,7 @@ impl Metrics {
     /// ```
     #[must_use]
     pub fn measurements(&self) -> Vec<Measurement> {
-        let mut list = List(Vec::with_capacity(64));
+        let mut list = MeasurementList(Vec::with_capacity(64));
         if let Some(status) = &self.status {
             list.replica(status);
             list.peers(&status.peers);
@@ -228,9 +229,9 @@ fn counts(values: &Histogram) -> MeasuredValue {
 }
 
 /// Collects measurements.
-struct List(Vec<Measurement>);
+struct MeasurementList(Vec<Measurement>);
 
-impl List {
+impl MeasurementList {
     fn add(
         &mut self,
         name: &'static str,

@@ -13,14 +13,15 @@ pub use calls::Calls;
 pub use events::{Event, EventKind, RecentEvents};
 #[cfg(feature = "serve")]
 pub use health::{
-    Change, ClusterView, DiskState, FindingKind, Majority, MajorityChange, MemberReport, MemberView,
+    ClusterView, DiskState, FindingKind, Majority, MajorityChange, MemberChange, MemberReport,
+    MemberView,
 };
 #[cfg(not(feature = "serve"))]
 pub(crate) use health::{
-    Change, ClusterView, DiskState, FindingKind, Majority, MemberReport, MemberView,
+    ClusterView, DiskState, FindingKind, Majority, MemberChange, MemberReport, MemberView,
 };
 pub use health::{Finding, Health, HealthState, Severity, VoterCount};
-pub(crate) use metrics::Counters;
+pub(crate) use metrics::ReplicaCounters;
 pub use metrics::{MeasuredValue, Measurement, Metrics};
 pub use write_timer::{WritePhase, WritePhases};
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Size of the writes that fill a file with zeros.
 const FILL_BYTES: usize = 128 << 10;
-/// Zeros are synced in steps, so that no sync of the log waits behind a whole segment of them.
+/// Zeros are synced incrementally, so that no sync of the log waits behind a whole segment of them.
 const FILL_SYNC_BYTES: u64 = 1 << 20;
 /// Time between two attempts while the system is short of a resource.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
@@ -177,17 +177,17 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Repeats `step` while it fails because of a [shortage](StorageError::is_shortage), until
+/// Repeats `operation` while it fails because of a [shortage](StorageError::is_shortage), until
 /// `cancelled` is set.
 ///
-/// Blocks its thread. A failed `step` must have no lasting effect.
+/// Blocks its thread. A failed `operation` must have no lasting effect.
 pub(crate) fn retry_on_shortage<T>(
     cancelled: &AtomicBool,
-    mut step: impl FnMut() -> Result<T, StorageError>,
+    mut operation: impl FnMut() -> Result<T, StorageError>,
 ) -> Result<T, StorageError> {
     let mut warned = false;
     loop {
-        let error = match step() {
+        let error = match operation() {
             Err(error) if error.is_shortage() => error,
             result => return result,
         };

@@ -4,7 +4,7 @@
 //! stores:
 //!
 //! * a [`LogStore`]: the durable tail of the Raft log, and the vote;
-//! * a [`StateStore`]: the base of the state, an ordered map that is written in rare large batches
+//! * a [`StateStore`]: the checkpointed state, an ordered map that is written in rare large batches
 //!   and read all the time.
 //!
 //! The suites of the `testing` feature check the contracts below.
@@ -98,7 +98,7 @@ pub trait StorageEngine: Send + Sync + 'static {
 pub struct Storage {
     /// The log.
     pub log: Arc<dyn LogStore>,
-    /// The base of the state.
+    /// The checkpointed state.
     pub state: Arc<dyn StateStore>,
 }
 
@@ -121,9 +121,9 @@ pub type Completion = Box<dyn FnOnce(Result<()>) + Send>;
 /// The content of a log when it is opened.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogState {
-    /// The last mark passed to [`LogStore::purge`]; `None` before the first purge.
-    pub purged: Option<PurgeMark>,
-    /// The index of the last record; `None` when there is none after the purge mark.
+    /// The last purge point passed to [`LogStore::purge`]; `None` before the first purge.
+    pub purged: Option<PurgePoint>,
+    /// The index of the last record; `None` when there is none after the purge point.
     pub last: Option<LogIndex>,
     /// The last vote stored with [`LogStore::save_vote`].
     pub vote: Option<Bytes>,
@@ -133,11 +133,11 @@ pub struct LogState {
 
 /// The position up to which a log is purged.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PurgeMark {
+pub struct PurgePoint {
     /// The last purged index.
     pub upto: LogIndex,
     /// Opaque: core's id of the last purged record.
-    pub mark: Bytes,
+    pub log_id: Bytes,
 }
 
 /// A record of a log.
@@ -186,7 +186,7 @@ pub trait LogStore: Send + Sync + 'static {
     /// Returns the content of the log when it was opened.
     fn opened(&self) -> LogState;
 
-    /// Appends `records`, which follow the last record or the purge mark.
+    /// Appends `records`, which follow the last record or the purge point.
     fn append(&self, records: Vec<LogRecord>, done: Completion);
 
     /// Replaces the stored vote.
@@ -198,8 +198,8 @@ pub trait LogStore: Send + Sync + 'static {
     /// Removes every record after `last`; all records if `None`.
     fn truncate_after(&self, last: Option<LogIndex>, done: Completion);
 
-    /// Removes the records up to and including `mark.upto`, which may be beyond the last record.
-    fn purge(&self, mark: PurgeMark, done: Completion);
+    /// Removes the records up to and including `point.upto`, which may be beyond the last record.
+    fn purge(&self, point: PurgePoint, done: Completion);
 
     /// Reads the records of `range` whose appends have completed.
     ///
@@ -234,10 +234,10 @@ pub trait LogStore: Send + Sync + 'static {
     fn close(&self);
 }
 
-/// A part of the ordered map, with its own keys. The numbers are stored: append only.
+/// A table of the state, like a column family in `RocksDB`. The numbers are stored: append only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-pub enum Space {
+pub enum Table {
     /// The current version of each key.
     Kv = 1,
     /// Superseded versions and tombstones.
@@ -257,14 +257,14 @@ pub enum Space {
     Values = 6,
 }
 
-impl Space {
-    /// All spaces, in order.
+impl Table {
+    /// All tables, in order.
     pub const ALL: [Self; 6] =
         [Self::Kv, Self::History, Self::Changes, Self::System, Self::Meta, Self::Values];
 
-    /// Returns the space with the stored `number`.
+    /// Returns the table with the stored `number`.
     pub(crate) fn from_number(number: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|space| *space as u8 == number)
+        Self::ALL.into_iter().find(|table| *table as u8 == number)
     }
 
     /// Returns its position in [`ALL`](Self::ALL).
@@ -276,8 +276,8 @@ impl Space {
 /// A change of a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowChange {
-    /// The row's space.
-    pub space: Space,
+    /// The row's table.
+    pub table: Table,
     /// The row's key.
     pub key: Bytes,
     /// The new value; `None` removes the row.
@@ -290,7 +290,7 @@ pub type Row = (Bytes, Bytes);
 /// Rows in key order, read lazily.
 pub type Rows<'a> = Box<dyn Iterator<Item = Result<Row>> + Send + 'a>;
 
-/// The base of one replica's state: an ordered map of bytes for each [`Space`].
+/// The checkpointed state of one replica: an ordered map of bytes for each [`Table`].
 ///
 /// Contract:
 ///
@@ -304,19 +304,19 @@ pub trait StateStore: Send + Sync + 'static {
     /// If the disk fails, or the data is corrupt.
     fn view(&self) -> Result<Arc<dyn StateView>>;
 
-    /// Applies `changes`, sorted by space and key, each key at most once. The iterator is lazy: do
+    /// Applies `changes`, sorted by table and key, each key at most once. The iterator is lazy: do
     /// not collect it, because a checkpoint is large.
     ///
     /// # Errors
     /// If the disk fails or is full.
     fn commit(&self, changes: &mut dyn Iterator<Item = RowChange>) -> Result<()>;
 
-    /// Does one step of the work that commits have deferred for lack of disk space. Returns `false`
-    /// if it has done nothing. It must not change what views read.
+    /// Does one batch of the work that commits have deferred for lack of disk space. Returns
+    /// `false` if it has done nothing. It must not change what views read.
     ///
     /// A commit can count on space for twice the bytes of its rows, and on an eighth of the
     /// [free bytes](Self::free_bytes). An engine that needs more, for example to copy pages, can
-    /// store the rows elsewhere and move them here. Core drops its old view after each step.
+    /// store the rows elsewhere and move them here. Core drops its old view after each batch.
     ///
     /// # Errors
     /// If the disk fails or is full.
@@ -346,7 +346,7 @@ pub trait StateStore: Send + Sync + 'static {
     }
 
     /// Estimates the unused part of [`disk_bytes`](Self::disk_bytes) that later commits can fill
-    /// with rows outside of [`Space::Values`].
+    /// with rows outside of [`Table::Values`].
     fn reusable_bytes(&self) -> u64 {
         0
     }
@@ -366,7 +366,7 @@ pub trait StateStore: Send + Sync + 'static {
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct Reclaim {
-    /// The estimated size of the rows outside of [`Space::Values`].
+    /// The estimated size of the rows outside of [`Table::Values`].
     pub live_bytes: u64,
     /// Whether the disk is nearly full, so that even a little space is worth rewriting files for.
     pub is_urgent: bool,
@@ -387,7 +387,7 @@ pub trait StateView: Send + Sync + 'static {
     ///
     /// # Errors
     /// If the disk fails, or the data is corrupt.
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>>;
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>>;
 
     /// Reads the rows between two bounds, in ascending or descending order of keys.
     ///
@@ -395,32 +395,32 @@ pub trait StateView: Send + Sync + 'static {
     /// If the disk fails, or the data is corrupt.
     fn scan(
         &self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
         direction: Direction,
     ) -> Result<Rows<'_>>;
 }
 
-/// Reads the rows of all spaces in order, or those after the row `after`.
+/// Reads the rows of all tables in order, or those after the row `after`.
 pub(crate) fn all_rows(
     view: &dyn StateView,
-    after: Option<(Space, Bytes)>,
-) -> impl Iterator<Item = Result<(Space, Row)>> {
-    // Without a first space, all spaces pass the filter: `None` is less than any `Some`.
-    let (first_space, mut after_key) = after.unzip();
-    let spaces = Space::ALL.into_iter().filter(move |space| Some(*space) >= first_space);
+    after: Option<(Table, Bytes)>,
+) -> impl Iterator<Item = Result<(Table, Row)>> {
+    // Without a first table, all tables pass the filter: `None` is less than any `Some`.
+    let (first_table, mut after_key) = after.unzip();
+    let tables = Table::ALL.into_iter().filter(move |table| Some(*table) >= first_table);
 
-    spaces.flat_map(move |space| {
-        // Only the first space starts after a key.
+    tables.flat_map(move |table| {
+        // Only the first table starts after a key.
         let start = after_key.take();
         let start = start.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
 
-        let rows: Rows<'_> = match view.scan(space, start, Bound::Unbounded, Direction::Forward) {
+        let rows: Rows<'_> = match view.scan(table, start, Bound::Unbounded, Direction::Forward) {
             Ok(rows) => rows,
             Err(error) => Box::new(std::iter::once(Err(error))),
         };
-        rows.map(move |row| row.map(|row| (space, row)))
+        rows.map(move |row| row.map(|row| (table, row)))
     })
 }
 
@@ -429,11 +429,11 @@ pub(crate) fn all_rows(
 /// If it is dropped before [`finish`](Self::finish), the current state stays. A crash at any moment
 /// leaves one of the two states, never a mixture.
 pub trait Replacement: Send {
-    /// Adds a row. Rows must be sorted by space and key.
+    /// Adds a row. Rows must be sorted by table and key.
     ///
     /// # Errors
     /// If the disk fails or is full.
-    fn put(&mut self, space: Space, key: &[u8], value: &[u8]) -> Result<()>;
+    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<()>;
 
     /// Makes the new state durable, and replaces the current one by it.
     ///

@@ -114,12 +114,12 @@ impl Disk for ScratchDisk {
 #[derive(Default)]
 struct ScratchFile {
     below: Option<Arc<dyn DiskFile>>,
-    changed: Mutex<Changed>,
+    changed: Mutex<FileDiff>,
 }
 
 /// How a file differs from the one below.
 #[derive(Default)]
-struct Changed {
+struct FileDiff {
     len: u64,
     /// The part of the file below that is still valid.
     below_len: u64,
@@ -130,12 +130,12 @@ struct Changed {
 impl ScratchFile {
     fn over(below: Arc<dyn DiskFile>) -> io::Result<Self> {
         let len = below.len()?;
-        let changed = Mutex::new(Changed { len, below_len: len, pages: BTreeMap::new() });
+        let changed = Mutex::new(FileDiff { len, below_len: len, pages: BTreeMap::new() });
         Ok(Self { below: Some(below), changed })
     }
 
     /// Returns the current content of a page.
-    fn page(&self, changed: &Changed, number: u64) -> io::Result<PageBytes> {
+    fn page(&self, changed: &FileDiff, number: u64) -> io::Result<PageBytes> {
         if let Some(page) = changed.pages.get(&number) {
             return Ok(**page);
         }

@@ -21,18 +21,18 @@ pub(crate) const RESERVE_NAME: &str = "reserve";
 /// With less free space, a starting replica releases its reserve before it opens anything.
 const START_BYTES: u64 = 16 << 20;
 
-/// How much space is left on a disk.
+/// How full a disk is. Each level begins at a watermark of free space.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum SpaceLevel {
-    /// Enough, or not monitored.
+pub(crate) enum DiskPressure {
+    /// There is enough space, or the disk is not monitored.
     #[default]
-    Ample,
+    Normal,
     /// The log is purged as far as possible.
-    Scarce,
+    Mild,
     /// The history is compacted early, and garbage is collected eagerly.
-    Tight,
-    /// Too little for more data.
-    Low,
+    Moderate,
+    /// The disk is low on space, and accepts no more data.
+    High,
     /// What is left is only for commands that store nothing.
     Critical,
 }
@@ -40,7 +40,7 @@ pub(crate) enum SpaceLevel {
 /// The space on the disk of a replica, or the least that a majority of the voters has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Headroom {
-    pub(crate) level: SpaceLevel,
+    pub(crate) level: DiskPressure,
     /// The bytes that a checkpoint could write.
     pub(crate) capacity: u64,
     /// What is left of them after the checkpoints of the entries that are applied.
@@ -52,13 +52,13 @@ pub(crate) struct Headroom {
 impl Default for Headroom {
     /// Returns the headroom of a disk that is not monitored.
     fn default() -> Self {
-        Self { level: SpaceLevel::Ample, capacity: u64::MAX, room: u64::MAX, shortfall: 0 }
+        Self { level: DiskPressure::Normal, capacity: u64::MAX, room: u64::MAX, shortfall: 0 }
     }
 }
 
 impl Headroom {
     pub(crate) fn is_low(&self) -> bool {
-        self.level >= SpaceLevel::Low
+        self.level >= DiskPressure::High
     }
 }
 

@@ -70,9 +70,9 @@ pub(crate) trait Backend: Debug + Send + Sync {
         delimiter: Bytes,
     ) -> Result<Listing>;
 
-    /// Reads the places in the queue of the lock or the election `name`, oldest first and without
+    /// Reads the keys in the queue of the lock or the election `name`, oldest first and without
     /// their values.
-    async fn places(&self, options: ReadOptions, name: Bytes) -> Result<Page>;
+    async fn lock_keys(&self, options: ReadOptions, name: Bytes) -> Result<Page>;
 
     /// Counts the keys of a range. Ignores the limits in `read`.
     async fn count(&self, options: ReadOptions, read: &RangeRead) -> Result<Counted>;

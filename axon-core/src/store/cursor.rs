@@ -248,7 +248,7 @@ mod tests {
         #[test]
         fn a_cursor_survives_encoding_and_damage_is_rejected(
             cursor in any_cursor(),
-            place in any::<prop::sample::Index>(),
+            index in any::<prop::sample::Index>(),
             flip in 1_u8..128,
         ) {
             let text = cursor.to_string();
@@ -256,10 +256,10 @@ mod tests {
             prop_assert_eq!(text.parse::<Cursor>().unwrap(), cursor);
 
             let mut damaged = text.clone().into_bytes();
-            let place = place.index(damaged.len());
-            damaged[place] ^= flip;
+            let index = index.index(damaged.len());
+            damaged[index] ^= flip;
             prop_assert!(is_rejected(&String::from_utf8(damaged).unwrap()));
-            prop_assert!(is_rejected(&text[..place]));
+            prop_assert!(is_rejected(&text[..index]));
             prop_assert!(is_rejected(&(text.clone() + "=")));
             prop_assert!(is_rejected(&(text + "A")));
         }
@@ -305,13 +305,13 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_of_a_range_starts_after_the_place() {
+    fn the_rest_of_a_range_starts_after_the_cursor() {
         let range = KeyRange::prefix("a/");
         let key = CursorPosition::Key(Bytes::from_static(b"a/k"));
         let child = CursorPosition::Child(Bytes::from_static(b"a/k/"));
         let last = CursorPosition::Child(Bytes::from_static(&[0xff, 0xff]));
-        let holds = |place: &CursorPosition, reverse, key: &str| {
-            place.rest(&range, reverse).unwrap().contains(key.as_bytes())
+        let holds = |position: &CursorPosition, reverse, key: &str| {
+            position.rest(&range, reverse).unwrap().contains(key.as_bytes())
         };
 
         assert!(

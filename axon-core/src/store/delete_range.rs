@@ -1,4 +1,4 @@
-//! Range deletes: atomically as one command, or in steps for a range of any size.
+//! Range deletes: atomically as one command, or in batches for a range of any size.
 
 use super::{DeletedRange, OpResult, Store, Write, WriteResult, unexpected};
 use crate::error::{Error, Rejection};
@@ -13,7 +13,8 @@ impl Store {
     ///
     /// # Errors
     /// [`Rejection::TooCostly`] if the range is too large for one command. Nothing is changed then:
-    /// use [`delete_range_in_steps`](Self::delete_range_in_steps). Otherwise as [`put`](Self::put).
+    /// use [`delete_range_in_batches`](Self::delete_range_in_batches). Otherwise as
+    /// [`put`](Self::put).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -37,42 +38,45 @@ impl Store {
         }
     }
 
-    /// Removes the keys of a `range` of any size, in steps of up to 1,000 keys. Each step has its
-    /// own revision, and this handle's timeout. Other writes are applied between the steps, and
-    /// their keys may be removed, too.
+    /// Removes the keys of a `range` of any size, in batches of up to 1,000 keys. Each batch has
+    /// its own revision, and this handle's timeout. Other writes are applied between the batches,
+    /// and their keys may be removed, too.
     ///
-    /// Under an idempotency key each step is applied once: a repeated call gets the results of the
-    /// steps that were applied before, and applies the others.
+    /// Under an idempotency key each batch is applied once: a repeated call gets the results of the
+    /// batches that were applied before, and applies the others.
     ///
-    /// Not cancel safe: if the future is dropped, some steps are applied, and one more may be.
+    /// Not cancel safe: if the future is dropped, some batches are applied, and one more may be.
     ///
     /// # Errors
-    /// As [`put`](Self::put) in the first step, and [`Error::PartlyApplied`] after it.
-    pub async fn delete_range_in_steps(
+    /// As [`put`](Self::put) in the first batch, and [`Error::PartlyApplied`] after it.
+    pub async fn delete_range_in_batches(
         &self,
         range: impl Into<KeyRange>,
     ) -> Result<DeletedRange, Error> {
-        self.runtime().run(self.delete_in_steps(Write::DeleteStep(range.into()))).await
+        self.runtime().run(self.delete_in_batches(Write::DeleteBatch(range.into()))).await
     }
 
     /// Repeats `write` until it has removed all keys of its range or its lease.
-    pub(super) async fn delete_in_steps(&self, write: Write) -> Result<DeletedRange, Error> {
+    pub(super) async fn delete_in_batches(&self, write: Write) -> Result<DeletedRange, Error> {
         let mut total = DeletedRange { revision: Revision(0), deleted: 0 };
 
-        for step in 0.. {
-            // After the first step, an error must tell the caller that some keys are gone.
-            let with_progress =
-                |error: Error| if step == 0 { error } else { error.after_step(total.revision) };
+        for batch_index in 0.. {
+            // After the first batch, an error must tell the caller that some keys are gone.
+            let with_progress = |error: Error| {
+                if batch_index == 0 { error } else { error.after_batch(total.revision) }
+            };
 
-            let result = match self.write_step_with_retries(&write, step).await {
+            let result = match self.write_batch_with_retries(&write, batch_index).await {
                 // The leader has removed the rest of the lease.
-                Err(Error::Rejected(Rejection::LeaseNotFound { .. })) if step > 0 => {
+                Err(Error::Rejected(Rejection::LeaseNotFound { .. })) if batch_index > 0 => {
                     let revision = self.snapshot().await.map_err(with_progress)?.revision();
                     return Ok(DeletedRange { revision, ..total });
                 }
                 result => result.map_err(with_progress)?,
             };
-            let WriteResult::Step { done, more } = result else { return Err(unexpected(&result)) };
+            let WriteResult::DeletedBatch { done, more } = result else {
+                return Err(unexpected(&result));
+            };
 
             total.revision = done.revision;
             total.deleted += done.deleted;
@@ -83,18 +87,18 @@ impl Store {
         Ok(total)
     }
 
-    /// Applies one step. Any step but the first is retried while the store is overloaded, because
+    /// Applies one batch. Any batch but the first is retried while the store is overloaded, because
     /// giving up would leave the delete partly applied.
-    async fn write_step_with_retries(
+    async fn write_batch_with_retries(
         &self,
         write: &Write,
-        step: u32,
+        batch_index: u32,
     ) -> Result<WriteResult, Error> {
         let started = runtime::now();
         loop {
-            match self.write_step(write.clone(), step).await {
+            match self.write_batch(write.clone(), batch_index).await {
                 Err(Error::Overloaded { retry_after })
-                    if step > 0 && started.elapsed() < self.timeout =>
+                    if batch_index > 0 && started.elapsed() < self.timeout =>
                 {
                     tokio::time::sleep(retry_after).await;
                 }

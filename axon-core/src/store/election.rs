@@ -1,6 +1,6 @@
 //! Elections: one of several processes leads. An election is a lock with a value (`queue.rs`).
 
-use super::queue::{self, PlaceEdit, QueueHead, QueueRequest};
+use super::queue::{self, LockKeyEdit, QueueHead, QueueRequest};
 use super::{Lease, LockGuard, Store, Watcher};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
@@ -61,7 +61,7 @@ impl Election {
     }
 
     /// Like [`lease`](Self::lease), but with etcd's rule: all requests with this lease share one
-    /// place in the queue, and do not exclude each other.
+    /// lock key, and do not exclude each other.
     #[must_use]
     pub fn reentrant(mut self, lease: &Lease) -> Self {
         self.request.is_reentrant = true;
@@ -106,7 +106,7 @@ impl Election {
     /// As [`Store::get`].
     pub async fn leader(&self) -> Result<Option<KeyValue>, Error> {
         let head = queue::head(&self.request.store, &self.request.name).await?;
-        Ok(head.place)
+        Ok(head.lock_key)
     }
 
     /// Returns the leader and the candidates after it, in their order.
@@ -117,7 +117,7 @@ impl Election {
     /// [`Rejection::TooLarge`](crate::Rejection::TooLarge) if their keys and values exceed 4 MiB;
     /// and as [`Store::get`].
     pub async fn candidates(&self) -> Result<Vec<KeyValue>, Error> {
-        queue::places_with_values(&self.request.store, &self.request.name).await
+        queue::lock_keys_with_values(&self.request.store, &self.request.name).await
     }
 
     /// Changes the value of the candidate with `token`, whichever process it is.
@@ -131,8 +131,8 @@ impl Election {
         token: Revision,
         value: impl Into<Bytes>,
     ) -> Result<Revision, Error> {
-        let edit = PlaceEdit::SetValue(value.into());
-        queue::edit_place(&self.request.store, &self.request.name, token, edit).await
+        let edit = LockKeyEdit::SetValue(value.into());
+        queue::edit_lock_key(&self.request.store, &self.request.name, token, edit).await
     }
 
     /// Withdraws the candidate with `token`, whichever process it is. Its lease is not revoked.
@@ -153,7 +153,7 @@ impl Election {
     /// continue.
     #[must_use]
     pub fn observe(&self) -> BoxStream<'static, Result<Option<KeyValue>, Error>> {
-        let observer = Observer { election: self.clone(), last: None, has_seen_data: false };
+        let observer = LeaderObserver { election: self.clone(), last: None, has_seen_data: false };
         Box::pin(stream::try_unfold(observer, |mut observer| async move {
             let leader = observer.next().await?;
             Ok(Some((leader, observer)))
@@ -163,7 +163,7 @@ impl Election {
 
 /// The state of [`Election::observe`]. It keeps neither a value nor a watch between two calls, so
 /// an observer that is not polled takes almost no memory.
-struct Observer {
+struct LeaderObserver {
     election: Election,
     /// The leader that was returned last; `None` before the first call.
     last: Option<Seen>,
@@ -190,12 +190,12 @@ impl Seen {
     }
 }
 
-impl Observer {
+impl LeaderObserver {
     /// Waits until the leader differs from the one that was returned last, and returns it.
     async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
         let QueueRequest { store, name, .. } = &self.election.request;
         loop {
-            let QueueHead { place: leader, revision } = queue::head(store, name).await?;
+            let QueueHead { lock_key: leader, revision } = queue::head(store, name).await?;
             let seen = Some(Seen::of(leader.as_ref()));
             if self.last != seen {
                 self.last = seen;
@@ -222,7 +222,7 @@ impl Observer {
                 Err(Error::Compacted { .. }) => continue,
                 Err(error) => return Err(error),
             };
-            let has_only_candidates = changes.iter().all(WatchChange::stores_place);
+            let has_only_candidates = changes.iter().all(WatchChange::stores_lock_key);
             if is_leaderless && !has_only_candidates {
                 self.has_seen_data = true;
             }
@@ -273,8 +273,8 @@ impl Leadership {
     /// [`Rejection::LeaseNotFound`](crate::Rejection::LeaseNotFound) if this process does not lead
     /// any more; and as [`Store::put`].
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<Revision, Error> {
-        let LockGuard(place) = &self.0;
-        place.set_value(value.into()).await
+        let LockGuard(lock_key) = &self.0;
+        lock_key.set_value(value.into()).await
     }
 
     /// Resigns, and returns once the next candidate can lead.

@@ -108,16 +108,16 @@ impl Leases {
 
     /// Ends a lease: removes it and its keys.
     ///
-    /// Thousands of keys may be removed in steps. The leader then takes some of the steps, and the
-    /// result does not count their keys.
+    /// Thousands of keys may be removed in batches. The leader then removes some of the batches,
+    /// and the result does not count their keys.
     ///
     /// Not cancel safe: if the future is dropped, the lease may still be revoked.
     ///
     /// # Errors
-    /// [`Rejection::LeaseNotFound`]; and as [`Store::put`]. After the first step,
+    /// [`Rejection::LeaseNotFound`]; and as [`Store::put`]. After the first batch,
     /// [`Error::PartlyApplied`].
     pub async fn revoke(&self, id: LeaseId) -> Result<DeletedRange, Error> {
-        self.store.runtime().run(self.store.delete_in_steps(Write::RevokeLease(id))).await
+        self.store.runtime().run(self.store.delete_in_batches(Write::RevokeLease(id))).await
     }
 
     /// Returns the leases in order of their ids: those after `after`, at most `limit` and

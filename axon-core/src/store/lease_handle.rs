@@ -1,9 +1,9 @@
 //! [`Lease`]: a handle that keeps its lease alive, and reports when the lease is lost.
 //!
 //! A background task renews the lease and publishes its expiry. The expiry is counted from the
-//! moment before each request was sent, so it passes here before it does in the cluster. The handle
-//! of a *foreign* lease only observes it, and gives no such guarantee. The calls that take a
-//! lease's id are in `lease_by_id.rs`.
+//! moment before each request was sent, so it passes here before it does in the cluster. A handle
+//! from [`Store::foreign_lease`] only observes its lease, and gives no such guarantee. The calls
+//! that take a lease's id are in `lease_by_id.rs`.
 
 use super::{LeaseStatus, Store};
 use crate::error::{Error, Rejection};
@@ -380,7 +380,7 @@ async fn keep_alive(store: Store, id: LeaseId, ttl: Duration, expiry: watch::Sen
 }
 
 /// The answer to a request that has found the lease.
-struct Confirmation {
+struct LeaseAck {
     /// When the request was sent. The times in `status` count from some moment after that.
     requested_at: Instant,
     status: LeaseStatus,
@@ -388,7 +388,7 @@ struct Confirmation {
 
 /// Repeats `request` until it finds the lease. Returns `None` if the lease has ended, or at the
 /// `deadline`.
-async fn confirm<F>(deadline: Sleep, request: impl Fn() -> F) -> Option<Confirmation>
+async fn confirm<F>(deadline: Sleep, request: impl Fn() -> F) -> Option<LeaseAck>
 where
     F: Future<Output = Result<LeaseStatus, Error>>,
 {
@@ -396,7 +396,7 @@ where
         loop {
             let requested_at = runtime::now();
             match request().await {
-                Ok(status) => return Some(Confirmation { requested_at, status }),
+                Ok(status) => return Some(LeaseAck { requested_at, status }),
                 Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => return None,
                 Err(_) => sleep(RETRY_INTERVAL).await,
             }

@@ -1,6 +1,6 @@
 //! Locks with a fencing token. The holder of a lock is the first in its queue (`queue.rs`).
 
-use super::queue::{self, Place, PlaceEdit, QueueRequest};
+use super::queue::{self, LockKey, LockKeyEdit, QueueRequest};
 use super::{Lease, Store, Transaction, TxnRequest};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
@@ -26,12 +26,12 @@ impl Store {
     /// # Repeating a request
     ///
     /// All requests for this lock with the same [idempotency key](Self::with_idempotency_key) get
-    /// the same lease, place and token, in any process. Once that lease has ended, they fail with
-    /// [`Rejection::LeaseNotFound`](crate::Rejection::LeaseNotFound). The key has no effect on a
-    /// request with a [`lease`](LockRequest::lease) of its own.
+    /// the same lease, lock key and token, in any process. Once that lease has ended, they fail
+    /// with [`Rejection::LeaseNotFound`](crate::Rejection::LeaseNotFound). The key has no effect on
+    /// a request with a [`lease`](LockRequest::lease) of its own.
     ///
     /// An attempt never takes the lock from another one by giving up, or by dropping its guard:
-    /// once two have used the place, it stays until it is [released](LockGuard::release) or no
+    /// once two have used the lock key, it stays until it is [released](LockGuard::release) or no
     /// attempt has kept it alive for its time to live.
     ///
     /// # Errors
@@ -91,7 +91,7 @@ impl Store {
     /// [`Error::NotHeld`]; and as [`lock_queue`](Self::lock_queue) and [`put`](Self::put).
     pub async fn unlock(&self, name: impl AsRef<[u8]>, token: Revision) -> Result<(), Error> {
         let store = self.for_inner_calls();
-        queue::edit_place(&store, &key_bytes(name), token, PlaceEdit::Remove).await?;
+        queue::edit_lock_key(&store, &key_bytes(name), token, LockKeyEdit::Remove).await?;
         Ok(())
     }
 
@@ -104,7 +104,7 @@ impl Store {
     /// [`Rejection::TooLarge`](crate::Rejection::TooLarge) if the keys of the queue exceed 4 MiB;
     /// and as [`get`](Self::get).
     pub async fn lock_queue(&self, name: impl AsRef<[u8]>) -> Result<Vec<KeyValue>, Error> {
-        Ok(queue::places(self, &key_bytes(name)).await?.items)
+        Ok(queue::lock_keys(self, &key_bytes(name)).await?.items)
     }
 }
 
@@ -131,7 +131,7 @@ impl LockRequest {
     }
 
     /// Like [`lease`](Self::lease), but with etcd's rule: all requests with this lease share one
-    /// place in the queue, and do not exclude each other.
+    /// lock key, and do not exclude each other.
     pub fn reentrant(mut self, lease: &Lease) -> Self {
         self.request.is_reentrant = true;
         self.lease(lease)
@@ -152,7 +152,7 @@ impl IntoFuture for LockRequest {
 /// lock is released after its [`ttl`](LockRequest::ttl).
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the lock"]
-pub struct LockGuard(pub(super) Place);
+pub struct LockGuard(pub(super) LockKey);
 
 impl LockGuard {
     /// Returns the fencing token: a revision that is higher for each new holder of this lock.
@@ -161,7 +161,7 @@ impl LockGuard {
         self.0.token
     }
 
-    /// Returns the key of its place in the queue.
+    /// Returns its lock key.
     #[must_use]
     pub fn key(&self) -> &Bytes {
         &self.0.key

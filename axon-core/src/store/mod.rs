@@ -17,12 +17,6 @@
 //! The caller may have no runtime, or a paused clock. So whatever reads the time, starts a timer or
 //! calls the backend does so within the backend's runtime: a future in `runtime().run(..)`, and a
 //! function in `runtime().poll(..)`.
-//!
-//! Two terms recur:
-//!
-//! * A *place* is the key of a holder or a waiter in the queue of a lock or an election.
-//! * A [*turn*](crate::txn::KeyTurn) is a short time in which other writes of some keys wait, so
-//!   that a transaction that keeps conflicting can commit.
 
 // rustdoc lists the methods in the order of these modules, and blank lines keep rustfmt from
 // sorting them.
@@ -230,9 +224,9 @@ impl Store {
 
     /// Returns a handle for the requests of an anonymous caller at `address`.
     ///
-    /// When a replica has too many writes in flight, [users](Self::as_user) and addresses take
-    /// turns. So a caller with many costly writes does not hold up the others. It has no effect on
-    /// a client.
+    /// When a replica has too many writes in flight, [users](Self::as_user) and addresses are
+    /// queued fairly. So a caller with many costly writes does not hold up the others. It has no
+    /// effect on a client.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -270,25 +264,28 @@ impl Store {
         ReadOptions { consistency: self.consistency, at, timeout: self.timeout }
     }
 
-    /// Applies a write that has a single step.
+    /// Applies a write that has a single batch.
     async fn write(&self, write: Write) -> Result<WriteResult, Error> {
-        self.write_step(write, 0).await
+        self.write_batch(write, 0).await
     }
 
-    /// Applies one step of a write that has several; the first is step 0.
-    async fn write_step(&self, write: Write, step: u32) -> Result<WriteResult, Error> {
-        self.send(self.request(write, step)).await
+    /// Applies one batch of a write that has several; the first is batch 0.
+    async fn write_batch(&self, write: Write, batch_index: u32) -> Result<WriteResult, Error> {
+        self.send(self.request(write, batch_index)).await
     }
 
     /// Combines `write` with the settings of this handle.
-    fn request(&self, write: Write, step: u32) -> WriteRequest {
+    fn request(&self, write: Write, batch_index: u32) -> WriteRequest {
         WriteRequest {
             write,
             user: self.user.clone(),
             address: self.address,
-            idempotency_key: self.idempotency_key.clone().map(|key| IdempotencyKey { key, step }),
+            idempotency_key: self
+                .idempotency_key
+                .clone()
+                .map(|key| IdempotencyKey { key, batch_index }),
             id: None,
-            turn: None,
+            lock_id: None,
             timeout: self.timeout,
         }
     }

@@ -25,7 +25,7 @@ pub const UNDO_BYTES_MAX: usize = 32 << 20;
 /// How many keys are read concurrently.
 const CONCURRENT_KEYS: usize = 32;
 /// Bytes of keys and values that one transaction restores, unless a single key has more.
-const STEP_BYTES_MAX: usize = Limits::COMMAND_BYTES_MAX / 2;
+const BATCH_BYTES_MAX: usize = Limits::COMMAND_BYTES_MAX / 2;
 
 /// Selects the changes that [`Store::undo`] takes back.
 #[derive(Debug, Clone)]
@@ -214,24 +214,24 @@ impl UndoPlan {
     ///
     /// # Errors
     /// [`Error::Compacted`] if the old values have left the history; and as [`Store::transact`].
-    /// After the first step, [`Error::PartlyApplied`].
+    /// After the first batch, [`Error::PartlyApplied`].
     pub async fn apply(self) -> Result<Self, Error> {
         let Self { store, revision: planned, restore, skipped } = self;
         let mut done = Self { store, revision: planned, restore: Vec::new(), skipped };
 
-        for step in steps(restore) {
-            let body = async |tx: &Transaction| restore_all(tx, &step, planned).await;
+        for batch in batches(restore) {
+            let body = async |tx: &Transaction| restore_all(tx, &batch, planned).await;
             // Without an idempotency key, the name and the encoder of the result are not used.
             let committed = done.store.run_transaction(b"", body, |_| Ok(Vec::new())).await;
             let Transacted { result: reasons, revision } = match committed {
                 Ok(Committed::Now(transacted)) => transacted,
                 Ok(Committed::Earlier(_)) => unreachable!("an undo has no idempotency key"),
                 Err(error) if done.restore.is_empty() => return Err(error),
-                Err(error) => return Err(error.after_step(done.revision)),
+                Err(error) => return Err(error.after_batch(done.revision)),
             };
 
             done.revision = revision;
-            for (restore, reason) in step.into_iter().zip(reasons) {
+            for (restore, reason) in batch.into_iter().zip(reasons) {
                 match reason {
                     Some(reason) => done.skipped.push(Skipped { key: restore.key, reason }),
                     None => done.restore.push(restore),
@@ -247,12 +247,12 @@ impl UndoPlan {
 
 /// The size of a transaction that restores keys.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct StepSize {
+pub(crate) struct BatchSize {
     keys: usize,
     bytes: usize,
 }
 
-impl StepSize {
+impl BatchSize {
     pub(crate) fn add(&mut self, restore: &Restore) {
         self.keys += 1;
         // The key is in the reads as well.
@@ -268,30 +268,30 @@ impl StepSize {
 
     /// Reports whether one transaction can restore this much. A single key always fits.
     pub(crate) fn fits(self) -> bool {
-        self.keys <= 1 || (self.keys <= OPERATIONS_MAX && self.bytes <= STEP_BYTES_MAX)
+        self.keys <= 1 || (self.keys <= OPERATIONS_MAX && self.bytes <= BATCH_BYTES_MAX)
     }
 }
 
 /// Divides `keys` into transactions, each with whole groups.
-fn steps(keys: Vec<Restore>) -> Vec<Vec<Restore>> {
+fn batches(keys: Vec<Restore>) -> Vec<Vec<Restore>> {
     let mut groups = BTreeMap::<usize, Vec<Restore>>::new();
     for restore in keys {
         groups.entry(restore.group).or_default().push(restore);
     }
 
-    let mut steps: Vec<Vec<Restore>> = Vec::new();
-    let mut size = StepSize::default();
+    let mut batches: Vec<Vec<Restore>> = Vec::new();
+    let mut size = BatchSize::default();
     for group in groups.into_values() {
         size = size.with_group(&group);
-        match steps.last_mut() {
-            Some(step) if size.fits() => step.extend(group),
+        match batches.last_mut() {
+            Some(batch) if size.fits() => batch.extend(group),
             _ => {
-                size = StepSize::default().with_group(&group);
-                steps.push(group);
+                size = BatchSize::default().with_group(&group);
+                batches.push(group);
             }
         }
     }
-    steps
+    batches
 }
 
 /// What a transaction does with a key of the plan.
@@ -363,7 +363,7 @@ async fn decide(
         let changed = SkipReason::Changed { revision: last.revision, user: last.user };
         return Ok(Restoration::Skip(changed));
     }
-    if old.iter().chain(&current).any(KeyValue::is_place) {
+    if old.iter().chain(&current).any(KeyValue::is_lock_key) {
         return Ok(Restoration::Skip(SkipReason::Lock));
     }
 

@@ -2,7 +2,7 @@
 
 use super::TxnResult;
 use crate::error::Error;
-use crate::txn::{Commit, Expiry, KeyTurn, Txn};
+use crate::txn::{AdvisoryLock, Commit, Expiry, Txn};
 use crate::types::{KeyRange, LeaseId, RequestId, Revision};
 use bytes::Bytes;
 use std::net::IpAddr;
@@ -60,7 +60,7 @@ pub enum Write {
     /// Commits an optimistic transaction.
     Commit(Commit),
     /// Removes the first keys of a range: up to 1,000, or about 4 MiB of keys and small values.
-    DeleteStep(KeyRange),
+    DeleteBatch(KeyRange),
     /// Creates a lease.
     GrantLease {
         /// Its id; `None`: the cluster chooses one.
@@ -68,10 +68,10 @@ pub enum Write {
         /// Its time to live.
         ttl_millis: u64,
     },
-    /// Removes a lease and its keys, or one step of them: see [`Leases`](super::Leases).
+    /// Removes a lease and its keys, or one batch of them: see [`Leases`](super::Leases).
     RevokeLease(LeaseId),
-    /// Waits for a turn, or ends one.
-    Turn(KeyTurn),
+    /// Acquires or releases an advisory lock.
+    AdvisoryLock(AdvisoryLock),
 }
 
 /// An [idempotency key](super::Store::with_idempotency_key), and one of the writes under it.
@@ -80,7 +80,7 @@ pub struct IdempotencyKey {
     /// The key that the caller has chosen.
     pub key: Bytes,
     /// The number of this write among those under the key, from 0.
-    pub step: u32,
+    pub batch_index: u32,
 }
 
 /// What remains of a [`Commit`] that was applied under an idempotency key.
@@ -105,8 +105,8 @@ pub struct WriteRequest {
     pub idempotency_key: Option<IdempotencyKey>,
     /// The write's number in a client's session. With `None`, the replica uses its own session.
     pub id: Option<RequestId>,
-    /// The id of the writer's own [turn](KeyTurn), for which the write does not wait.
-    pub turn: Option<u64>,
+    /// The id of the writer's own [advisory lock](AdvisoryLock), for which the write does not wait.
+    pub lock_id: Option<u64>,
     /// How long the write may take.
     pub timeout: Duration,
 }
@@ -126,16 +126,16 @@ pub enum WriteResult {
     /// The read of the commit at this position is out of date; nothing changed.
     Conflict(u64),
     /// Keys of the range or the lease are removed.
-    Step {
-        /// What this step did.
+    DeletedBatch {
+        /// What this batch did.
         done: DeletedRange,
         /// Whether there may be more keys.
         more: bool,
     },
     /// The lease is created.
     LeaseGranted(LeaseId),
-    /// The turn has begun or ended, or the time to wait for it is over.
-    Turn,
+    /// The advisory lock was granted or released, or the wait for it timed out.
+    AdvisoryLock,
     /// The write is rejected; nothing changed.
     Rejected(Error),
     /// The client's session has expired. This attempt changed nothing, but an earlier one may have.

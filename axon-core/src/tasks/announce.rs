@@ -1,10 +1,10 @@
 //! The member's side of membership changes; `membership.rs` has the leader's.
 //!
-//! A replica *announces* its name and addresses to the leader until the membership agrees. That
+//! A replica announces its name and addresses to the leader until the membership agrees. That
 //! makes a joining node a learner. The replies also tell a replica that it was removed, or that
 //! another process has its id.
 
-use crate::raft::peers::message::{Announcement, Reply, Request};
+use crate::raft::peers::message::{Announcement, PeerReply, PeerRequest};
 use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
 use crate::runtime;
@@ -54,10 +54,10 @@ pub(crate) async fn run(replica: Arc<Replica>, nonce: u128, member: Member) -> D
         };
 
         match reply {
-            Reply::Removed => return Departure::Removed,
-            Reply::Forgotten(leader) => return Departure::Forgotten(leader),
-            Reply::Duplicate(other) => return Departure::Duplicate(other),
-            Reply::Done => confirmed_at = runtime::now(),
+            PeerReply::Removed => return Departure::Removed,
+            PeerReply::Forgotten(leader) => return Departure::Forgotten(leader),
+            PeerReply::Duplicate(other) => return Departure::Duplicate(other),
+            PeerReply::Done => confirmed_at = runtime::now(),
             _ => {}
         }
     }
@@ -68,8 +68,8 @@ fn next_request(
     replica: &Replica,
     announcement: &Announcement,
     confirmed_at: Instant,
-) -> Option<Request> {
-    let announce = || Request::Announce(announcement.clone());
+) -> Option<PeerRequest> {
+    let announce = || PeerRequest::Announce(announcement.clone());
     if replica.member(replica.id()).is_none_or(|known| known.member != announcement.member) {
         return Some(announce());
     }
@@ -92,10 +92,10 @@ pub(crate) async fn hand_over_vote(replica: &Replica) {
         return;
     }
 
-    let request = Request::Release(replica.id());
+    let request = PeerRequest::Release(replica.id());
     let asking = async {
         loop {
-            if let Reply::Done | Reply::Removed = ask_leader(replica, &request, &[]).await {
+            if let PeerReply::Done | PeerReply::Removed = ask_leader(replica, &request, &[]).await {
                 return;
             }
             tokio::time::sleep(HANDOVER_RETRY_INTERVAL).await;
@@ -125,7 +125,11 @@ pub(crate) async fn hand_over_vote(replica: &Replica) {
 }
 
 /// Sends a request to the leader, which may be this replica.
-pub(crate) async fn ask_leader(replica: &Replica, request: &Request, seeds: &[String]) -> Reply {
+pub(crate) async fn ask_leader(
+    replica: &Replica,
+    request: &PeerRequest,
+    seeds: &[String],
+) -> PeerReply {
     if replica.is_leader() {
         return replica.submit_change(request.clone()).await;
     }
@@ -133,22 +137,22 @@ pub(crate) async fn ask_leader(replica: &Replica, request: &Request, seeds: &[St
 }
 
 /// Sends a request to other replicas, one after the other, until the leader answers.
-async fn ask_peers(replica: &Replica, request: &Request, seeds: &[String]) -> Reply {
-    let mut last = Reply::Unavailable("no member is reachable".into());
+async fn ask_peers(replica: &Replica, request: &PeerRequest, seeds: &[String]) -> PeerReply {
+    let mut last = PeerReply::Unavailable("no member is reachable".into());
 
-    for Target { id, address } in targets(replica, seeds) {
+    for AnnounceTarget { id, address } in targets(replica, seeds) {
         match replica.ask(id, &address, request).await {
             // Follow one redirect, unless it points back.
-            Some(Reply::NotLeader(Some((leader, address))))
+            Some(PeerReply::NotLeader(Some((leader, address))))
                 if Some(leader) != id && leader != replica.id() =>
             {
                 match replica.ask(Some(leader), &address, request).await {
-                    Some(Reply::NotLeader(_)) | None => {}
+                    Some(PeerReply::NotLeader(_)) | None => {}
                     Some(reply) => return reply,
                 }
             }
-            Some(Reply::NotLeader(_)) | None => {}
-            Some(unavailable @ Reply::Unavailable(_)) => last = unavailable,
+            Some(PeerReply::NotLeader(_)) | None => {}
+            Some(unavailable @ PeerReply::Unavailable(_)) => last = unavailable,
             Some(reply) => return reply,
         }
     }
@@ -156,7 +160,7 @@ async fn ask_peers(replica: &Replica, request: &Request, seeds: &[String]) -> Re
 }
 
 /// An address at which the leader may be found.
-struct Target {
+struct AnnounceTarget {
     /// The replica that is expected there, if known.
     id: Option<NodeId>,
     address: String,
@@ -164,16 +168,17 @@ struct Target {
 
 /// Returns where to look for the leader. Silent members come last, because a dial to a machine that
 /// is gone lasts until its deadline.
-fn targets(replica: &Replica, seeds: &[String]) -> Vec<Target> {
+fn targets(replica: &Replica, seeds: &[String]) -> Vec<AnnounceTarget> {
     let members = replica.leader().into_iter().chain(replica.members());
     let members = members.map(|entry| (entry.id, entry.member.peer_address));
     let (mut alive, silent): (Vec<_>, Vec<_>) =
         members.partition(|(id, _)| replica.peers().is_alive(*id));
     alive.extend(replica.gossip().alive_members());
 
-    let known = |(id, address)| Target { id: Some(id), address };
-    let mut targets: Vec<Target> = alive.into_iter().map(known).collect();
-    targets.extend(seeds.iter().map(|address| Target { id: None, address: address.clone() }));
+    let known = |(id, address)| AnnounceTarget { id: Some(id), address };
+    let mut targets: Vec<AnnounceTarget> = alive.into_iter().map(known).collect();
+    targets
+        .extend(seeds.iter().map(|address| AnnounceTarget { id: None, address: address.clone() }));
     targets.extend(silent.into_iter().map(known));
 
     let mut seen = BTreeSet::new();

@@ -1,20 +1,20 @@
 //! Keeps the history within its limits of age and size.
 //!
 //! Every replica runs this task, but only the leader's does anything. It proposes two commands:
-//! [`Compact`] raises the compacted revision, then [`Sweep`] deletes the rows in steps of a few
+//! [`Compact`] raises the compacted revision, then [`Sweep`] deletes the rows in batches of a few
 //! hundred revisions.
 //!
 //! * The task has no state that matters. The compacted and the swept revision are in the store, so
 //!   the next leader continues where this one stopped.
-//! * It waits for each step before it proposes the next, so that writes are applied in between. If
-//!   the history still grows beyond its limit, it proposes ever more steps at once, which the
+//! * It waits for each batch before it proposes the next, so that writes are applied in between. If
+//!   the history still grows beyond its limit, it proposes ever more batches at once, which the
 //!   writes then wait behind.
 //! * The age limit never compacts a revision early. Age is cluster time: the stamps of the log and,
 //!   since the last of them, the leader's monotonic clock. Wall clocks are not used.
 //! * Once the history exceeds its size limit, the oldest revisions are compacted until it is a
 //!   tenth below. Their number is estimated from the average size. Since the oldest may be larger
-//!   than that, at most [`REVISIONS_PER_COMPACT`] per step are compacted before the next check.
-//! * While the disks of a majority are *tight*, that is, nearly full (`disk_space.rs`), the history
+//!   than that, at most [`REVISIONS_PER_COMPACT`] per batch are compacted before the next check.
+//! * While a majority is under at least moderate disk pressure (`disk_space.rs`), the history
 //!   is shortened in rounds, oldest first. Each round gives up at least a quarter. After it, the
 //!   replicas get the time to return the space and to report it.
 //!
@@ -38,19 +38,19 @@ use tokio::time::Instant;
 
 /// The delay after a round that failed.
 const BACKOFF: Backoff = Backoff { min: TICK, max: Duration::from_secs(5) };
-/// Revisions swept in one step. A put that follows a step in the log waits for all of it. A few
-/// hundred revisions take a millisecond or two to apply, and a hundred steps a second delete more
+/// Revisions swept in one batch. A put that follows a batch in the log waits for all of it. A few
+/// hundred revisions take a millisecond or two to apply, and a hundred batches a second delete more
 /// than a disk can write.
-const STEP_REVISIONS: u64 = 250;
+const BATCH_REVISIONS: u64 = 250;
 /// Revisions that one command compacts when the history is too large.
 const REVISIONS_PER_COMPACT: u64 = 1_000;
-/// Steps are larger with more revisions than this to sweep, or when the history is a sixteenth over
-/// its size limit.
+/// Batches are larger with more revisions than this to sweep, or when the history is a sixteenth
+/// over its size limit.
 const BACKLOG_MAX: u64 = 50_000;
-/// The most steps at once. They remove more than all the writes that can be in flight add.
+/// The most batches at once. They remove more than all the writes that can be in flight add.
 const WIDTH_MAX: u64 = 32;
 
-/// The least history that one round gives up for a tight disk: a value file.
+/// The least history that one round gives up under disk pressure: a value file.
 const SHORTEN_BYTES_MIN: u64 = 32 << 20;
 /// The pause after such a round.
 const SHORTEN_PAUSE: Duration = Duration::from_secs(1);
@@ -64,7 +64,7 @@ const KEPT_BYTES: u64 = 1 << 20;
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut pause = TICK;
     let mut failures = 0;
-    let mut progress = Progress::default();
+    let mut progress = CompactionProgress::default();
     let mut reported: Option<Instant> = None;
     let mut ticks = replica.ticks();
 
@@ -76,17 +76,17 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 
         let Some(settings) = replica.reader().settings() else { continue };
         let Settings { history_bytes: mut budget, history_age: age, .. } = settings.current;
-        let is_tight = replica.disk_guard().policy().shortens_history;
+        let is_under_pressure = replica.disk_guard().policy().shortens_history;
         let bytes = replica.reader().view().history_bytes();
 
         // A sweep would stop a member whose history is damaged, and the quorum may need it. It
         // certainly needs a damaged leader, which would have handed leadership over otherwise.
-        let can_wait = !is_tight && bytes / 2 < budget;
+        let can_wait = !is_under_pressure && bytes / 2 < budget;
         if replica.damage().is_some() || (can_wait && has_damaged_peer(&replica)) {
             continue;
         }
 
-        if is_tight {
+        if is_under_pressure {
             budget = budget.min(shortened_size(bytes));
 
             let is_reported = reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL);
@@ -100,7 +100,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         match round(&replica, age, budget, &mut progress).await {
             Ok(()) => {
                 failures = 0;
-                pause = if is_tight { SHORTEN_PAUSE } else { TICK };
+                pause = if is_under_pressure { SHORTEN_PAUSE } else { TICK };
             }
             Err(error) => {
                 tracing::debug!("compaction postponed: {error}");
@@ -116,7 +116,7 @@ fn has_damaged_peer(replica: &Replica) -> bool {
     reports.any(|report| report.is_alive() && report.pong.is_damaged)
 }
 
-/// Returns the size to which one round shortens a history of `bytes` for a tight disk.
+/// Returns the size to which one round shortens a history of `bytes` under disk pressure.
 fn shortened_size(bytes: u64) -> u64 {
     let given_up = SHORTEN_BYTES_MIN.max(bytes / 4);
     bytes.saturating_sub(given_up).max(KEPT_BYTES)
@@ -128,7 +128,7 @@ async fn round(
     replica: &Replica,
     age: Duration,
     budget: u64,
-    progress: &mut Progress,
+    progress: &mut CompactionProgress,
 ) -> Result<(), Error> {
     let now = ClusterTime::at(replica.cluster_clock().now_millis());
     let last_expired = replica.reader().metadata().older_than(age, now).unwrap_or_default();
@@ -137,11 +137,11 @@ async fn round(
 
     while replica.is_leader() {
         let extent = HistoryExtent::of(&replica.reader().view());
-        let steps = extent.next(last_expired, budget, progress);
+        let batches = extent.next(last_expired, budget, progress);
 
         // The budget may be that of a shortage which is over by now. So a round does not chase a
         // fast writer, and leaves what was written since it began to the next one.
-        if steps.is_empty() || extent.swept >= newest {
+        if batches.is_empty() || extent.swept >= newest {
             break;
         }
 
@@ -151,32 +151,32 @@ async fn round(
             verify_unswept(replica, extent).await?;
             verified = extent.compacted;
         }
-        try_join_all(steps.into_iter().map(|step| replica.write_step(step))).await?;
+        try_join_all(batches.into_iter().map(|batch| replica.write_housekeeping(batch))).await?;
     }
     Ok(())
 }
 
 /// Reads the rows that the sweeps of `extent` will read.
 async fn verify_unswept(replica: &Replica, extent: HistoryExtent) -> Result<(), Error> {
-    for first in (extent.swept.0..=extent.compacted.0).step_by(STEP_REVISIONS as usize) {
+    for first in (extent.swept.0..=extent.compacted.0).step_by(BATCH_REVISIONS as usize) {
         let view = replica.reader().view();
-        let last = extent.compacted.min(Revision(first + STEP_REVISIONS));
+        let last = extent.compacted.min(Revision(first + BATCH_REVISIONS));
         runtime::blocking(move || view.verify_history(Revision(first), last)).await?;
     }
     Ok(())
 }
 
-/// What the task remembers of its last steps.
-struct Progress {
+/// What the task remembers of its last batches.
+struct CompactionProgress {
     /// Set while the history, once over its size limit, is not yet a tenth below it.
     is_draining: bool,
-    /// The number of steps to propose at once.
+    /// The number of batches to propose at once.
     width: u64,
     /// The size of the history before the last sweep.
     bytes_before: u64,
 }
 
-impl Default for Progress {
+impl Default for CompactionProgress {
     fn default() -> Self {
         Self { is_draining: false, width: 1, bytes_before: u64::MAX }
     }
@@ -203,7 +203,12 @@ impl HistoryExtent {
 
     /// Returns the next commands; none when the history is within its limits. The revisions up to
     /// `last_expired` are too old, and `budget` is the size limit.
-    fn next(self, last_expired: Revision, budget: u64, progress: &mut Progress) -> Vec<Command> {
+    fn next(
+        self,
+        last_expired: Revision,
+        budget: u64,
+        progress: &mut CompactionProgress,
+    ) -> Vec<Command> {
         // The size falls only when rows are swept, so the sweep ends before more is compacted.
         if self.compacted > self.swept {
             return self.sweeps(budget, progress);
@@ -226,25 +231,25 @@ impl HistoryExtent {
         vec![Command::Compact(Compact { upto, is_requested: false })]
     }
 
-    /// Returns the next steps that delete the rows of compacted revisions.
-    fn sweeps(self, budget: u64, progress: &mut Progress) -> Vec<Command> {
+    /// Returns the next batches that delete the rows of compacted revisions.
+    fn sweeps(self, budget: u64, progress: &mut CompactionProgress) -> Vec<Command> {
         let backlog = self.compacted.0 - self.swept.0;
         let is_behind = backlog > BACKLOG_MAX || self.bytes > budget.saturating_add(budget / 16);
         let has_grown = self.bytes >= progress.bytes_before;
         progress.bytes_before = self.bytes;
 
-        // Double the steps until they delete more than the writes add.
+        // Double the batches until they delete more than the writes add.
         if !is_behind {
             progress.width = 1;
         } else if has_grown {
             progress.width = WIDTH_MAX.min(2 * progress.width);
         }
 
-        let limit = if is_behind { SWEEP_REVISIONS_MAX } else { STEP_REVISIONS };
+        let limit = if is_behind { SWEEP_REVISIONS_MAX } else { BATCH_REVISIONS };
 
-        // A step may end after a single large revision, so up to one for each revision is useful.
-        let steps = progress.width.min(backlog);
-        vec![Command::Sweep(Sweep { limit }); steps as usize]
+        // A batch may end after a single large revision, so up to one for each revision is useful.
+        let batches = progress.width.min(backlog);
+        vec![Command::Sweep(Sweep { limit }); batches as usize]
     }
 
     /// Estimates up to which revision to compact in order to free `bytes`, as if all revisions had
@@ -276,23 +281,23 @@ mod tests {
     }
 
     #[test]
-    fn sweeps_before_it_compacts_more_and_in_larger_steps_when_behind() {
+    fn sweeps_before_it_compacts_more_and_in_larger_batches_when_behind() {
         let next = |extent: HistoryExtent| {
-            extent.next(Revision(900), BUDGET, &mut Progress::default()).pop()
+            extent.next(Revision(900), BUDGET, &mut CompactionProgress::default()).pop()
         };
-        let steps = Some(Command::Sweep(Sweep { limit: STEP_REVISIONS }));
-        let large_steps = Some(Command::Sweep(Sweep { limit: SWEEP_REVISIONS_MAX }));
-        assert_eq!(next(extent(1_000, 500, 499, 5)), steps);
-        assert_eq!(next(extent(1_000, 500, 0, 1_062_500)), steps);
-        assert_eq!(next(extent(1_000, 500, 0, 1_062_501)), large_steps);
-        assert_eq!(next(extent(100_000, BACKLOG_MAX + 1, 0, 5)), large_steps);
+        let batches = Some(Command::Sweep(Sweep { limit: BATCH_REVISIONS }));
+        let large_batches = Some(Command::Sweep(Sweep { limit: SWEEP_REVISIONS_MAX }));
+        assert_eq!(next(extent(1_000, 500, 499, 5)), batches);
+        assert_eq!(next(extent(1_000, 500, 0, 1_062_500)), batches);
+        assert_eq!(next(extent(1_000, 500, 0, 1_062_501)), large_batches);
+        assert_eq!(next(extent(100_000, BACKLOG_MAX + 1, 0, 5)), large_batches);
         assert_eq!(next(extent(1_000, 500, 500, 5)), Some(compact(900)));
         assert_eq!(next(extent(1_000, 900, 900, 5)), None);
     }
 
     #[test]
     fn a_history_over_its_bytes_is_compacted_to_a_tenth_below_them() {
-        let mut progress = Progress::default();
+        let mut progress = CompactionProgress::default();
         let mut next =
             |extent: HistoryExtent| extent.next(Revision(0), BUDGET, &mut progress).pop();
         assert_eq!(next(extent(5_000, 0, 0, 1_000_000)), None);
@@ -311,28 +316,28 @@ mod tests {
     fn compacts_a_bounded_number_of_revisions_for_their_bytes() {
         let tiny = extent(1_000_000, 10, 10, 2_000_000);
         assert_eq!(
-            tiny.next(Revision(0), BUDGET, &mut Progress::default()).pop(),
+            tiny.next(Revision(0), BUDGET, &mut CompactionProgress::default()).pop(),
             Some(compact(10 + REVISIONS_PER_COMPACT))
         );
         let huge = extent(12, 10, 10, u64::MAX);
         assert_eq!(
-            huge.next(Revision(0), BUDGET, &mut Progress::default()).pop(),
+            huge.next(Revision(0), BUDGET, &mut CompactionProgress::default()).pop(),
             Some(compact(12))
         );
     }
 
     #[test]
-    fn the_history_stays_bounded_however_many_writes_come_between_two_steps() {
+    fn the_history_stays_bounded_however_many_writes_come_between_two_batches() {
         const REVISION_BYTES: u64 = 300;
         const BUDGET: u64 = 64 << 20;
 
         for writes in [100, 3_000, 12_000] {
             let mut history = extent(0, 0, 0, 0);
-            let mut progress = Progress::default();
+            let mut progress = CompactionProgress::default();
 
             for _ in 0..5_000 {
-                for step in history.next(Revision(0), BUDGET, &mut progress) {
-                    match step {
+                for batch in history.next(Revision(0), BUDGET, &mut progress) {
+                    match batch {
                         Command::Compact(Compact { upto, .. }) => history.compacted = upto,
                         Command::Sweep(Sweep { limit }) => {
                             history.swept =

@@ -1,28 +1,29 @@
 //! Keeps a replica working as its disk fills up.
 //!
 //! One task measures the disk at each tick, and sets the policy that `raft/health/disk_guard.rs`
-//! enforces. Each [level](SpaceLevel) gives up something more valuable than the one before:
+//! enforces. The [`DiskPressure`] rises as the free space falls below each of the [`Watermarks`].
+//! Each level gives up something more valuable than the one before:
 //!
-//! * **Scarce**: the log that nobody needs (`raft/replica/purge.rs`), and the old checkpoints that
+//! * **Mild**: the log that nobody needs (`raft/replica/purge.rs`), and the old checkpoints that
 //!   long readers keep (`mvcc/pins.rs`).
-//! * **Tight**: the garbage in the state, and the oldest history if a majority is tight
+//! * **Moderate**: the garbage in the state, and the oldest history if a majority is at this level
 //!   (`compaction.rs`). The history stays if it is too small to make up for what is missing.
-//! * **Low**: new data. A leader hands over (`leadership.rs`), and a follower takes no commands
-//!   while a majority has space without it. If there is no such majority, the leader rejects
-//!   commands that add data. The reserve is released, so that deletes and their checkpoints fit.
+//! * **High**: new data. The disk is reported as low on space. A leader hands over
+//!   (`leadership.rs`), and a follower takes no commands while a majority has space without it. If
+//!   there is no such majority, the leader rejects commands that add data. The reserve is released,
+//!   so that deletes and their checkpoints fit.
 //! * **Critical**: deletes under an idempotency key, which store that key.
 //!
-//! The *reserve* is a file that only holds space, so that there is some left to release. While
-//! space is ample, it grows with the state.
+//! The reserve is held in a ballast file. Without disk pressure, it grows with the state.
 //!
 //! Voters report their disks when they are pinged. One that does not answer counts as full when
 //! writes are admitted. But the history is not shortened on its account for [`ABSENCE_GRACE`].
 //!
 //! When space is available again, the replica recovers without a restart or a command. The log and
 //! the checkpoints wait for space instead of failing: see `storage/wal/pool.rs` and
-//! `mvcc/checkpoint.rs`.
+//! `mvcc/checkpointer.rs`.
 
-use super::lasting::Lasting;
+use super::lasting::ConditionTimer;
 use crate::config::Config;
 use crate::error::StorageError;
 use crate::mvcc::{COMMIT_BYTES, Checkpointer};
@@ -32,9 +33,9 @@ use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
 use crate::runtime;
 use crate::sizes::Sizes;
-use crate::status::events::{EventKind, Events};
+use crate::status::events::{EventBuffer, EventKind};
 use crate::storage::disk::DiskSpace;
-use crate::storage::space::{Headroom, Reserve, SpaceLevel};
+use crate::storage::space::{DiskPressure, Headroom, Reserve};
 use crate::types::NodeId;
 use std::cmp::{Reverse, min_by_key};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +43,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The distance between two watermarks: two segments of the log, or two value files.
-const STEP_BYTES: u64 = 64 << 20;
+const MARGIN_BYTES: u64 = 64 << 20;
 /// The reserve of an empty store: one checkpoint, and as much again for its rows and its log.
 const RESERVE_BYTES_MIN: u64 = 2 * COMMIT_BYTES;
 /// How long writes wait for the log and the history to give way, before they are rejected.
@@ -60,21 +61,21 @@ const UNUSED_BYTES_MAX: u64 = 128 << 20;
 /// On a small disk, that limit is the size of the disk divided by this.
 const UNUSED_DIVISOR: u64 = 8;
 
-/// The thresholds of free space for a disk of one size. Each includes the reserve.
+/// The free space below which each level of [`DiskPressure`] begins. Each includes the reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Watermarks {
-    scarce: u64,
-    tight: u64,
-    low: u64,
-    /// From this on a disk is no longer low. Slightly higher than `low`, so that it does not flap.
-    ok: u64,
+    mild: u64,
+    moderate: u64,
+    high: u64,
+    /// Where high pressure ends. Slightly above `high`, so that the level does not flap.
+    resume: u64,
     /// The size of the reserve.
     reserve: u64,
 }
 
 /// The state of a disk.
 #[derive(Debug, Clone, Copy)]
-struct Measurement {
+struct DiskSample {
     space: DiskSpace,
     /// The current size of the reserve.
     reserved: u64,
@@ -90,46 +91,47 @@ impl Watermarks {
     fn of(config: &Config, total: u64) -> Self {
         let reserve = config.disk_reserve_bytes.min(total / 10);
 
-        // The reserve is released only at `low`. Until then, a step of a delete must fit beside it.
-        // Such a step reads about `step_cost`, and writes at most 7 times as much (`sizes.rs`).
-        let delete_bytes = COMMIT_BYTES + reserve.min(8 * Sizes::current().step_cost);
+        // The reserve is released only at `high`. Until then, a batch of a delete must fit beside
+        // it. Such a batch reads about `batch_cost`, and writes at most 7 times as much
+        // (`sizes.rs`).
+        let delete_bytes = COMMIT_BYTES + reserve.min(8 * Sizes::current().batch_cost);
         let free_min = config.disk_low_bytes.min(total / 20).max(delete_bytes);
 
-        let low = free_min + reserve;
-        let tight = low + STEP_BYTES.min(total / 5);
-        let scarce = tight + STEP_BYTES.max(free_min);
-        Self { scarce, tight, low, ok: low + free_min / 10, reserve }
+        let high = free_min + reserve;
+        let moderate = high + MARGIN_BYTES.min(total / 5);
+        let mild = moderate + MARGIN_BYTES.max(free_min);
+        Self { mild, moderate, high, resume: high + free_min / 10, reserve }
     }
 
     /// Returns the level of `disk`. `before` is its level at the previous check.
-    fn level(self, disk: Measurement, before: SpaceLevel) -> SpaceLevel {
+    fn level(self, disk: DiskSample, before: DiskPressure) -> DiskPressure {
         let free = disk.space.free + disk.reserved;
-        let low = if before >= SpaceLevel::Low { self.ok } else { self.low };
+        let high = if before >= DiskPressure::High { self.resume } else { self.high };
 
         // Deleting small values frees pages, but the file stays as large. These pages can stand in
         // for the reserve only: the log and large values need the rest.
         let usable = free + disk.reusable.min(self.reserve);
 
-        if usable < self.low / 2 {
-            SpaceLevel::Critical
-        } else if disk.is_postponed || usable < low {
-            SpaceLevel::Low
-        } else if free + disk.reusable < self.tight {
-            SpaceLevel::Tight
-        } else if free < self.scarce {
-            SpaceLevel::Scarce
+        if usable < self.high / 2 {
+            DiskPressure::Critical
+        } else if disk.is_postponed || usable < high {
+            DiskPressure::High
+        } else if free + disk.reusable < self.moderate {
+            DiskPressure::Moderate
+        } else if free < self.mild {
+            DiskPressure::Mild
         } else {
-            SpaceLevel::Ample
+            DiskPressure::Normal
         }
     }
 
     /// Returns the size that the reserve should have.
-    fn reserve_at(self, disk: Measurement, level: SpaceLevel) -> u64 {
-        let is_needed = level >= SpaceLevel::Low || disk.space.free + disk.reserved < self.low;
+    fn reserve_at(self, disk: DiskSample, level: DiskPressure) -> u64 {
+        let is_needed = level >= DiskPressure::High || disk.space.free + disk.reserved < self.high;
         if is_needed {
             return 0;
         }
-        if level > SpaceLevel::Ample {
+        if level > DiskPressure::Normal {
             return self.reserve;
         }
 
@@ -152,21 +154,21 @@ impl OwnDisk {
     /// Measures the disk, and creates or releases the reserve. Returns `policy` with the
     /// results. Blocks on the disk.
     fn measure_and_adjust(&self, policy: WritePolicy) -> Result<WritePolicy, StorageError> {
-        let disk = Measurement {
+        let disk = DiskSample {
             space: self.reserve.space()?,
             reserved: self.reserve.bytes()?,
             reusable: self.checkpointer.reusable_bytes(),
             state_bytes: self.checkpointer.file_bytes(),
             is_postponed: self.checkpointer.is_postponed(),
         };
-        let marks = Watermarks::of(&self.config, disk.space.total);
-        let level = marks.level(disk, policy.own.level);
+        let watermarks = Watermarks::of(&self.config, disk.space.total);
+        let level = watermarks.level(disk, policy.own.level);
 
-        if level >= SpaceLevel::Scarce {
+        if level >= DiskPressure::Mild {
             self.checkpointer.release_costly_pins();
         }
 
-        let wanted = marks.reserve_at(disk, level);
+        let wanted = watermarks.reserve_at(disk, level);
         let resized = if wanted == disk.reserved {
             Ok(())
         } else if wanted == 0 {
@@ -188,7 +190,8 @@ impl OwnDisk {
         let usable = if disk.is_postponed { 0 } else { free };
         let capacity = usable.saturating_sub(COMMIT_BYTES);
         let room = usable.saturating_sub(self.checkpointer.needed_bytes());
-        let shortfall = marks.low.saturating_sub(disk.space.free + disk.reserved + disk.reusable);
+        let shortfall =
+            watermarks.high.saturating_sub(disk.space.free + disk.reserved + disk.reusable);
 
         Ok(WritePolicy {
             space: Some(DiskSpace { free, ..disk.space }),
@@ -200,7 +203,7 @@ impl OwnDisk {
     }
 
     /// Returns `policy` with the current state of this disk.
-    async fn update(&self, policy: WritePolicy, events: &Events) -> WritePolicy {
+    async fn update(&self, policy: WritePolicy, events: &EventBuffer) -> WritePolicy {
         let disk = self.clone();
         let measure = move || disk.measure_and_adjust(policy);
         let measured = match runtime::blocking(measure).await {
@@ -230,8 +233,8 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
     let disk =
         reserve.map(|reserve| OwnDisk { reserve, checkpointer: checkpointer.clone(), config });
     let mut ticks = replica.ticks();
-    let mut low = Lasting::default();
-    let mut tight = Lasting::default();
+    let mut high_pressure = ConditionTimer::default();
+    let mut moderate_pressure = ConditionTimer::default();
 
     loop {
         let mut policy = replica.disk_guard().policy();
@@ -240,12 +243,12 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
         }
         policy = among_voters(&replica, policy);
 
-        policy.rejects_writes = low.record_and_check(policy.majority.is_low(), GRACE);
+        policy.rejects_writes = high_pressure.record_and_check(policy.majority.is_low(), GRACE);
 
         // `among_voters` keeps the history if silent voters may give a majority space. If they stay
         // away, the voters that answer need the space, so the history is shortened after all.
-        let is_majority_tight = policy.majority.level >= SpaceLevel::Tight;
-        if tight.record_and_check(is_majority_tight, ABSENCE_GRACE) {
+        let is_under_pressure = policy.majority.level >= DiskPressure::Moderate;
+        if moderate_pressure.record_and_check(is_under_pressure, ABSENCE_GRACE) {
             policy.shortens_history = true;
         }
         if replica.reader().view().history_disk_bytes() < policy.majority.shortfall {
@@ -256,7 +259,7 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
         // A checkpoint lets the log be purged, and returns the space of removed rows. Apply checks
         // the room as well, but does not run when another process fills the disk.
         let Headroom { level, capacity, room, .. } = policy.own;
-        if level >= SpaceLevel::Tight || room < capacity / 2 {
+        if level >= DiskPressure::Moderate || room < capacity / 2 {
             let checkpointer = checkpointer.clone();
             runtime::blocking(move || checkpointer.hurry()).await;
 
@@ -299,12 +302,12 @@ pub(super) fn fits_only_afresh(replica: &Replica, config: &Config) -> bool {
         || (policy.pauses_replication && is_bloated);
 
     // The log does not count as freed, because the new replica needs one, too.
-    let needed_bytes = copy_bytes + Watermarks::of(config, disk.total).ok;
+    let needed_bytes = copy_bytes + Watermarks::of(config, disk.total).resume;
     let freed_bytes = own_bytes + policy.reserve_bytes;
     is_stuck && disk.free < needed_bytes && disk.free + freed_bytes >= needed_bytes
 }
 
-fn record_change(events: &Events, space: DiskSpace, own: Headroom) {
+fn record_change(events: &EventBuffer, space: DiskSpace, own: Headroom) {
     let free = format!("{} MiB of {} MiB are free", space.free >> 20, space.total >> 20);
     if !own.is_low() {
         events.record(
@@ -348,7 +351,7 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
     let configs = replica.configs();
     let other_has_space = |id: NodeId| id != replica.id() && replica.peers().has_space(id);
     let is_dispensable = !replica.is_leader() && is_majority(&configs, other_has_space);
-    let may_have_space = |id| disks.get(&id).is_none_or(|disk| disk.level < SpaceLevel::Tight);
+    let may_have_space = |id| disks.get(&id).is_none_or(|disk| disk.level < DiskPressure::Moderate);
 
     // Entries are committed by the voters that keep up, so it is their disks that must hold them.
     let mut current_disks = disks.clone();
@@ -396,50 +399,50 @@ fn majority_reaches<T: Ord>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use SpaceLevel::{Ample, Critical, Low, Scarce, Tight};
+    use DiskPressure::{Critical, High, Mild, Moderate, Normal};
 
     const MIB: u64 = 1 << 20;
 
-    fn marks(total_mib: u64) -> Watermarks {
+    fn watermarks(total_mib: u64) -> Watermarks {
         Watermarks::of(&Config::default(), total_mib * MIB)
     }
 
     #[test]
     fn the_watermarks_of_a_small_disk_are_shares_of_its_size() {
-        let large = marks(1 << 20);
-        assert_eq!((large.low, large.reserve), (576 * MIB, 64 * MIB));
+        let large = watermarks(1 << 20);
+        assert_eq!((large.high, large.reserve), (576 * MIB, 64 * MIB));
 
-        let small = marks(800);
-        assert_eq!((small.low, small.ok, small.reserve), (104 * MIB, 108 * MIB, 64 * MIB));
+        let small = watermarks(800);
+        assert_eq!((small.high, small.resume, small.reserve), (104 * MIB, 108 * MIB, 64 * MIB));
 
-        let tiny = marks(200);
-        assert_eq!((tiny.low, tiny.reserve), (44 * MIB, 20 * MIB), "a delete must fit");
+        let tiny = watermarks(200);
+        assert_eq!((tiny.high, tiny.reserve), (44 * MIB, 20 * MIB), "a delete must fit");
     }
 
     #[test]
     fn the_level_and_the_reserve_follow_the_free_space() {
         // In MiB: free, reserved and reusable; the level before; and the level and reserve after.
         for (figures, before, expected) in [
-            ([178, 64, 0], Ample, (Ample, 64)),
-            ([177, 64, 0], Ample, (Scarce, 64)),
-            ([113, 64, 0], Scarce, (Tight, 64)),
-            ([49, 64, 0], Tight, (Low, 0)),
-            ([56, 0, 0], Low, (Critical, 0)),
-            ([118, 0, 0], Critical, (Low, 0)),
-            ([118, 0, 0], Low, (Low, 0)),
-            ([119, 0, 0], Low, (Tight, 64)),
+            ([178, 64, 0], Normal, (Normal, 64)),
+            ([177, 64, 0], Normal, (Mild, 64)),
+            ([113, 64, 0], Mild, (Moderate, 64)),
+            ([49, 64, 0], Moderate, (High, 0)),
+            ([56, 0, 0], High, (Critical, 0)),
+            ([118, 0, 0], Critical, (High, 0)),
+            ([118, 0, 0], High, (High, 0)),
+            ([119, 0, 0], High, (Moderate, 64)),
             // Free pages in the state stand in for the reserve, but for nothing else.
-            ([100, 0, 19], Low, (Tight, 0)),
-            ([100, 0, 500], Low, (Scarce, 0)),
-            ([49, 0, 500], Scarce, (Low, 0)),
-            // A state of 10 MiB needs only a part of the reserve, until space gets scarce.
-            ([500, 7, 0], Ample, (Ample, 32)),
-            ([200, 32, 0], Ample, (Scarce, 64)),
-            ([500, 99, 0], Ample, (Ample, 64)),
+            ([100, 0, 19], High, (Moderate, 0)),
+            ([100, 0, 500], High, (Mild, 0)),
+            ([49, 0, 500], Mild, (High, 0)),
+            // A state of 10 MiB needs only a part of the reserve, until there is disk pressure.
+            ([500, 7, 0], Normal, (Normal, 32)),
+            ([200, 32, 0], Normal, (Mild, 64)),
+            ([500, 99, 0], Normal, (Normal, 64)),
         ] {
             let [free, reserved, reusable] = figures.map(|mib| mib * MIB);
             let space = DiskSpace { free, total: 1_000 * MIB };
-            let disk = Measurement {
+            let disk = DiskSample {
                 space,
                 reserved,
                 reusable,
@@ -447,10 +450,10 @@ mod tests {
                 is_postponed: false,
             };
 
-            let marks = marks(1_000);
-            let level = marks.level(disk, before);
-            assert_eq!((level, marks.reserve_at(disk, level) / MIB), expected, "{figures:?}");
-            assert!(marks.level(Measurement { is_postponed: true, ..disk }, before) >= Low);
+            let watermarks = watermarks(1_000);
+            let level = watermarks.level(disk, before);
+            assert_eq!((level, watermarks.reserve_at(disk, level) / MIB), expected, "{figures:?}");
+            assert!(watermarks.level(DiskSample { is_postponed: true, ..disk }, before) >= High);
         }
     }
 

@@ -1,5 +1,5 @@
-//! The findings that a replica makes by itself. A *finding* is a condition that operators should
-//! know of, with its remedy. It reaches the other members in the replica's reply to their pings.
+//! A replica's own health checks. Their findings, each with a remedy, reach the other members in
+//! the replica's reply to their pings.
 //!
 //! A finding is reported once it has lasted for [`ongoing::REPORTED_AFTER`], so that a start or a
 //! join causes none. The task also logs when any finding about the cluster begins and ends.
@@ -38,7 +38,7 @@ const DISTANT: Duration = Duration::from_millis(50);
 const EXPIRES_SOON: Duration = Duration::from_hours(14 * 24);
 
 /// What the checks look at.
-struct Facts<'a> {
+struct ReplicaFacts<'a> {
     replica: &'a Replica,
     config: &'a Config,
     /// The longest recent time for which this process did not run.
@@ -47,13 +47,13 @@ struct Facts<'a> {
 
 /// A function that returns the text of a finding, if there is one. The text of a finding about a
 /// member is appended to the member's name.
-enum Check {
-    Cluster(fn(&Facts<'_>) -> Option<String>),
-    Myself(fn(&Facts<'_>) -> Option<String>),
-    EachMember(fn(&Facts<'_>, NodeId) -> Option<String>),
+enum ReplicaCheck {
+    Cluster(fn(&ReplicaFacts<'_>) -> Option<String>),
+    Myself(fn(&ReplicaFacts<'_>) -> Option<String>),
+    EachMember(fn(&ReplicaFacts<'_>, NodeId) -> Option<String>),
 }
 
-const RULES: &[(FindingKind, Check)] = &[
+const RULES: &[(FindingKind, ReplicaCheck)] = &[
     (
         FindingKind {
             name: "other_cluster",
@@ -64,7 +64,7 @@ const RULES: &[(FindingKind, Check)] = &[
                      their directories aside, and start them with a `members` that lists a node \
                      of the cluster to keep; or take them out of the list",
         },
-        Check::Cluster(|facts| facts.replica.other_clusters()),
+        ReplicaCheck::Cluster(|facts| facts.replica.other_clusters()),
     ),
     (
         FindingKind {
@@ -76,7 +76,7 @@ const RULES: &[(FindingKind, Check)] = &[
                      voters are a majority without it. If it was invited, move its directory \
                      aside, remove it, and invite it again",
         },
-        Check::EachMember(state_corrupt),
+        ReplicaCheck::EachMember(state_corrupt),
     ),
     (
         FindingKind {
@@ -89,7 +89,7 @@ const RULES: &[(FindingKind, Check)] = &[
                      it, and invite it again. If it was not restored from a snapshot, check that \
                      its disk honours fsync",
         },
-        Check::EachMember(rolled_back),
+        ReplicaCheck::EachMember(rolled_back),
     ),
     (
         FindingKind {
@@ -99,7 +99,7 @@ const RULES: &[(FindingKind, Check)] = &[
             meaning: "A member answers, but lacks entries that are several seconds old.",
             remedy: "check the disk and the load of NAME, and the bandwidth and the MTU to it",
         },
-        Check::EachMember(member_behind),
+        ReplicaCheck::EachMember(member_behind),
     ),
     (
         FindingKind {
@@ -109,7 +109,7 @@ const RULES: &[(FindingKind, Check)] = &[
             meaning: "A member has restarted three times within a minute.",
             remedy: "read the log of NAME, and check whether it runs out of memory",
         },
-        Check::EachMember(repeated_restarts),
+        ReplicaCheck::EachMember(repeated_restarts),
     ),
     (
         FindingKind {
@@ -120,7 +120,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "check CPU limits, swap, the disks and the network, or raise \
                      `election-timeout-min` and `election-timeout-max`",
         },
-        Check::Cluster(repeated_elections),
+        ReplicaCheck::Cluster(repeated_elections),
     ),
     (
         FindingKind {
@@ -131,7 +131,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "make the settings agree with `axon member ls`, and restart the nodes one by \
                      one",
         },
-        Check::Myself(membership::differs),
+        ReplicaCheck::Myself(membership::differs),
     ),
     (
         FindingKind {
@@ -141,7 +141,7 @@ const RULES: &[(FindingKind, Check)] = &[
             meaning: "The cluster has fewer voters than its setting, and no standby to promote.",
             remedy: "start more replicas, or lower the number with `axon config set voters`",
         },
-        Check::Cluster(membership::too_few_voters),
+        ReplicaCheck::Cluster(membership::too_few_voters),
     ),
     (
         FindingKind {
@@ -153,7 +153,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "free space on the disk of NAME or enlarge it; if the other members are healthy \
                      and one copy fits, NAME gives up its files and rejoins by itself",
         },
-        Check::Myself(disk_too_small),
+        ReplicaCheck::Myself(disk_too_small),
     ),
     (
         FindingKind {
@@ -165,7 +165,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "enlarge the disk of NAME, or free space on it; `axon du` shows what the store \
                      holds",
         },
-        Check::Myself(disk_nearly_full),
+        ReplicaCheck::Myself(disk_nearly_full),
     ),
     (
         FindingKind {
@@ -175,7 +175,7 @@ const RULES: &[(FindingKind, Check)] = &[
             meaning: "A member's syncs of the log take longer than `sync-p99-max`.",
             remedy: "move the data directory of NAME to an SSD that nothing else keeps busy",
         },
-        Check::Myself(slow_disk),
+        ReplicaCheck::Myself(slow_disk),
     ),
     (
         FindingKind {
@@ -186,7 +186,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "delete keys, or raise it; `axon quota ls` shows the usage, and `axon du \
                      PREFIX` what takes the space",
         },
-        Check::Cluster(quota_nearly_full),
+        ReplicaCheck::Cluster(quota_nearly_full),
     ),
     (
         FindingKind {
@@ -197,7 +197,7 @@ const RULES: &[(FindingKind, Check)] = &[
                       reads, and no lease expires.",
             remedy: "`axon migrate status` shows the lag, and `axon migrate switch` ends it",
         },
-        Check::Cluster(migrating),
+        ReplicaCheck::Cluster(migrating),
     ),
     (
         FindingKind {
@@ -208,7 +208,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "synchronize NAME with NTP: tokens, certificates and the times in the history \
                      depend on it",
         },
-        Check::Myself(clock_skew),
+        ReplicaCheck::Myself(clock_skew),
     ),
     (
         FindingKind {
@@ -219,7 +219,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "replace the certificate and the key on NAME; an invited node needs \
                      a running member with the secret",
         },
-        Check::Myself(certificate_expiring),
+        ReplicaCheck::Myself(certificate_expiring),
     ),
     (
         FindingKind {
@@ -231,7 +231,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "replace it with `axon token set`, or revoke it with `axon token rm`; `axon \
                      token ls --user '*'` lists all tokens",
         },
-        Check::Cluster(token_expiring),
+        ReplicaCheck::Cluster(token_expiring),
     ),
     (
         FindingKind {
@@ -242,7 +242,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "writes wait for the nearest majority: keep the leader there, with \
                      `prefer-follower` on distant voters",
         },
-        Check::EachMember(distant_voter),
+        ReplicaCheck::EachMember(distant_voter),
     ),
     (
         FindingKind {
@@ -253,7 +253,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "give NAME the archive of the others, or run `axon config set \
                      archive-expected false`",
         },
-        Check::Myself(archive_missing),
+        ReplicaCheck::Myself(archive_missing),
     ),
     (
         FindingKind {
@@ -264,7 +264,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "fix the cause that the finding names; `axon backup save` takes a backup \
                      meanwhile",
         },
-        Check::Myself(|facts| facts.replica.archiving().state().problems.error.clone()),
+        ReplicaCheck::Myself(|facts| facts.replica.archiving().state().problems.error.clone()),
     ),
     (
         FindingKind {
@@ -275,7 +275,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "repair the bucket or the network before the log exceeds \
                      `archive-backlog-bytes`; `axon backup save` takes a backup meanwhile",
         },
-        Check::Cluster(archive_lag),
+        ReplicaCheck::Cluster(archive_lag),
     ),
     (
         FindingKind {
@@ -283,11 +283,11 @@ const RULES: &[(FindingKind, Check)] = &[
             severity: Warning,
             alert_after_seconds: 0,
             meaning: "The log was purged before it was archived, so that span cannot be restored. \
-                      A new base follows, and the finding lasts for a day.",
+                      A new base backup follows, and the finding lasts for a day.",
             remedy: "if the bucket was unreachable, raise `archive-backlog-bytes` to outlast that; \
                      after a repair, there is nothing to do",
         },
-        Check::Cluster(|facts| facts.replica.archiving().state().problems.gap.clone()),
+        ReplicaCheck::Cluster(|facts| facts.replica.archiving().state().problems.gap.clone()),
     ),
     (
         FindingKind {
@@ -299,7 +299,9 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "take a backup, check what else writes to the bucket, and read the logs of the \
                      followers",
         },
-        Check::Cluster(|facts| facts.replica.archiving().state().problems.unverified.clone()),
+        ReplicaCheck::Cluster(|facts| {
+            facts.replica.archiving().state().problems.unverified.clone()
+        }),
     ),
 ];
 
@@ -326,7 +328,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
         }
 
         // This replica's own findings go into its report.
-        let facts = Facts { replica: &replica, config: &config, stall };
+        let facts = ReplicaFacts { replica: &replica, config: &config, stall };
         own.update(facts.findings());
         replica.set_findings(own.lasting());
 
@@ -340,7 +342,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     }
 }
 
-impl Facts<'_> {
+impl ReplicaFacts<'_> {
     fn findings(&self) -> Vec<Finding> {
         let myself = self.replica.peers().myself();
         let members = self.replica.members();
@@ -349,13 +351,13 @@ impl Facts<'_> {
         for (kind, check) in RULES {
             let about = |name: &str, text| kind.finding(Some(name), format!("{name} {text}"));
             match check {
-                Check::Cluster(check) => {
+                ReplicaCheck::Cluster(check) => {
                     findings.extend(check(self).map(|text| kind.finding(None, text)));
                 }
-                Check::Myself(check) => {
+                ReplicaCheck::Myself(check) => {
                     findings.extend(check(self).map(|text| about(&myself.name, text)));
                 }
-                Check::EachMember(check) => {
+                ReplicaCheck::EachMember(check) => {
                     for MemberEntry { id, member, .. } in &members {
                         findings.extend(check(self, *id).map(|text| about(&member.name, text)));
                     }
@@ -372,18 +374,18 @@ impl Facts<'_> {
     }
 }
 
-fn state_corrupt(facts: &Facts<'_>, id: NodeId) -> Option<String> {
+fn state_corrupt(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
     let own = facts.replica.integrity().corruption.filter(|_| id == facts.replica.id());
     let reason = own.or_else(|| facts.replica.peers().quarantine_reason(id))?;
     Some(format!("waits for its repair: {reason}"))
 }
 
-fn rolled_back(facts: &Facts<'_>, id: NodeId) -> Option<String> {
+fn rolled_back(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
     let has_lost_entries = facts.replica.peers().rollbacks().is_rolled_back(id);
     has_lost_entries.then(|| "has lost entries that it had acknowledged".into())
 }
 
-fn member_behind(facts: &Facts<'_>, id: NodeId) -> Option<String> {
+fn member_behind(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
     let replica = facts.replica;
 
     // On a link that loses large packets, the connection breaks again and again. The finding must
@@ -402,12 +404,12 @@ fn member_behind(facts: &Facts<'_>, id: NodeId) -> Option<String> {
     Some(format!("does not keep up with the leader: it lacks {lag} entries"))
 }
 
-fn repeated_restarts(facts: &Facts<'_>, id: NodeId) -> Option<String> {
+fn repeated_restarts(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
     let count = facts.replica.peers().restarts_within(id, REPEATED_WITHIN);
     (count >= REPEATED_COUNT).then(|| format!("has restarted {count} times in the last minute"))
 }
 
-fn repeated_elections(facts: &Facts<'_>) -> Option<String> {
+fn repeated_elections(facts: &ReplicaFacts<'_>) -> Option<String> {
     let peers = facts.replica.peers();
     let count = peers.contact().elections_since(runtime::now().checked_sub(REPEATED_WITHIN));
     if count < REPEATED_COUNT {
@@ -432,7 +434,7 @@ fn repeated_elections(facts: &Facts<'_>) -> Option<String> {
     Some(format!("{count} elections in the last minute: {cause}"))
 }
 
-fn disk_too_small(facts: &Facts<'_>) -> Option<String> {
+fn disk_too_small(facts: &ReplicaFacts<'_>) -> Option<String> {
     let replica = facts.replica;
 
     if let Some(bytes) = replica.refused_snapshot_bytes() {
@@ -449,7 +451,7 @@ fn disk_too_small(facts: &Facts<'_>) -> Option<String> {
     }
 }
 
-fn disk_nearly_full(facts: &Facts<'_>) -> Option<String> {
+fn disk_nearly_full(facts: &ReplicaFacts<'_>) -> Option<String> {
     let disk = facts.replica.disk_status()?;
 
     // A small store may share a large disk, of which a tenth is far more than it needs.
@@ -461,7 +463,7 @@ fn disk_nearly_full(facts: &Facts<'_>) -> Option<String> {
     is_nearly_full.then(|| format!("has {} of {} MiB free", disk.free >> 20, disk.total >> 20))
 }
 
-fn slow_disk(facts: &Facts<'_>) -> Option<String> {
+fn slow_disk(facts: &ReplicaFacts<'_>) -> Option<String> {
     let p99 = Duration::from_micros(facts.replica.log_metrics().sync_p99_micros);
 
     // A stalled disk has the finding `disk_stalled` instead.
@@ -469,7 +471,7 @@ fn slow_disk(facts: &Facts<'_>) -> Option<String> {
     is_slow.then(|| format!("takes up to {} ms to sync its log", p99.as_millis()))
 }
 
-fn quota_nearly_full(facts: &Facts<'_>) -> Option<String> {
+fn quota_nearly_full(facts: &ReplicaFacts<'_>) -> Option<String> {
     let quotas = facts.replica.reader().quotas();
     let nearly_full: Vec<_> = quotas.statuses().filter(QuotaStatus::is_nearly_full).collect();
     let fullest = nearly_full.iter().max_by(|one, other| one.share().total_cmp(&other.share()))?;
@@ -483,12 +485,12 @@ fn quota_nearly_full(facts: &Facts<'_>) -> Option<String> {
     Some(format!("the quota of {name} is {percent} % full{others}"))
 }
 
-fn migrating(facts: &Facts<'_>) -> Option<String> {
+fn migrating(facts: &ReplicaFacts<'_>) -> Option<String> {
     let is_migrating = facts.replica.reader().is_migrating();
     is_migrating.then(|| "the cluster follows etcd, and serves only local reads".into())
 }
 
-fn clock_skew(facts: &Facts<'_>) -> Option<String> {
+fn clock_skew(facts: &ReplicaFacts<'_>) -> Option<String> {
     // Each offset says how far a member's clock is ahead of this one. With the median, a single
     // wrong clock among three or more is a finding only on its own member.
     let mut offsets: Vec<i64> = facts.reports().map(|report| report.clock_offset_millis).collect();
@@ -503,7 +505,7 @@ fn clock_skew(facts: &Facts<'_>) -> Option<String> {
     Some(format!("has a clock that is {} s {side} the others", median.unsigned_abs() / 1_000))
 }
 
-fn certificate_expiring(facts: &Facts<'_>) -> Option<String> {
+fn certificate_expiring(facts: &ReplicaFacts<'_>) -> Option<String> {
     let expires = facts.replica.host().certificate_expiry()?;
     let left = expires.saturating_sub(Duration::from_millis(runtime::wall_clock_millis()));
 
@@ -514,7 +516,7 @@ fn certificate_expiring(facts: &Facts<'_>) -> Option<String> {
     (left < EXPIRES_SOON).then(|| format!("has a certificate that expires in {hours} h"))
 }
 
-fn token_expiring(facts: &Facts<'_>) -> Option<String> {
+fn token_expiring(facts: &ReplicaFacts<'_>) -> Option<String> {
     let access = facts.replica.reader().access();
     let now = facts.replica.peers().wall_clock_millis() / 1_000;
     let expiring = access.expiring_tokens(now, EXPIRES_SOON);
@@ -531,7 +533,7 @@ fn token_expiring(facts: &Facts<'_>) -> Option<String> {
     Some(format!("the token {} of {} {when}{others}", first.name.as_ref()?, first.user))
 }
 
-fn distant_voter(facts: &Facts<'_>, id: NodeId) -> Option<String> {
+fn distant_voter(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
     let replica = facts.replica;
     let is_voter = replica.member(id)?.is_voter;
     if !replica.is_leader() || !is_voter || !replica.peers().is_alive(id) {
@@ -544,12 +546,12 @@ fn distant_voter(facts: &Facts<'_>, id: NodeId) -> Option<String> {
         .then(|| format!("is {} ms away from the leader", round_trip.as_millis()))
 }
 
-fn archive_missing(facts: &Facts<'_>) -> Option<String> {
+fn archive_missing(facts: &ReplicaFacts<'_>) -> Option<String> {
     let is_missing = facts.replica.expects_archive() && !facts.replica.has_archive();
     is_missing.then(|| "has no archive, but the cluster expects one".into())
 }
 
-fn archive_lag(facts: &Facts<'_>) -> Option<String> {
+fn archive_lag(facts: &ReplicaFacts<'_>) -> Option<String> {
     // A replica that cannot read the archive does not see what the others add to it.
     let others_can_write = facts.reports().any(|report| report.pong.archive.is_some());
 

@@ -26,10 +26,10 @@
 
 use crate::error::Error;
 use crate::machine::commands::{
-    Command, CompareHashes, Comparison, HashReport, LoggedCommand, RecordHash, RecordedHash,
+    Command, CompareHashes, HashComparison, HashReport, LoggedCommand, RecordHash, RecordedHash,
 };
 use crate::mvcc::HashRecord;
-use crate::raft::peers::message::{Reply, Request};
+use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::status::events::{Event, EventKind};
@@ -51,7 +51,7 @@ const ASK_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause before the next comparison after an undecided one.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The timeout of a log entry.
-const STEP_DEADLINE: Duration = Duration::from_secs(5);
+const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a leader continues when all halt, so that the others learn why: several heartbeats.
 const HALT_DELAY: Duration = Duration::from_millis(500);
 
@@ -135,8 +135,8 @@ pub(crate) async fn compare(replica: Arc<Replica>, interval: u64) {
         {
             compared = hash_record.index;
             retry_at = match compare_recorded(&replica, hash_record, retry_at.is_some()).await {
-                Round::Finished => None,
-                Round::Repeat => Some(runtime::now() + RETRY_AFTER),
+                RoundOutcome::Finished => None,
+                RoundOutcome::Repeat => Some(runtime::now() + RETRY_AFTER),
             };
             continue;
         }
@@ -157,11 +157,11 @@ pub(crate) async fn compare(replica: Arc<Replica>, interval: u64) {
 }
 
 async fn propose(replica: &Replica, command: impl Into<Command>) -> Result<(), Error> {
-    replica.propose(&LoggedCommand::repeatable(command), STEP_DEADLINE).await.map(drop)
+    replica.propose(&LoggedCommand::repeatable(command), PROPOSE_DEADLINE).await.map(drop)
 }
 
 /// How a round of a comparison has ended.
-enum Round {
+enum RoundOutcome {
     Finished,
     /// There is no majority yet, or the result could not be distributed.
     Repeat,
@@ -169,19 +169,23 @@ enum Round {
 
 /// Collects the hashes that the members have recorded, and distributes them if they differ. A retry
 /// does not record again that there is no majority.
-async fn compare_recorded(replica: &Replica, hash_record: HashRecord, is_retry: bool) -> Round {
+async fn compare_recorded(
+    replica: &Replica,
+    hash_record: HashRecord,
+    is_retry: bool,
+) -> RoundOutcome {
     let index = hash_record.index;
     let members = replica.members();
     let reports = members.iter().map(|entry| async move {
         let recorded = recorded_by(replica, entry.id, &entry.member, index).await;
         HashReport { id: entry.id, votes: entry.is_voter, recorded }
     });
-    let comparison = Comparison { index, reports: join_all(reports).await };
+    let comparison = HashComparison { index, reports: join_all(reports).await };
     replica.counters().state_comparisons.fetch_add(1, Ordering::Relaxed);
 
     let result = evaluate(&comparison.reports);
     if result == ComparisonResult::Equal {
-        return Round::Finished;
+        return RoundOutcome::Finished;
     }
     replica.counters().state_differences.fetch_add(1, Ordering::Relaxed);
 
@@ -191,12 +195,12 @@ async fn compare_recorded(replica: &Replica, hash_record: HashRecord, is_retry: 
                 format!("state hashes differ as of entry {index}, and there is no majority yet");
             replica.events().record(EventKind::StateDiffers, text);
         }
-        return Round::Repeat;
+        return RoundOutcome::Repeat;
     }
 
     match propose(replica, CompareHashes(comparison)).await {
-        Ok(()) => Round::Finished,
-        Err(_) => Round::Repeat,
+        Ok(()) => RoundOutcome::Finished,
+        Err(_) => RoundOutcome::Repeat,
     }
 }
 
@@ -214,9 +218,9 @@ async fn recorded_by(
     let deadline = runtime::now() + ANSWER_DEADLINE;
     let address = replica.peers().address_of(id, member);
     while replica.peers().is_alive(id) && runtime::now() < deadline {
-        let request = Request::RecordedHash(index);
+        let request = PeerRequest::RecordedHash(index);
         match replica.peers().ask(id, &address, &request, ASK_DEADLINE).await {
-            Ok(Reply::RecordedHash(recorded)) if recorded != RecordedHash::Nothing => {
+            Ok(PeerReply::RecordedHash(recorded)) if recorded != RecordedHash::Nothing => {
                 return recorded;
             }
             _ => tokio::time::sleep(ASK_INTERVAL).await,
@@ -286,10 +290,10 @@ async fn lost_comparison(replica: &Replica) -> HaltOrder {
 /// an event, unless its index is at most `recorded_up_to`.
 fn check_comparison(
     replica: &Replica,
-    comparison: &Comparison,
+    comparison: &HashComparison,
     recorded_up_to: LogIndex,
 ) -> Option<HaltOrder> {
-    let Comparison { index, reports } = comparison;
+    let HashComparison { index, reports } = comparison;
     let myself = replica.id();
 
     // A new member replays the comparisons from before its time. They are not news.

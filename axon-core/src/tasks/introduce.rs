@@ -4,7 +4,7 @@
 //! of them have lost their directories, only a member outside of the list still has the data.
 
 use crate::config::{Config, Origin};
-use crate::raft::peers::message::Request;
+use crate::raft::peers::message::PeerRequest;
 use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
         for address in config.origin.addresses() {
             let address = address.clone();
             let peers = replica.peers().clone();
-            let request = Request::Introduce(peers.myself().peer_address.clone());
+            let request = PeerRequest::Introduce(peers.myself().peer_address.clone());
             replica.spawn(async move { peers.notify(&address, &request).await });
         }
 

@@ -6,9 +6,9 @@ use tokio::time::Instant;
 
 /// Since when a condition holds.
 #[derive(Default)]
-pub(super) struct Lasting(Option<Instant>);
+pub(super) struct ConditionTimer(Option<Instant>);
 
-impl Lasting {
+impl ConditionTimer {
     /// Records whether the condition `holds` now, and reports whether it has for `time`.
     pub(super) fn record_and_check(&mut self, holds: bool, time: Duration) -> bool {
         if !holds {
@@ -25,7 +25,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_interruption_restarts_the_time() {
-        let mut lasting = Lasting::default();
+        let mut lasting = ConditionTimer::default();
         let mut results = Vec::new();
 
         for holds in [true, true, false, true, true, true] {

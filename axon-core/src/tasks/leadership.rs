@@ -7,7 +7,7 @@
 //! A leader whose entries do not arrive cannot transfer anything. Its followers replace it
 //! (`raft/election.rs`).
 
-use super::lasting::Lasting;
+use super::lasting::ConditionTimer;
 use crate::config::Config;
 use crate::raft::peers::{PeerReport, is_majority};
 use crate::raft::replica::Replica;
@@ -44,12 +44,12 @@ const WORSE_CONNECTED_AFTER: Duration = Duration::from_secs(30);
 /// Transfers leadership whenever another voter would be the better leader, until the replica stops.
 pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let mut fitness = Fitness {
-        slow: Lasting::default(),
+        slow: ConditionTimer::default(),
         was_slow: false,
-        outpaced: Lasting::default(),
+        outpaced: ConditionTimer::default(),
         apply: ApplyProgress::default(),
-        unreachable: Lasting::default(),
-        worse_connected: Lasting::default(),
+        unreachable: ConditionTimer::default(),
+        worse_connected: ConditionTimer::default(),
         retry_at: runtime::now(),
         slow_retry_at: runtime::now(),
     };
@@ -58,7 +58,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     loop {
         ticks.after(TICK).await;
 
-        if let Some(Transfer { target, reason }) = fitness.check(&replica, &config).await
+        if let Some(LeaderTransfer { target, reason }) = fitness.check(&replica, &config).await
             && let Err(error) = replica.transfer_leadership_to(target, &reason).await
         {
             tracing::warn!("leadership transfer to id {target} failed ({reason}): {error}");
@@ -68,12 +68,12 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
 
 /// Since when this replica is unfit to lead, for each reason.
 struct Fitness {
-    slow: Lasting,
+    slow: ConditionTimer,
     was_slow: bool,
-    outpaced: Lasting,
+    outpaced: ConditionTimer,
     apply: ApplyProgress,
-    unreachable: Lasting,
-    worse_connected: Lasting,
+    unreachable: ConditionTimer,
+    worse_connected: ConditionTimer,
     /// The earliest time for the next transfer because this leader cannot serve.
     retry_at: Instant,
     /// The earliest time for the next transfer because of slow syncs.
@@ -88,20 +88,20 @@ struct DiskCondition {
     p99: Duration,
 }
 
-struct Transfer {
+struct LeaderTransfer {
     target: NodeId,
     reason: String,
 }
 
 impl Fitness {
     /// Returns the transfer that is due, if this replica is the leader. Called at each tick.
-    async fn check(&mut self, replica: &Replica, config: &Config) -> Option<Transfer> {
+    async fn check(&mut self, replica: &Replica, config: &Config) -> Option<LeaderTransfer> {
         let DiskCondition { is_stalled, is_slow, p99 } = self.check_disk(replica, config);
 
         let Some(voters) = Voters::of_leader(replica) else {
-            self.outpaced = Lasting::default();
-            self.unreachable = Lasting::default();
-            self.worse_connected = Lasting::default();
+            self.outpaced = ConditionTimer::default();
+            self.unreachable = ConditionTimer::default();
+            self.worse_connected = ConditionTimer::default();
             return None;
         };
 
@@ -123,7 +123,7 @@ impl Fitness {
 
             let target = if is_stalled { ahead? } else { voters.best_connected()? };
             self.retry_at = runtime::now() + RETRY_INTERVAL;
-            return Some(Transfer { target, reason: reason.into() });
+            return Some(LeaderTransfer { target, reason: reason.into() });
         }
 
         if is_slow && is_outpaced && runtime::now() >= self.slow_retry_at {
@@ -135,13 +135,16 @@ impl Fitness {
                 p99.as_millis(),
                 theirs.as_millis()
             );
-            return Some(Transfer { target, reason });
+            return Some(LeaderTransfer { target, reason });
         }
 
         if replica.prefers_follower() {
             let target = voters.preferred(config.sync_p99_max)?;
             if replica.has_caught_up(target).await {
-                return Some(Transfer { target, reason: "it prefers to be a follower".into() });
+                return Some(LeaderTransfer {
+                    target,
+                    reason: "it prefers to be a follower".into(),
+                });
             }
         }
         None

@@ -4,13 +4,13 @@
 //! decides; the others answer who the leader is. `announce.rs` has the member's side.
 //!
 //! A joining node gets an id from a replicated counter, becomes a learner, and catches up. The
-//! [`planner`] decides whether it gets a vote. Its join request has a *nonce*, a number that
+//! [`planner`] decides whether it gets a vote. Its join request has a nonce that
 //! identifies its directory. The state keeps the nonce with the id until the node is promoted or
 //! removed.
 //!
 //! * An id is added to the membership only while its nonce is known, that is, once. An id that was
 //!   removed or replaced never comes back. A replica that the planner has removed rejoins under a
-//!   new id. One that an operator has removed is *banned*, and stays out.
+//!   new id. One that an operator has removed is banned, and stays out.
 //! * A joining node becomes a learner only after it has announced itself with its id, which it does
 //!   when its identity is on disk. So there are no learners that do not exist.
 //! * A member that does not answer may be restarting, so its name stays reserved. A joining node
@@ -55,15 +55,15 @@ use crate::machine::commands::{
 };
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::ChangeMembers;
-use crate::raft::peers::message::{Announcement, JoinRequest, Reply, Request};
+use crate::raft::peers::message::{Announcement, PeerJoinRequest, PeerReply, PeerRequest};
 use crate::raft::replica::change::{change_membership, reassign_votes};
 use crate::raft::replica::{MembershipChange, Replica};
 use crate::runtime;
 use crate::settings;
-use crate::status::{Change, Majority};
+use crate::status::{Majority, MemberChange};
 use crate::types::{Limits, Member, NodeId};
 use probe::{Until, probe};
-use roles::Roles;
+use roles::RoleTracker;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,7 +85,7 @@ pub(crate) async fn serve(
     member: Member,
     remove_after: Option<Duration>,
 ) {
-    let roles = Roles::new(remove_after);
+    let roles = RoleTracker::new(remove_after);
     let mut coordinator =
         Coordinator { member, roles, repaired_term: None, reserved: BTreeMap::new() };
     let mut ticks = replica.ticks();
@@ -108,23 +108,23 @@ pub(crate) async fn serve(
 }
 
 /// The reply to a request. A refusal is an `Err`, so that `?` returns it early.
-type Decided = Result<Reply, Reply>;
+type Decided = Result<PeerReply, PeerReply>;
 
 /// Returns the reply to a request that a retry will not help.
-fn rejected(reason: impl Into<String>) -> Reply {
-    Reply::Refused { reason: reason.into() }
+fn rejected(reason: impl Into<String>) -> PeerReply {
+    PeerReply::Refused { reason: reason.into() }
 }
 
 /// Returns the reply to a request that may succeed later.
-fn unavailable(error: impl std::fmt::Display) -> Reply {
-    Reply::Unavailable(format!("{error}"))
+fn unavailable(error: impl std::fmt::Display) -> PeerReply {
+    PeerReply::Unavailable(format!("{error}"))
 }
 
 /// Decides membership changes, and first completes what previous leaders left unfinished.
 struct Coordinator {
     /// The intended entry of this replica in the membership.
     member: Member,
-    roles: Roles,
+    roles: RoleTracker,
     /// The term in which the repair was completed.
     repaired_term: Option<u64>,
     /// The names of the nodes that have just got an id, and may not be members yet.
@@ -158,13 +158,18 @@ impl Coordinator {
     }
 
     /// Carries out `request` if this replica is the leader. `why` is the reason for a transfer.
-    async fn decide(&mut self, replica: &Replica, request: Request, why: Option<String>) -> Reply {
+    async fn decide(
+        &mut self,
+        replica: &Replica,
+        request: PeerRequest,
+        why: Option<String>,
+    ) -> PeerReply {
         if !replica.is_leader() {
             return replica.not_leader();
         }
 
         // Leadership may move without a repair: the next leader does it.
-        let needs_repair = !matches!(request, Request::Transfer(_));
+        let needs_repair = !matches!(request, PeerRequest::Transfer(_));
         if needs_repair && let Err(error) = self.repair(replica).await {
             return unavailable(format!(
                 "this leader was just elected, or is partitioned: {error}"
@@ -172,18 +177,18 @@ impl Coordinator {
         }
 
         let decided = match request {
-            Request::Join(join) => self.admit(replica, join, MayReplace::AtSameAddress).await,
-            Request::Replace(join) => self.admit(replica, join, MayReplace::AtAnyAddress).await,
-            Request::Announce(announcement) => handle_announcement(replica, announcement).await,
-            Request::Promote(id) => promote_on_request(replica, id).await,
-            Request::Release(id) => self.roles.release(replica, id).await,
-            Request::Remove(id) => remove(replica, id).await,
-            Request::FinishUpgrade => finish_upgrade(replica).await,
-            Request::Transfer(to) => {
+            PeerRequest::Join(join) => self.admit(replica, join, MayReplace::AtSameAddress).await,
+            PeerRequest::Replace(join) => self.admit(replica, join, MayReplace::AtAnyAddress).await,
+            PeerRequest::Announce(announcement) => handle_announcement(replica, announcement).await,
+            PeerRequest::Promote(id) => promote_on_request(replica, id).await,
+            PeerRequest::Release(id) => self.roles.release(replica, id).await,
+            PeerRequest::Remove(id) => remove(replica, id).await,
+            PeerRequest::FinishUpgrade => finish_upgrade(replica).await,
+            PeerRequest::Transfer(to) => {
                 let why = why.unwrap_or_else(|| "requested by an operator".into());
-                transfer(replica, to, &why).await.map(Reply::Leader)
+                transfer(replica, to, &why).await.map(PeerReply::Leader)
             }
-            _ => Err(Reply::Unsupported("this is not a membership change".into())),
+            _ => Err(PeerReply::Unsupported("this is not a membership change".into())),
         };
         decided.unwrap_or_else(|refusal| refusal)
     }
@@ -262,7 +267,7 @@ impl Coordinator {
     async fn admit(
         &mut self,
         replica: &Replica,
-        join: JoinRequest,
+        join: PeerJoinRequest,
         may_replace: MayReplace,
     ) -> Decided {
         // A single voter that has found another cluster admits nobody. With a second voter it would
@@ -289,11 +294,11 @@ impl Coordinator {
 
         self.reserve_name(replica, &join, may_replace).await?;
 
-        let JoinRequest { nonce, member, .. } = join;
+        let PeerJoinRequest { nonce, member, .. } = join;
         let command = LoggedCommand::repeatable(AllocateNode { nonce, member });
         match replica.propose(&command, CHANGE_DEADLINE).await.map_err(unavailable)? {
             Outcome::NodeAllocated(id) => {
-                Ok(Reply::Joined { cluster_id: replica.peers().myself().cluster_id, id })
+                Ok(PeerReply::Joined { cluster_id: replica.peers().myself().cluster_id, id })
             }
             Outcome::Rejected(rejection) => Err(unavailable(rejection)),
             other => Err(unavailable(format!("unexpected outcome: {other:?}"))),
@@ -305,9 +310,9 @@ impl Coordinator {
     async fn reserve_name(
         &mut self,
         replica: &Replica,
-        join: &JoinRequest,
+        join: &PeerJoinRequest,
         may_replace: MayReplace,
-    ) -> Result<(), Reply> {
+    ) -> Result<(), PeerReply> {
         let Member { name, peer_address, .. } = &join.member;
 
         // A member with the same nonce is the joining node itself, which repeats its request.
@@ -383,23 +388,23 @@ async fn handle_announcement(replica: &Replica, announcement: Announcement) -> D
 
     // The certificate of an invited node is valid for no other id.
     if member.is_invited || must_stay_out(replica, id, &member) {
-        return Err(Reply::Removed);
+        return Err(PeerReply::Removed);
     }
-    Err(Reply::Forgotten(replica.peers().myself().peer_address.clone()))
+    Err(PeerReply::Forgotten(replica.peers().myself().peer_address.clone()))
 }
 
 /// Replaces the `known` entry of a member, unless the `announced` one is that of a duplicate.
 async fn update_member(replica: &Replica, id: NodeId, known: Member, announced: Member) -> Decided {
     if known == announced {
-        return Ok(Reply::Done);
+        return Ok(PeerReply::Done);
     }
     if replica.is_duplicate(id, &known, &announced).await.map_err(unavailable)? {
-        return Err(Reply::Duplicate(known.peer_address));
+        return Err(PeerReply::Duplicate(known.peer_address));
     }
 
     let change = ChangeMembers::SetNodes(BTreeMap::from([(id.0, announced)]));
     change_membership(replica, change).await?;
-    Ok(Reply::Done)
+    Ok(PeerReply::Done)
 }
 
 /// Adds a joining node as a learner, in place of dead learners with the same name.
@@ -424,7 +429,7 @@ async fn add_learner(replica: &Replica, id: NodeId, member: Member) -> Decided {
         ChangeMembers::RemoveNodes(replaced),
     ]);
     change_membership(replica, change).await?;
-    Ok(Reply::Done)
+    Ok(PeerReply::Done)
 }
 
 /// Promotes a learner for an operator. Its lag was checked before the request was queued.
@@ -441,10 +446,10 @@ async fn promote_on_request(replica: &Replica, id: NodeId) -> Decided {
         command.command.check(&Limits::default()).map_err(|error| rejected(error.to_string()))?;
         replica.propose(&command, CHANGE_DEADLINE).await.map_err(unavailable)?;
     }
-    Ok(Reply::Done)
+    Ok(PeerReply::Done)
 }
 
-fn find_member(replica: &Replica, id: NodeId) -> Result<MemberEntry, Reply> {
+fn find_member(replica: &Replica, id: NodeId) -> Result<MemberEntry, PeerReply> {
     replica.member(id).ok_or_else(|| rejected(format!("no member has the id {id}")))
 }
 
@@ -486,12 +491,12 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
         ChangeMembers::ReplaceAllVoters(voters),
     ]);
     change_membership(replica, change).await?;
-    Ok(Reply::Done)
+    Ok(PeerReply::Done)
 }
 
 /// Rejects the promotion of a learner that must not vote, is unreachable or shutting down, or is
 /// low on disk space.
-async fn check_promotable(replica: &Replica, id: NodeId) -> Result<(), Reply> {
+async fn check_promotable(replica: &Replica, id: NodeId) -> Result<(), PeerReply> {
     let Member { name, promotion, .. } = find_member(replica, id)?.member;
     if promotion == Promotion::Never {
         return Err(rejected(format!(
@@ -529,12 +534,12 @@ async fn finish_upgrade(replica: &Replica) -> Decided {
     }
 
     replica.upgrade_to(status.target, CHANGE_DEADLINE).await.map_err(unavailable)?;
-    Ok(Reply::Done)
+    Ok(PeerReply::Done)
 }
 
 /// Deletes a joining node's nonce, if there is one. From then on, its id belongs to a member or to
 /// nobody.
-async fn delete_nonce(replica: &Replica, id: NodeId) -> Result<(), Reply> {
+async fn delete_nonce(replica: &Replica, id: NodeId) -> Result<(), PeerReply> {
     if !replica.reader().is_joining(id) {
         return Ok(());
     }
@@ -543,7 +548,7 @@ async fn delete_nonce(replica: &Replica, id: NodeId) -> Result<(), Reply> {
 }
 
 /// Deletes the nonce of `id`, and keeps its replica from rejoining after the removal.
-pub(crate) async fn ban(replica: &Replica, id: NodeId) -> Result<(), Reply> {
+pub(crate) async fn ban(replica: &Replica, id: NodeId) -> Result<(), PeerReply> {
     let command = LoggedCommand::repeatable(BanNode { id });
     replica.propose(&command, CHANGE_DEADLINE).await.map(drop).map_err(unavailable)
 }
@@ -553,7 +558,7 @@ async fn remove(replica: &Replica, id: NodeId) -> Decided {
     let Some(MemberEntry { member, is_voter, .. }) = replica.member(id) else {
         // An invited node has its id before it is a member. Without its nonce it cannot join.
         ban(replica, id).await?;
-        return Ok(Reply::Done);
+        return Ok(PeerReply::Done);
     };
 
     let change = if is_voter {
@@ -576,7 +581,7 @@ async fn remove(replica: &Replica, id: NodeId) -> Decided {
     ban(replica, id).await?;
     change_membership(replica, change).await?;
     tracing::info!("{} (id {id}) was removed", member.name);
-    Ok(Reply::Done)
+    Ok(PeerReply::Done)
 }
 
 /// Rejects a removal after which the voters `rest` could not commit writes.
@@ -585,7 +590,7 @@ async fn check_quorum_without(
     removed: NodeId,
     name: &str,
     rest: &BTreeSet<u64>,
-) -> Result<(), Reply> {
+) -> Result<(), PeerReply> {
     let rest: Vec<NodeId> = rest.iter().copied().map(NodeId).collect();
     let answered = probe(replica, &rest, Until::AllAnswer).await;
 
@@ -593,11 +598,11 @@ async fn check_quorum_without(
     // probe. Count those as stopped.
     let mut view = replica.view();
     for silent in rest.iter().filter(|id| !answered.contains(id)) {
-        view = view.after(Change::Stop(*silent));
+        view = view.after(MemberChange::Stop(*silent));
     }
 
     let Majority { voters, available: alive, needed } =
-        view.majority_change(Change::Remove(removed)).after;
+        view.majority_change(MemberChange::Remove(removed)).after;
     if alive >= needed {
         return Ok(());
     }
@@ -608,12 +613,12 @@ async fn check_quorum_without(
         0 => format!("{name} is the only voter"),
         _ => format!("without {name}, {alive} of {voters} voters {state}, and {needed} are needed"),
     };
-    Err(Reply::WouldLoseQuorum { reason, alive, needed, voters })
+    Err(PeerReply::WouldLoseQuorum { reason, alive, needed, voters })
 }
 
 /// Transfers leadership to `to`, or to the reachable voter with the shortest lag, and records
 /// `why`. Returns the new leader.
-async fn transfer(replica: &Replica, to: Option<NodeId>, why: &str) -> Result<NodeId, Reply> {
+async fn transfer(replica: &Replica, to: Option<NodeId>, why: &str) -> Result<NodeId, PeerReply> {
     if to == Some(replica.id()) {
         return Ok(replica.id());
     }

@@ -11,7 +11,7 @@
 //! Damaged log that is applied needs no repair: it is purged (`raft/replica/purge.rs`).
 
 use super::disk_space;
-use super::lasting::Lasting;
+use super::lasting::ConditionTimer;
 use crate::config::Config;
 use crate::raft::peers::{PeerReport, is_majority};
 use crate::raft::replica::Replica;
@@ -52,8 +52,8 @@ pub(crate) async fn check_current_data(replica: Arc<Replica>, config: Arc<Config
 /// Waits until this replica needs a repair, and can have it. Returns the reason.
 pub(crate) async fn wait_until_due(replica: &Replica, config: &Config) -> String {
     let mut ticks = replica.ticks();
-    let mut stuck = Lasting::default();
-    let mut due = Lasting::default();
+    let mut stuck = ConditionTimer::default();
+    let mut due = ConditionTimer::default();
 
     loop {
         ticks.next().await;

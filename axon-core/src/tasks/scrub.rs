@@ -1,9 +1,9 @@
 //! Reads every row of the state in the background, and compares the rows with the state hash
-//! (`mvcc/scrub.rs`). The *base* is the checkpointed state on disk.
+//! (`mvcc/scrub.rs`).
 //!
-//! A small base is scrubbed when it is opened, and a large one soon after. Then a scrub follows
-//! every [`Config::scrub_interval`], at [`Config::scrub_bytes_per_second`]. `repair.rs` handles
-//! the damage that a scrub finds.
+//! A small checkpoint is scrubbed when it is opened, and a large one soon after. Then a scrub
+//! follows every [`Config::scrub_interval`], at [`Config::scrub_bytes_per_second`]. `repair.rs`
+//! handles the damage that a scrub finds.
 
 use crate::config::Config;
 use crate::error::StorageError;
@@ -15,14 +15,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Bytes that a scrub reads in one step.
-const STEP_BYTES: u64 = 256 << 10;
-/// The delay of the first scrub, if the base was too large to be scrubbed when it was opened.
+/// Bytes that a scrub reads in one chunk.
+const CHUNK_BYTES: u64 = 256 << 10;
+/// The delay of the first scrub, if the checkpoint was too large to be scrubbed when it was opened.
 const FIRST_SCRUB_AFTER: Duration = Duration::from_secs(30);
 /// The pause before a scrub is tried again after a shortage.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
 
-/// Scrubs the base repeatedly, until the replica stops or the base is damaged.
+/// Scrubs the checkpoint repeatedly, until the replica stops or the checkpoint is damaged.
 pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let was_scrubbed = replica.reader().was_scrubbed_at_open();
     let mut pause = if was_scrubbed { config.scrub_interval } else { FIRST_SCRUB_AFTER };
@@ -49,14 +49,14 @@ async fn scrub_once(
     let begun = runtime::now();
 
     loop {
-        // The step blocks on the disk, so the scrub moves to another thread and back.
+        // Reading blocks on the disk, so the scrub moves to another thread and back.
         let bytes_before = scrub.bytes_read();
-        let stepping = runtime::paced(move || {
-            let is_complete = scrub.step(STEP_BYTES)?;
+        let verifying = runtime::paced(move || {
+            let is_complete = scrub.verify_chunk(CHUNK_BYTES)?;
             Ok((scrub, is_complete))
         });
-        let (stepped, is_complete) = stepping.await?;
-        scrub = stepped;
+        let (advanced, is_complete) = verifying.await?;
+        scrub = advanced;
 
         let rows = scrub.rows_read();
         let bytes = scrub.bytes_read();

@@ -14,7 +14,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     // A replica that lags behind the leader may have outdated settings, so wait for it.
     let stored = loop {
         match replica.reader().settings() {
-            Some(stored) if replica.is_current() => break stored,
+            Some(stored) if replica.is_caught_up() => break stored,
             _ => ticks.next().await,
         }
     };
@@ -42,7 +42,7 @@ async fn expect_archive_if_possible(replica: &Replica) {
     }
 
     let changes = vec![Change::ArchiveExpected(true)];
-    if let Err(error) = replica.write_step(ChangeSettings { changes }).await {
+    if let Err(error) = replica.write_housekeeping(ChangeSettings { changes }).await {
         tracing::debug!("expecting the archive postponed: {error}");
     }
 }
@@ -50,7 +50,7 @@ async fn expect_archive_if_possible(replica: &Replica) {
 /// Counts the usage of new quotas, one log entry at a time, for as long as this replica leads.
 async fn count_new_quotas(replica: &Replica) {
     while replica.is_leader() && replica.reader().quotas().next_uncounted().is_some() {
-        if let Err(error) = replica.write_step(CountUsage).await {
+        if let Err(error) = replica.write_housekeeping(CountUsage).await {
             tracing::debug!("counting for a quota postponed: {error}");
             return;
         }

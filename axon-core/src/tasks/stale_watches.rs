@@ -49,6 +49,6 @@ fn why_stale(replica: &Replica, has_applied: bool) -> Option<Error> {
         return Some(error);
     }
 
-    let is_stuck = !replica.is_current() && !has_applied;
+    let is_stuck = !replica.is_caught_up() && !has_applied;
     is_stuck.then(|| not_ready("the leader's entries do not arrive"))
 }

@@ -5,7 +5,7 @@
 //! check what they do once they are open.
 
 use crate::storage::{
-    Completion, Direction, LogRecord, LogState, Result, RowChange, Space, Storage, StorageEngine,
+    Completion, Direction, LogRecord, LogState, Result, RowChange, Storage, StorageEngine, Table,
 };
 use crate::types::LogIndex;
 use bytes::Bytes;
@@ -135,7 +135,7 @@ fn write(engine: &dyn StorageEngine, directory: &Path, value: &'static str) {
     wait(|done| storage.log.append(vec![record], done));
     wait(|done| storage.log.save_vote(value.into(), done));
 
-    let row = RowChange { space: Space::Kv, key: "k".into(), value: Some(value.into()) };
+    let row = RowChange { table: Table::Kv, key: "k".into(), value: Some(value.into()) };
     storage.state.commit(&mut [row].into_iter()).expect("a commit succeeds");
     storage.log.close();
 }
@@ -155,7 +155,7 @@ fn wait(call: impl FnOnce(Completion)) {
 fn rows(storage: &Storage) -> Vec<(Bytes, Bytes)> {
     let view = storage.state.view().expect("a view opens");
     let rows =
-        view.scan(Space::Kv, Unbounded, Unbounded, Direction::Forward).expect("a scan begins");
+        view.scan(Table::Kv, Unbounded, Unbounded, Direction::Forward).expect("a scan begins");
     rows.map(|row| row.expect("a row of a healthy state is read")).collect()
 }
 

@@ -15,7 +15,7 @@
 //!
 //! A clone is the same disk. Files may stay open across renames and removals.
 
-use super::file_contents::{Change, Contents, Unsynced};
+use super::file_contents::{FileContents, FileOp, Unsynced};
 use super::occupancy::Occupancy;
 use super::rng::Rng;
 use crate::storage::disk::{Disk, DiskFile, DiskSpace, IfMissing};
@@ -53,17 +53,17 @@ impl Fault {
 
 /// An in-memory disk. See the module documentation.
 #[derive(Clone, Default)]
-pub struct FaultyDisk(Arc<Mutex<State>>);
+pub struct FaultyDisk(Arc<Mutex<FaultyDiskState>>);
 
 opaque_debug!(FaultyDisk);
 
-/// The position of a file in [`State::files`]. It stays the same across renames.
+/// The position of a file in [`FaultyDiskState::files`]. It stays the same across renames.
 type Inode = usize;
 
 #[derive(Default)]
-struct State {
+struct FaultyDiskState {
     /// All files that ever existed: a removed one may still be open.
-    files: Vec<Contents>,
+    files: Vec<FileContents>,
     directories: BTreeSet<PathBuf>,
     names: BTreeMap<PathBuf, Inode>,
     durable_names: BTreeMap<PathBuf, Inode>,
@@ -164,7 +164,10 @@ impl FaultyDisk {
             }
         }
 
-        let mut image = State { directories: state.directories.clone(), ..State::default() };
+        let mut image = FaultyDiskState {
+            directories: state.directories.clone(),
+            ..FaultyDiskState::default()
+        };
         for (path, file) in names {
             let unsynced = Unsynced::draw(&mut rng);
             let before = &state.files[file];
@@ -177,7 +180,10 @@ impl FaultyDisk {
     #[must_use]
     pub fn fork(&self) -> Self {
         let state = self.state();
-        let mut image = State { directories: state.directories.clone(), ..State::default() };
+        let mut image = FaultyDiskState {
+            directories: state.directories.clone(),
+            ..FaultyDiskState::default()
+        };
         for (path, file) in &state.names {
             let before = &state.files[*file];
             image.add(path.clone(), before.now.clone(), before.occupied.clone());
@@ -292,16 +298,16 @@ impl FaultyDisk {
         damage(&mut state.files[file].durable);
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, FaultyDiskState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl FaultyDiskState {
     /// Adds a file whose name and contents are durable.
     fn add(&mut self, path: PathBuf, bytes: Vec<u8>, occupied: Occupancy) {
         let file = self.files.len();
-        self.files.push(Contents::synced(bytes, occupied));
+        self.files.push(FileContents::synced(bytes, occupied));
         self.names.insert(path.clone(), file);
         self.durable_names.insert(path, file);
     }
@@ -312,7 +318,7 @@ impl State {
         self.count_operation()?;
 
         let file = self.files.len();
-        self.files.push(Contents::default());
+        self.files.push(FileContents::default());
         self.change_names(NameChange::Create { path: path.to_owned(), file });
         Ok(file)
     }
@@ -466,7 +472,7 @@ impl DiskFile for FaultyFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut state = self.disk.state();
         state.count_operation()?;
-        state.files[self.file].apply(Change::Length(len));
+        state.files[self.file].apply(FileOp::Length(len));
         Ok(())
     }
 
@@ -497,9 +503,9 @@ impl DiskFile for FaultyFile {
         // Make the zeros that `allocate` has put off.
         let file = &mut state.files[self.file];
         if file.allocated > file.now.len() as u64 {
-            file.apply(Change::Length(file.allocated));
+            file.apply(FileOp::Length(file.allocated));
         }
-        file.apply(Change::Write { offset: offset as usize, bytes: bytes.to_vec() });
+        file.apply(FileOp::Write { offset: offset as usize, bytes: bytes.to_vec() });
         Ok(())
     }
 

@@ -11,13 +11,13 @@ const SECTOR_BYTES: usize = 512;
 
 /// The contents of a file.
 #[derive(Clone, Default)]
-pub(super) struct Contents {
+pub(super) struct FileContents {
     /// What a read returns.
     pub now: Vec<u8>,
     /// What survives every crash.
     pub durable: Vec<u8>,
     /// The changes that the next sync applies to `durable`, in order.
-    unsynced: Vec<Change>,
+    unsynced: Vec<FileOp>,
     pub occupied: Occupancy,
     /// The length that was allocated. `now` reaches it only with the next write.
     pub allocated: u64,
@@ -25,12 +25,12 @@ pub(super) struct Contents {
 
 /// A change of a file.
 #[derive(Clone)]
-pub(super) enum Change {
+pub(super) enum FileOp {
     Write { offset: usize, bytes: Vec<u8> },
     Length(u64),
 }
 
-impl Change {
+impl FileOp {
     fn apply_to(&self, file: &mut Vec<u8>) {
         match self {
             Self::Write { offset, bytes } => {
@@ -66,7 +66,7 @@ impl Change {
     }
 }
 
-impl Contents {
+impl FileContents {
     /// Creates a file whose `bytes` are durable.
     pub(super) fn synced(bytes: Vec<u8>, mut occupied: Occupancy) -> Self {
         occupied.truncate(bytes.len() as u64);
@@ -74,13 +74,13 @@ impl Contents {
     }
 
     /// Makes a change, which is not durable yet.
-    pub(super) fn apply(&mut self, change: Change) {
+    pub(super) fn apply(&mut self, change: FileOp) {
         change.apply_to(&mut self.now);
         match &change {
-            Change::Write { offset, bytes } => {
+            FileOp::Write { offset, bytes } => {
                 self.occupied.fill(&(*offset as u64..(offset + bytes.len()) as u64));
             }
-            Change::Length(len) => self.occupied.truncate(*len),
+            FileOp::Length(len) => self.occupied.truncate(*len),
         }
         self.unsynced.push(change);
     }
@@ -104,10 +104,10 @@ impl Contents {
         let mut file = self.durable.clone();
         resize(&mut file, self.len_after(resizes));
 
-        let sectors: BTreeSet<usize> = self.unsynced.iter().flat_map(Change::sectors).collect();
+        let sectors: BTreeSet<usize> = self.unsynced.iter().flat_map(FileOp::sectors).collect();
         for sector in sectors {
-            let touches_sector = |change: &&Change| change.sectors().contains(&sector);
-            let writes: Vec<&Change> = self.unsynced.iter().filter(touches_sector).collect();
+            let touches_sector = |change: &&FileOp| change.sectors().contains(&sector);
+            let writes: Vec<&FileOp> = self.unsynced.iter().filter(touches_sector).collect();
 
             let written = fate.written_count(writes.len(), rng);
             for write in &writes[..written] {
@@ -122,8 +122,8 @@ impl Contents {
         let mut len = self.durable.len();
         for change in &self.unsynced[..count] {
             len = match change {
-                Change::Write { offset, bytes } => len.max(offset + bytes.len()),
-                Change::Length(new_len) => *new_len as usize,
+                FileOp::Write { offset, bytes } => len.max(offset + bytes.len()),
+                FileOp::Length(new_len) => *new_len as usize,
             };
         }
         len

@@ -126,8 +126,8 @@ impl Backend for LastingStore {
             .await
     }
 
-    async fn places(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
-        self.read(options, async |backend, options| backend.places(options, name).await).await
+    async fn lock_keys(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
+        self.read(options, async |backend, options| backend.lock_keys(options, name).await).await
     }
 
     async fn count(&self, options: ReadOptions, read: &RangeRead) -> Result<Counted> {

@@ -6,7 +6,7 @@
 //! [`FaultyDisk`](super::faulty_disk::FaultyDisk).
 
 use crate::error::StorageError;
-use crate::storage::{Completion, LogRecord, LogState, LogStore, PurgeMark, Result};
+use crate::storage::{Completion, LogRecord, LogState, LogStore, PurgePoint, Result};
 use crate::types::LogIndex;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -58,9 +58,9 @@ pub fn check_log(make: impl Fn() -> LogUnderTest) {
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Calls a log and waits for the result.
-struct Caller<'a>(&'a dyn LogStore);
+struct BlockingLog<'a>(&'a dyn LogStore);
 
-impl Caller<'_> {
+impl BlockingLog<'_> {
     fn wait(call: impl FnOnce(Completion)) -> Result<()> {
         let (sender, answers) = mpsc::channel();
         call(completion(&sender, ()));
@@ -78,7 +78,7 @@ impl Caller<'_> {
     }
 
     fn purge(&self, upto: u64) {
-        Self::wait(|done| self.0.purge(mark(upto), done)).expect("a purge succeeds");
+        Self::wait(|done| self.0.purge(purge_point(upto), done)).expect("a purge succeeds");
     }
 
     fn vote(&self, vote: &'static str) {
@@ -126,17 +126,17 @@ fn records(range: std::ops::RangeInclusive<u64>) -> Vec<LogRecord> {
     range.map(|index| record(index, 40 + index as usize % 90)).collect()
 }
 
-fn mark(upto: u64) -> PurgeMark {
-    PurgeMark { upto: LogIndex(upto), mark: format!("up to {upto}").into() }
+fn purge_point(upto: u64) -> PurgePoint {
+    PurgePoint { upto: LogIndex(upto), log_id: format!("up to {upto}").into() }
 }
 
 fn starts_empty(log: &dyn LogStore) {
     assert_eq!(log.opened(), LogState::default(), "a new log is empty");
-    assert_eq!(Caller(log).all(), [], "a new log has no records");
+    assert_eq!(BlockingLog(log).all(), [], "a new log has no records");
 }
 
 fn reads_what_was_appended(log: &dyn LogStore) {
-    let caller = Caller(log);
+    let caller = BlockingLog(log);
     caller.append(records(1..=1));
     caller.append(records(2..=40));
     caller.append(vec![]);
@@ -157,7 +157,7 @@ fn reads_what_was_appended(log: &dyn LogStore) {
 }
 
 fn starts_at_any_index(log: &dyn LogStore) {
-    let caller = Caller(log);
+    let caller = BlockingLog(log);
     caller.append(records(0..=2));
     assert_eq!(caller.all(), records(0..=2), "the first record may have the index 0");
     caller.truncate_after(None);
@@ -166,7 +166,7 @@ fn starts_at_any_index(log: &dyn LogStore) {
 }
 
 fn reads_within_a_limit(log: &dyn LogStore) {
-    let caller = Caller(log);
+    let caller = BlockingLog(log);
     let all: Vec<_> = (1..=10).map(|index| record(index, 100)).collect();
     caller.append(all.clone());
     assert_eq!(caller.read(3, 11, 0), all[2..3], "the first record is read whatever its size");
@@ -208,11 +208,15 @@ fn completes_in_order(log: &dyn LogStore) {
     }
 
     let all: Vec<_> = (1..=100).map(|index| record(index, 60)).collect();
-    assert_eq!(Caller(log).all(), all, "calls take effect in the order in which they are made");
+    assert_eq!(
+        BlockingLog(log).all(),
+        all,
+        "calls take effect in the order in which they are made"
+    );
 }
 
 fn truncates(log: &dyn LogStore) {
-    let caller = Caller(log);
+    let caller = BlockingLog(log);
     caller.append(records(1..=20));
     caller.truncate_after(Some(30));
     assert_eq!(caller.all(), records(1..=20), "a truncation beyond the end removes nothing");
@@ -231,11 +235,11 @@ fn truncates(log: &dyn LogStore) {
     caller.truncate_after(None);
     assert_eq!(caller.all(), [], "a truncation may remove everything");
     caller.append(records(4..=5));
-    assert_eq!(caller.all(), records(4..=5), "the log continues after the purge mark");
+    assert_eq!(caller.all(), records(4..=5), "the log continues after the purge point");
 }
 
 fn purges(log: &dyn LogStore) {
-    let caller = Caller(log);
+    let caller = BlockingLog(log);
     caller.append(records(1..=30));
     caller.purge(10);
     assert_eq!(caller.all(), records(11..=30), "a purge removes the records before it");
@@ -243,53 +247,53 @@ fn purges(log: &dyn LogStore) {
     assert_eq!(caller.read(5, 10, 9999), [], "purged records are left out");
 
     caller.purge(4);
-    assert_eq!(caller.all(), records(11..=30), "a purge below the mark does nothing");
+    assert_eq!(caller.all(), records(11..=30), "a purge below the purge point does nothing");
 
     caller.purge(30);
     assert_eq!(caller.all(), [], "a purge may remove everything");
     caller.append(records(31..=33));
-    assert_eq!(caller.all(), records(31..=33), "the log continues after the purge mark");
+    assert_eq!(caller.all(), records(31..=33), "the log continues after the purge point");
 }
 
 fn purges_beyond_the_end(log: &dyn LogStore) {
-    let caller = Caller(log);
+    let caller = BlockingLog(log);
     caller.append(records(1..=5));
     caller.purge(100);
     assert_eq!(caller.all(), [], "a purge beyond the end removes every record");
     caller.append(records(101..=103));
-    assert_eq!(caller.all(), records(101..=103), "the log continues after the purge mark");
+    assert_eq!(caller.all(), records(101..=103), "the log continues after the purge point");
 }
 
 fn counts(log: &dyn LogStore) {
     let before = log.metrics();
-    Caller(log).append(records(1..=10));
+    BlockingLog(log).append(records(1..=10));
     let after = log.metrics();
     assert_eq!(after.appended_entries - before.appended_entries, 10, "records are counted");
     assert!(after.appended_bytes >= before.appended_bytes + 400, "their bytes are counted");
 }
 
 fn rejects_gaps(log: &dyn LogStore) {
-    let caller = Caller(log);
+    let caller = BlockingLog(log);
     caller.append(records(1..=3));
 
-    let gap = Caller::wait(|done| log.append(records(5..=5), done));
+    let gap = BlockingLog::wait(|done| log.append(records(5..=5), done));
     assert!(gap.is_err(), "a record out of sequence is rejected");
 
-    let next = Caller::wait(|done| log.append(records(4..=4), done));
+    let next = BlockingLog::wait(|done| log.append(records(4..=4), done));
     assert_eq!(next, gap, "after the first failure every call returns it");
 }
 
 fn rejects_calls_after_close(log: &dyn LogStore) {
-    Caller(log).append(records(1..=3));
+    BlockingLog(log).append(records(1..=3));
     log.close();
     log.close();
 
     assert!(
-        Caller::wait(|done| log.append(records(4..=4), done)).is_err(),
+        BlockingLog::wait(|done| log.append(records(4..=4), done)).is_err(),
         "a closed log rejects calls"
     );
     assert!(
-        Caller::wait(|done| log.save_vote("v".into(), done)).is_err(),
+        BlockingLog::wait(|done| log.save_vote("v".into(), done)).is_err(),
         "a closed log rejects calls"
     );
     assert!(log.read(LogIndex(1)..LogIndex(2), 9).is_err(), "a closed log rejects calls");
@@ -317,7 +321,7 @@ fn reads_beside_writes(log: &Arc<dyn LogStore>) {
         for index in (1..=LAST).step_by(10) {
             log.append(records(index..=index + 9), completion(&sender, index));
             if index > 1_000 && index % 100 == 1 {
-                log.purge(mark(index - 1_000), completion(&sender, index));
+                log.purge(purge_point(index - 1_000), completion(&sender, index));
                 log.truncate_after(Some(LogIndex(index + 4)), completion(&sender, index));
                 log.append(records(index + 5..=index + 9), completion(&sender, index));
             }
@@ -330,13 +334,13 @@ fn reads_beside_writes(log: &Arc<dyn LogStore>) {
         drop(finish);
     });
 
-    let all = Caller(&**log).all();
+    let all = BlockingLog(&**log).all();
     assert_eq!(all.last(), Some(&expected(LAST)), "every record is there at the end");
 }
 
 fn reopens_with_its_contents(test: &LogUnderTest) {
     let log = (test.open)();
-    let caller = Caller(&*log);
+    let caller = BlockingLog(&*log);
     caller.append(records(1..=50));
     caller.vote("an early vote");
     caller.purge(20);
@@ -355,7 +359,7 @@ fn reopens_with_its_contents(test: &LogUnderTest) {
     }
 
     let expected = LogState {
-        purged: Some(mark(20)),
+        purged: Some(purge_point(20)),
         last: Some(LogIndex(41)),
         vote: Some("the vote".into()),
         committed: Some("the committed index".into()),
@@ -363,34 +367,42 @@ fn reopens_with_its_contents(test: &LogUnderTest) {
     assert_eq!(log.opened(), expected, "the state of the log is kept when it is reopened");
     let mut all = records(21..=40);
     all.push(record(41, 7));
-    assert_eq!(Caller(&*log).all(), all, "the records are kept when the log is reopened");
+    assert_eq!(BlockingLog(&*log).all(), all, "the records are kept when the log is reopened");
 
-    Caller(&*log).append(records(42..=45));
+    BlockingLog(&*log).append(records(42..=45));
     assert_eq!(log.opened(), expected, "`opened` does not change after opening");
     log.close();
     drop(log);
 
     all.extend(records(42..=45));
-    assert_eq!(Caller(&*(test.open)()).all(), all, "a reopened log can be appended to");
+    assert_eq!(BlockingLog(&*(test.open)()).all(), all, "a reopened log can be appended to");
 }
 
 fn purges_in_small_steps(test: &LogUnderTest) {
     let mut log = (test.open)();
     for round in 0..8 {
         for index in (round * 100 + 1..=round * 100 + 100).step_by(20) {
-            Caller(&*log).append(records(index..=index + 19));
-            Caller(&*log).purge(index + 4);
+            BlockingLog(&*log).append(records(index..=index + 19));
+            BlockingLog(&*log).purge(index + 4);
         }
 
         let last = round * 100 + 100;
         let kept = records(last - 14..=last);
-        assert_eq!(Caller(&*log).all(), kept, "records after the mark are kept");
+        assert_eq!(BlockingLog(&*log).all(), kept, "records after the purge point are kept");
 
         if test.durable {
             log.close();
             log = (test.open)();
-            assert_eq!(log.opened().purged, Some(mark(last - 15)), "the purge mark is kept");
-            assert_eq!(Caller(&*log).all(), kept, "records after the mark are kept when reopened");
+            assert_eq!(
+                log.opened().purged,
+                Some(purge_point(last - 15)),
+                "the purge point is kept"
+            );
+            assert_eq!(
+                BlockingLog(&*log).all(),
+                kept,
+                "records after the purge point are kept when reopened"
+            );
         }
     }
 }
@@ -398,7 +410,7 @@ fn purges_in_small_steps(test: &LogUnderTest) {
 fn keeps_failing_after_a_failure(test: &LogUnderTest) {
     let Some(fail_next_sync) = &test.fail_next_sync else { return };
     let log = (test.open)();
-    Caller(&*log).append(records(1..=3));
+    BlockingLog(&*log).append(records(1..=3));
     assert_eq!(log.failure(), None, "a healthy log reports no failure");
 
     fail_next_sync();
@@ -418,7 +430,7 @@ fn keeps_failing_after_a_failure(test: &LogUnderTest) {
     let failure = failure.expect("there were calls");
     assert_eq!(log.failure().as_ref(), Some(&failure), "the log reports the first failure");
 
-    let vote = Caller::wait(|done| log.save_vote("v".into(), done));
+    let vote = BlockingLog::wait(|done| log.save_vote("v".into(), done));
     assert_eq!(vote, Err(failure.clone()), "every later call fails with the first failure");
     let read = log.read(LogIndex(1)..LogIndex(2), usize::MAX);
     assert_eq!(read, Err(failure), "every later call fails with the first failure");

@@ -3,13 +3,13 @@
 //! Call it in a test with a function that creates an empty store. It panics at the first violation
 //! of the contract.
 
-use crate::storage::{Direction, RowChange, Space, StateStore, StateView};
+use crate::storage::{Direction, RowChange, StateStore, StateView, Table};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-type Model = BTreeMap<(Space, Bytes), Bytes>;
+type Model = BTreeMap<(Table, Bytes), Bytes>;
 
 /// Checks a state store against the contract.
 ///
@@ -24,7 +24,7 @@ type Model = BTreeMap<(Space, Bytes), Bytes>;
 pub fn check_state<S: StateStore>(mut empty: impl FnMut() -> S, mut reopen: impl FnMut(S) -> S) {
     a_new_store_is_empty(&empty());
     rows_are_put_replaced_and_removed(&empty());
-    spaces_do_not_share_keys(&empty());
+    tables_do_not_share_keys(&empty());
     ranges_keep_their_bounds(&empty());
     values_are_added_removed_and_scanned_by_id(&empty());
     a_view_never_changes(&empty());
@@ -44,20 +44,20 @@ fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-fn put(space: Space, key: &str, value: &str) -> RowChange {
-    RowChange { space, key: bytes(key), value: Some(bytes(value)) }
+fn put(table: Table, key: &str, value: &str) -> RowChange {
+    RowChange { table, key: bytes(key), value: Some(bytes(value)) }
 }
 
-/// Returns the key that row `number` has in `space`.
-fn numbered(space: Space, number: u64) -> Bytes {
-    match space {
-        Space::Values => Bytes::copy_from_slice(&number.to_be_bytes()),
+/// Returns the key that row `number` has in `table`.
+fn numbered(table: Table, number: u64) -> Bytes {
+    match table {
+        Table::Values => Bytes::copy_from_slice(&number.to_be_bytes()),
         _ => bytes(&format!("key-{number:04}")),
     }
 }
 
-fn remove(space: Space, key: &str) -> RowChange {
-    RowChange { space, key: bytes(key), value: None }
+fn remove(table: Table, key: &str) -> RowChange {
+    RowChange { table, key: bytes(key), value: None }
 }
 
 fn commit(store: &impl StateStore, changes: &[RowChange]) {
@@ -68,29 +68,29 @@ fn view(store: &impl StateStore) -> Arc<dyn StateView> {
     store.view().expect("a view opens")
 }
 
-fn get(view: &dyn StateView, space: Space, key: &[u8]) -> Option<Bytes> {
-    view.get(space, key).expect("a read of a healthy store succeeds")
+fn get(view: &dyn StateView, table: Table, key: &[u8]) -> Option<Bytes> {
+    view.get(table, key).expect("a read of a healthy store succeeds")
 }
 
 fn scan(
     view: &dyn StateView,
-    space: Space,
+    table: Table,
     start: Bound<&[u8]>,
     end: Bound<&[u8]>,
     direction: Direction,
 ) -> Vec<(Bytes, Bytes)> {
-    let rows = view.scan(space, start, end, direction).expect("a scan begins");
+    let rows = view.scan(table, start, end, direction).expect("a scan begins");
     rows.map(|row| row.expect("a row of a healthy store is read")).collect()
 }
 
 fn all_of(view: &dyn StateView) -> Model {
     let mut model = Model::new();
-    for space in Space::ALL {
+    for table in Table::ALL {
         for (key, value) in
-            scan(view, space, Bound::Unbounded, Bound::Unbounded, Direction::Forward)
+            scan(view, table, Bound::Unbounded, Bound::Unbounded, Direction::Forward)
         {
-            assert_eq!(get(view, space, &key), Some(value.clone()), "get agrees with scan");
-            assert!(model.insert((space, key), value).is_none(), "a scan returns a key once");
+            assert_eq!(get(view, table, &key), Some(value.clone()), "get agrees with scan");
+            assert!(model.insert((table, key), value).is_none(), "a scan returns a key once");
         }
     }
     model
@@ -103,14 +103,14 @@ fn all(store: &impl StateStore) -> Model {
 /// Commits `rounds` batches of rows, the same for every store. Returns the expected rows.
 fn fill(store: &impl StateStore, rounds: u64) -> Model {
     let mut model = Model::new();
-    let mut workload = Workload { random: 7, last_value_id: 0 };
+    let mut workload = RandomWorkload { random: 7, last_value_id: 0 };
 
     for round in 0..rounds {
         let changes = workload.next_batch();
-        for RowChange { space, key, value } in &changes {
+        for RowChange { table, key, value } in &changes {
             match value {
-                Some(value) => model.insert((*space, key.clone()), value.clone()),
-                None => model.remove(&(*space, key.clone())),
+                Some(value) => model.insert((*table, key.clone()), value.clone()),
+                None => model.remove(&(*table, key.clone())),
             };
         }
 
@@ -123,13 +123,13 @@ fn fill(store: &impl StateStore, rounds: u64) -> Model {
 }
 
 /// A repeatable sequence of random changes.
-struct Workload {
+struct RandomWorkload {
     /// The state of a linear congruential generator.
     random: u64,
     last_value_id: u64,
 }
 
-impl Workload {
+impl RandomWorkload {
     fn below(&mut self, end: u64) -> u64 {
         let multiplied = self.random.wrapping_mul(6_364_136_223_846_793_005);
         self.random = multiplied.wrapping_add(1_442_695_040_888_963_407);
@@ -141,39 +141,39 @@ impl Workload {
         let mut batch = BTreeMap::new();
         for _ in 0..=self.below(6) {
             let change = self.next_change();
-            batch.insert((change.space, change.key.clone()), change);
+            batch.insert((change.table, change.key.clone()), change);
         }
         batch.into_values().collect()
     }
 
     fn next_change(&mut self) -> RowChange {
-        let space = Space::ALL[self.below(Space::ALL.len() as u64) as usize];
+        let table = Table::ALL[self.below(Table::ALL.len() as u64) as usize];
         let is_removal = self.below(4) == 0;
         let value =
             if is_removal { None } else { Some(bytes(&"v".repeat(self.below(40) as usize))) };
 
         // A large value is never changed, and a new one has the highest id.
-        let number = match space {
-            Space::Values if is_removal => self.below(self.last_value_id + 1),
-            Space::Values => {
+        let number = match table {
+            Table::Values if is_removal => self.below(self.last_value_id + 1),
+            Table::Values => {
                 self.last_value_id += 1;
                 self.last_value_id
             }
             _ => self.below(900),
         };
-        RowChange { space, key: numbered(space, number), value }
+        RowChange { table, key: numbered(table, number), value }
     }
 }
 
 fn a_new_store_is_empty(store: &impl StateStore) {
     assert!(all(store).is_empty(), "a new store is empty");
-    assert_eq!(get(&*view(store), Space::Kv, b"k"), None);
+    assert_eq!(get(&*view(store), Table::Kv, b"k"), None);
 }
 
 fn rows_are_put_replaced_and_removed(store: &impl StateStore) {
-    commit(store, &[put(Space::Kv, "a", "1"), put(Space::Kv, "b", "1")]);
-    commit(store, &[put(Space::Kv, "a", "2"), remove(Space::Kv, "b"), remove(Space::Kv, "c")]);
-    let expected = Model::from([((Space::Kv, bytes("a")), bytes("2"))]);
+    commit(store, &[put(Table::Kv, "a", "1"), put(Table::Kv, "b", "1")]);
+    commit(store, &[put(Table::Kv, "a", "2"), remove(Table::Kv, "b"), remove(Table::Kv, "c")]);
+    let expected = Model::from([((Table::Kv, bytes("a")), bytes("2"))]);
     assert_eq!(
         all(store),
         expected,
@@ -184,22 +184,22 @@ fn rows_are_put_replaced_and_removed(store: &impl StateStore) {
     assert_eq!(all(store), expected, "an empty commit changes nothing");
 }
 
-fn spaces_do_not_share_keys(store: &impl StateStore) {
+fn tables_do_not_share_keys(store: &impl StateStore) {
     let changes: Vec<_> =
-        Space::ALL.iter().map(|space| put(*space, "same key", &format!("{space:?}"))).collect();
+        Table::ALL.iter().map(|table| put(*table, "same key", &format!("{table:?}"))).collect();
     commit(store, &changes);
-    for space in Space::ALL {
-        assert_eq!(get(&*view(store), space, b"same key"), Some(bytes(&format!("{space:?}"))));
+    for table in Table::ALL {
+        assert_eq!(get(&*view(store), table, b"same key"), Some(bytes(&format!("{table:?}"))));
     }
 }
 
 fn ranges_keep_their_bounds(store: &impl StateStore) {
-    let changes: Vec<_> = ["a", "b", "ba", "c", "d"].map(|key| put(Space::Kv, key, key)).into();
+    let changes: Vec<_> = ["a", "b", "ba", "c", "d"].map(|key| put(Table::Kv, key, key)).into();
     commit(store, &changes);
     let view = view(store);
 
     let keys = |start, end, direction| {
-        let rows = scan(&*view, Space::Kv, start, end, direction);
+        let rows = scan(&*view, Table::Kv, start, end, direction);
         let keys: Vec<_> = rows.iter().map(|(key, _)| String::from_utf8_lossy(key)).collect();
         keys.join(" ")
     };
@@ -226,24 +226,24 @@ fn ranges_keep_their_bounds(store: &impl StateStore) {
 }
 
 fn values_are_added_removed_and_scanned_by_id(store: &impl StateStore) {
-    let space = Space::Values;
-    let key = |id| numbered(space, id);
-    let added = |id| RowChange { space, key: key(id), value: Some(vec![id as u8; 5_000].into()) };
-    let removed = |id| RowChange { space, key: key(id), value: None };
+    let table = Table::Values;
+    let key = |id| numbered(table, id);
+    let added = |id| RowChange { table, key: key(id), value: Some(vec![id as u8; 5_000].into()) };
+    let removed = |id| RowChange { table, key: key(id), value: None };
 
     commit(store, &(10..110).map(added).collect::<Vec<_>>());
     commit(store, &[removed(3), removed(10), removed(60), removed(110), added(111)]);
 
     let view = view(store);
-    assert_eq!(get(&*view, space, &key(61)), added(61).value);
-    assert_eq!(get(&*view, space, &key(60)), None);
+    assert_eq!(get(&*view, table, &key(61)), added(61).value);
+    assert_eq!(get(&*view, table, &key(60)), None);
 
     let ids = |start: Bound<u64>, end: Bound<u64>, direction| {
         let start = start.map(key);
         let end = end.map(key);
         let rows = scan(
             &*view,
-            space,
+            table,
             start.as_ref().map(AsRef::as_ref),
             end.as_ref().map(AsRef::as_ref),
             direction,
@@ -262,17 +262,17 @@ fn values_are_added_removed_and_scanned_by_id(store: &impl StateStore) {
 }
 
 fn a_view_never_changes(store: &impl StateStore) {
-    commit(store, &[put(Space::Kv, "a", "1")]);
+    commit(store, &[put(Table::Kv, "a", "1")]);
     let before = view(store);
 
-    commit(store, &[put(Space::Kv, "a", "2"), put(Space::Kv, "b", "2")]);
+    commit(store, &[put(Table::Kv, "a", "2"), put(Table::Kv, "b", "2")]);
     let mut replacement = store.replace().expect("a replacement begins");
-    replacement.put(Space::Kv, b"z", b"3").expect("a row is loaded");
+    replacement.put(Table::Kv, b"z", b"3").expect("a row is loaded");
     replacement.finish().expect("a replacement finishes");
 
-    let expected = Model::from([((Space::Kv, bytes("a")), bytes("1"))]);
+    let expected = Model::from([((Table::Kv, bytes("a")), bytes("1"))]);
     assert_eq!(all_of(&*before), expected, "a view keeps showing the state at its creation");
-    assert_eq!(all(store), Model::from([((Space::Kv, bytes("z")), bytes("3"))]));
+    assert_eq!(all(store), Model::from([((Table::Kv, bytes("z")), bytes("3"))]));
 }
 
 fn keys_and_values_may_be_any_bytes(store: &impl StateStore) {
@@ -285,7 +285,7 @@ fn keys_and_values_may_be_any_bytes(store: &impl StateStore) {
     let changes: Vec<_> = keys
         .iter()
         .map(|key| RowChange {
-            space: Space::History,
+            table: Table::History,
             key: Bytes::copy_from_slice(key),
             value: Some(Bytes::copy_from_slice(if key.len() == 1 { b"" } else { &big })),
         })
@@ -293,7 +293,7 @@ fn keys_and_values_may_be_any_bytes(store: &impl StateStore) {
     commit(store, &changes);
 
     let rows =
-        scan(&*view(store), Space::History, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
+        scan(&*view(store), Table::History, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
     assert!(rows.iter().map(|(key, _)| key).eq(&keys), "keys are sorted as bytes");
     assert!(rows.iter().zip(&changes).all(|(row, change)| Some(&row.1) == change.value.as_ref()));
 }
@@ -303,10 +303,10 @@ fn many_commits_agree_with_a_map(store: &impl StateStore) {
     assert_eq!(all(store), model);
 
     let view = view(store);
-    for space in Space::ALL {
+    for table in Table::ALL {
         let mut forward =
-            scan(&*view, space, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
-        let backward = scan(&*view, space, Bound::Unbounded, Bound::Unbounded, Direction::Reverse);
+            scan(&*view, table, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
+        let backward = scan(&*view, table, Bound::Unbounded, Bound::Unbounded, Direction::Reverse);
         forward.reverse();
         assert_eq!(forward, backward, "a reverse scan is a scan, reversed");
     }
@@ -317,25 +317,25 @@ fn a_replacement_replaces_all_rows(store: &impl StateStore) {
 
     let mut replacement = store.replace().expect("a replacement begins");
     let mut model = Model::new();
-    for space in Space::ALL {
+    for table in Table::ALL {
         for number in 0..1_000 {
-            let key = numbered(space, 1_000 + number);
+            let key = numbered(table, 1_000 + number);
             let value = bytes(&"x".repeat(number as usize % 900));
-            replacement.put(space, &key, &value).expect("a row is loaded");
-            model.insert((space, key), value);
+            replacement.put(table, &key, &value).expect("a row is loaded");
+            model.insert((table, key), value);
         }
     }
     replacement.finish().expect("a replacement finishes");
     assert_eq!(all(store), model, "nothing old is left, nothing new is missing");
 
-    commit(store, &[put(Space::Kv, "after", "1")]);
-    assert_eq!(get(&*view(store), Space::Kv, b"after"), Some(bytes("1")));
+    commit(store, &[put(Table::Kv, "after", "1")]);
+    assert_eq!(get(&*view(store), Table::Kv, b"after"), Some(bytes("1")));
 }
 
 fn a_dropped_replacement_changes_nothing(store: &impl StateStore) {
     let model = fill(store, 50);
     let mut replacement = store.replace().expect("a replacement begins");
-    replacement.put(Space::Kv, b"never", b"seen").expect("a row is loaded");
+    replacement.put(Table::Kv, b"never", b"seen").expect("a row is loaded");
     drop(replacement);
     assert_eq!(all(store), model);
 

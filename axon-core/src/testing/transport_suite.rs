@@ -90,18 +90,18 @@ async fn within<F: Future>(what: &str, check: F) -> F::Output {
 }
 
 /// Both ends of a channel, and the transports, which must outlive it.
-struct Pair {
+struct ChannelPair {
     dialed: Channel,
     accepted: Channel,
     _transports: [Arc<dyn Transport>; 2],
 }
 
 /// Makes two transports, and a channel between them.
-async fn open(make: &impl AsyncFn() -> Arc<dyn Transport>) -> Pair {
+async fn open(make: &impl AsyncFn() -> Arc<dyn Transport>) -> ChannelPair {
     let transports = [make().await, make().await];
     let [a, b] = &transports;
     let (dialed, accepted) = join(&**a, &**b).await;
-    Pair { dialed, accepted, _transports: transports }
+    ChannelPair { dialed, accepted, _transports: transports }
 }
 
 /// Opens a channel. Returns the dialed end, and the accepted one.
@@ -140,13 +140,13 @@ async fn expect_all(mut stream: FrameStream, frames: &[Bytes]) -> FrameStream {
     stream
 }
 
-async fn frames_arrive_in_order_and_complete(pair: Pair) {
+async fn frames_arrive_in_order_and_complete(pair: ChannelPair) {
     let sizes = [0, 1, 0, 7, 300, 4095, 8191, 8192, 8193, 65_535, 65_536, 65_537, 1 << 20, 3];
     let mut frames: Vec<_> = sizes.iter().enumerate().map(|(n, size)| pattern(n, *size)).collect();
     frames.push(pattern(99, FRAME_BYTES_MAX));
     frames.extend((0..2_000).map(|number| pattern(number, number % 500)));
 
-    let Pair { dialed, accepted, _transports } = pair;
+    let ChannelPair { dialed, accepted, _transports } = pair;
     let _ends = futures_util::future::join4(
         send_all(dialed.sink, frames.clone()),
         expect_all(accepted.stream, &frames),
@@ -156,14 +156,14 @@ async fn frames_arrive_in_order_and_complete(pair: Pair) {
     .await;
 }
 
-async fn a_frame_over_the_limit_is_rejected(mut pair: Pair) {
+async fn a_frame_over_the_limit_is_rejected(mut pair: ChannelPair) {
     let got = FRAME_BYTES_MAX + 1;
     let error = pair.dialed.sink.feed(Bytes::from(vec![0; got])).await;
     assert_eq!(error, Err(TransportError::FrameTooLarge { limit: FRAME_BYTES_MAX, got }));
 }
 
-async fn flushed_frames_arrive_before_the_end(pair: Pair) {
-    let Pair { dialed, accepted, _transports } = pair;
+async fn flushed_frames_arrive_before_the_end(pair: ChannelPair) {
+    let ChannelPair { dialed, accepted, _transports } = pair;
     let frames: Vec<_> = (0..200).map(|number| pattern(number, 100)).collect();
     let sink = send_all(dialed.sink, frames.clone()).await;
     drop((sink, dialed.stream));

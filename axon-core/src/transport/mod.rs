@@ -47,15 +47,15 @@ use std::time::Duration;
 pub use crate::sizes::FRAME_BYTES_MAX;
 
 /// How long a frame may take on a slow link, and a replica to install a snapshot.
-pub(crate) const STEP_DEADLINE: Duration = Duration::from_mins(1);
+pub(crate) const IO_DEADLINE: Duration = Duration::from_mins(1);
 
-/// Waits for one step of an exchange on a channel, with a deadline: a frozen peer neither reads
+/// Waits for one send or receive on a channel, with a deadline: a frozen peer neither reads
 /// nor closes its end.
-pub(crate) async fn with_step_deadline<T>(
-    step: impl Future<Output = T>,
+pub(crate) async fn with_io_deadline<T>(
+    operation: impl Future<Output = T>,
 ) -> Result<T, TransportError> {
-    let timeout = TransportError::Timeout { waited: STEP_DEADLINE };
-    tokio::time::timeout(STEP_DEADLINE, step).await.map_err(|_| timeout)
+    let timeout = TransportError::Timeout { waited: IO_DEADLINE };
+    tokio::time::timeout(IO_DEADLINE, operation).await.map_err(|_| timeout)
 }
 
 /// [Resolves](Transport::resolve) `addresses`, and leaves out the replica's `own` one.

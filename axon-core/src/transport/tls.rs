@@ -11,8 +11,8 @@
 //! When the secret is rotated, channels whose peers have presented a key that is no longer accepted
 //! end at their next frame.
 //!
-//! An *authority* is the public key that is derived from a cluster's secret. A replica accepts one,
-//! or two during a rotation.
+//! The key that is derived from the cluster's secret is the certificate authority. A replica trusts
+//! one, or two during a rotation.
 
 use super::certificate::{AuthorityKey, Certificate};
 use super::secret::{Secret, signer};

@@ -1,5 +1,5 @@
-//! The lines of `POST /v1/batch`: a [`Call`] in the request, and an [`Answer`] to it in the
-//! response.
+//! The lines of `POST /v1/batch`: a [`BatchCall`] in the request, and a [`BatchAnswer`] to it in
+//! the response.
 
 use super::json::parse_object;
 use super::kv::{self, Envelope};
@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::store::{
     Deleted, DeletedRange, IdempotencyKey, ReadConsistency, Write, WriteResult, Written,
 };
-use crate::txn::{Commit, KeyTurn, Op, Read};
+use crate::txn::{AdvisoryLock, Commit, Op, Read};
 use crate::types::{LeaseId, RequestId, Revision, SessionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -25,9 +25,9 @@ pub const BODY_BYTES_MAX: usize = 32 << 20;
 
 /// A call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Call {
+pub struct BatchCall {
     /// What to do.
-    pub action: Action,
+    pub action: BatchAction,
     /// How long it may take; `None`: the node's request timeout.
     pub timeout: Option<Duration>,
     /// How fresh a read must be.
@@ -37,21 +37,21 @@ pub struct Call {
     /// The number of a write. Its session is the one that the client was given, not the id in the
     /// cluster.
     pub id: Option<RequestId>,
-    /// The idempotency key of a write, and which of its steps this is.
+    /// The idempotency key of a write, and which of its batches this is.
     pub idempotency_key: Option<IdempotencyKey>,
-    /// The id of the write's own turn.
-    pub turn: Option<u64>,
+    /// The id of the write's own advisory lock.
+    pub lock_id: Option<u64>,
 }
 
-/// What a [`Call`] does.
+/// What a [`BatchCall`] does.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Action {
+pub enum BatchAction {
     /// Reads a key.
     Get(Bytes),
     /// Returns the revision that a read would see.
     Snapshot,
-    /// Reads the places in the queue of a lock or an election.
-    Places(Bytes),
+    /// Reads the keys in the queue of a lock or an election.
+    LockKeys(Bytes),
     /// Returns what the commit under the call's idempotency key has stored.
     Committed,
     /// Returns the times of a lease.
@@ -62,8 +62,8 @@ pub enum Action {
     Write(Write),
 }
 
-impl Call {
-    pub(crate) fn new(action: Action) -> Self {
+impl BatchCall {
+    pub(crate) fn new(action: BatchAction) -> Self {
         Self {
             action,
             timeout: None,
@@ -71,7 +71,7 @@ impl Call {
             at: None,
             id: None,
             idempotency_key: None,
-            turn: None,
+            lock_id: None,
         }
     }
 
@@ -117,13 +117,13 @@ pub struct CallRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<KeyRequest>)]
     idempotency: Option<Strict<KeyRequest>>,
-    /// With `idempotency`: which step of a `delete_step` or a `revoke` this is. Default 0, the
+    /// With `idempotency`: which batch of a `delete_batch` or a `revoke` this is. Default 0, the
     /// first.
     #[serde(skip_serializing_if = "Option::is_none")]
-    step: Option<u32>,
-    /// For a write: the `id` of its own `turn`, for which it does not wait.
+    batch_index: Option<u32>,
+    /// For a write: the `id` of its own `advisory_lock`, for which it does not wait.
     #[serde(skip_serializing_if = "Option::is_none")]
-    turn: Option<u64>,
+    advisory_lock: Option<u64>,
 }
 
 /// The number of a write in a session.
@@ -157,7 +157,7 @@ impl IdRequest {
     }
 }
 
-/// An object with one member, named after the call.
+/// An object with one field, named after the call.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum ActionRequest {
@@ -166,10 +166,10 @@ enum ActionRequest {
     Get(Strict<KeyRequest>),
     /// Returns the revision that a read would see.
     Snapshot {},
-    /// Reads the places in the queue of the lock or the election that the key names, without
+    /// Reads the keys in the queue of the lock or the election that the key names, without
     /// their values, first come first.
     #[schema(value_type = KeyRequest)]
-    Places(Strict<KeyRequest>),
+    LockKeys(Strict<KeyRequest>),
     /// Stores a value.
     #[schema(value_type = PutOpRequest)]
     Put(Strict<PutOpRequest>),
@@ -182,9 +182,10 @@ enum ActionRequest {
     /// Applies writes, unless something that was read has changed.
     #[schema(value_type = CommitRequest)]
     Commit(Strict<CommitRequest>),
-    /// Waits for a turn on up to four ranges: for `time_ms`, at most 2,000, other writes of their
-    /// keys wait, so that a `commit` does not conflict. Without ranges, ends the turn `id`.
-    Turn {
+    /// Acquires an advisory lock on up to four ranges: for `time_ms`, at most 2,000, other writes
+    /// of their keys wait, so that a `commit` does not conflict. Without ranges, releases the lock
+    /// `id`.
+    AdvisoryLock {
         id: u64,
         #[schema(value_type = Vec<RangeRequest>)]
         ranges: Vec<Strict<RangeRequest>>,
@@ -194,7 +195,7 @@ enum ActionRequest {
     Committed {},
     /// Deletes the first 1,000 keys of a range.
     #[schema(value_type = RangeRequest)]
-    DeleteStep(Strict<RangeRequest>),
+    DeleteBatch(Strict<RangeRequest>),
     /// Creates a lease. By default the cluster chooses its id.
     Grant { ttl_ms: u64, id: Option<String> },
     /// Revokes a lease, and deletes its keys, or the first of them if they are thousands or very
@@ -207,39 +208,41 @@ enum ActionRequest {
 }
 
 impl Convert for CallRequest {
-    type Output = Call;
+    type Output = BatchCall;
 
-    fn convert(self) -> Result<Call, String> {
-        let action = Action::try_from(self.op)?;
+    fn convert(self) -> Result<BatchCall, String> {
+        let action = BatchAction::try_from(self.op)?;
 
-        // A member that has no meaning for the action is an error, rather than being ignored.
-        let is_write = matches!(action, Action::Write(_));
+        // A field that has no meaning for the action is an error, rather than being ignored.
+        let is_write = matches!(action, BatchAction::Write(_));
         let takes_revision =
-            matches!(action, Action::Get(_) | Action::Snapshot | Action::Committed);
-        let is_read = takes_revision || matches!(action, Action::Places(_));
+            matches!(action, BatchAction::Get(_) | BatchAction::Snapshot | BatchAction::Committed);
+        let is_read = takes_revision || matches!(action, BatchAction::LockKeys(_));
         let takes_min_revision = is_read && self.revision.is_none();
-        let takes_idempotency = is_write || action == Action::Committed;
+        let takes_idempotency = is_write || action == BatchAction::Committed;
 
-        check_member("min_revision", self.min_revision.as_ref(), takes_min_revision)?;
-        check_member("revision", self.revision.as_ref(), takes_revision)?;
-        check_member("id", self.id.as_ref(), is_write)?;
-        check_member("turn", self.turn.as_ref(), is_write)?;
-        check_member("idempotency", self.idempotency.as_ref(), takes_idempotency)?;
-        check_member("step", self.step.as_ref(), self.idempotency.is_some())?;
+        check_field("min_revision", self.min_revision.as_ref(), takes_min_revision)?;
+        check_field("revision", self.revision.as_ref(), takes_revision)?;
+        check_field("id", self.id.as_ref(), is_write)?;
+        check_field("advisory_lock", self.advisory_lock.as_ref(), is_write)?;
+        check_field("idempotency", self.idempotency.as_ref(), takes_idempotency)?;
+        check_field("batch_index", self.batch_index.as_ref(), self.idempotency.is_some())?;
 
-        let step = self.step.unwrap_or_default();
-        Ok(Call {
+        let batch_index = self.batch_index.unwrap_or_default();
+        Ok(BatchCall {
             action,
             timeout: self.timeout_ms.map(Duration::from_millis),
             consistency: self.min_revision.map(ReadConsistency::AtLeast).unwrap_or_default(),
             at: self.revision,
             id: self.id.map(IdRequest::into_id).transpose()?,
-            idempotency_key: self.idempotency.map(|Strict(key)| IdempotencyKey { key, step }),
-            turn: self.turn,
+            idempotency_key: self
+                .idempotency
+                .map(|Strict(key)| IdempotencyKey { key, batch_index }),
+            lock_id: self.advisory_lock,
         })
     }
 
-    fn of(call: &Call) -> Self {
+    fn of(call: &BatchCall) -> Self {
         let min_revision = match call.consistency {
             // For a read of one revision, the consistency does not matter.
             _ if call.at.is_some() => None,
@@ -257,28 +260,28 @@ impl Convert for CallRequest {
             revision: call.at,
             id: call.id.map(IdRequest::of),
             idempotency: idempotency.map(|idempotency| Strict(idempotency.key.clone())),
-            step: idempotency.map(|idempotency| idempotency.step),
-            turn: call.turn,
+            batch_index: idempotency.map(|idempotency| idempotency.batch_index),
+            advisory_lock: call.lock_id,
         }
     }
 }
 
-/// Fails if the member `name` has a `value` although it is not allowed.
-fn check_member<T>(name: &str, value: Option<&T>, is_allowed: bool) -> Result<(), String> {
+/// Fails if the field `name` has a `value` although it is not allowed.
+fn check_field<T>(name: &str, value: Option<&T>, is_allowed: bool) -> Result<(), String> {
     if value.is_some() && !is_allowed {
         return Err(format!("`{name}` does not apply to this call"));
     }
     Ok(())
 }
 
-impl TryFrom<ActionRequest> for Action {
+impl TryFrom<ActionRequest> for BatchAction {
     type Error = String;
 
     fn try_from(request: ActionRequest) -> Result<Self, String> {
         Ok(match request {
             ActionRequest::Get(Strict(key)) => Self::Get(key),
             ActionRequest::Snapshot {} => Self::Snapshot,
-            ActionRequest::Places(Strict(name)) => Self::Places(name),
+            ActionRequest::LockKeys(Strict(name)) => Self::LockKeys(name),
             ActionRequest::Committed {} => Self::Committed,
             ActionRequest::KeepAlive { id } => Self::KeepAlive(id.parse()?),
             ActionRequest::Lease { id } => Self::Lease(id.parse()?),
@@ -289,11 +292,11 @@ impl TryFrom<ActionRequest> for Action {
             ActionRequest::Delete(Strict(key)) => Self::Write(Write::Delete { key }),
             ActionRequest::Txn(Strict(txn)) => Self::Write(Write::Txn(txn)),
             ActionRequest::Commit(Strict(commit)) => Self::Write(Write::Commit(commit)),
-            ActionRequest::Turn { id, ranges, time_ms } => {
+            ActionRequest::AdvisoryLock { id, ranges, time_ms } => {
                 let ranges = ranges.into_iter().map(|Strict(range)| range).collect();
-                Self::Write(Write::Turn(KeyTurn { id, ranges, millis: time_ms }))
+                Self::Write(Write::AdvisoryLock(AdvisoryLock { id, ranges, millis: time_ms }))
             }
-            ActionRequest::DeleteStep(Strict(range)) => Self::Write(Write::DeleteStep(range)),
+            ActionRequest::DeleteBatch(Strict(range)) => Self::Write(Write::DeleteBatch(range)),
             ActionRequest::Grant { ttl_ms, id } => {
                 let id = id.map(|id| id.parse()).transpose()?;
                 Self::Write(Write::GrantLease { id, ttl_millis: ttl_ms })
@@ -303,28 +306,28 @@ impl TryFrom<ActionRequest> for Action {
     }
 }
 
-impl From<Action> for ActionRequest {
-    fn from(action: Action) -> Self {
+impl From<BatchAction> for ActionRequest {
+    fn from(action: BatchAction) -> Self {
         match action {
-            Action::Get(key) => Self::Get(Strict(key)),
-            Action::Snapshot => Self::Snapshot {},
-            Action::Places(name) => Self::Places(Strict(name)),
-            Action::Committed => Self::Committed {},
-            Action::KeepAlive(id) => Self::KeepAlive { id: id.to_string() },
-            Action::Lease(id) => Self::Lease { id: id.to_string() },
-            Action::Write(write) => match write {
+            BatchAction::Get(key) => Self::Get(Strict(key)),
+            BatchAction::Snapshot => Self::Snapshot {},
+            BatchAction::LockKeys(name) => Self::LockKeys(Strict(name)),
+            BatchAction::Committed => Self::Committed {},
+            BatchAction::KeepAlive(id) => Self::KeepAlive { id: id.to_string() },
+            BatchAction::Lease(id) => Self::Lease { id: id.to_string() },
+            BatchAction::Write(write) => match write {
                 Write::Put { key, value, expiry } => {
                     Self::Put(Strict(PutOp { key, value: Some(value), expiry }))
                 }
                 Write::Delete { key } => Self::Delete(Strict(key)),
                 Write::Txn(txn) => Self::Txn(Strict(txn)),
                 Write::Commit(commit) => Self::Commit(Strict(commit)),
-                Write::Turn(KeyTurn { id, ranges, millis }) => Self::Turn {
+                Write::AdvisoryLock(AdvisoryLock { id, ranges, millis }) => Self::AdvisoryLock {
                     id,
                     ranges: ranges.into_iter().map(Strict).collect(),
                     time_ms: millis,
                 },
-                Write::DeleteStep(range) => Self::DeleteStep(Strict(range)),
+                Write::DeleteBatch(range) => Self::DeleteBatch(Strict(range)),
                 Write::GrantLease { id, ttl_millis } => {
                     Self::Grant { ttl_ms: ttl_millis, id: id.map(|id| id.to_string()) }
                 }
@@ -402,15 +405,14 @@ impl Convert for CommitRequest {
 
 /// The result of a call: a line of the response.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
-#[schema(as = BatchAnswer)]
-pub struct Answer<'a> {
+pub struct BatchAnswer<'a> {
     /// The position of the call in the request, from 0.
     pub index: usize,
     /// Its result.
     pub result: Reply<'a>,
 }
 
-/// An object with one member, named after the kind of result.
+/// An object with one field, named after the kind of result.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the fields mean what they mean in other responses")]
@@ -423,10 +425,10 @@ pub enum Reply<'a> {
     },
     /// The revision that a read would see.
     Snapshot { revision: u64 },
-    /// The places of the queue.
-    Places { items: Vec<Envelope<'a>>, revision: u64 },
-    /// The turn has begun or ended, or the time to wait for it is over.
-    Turn {},
+    /// The lock keys of the queue.
+    LockKeys { items: Vec<Envelope<'a>>, revision: u64 },
+    /// The advisory lock was granted or released, or the wait for it timed out.
+    AdvisoryLock {},
     /// The value is stored.
     Put(kv::Put),
     /// The key is absent.
@@ -446,7 +448,7 @@ pub enum Reply<'a> {
         encoding: Option<Encoding>,
     },
     /// Keys of the range or the lease are deleted. With `more`, send another call for the rest.
-    Step { deleted: u64, revision: u64, more: bool },
+    DeletedBatch { deleted: u64, revision: u64, more: bool },
     /// The lease is created.
     Grant { id: String },
     /// The times of the lease.
@@ -476,11 +478,11 @@ impl<'a> Reply<'a> {
             WriteResult::Txn(ref done) => Self::Txn(done.into()),
             WriteResult::Committed(revision) => Self::Commit { revision: revision.0 },
             WriteResult::Conflict(read) => Self::Conflict { read },
-            WriteResult::Step { done: DeletedRange { revision, deleted }, more } => {
-                Self::Step { deleted, revision: revision.0, more }
+            WriteResult::DeletedBatch { done: DeletedRange { revision, deleted }, more } => {
+                Self::DeletedBatch { deleted, revision: revision.0, more }
             }
             WriteResult::LeaseGranted(id) => Self::Grant { id: id.to_string() },
-            WriteResult::Turn => Self::Turn {},
+            WriteResult::AdvisoryLock => Self::AdvisoryLock {},
             WriteResult::Rejected(ref error) => Self::Rejected(describe(error)),
             WriteResult::SessionExpired => Self::SessionExpired {},
         }
@@ -498,12 +500,12 @@ impl<'a> Reply<'a> {
             Self::Txn(done) => WriteResult::Txn(done.into_result()?),
             Self::Commit { revision } => WriteResult::Committed(Revision(revision)),
             Self::Conflict { read } => WriteResult::Conflict(read),
-            Self::Step { deleted, revision, more } => {
+            Self::DeletedBatch { deleted, revision, more } => {
                 let done = DeletedRange { revision: Revision(revision), deleted };
-                WriteResult::Step { done, more }
+                WriteResult::DeletedBatch { done, more }
             }
             Self::Grant { id } => WriteResult::LeaseGranted(id.parse()?),
-            Self::Turn {} => WriteResult::Turn,
+            Self::AdvisoryLock {} => WriteResult::AdvisoryLock,
             Self::Rejected(problem) => WriteResult::Rejected(problem.into_error()),
             Self::SessionExpired {} => WriteResult::SessionExpired,
             _ => return Err("not the result of a write".into()),

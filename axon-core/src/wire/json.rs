@@ -28,7 +28,7 @@ pub fn parse_object<'a, T: Deserialize<'a>>(document: &'a [u8]) -> Result<T, Str
     Ok(object)
 }
 
-/// Deserializes an optional member that is present, without treating `null` as a missing member.
+/// Deserializes an optional field that is present, without treating `null` as a missing field.
 /// Use it with `#[serde(default)]`.
 ///
 /// Scripts produce `null` from unset variables. That must not select a default such as all keys.
@@ -36,9 +36,9 @@ pub fn parse_object<'a, T: Deserialize<'a>>(document: &'a [u8]) -> Result<T, Str
 /// # Errors
 /// Those of `T`. Most types reject `null`.
 pub fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
-    member: D,
+    field: D,
 ) -> Result<Option<T>, D::Error> {
-    T::deserialize(member).map(Some)
+    T::deserialize(field).map(Some)
 }
 
 /// Returns the message of `error`, which may quote a part of a request, in a bounded length.
@@ -60,7 +60,7 @@ pub struct Abridging<T>(pub T);
 macro_rules! abridge_strings {
     ($($method:ident($($unused:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(self, $(_: $unused,)* visitor: V) -> Result<V::Value, D::Error> {
-            self.0.deserialize_any(Guard { visitor, strings: Strings::Abridged })
+            self.0.deserialize_any(GuardedVisitor { visitor, strings: Strings::Abridged })
         }
     )*};
 }
@@ -73,7 +73,7 @@ macro_rules! keep_strings {
             $($argument: $type,)*
             visitor: V,
         ) -> Result<V::Value, D::Error> {
-            self.0.$method($($argument,)* Guard { visitor, strings: Strings::Whole })
+            self.0.$method($($argument,)* GuardedVisitor { visitor, strings: Strings::Whole })
         }
     )*};
 }
@@ -102,24 +102,27 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Abridging<D> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.0.deserialize_any(Guard { visitor: Variant(visitor), strings: Strings::Abridged })
+        self.0.deserialize_any(GuardedVisitor {
+            visitor: Variant(visitor),
+            strings: Strings::Abridged,
+        })
     }
 }
 
 /// Passes values on to `visitor`, and makes sure that nested ones are guarded, too.
-struct Guard<V> {
+struct GuardedVisitor<V> {
     visitor: V,
     strings: Strings,
 }
 
-/// How a [`Guard`] passes on a string.
+/// How a [`GuardedVisitor`] passes on a string.
 #[derive(Clone, Copy)]
 enum Strings {
     Whole,
     Abridged,
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Guard<V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for GuardedVisitor<V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -192,14 +195,14 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Guard<V> {
     }
 }
 
-/// Presents a name, or an object with one member, to the visitor of an enum.
+/// Presents a name, or an object with one field, to the visitor of an enum.
 struct Variant<V>(V);
 
 impl<'de, V: Visitor<'de>> Visitor<'de> for Variant<V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a name, or an object with one member")
+        f.write_str("a name, or an object with one field")
     }
 
     fn visit_str<E: Error>(self, name: &str) -> Result<V::Value, E> {
@@ -209,7 +212,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Variant<V> {
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<V::Value, A::Error> {
         let variant = self.0.visit_enum(MapAccessDeserializer::new(&mut object))?;
         if object.next_key::<IgnoredAny>()?.is_some() {
-            return Err(Error::custom("expected an object with one member"));
+            return Err(Error::custom("expected an object with one field"));
         }
         Ok(variant)
     }
@@ -256,14 +259,14 @@ mod tests {
 
     #[derive(Debug, Default, PartialEq, Deserialize)]
     #[serde(default, deny_unknown_fields)]
-    struct Request {
+    struct TestRequest {
         text: String,
         number: Option<u64>,
-        list: Vec<Choice>,
+        list: Vec<TestEnum>,
     }
 
     #[derive(Debug, PartialEq, Deserialize)]
-    enum Choice {
+    enum TestEnum {
         Unit,
         Newtype(bool),
         Struct { text: String },
@@ -287,7 +290,7 @@ mod tests {
         ] {
             let text = document.replace("LONG", &long);
             let mut json = serde_json::Deserializer::from_str(&text);
-            let error = Request::deserialize(Abridging(&mut json)).unwrap_err().to_string();
+            let error = TestRequest::deserialize(Abridging(&mut json)).unwrap_err().to_string();
             assert!(error.len() < 2_000, "{document}: {} bytes", error.len());
         }
     }
@@ -297,8 +300,8 @@ mod tests {
         let long = "x".repeat(1_000);
         let document = r#"{"text":"LONG","number":1,"list":["Unit",{"Struct":{"text":"LONG"}}]}"#;
 
-        let parsed: Request = parse_object(document.replace("LONG", &long).as_bytes()).unwrap();
-        let list = vec![Choice::Unit, Choice::Struct { text: long.clone() }];
-        assert_eq!(parsed, Request { text: long, number: Some(1), list });
+        let parsed: TestRequest = parse_object(document.replace("LONG", &long).as_bytes()).unwrap();
+        let list = vec![TestEnum::Unit, TestEnum::Struct { text: long.clone() }];
+        assert_eq!(parsed, TestRequest { text: long, number: Some(1), list });
     }
 }

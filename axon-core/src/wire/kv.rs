@@ -12,7 +12,7 @@ pub use crate::types::{millis, time};
 
 /// How much of its value an envelope contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Values {
+pub enum ValueMode {
     /// The complete value.
     Full,
     /// At most this many bytes of the value, and its size.
@@ -57,7 +57,7 @@ pub struct Envelope<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     expires_at: Option<u64>,
-    /// For a place in the queue of a lock or an election: how many bytes of the key are its name.
+    /// For a key in the queue of a lock or an election: how many bytes of the key are its name.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     queue_bytes: Option<usize>,
@@ -75,19 +75,19 @@ impl<'a> Envelope<'a> {
     /// Creates an envelope with the complete value.
     #[must_use]
     pub fn new(key_value: &'a KeyValue) -> Self {
-        Self::with(key_value, Values::Full)
+        Self::with(key_value, ValueMode::Full)
     }
 
     /// Creates an envelope with `values` of the value.
     #[must_use]
-    pub fn with(key_value: &'a KeyValue, values: Values) -> Self {
+    pub fn with(key_value: &'a KeyValue, values: ValueMode) -> Self {
         let key = Text::new(&key_value.key);
         let (value, value_bytes) = match values {
-            Values::Full => (Some(Text::new(&key_value.value)), None),
-            Values::Preview(bytes) => {
+            ValueMode::Full => (Some(Text::new(&key_value.value)), None),
+            ValueMode::Preview(bytes) => {
                 (Some(Text::truncated(&key_value.value, bytes)), Some(key_value.value.len()))
             }
-            Values::Omitted => (None, None),
+            ValueMode::Omitted => (None, None),
         };
 
         Self {

@@ -16,16 +16,15 @@ pub struct Lease<'a> {
     /// The remaining TTL in seconds.
     remaining: u64,
     /// Its keys, or the first of them.
-    pub(crate) keys: Vec<Key<'a>>,
+    pub(crate) keys: Vec<LeasedKey<'a>>,
     /// Whether there are more keys.
     pub(crate) more: bool,
 }
 
 /// A key of a lease.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
-#[schema(as = LeasedKey)]
 #[allow(clippy::struct_field_names, reason = "the names in JSON")]
-pub struct Key<'a> {
+pub struct LeasedKey<'a> {
     /// The key.
     #[schema(value_type = String)]
     key: Text<'a>,
@@ -33,13 +32,13 @@ pub struct Key<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     key_encoding: Option<Encoding>,
-    /// For a place in the queue of a lock or an election: how many bytes of the key are its name.
+    /// For a key in the queue of a lock or an election: how many bytes of the key are its name.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     queue_bytes: Option<usize>,
 }
 
-impl Key<'_> {
+impl LeasedKey<'_> {
     /// Decodes the key.
     pub(crate) fn into_bytes(self) -> Result<Bytes, String> {
         self.key.decode("key", self.key_encoding)
@@ -53,7 +52,7 @@ impl<'a> Lease<'a> {
         let shown = keys.iter().take(keys_max).map(|key| {
             let queue_bytes = status.id.queue_of(key).map(<[u8]>::len);
             let key = Text::new(key);
-            Key { key_encoding: key.encoding(), key, queue_bytes }
+            LeasedKey { key_encoding: key.encoding(), key, queue_bytes }
         });
 
         Self {

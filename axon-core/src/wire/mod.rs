@@ -4,8 +4,6 @@
 //! The names and the order of the fields are part of the API. Responses borrow their data, so that
 //! it is not copied before it is encoded. A conversion that fails returns a description of what is
 //! malformed.
-//!
-//! A *member* of a request or a response is a field of its JSON object, as in RFC 8259.
 
 pub mod batch;
 pub mod counters;

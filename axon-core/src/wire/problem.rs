@@ -59,7 +59,7 @@ pub fn encode_rejection(rejection: &Rejection) -> (String, Map<String, Value>) {
     (name, details)
 }
 
-/// An error (RFC 9457, with additional members).
+/// An error (RFC 9457, with additional fields).
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Problem)]
 pub struct ProblemDocument<'a> {

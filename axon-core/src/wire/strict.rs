@@ -30,9 +30,9 @@ impl<T: Convert + Serialize> Serialize for Strict<T> {
 
 impl<'de, T: Convert + Deserialize<'de>> Deserialize<'de> for Strict<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Object<T>(PhantomData<T>);
+        struct ObjectVisitor<T>(PhantomData<T>);
 
-        impl<'de, T: Convert + Deserialize<'de>> Visitor<'de> for Object<T> {
+        impl<'de, T: Convert + Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
             type Value = Strict<T>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -45,7 +45,7 @@ impl<'de, T: Convert + Deserialize<'de>> Deserialize<'de> for Strict<T> {
             }
         }
 
-        deserializer.deserialize_map(Object(PhantomData))
+        deserializer.deserialize_map(ObjectVisitor(PhantomData))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Bytes in JSON: as text if they are UTF-8 and not mostly control characters, otherwise in base64.
 //!
-//! A member `encoding` (for a value) or `key_encoding` (for a key or prefix) accompanies the string
+//! A field `encoding` (for a value) or `key_encoding` (for a key or prefix) accompanies the string
 //! if and only if it is base64. So a client can send back what it has received.
 
 use base64::Engine;
@@ -61,10 +61,10 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// Returns the bytes of the member `member`, which was received with `encoding`.
-    pub fn decode(self, member: &str, encoding: Option<Encoding>) -> Result<Bytes, String> {
+    /// Returns the bytes of `field`, which was received with `encoding`.
+    pub fn decode(self, field: &str, encoding: Option<Encoding>) -> Result<Bytes, String> {
         match self {
-            Self::Plain(text) => decode(member, text, encoding),
+            Self::Plain(text) => decode(field, text, encoding),
             Self::Base64(bytes) => Ok(Bytes::copy_from_slice(bytes)),
         }
     }
@@ -126,9 +126,9 @@ pub(super) fn encode_bounds(start: &[u8], end: &[u8]) -> EncodedBounds {
     }
 }
 
-/// Decodes the JSON string `text` of the member `member`.
+/// Decodes the JSON string `text` of `field`.
 pub fn decode(
-    member: &str,
+    field: &str,
     text: Cow<'_, str>,
     encoding: Option<Encoding>,
 ) -> Result<Bytes, String> {
@@ -139,7 +139,7 @@ pub fn decode(
             // Tools such as `base64` wrap long lines.
             .or_else(|_| STANDARD.decode(text.replace(['\r', '\n'], "")))
             .map(Bytes::from)
-            .map_err(|error| format!("`{member}` is not valid base64: {error}")),
+            .map_err(|error| format!("`{field}` is not valid base64: {error}")),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Transactions: the request and the response of `POST /v1/txn`.
 //!
-//! Requests are parsed strictly into the library's types. An unknown, missing or malformed member
+//! Requests are parsed strictly into the library's types. An unknown, missing or malformed field
 //! is an error with its position, such as `success[1].put.key`. A list is parsed only up to one
 //! item more than a transaction may have, which is enough for the store to reject it. So a body of
 //! brackets does not need a hundred times its size in memory.
@@ -24,9 +24,9 @@ use utoipa::openapi::schema::Array;
 
 /// An error in the JSON of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fault {
+pub struct TxnJsonError {
     /// The position, such as `success[1].put`; `.` is the body itself.
-    pub place: String,
+    pub path: String,
     /// A description of the error.
     pub reason: String,
     /// Whether the error is in a compare.
@@ -37,19 +37,19 @@ pub struct Fault {
 ///
 /// # Errors
 /// The first error in the body.
-pub fn parse(body: &[u8]) -> Result<Txn, Fault> {
+pub fn parse(body: &[u8]) -> Result<Txn, TxnJsonError> {
     let mut json = serde_json::Deserializer::from_slice(body);
     let parsed: Result<Strict<TxnRequest>, _> =
         serde_path_to_error::deserialize(Abridging(&mut json));
-    let Strict(txn) = parsed.map_err(|error| Fault {
-        place: describe(error.path()),
+    let Strict(txn) = parsed.map_err(|error| TxnJsonError {
+        path: describe(error.path()),
         reason: describe(error.inner()),
         in_compare: error.inner().is_data() && is_in_compare(error.path()),
     })?;
 
     // Nothing may follow the document.
-    json.end().map_err(|error| Fault {
-        place: ".".into(),
+    json.end().map_err(|error| TxnJsonError {
+        path: ".".into(),
         reason: error.to_string(),
         in_compare: false,
     })?;
@@ -57,7 +57,7 @@ pub fn parse(body: &[u8]) -> Result<Txn, Fault> {
 }
 
 /// Reports whether `path` leads through the `compare` of a transaction, not through an operation's
-/// member of that name.
+/// field of that name.
 fn is_in_compare(path: &Path) -> bool {
     // The path starts in the outermost transaction.
     let mut parent_is_txn = true;
@@ -108,7 +108,7 @@ impl Convert for TxnRequest {
     }
 }
 
-/// A condition on one key, or on each key of a range. The member named by `target` has the expected
+/// A condition on one key, or on each key of a range. The field named by `target` has the expected
 /// value.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -177,7 +177,7 @@ impl Convert for CompareRequest {
     type Output = Compare;
 
     fn convert(self) -> Result<Compare, String> {
-        self.check_members()?;
+        self.check_fields()?;
 
         let value =
             self.value.map(|text| decode("value", text.into(), self.encoding)).transpose()?;
@@ -188,7 +188,7 @@ impl Convert for CompareRequest {
             TargetRequest::Value => value.map(Target::Value),
             TargetRequest::Lease => self.lease.as_deref().map(lease_target).transpose()?,
         };
-        let mut target = target.expect("the member that `target` names is present");
+        let mut target = target.expect("the field that `target` names is present");
 
         let key = decode("key", self.key.into(), self.key_encoding)?;
         if let Some(end) = self.end {
@@ -233,19 +233,19 @@ fn lease_target(id: &str) -> Result<Target, String> {
 }
 
 impl CompareRequest {
-    /// Checks that the expected value is in the member that `target` names, and in no other.
-    fn check_members(&self) -> Result<(), String> {
-        let members = [
+    /// Checks that the expected value is in the field that `target` names, and in no other.
+    fn check_fields(&self) -> Result<(), String> {
+        let fields = [
             (TargetRequest::Version, "version", self.version.is_some()),
             (TargetRequest::CreateRevision, "create_revision", self.create_revision.is_some()),
             (TargetRequest::ModRevision, "mod_revision", self.mod_revision.is_some()),
             (TargetRequest::Value, "value", self.value.is_some()),
             (TargetRequest::Lease, "lease", self.lease.is_some()),
         ];
-        for (target, name, is_given) in members {
+        for (target, name, is_given) in fields {
             let is_named = target == self.target;
             if is_named && !is_given {
-                return Err(format!("target `{name}` needs the member `{name}`"));
+                return Err(format!("target `{name}` needs the field `{name}`"));
             }
             if is_given && !is_named {
                 return Err(format!("`{name}` does not match `target`"));
@@ -258,7 +258,7 @@ impl CompareRequest {
         Ok(())
     }
 
-    /// Sets the member with the expected value, and returns the `target` that names it.
+    /// Sets the field with the expected value, and returns the `target` that names it.
     fn set_expected(&mut self, target: &Target) -> TargetRequest {
         match target {
             Target::Version(version) => {
@@ -288,7 +288,7 @@ impl CompareRequest {
     }
 }
 
-/// An operation: an object with one member, named after the operation.
+/// An operation: an object with one field, named after the operation.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum OpRequest {
@@ -535,7 +535,7 @@ pub struct TxnAnswer<'a> {
     results: Vec<OpAnswer<'a>>,
 }
 
-/// The result of an operation: an object with one member, named after the operation.
+/// The result of an operation: an object with one field, named after the operation.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 enum OpAnswer<'a> {

@@ -154,9 +154,9 @@ fn an_outage_beyond_the_backlog_leaves_a_gap_that_is_reported_and_refused() {
         assert_restores(&bucket, replica, before).await;
         assert_restores(&bucket, replica, after).await;
 
-        let (bases, without_new_base) = (bucket.paths("/base/"), bucket.fork());
-        without_new_base.objects().retain(|path, _| !bases[1..].contains(path));
-        let latest = read(&without_new_base, RestorePoint::Latest).await;
+        let (backups, without_new_backup) = (bucket.paths("/base/"), bucket.fork());
+        without_new_backup.objects().retain(|path, _| !backups[1..].contains(path));
+        let latest = read(&without_new_backup, RestorePoint::Latest).await;
         assert!(
             matches!(latest, Err(ArchiveError::OutsideWindow(_))),
             "it must not end before the gap"
@@ -296,12 +296,12 @@ fn a_bucket_that_ignores_conditional_writes_is_refused() {
 }
 
 #[test]
-fn verification_finds_damage_and_a_new_base_covers_it() {
+fn verification_finds_damage_and_a_new_base_backup_covers_it() {
     for kind in ["/log/", "/part/"] {
         simulate(1, async {
             let bucket = FaultyBucket::default();
             let replica =
-                &start(&[&bucket], |it| it.archive_base_interval = 12 * INTERVAL).await[0];
+                &start(&[&bucket], |it| it.archive_base_backup_interval = 12 * INTERVAL).await[0];
             archived(replica).await;
             let revision = put(replica).await;
             archived(replica).await;
@@ -327,7 +327,7 @@ fn retention_that_is_interrupted_at_any_step_leaves_the_window_restorable() {
         let bucket = FaultyBucket::default();
         bucket.set(Behaviour::Deletes(0));
         let settings = |it: &mut Config| {
-            (it.archive_base_interval, it.archive_retention) = (RETENTION, RETENTION);
+            (it.archive_base_backup_interval, it.archive_retention) = (RETENTION, RETENTION);
             it.history = History::Keep { bytes: 1 << 30, age: Duration::from_hours(24) };
         };
         let replica = &start(&[&bucket], settings).await[0];
@@ -354,11 +354,11 @@ fn retention_that_is_interrupted_at_any_step_leaves_the_window_restorable() {
 }
 
 #[test]
-fn retention_deletes_nothing_behind_a_damaged_base_or_for_a_wrong_clock() {
+fn retention_deletes_nothing_behind_a_damaged_base_backup_or_for_a_wrong_clock() {
     simulate(1, async {
         let bucket = FaultyBucket::default();
         let settings = |it: &mut Config| {
-            (it.archive_base_interval, it.archive_retention) = (INTERVAL, 12 * INTERVAL);
+            (it.archive_base_backup_interval, it.archive_retention) = (INTERVAL, 12 * INTERVAL);
         };
         let replica = &start(&[&bucket], settings).await[0];
         let first = archived(replica).await.windows[0].from.revision;

@@ -6,7 +6,7 @@ use axon_core::KeyValue;
 use axon_core::access::Authorization;
 use axon_core::archive::{Archive, Decryptor, Encryption, Encryptor, Key};
 use axon_core::backup::{self, RestoreOptions};
-use axon_core::migration::{Change, Migration, Step};
+use axon_core::migration::{Migration, SourceChange, Step};
 use axon_testkit::bucket::Behaviour;
 use axon_testkit::{ARCHIVE_KEY, simulate};
 use futures_util::future::join_all;
@@ -75,7 +75,8 @@ fn any_missing_damaged_or_swapped_object_is_named_or_not_needed() {
     simulate(1, async {
         let bucket = FaultyBucket::default();
         let replica =
-            &start(&[&bucket], |it| it.archive_base_interval = Duration::from_secs(18)).await[0];
+            &start(&[&bucket], |it| it.archive_base_backup_interval = Duration::from_secs(18))
+                .await[0];
         for _ in 0..6 {
             archived(replica).await;
             put(replica).await;
@@ -85,7 +86,7 @@ fn any_missing_damaged_or_swapped_object_is_named_or_not_needed() {
         assert!(bucket.objects().values().all(|it| !it.windows(6).any(|it| it == b"secret")));
         let (latest, paths) =
             (read(&bucket, RestorePoint::Latest).await.unwrap(), bucket.paths(""));
-        assert_eq!(bucket.paths("/part/").len(), 2, "each base replaces the other");
+        assert_eq!(bucket.paths("/part/").len(), 2, "each base backup replaces the other");
         let mut refused = Vec::new();
         for (path, other) in paths.iter().zip(paths.iter().cycle().skip(1)) {
             for fault in ["is missing", "is damaged", "was swapped"] {
@@ -360,7 +361,7 @@ fn a_step_of_a_migration_is_restored_whole_or_not_at_all() {
 
         let put = |revision: u64| {
             let revision = Revision(revision);
-            Change::Put(KeyValue {
+            SourceChange::Put(KeyValue {
                 key: revision.to_string().into(),
                 value: "migrated".into(),
                 create_revision: revision,
@@ -370,13 +371,13 @@ fn a_step_of_a_migration_is_restored_whole_or_not_at_all() {
                 expires_at: None,
             })
         };
-        let apply = |changes: Vec<Change>| Step::Apply {
+        let apply = |changes: Vec<SourceChange>| Step::Apply {
             after: Revision(changes[0].revision().0 - 1),
             upto: changes[1].revision(),
             changes,
         };
 
-        let migration = Migration { source: 1, base: Revision::INITIAL };
+        let migration = Migration { source: 1, start_revision: Revision::INITIAL };
         step(Step::Begin { migration, revision: Revision::INITIAL }).await.unwrap();
         step(apply(vec![put(2), put(3)])).await.unwrap();
         step(apply(vec![put(4), put(6)])).await.unwrap_err();

@@ -4,7 +4,7 @@
 //! ```text
 //! cluster nodes=3 [disks] [age=60s] [compare=10] [large]  creates a cluster, in memory or on disks; 1 is
 //!                              the leader. age: how long history is retained; compare: after how many
-//!                              revisions states are compared; large: the bases count as large;
+//!                              revisions states are compared; large: checkpoints count as large;
 //!                              [remove_after=10s]: when unreachable standbys are removed;
 //!                              [voters=5]: more voters than nodes
 //! put N k=v, delete N k        writes through N; [once=key]: with that idempotency key
@@ -45,18 +45,18 @@
 //! wait equal                   all replicas have applied the same log index and have equal states
 //! stopped N                    waits until N has stopped, and prints the reason
 //! checkpoint N                 writes a checkpoint
-//! damage N key bit             flips a bit of the key's value in N's base, with a matching checksum
-//! wait scrubbed N              N has scrubbed its base in the background
+//! damage N key bit             flips a bit of the value in N's checkpoint, with a valid checksum
+//! wait scrubbed N              N has scrubbed its checkpoint in the background
 //! sleep 10s                    lets time pass
 //! ```
 
+use super::fixture::{DEADLINE, ScriptCluster, StartOptions, address};
 use super::leases;
 use super::waits::{self, wait_leader, wait_voters};
 use super::words::Words;
-use super::world::{DEADLINE, Start, World, address};
 use axon_core::config::{History, Origin, Promotion};
 use axon_core::internals::runtime::{self, simulation};
-use axon_core::internals::transport::memory::{Cut, Faults, Scope};
+use axon_core::internals::transport::memory::{Cut, CutScope, Faults};
 use axon_core::status::MemberStatus;
 use axon_core::{
     Error, ErrorOutcome, Expect, KeyValue, NodeId, ReadConsistency, Revision, Store, Swap,
@@ -73,71 +73,71 @@ const LOAD_INTERVAL: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(1_500);
 
 /// Runs one command and returns its output, without the final newline.
-pub async fn run(world: &mut World, command: &str, place: &str) -> String {
+pub async fn run(fixture: &mut ScriptCluster, command: &str, location: &str) -> String {
     if let Some(timed) = command.strip_prefix("timed ") {
         let begun = runtime::now();
-        let words = Box::pin(run(world, timed, place)).await;
+        let words = Box::pin(run(fixture, timed, location)).await;
         let speed = if begun.elapsed() <= IMMEDIATE_MAX { "immediately" } else { "after a wait" };
         return format!("{words}, {speed}");
     }
-    let running = one(world, command, place);
+    let running = one(fixture, command, location);
     let ended = tokio::time::timeout(DEADLINE * 2, running).await;
-    ended.unwrap_or_else(|_| panic!("{place}: timeout"))
+    ended.unwrap_or_else(|_| panic!("{location}: timeout"))
 }
 
-async fn one(world: &mut World, command: &str, place: &str) -> String {
-    let words = Words::parse(command, place);
+async fn one(fixture: &mut ScriptCluster, command: &str, location: &str) -> String {
+    let words = Words::parse(command, location);
     match words.word(0) {
-        "cluster" => create_cluster(world, &words).await,
+        "cluster" => create_cluster(fixture, &words).await,
         "put" | "delete" | "cas" | "get" | "local" | "fill" => {
-            let replica = world.replica(words.number(1)).clone();
+            let replica = fixture.replica(words.number(1)).clone();
             replica.run(data(replica.cluster.store(), command.to_owned())).await
         }
         "grant" | "attach" | "keepalive" | "revoke" | "lease" => {
-            let replica = world.replica(words.number(1)).clone();
+            let replica = fixture.replica(words.number(1)).clone();
             let result = replica.run(leases::run(replica.cluster.store(), &words.plain)).await;
             result.unwrap_or_else(|error| show_error(&error))
         }
         "begin" => {
             let inner = words.plain[1..].join(" ");
-            let store = world.replica(words.number(2)).cluster.store();
-            world.begin(words.number(2), data(store, inner));
+            let store = fixture.replica(words.number(2)).cluster.store();
+            fixture.begin(words.number(2), data(store, inner));
             String::new()
         }
         "finish" => {
-            let begun = world.begun.pop_front().expect("a command is in progress");
+            let begun = fixture.begun.pop_front().expect("a command is in progress");
             begun.await.unwrap_or_else(|_| "lost with its replica".into())
         }
-        "start_load" | "stop_load" => load(world, &words).await,
-        "partition" | "heal" | "cut" | "reset" | "distance" => network(world, &words),
+        "start_load" | "stop_load" => load(fixture, &words).await,
+        "partition" | "heal" | "cut" | "reset" | "distance" => network(fixture, &words),
         "kill" | "restart" | "stop" | "pause" | "resume" | "add" | "join" | "stopped" => {
-            lifecycle(world, &words).await
+            lifecycle(fixture, &words).await
         }
-        "remove" | "promote" | "transfer" => member_change(world, &words).await,
+        "remove" | "promote" | "transfer" => member_change(fixture, &words).await,
         "copy" => {
-            world.copy(words.number(1), words.number(2));
+            fixture.copy(words.number(1), words.number(2));
             String::new()
         }
         "roll_back" => {
-            world.roll_back(words.number(1), words.number(2));
+            fixture.roll_back(words.number(1), words.number(2));
             String::new()
         }
         "checkpoint" => {
-            let replica = world.replica(words.number(1)).clone();
+            let replica = fixture.replica(words.number(1)).clone();
             replica.run(replica.cluster.checkpoint()).await.unwrap();
             String::new()
         }
         "damage" => {
-            world.damage(words.number(1), words.word(2), words.number(3) as u8);
+            fixture.damage(words.number(1), words.word(2), words.number(3) as u8);
             String::new()
         }
-        "members" | "status" | "term" | "history" | "events" | "health" => view(world, &words),
-        "wait" => waits::wait(world, &words).await,
+        "members" | "status" | "term" | "history" | "events" | "health" => view(fixture, &words),
+        "wait" => waits::wait(fixture, &words).await,
         "sleep" => {
             tokio::time::sleep(seconds(words.word(1))).await;
             String::new()
         }
-        _ => panic!("{place}: unknown command"),
+        _ => panic!("{location}: unknown command"),
     }
 }
 
@@ -146,31 +146,32 @@ pub fn seconds(text: &str) -> Duration {
     Duration::from_secs(seconds.expect("seconds, as in 10s"))
 }
 
-async fn create_cluster(world: &mut World, words: &Words<'_>) -> String {
+async fn create_cluster(fixture: &mut ScriptCluster, words: &Words<'_>) -> String {
     let count: u64 = words.setting("nodes").unwrap_or("1").parse().unwrap();
     if words.flag("disks") {
-        world.use_disks();
+        fixture.use_disks();
     }
     if let Some(age) = words.setting("age") {
-        world.history = History::Keep { bytes: u64::MAX, age: seconds(age) };
+        fixture.history = History::Keep { bytes: u64::MAX, age: seconds(age) };
     }
     if let Some(revisions) = words.setting("compare") {
-        world.compare_revisions = revisions.parse().unwrap();
+        fixture.compare_revisions = revisions.parse().unwrap();
     }
-    world.remove_after = words.setting("remove_after").map(seconds);
+    fixture.remove_after = words.setting("remove_after").map(seconds);
     let voters = words.setting("voters").map(|voters| voters.parse().unwrap());
-    world.voters = voters.or(Some(count.max(3) as usize));
-    world.large = words.flag("large");
+    fixture.voters = voters.or(Some(count.max(3) as usize));
+    fixture.large = words.flag("large");
     for number in 1..=count {
         let origin = if number == 1 { Origin::Init(None) } else { Origin::Join(vec![address(1)]) };
         let name = format!("node{number}");
-        let start = Start { number, name, origin, promotion: Promotion::Auto, replace: false };
-        world.start(start).await.unwrap();
-        let replica = world.replica(number).clone();
+        let start =
+            StartOptions { number, name, origin, promotion: Promotion::Auto, replace: false };
+        fixture.start(start).await.unwrap();
+        let replica = fixture.replica(number).clone();
         replica.run(replica.cluster.wait_ready(DEADLINE)).await.unwrap();
-        wait_voters(world, words, &(1..=number).collect::<Vec<_>>(), &[]).await;
+        wait_voters(fixture, words, &(1..=number).collect::<Vec<_>>(), &[]).await;
     }
-    wait_leader(&words.replicas(usize::MAX, world), words.place).await
+    wait_leader(&words.replicas(usize::MAX, fixture), words.location).await
 }
 
 /// Reads and writes.
@@ -218,12 +219,12 @@ async fn fill(store: &Store, count: u64) -> Result<String, Error> {
 }
 
 /// Starts continuous puts, or stops them and returns a summary.
-async fn load(world: &mut World, words: &Words<'_>) -> String {
-    if let Some((task, stop)) = world.load.take() {
+async fn load(fixture: &mut ScriptCluster, words: &Words<'_>) -> String {
+    if let Some((task, stop)) = fixture.load.take() {
         stop.store(true, Ordering::Relaxed);
         return task.await.unwrap_or_else(|_| "lost with its replica".into());
     }
-    let replica = world.replica(words.number(1)).clone();
+    let replica = fixture.replica(words.number(1)).clone();
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = stop.clone();
     let work = async move {
@@ -251,9 +252,9 @@ async fn load(world: &mut World, words: &Words<'_>) -> String {
         format!("writes continued: {errors}, {pause}")
     };
     let number = words.number(1);
-    let replica = world.replica(number).clone();
+    let replica = fixture.replica(number).clone();
     let task = runtime::spawn(async move { replica.run(work).await });
-    world.load = Some((task, stop));
+    fixture.load = Some((task, stop));
     String::new()
 }
 
@@ -271,59 +272,61 @@ fn show_error(error: &Error) -> String {
     format!("error: {error}")
 }
 
-fn network(world: &World, words: &Words<'_>) -> String {
+fn network(fixture: &ScriptCluster, words: &Words<'_>) -> String {
     match words.word(0) {
         "partition" => {
             let text = words.plain[1..].join(" ");
-            let groups: Vec<Vec<u64>> =
-                text.split('|').map(|group| Words::parse(group, words.place).numbers(0)).collect();
-            world.partition(&groups);
+            let groups: Vec<Vec<u64>> = text
+                .split('|')
+                .map(|group| Words::parse(group, words.location).numbers(0))
+                .collect();
+            fixture.partition(&groups);
         }
-        "heal" => world.network.heal(),
+        "heal" => fixture.network.heal(),
         "cut" => {
             let (from, to) = (address(words.number(1)), address(words.number(3)));
             let scope = match words.plain.get(4) {
-                Some(&"dialled") => Scope::DialledBySender,
-                Some(&"large") => Scope::FramesAbove(1_400),
-                _ => Scope::All,
+                Some(&"dialled") => CutScope::DialledBySender,
+                Some(&"large") => CutScope::FramesAbove(1_400),
+                _ => CutScope::All,
             };
 
             let faults =
-                Faults { cut: Some(Cut::Stall), scope, ..world.network.faults(&from, &to) };
-            world.network.set_faults(&from, &to, faults);
+                Faults { cut: Some(Cut::Stall), scope, ..fixture.network.faults(&from, &to) };
+            fixture.network.set_faults(&from, &to, faults);
         }
         "distance" => {
             let delay = Duration::from_millis(words.number(1)) / 2;
             let faults = Faults { delay_min: delay, delay_max: delay, ..Faults::default() };
-            world.network.set_all_faults(faults);
+            fixture.network.set_all_faults(faults);
         }
-        _ => world.reset(words.number(1), words.number(2)),
+        _ => fixture.reset(words.number(1), words.number(2)),
     }
     String::new()
 }
 
-async fn lifecycle(world: &mut World, words: &Words<'_>) -> String {
+async fn lifecycle(fixture: &mut ScriptCluster, words: &Words<'_>) -> String {
     let number = words.number(1);
     match words.word(0) {
-        "kill" => world.kill(number).await,
+        "kill" => fixture.kill(number).await,
         "restart" => {
-            if let Err(error) = world.restart(number).await {
-                return world.without_directory(&show_error(&error));
+            if let Err(error) = fixture.restart(number).await {
+                return fixture.without_directory(&show_error(&error));
             }
         }
         "stop" => {
-            let replica = world.replica(number).clone();
+            let replica = fixture.replica(number).clone();
             replica.run(replica.cluster.shutdown()).await.unwrap();
-            world.kill(number).await;
+            fixture.kill(number).await;
         }
         "pause" => simulation::pause(number),
         "resume" => simulation::resume(number),
         "stopped" => {
-            let replica = world.replica(number).clone();
+            let replica = fixture.replica(number).clone();
             return replica.run(replica.cluster.stopped()).await.to_string();
         }
         _ => {
-            let member = words.via(world).number;
+            let member = words.via(fixture).number;
             let name = words.setting("name").map_or_else(|| format!("node{number}"), str::to_owned);
             let promotion = match () {
                 () if words.flag("manual") => Promotion::Manual,
@@ -332,11 +335,11 @@ async fn lifecycle(world: &mut World, words: &Words<'_>) -> String {
             };
             let origin = Origin::Join(vec![address(member)]);
             let replace = words.flag("replace");
-            world.start(Start { number, name, origin, promotion, replace }).await.unwrap();
+            fixture.start(StartOptions { number, name, origin, promotion, replace }).await.unwrap();
             if words.word(0) == "join" {
                 return String::new();
             }
-            let replica = world.replica(number).clone();
+            let replica = fixture.replica(number).clone();
             if let Err(error) = replica.run(replica.cluster.wait_ready(DEADLINE / 2)).await {
                 return show_error(&error);
             }
@@ -347,8 +350,8 @@ async fn lifecycle(world: &mut World, words: &Words<'_>) -> String {
     String::new()
 }
 
-async fn member_change(world: &World, words: &Words<'_>) -> String {
-    let (replica, id) = (words.via(world), NodeId(words.number(1)));
+async fn member_change(fixture: &ScriptCluster, words: &Words<'_>) -> String {
+    let (replica, id) = (words.via(fixture), NodeId(words.number(1)));
     let cluster = &replica.cluster;
     let result = match words.word(0) {
         "remove" => replica.run(cluster.remove(id)).await.map(|()| "ok".into()),
@@ -361,18 +364,18 @@ async fn member_change(world: &World, words: &Words<'_>) -> String {
     result.unwrap_or_else(|error| show_error(&error))
 }
 
-fn view(world: &World, words: &Words<'_>) -> String {
+fn view(fixture: &ScriptCluster, words: &Words<'_>) -> String {
     match words.word(0) {
-        "members" => match words.via(world).cluster.members() {
+        "members" => match words.via(fixture).cluster.members() {
             Ok(members) => members.iter().map(member).collect::<Vec<_>>().join("\n"),
             Err(error) => show_error(&error),
         },
         "term" => words
-            .via(world)
+            .via(fixture)
             .status()
             .map_or("no term".into(), |status| format!("term {}", status.term)),
         "events" => {
-            let replica = world.replica(words.number(1));
+            let replica = fixture.replica(words.number(1));
             let events = replica.cluster.events(0).unwrap().events;
             let wanted = |kind: &str| words.plain.len() == 2 || words.flag(kind);
             let events = events.iter().filter(|event| wanted(event.kind.as_str()));
@@ -380,13 +383,13 @@ fn view(world: &World, words: &Words<'_>) -> String {
             lines.collect::<Vec<_>>().join("\n")
         }
         "health" => {
-            let health = world.replica(words.number(1)).cluster.health().unwrap();
+            let health = fixture.replica(words.number(1)).cluster.health().unwrap();
             let findings = health.findings.iter().map(|one| format!("{}: {}", one.kind, one.text));
             let lines: Vec<_> = [health.summary.clone()].into_iter().chain(findings).collect();
             mask_milliseconds(&lines.join("\n"))
         }
         "history" => {
-            let lines = words.replicas(1, world).into_iter().map(|replica| {
+            let lines = words.replicas(1, fixture).into_iter().map(|replica| {
                 let (number, metrics) = (replica.number, replica.cluster.metrics());
                 format!(
                     "n{number} {} bytes, compacted={} swept={}",
@@ -396,7 +399,7 @@ fn view(world: &World, words: &Words<'_>) -> String {
             lines.collect::<Vec<_>>().join("\n")
         }
         _ => {
-            let lines = words.replicas(1, world).into_iter().map(|replica| {
+            let lines = words.replicas(1, fixture).into_iter().map(|replica| {
                 let number = replica.number;
                 match replica.cluster.status() {
                     Ok(status) => format!(

@@ -2,18 +2,18 @@
 //!
 //! A script consists of blocks of commands, each followed by `---` and by the expected output. The output is
 //! compared exactly. `UPDATE=1` writes the actual output into the script instead; review it before you commit
-//! it. [`commands`] lists the commands, [`world`] is what they act on.
+//! it. [`commands`] lists the commands, [`fixture`] is what they act on.
 //!
 //! A seed varies the delays of disks and all timers, and a script must print the same with any
 //! seed. `SEEDS=50` runs each script with fifty seeds.
 
 mod commands;
 mod engine;
+mod fixture;
 mod leases;
 mod script;
 mod waits;
 mod words;
-mod world;
 
 /// Defines one test for each script, named after it.
 macro_rules! scripts {

@@ -1,13 +1,13 @@
 //! Scripts: parsing, running, comparing and updating them.
 
 use super::commands;
-use super::world::World;
+use super::fixture::ScriptCluster;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 
 /// Commands and their output.
-struct Block {
+struct ScriptBlock {
     /// The lines before `---`, including comments and blank lines.
     input: Vec<String>,
     /// The lines after it.
@@ -56,7 +56,7 @@ pub fn run(name: &str) {
 /// Runs the commands of `text` with `seed`, and returns the script with the actual output.
 fn execute(text: &str, seed: u64) -> String {
     axon_testkit::simulate(seed, async {
-        let mut world = World::default();
+        let mut fixture = ScriptCluster::default();
         let mut printed = String::new();
         for block in parse(text) {
             let mut output = String::new();
@@ -65,8 +65,8 @@ fn execute(text: &str, seed: u64) -> String {
                 if command.is_empty() || command.starts_with('#') {
                     continue;
                 }
-                let place = format!("line {}, seed {seed}: {command}", block.line + offset);
-                let result = commands::run(&mut world, command, &place).await;
+                let location = format!("line {}, seed {seed}: {command}", block.line + offset);
+                let result = commands::run(&mut fixture, command, &location).await;
                 if !result.is_empty() {
                     writeln!(output, "{result}").unwrap();
                 }
@@ -79,8 +79,8 @@ fn execute(text: &str, seed: u64) -> String {
     })
 }
 
-fn parse(text: &str) -> Vec<Block> {
-    let (mut blocks, mut input, mut line) = (Vec::<Block>::new(), Vec::new(), 1);
+fn parse(text: &str) -> Vec<ScriptBlock> {
+    let (mut blocks, mut input, mut line) = (Vec::<ScriptBlock>::new(), Vec::new(), 1);
     let mut lines = text.lines().enumerate();
     while let Some((number, content)) = lines.next() {
         if content != "---" {
@@ -92,7 +92,7 @@ fn parse(text: &str) -> Vec<Block> {
         }
         let output = lines.by_ref().map(|(_, content)| content);
         let expected = output.take_while(|content| !content.is_empty()).map(str::to_owned);
-        blocks.push(Block {
+        blocks.push(ScriptBlock {
             expected: expected.collect(),
             input: std::mem::take(&mut input),
             line,
@@ -100,7 +100,7 @@ fn parse(text: &str) -> Vec<Block> {
     }
     // Commands without output run too: a new script starts like this.
     if !input.iter().all(String::is_empty) {
-        blocks.push(Block { input, expected: Vec::new(), line });
+        blocks.push(ScriptBlock { input, expected: Vec::new(), line });
     }
     blocks
 }

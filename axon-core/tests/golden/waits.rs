@@ -1,35 +1,35 @@
 //! The `wait` commands of scripts.
 
+use super::fixture::{ScriptCluster, ScriptReplica, until};
 use super::words::Words;
-use super::world::{Replica, World, until};
 use axon_core::{Error, NodeId};
 
-pub async fn wait(world: &World, words: &Words<'_>) -> String {
+pub async fn wait(fixture: &ScriptCluster, words: &Words<'_>) -> String {
     match words.word(1) {
-        "leader" => wait_leader(&words.replicas(2, world), words.place).await,
+        "leader" => wait_leader(&words.replicas(2, fixture), words.location).await,
         "any" => {
-            wait_leader(&words.replicas(3, world), words.place).await;
+            wait_leader(&words.replicas(3, fixture), words.location).await;
             String::new()
         }
         "voters" => {
             let voters = words.numbers(2);
             let on = words.plain.iter().position(|word| *word == "on");
             let on = on.map_or_else(Vec::new, |at| words.numbers(at + 1));
-            wait_voters(world, words, &voters, &on).await;
+            wait_voters(fixture, words, &voters, &on).await;
             String::new()
         }
         "members" => {
-            let replica = words.via(world);
+            let replica = words.via(fixture);
             let wanted = words.number(2) as usize;
-            until(words.place, || {
+            until(words.location, || {
                 let count = replica.cluster.members().map_or(0, |members| members.len());
                 if count == wanted { Ok(String::new()) } else { Err(format!("{count} members")) }
             })
             .await
         }
         "ready" => {
-            let replicas = words.replicas(2, world);
-            until(words.place, || {
+            let replicas = words.replicas(2, fixture);
+            until(words.location, || {
                 let each = replicas.iter().map(|replica| replica.cluster.readiness());
                 let all: Result<(), Error> = each.collect();
                 all.map(|()| String::new()).map_err(|error| error.to_string())
@@ -37,42 +37,42 @@ pub async fn wait(world: &World, words: &Words<'_>) -> String {
             .await
         }
         "rev" => {
-            let replica = world.replica(words.number(2));
+            let replica = fixture.replica(words.number(2));
             let wanted = words.number(3);
-            until(words.place, || {
+            until(words.location, || {
                 let revision = replica.status().map_or(0, |status| status.revision.0);
                 if revision >= wanted { Ok(String::new()) } else { Err(format!("{revision}")) }
             })
             .await
         }
         "swept" => {
-            until(words.place, || {
-                let replicas = world.replicas.values();
+            until(words.location, || {
+                let replicas = fixture.replicas.values();
                 let swept = replicas.map(|one| one.cluster.metrics().swept_revision.0).min();
                 let done = swept >= Some(words.number(2));
                 if done { Ok(String::new()) } else { Err(format!("{swept:?}")) }
             })
             .await
         }
-        "scrubbed" => wait_scrubbed(world.replica(words.number(2)), words.place).await,
+        "scrubbed" => wait_scrubbed(fixture.replica(words.number(2)), words.location).await,
         "dead" | "alive" => {
-            let replica = words.via(world);
+            let replica = words.via(fixture);
             let id = NodeId(words.number(2));
             let wanted = words.word(1) == "alive";
-            until(words.place, || {
+            until(words.location, || {
                 let members = replica.cluster.members().map_err(|error| error.to_string())?;
                 let found = members.iter().any(|member| member.id == id && member.alive == wanted);
                 if found { Ok(String::new()) } else { Err(format!("{members:?}")) }
             })
             .await
         }
-        "equal" => wait_equal(world, words.place).await,
-        other => panic!("{}: unknown condition: {other}", words.place),
+        "equal" => wait_equal(fixture, words.location).await,
+        other => panic!("{}: unknown condition: {other}", words.location),
     }
 }
 
-async fn wait_scrubbed(replica: &Replica, place: &str) -> String {
-    until(place, || {
+async fn wait_scrubbed(replica: &ScriptReplica, location: &str) -> String {
+    until(location, || {
         let integrity = replica.status().map(|status| status.integrity);
         let scrubbed = integrity.as_ref().is_some_and(|known| known.scrubbed_index.is_some());
         if scrubbed { Ok(String::new()) } else { Err(format!("{integrity:?}")) }
@@ -80,8 +80,8 @@ async fn wait_scrubbed(replica: &Replica, place: &str) -> String {
     .await
 }
 
-pub async fn wait_leader(replicas: &[Replica], place: &str) -> String {
-    until(place, || {
+pub async fn wait_leader(replicas: &[ScriptReplica], location: &str) -> String {
+    until(location, || {
         let views = replicas.iter().map(|replica| {
             let status = replica.status()?;
             let leader = status.leader?.id;
@@ -100,12 +100,12 @@ pub async fn wait_leader(replicas: &[Replica], place: &str) -> String {
     .await
 }
 
-pub async fn wait_voters(world: &World, words: &Words<'_>, voters: &[u64], on: &[u64]) {
-    let replicas = world.replicas.values();
+pub async fn wait_voters(fixture: &ScriptCluster, words: &Words<'_>, voters: &[u64], on: &[u64]) {
+    let replicas = fixture.replicas.values();
     let replicas = replicas.filter(|one| on.is_empty() || on.contains(&one.number));
-    let replicas: Vec<Replica> = replicas.cloned().collect();
+    let replicas: Vec<ScriptReplica> = replicas.cloned().collect();
     let wanted: Vec<NodeId> = voters.iter().copied().map(NodeId).collect();
-    until(words.place, || {
+    until(words.location, || {
         let views = replicas.iter().map(|replica| {
             let status = replica.status();
             status.map(|status| (status.voters, status.learners))
@@ -119,9 +119,9 @@ pub async fn wait_voters(world: &World, words: &Words<'_>, voters: &[u64], on: &
     .await;
 }
 
-async fn wait_equal(world: &World, place: &str) -> String {
-    until(place, || {
-        let views = world.replicas.values().map(|replica| {
+async fn wait_equal(fixture: &ScriptCluster, location: &str) -> String {
+    until(location, || {
+        let views = fixture.replicas.values().map(|replica| {
             let status = replica.status();
             status.map(|status| (status.applied_index, status.revision, status.state_hash))
         });

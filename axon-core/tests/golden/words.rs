@@ -1,16 +1,16 @@
 //! The arguments of a command.
 
-use super::world::{Replica, World};
+use super::fixture::{ScriptCluster, ScriptReplica};
 
 /// The words of a command.
 pub struct Words<'a> {
     pub plain: Vec<&'a str>,
-    pub place: &'a str,
+    pub location: &'a str,
 }
 
 impl<'a> Words<'a> {
-    pub fn parse(command: &'a str, place: &'a str) -> Self {
-        Self { plain: command.split_whitespace().collect(), place }
+    pub fn parse(command: &'a str, location: &'a str) -> Self {
+        Self { plain: command.split_whitespace().collect(), location }
     }
 
     /// Returns the value of the setting `name=value`.
@@ -24,11 +24,11 @@ impl<'a> Words<'a> {
     }
 
     pub fn word(&self, at: usize) -> &'a str {
-        self.plain.get(at).copied().unwrap_or_else(|| panic!("{}: too few words", self.place))
+        self.plain.get(at).copied().unwrap_or_else(|| panic!("{}: too few words", self.location))
     }
 
     pub fn number(&self, at: usize) -> u64 {
-        self.word(at).parse().unwrap_or_else(|_| panic!("{}: not a number", self.place))
+        self.word(at).parse().unwrap_or_else(|_| panic!("{}: not a number", self.location))
     }
 
     /// Returns the numbers from `at` to the first word that is not a number.
@@ -36,17 +36,17 @@ impl<'a> Words<'a> {
         self.plain.iter().skip(at).map_while(|word| word.parse().ok()).collect()
     }
 
-    pub fn via<'w>(&self, world: &'w World) -> &'w Replica {
+    pub fn via<'w>(&self, fixture: &'w ScriptCluster) -> &'w ScriptReplica {
         match self.setting("via") {
-            Some(number) => world.replica(number.parse().unwrap()),
-            None => world.first(),
+            Some(number) => fixture.replica(number.parse().unwrap()),
+            None => fixture.first(),
         }
     }
 
     /// Returns the replicas whose numbers start at `at`, or all if there are no numbers.
-    pub fn replicas(&self, at: usize, world: &World) -> Vec<Replica> {
+    pub fn replicas(&self, at: usize, fixture: &ScriptCluster) -> Vec<ScriptReplica> {
         let numbers = self.numbers(at);
-        let all = world.replicas.values();
+        let all = fixture.replicas.values();
         let wanted = all.filter(|one| numbers.is_empty() || numbers.contains(&one.number));
         wanted.cloned().collect()
     }

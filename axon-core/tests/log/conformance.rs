@@ -4,7 +4,7 @@ use axon_core::LogIndex;
 use axon_core::internals::storage::memory::MemLog;
 use axon_core::internals::storage::wal::{Wal, WalConfig};
 use axon_core::storage::disk::{Disk, RealDisk};
-use axon_core::storage::{Completion, LogRecord, LogStore, PurgeMark};
+use axon_core::storage::{Completion, LogRecord, LogStore, PurgePoint};
 use axon_core::testing::{Fault, FaultyDisk, LogUnderTest, check_log};
 use axon_testkit::{DEADLINE, within};
 use std::path::Path;
@@ -83,8 +83,8 @@ fn a_log_that_is_purged_stays_small() {
     };
     for first in (1..4_000).step_by(20) {
         log.append(records(first, 20), done());
-        let mark = PurgeMark { upto: LogIndex(first + 9), mark: "mark".into() };
-        log.purge(mark, done());
+        let point = PurgePoint { upto: LogIndex(first + 9), log_id: "last".into() };
+        log.purge(point, done());
         for _ in 0..2 {
             answers.recv_timeout(Duration::from_secs(30)).unwrap().unwrap();
         }

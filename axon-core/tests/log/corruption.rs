@@ -4,7 +4,7 @@ use axon_core::LogIndex;
 use axon_core::internals::storage::wal::{Wal, WalConfig};
 use axon_core::storage::disk::Disk;
 use axon_core::storage::{
-    Completion, LogRecord, LogState, LogStore, PurgeMark, Result, StorageError,
+    Completion, LogRecord, LogState, LogStore, PurgePoint, Result, StorageError,
 };
 use axon_core::testing::FaultyDisk;
 use std::path::{Path, PathBuf};
@@ -54,7 +54,7 @@ fn closed_log() -> FaultyDisk {
     append(&log, 1..=30);
     wait(|done| log.save_vote("a vote".into(), done));
     wait(|done| {
-        log.purge(PurgeMark { upto: LogIndex(25), mark: "up to 25".into() }, done);
+        log.purge(PurgePoint { upto: LogIndex(25), log_id: "up to 25".into() }, done);
     });
     append(&log, 31..=40);
     wait(|done| log.truncate_after(Some(LogIndex(38)), done));
@@ -86,7 +86,8 @@ fn live(disk: &FaultyDisk) -> Vec<PathBuf> {
     live
 }
 
-/// Returns a closed log that was never idle: only the marks of its groups show what was durable.
+/// Returns a closed log that was never idle: only the sync markers of its groups show what was
+/// durable.
 fn busy_log() -> FaultyDisk {
     let disk = new_log();
     let log = open(&disk).unwrap();
@@ -151,7 +152,7 @@ fn is_detected(disk: &FaultyDisk, what: &str, damage: impl Fn(&FaultyDisk)) -> b
 fn check_purge_removes_damage(disk: &FaultyDisk, last: LogIndex) {
     let log = open(disk).unwrap();
     let vote = log.opened().vote;
-    log.purge(PurgeMark { upto: last, mark: "damaged".into() }, Box::new(Result::unwrap));
+    log.purge(PurgePoint { upto: last, log_id: "damaged".into() }, Box::new(Result::unwrap));
     log.append(vec![record(last.0 + 1)], Box::new(Result::unwrap));
     log.close();
 

@@ -10,7 +10,7 @@ use axon_core::internals::Rng;
 use axon_core::internals::storage::wal::{Wal, WalConfig};
 use axon_core::storage::disk::Disk;
 use axon_core::storage::{
-    Completion, LogRecord, LogState, LogStore, PurgeMark, Result, StorageError,
+    Completion, LogRecord, LogState, LogStore, PurgePoint, Result, StorageError,
 };
 use axon_core::testing::{Fault, FaultyDisk};
 use axon_testkit::simulate;
@@ -39,23 +39,23 @@ fn create(disk: &FaultyDisk) -> Result<()> {
 
 /// The expected contents of a log.
 #[derive(Debug, Clone, Default, PartialEq)]
-struct Model {
+struct LogModel {
     entries: BTreeMap<u64, Bytes>,
-    purged: Option<PurgeMark>,
+    purged: Option<PurgePoint>,
     next: Option<u64>,
     vote: Option<Bytes>,
     /// The number of committed values saved so far.
     committed: u64,
 }
 
-impl Model {
+impl LogModel {
     fn lowest(&self) -> u64 {
-        self.purged.as_ref().map_or(0, |mark| mark.upto.0 + 1)
+        self.purged.as_ref().map_or(0, |point| point.upto.0 + 1)
     }
 
     fn truncate_after(&mut self, last: Option<u64>) {
         self.entries.retain(|index, _| last.is_some_and(|last| *index <= last));
-        let lowest = self.purged.as_ref().map(|mark| mark.upto.0 + 1);
+        let lowest = self.purged.as_ref().map(|point| point.upto.0 + 1);
         self.next = match (last, self.next) {
             (Some(last), Some(next)) => Some(next.min(last + 1)).max(lowest),
             (Some(_), None) => None,
@@ -63,16 +63,20 @@ impl Model {
         };
     }
 
-    fn purge(&mut self, mark: PurgeMark) {
-        if self.purged.as_ref().is_none_or(|purged| purged.upto < mark.upto) {
-            self.entries.retain(|index, _| *index > mark.upto.0);
-            self.next = self.next.max(Some(mark.upto.0 + 1));
-            self.purged = Some(mark);
+    fn purge(&mut self, point: PurgePoint) {
+        if self.purged.as_ref().is_none_or(|purged| purged.upto < point.upto) {
+            self.entries.retain(|index, _| *index > point.upto.0);
+            self.next = self.next.max(Some(point.upto.0 + 1));
+            self.purged = Some(point);
         }
     }
 
     /// Reports whether a log has these contents; its committed value may be older.
-    fn matches(&self, Found { state, records }: &Found, committed_at_least: u64) -> bool {
+    fn matches(
+        &self,
+        LogContents { state, records }: &LogContents,
+        committed_at_least: u64,
+    ) -> bool {
         let last = self.entries.last_key_value().map(|(index, _)| LogIndex(*index));
         state.purged == self.purged
             && state.vote == self.vote
@@ -86,12 +90,12 @@ impl Model {
 }
 
 /// The contents of an opened log.
-struct Found {
+struct LogContents {
     state: LogState,
     records: Vec<LogRecord>,
 }
 
-impl Found {
+impl LogContents {
     fn inspect(log: &Wal) -> Result<Self> {
         let records = log.read(LogIndex(0)..LogIndex(u64::MAX), usize::MAX)?;
         Ok(Self { state: log.opened(), records })
@@ -105,20 +109,20 @@ fn committed_of(state: &LogState) -> u64 {
 }
 
 /// The calls to a log, as the sequence of resulting states.
-struct History {
+struct LogHistory {
     name: String,
     /// A call with several records adds several states.
-    states: Vec<Model>,
+    states: Vec<LogModel>,
     /// The last state in which everything was acknowledged.
     acknowledged: usize,
 }
 
-impl History {
-    fn begin(name: String, state: Model) -> Self {
+impl LogHistory {
+    fn begin(name: String, state: LogModel) -> Self {
         Self { name, states: vec![state], acknowledged: 0 }
     }
 
-    fn state(&self) -> Model {
+    fn state(&self) -> LogModel {
         self.states.last().unwrap().clone()
     }
 
@@ -128,13 +132,13 @@ impl History {
 
     /// Continues from the state in which a log was found. It must be one that the calls can have left, and
     /// contain everything acknowledged.
-    fn resume(&mut self, found: &Found) {
+    fn resume(&mut self, found: &LogContents) {
         let committed = self.states[self.acknowledged].committed;
         let mut possible = self.states[self.acknowledged..].iter();
         let Some(state) = possible.find(|state| state.matches(found, committed)) else {
-            let summary = |state: &Model| {
+            let summary = |state: &LogModel| {
                 let last = state.entries.last_key_value().map(|(last, _)| *last);
-                let upto = state.purged.as_ref().map(|mark| mark.upto);
+                let upto = state.purged.as_ref().map(|point| point.upto);
                 format!(
                     "{upto:?} to {last:?}, vote {:?}, {} committed",
                     state.vote, state.committed
@@ -148,7 +152,7 @@ impl History {
         };
         // A later committed value did not reach the disk and must not appear again.
         let committed = committed_of(&found.state);
-        *self = Self::begin(self.name.clone(), Model { committed, ..state.clone() });
+        *self = Self::begin(self.name.clone(), LogModel { committed, ..state.clone() });
     }
 }
 
@@ -157,7 +161,7 @@ struct Session<'a> {
     disk: &'a FaultyDisk,
     log: Wal,
     rng: Rng,
-    history: &'a mut History,
+    history: &'a mut LogHistory,
     waiting: Vec<(usize, oneshot::Receiver<Result<()>>)>,
 }
 
@@ -208,7 +212,7 @@ impl Session<'_> {
 
     fn vote(&mut self) {
         let vote = Bytes::from(format!("{} vote {}", self.history.name, self.rng.next_u64()));
-        self.history.states.push(Model { vote: Some(vote.clone()), ..self.history.state() });
+        self.history.states.push(LogModel { vote: Some(vote.clone()), ..self.history.state() });
         let done = self.completion();
         self.log.save_vote(vote, done);
     }
@@ -235,11 +239,12 @@ impl Session<'_> {
         let beyond = if self.rng.once_in(10) { 9 } else { 0 };
         let span = state.entries.len() as u64 + 1 + beyond;
         let upto = LogIndex(state.lowest() + self.rng.below(span));
-        let mark = PurgeMark { upto, mark: format!("{} mark {upto}", self.history.name).into() };
-        state.purge(mark.clone());
+        let point =
+            PurgePoint { upto, log_id: format!("{} upto {upto}", self.history.name).into() };
+        state.purge(point.clone());
         self.history.states.push(state);
         let done = self.completion();
-        self.log.purge(mark, done);
+        self.log.purge(point, done);
     }
 
     /// Restarts the log, cleanly or as after a kill; returns `false` after a power cut.
@@ -259,11 +264,12 @@ impl Session<'_> {
                 Err(error) => return unpowered(&self.history.name, &error),
             }
             if closed {
-                // There was no power cut: the committed value was written with the last mark.
+                // There was no power cut: the committed value was written with the last sync
+                // marker.
                 self.history.acknowledged = self.history.latest();
             }
         }
-        match Found::inspect(&self.log) {
+        match LogContents::inspect(&self.log) {
             Ok(found) => self.history.resume(&found),
             Err(error) => return unpowered(&self.history.name, &error),
         }
@@ -323,7 +329,7 @@ fn unpowered(name: &str, error: &StorageError) -> bool {
 }
 
 /// Opens the log and runs a workload; returns `false` after a power cut.
-async fn run_session(disk: &FaultyDisk, history: &mut History, seed: u64) -> bool {
+async fn run_session(disk: &FaultyDisk, history: &mut LogHistory, seed: u64) -> bool {
     let log = match open(disk) {
         Ok(log) => log,
         Err(error) => return unpowered(&history.name, &error),
@@ -342,7 +348,7 @@ async fn run_sessions(seed: u64, cut: Option<u64>, crash_seed: u64) -> u64 {
     if let Some(cut) = cut {
         disk.cut_power_after(cut);
     }
-    let mut history = History::begin(name.clone(), Model::default());
+    let mut history = LogHistory::begin(name.clone(), LogModel::default());
     let created = create(&disk);
     let lasted = created.is_ok() && run_session(&disk, &mut history, seed).await;
     assert!(lasted || cut.is_some(), "{name}: nothing fails without a power cut");
@@ -363,9 +369,9 @@ async fn run_sessions(seed: u64, cut: Option<u64>, crash_seed: u64) -> u64 {
 }
 
 /// Opens the log after a power cut and checks its contents.
-fn open_and_check(disk: &FaultyDisk, history: &mut History, close: bool) {
+fn open_and_check(disk: &FaultyDisk, history: &mut LogHistory, close: bool) {
     let found = open(disk).and_then(|log| {
-        let found = Found::inspect(&log)?;
+        let found = LogContents::inspect(&log)?;
         if close {
             log.close();
         }
@@ -408,7 +414,7 @@ fn a_full_or_failing_disk_loses_no_acknowledged_record() {
             } else {
                 disk.fail_sync(1 + rng.below(40), fault);
             }
-            let mut history = History::begin(format!("seed {seed}"), Model::default());
+            let mut history = LogHistory::begin(format!("seed {seed}"), LogModel::default());
             run_session(&disk, &mut history, seed).await;
             let image = disk.crash(seed);
             open_and_check(&image, &mut history, false);
@@ -443,7 +449,7 @@ fn segments_for_large_groups_are_not_filled_and_survive_power_cuts() {
                 log.append(vec![record.clone()], Box::new(|result| drop(done.send(result))));
                 acknowledged += usize::from(result.await.unwrap().is_ok());
             }
-            let found = Found::inspect(&open(&disk.crash(cut))).unwrap().records;
+            let found = LogContents::inspect(&open(&disk.crash(cut))).unwrap().records;
             assert!(found.len() >= acknowledged && records.starts_with(&found), "cut at {cut}");
             acknowledged
         });

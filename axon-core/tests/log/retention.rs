@@ -253,7 +253,7 @@ async fn put_and_pause(leader: &Cluster) {
 }
 
 #[test]
-fn a_slow_follower_holds_the_log_that_it_lacks_until_space_is_scarce() {
+fn a_slow_follower_holds_the_log_that_it_lacks_until_the_disk_fills_up() {
     axon_testkit::simulate(1, async {
         let (disk, directory) = (FaultyDisk::new(), tempfile::tempdir().unwrap());
         let replicas = outrun_one(&disk, directory.path(), History::default()).await;

@@ -24,7 +24,7 @@ fn set_user(roles: &[&str]) -> Edit {
 
 #[test]
 fn users_roles_and_tokens_survive_a_restart() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let digest = TokenDigest([7; 32]);
     let token =
         NewToken { digest, user: "ada".into(), name: Some("ci".into()), created: 5, seconds: 4 };
@@ -45,7 +45,7 @@ fn users_roles_and_tokens_survive_a_restart() {
 }
 
 #[test]
-fn a_write_is_authorized_at_its_place_in_the_log() {
+fn a_write_is_authorized_at_its_position_in_the_log() {
     let digest = TokenDigest([7; 32]);
     let writer = |prefix| Edit::SetRole {
         name: "writer".into(),
@@ -70,7 +70,7 @@ fn a_write_is_authorized_at_its_place_in_the_log() {
         (&with_certificate, Edit::RemoveUser("bob".into()), false),
         (&Author::Anonymous, writer(""), false),
     ] {
-        let mut replica = Replica::default();
+        let mut replica = TestMachine::default();
         let token = NewToken { digest, user: "bob".into(), name: None, created: 5, seconds: 400 };
         let before = [
             set_role(),
@@ -98,7 +98,7 @@ fn a_write_is_authorized_at_its_place_in_the_log() {
 }
 
 /// Returns a replica on which `ada` may write `a/`, `bob` may write `b/`, and `root` all keys.
-fn with_tenants() -> Replica {
+fn with_tenants() -> TestMachine {
     let mut edits = vec![set_role(), set_user(&["admin"])];
     for (name, prefix) in [("bob", "b/"), ("root", "")] {
         let permissions = vec![Permission::Write(KeyRange::prefix(prefix))];
@@ -108,7 +108,7 @@ fn with_tenants() -> Replica {
         edits.push(Edit::SetUser { name: name.into(), password: PasswordChange::Keep, roles });
     }
 
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     for edit in edits {
         assert_eq!(replica.apply(None, trusted(edit)), Outcome::Done);
     }
@@ -123,7 +123,7 @@ fn as_user(name: &str, command: impl Into<Command>) -> Command {
 }
 
 #[test]
-fn the_use_of_a_lease_is_authorized_at_its_place_in_the_log() {
+fn the_use_of_a_lease_is_authorized_at_its_position_in_the_log() {
     let lease = LeaseId(7);
     let attach = |key: &'static str| {
         Command::Txn(Txn { then: vec![TxnOp::put_expiring(key, "v", lease)], ..Txn::default() })
@@ -169,10 +169,10 @@ fn a_tenant_cannot_take_the_id_of_an_ended_lease() {
     assert_eq!(restored, Outcome::LeaseGranted(lease));
 }
 
-impl Replica {
+impl TestMachine {
     /// Returns the user of each revision.
     fn authors(&self) -> Vec<Option<String>> {
-        let changes = self.store.0.iter().filter(|((space, _), _)| *space == Space::Changes);
+        let changes = self.store.0.iter().filter(|((table, _), _)| *table == Table::Changes);
         changes
             .map(|(_, row)| rows::header(row).unwrap().author.map(|user| user.to_string()))
             .collect()
@@ -181,7 +181,7 @@ impl Replica {
 
 #[test]
 fn a_lease_that_expires_removes_its_keys_for_the_user_who_attached_them() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     replica.apply(None, trusted(set_role()));
     replica.apply(None, trusted(set_user(&["admin"])));
     let attach = |key: &'static str, lease| {
@@ -207,7 +207,7 @@ fn a_lease_that_expires_removes_its_keys_for_the_user_who_attached_them() {
 
 #[test]
 fn leases_that_were_attached_by_a_huge_revision_expire_together() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     replica.apply(None, trusted(set_role()));
     replica.apply(None, trusted(set_user(&["admin"])));
 
@@ -216,7 +216,7 @@ fn leases_that_were_attached_by_a_huge_revision_expire_together() {
         replica.apply(None, GrantLease { lease: Some(*lease), ttl_millis: 1_000 }.into());
     }
 
-    // Its row of changes is larger than a step.
+    // Its row of changes is larger than a batch.
     let attached = leases.iter().map(|lease| TxnOp::put_expiring(lease.to_string(), "", *lease));
     let long_keys = (0..400).map(|number| TxnOp::put(format!("{number:012000}"), ""));
     let txn = Txn { then: attached.chain(long_keys).collect(), ..Txn::default() };
@@ -229,14 +229,14 @@ fn leases_that_were_attached_by_a_huge_revision_expire_together() {
 
 #[test]
 fn a_revision_names_the_user_who_made_it() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let once = Idempotent { key: "k".into(), fingerprint: 1, command: Box::new(put(b"k", b"1")) };
     replica.apply(None, by("ada", once.clone()));
     replica.apply(None, put(b"k", b"2"));
     replica.apply(None, by("bob", once));
     replica.apply(None, by("bob", delete(b"k")));
     assert_eq!(replica.authors(), [Some("ada".into()), None, Some("bob".into())]);
-    let changes = replica.store.0.iter().filter(|((space, _), _)| *space == Space::Changes);
+    let changes = replica.store.0.iter().filter(|((table, _), _)| *table == Table::Changes);
     for (_, row) in changes {
         assert_eq!(rows::changes(row).unwrap().len(), 1);
     }
@@ -244,7 +244,7 @@ fn a_revision_names_the_user_who_made_it() {
 
 #[test]
 fn a_user_has_a_limited_number_of_leases() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     replica.apply(None, trusted(set_role()));
     replica.apply(None, trusted(set_user(&["admin"])));
     replica.change_settings(SettingsChange::LeasesPerUser(2));

@@ -1,13 +1,13 @@
-//! Compaction: which rows each step deletes, and how revisions age.
+//! Compaction: which rows each batch deletes, and how revisions age.
 
-use super::Replica;
+use super::TestMachine;
 use axon_core::internals::machine::clock::ClusterTime;
 use axon_core::internals::machine::commands::{
     Command, Compact, Delete, LoggedCommand, Outcome, Put, SWEEP_REVISIONS_MAX, Sweep, SweepOutcome,
 };
 use axon_core::internals::runtime::{codec, simulation};
 use axon_core::internals::sizes::SHRINK_MAX;
-use axon_core::storage::{Result, Space};
+use axon_core::storage::{Result, Table};
 use axon_core::{Expiry, KeyRange, Op, Revision, Txn};
 use bytes::Bytes;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// A value of this size is stored apart.
 const LARGE_BYTES: usize = 3_000;
 
-impl Replica {
+impl TestMachine {
     fn try_apply(&mut self, op: Command) -> Result<Outcome> {
         self.apply_bytes(Some(&codec::encode(&LoggedCommand::repeatable(op))))
     }
@@ -36,14 +36,14 @@ impl Replica {
         }
     }
 
-    pub(super) fn count(&self, space: Space) -> usize {
-        self.store.0.keys().filter(|(found, _)| *found == space).count()
+    pub(super) fn count(&self, table: Table) -> usize {
+        self.store.0.keys().filter(|(found, _)| *found == table).count()
     }
 }
 
 #[test]
 fn the_compacted_revision_never_decreases_or_exceeds_the_newest() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     for value in ["1", "2", "3"] {
         replica.put("k", value);
     }
@@ -51,12 +51,12 @@ fn the_compacted_revision_never_decreases_or_exceeds_the_newest() {
     assert_eq!(replica.compact(2), Outcome::Compacted(Revision(3)));
     assert_eq!(replica.compact(u64::MAX), Outcome::Compacted(Revision(4)));
     assert_eq!(replica.machine.metadata.revision, Revision(4));
-    assert_eq!(replica.count(Space::Changes), 3, "nothing is swept yet");
+    assert_eq!(replica.count(Table::Changes), 3, "nothing is swept yet");
 }
 
 #[test]
 fn a_sweep_deletes_what_the_oldest_revisions_superseded() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     assert_eq!(replica.sweep(9), (1, false), "the store is empty");
     for value in ["1", "2", "3", "4"] {
         replica.put("k", value.repeat(LARGE_BYTES));
@@ -67,17 +67,17 @@ fn a_sweep_deletes_what_the_oldest_revisions_superseded() {
     replica.compact(6);
     assert_eq!(replica.sweep(0), (1, true));
     assert_eq!(replica.sweep(3), (4, true));
-    assert_eq!((replica.count(Space::Changes), replica.count(Space::History)), (4, 2));
-    assert_eq!(replica.count(Space::Values), 2);
+    assert_eq!((replica.count(Table::Changes), replica.count(Table::History)), (4, 2));
+    assert_eq!(replica.count(Table::Values), 2);
     assert_eq!(replica.sweep(u64::MAX), (6, false));
-    assert_eq!((replica.count(Space::Changes), replica.count(Space::History)), (2, 0));
-    assert_eq!((replica.count(Space::Kv), replica.count(Space::Values)), (1, 0));
+    assert_eq!((replica.count(Table::Changes), replica.count(Table::History)), (2, 0));
+    assert_eq!((replica.count(Table::Kv), replica.count(Table::Values)), (1, 0));
     assert_eq!(replica.sweep(9), (6, false), "another sweep is harmless");
 }
 
 #[test]
 fn a_sweep_is_bounded_but_completes_its_first_revision() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     for number in 0..SWEEP_REVISIONS_MAX + 5 {
         replica.put("small", number.to_string());
     }
@@ -85,8 +85,8 @@ fn a_sweep_is_bounded_but_completes_its_first_revision() {
     assert_eq!(replica.sweep(u64::MAX), (SWEEP_REVISIONS_MAX + 1, true));
     assert_eq!(replica.sweep(u64::MAX), (SWEEP_REVISIONS_MAX + 6, false));
 
-    // One revision that changed more keys than a step may read.
-    let mut replica = Replica::default();
+    // One revision that changed more keys than a batch may read.
+    let mut replica = TestMachine::default();
     for number in 0..100 {
         replica
             .apply(None, Command::Put(Put { key: number.to_string().into(), value: Bytes::new() }));
@@ -100,16 +100,16 @@ fn a_sweep_is_bounded_but_completes_its_first_revision() {
 
     simulation::set_shrink(SHRINK_MAX);
     let (swept, _) = replica.sweep(u64::MAX);
-    assert!(swept < 50, "the step ends at revision {swept}");
+    assert!(swept < 50, "the batch ends at revision {swept}");
     while replica.sweep(1).0 < 101 {}
-    assert_eq!(replica.count(Space::History), 200);
+    assert_eq!(replica.count(Table::History), 200);
     assert_eq!(replica.sweep(9), (102, true));
-    assert_eq!(replica.count(Space::History), 0);
+    assert_eq!(replica.count(Table::History), 0);
 }
 
 #[test]
 fn a_shared_value_is_removed_with_its_last_version() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     replica.put("k", vec![7; LARGE_BYTES]);
     let keep = Op::PutExpiring { key: "k".into(), value: None, expiry: Expiry::Keep };
     replica.apply(None, Command::Txn(Txn { then: vec![keep], ..Txn::default() }));
@@ -117,24 +117,24 @@ fn a_shared_value_is_removed_with_its_last_version() {
     replica.compact(u64::MAX);
 
     assert_eq!(replica.sweep(2), (3, true));
-    assert_eq!(replica.count(Space::Values), 1);
+    assert_eq!(replica.count(Table::Values), 1);
     assert_eq!(replica.machine.metadata.released_value_bytes, LARGE_BYTES as u64);
 
     assert_eq!(replica.sweep(1), (4, false));
-    assert_eq!(replica.count(Space::Values), 0);
+    assert_eq!(replica.count(Table::Values), 0);
     assert_eq!(replica.machine.metadata.released_value_bytes, 0);
 }
 
 #[test]
 fn a_missing_row_halts_the_replica() {
-    for space in [Space::Changes, Space::History] {
-        let mut replica = Replica::default();
+    for table in [Table::Changes, Table::History] {
+        let mut replica = TestMachine::default();
         for value in ["1", "2", "3"] {
             replica.put("k", value.repeat(LARGE_BYTES));
         }
         replica.apply(None, Command::Delete(Delete { key: "k".into() }));
         replica.compact(5);
-        let lost = replica.store.0.keys().find(|(found, _)| *found == space).unwrap().clone();
+        let lost = replica.store.0.keys().find(|(found, _)| *found == table).unwrap().clone();
         replica.store.0.remove(&lost);
         let error = replica.try_apply(Command::Sweep(Sweep { limit: 9 })).unwrap_err();
         assert!(error.to_string().contains("missing"), "{error}");
@@ -145,10 +145,10 @@ fn a_missing_row_halts_the_replica() {
 #[test]
 fn history_ages_by_the_stamps_and_never_gets_younger() {
     const HOUR: u64 = 3_600_000;
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let age = Duration::from_millis(HOUR);
     let old =
-        |replica: &Replica, now| replica.machine.metadata.older_than(age, ClusterTime::at(now));
+        |replica: &TestMachine, now| replica.machine.metadata.older_than(age, ClusterTime::at(now));
     for minute in 0..60 {
         replica.stamp = minute * 60_000;
         replica.put("k", minute.to_string());

@@ -1,7 +1,7 @@
 //! Idempotency keys.
 
 use super::commands::any_write;
-use super::{Replica, by, hex, put, request};
+use super::{TestMachine, by, hex, put, request};
 use axon_core::internals::machine::commands::idempotency::{EXPIRES_AFTER, STORED_KEY_BYTES_MAX};
 use axon_core::internals::machine::commands::{
     Command, Idempotent, OpOutcome, OpenSession, Outcome, TxnOutcome,
@@ -56,9 +56,9 @@ proptest! {
         arrivals in vec((0_u8..6, 0_u128..2, any_write(), 0_u64..EXPIRES_MILLIS / 3), 1..60),
         batch in 1_usize..9,
     ) {
-        let [mut replica, mut plain] = [Replica::default(), Replica::default()];
+        let [mut replica, mut plain] = [TestMachine::default(), TestMachine::default()];
         let mut known: BTreeMap<u8, (u64, u128, Outcome)> = BTreeMap::new();
-        for (place, (key, fingerprint, op, elapsed)) in arrivals.into_iter().enumerate() {
+        for (index, (key, fingerprint, op, elapsed)) in arrivals.into_iter().enumerate() {
             let op = if let Command::Idempotent(Idempotent { command, .. }) = op { *command } else { op };
             for replica in [&mut replica, &mut plain] {
                 replica.stamp += elapsed;
@@ -79,7 +79,7 @@ proptest! {
             };
             prop_assert_eq!(outcome, expected);
             prop_assert!(replica.machine.metadata.idempotency_keys() >= known.len() as u64);
-            if place % batch == 0 {
+            if index % batch == 0 {
                 replica.end_batch();
                 prop_assert_eq!(&replica.reload(), &replica.machine);
             }
@@ -93,9 +93,9 @@ proptest! {
 
 #[test]
 fn expired_keys_are_removed_faster_than_new_ones_arrive() {
-    let mut replica = Replica { stamp: EXPIRES_MILLIS, ..Replica::default() };
+    let mut replica = TestMachine { stamp: EXPIRES_MILLIS, ..TestMachine::default() };
     let mut keys = 0_u8..;
-    let mut store_another = |replica: &mut Replica| {
+    let mut store_another = |replica: &mut TestMachine| {
         replica.apply(None, once(vec![keys.next().unwrap()], 0, put(b"k", b"v")));
         assert_eq!(replica.reload(), replica.machine);
         replica.machine.metadata.idempotency_keys()
@@ -117,11 +117,11 @@ fn expired_keys_are_removed_faster_than_new_ones_arrive() {
 fn whoever_has_the_most_keys_loses_its_oldest() {
     const LIMIT: u64 = 64 << 10;
 
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     replica.change_settings(Change::IdempotencyBytes(LIMIT));
 
     // Returns whether the write is applied, and not just answered.
-    let is_applied = |replica: &mut Replica, user: &str, number: u64| {
+    let is_applied = |replica: &mut TestMachine, user: &str, number: u64| {
         let before = replica.machine.metadata.revision;
         replica.apply(None, by(user, once(format!("{user}/{number}"), 0, put(b"k", b"v"))));
         assert!(replica.machine.key_queues.bytes() <= LIMIT);
@@ -145,7 +145,7 @@ fn whoever_has_the_most_keys_loses_its_oldest() {
 
 #[test]
 fn a_key_works_for_writes_only_and_a_rejected_command_does_not_use_it_up() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let duplicate = Txn { then: vec![TxnOp::put("k", "v"); 2], ..Txn::default() };
     let inner = once("inner", 0, put(b"k", b"v"));
     let longest = vec![b'k'; STORED_KEY_BYTES_MAX];
@@ -168,7 +168,7 @@ fn a_key_works_for_writes_only_and_a_rejected_command_does_not_use_it_up() {
 /// The layout of both rows of a key must never change.
 #[test]
 fn idempotency_keys_keep_their_layout() {
-    let mut replica = Replica { stamp: 5, ..Replica::default() };
+    let mut replica = TestMachine { stamp: 5, ..TestMachine::default() };
     replica.apply(None, by("u", once("key", 7, put(b"k", b"v"))));
     let rows = replica.system_rows().map(|((_, key), row)| (hex(key), hex(row)));
     // Format, size, cluster time and key; format, fingerprint, number, cluster time, and a put at
@@ -182,7 +182,7 @@ fn idempotency_keys_keep_their_layout() {
 
 #[test]
 fn sessions_and_idempotency_keys_can_be_combined() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let (one, other) = (replica.open_session(), replica.open_session());
     let read = |fingerprint| {
         let then = vec![TxnOp::put("k", "v"), TxnOp::get("k")];

@@ -1,7 +1,7 @@
 //! Leases in the replicated state, against a model.
 
 use super::commands::{any_lease_write, any_write};
-use super::{Replica, hex, put};
+use super::{TestMachine, hex, put};
 use axon_core::internals::machine::commands::{
     CheckpointLeases, Command, ExpireLeases, GrantLease, Outcome, RevokeLease, RevokeLeaseOutcome,
 };
@@ -9,7 +9,7 @@ use axon_core::internals::machine::leases::{self, LeaseRow};
 use axon_core::internals::machine::rows::{self, Value};
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::SHRINK_MAX;
-use axon_core::storage::Space;
+use axon_core::storage::Table;
 use axon_core::{Expiry, LeaseId, Op as TxnOp, Rejection, Revision, Txn};
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -43,10 +43,10 @@ fn revoked(revision: u64, deleted: u64, more: bool) -> Outcome {
     Outcome::LeaseRevoked(RevokeLeaseOutcome { revision: Revision(revision), deleted, more })
 }
 
-impl Replica {
+impl TestMachine {
     /// Returns the lease of each key, according to the keys.
     fn leases_of_keys(&self) -> BTreeMap<Bytes, LeaseId> {
-        let keys = self.store.0.iter().filter(|((space, _), _)| *space == Space::Kv);
+        let keys = self.store.0.iter().filter(|((table, _), _)| *table == Table::Kv);
         keys.filter_map(|((_, key), row)| Some((key.clone(), rows::version(row).unwrap().lease?)))
             .collect()
     }
@@ -77,8 +77,8 @@ proptest! {
         ops in vec(prop_oneof![3 => any_lease_write(), 1 => any_write()], 1..80),
         batch in 1_usize..9,
     ) {
-        let mut replica = Replica::default();
-        for (place, op) in ops.into_iter().enumerate() {
+        let mut replica = TestMachine::default();
+        for (index, op) in ops.into_iter().enumerate() {
             let (leases, before) = (replica.lease_rows().0, replica.leases_of_keys());
             let revision = replica.machine.metadata.revision;
             let outcome = replica.apply(None, op.clone());
@@ -114,7 +114,7 @@ proptest! {
             let metadata = &replica.machine.metadata;
             prop_assert_eq!(metadata.leases, known.len() as u64);
             prop_assert_eq!(metadata.leased_keys, keys.len() as u64);
-            if place % batch == 0 {
+            if index % batch == 0 {
                 replica.end_batch();
                 prop_assert_eq!(&replica.reload(), &replica.machine);
             }
@@ -124,7 +124,7 @@ proptest! {
 
 #[test]
 fn a_lease_is_created_once_and_a_missing_one_changes_nothing() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     assert_eq!(replica.apply(None, grant(A)), Outcome::LeaseGranted(A));
     assert_eq!(
         replica.apply(None, grant(A)),
@@ -153,17 +153,17 @@ fn a_lease_is_created_once_and_a_missing_one_changes_nothing() {
 
 #[test]
 fn a_put_detaches_its_key_and_the_lease_or_the_value_can_be_kept() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     replica.apply(None, grant(A));
     replica.apply(None, grant(B));
     replica.apply(None, attach("k", A));
-    let lease = |replica: &Replica| replica.leases_of_keys().get(b"k".as_slice()).copied();
+    let lease = |replica: &TestMachine| replica.leases_of_keys().get(b"k".as_slice()).copied();
     replica.apply(None, attach("k", Expiry::Keep));
     assert_eq!(lease(&replica), Some(A));
     let keep_value = TxnOp::PutExpiring { key: "k".into(), value: None, expiry: B.into() };
     replica.apply(None, txn(vec![keep_value, TxnOp::get("k")]));
     assert_eq!(lease(&replica), Some(B));
-    let row = &replica.store.0[&(Space::Kv, Bytes::from("k"))];
+    let row = &replica.store.0[&(Table::Kv, Bytes::from("k"))];
     assert_eq!(rows::version(row).unwrap().value, Value::Inline("v".into()));
     replica.apply(None, put(b"k", b"w"));
     assert_eq!(lease(&replica), None);
@@ -172,7 +172,7 @@ fn a_put_detaches_its_key_and_the_lease_or_the_value_can_be_kept() {
 
 #[test]
 fn the_cluster_chooses_distinct_ids_that_are_valid_in_etcd() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     for _ in 0..3 {
         replica.apply(None, Command::GrantLease(GrantLease { lease: None, ttl_millis: 1_000 }));
     }
@@ -182,16 +182,16 @@ fn the_cluster_chooses_distinct_ids_that_are_valid_in_etcd() {
 }
 
 #[test]
-fn a_lease_with_very_many_keys_ends_in_steps_and_accepts_no_more() {
-    let mut replica = Replica::default();
+fn a_lease_with_very_many_keys_ends_in_batches_and_accepts_no_more() {
+    let mut replica = TestMachine::default();
     replica.apply(None, grant(A));
     replica.apply(None, grant(B));
     let puts = (0..20).map(|number| TxnOp::put_expiring(format!("{number:06}"), "v", A));
     replica.apply(None, txn(puts.collect()));
 
     simulation::set_shrink(SHRINK_MAX);
-    let first_step = replica.apply(None, revoke(A));
-    assert!(matches!(first_step, Outcome::LeaseRevoked(RevokeLeaseOutcome { more: true, .. })));
+    let first_batch = replica.apply(None, revoke(A));
+    assert!(matches!(first_batch, Outcome::LeaseRevoked(RevokeLeaseOutcome { more: true, .. })));
     assert_eq!(
         replica.apply(None, attach("k", A)),
         Outcome::Rejected(Rejection::LeaseNotFound { lease: A })
@@ -205,7 +205,7 @@ fn a_lease_with_very_many_keys_ends_in_steps_and_accepts_no_more() {
 
 #[test]
 fn the_remaining_time_is_recorded_but_never_revives_a_lease() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     replica.apply(None, grant(A));
     let checkpoint = |lease, remaining| {
         Command::CheckpointLeases(CheckpointLeases { remaining: vec![(lease, remaining)] })
@@ -222,7 +222,7 @@ fn the_remaining_time_is_recorded_but_never_revives_a_lease() {
 /// The layout of the rows must never change.
 #[test]
 fn leases_keep_their_layout() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     replica.apply(None, grant(LeaseId(0x102)));
     replica.apply(None, attach("k", LeaseId(0x102)));
     let rows = replica.system_rows().map(|((_, key), row)| (hex(key), hex(row)));
@@ -230,5 +230,5 @@ fn leases_keep_their_layout() {
     let expected = [("fc0000000000000102", "0188278827"), ("fd00000000000001026b", "01")];
     assert_eq!(rows.collect::<Vec<_>>(), expected.map(|(key, row)| (key.into(), row.into())));
     // Format, creation, later changes, version, lease, value.
-    assert_eq!(hex(&replica.store.0[&(Space::Kv, Bytes::from("k"))]), "01020001820276");
+    assert_eq!(hex(&replica.store.0[&(Table::Kv, Bytes::from("k"))]), "01020001820276");
 }

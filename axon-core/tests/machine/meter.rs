@@ -2,19 +2,19 @@
 
 use super::commands::{any_lease_write, any_write};
 use super::txn::{fill, key};
-use super::{Replica, put, request};
+use super::{TestMachine, put, request};
 use axon_core::internals::machine::commands::{
     Command, DeleteRange, DeleteRangeOutcome, LoggedCommand, Outcome,
 };
 use axon_core::internals::runtime::{codec, simulation};
 use axon_core::internals::sizes::{SHRINK_MAX, Sizes};
 use axon_core::internals::types::RequestId;
-use axon_core::storage::Space;
+use axon_core::storage::Table;
 use axon_core::{Compare, KeyRange, Op, Rejection, Relation, Txn};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-impl Replica {
+impl TestMachine {
     fn apply_within(
         &mut self,
         cost_limit: u64,
@@ -41,8 +41,8 @@ proptest! {
     fn attempts_that_exceed_their_cost_limit_leave_no_trace(
         commands in vec((prop_oneof![any_write(), any_lease_write()], 0_u64..2_000), 1..40),
     ) {
-        let mut limited = Replica::default();
-        let mut unlimited = Replica::default();
+        let mut limited = TestMachine::default();
+        let mut unlimited = TestMachine::default();
 
         for (command, cost_limit) in commands {
             let mut outcome = limited.apply_within(cost_limit, None, command.clone());
@@ -61,7 +61,7 @@ proptest! {
 
 #[test]
 fn later_rows_keep_no_memory_of_a_rejected_command() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let puts = (0..500).map(|number| Op::put(format!("{number:0250}"), "v"));
     assert!(is_over_budget(&replica.apply_within(200_000, None, txn(vec![], puts.collect()))));
 
@@ -70,7 +70,7 @@ fn later_rows_keep_no_memory_of_a_rejected_command() {
 
 #[test]
 fn a_rejected_request_is_applied_only_with_a_higher_cost_limit_and_only_once() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let id = Some(request(replica.open_session(), 1, 1));
     let mut attempt = |cost_limit| replica.apply_within(cost_limit, id, put(b"k", b"v"));
 
@@ -90,7 +90,7 @@ fn whatever_a_command_reads_writes_or_returns_counts() {
     let cost_max = Sizes::current().cost_max as usize;
     let large = vec![b'x'; cost_max / 5];
 
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     fill(&mut replica, 200, 0);
     replica.apply(None, put(b"large", &large));
 
@@ -109,31 +109,31 @@ fn whatever_a_command_reads_writes_or_returns_counts() {
 }
 
 #[test]
-fn a_delete_in_steps_is_never_too_costly() {
+fn a_delete_in_batches_is_never_too_costly() {
     simulation::set_shrink(SHRINK_MAX);
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     fill(&mut replica, 300, 1_000);
 
-    let step = Command::DeleteRange(DeleteRange { range: KeyRange::all(), limit: u64::MAX });
-    let mut steps = 1;
+    let batch = Command::DeleteRange(DeleteRange { range: KeyRange::all(), limit: u64::MAX });
+    let mut batches = 1;
     while let Outcome::DeletedRange(DeleteRangeOutcome { more: true, .. }) =
-        replica.apply(None, step.clone())
+        replica.apply(None, batch.clone())
     {
-        steps += 1;
+        batches += 1;
     }
 
-    assert!(steps > 5, "{steps} steps");
-    assert_eq!(replica.count(Space::Kv), 0);
+    assert!(batches > 5, "{batches} batches");
+    assert_eq!(replica.count(Table::Kv), 0);
 }
 
 #[test]
 #[ignore = "slow"]
 fn forty_thousand_short_keys_are_deleted_atomically_however_large_their_values_are() {
     for value_bytes in [100, Sizes::DEFAULT.inline_value_bytes_max, 100_000] {
-        let mut replica = Replica::default();
+        let mut replica = TestMachine::default();
         fill(&mut replica, 40_000, value_bytes);
 
         replica.apply(None, txn(Vec::new(), vec![Op::delete_range(KeyRange::all())]));
-        assert_eq!(replica.count(Space::Kv), 0, "with values of {value_bytes} bytes");
+        assert_eq!(replica.count(Table::Kv), 0, "with values of {value_bytes} bytes");
     }
 }

@@ -18,19 +18,19 @@ use axon_core::internals::machine::commands::{
 };
 use axon_core::internals::machine::leases::LeaseRow;
 use axon_core::internals::machine::nodes::Joiners;
-use axon_core::internals::machine::rows::{self, Value, ValueRef, Version};
+use axon_core::internals::machine::rows::{self, Value, ValueRef, VersionRow};
 use axon_core::internals::machine::session::{CLIENTS_WEIGHT_MAX, IDLE_MAX, SESSIONS_MAX};
 use axon_core::internals::machine::values::ValueChange;
-use axon_core::internals::machine::{Batch, Change, Metadata, ReadRows, StateMachine};
+use axon_core::internals::machine::{Batch, Metadata, ReadRows, RowUpdate, StateMachine};
 use axon_core::internals::runtime::codec;
 use axon_core::internals::types::{RequestId, SessionId};
 use axon_core::settings::{Change as SettingsChange, Settings};
 use axon_core::status::Member;
-use axon_core::storage::{Result, Row, Space, StorageError, is_inverted};
+use axon_core::storage::{Result, Row, StorageError, Table, is_inverted};
 use axon_core::{ClusterId, LeaseId, LogIndex, NodeId, Revision};
 use bytes::Bytes;
 use commands::{any_op, any_write};
-use model::Model;
+use model::MachineModel;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -46,58 +46,58 @@ fn hex(bytes: &[u8]) -> String {
     text
 }
 
-type Map = BTreeMap<(Space, Bytes), Bytes>;
+type Map = BTreeMap<(Table, Bytes), Bytes>;
 
 #[derive(Default)]
-struct Store(Map);
+struct MapStore(Map);
 
-impl ReadRows for Store {
-    fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
-        Ok(self.0.get(&(space, key.clone())).cloned())
+impl ReadRows for MapStore {
+    fn get(&self, table: Table, key: &Bytes) -> Result<Option<Bytes>> {
+        Ok(self.0.get(&(table, key.clone())).cloned())
     }
 
     fn scan(
         &self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
     ) -> Result<Box<dyn Iterator<Item = Result<Row>> + '_>> {
         if is_inverted(start, end) {
             return Ok(Box::new(std::iter::empty()));
         }
-        let bound = |bound: Bound<&[u8]>, open: Bound<(Space, Bytes)>| match bound {
+        let bound = |bound: Bound<&[u8]>, open: Bound<(Table, Bytes)>| match bound {
             Bound::Unbounded => open,
-            bound => bound.map(|key| (space, Bytes::copy_from_slice(key))),
+            bound => bound.map(|key| (table, Bytes::copy_from_slice(key))),
         };
-        let start = bound(start, Bound::Included((space, Bytes::new())));
+        let start = bound(start, Bound::Included((table, Bytes::new())));
         let end = bound(end, Bound::Unbounded);
-        let rows = self.0.range((start, end)).take_while(move |((found, _), _)| *found == space);
+        let rows = self.0.range((start, end)).take_while(move |((found, _), _)| *found == table);
         Ok(Box::new(rows.map(|((_, key), row)| Ok((key.clone(), row.clone())))))
     }
 }
 
 /// A state machine over a map.
 #[derive(Default)]
-struct Replica {
+struct TestMachine {
     machine: StateMachine,
-    store: Store,
+    store: MapStore,
     batch: Batch,
     index: u64,
     stamp: u64,
 }
 
-impl Replica {
+impl TestMachine {
     fn take_changes(&mut self) {
-        for Change { space, key, old, new } in self.batch.changes.drain(..) {
+        for RowUpdate { table, key, old, new } in self.batch.changes.drain(..) {
             let before = match new {
-                Some(row) => self.store.0.insert((space, key), row),
-                None => self.store.0.remove(&(space, key)),
+                Some(row) => self.store.0.insert((table, key), row),
+                None => self.store.0.remove(&(table, key)),
             };
             assert_eq!(before, old, "a change has the row that it replaces");
         }
 
         for ValueChange { reference, bytes } in self.batch.values.drain(..) {
-            let place = (Space::Values, rows::number_key(reference.id));
+            let place = (Table::Values, rows::number_key(reference.id));
             if let Some(bytes) = bytes {
                 assert_eq!(self.store.0.insert(place, bytes), None, "a value is written once");
             } else {
@@ -139,8 +139,8 @@ impl Replica {
         assert_eq!(self.apply(None, command.into()), Outcome::Done);
     }
 
-    fn system_rows(&self) -> impl Iterator<Item = (&(Space, Bytes), &Bytes)> {
-        self.store.0.iter().filter(|((space, _), _)| *space == Space::System)
+    fn system_rows(&self) -> impl Iterator<Item = (&(Table, Bytes), &Bytes)> {
+        self.store.0.iter().filter(|((table, _), _)| *table == Table::System)
     }
 
     /// Rebuilds the state machine from its rows, as a restart does.
@@ -184,7 +184,7 @@ proptest! {
 
     #[test]
     fn puts_and_deletes_agree_with_a_map(ops in vec(any_op(), 1..120)) {
-        let (mut replica, mut model) = (Replica::default(), Model::default());
+        let (mut replica, mut model) = (TestMachine::default(), MachineModel::default());
         for op in ops {
             prop_assert_eq!(replica.apply(None, op.clone()), model.run(&op));
         }
@@ -199,7 +199,7 @@ proptest! {
         arrivals in vec((0_u64..40, 0_u64..30, any_op()), 1..150),
         batch in 1_usize..20,
     ) {
-        let (mut replica, mut model) = (Replica::default(), Model::default());
+        let (mut replica, mut model) = (TestMachine::default(), MachineModel::default());
         let session = replica.open_session();
         let mut first: BTreeMap<u64, Outcome> = BTreeMap::new();
         let mut floor = 0;
@@ -227,7 +227,7 @@ proptest! {
         borders in vec(any::<bool>(), 80),
     ) {
         let run = |borders: &dyn Fn(usize) -> bool| {
-            let mut replica = Replica::default();
+            let mut replica = TestMachine::default();
             let sessions = [(); 3].map(|()| replica.open_session());
             for (place, (session, op, elapsed)) in ops.iter().enumerate() {
                 replica.stamp += elapsed;
@@ -272,7 +272,7 @@ proptest! {
         let value = id.map_or(Value::Inline(value.clone().into()), |id| Value::Separate(ValueRef::new(id, &value)));
         let lease = lease.map(LeaseId);
         let deadline = deadline.map(|[due_millis, wall_millis]| rows::KeyDeadline { due_millis, wall_millis });
-        let version = Version { create_revision, mod_revision, version, value, lease, deadline };
+        let version = VersionRow { create_revision, mod_revision, version, value, lease, deadline };
         prop_assert_eq!(rows::version(&rows::encode_version(&version)).unwrap(), version);
     }
 
@@ -293,14 +293,14 @@ proptest! {
         let _ = LeaseRow::decode(&row);
         let session = std::iter::once(Ok((rows::number_key(1), row.clone())));
         let _ = StateMachine::load(Metadata::default(), Joiners::default(), session);
-        let mut replica = Replica::default();
+        let mut replica = TestMachine::default();
         let _ = replica.apply_bytes(Some(&row));
     }
 }
 
 #[test]
 fn only_changes_increment_the_revision() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let nothing = Outcome::Deleted(DeleteOutcome { revision: Revision(1), previous: None });
     assert_eq!(replica.apply(None, delete(b"absent")), nothing);
     assert_eq!(replica.apply_bytes(None).unwrap(), Outcome::Done);
@@ -322,7 +322,7 @@ fn an_unknown_command_halts_the_replica() {
     newer.pop();
     newer.push(250);
     for command in [newer, vec![codec::VERSION + 1, 0, 0]] {
-        let error = Replica::default().apply_bytes(Some(&command)).unwrap_err();
+        let error = TestMachine::default().apply_bytes(Some(&command)).unwrap_err();
         assert!(matches!(error, StorageError::Mismatch { .. }));
         let hint = "this version of Axon does not know the command: start a newer version";
         assert!(error.to_string().contains(hint), "{error}");
@@ -331,7 +331,7 @@ fn an_unknown_command_halts_the_replica() {
 
 #[test]
 fn requests_of_an_unknown_session_are_not_applied() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let id = request(SessionId(77), 1, 1);
     assert_eq!(replica.apply(id, put(b"k", b"v")), Outcome::Expired);
     replica.end_batch();
@@ -340,7 +340,7 @@ fn requests_of_an_unknown_session_are_not_applied() {
 
 #[test]
 fn an_idle_session_expires_when_another_opens() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let (idle, busy) = (replica.open_session(), replica.open_session());
     replica.stamp = IDLE_MAX.as_millis() as u64 - 1;
     assert!(matches!(replica.apply(request(busy, 1, 1), put(b"k", b"v")), Outcome::Put(_)));
@@ -357,7 +357,7 @@ fn an_idle_session_expires_when_another_opens() {
 
 #[test]
 fn sessions_are_bounded_and_the_longest_idle_expires_first() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let first = replica.open_session();
     let second = replica.open_session();
     replica.stamp = 1;
@@ -372,7 +372,7 @@ fn sessions_are_bounded_and_the_longest_idle_expires_first() {
 
 #[test]
 fn the_sessions_of_clients_displace_only_each_other() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let own = replica.open_session();
     let client = |number: u64| SessionId::of_client(number << 2);
     let window = SessionId::CLIENT_WINDOW;
@@ -394,7 +394,7 @@ fn the_sessions_of_clients_displace_only_each_other() {
 
 #[test]
 fn the_sessions_of_a_user_displace_only_its_own() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let client = |number: u64| SessionId::of_client(number << 2);
     replica.apply(None, by("modest", OpenClientSession { id: client(0) }));
 
@@ -411,7 +411,7 @@ fn the_sessions_of_a_user_displace_only_its_own() {
 
 #[test]
 fn a_window_is_bounded() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let session = replica.open_session();
     for sequence in 1..=SessionId::WINDOW + 1 {
         replica.apply(request(session, sequence, 0), put(b"k", b"v"));
@@ -428,7 +428,7 @@ fn a_window_is_bounded() {
 
 #[test]
 fn a_cluster_is_bootstrapped_once() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let bootstrap = |id, name: &str| {
         let settings = axon_testkit::fill!(Settings { name: name.into() });
         Command::Bootstrap(Bootstrap {

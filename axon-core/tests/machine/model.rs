@@ -1,13 +1,13 @@
 //! The model: a map of the current pairs, and every version that ever existed.
 
-use super::{Map, Store, history_key};
+use super::{Map, MapStore, history_key};
 use axon_core::internals::machine::commands::{
     Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, OpOutcome, Outcome, Put,
     PutOutcome, TxnOutcome,
 };
-use axon_core::internals::machine::rows::{self, Kind};
+use axon_core::internals::machine::rows::{self, VersionKind};
 use axon_core::internals::machine::values;
-use axon_core::storage::Space;
+use axon_core::storage::Table;
 use axon_core::{Compare, KeyValue, Op as TxnOp, Revision, Target, Txn};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,16 +16,16 @@ use std::collections::{BTreeMap, BTreeSet};
 type Versions = BTreeMap<u64, Option<KeyValue>>;
 type Pairs = BTreeMap<Bytes, KeyValue>;
 
-pub struct Model {
+pub struct MachineModel {
     pub revision: u64,
     now: Pairs,
     versions: BTreeMap<Bytes, Versions>,
-    changes: BTreeMap<u64, Vec<(Bytes, Kind, Option<Revision>)>>,
+    changes: BTreeMap<u64, Vec<(Bytes, VersionKind, Option<Revision>)>>,
     /// The keys that the running transaction has changed, in order.
     changed: Vec<Bytes>,
 }
 
-impl Default for Model {
+impl Default for MachineModel {
     fn default() -> Self {
         Self {
             revision: 1,
@@ -37,7 +37,7 @@ impl Default for Model {
     }
 }
 
-impl Model {
+impl MachineModel {
     /// Returns the pair of `key` at revision `at`.
     pub fn read_at(&self, key: &Bytes, at: Revision) -> Option<KeyValue> {
         self.versions.get(key)?.range(..=at.0).next_back()?.1.clone()
@@ -87,7 +87,7 @@ impl Model {
         self.revision += 1;
         for key in keys {
             let now = self.now.get(&key).cloned();
-            let kind = if now.is_some() { Kind::Put } else { Kind::Delete };
+            let kind = if now.is_some() { VersionKind::Put } else { VersionKind::Delete };
             let previous = before.get(&key).map(|pair| pair.mod_revision);
             self.changes.entry(self.revision).or_default().push((key.clone(), kind, previous));
             self.versions.entry(key).or_default().insert(self.revision, now);
@@ -160,33 +160,33 @@ impl Model {
             let newest = versions.keys().next_back().unwrap();
             for (revision, pair) in versions {
                 let is_live = revision == newest && pair.is_some();
-                let history = (Space::History, history_key(key, *revision));
-                let place = if is_live { (Space::Kv, key.clone()) } else { history };
+                let history = (Table::History, history_key(key, *revision));
+                let place = if is_live { (Table::Kv, key.clone()) } else { history };
                 expected.insert(place, (key.clone(), pair.clone()));
             }
         }
         // An inlined version counts as a row of `history`.
         let mut versions = store.clone();
-        versions.retain(|(space, _), _| matches!(space, Space::Kv | Space::History));
-        let changes = store.iter().filter(|((space, _), _)| *space == Space::Changes);
+        versions.retain(|(table, _), _| matches!(table, Table::Kv | Table::History));
+        let changes = store.iter().filter(|((table, _), _)| *table == Table::Changes);
         for change in changes.clone().flat_map(|(_, row)| rows::changes(row).unwrap()) {
             if let Some(row) = change.superseded {
                 let key = history_key(&change.key, change.previous.unwrap().0);
-                assert_eq!(versions.insert((Space::History, key), row), None);
+                assert_eq!(versions.insert((Table::History, key), row), None);
             }
         }
-        let readable = Store(store.clone());
+        let readable = MapStore(store.clone());
         let found: BTreeMap<_, _> = versions
             .iter()
-            .map(|((space, key), row)| {
-                let name = match space {
-                    Space::Kv => key.clone(),
+            .map(|((table, key), row)| {
+                let name = match table {
+                    Table::Kv => key.clone(),
                     _ => rows::history_key(key).unwrap().0,
                 };
                 let pair = rows::history(row).unwrap().map(|found| {
                     found.key_value(name.clone(), values::read(&readable, &found.value).unwrap())
                 });
-                ((*space, key.clone()), (name, pair))
+                ((*table, key.clone()), (name, pair))
             })
             .collect();
         assert_eq!(found, expected, "every version has one row, and there are no others");

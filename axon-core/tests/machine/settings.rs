@@ -16,11 +16,11 @@ fn txn(then: Vec<Op>) -> Command {
     Txn { then, ..Txn::default() }.into()
 }
 
-impl Replica {
+impl TestMachine {
     /// Adds up the bytes and the keys below `prefix`.
     fn usage(&self, prefix: &[u8]) -> (u64, u64) {
         let rows = self.store.0.iter();
-        let rows = rows.filter(|((space, key), _)| *space == Space::Kv && key.starts_with(prefix));
+        let rows = rows.filter(|((table, key), _)| *table == Table::Kv && key.starts_with(prefix));
         let sizes: Vec<usize> = rows
             .map(|((_, key), row)| key.len() + rows::version(row).unwrap().value.size())
             .collect();
@@ -37,7 +37,7 @@ impl Replica {
 
 #[test]
 fn a_lower_limit_rejects_only_what_is_new() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let command = Box::new(put(b"long key", b"long value"));
     let once = Command::from(Idempotent { key: "once".into(), fingerprint: 1, command });
     let first = replica.apply(None, once.clone());
@@ -67,7 +67,7 @@ fn a_lower_limit_rejects_only_what_is_new() {
 
 #[test]
 fn invalid_settings_change_nothing() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let changes = vec![set_quota(b"a/", None, Some(1)), SettingsChange::ValueBytesMax(16 << 20)];
 
     let outcome = replica.apply(None, ChangeSettings { changes }.into());
@@ -78,7 +78,7 @@ fn invalid_settings_change_nothing() {
 
 #[test]
 fn a_quota_rejects_only_what_raises_its_usage_above_the_limit() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     replica.apply(None, put(b"b/old", b"far too long"));
     replica.change_settings(set_quota(b"", None, Some(4)));
     replica.change_settings(set_quota(b"a/", Some(10), None));
@@ -110,20 +110,20 @@ fn a_quota_rejects_only_what_raises_its_usage_above_the_limit() {
 }
 
 #[test]
-fn writes_between_the_steps_of_a_count_are_counted_once() {
+fn writes_between_the_batches_of_a_count_are_counted_once() {
     axon_testkit::simulate(1, async {
         simulation::set_shrink(SHRINK_MAX);
-        let mut replica = Replica::default();
+        let mut replica = TestMachine::default();
         let key = |number: u64| format!("k{:03}", number % 300).into_bytes();
         for number in (0..300).step_by(2) {
             replica.apply(None, put(&key(number), b"value"));
         }
 
         replica.change_settings(set_quota(b"k", None, None));
-        let mut steps = 0;
+        let mut batches = 0;
         while replica.machine.quotas.statuses().any(|status| status.is_counting) {
-            // On both sides of the step's end, and at it.
-            for number in (steps..300).step_by(3) {
+            // On both sides of the batch's end, and at it.
+            for number in (batches..300).step_by(3) {
                 replica.apply(None, put(&key(number), b"longer value"));
                 replica.apply(None, delete(&key(number + 1)));
             }
@@ -131,10 +131,10 @@ fn writes_between_the_steps_of_a_count_are_counted_once() {
             assert_eq!(replica.reload(), replica.machine);
 
             replica.apply(None, CountUsage.into());
-            steps += 1;
+            batches += 1;
         }
 
-        assert!(steps > 3, "{steps} steps");
+        assert!(batches > 3, "{batches} batches");
         replica.assert_counted_usage_is_exact();
     });
 }
@@ -149,7 +149,7 @@ proptest! {
         quotas in vec((prop::sample::select(&["", "a", "b", "b\0", "ba", "bb"][..]), 0_u64..2_000, 0_u64..8), 1..6),
         writes in vec(any_write(), 1..60),
     ) {
-        let mut replica = Replica::default();
+        let mut replica = TestMachine::default();
         for (prefix, bytes, keys) in quotas {
             replica.change_settings(set_quota(prefix.as_bytes(), Some(bytes), Some(keys)));
         }

@@ -1,8 +1,8 @@
 //! Transactions and range deletes.
 
 use super::commands::{any_command, any_txn, any_write};
-use super::model::Model;
-use super::{Replica, hex, history_key, put, request};
+use super::model::MachineModel;
+use super::{TestMachine, hex, history_key, put, request};
 use axon_core::internals::machine::commands::{
     Command, DeleteRange, Idempotent, OpOutcome, OpenSession, Outcome, Put, TxnOutcome,
 };
@@ -11,7 +11,7 @@ use axon_core::internals::runtime::codec;
 use axon_core::internals::sizes::Sizes;
 use axon_core::internals::types::SessionId;
 use axon_core::limits::{COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX};
-use axon_core::storage::Space;
+use axon_core::storage::Table;
 use axon_core::{
     Compare, KeyRange, KeyValue, Limit, Op as TxnOp, Rejection, Relation, Revision, Target, Txn,
 };
@@ -78,7 +78,7 @@ fn changed_twice(txn: &Txn) -> BTreeSet<Bytes> {
 }
 
 /// Replaces each `GotAt` by the pair that the model has at that revision.
-fn read_missing(model: &Model, ops: &[TxnOp], results: &[OpOutcome]) -> Vec<OpOutcome> {
+fn read_missing(model: &MachineModel, ops: &[TxnOp], results: &[OpOutcome]) -> Vec<OpOutcome> {
     let results = ops.iter().zip(results).map(|(op, result)| match (op, result) {
         (TxnOp::Get { key }, OpOutcome::GotAt(at)) => OpOutcome::Got(model.read_at(key, *at)),
         (TxnOp::Get { .. }, other) => panic!("{other:?} was stored"),
@@ -108,19 +108,19 @@ proptest! {
 
     #[test]
     fn transactions_agree_with_a_map(ops in vec(any_write(), 1..60), batch in 1_usize..9) {
-        let (mut replica, mut model) = (Replica::default(), Model::default());
+        let (mut replica, mut model) = (TestMachine::default(), MachineModel::default());
         let session = replica.open_session();
-        for (place, op) in ops.into_iter().enumerate() {
+        for (index, op) in ops.into_iter().enumerate() {
             // Idempotency keys are tested elsewhere.
             let op = if let Command::Idempotent(Idempotent { command, .. }) = op { *command } else { op };
-            let id = request(session, place as u64 + 1, 0);
+            let id = request(session, index as u64 + 1, 0);
             let first = replica.apply(id, op.clone());
             if let Command::Txn(txn) = &op && !changed_twice(txn).is_empty() {
                 prop_assert!(matches!(first, Outcome::Rejected(_)), "{:?}", first);
                 continue;
             }
             prop_assert_eq!(&first, &model.run(&op));
-            if place % batch == 0 {
+            if index % batch == 0 {
                 replica.end_batch();
                 prop_assert_eq!(&replica.reload(), &replica.machine);
             }
@@ -147,15 +147,15 @@ proptest! {
         commands in vec((any_command(), 0_u64..40_000_000), 1..60),
         batch in 1_usize..9,
     ) {
-        let [mut one, mut other] = [Replica::default(), Replica::default()];
-        for (place, (command, elapsed)) in commands.into_iter().enumerate() {
+        let [mut one, mut other] = [TestMachine::default(), TestMachine::default()];
+        for (index, (command, elapsed)) in commands.into_iter().enumerate() {
             let command = codec::encode(&command);
             let outcomes = [&mut one, &mut other].map(|replica| {
                 replica.stamp += elapsed;
                 replica.apply_bytes(Some(&command)).unwrap()
             });
             prop_assert_eq!(&outcomes[0], &outcomes[1]);
-            if place % batch == 0 {
+            if index % batch == 0 {
                 other.end_batch();
                 prop_assert_eq!(&other.reload(), &other.machine);
             }
@@ -206,7 +206,7 @@ fn a_transaction_is_bounded() {
     assert_eq!(too_many(&nested(DEPTH_MAX)), None);
     let depth = Some((Limit::NestingLevels, DEPTH_MAX));
     assert_eq!(too_many(&nested(DEPTH_MAX + 1)), depth);
-    let outcome = Replica::default().apply(None, Command::Txn(nested(DEPTH_MAX + 1)));
+    let outcome = TestMachine::default().apply(None, Command::Txn(nested(DEPTH_MAX + 1)));
     assert_eq!(
         outcome,
         Outcome::Rejected(Rejection::TooMany { what: Limit::NestingLevels, limit: 32 })
@@ -215,7 +215,7 @@ fn a_transaction_is_bounded() {
 
 #[test]
 fn reads_see_earlier_operations_and_compares_do_not() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     replica.apply(None, put(b"k", b"old"));
     let inner = Txn {
         when: vec![Compare::value("k", Relation::Equal, "old"), Compare::absent("gone")],
@@ -251,7 +251,7 @@ fn reads_see_earlier_operations_and_compares_do_not() {
 
 #[test]
 fn a_key_can_be_removed_several_times_but_is_counted_once() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     for key in [b"a", b"b"] {
         replica.apply(None, put(key, b"v"));
     }
@@ -271,7 +271,7 @@ fn a_key_can_be_removed_several_times_but_is_counted_once() {
 
 #[test]
 fn a_compare_of_a_range_holds_if_it_holds_for_each_key() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     for key in [b"a1", b"a2", b"b1"] {
         replica.apply(None, put(key, b"v"));
     }
@@ -295,7 +295,7 @@ fn a_compare_of_a_range_holds_if_it_holds_for_each_key() {
 }
 
 /// Puts `count` keys with values of `bytes` each.
-pub fn fill(replica: &mut Replica, count: usize, bytes: usize) {
+pub fn fill(replica: &mut TestMachine, count: usize, bytes: usize) {
     let value = Bytes::from(vec![b'x'; bytes]);
     for at in 0..count {
         replica.apply(None, Command::Put(Put { key: key(at), value: value.clone() }));
@@ -304,7 +304,7 @@ pub fn fill(replica: &mut Replica, count: usize, bytes: usize) {
 
 #[test]
 fn an_answer_is_bounded_and_has_revisions_in_place_of_further_values() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     fill(&mut replica, 5, Sizes::DEFAULT.answer_bytes / 4);
     let then = (0..5).map(|at| TxnOp::get(key(at))).chain([TxnOp::get("absent")]).collect();
     let session = replica.open_session();
@@ -327,7 +327,7 @@ fn an_answer_is_bounded_and_has_revisions_in_place_of_further_values() {
 /// The layout of stored outcomes must never change.
 #[test]
 fn stored_outcomes_keep_their_layout() {
-    let mut replica = Replica::default();
+    let mut replica = TestMachine::default();
     let session = replica.open_session();
     let txn = Txn {
         when: vec![Compare::absent("k")],
@@ -345,7 +345,7 @@ fn stored_outcomes_keep_their_layout() {
     replica.apply(request(session, 2, 1), Command::DeleteRange(DeleteRange { range, limit: 7 }));
     replica.apply(request(session, 3, 1), Command::Txn(nested(DEPTH_MAX + 1)));
     replica.end_batch();
-    let row = &replica.store.0[&(Space::System, rows::number_key(SessionId(1).0))];
+    let row = &replica.store.0[&(Table::System, rows::number_key(SessionId(1).0))];
     // Format, user, floor, last active; of the transaction: sequence, tag, succeeded, revision,
     // results: got at 1, put of version 1, deleted nothing, deleted none, a transaction without
     // results.

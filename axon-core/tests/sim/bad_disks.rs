@@ -10,9 +10,9 @@
 
 use crate::finish;
 use crate::liveness::Writes;
-use crate::plan::Plan;
+use crate::plan::RunPlan;
 use crate::random::{choose, millis_between, one_of};
-use crate::run::{Report, create_cluster, highest_term, simulate};
+use crate::run::{RunReport, create_cluster, highest_term, simulate};
 use crate::simulation::{CALL_DEADLINE, Simulation};
 use axon_core::Store;
 use axon_core::internals::Rng;
@@ -32,17 +32,17 @@ const SCRUB_INTERVAL: Duration = Duration::from_secs(2);
 /// Values with this text are overwritten at once.
 const OVERWRITTEN: &str = "overwritten";
 
-pub fn run_with_slow_syncs(seed: u64) -> Report {
+pub fn run_with_slow_syncs(seed: u64) -> RunReport {
     simulate(seed, async |seed| {
-        let mut run = Run::start(seed, &[3, 3, 4, 5]).await;
+        let mut run = BadDiskRun::start(seed, &[3, 3, 4, 5]).await;
         run.slow_down_and_crash_the_leader().await;
         run.end(1).await
     })
 }
 
-pub fn run_with_flips(seed: u64) -> Report {
+pub fn run_with_flips(seed: u64) -> RunReport {
     simulate(seed, async |seed| {
-        let mut run = Run::start(seed, &[1, 3, 3, 3]).await;
+        let mut run = BadDiskRun::start(seed, &[1, 3, 3, 3]).await;
         for _ in 0..FLIPS {
             if !run.sim.has_failed() {
                 run.flip_and_recover().await;
@@ -63,17 +63,17 @@ fn trace_events(sim: &Simulation) {
     }
 }
 
-struct Run {
+struct BadDiskRun {
     sim: Arc<Simulation>,
     writes: Writes,
     rng: Rng,
 }
 
-impl Run {
+impl BadDiskRun {
     /// Starts a cluster with one of the `sizes`.
     async fn start(seed: u64, sizes: &[u64]) -> Self {
         let mut rng = Rng::new(seed);
-        let mut plan = Plan::random(&mut rng);
+        let mut plan = RunPlan::random(&mut rng);
         plan.replicas = one_of(&mut rng, sizes);
         plan.shrink = 0;
         plan.network.break_probability = 0.0;
@@ -85,14 +85,14 @@ impl Run {
         Self { writes: Writes::new(&sim), sim, rng }
     }
 
-    async fn end(self, faults: usize) -> Report {
+    async fn end(self, faults: usize) -> RunReport {
         finish::end_faults(&self.sim);
         finish::wait_until_serving(&self.sim).await;
         finish::wait_until_equal(&self.sim).await;
         self.writes.check_all().await;
 
         self.sim.tear_down().await;
-        Report { faults, ..Report::of(&self.sim) }
+        RunReport { faults, ..RunReport::of(&self.sim) }
     }
 
     async fn slow_down_and_crash_the_leader(&mut self) {

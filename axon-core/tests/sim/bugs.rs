@@ -6,19 +6,19 @@
 //! They are edits to a copy rather than switches in the library, so that the code that runs in
 //! production is exactly the code that is read.
 
-use crate::run::{Report, run, run_with_bankers, run_with_lessees};
+use crate::run::{RunReport, run, run_with_bankers, run_with_lessees};
 use crate::{liveness, scaling};
 
 /// A bug to plant.
 pub struct Bug {
     pub name: &'static str,
     /// The simulation that must find it.
-    pub run: fn(u64) -> Report,
-    pub edits: &'static [Edit],
+    pub run: fn(u64) -> RunReport,
+    pub edits: &'static [Patch],
 }
 
 /// A replacement in one file.
-pub struct Edit {
+pub struct Patch {
     /// The path below `src`.
     pub file: &'static str,
     /// Code that occurs exactly once in the file.
@@ -33,7 +33,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "EndlessSwaps",
         run: scaling::run,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "tasks/membership/planner.rs",
             code: "placement >= current",
             with: "$CODE && !($BUG && placement == current)",
@@ -43,7 +43,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "KeepVoteOnStop",
         run: scaling::run,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "tasks/membership/planner.rs",
             code: "_ if hands_over",
             with: "$CODE && !$BUG",
@@ -53,7 +53,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "SkipVoteSync",
         run,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "storage/wal/writer.rs",
             code: "self.sync()?;",
             with: "if !($BUG && self.updates.is_empty()) { $CODE }",
@@ -63,7 +63,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "AckBeforeCommit",
         run,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "raft/replica/mod.rs",
             code: "let trace = Trace::current()",
             with: "use crate::machine::commands::{Command, PutOutcome};
@@ -83,13 +83,13 @@ pub const BUGS: [Bug; 26] = [
         name: "AckBeforeSync",
         run,
         edits: &[
-            Edit {
+            Patch {
                 file: "raft/engine/log.rs",
                 code: "let mut records = Vec::new();",
                 with: "$CODE
                     let callback = if $BUG { callback.io_completed(Ok(())); None } else { Some(callback) };",
             },
-            Edit {
+            Patch {
                 file: "raft/engine/log.rs",
                 code: "callback.io_completed(result",
                 with: "let Some(callback) = callback else { return }; $CODE",
@@ -100,7 +100,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "LocalReads",
         run,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "raft/replica/mod.rs",
             code: "let Some(paused) = self.paused()",
             with: "if $BUG { return Ok(self.reader.view().position().index); } $CODE",
@@ -111,12 +111,12 @@ pub const BUGS: [Bug; 26] = [
         name: "DropDedupe",
         run,
         edits: &[
-            Edit {
+            Patch {
                 file: "machine/session.rs",
                 code: "Some(self.outcomes[known]",
                 with: "if $BUG { self.outcomes.remove(known); return None; } $CODE",
             },
-            Edit {
+            Patch {
                 file: "machine/commands/idempotency.rs",
                 code: "Some(known) if known.is_expired(now)",
                 with: "$CODE || $BUG",
@@ -127,12 +127,12 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "AppliedNotAtomic",
         run,
-        edits: &[Edit {
-            file: "mvcc/checkpoint.rs",
+        edits: &[Patch {
+            file: "mvcc/checkpointer.rs",
             code: "inner.store.commit(",
             with: "if $BUG {
-                    inner.store.commit(&mut changes.by_ref().filter(|row| row.space != Space::Meta))?;
-                    inner.store.commit(&mut self.changes(Space::Meta))?;
+                    inner.store.commit(&mut changes.by_ref().filter(|row| row.table != Table::Meta))?;
+                    inner.store.commit(&mut self.changes(Table::Meta))?;
                 }
                 $CODE",
         }],
@@ -141,7 +141,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "ReuseNodeId",
         run,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "machine/nodes.rs",
             code: "*last = last.next();",
             with: "if !$BUG { $CODE }",
@@ -152,21 +152,21 @@ pub const BUGS: [Bug; 26] = [
         name: "IgnoreChecksum",
         run,
         edits: &[
-            Edit {
+            Patch {
                 file: "mvcc/row_checksums.rs",
                 code: "stored != Some(checksum(",
                 with: "!$BUG && $CODE",
             },
-            Edit { file: "mvcc/verify.rs", code: "found == expected", with: "$CODE || $BUG" },
+            Patch { file: "mvcc/verify.rs", code: "found == expected", with: "$CODE || $BUG" },
         ],
     },
     // The log is purged up to the last applied entry, not up to the checkpoint.
     Bug {
         name: "PurgeEarly",
         run,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "raft/engine/log.rs",
-            code: "let mark = PurgeMark { upto: LogIndex(log_id.index),",
+            code: "let point = PurgePoint { upto: LogIndex(log_id.index),",
             with: "let applied = || decode_log_id(&self.shared.state.view().position().log_id);
                 let log_id: LogId = if $BUG { applied()? } else { log_id };
                 $CODE",
@@ -177,7 +177,7 @@ pub const BUGS: [Bug; 26] = [
         name: "WallClockLease",
         run,
         edits: &[
-            Edit {
+            Patch {
                 file: "raft/read_index.rs",
                 code: "match leader_client.confirm().await",
                 with: "use openraft::rt::WatchReceiver;
@@ -190,7 +190,7 @@ pub const BUGS: [Bug; 26] = [
                     }
                     $CODE",
             },
-            Edit {
+            Patch {
                 file: "raft/read_index.rs",
                 code: "=> Ok(index),",
                 with: "=> { LEASES.with_borrow_mut(|leases| leases.insert(id, now() + 150)); Ok(index) }",
@@ -201,11 +201,11 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "QuorumHalf",
         run,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "raft/election.rs",
             code: "peers.ask(id, &address, request, PRE_VOTE_DEADLINE).await",
             with: "(match $CODE { Err(_) if $BUG => return Some(id), reply => reply })",
-        }, Edit {
+        }, Patch {
             file: "raft/peers/network.rs",
             code: "self.ask(request, SYNC_DEADLINE).await",
             with: "(match $CODE {
@@ -218,7 +218,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "ForgottenLeases",
         run: run_with_lessees,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "raft/lease/lessor.rs",
             code: "leases::lease_of(&key)",
             with: "$CODE.filter(|_| !$BUG)",
@@ -228,7 +228,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "EarlyExpiry",
         run: run_with_lessees,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "raft/lease/deadlines.rs",
             code: "at.saturating_add(known.ttl)",
             with: "if $BUG { at + known.ttl / 2 } else { $CODE }",
@@ -238,7 +238,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "LateExpiry",
         run: run_with_lessees,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "raft/lease/deadlines.rs",
             code: "at.saturating_add(known.ttl)",
             with: "$CODE + if $BUG { 60_000 } else { 0 }",
@@ -248,7 +248,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "SharedLock",
         run: run_with_lessees,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "store/queue.rs",
             code: "mine.checked_sub(1)",
             with: "$CODE.filter(|_| !$BUG)",
@@ -259,12 +259,12 @@ pub const BUGS: [Bug; 26] = [
         name: "UnboundedMemtable",
         run: run_with_lessees,
         edits: &[
-            Edit {
+            Patch {
                 file: "raft/engine/apply.rs",
                 code: "self.state.wait_for_capacity().await;",
                 with: "if !$BUG { $CODE }",
             },
-            Edit {
+            Patch {
                 file: "mvcc/reader.rs",
                 code: "let mut checkpoint_ends =",
                 with: "if $BUG { return; } $CODE",
@@ -275,7 +275,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "NoMeter",
         run: run_with_lessees,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "machine/meter.rs",
             code: "cost_limit: Cell::new(cost_limit)",
             with: "cost_limit: Cell::new(if $BUG { u64::MAX } else { cost_limit })",
@@ -285,7 +285,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "ReleaseKeptValue",
         run: run_with_lessees,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "machine/kv.rs",
             code: "if self.value != ValueEdit::Keep",
             with: "$CODE || $BUG",
@@ -295,7 +295,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "StaleRead",
         run: run_with_bankers,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "machine/commands/commit.rs",
             code: "!read.is_unchanged(context, revision)?",
             with: "$CODE && !$BUG",
@@ -305,7 +305,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "UnreachableStays",
         run: liveness::run,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "tasks/leadership.rs",
             code: "} else if is_unreachable {",
             with: "} else if $BUG { None $CODE",
@@ -315,7 +315,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "StalledIsQuorum",
         run: liveness::run,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "raft/election.rs",
             code: "!leader_client.followers.is_stalled(id)",
             with: "$BUG || $CODE",
@@ -325,7 +325,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "ExpireInOutage",
         run: liveness::run,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "raft/lease/lessor.rs",
             code: "self.leader_client.peers.is_acknowledged()",
             with: "($BUG || $CODE)",
@@ -335,7 +335,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "IgnoreRollback",
         run: liveness::run,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "raft/peers/ping.rs",
             code: "pong.rolled_back.contains(&self.myself.id)",
             with: "!$BUG && $CODE",
@@ -345,7 +345,7 @@ pub const BUGS: [Bug; 26] = [
     Bug {
         name: "NeverWritable",
         run: liveness::run,
-        edits: &[Edit {
+        edits: &[Patch {
             file: "status/health/verdict.rs",
             code: "facts.outage.is_none(),",
             with: "!$BUG && $CODE",

@@ -10,17 +10,17 @@
 
 use crate::recorder::Recorder;
 use crate::simulation::{
-    AMPLE_FREE_BYTES, CALL_DEADLINE, Instance, LARGE_DISK_BYTES, Replica, Simulation, address,
+    AMPLE_FREE_BYTES, CALL_DEADLINE, Instance, LARGE_DISK_BYTES, SimReplica, Simulation, address,
 };
-use crate::workloads::kv::{Client, key};
+use crate::workloads::kv::{KvClient, key};
 use crate::workloads::leases::TTL_MAX;
-use crate::workloads::watch::Progress;
+use crate::workloads::watch::WatcherProgress;
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::Faults;
 use axon_core::testing::Fault;
 use axon_core::{Cluster, Error, LogIndex, Revision};
-use axon_testkit::history::Action;
+use axon_testkit::history::ClientAction;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -93,7 +93,7 @@ pub async fn wait_until_serving(sim: &Simulation) {
 /// Acts as a process supervisor: starts the stopped replicas, and stops the halted and removed
 /// ones. Returns the reason why some replica does not serve, if any.
 async fn supervise(sim: &Simulation) -> Option<String> {
-    for number in sim.replicas_where(Replica::needs_start) {
+    for number in sim.replicas_where(SimReplica::needs_start) {
         if let Err(error) = sim.start(number).await {
             sim.fail_start(number, &error);
         }
@@ -214,12 +214,12 @@ pub async fn wait_until_leases_end(sim: &Simulation) {
 
 /// Writes through every replica, then reads every key on every replica. All other clients have
 /// stopped.
-pub async fn write_and_read_all(sim: &Simulation, client: &mut Client) {
+pub async fn write_and_read_all(sim: &Simulation, client: &mut KvClient) {
     for instance in sim.running() {
         let started = runtime::now();
         loop {
             let value = format!("end-{}", client.next_sequence()).into();
-            let put = Action::Put { key: key(instance.number % sim.plan.keys), value };
+            let put = ClientAction::Put { key: key(instance.number % sim.plan.keys), value };
             if client.succeeds(&instance, put).await {
                 break;
             }
@@ -233,7 +233,7 @@ pub async fn write_and_read_all(sim: &Simulation, client: &mut Client) {
 
     for instance in sim.running() {
         for number in 0..sim.plan.keys {
-            if !client.succeeds(&instance, Action::Get { key: key(number) }).await {
+            if !client.succeeds(&instance, ClientAction::Get { key: key(number) }).await {
                 return sim.fail("serve", format!("n{} serves no reads", instance.number));
             }
         }
@@ -283,7 +283,7 @@ pub async fn wait_until_equal(sim: &Simulation) -> Option<Revision> {
 pub async fn wait_for_watchers(
     sim: &Simulation,
     recorder: &Recorder,
-    watchers: &[Arc<Progress>],
+    watchers: &[Arc<WatcherProgress>],
     revision: Revision,
 ) {
     let deadline = runtime::now() + WATCH_DEADLINE;

@@ -66,7 +66,7 @@ struct Observations {
     /// The last position of each instance, by its simulated node and the id that a repair changes.
     positions: BTreeMap<(u64, NodeId), RaftPosition>,
     /// The last counters of each instance, by its simulated node.
-    counters: BTreeMap<u64, Counters>,
+    counters: BTreeMap<u64, InstanceCounters>,
 }
 
 #[derive(Clone, Copy)]
@@ -85,7 +85,7 @@ struct RaftPosition {
 }
 
 /// The contribution of one instance to the [`Coverage`].
-struct Counters {
+struct InstanceCounters {
     snapshots: u64,
     checkpoints: u64,
     compacted: u64,
@@ -241,7 +241,7 @@ impl InvariantChecker {
     }
 
     fn record_counters(&self, instance: &Instance, metrics: &Metrics) {
-        let counters = Counters {
+        let counters = InstanceCounters {
             snapshots: metrics.snapshot_receipts.micros.count(),
             checkpoints: metrics.checkpoint_micros.count(),
             compacted: metrics.compacted_revision.0,

@@ -13,11 +13,11 @@
 
 use crate::finish;
 use crate::nemesis::network::{FRAME_BYTES_MAX, random_scope};
-use crate::plan::Plan;
+use crate::plan::RunPlan;
 use crate::random::one_of;
-use crate::run::{Report, create_cluster, simulate};
-use crate::simulation::{ANY_CRASH_SEED, CALL_DEADLINE, Cuts, Instance, Replica, Simulation};
-use axon_core::internals::transport::memory::{Cut, Scope};
+use crate::run::{RunReport, create_cluster, simulate};
+use crate::simulation::{ANY_CRASH_SEED, CALL_DEADLINE, Cuts, Instance, SimReplica, Simulation};
+use axon_core::internals::transport::memory::{Cut, CutScope};
 use axon_core::internals::{Rng, runtime};
 use axon_core::status::HealthState;
 use axon_core::transport::Lane;
@@ -41,13 +41,13 @@ const LEASE_TTL: Duration = Duration::from_secs(6);
 const LARGE_BYTES: usize = 2 * FRAME_BYTES_MAX;
 
 /// Runs `seed`.
-pub fn run(seed: u64) -> Report {
+pub fn run(seed: u64) -> RunReport {
     simulate(seed, scenario)
 }
 
-async fn scenario(seed: u64) -> Report {
+async fn scenario(seed: u64) -> RunReport {
     let mut rng = Rng::new(seed);
-    let mut plan = Plan::random(&mut rng);
+    let mut plan = RunPlan::random(&mut rng);
     plan.shrink = 0;
     plan.network.break_probability = 0.0;
 
@@ -61,7 +61,7 @@ async fn scenario(seed: u64) -> Report {
         sim.with_replica(number, |replica| replica.id = id);
     }
 
-    let mut run = Run { writes: Writes::new(&sim), sim: sim.clone(), rng };
+    let mut run = LivenessRun { writes: Writes::new(&sim), sim: sim.clone(), rng };
     for _ in 0..ROUNDS {
         if sim.has_failed() {
             break;
@@ -79,10 +79,10 @@ async fn scenario(seed: u64) -> Report {
     run.writes.check_all().await;
 
     sim.tear_down().await;
-    Report { faults: ROUNDS, ..Report::of(&sim) }
+    RunReport { faults: ROUNDS, ..RunReport::of(&sim) }
 }
 
-struct Run {
+struct LivenessRun {
     sim: Arc<Simulation>,
     writes: Writes,
     rng: Rng,
@@ -105,12 +105,12 @@ enum Agreement {
 
 /// What a replica says about itself.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Claim {
+struct ReportedState {
     is_writable: bool,
     is_ready: bool,
 }
 
-impl Claim {
+impl ReportedState {
     fn of(instance: &Instance) -> Self {
         Self {
             is_writable: instance.cluster.health().is_ok_and(|health| health.writable),
@@ -119,12 +119,12 @@ impl Claim {
     }
 }
 
-fn random_cut(rng: &mut Rng) -> (Cut, Scope) {
+fn random_cut(rng: &mut Rng) -> (Cut, CutScope) {
     let cut = if rng.once_in(4) { Cut::Break } else { Cut::Stall };
     (cut, random_scope(rng))
 }
 
-impl Run {
+impl LivenessRun {
     fn random_split(&mut self) -> Split {
         let mut majority = self.sim.all_replicas();
         let mut minority = Vec::new();
@@ -169,7 +169,7 @@ impl Run {
             }
         }
 
-        let cuts_pings = cuts.values().any(|(_, scope)| *scope == Scope::Lane(Lane::Control));
+        let cuts_pings = cuts.values().any(|(_, scope)| *scope == CutScope::Lane(Lane::Control));
         let agreement = if cuts_pings { Agreement::MayBePessimistic } else { Agreement::Exact };
         self.sim.trace.note(format!("the cuts: {cuts:?}"));
         self.sim.cut_links(cuts);
@@ -314,13 +314,13 @@ impl Run {
 
     /// Checks that the verdict of each active replica agrees with what a put does there.
     async fn check_verdicts(&self, agreement: Agreement) {
-        for number in self.sim.replicas_where(Replica::is_active) {
+        for number in self.sim.replicas_where(SimReplica::is_active) {
             let Some(instance) = self.sim.instance(number) else { continue };
 
-            let before = Claim::of(&instance);
+            let before = ReportedState::of(&instance);
             let value_bytes = 0;
             let is_done = self.writes.put(&instance, value_bytes).await;
-            let after = Claim::of(&instance);
+            let after = ReportedState::of(&instance);
 
             let state = instance.cluster.health().map(|health| health.state);
             let is_pessimistic = is_done && state == Ok(HealthState::ReadOnly);
@@ -330,7 +330,7 @@ impl Run {
 
             // A replica that is not ready may still forward a write. A claim that has changed
             // during the put proves nothing.
-            let Claim { is_writable, is_ready } = after;
+            let ReportedState { is_writable, is_ready } = after;
             let is_wrong = if is_done { !is_writable } else { is_writable && is_ready };
             if is_wrong && before == after {
                 let text =

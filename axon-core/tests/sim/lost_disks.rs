@@ -6,8 +6,8 @@
 //! * With even seeds, a disk is lost only while all replicas serve. In the end, all of them must be
 //!   back, with the data.
 
-use crate::plan::Plan;
-use crate::run::{Report, simulate};
+use crate::plan::RunPlan;
+use crate::run::{RunReport, simulate};
 use crate::simulation::{Instance, Simulation, address};
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::{Rng, runtime};
@@ -28,11 +28,11 @@ const DEADLINE: Duration = Duration::from_mins(2);
 const FINAL_OBSERVATION: Duration = Duration::from_secs(10);
 
 /// Runs `seed`.
-pub fn run(seed: u64) -> Report {
+pub fn run(seed: u64) -> RunReport {
     simulate(seed, scenario)
 }
 
-async fn scenario(seed: u64) -> Report {
+async fn scenario(seed: u64) -> RunReport {
     let mut rng = Rng::new(seed);
     let sim = set_up(&mut rng);
     let keeps_quorum = seed.is_multiple_of(2);
@@ -84,13 +84,13 @@ async fn scenario(seed: u64) -> Report {
     }
 
     sim.tear_down().await;
-    Report { replicas: REPLICAS, faults: lost_disks, ..Report::of(&sim) }
+    RunReport { replicas: REPLICAS, faults: lost_disks, ..RunReport::of(&sim) }
 }
 
 /// Returns a simulation whose replicas have not been started yet.
 fn set_up(rng: &mut Rng) -> Arc<Simulation> {
     // Heartbeats and elections of idle replicas take most of the time, so make them rare.
-    let mut plan = Plan::random(rng);
+    let mut plan = RunPlan::random(rng);
     plan.config = fill!(Config {
         heartbeat_interval: Duration::from_millis(200),
         election_timeout_min: Duration::from_millis(1_500),

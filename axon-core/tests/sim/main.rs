@@ -48,8 +48,8 @@ mod trace;
 mod transport;
 mod workloads;
 
-use run::Report;
-use simulation::Failure;
+use run::RunReport;
+use simulation::CheckFailure;
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -94,7 +94,7 @@ fn for_each_in_parallel<T: Copy + Sync>(items: &[T], work: impl Fn(T) + Sync) {
 }
 
 /// Runs every seed. Returns the reports, sorted by seed.
-fn run_all(seeds: &[u64], run: impl Fn(u64) -> Report + Sync) -> Vec<Report> {
+fn run_all(seeds: &[u64], run: impl Fn(u64) -> RunReport + Sync) -> Vec<RunReport> {
     run::catch_panics();
 
     let reports = Mutex::new(Vec::new());
@@ -114,8 +114,8 @@ fn run_all(seeds: &[u64], run: impl Fn(u64) -> Report + Sync) -> Vec<Report> {
     reports
 }
 
-fn print_summary(report: &Report) {
-    let Report { seed, replicas, faults, counts, coverage, simulated, trace_hash, .. } = report;
+fn print_summary(report: &RunReport) {
+    let RunReport { seed, replicas, faults, counts, coverage, simulated, trace_hash, .. } = report;
     println!(
         "seed {seed}: {replicas} replicas, {faults} faults, {} operations ({} acknowledged, {} \
          failed, {} unknown), {} watch events, {} terms, {} states compared, {} snapshots \
@@ -135,8 +135,8 @@ fn print_summary(report: &Report) {
 }
 
 /// Saves the trace of a failed run, and prints its end and the command that replays it.
-fn print_failure(report: &Report, failure: &Failure) {
-    let Report { seed, trace, trace_tail, .. } = report;
+fn print_failure(report: &RunReport, failure: &CheckFailure) {
+    let RunReport { seed, trace, trace_tail, .. } = report;
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("sim-{seed}"));
     let written = std::fs::write(&file, trace);
 
@@ -145,17 +145,17 @@ fn print_failure(report: &Report, failure: &Failure) {
     println!("replay: make sim SEED={seed}\n");
 }
 
-fn failed_seeds(reports: &[Report]) -> Vec<u64> {
+fn failed_seeds(reports: &[RunReport]) -> Vec<u64> {
     reports.iter().filter(|report| report.failure.is_some()).map(|report| report.seed).collect()
 }
 
 /// Runs the requested seeds, and checks that none has a violation.
-fn check_all(description: &str, default_count: u64, run: fn(u64) -> Report) -> Vec<Report> {
+fn check_all(description: &str, default_count: u64, run: fn(u64) -> RunReport) -> Vec<RunReport> {
     check_seeds(description, &requested_seeds(default_count), run)
 }
 
 /// Runs `seeds`, and checks that none has a violation.
-fn check_seeds(description: &str, seeds: &[u64], run: fn(u64) -> Report) -> Vec<Report> {
+fn check_seeds(description: &str, seeds: &[u64], run: fn(u64) -> RunReport) -> Vec<RunReport> {
     let started = Instant::now();
     let reports = run_all(seeds, run);
     let violations = failed_seeds(&reports);
@@ -178,7 +178,7 @@ fn nothing_is_lost_despite_faults() {
     let reports = run_all(&requested_seeds(SEEDS), run::run);
     let violations = failed_seeds(&reports);
 
-    let sum = |figure: fn(&Report) -> usize| reports.iter().map(figure).sum::<usize>();
+    let sum = |figure: fn(&RunReport) -> usize| reports.iter().map(figure).sum::<usize>();
     let simulated: f64 = reports.iter().map(|report| report.simulated.as_secs_f64()).sum();
     println!(
         "{} seeds, {} faults (at least {} each), {} operations ({} acknowledged, {} unknown), {} \

@@ -4,9 +4,9 @@
 //! seeds. It prints which check found the bug, and with which seed. `SIM_BUG=LocalReads` tries only
 //! that bug.
 
-use crate::bugs::{BUGS, Bug, Edit};
+use crate::bugs::{BUGS, Bug, Patch};
 use crate::run::catch_panics;
-use crate::simulation::Failure;
+use crate::simulation::CheckFailure;
 use crate::{env_number, for_each_in_parallel};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,7 +24,7 @@ fn every_bug_can_be_planted() {
 
     for Bug { name, edits, .. } in &BUGS {
         let is_active = format!("(std::thread::current().name() == Some({name:?}))");
-        for Edit { file, code, with } in *edits {
+        for Patch { file, code, with } in *edits {
             let read = || fs::read_to_string(source.join(file)).unwrap_or_default();
             let text = edited.entry(file).or_insert_with(read);
 
@@ -46,7 +46,7 @@ fn every_bug_can_be_planted() {
 }
 
 /// Returns the first seed that fails with `bug`, and its failure.
-fn first_failure(bug: &'static Bug, seeds: u64) -> Option<(u64, Failure)> {
+fn first_failure(bug: &'static Bug, seeds: u64) -> Option<(u64, CheckFailure)> {
     for seed in 1..=seeds {
         // The name of the thread activates the bug.
         let builder = thread::Builder::new().name(bug.name.into());
@@ -73,7 +73,7 @@ fn planted_bugs_are_found() {
     let missed = Mutex::new(Vec::new());
     for_each_in_parallel(&bugs, |bug| {
         let name = bug.name;
-        if let Some((seed, Failure { check, text })) = first_failure(bug, seeds) {
+        if let Some((seed, CheckFailure { check, text })) = first_failure(bug, seeds) {
             let text = text.lines().next().unwrap_or_default();
             println!("{name:<16} found with seed {seed} by {check:?}: {text}");
         } else {

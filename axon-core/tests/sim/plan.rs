@@ -15,7 +15,7 @@ use axon_testkit::bucket::{Behaviour, FaultyBucket};
 use axon_testkit::fill;
 use std::time::Duration;
 
-/// The size of each disk in a plan that [fills them](Plan::fills_disks).
+/// The size of each disk in a plan that [fills them](RunPlan::fills_disks).
 pub const SMALL_DISK_BYTES: u64 = 64 << 20;
 
 /// A kind of fault that the nemesis injects.
@@ -81,7 +81,7 @@ const KINDS: [FaultKind; 18] = [
 ];
 
 /// What a seed determines before a run begins.
-pub struct Plan {
+pub struct RunPlan {
     pub replicas: u64,
     /// Clients whose operations are recorded. They never run beside other writers, because the
     /// checker must know every write.
@@ -122,7 +122,7 @@ pub struct Plan {
     weights: Vec<(FaultKind, u64)>,
 }
 
-impl Plan {
+impl RunPlan {
     pub fn random(rng: &mut Rng) -> Self {
         let replicas = one_of(rng, &[3, 3, 3, 4, 5, 5, 7]);
         let config = random_config(rng);
@@ -193,7 +193,7 @@ impl Plan {
     /// Adds an archive in a bucket that fails.
     pub fn with_archive(mut self, rng: &mut Rng) -> Self {
         self.config.archive_interval = millis_between(rng, 100, 600);
-        self.config.archive_base_interval = millis_between(rng, 3_000, 12_000);
+        self.config.archive_base_backup_interval = millis_between(rng, 3_000, 12_000);
         self.config.archive_retention = Duration::from_secs(one_of(rng, &[12, 3_600]));
 
         let bucket = self.bucket.insert(FaultyBucket::default());

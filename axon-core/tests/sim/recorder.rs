@@ -1,21 +1,23 @@
 //! The history of a run, shared by all clients and watchers, for the checker.
 
-use crate::trace::Trace;
+use crate::trace::SimTrace;
 use axon_core::Revision;
-use axon_testkit::history::{Action, History, OpId, Outcome, Span, Start, WatchId, WatchMessage};
 use axon_testkit::history::{CheckResult, Checker};
+use axon_testkit::history::{
+    ClientAction, ClientOutcome, History, KeyInterval, OpId, RecordedStart, WatchId, WatchMessage,
+};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Records operations and watch events with their times. Cheap to clone.
 #[derive(Clone)]
 pub struct Recorder {
     history: Arc<Mutex<History>>,
-    trace: Trace,
+    trace: SimTrace,
 }
 
 /// The number of operations, in total and by outcome, and of watch events.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Counts {
+pub struct OpCounts {
     pub operations: usize,
     pub acknowledged: usize,
     pub failed: usize,
@@ -24,7 +26,7 @@ pub struct Counts {
 }
 
 impl Recorder {
-    pub fn new(trace: Trace) -> Self {
+    pub fn new(trace: SimTrace) -> Self {
         Self { history: Arc::default(), trace }
     }
 
@@ -33,7 +35,7 @@ impl Recorder {
     }
 
     /// Records the invocation of an operation. Attempts with one `id` must be applied at most once.
-    pub fn begin(&self, client: u64, id: Option<&str>, action: Action) -> OpId {
+    pub fn begin(&self, client: u64, id: Option<&str>, action: ClientAction) -> OpId {
         let at = self.trace.moment();
         match id {
             None => self.history().begin(client, at, action),
@@ -42,13 +44,13 @@ impl Recorder {
     }
 
     /// Records the outcome of an operation.
-    pub fn end(&self, operation: OpId, outcome: Outcome) {
+    pub fn end(&self, operation: OpId, outcome: ClientOutcome) {
         let at = self.trace.moment();
         self.history().end(operation, at, outcome);
     }
 
     /// Records the start of a watch. With `may_lag`, it may fall behind a compaction.
-    pub fn watch(&self, span: Span, start: Start, may_lag: bool) -> WatchId {
+    pub fn watch(&self, span: KeyInterval, start: RecordedStart, may_lag: bool) -> WatchId {
         let mut history = self.history();
         let watch = history.watch(span, start);
         history.watches[watch.0].may_lag = may_lag;
@@ -71,19 +73,19 @@ impl Recorder {
         self.history().watches[watch.0].complete_to = Some(to);
     }
 
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> OpCounts {
         let history = self.history();
-        let mut counts = Counts {
+        let mut counts = OpCounts {
             operations: history.operations.len(),
             events: history.watches.iter().map(|watch| watch.events.len()).sum(),
-            ..Counts::default()
+            ..OpCounts::default()
         };
 
         for operation in &history.operations {
             match operation.outcome {
-                Outcome::Ok(_) => counts.acknowledged += 1,
-                Outcome::Failed => counts.failed += 1,
-                Outcome::Unknown => counts.unknown += 1,
+                ClientOutcome::Ok(_) => counts.acknowledged += 1,
+                ClientOutcome::Failed => counts.failed += 1,
+                ClientOutcome::Unknown => counts.unknown += 1,
             }
         }
         counts

@@ -6,17 +6,17 @@
 use crate::finish;
 use crate::invariants::{Coverage, InvariantChecker};
 use crate::nemesis::Nemesis;
-use crate::plan::Plan;
-use crate::recorder::{Counts, Recorder};
-use crate::simulation::{Failure, Instance, Simulation, address};
+use crate::plan::RunPlan;
+use crate::recorder::{OpCounts, Recorder};
+use crate::simulation::{CheckFailure, Instance, Simulation, address};
 use crate::workloads::archive::{self, Samples};
 use crate::workloads::bank::Banker;
-use crate::workloads::bulk::BulkWriter;
+use crate::workloads::bulk::BulkClient;
 use crate::workloads::full_disks::DiskFiller;
-use crate::workloads::kv::Client;
-use crate::workloads::leases::{AcceptedWrites, Lessee};
+use crate::workloads::kv::KvClient;
+use crate::workloads::leases::{AcceptedWrites, SimLeaseClient};
 use crate::workloads::tenants::Tenants;
-use crate::workloads::watch::{Progress, Watcher};
+use crate::workloads::watch::{WatchClient, WatcherProgress};
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
@@ -40,17 +40,17 @@ const FINAL_CLIENT: u64 = 99;
 
 /// The result of a run.
 #[derive(Default)]
-pub struct Report {
+pub struct RunReport {
     pub seed: u64,
     pub replicas: u64,
     pub faults: usize,
     /// The number of revisions that were restored from the archive.
     pub restores: usize,
-    pub counts: Counts,
+    pub counts: OpCounts,
     pub coverage: Coverage,
     /// The duration of the run in simulated time.
     pub simulated: Duration,
-    pub failure: Option<Failure>,
+    pub failure: Option<CheckFailure>,
     /// Equal for two runs in which the same happened.
     pub trace_hash: u64,
     /// The last lines of the trace.
@@ -59,7 +59,7 @@ pub struct Report {
     pub trace: String,
 }
 
-impl Report {
+impl RunReport {
     /// Returns the size, the failure and the trace of `sim`. The caller adds its own figures.
     pub fn of(sim: &Simulation) -> Self {
         Self {
@@ -73,34 +73,34 @@ impl Report {
 }
 
 /// Runs `seed` with clients that read, write and watch.
-pub fn run(seed: u64) -> Report {
+pub fn run(seed: u64) -> RunReport {
     simulate(seed, |seed| scenario(seed, |plan, _| plan))
 }
 
 /// Runs `seed` with clients that use leases and locks.
-pub fn run_with_lessees(seed: u64) -> Report {
+pub fn run_with_lessees(seed: u64) -> RunReport {
     simulate(seed, |seed| scenario(seed, |plan, _| plan.with_lessees()))
 }
 
 /// Runs `seed` with clients that transfer money in transactions.
-pub fn run_with_bankers(seed: u64) -> Report {
+pub fn run_with_bankers(seed: u64) -> RunReport {
     simulate(seed, |seed| scenario(seed, |plan, _| plan.with_bankers()))
 }
 
 /// Runs `seed` with a client that fills the disks.
-pub fn run_with_small_disks(seed: u64) -> Report {
+pub fn run_with_small_disks(seed: u64) -> RunReport {
     simulate(seed, |seed| scenario(seed, |plan, _| plan.with_small_disks()))
 }
 
 /// Runs `seed` with replicas that are far apart.
-pub fn run_at_a_distance(seed: u64) -> Report {
-    simulate(seed, |seed| scenario(seed, Plan::at_a_distance))
+pub fn run_at_a_distance(seed: u64) -> RunReport {
+    simulate(seed, |seed| scenario(seed, RunPlan::at_a_distance))
 }
 
 /// Runs `seed` with an archive. Odd seeds use leases and bulk writes, and every third seed keeps no
 /// history.
-pub fn run_with_archive(seed: u64) -> Report {
-    let adapt = |mut plan: Plan, rng: &mut Rng| {
+pub fn run_with_archive(seed: u64) -> RunReport {
+    let adapt = |mut plan: RunPlan, rng: &mut Rng| {
         if !seed.is_multiple_of(2) {
             plan = plan.with_lessees();
         }
@@ -134,7 +134,7 @@ pub fn catch_panics() {
 }
 
 /// Runs `scenario` on this thread, with simulated time and with randomness derived from `seed`.
-pub fn simulate(seed: u64, scenario: impl AsyncFnOnce(u64) -> Report) -> Report {
+pub fn simulate(seed: u64, scenario: impl AsyncFnOnce(u64) -> RunReport) -> RunReport {
     PANICS.with_borrow_mut(Vec::clear);
 
     let result = catch_unwind(AssertUnwindSafe(|| {
@@ -152,7 +152,7 @@ pub fn simulate(seed: u64, scenario: impl AsyncFnOnce(u64) -> Report) -> Report 
     let mut report = result.unwrap_or_default();
     report.seed = seed;
     if let Some(panic) = PANICS.with_borrow(|panics| panics.first().cloned()) {
-        report.failure = Some(Failure { check: "panic", text: panic });
+        report.failure = Some(CheckFailure { check: "panic", text: panic });
     }
     report
 }
@@ -169,15 +169,15 @@ fn seeded_runtime(seed: u64) -> tokio::runtime::Runtime {
 }
 
 /// Runs workloads under random faults, with the plan of `seed` as changed by `adapt`.
-async fn scenario(seed: u64, adapt: impl Fn(Plan, &mut Rng) -> Plan) -> Report {
+async fn scenario(seed: u64, adapt: impl Fn(RunPlan, &mut Rng) -> RunPlan) -> RunReport {
     let mut rng = Rng::new(seed);
-    let plan = Plan::random(&mut rng);
+    let plan = RunPlan::random(&mut rng);
     let sim = Simulation::new(adapt(plan, &mut rng));
     let recorder = Recorder::new(sim.trace.clone());
     let invariants = InvariantChecker::new(sim.clone());
     let started = runtime::now();
 
-    let mut totals = Totals::default();
+    let mut totals = RunTotals::default();
     let phases = Box::pin(run_phases(&sim, &recorder, &invariants, &mut rng, &mut totals));
     if tokio::time::timeout(DEADLINE, phases).await.is_err() {
         sim.fail("deadline", format!("the run does not end within {DEADLINE:?}"));
@@ -192,20 +192,20 @@ async fn scenario(seed: u64, adapt: impl Fn(Plan, &mut Rng) -> Plan) -> Report {
 
     let coverage = invariants.coverage();
     sim.tear_down().await;
-    Report {
+    RunReport {
         faults: totals.faults,
         restores: totals.restores,
         counts: recorder.counts(),
         coverage,
         simulated: started.elapsed(),
         trace_hash: sim.trace.hash(),
-        ..Report::of(&sim)
+        ..RunReport::of(&sim)
     }
 }
 
 /// What [`run_phases`] has done. It is not a return value, because a timeout must not lose it.
 #[derive(Default)]
-struct Totals {
+struct RunTotals {
     faults: usize,
     restores: usize,
 }
@@ -215,7 +215,7 @@ async fn run_phases(
     recorder: &Recorder,
     invariants: &InvariantChecker,
     rng: &mut Rng,
-    totals: &mut Totals,
+    totals: &mut RunTotals,
 ) {
     let (vote_sender, votes) = mpsc::unbounded_channel();
     drop(runtime::spawn(invariants.clone().run(vote_sender)));
@@ -262,9 +262,9 @@ struct Workloads {
     /// The number of their operations that were acknowledged.
     acknowledged: Arc<AtomicU64>,
     /// A client that stays idle until the others have stopped.
-    final_client: Client,
+    final_client: KvClient,
     self_checking_clients: Vec<JoinHandle<()>>,
-    watchers: Vec<Arc<Progress>>,
+    watchers: Vec<Arc<WatcherProgress>>,
     archive_sampler: Option<JoinHandle<Samples>>,
 }
 
@@ -273,7 +273,7 @@ impl Workloads {
         let acknowledged = Arc::new(AtomicU64::new(0));
         let mut new_client = |number| {
             let rng = Rng::new(rng.next_u64());
-            Client::new(sim.clone(), recorder.clone(), number, rng, acknowledged.clone())
+            KvClient::new(sim.clone(), recorder.clone(), number, rng, acknowledged.clone())
         };
         let final_client = new_client(FINAL_CLIENT);
         let clients =
@@ -322,7 +322,7 @@ impl Workloads {
 }
 
 fn start_self_checking_clients(sim: &Arc<Simulation>, rng: &mut Rng) -> Vec<JoinHandle<()>> {
-    let Plan { lessees, bankers, bulk_writers, fills_disks, .. } = sim.plan;
+    let RunPlan { lessees, bankers, bulk_writers, fills_disks, .. } = sim.plan;
     let mut next_rng = || Rng::new(rng.next_u64());
     let mut clients = Vec::new();
 
@@ -331,11 +331,11 @@ fn start_self_checking_clients(sim: &Arc<Simulation>, rng: &mut Rng) -> Vec<Join
         let sim = sim.clone();
         let rng = next_rng();
         let client = if number <= lessees {
-            runtime::spawn(Lessee { sim, number, rng, accepted: accepted.clone() }.run())
+            runtime::spawn(SimLeaseClient { sim, number, rng, accepted: accepted.clone() }.run())
         } else if number <= lessees + bankers {
             runtime::spawn(Banker { sim, number, rng }.run())
         } else {
-            runtime::spawn(BulkWriter::new(sim, number, rng).run())
+            runtime::spawn(BulkClient::new(sim, number, rng).run())
         };
         clients.push(client);
     }
@@ -349,11 +349,15 @@ fn start_self_checking_clients(sim: &Arc<Simulation>, rng: &mut Rng) -> Vec<Join
     clients
 }
 
-fn start_watchers(sim: &Arc<Simulation>, recorder: &Recorder, rng: &mut Rng) -> Vec<Arc<Progress>> {
+fn start_watchers(
+    sim: &Arc<Simulation>,
+    recorder: &Recorder,
+    rng: &mut Rng,
+) -> Vec<Arc<WatcherProgress>> {
     let mut watchers = Vec::new();
     for number in 1..=sim.plan.watchers {
-        let progress = Arc::new(Progress::default());
-        let watcher = Watcher {
+        let progress = Arc::new(WatcherProgress::default());
+        let watcher = WatchClient {
             sim: sim.clone(),
             recorder: recorder.clone(),
             number,

@@ -8,12 +8,12 @@
 //! * After each step all replicas serve, and in the end the voters no longer change.
 
 use crate::finish;
-use crate::plan::Plan;
+use crate::plan::RunPlan;
 use crate::random::choose;
-use crate::run::{Report, create_cluster, simulate};
-use crate::simulation::{CALL_DEADLINE, Cuts, Replica, Simulation, address};
+use crate::run::{RunReport, create_cluster, simulate};
+use crate::simulation::{CALL_DEADLINE, Cuts, SimReplica, Simulation, address};
 use axon_core::config::{Origin, Promotion};
-use axon_core::internals::transport::memory::{Cut, Scope};
+use axon_core::internals::transport::memory::{Cut, CutScope};
 use axon_core::internals::{Rng, runtime};
 use axon_core::status::Status;
 use axon_core::{ClusterId, Config, NodeId};
@@ -35,13 +35,13 @@ const DEADLINE: Duration = Duration::from_mins(2);
 const QUIET: Duration = Duration::from_secs(35);
 
 /// Runs `seed`.
-pub fn run(seed: u64) -> Report {
+pub fn run(seed: u64) -> RunReport {
     simulate(seed, scenario)
 }
 
-async fn scenario(seed: u64) -> Report {
+async fn scenario(seed: u64) -> RunReport {
     let mut rng = Rng::new(seed);
-    let mut plan = Plan::random(&mut rng);
+    let mut plan = RunPlan::random(&mut rng);
     plan.replicas = VOTERS as u64;
     plan.config = fill!(Config { remove_after: Some(Duration::from_secs(5 + rng.below(10))) });
     // A broken channel could make a shutdown miss its deadline. `disturb` breaks channels instead.
@@ -68,7 +68,7 @@ async fn scenario(seed: u64) -> Report {
     finish::wait_until_equal(&sim).await;
 
     sim.tear_down().await;
-    Report { replicas: sim.all_replicas().len() as u64, faults: STEPS, ..Report::of(&sim) }
+    RunReport { replicas: sim.all_replicas().len() as u64, faults: STEPS, ..RunReport::of(&sim) }
 }
 
 /// Adds to a counter through random replicas, one add at a time, and checks each sum.
@@ -129,7 +129,7 @@ impl Orchestrator<'_> {
 
     /// Starts a replica on a volume that was kept, or else a new replica.
     async fn add_replica(&mut self) {
-        if let Some(number) = self.sim.replicas_where(Replica::needs_start).first() {
+        if let Some(number) = self.sim.replicas_where(SimReplica::needs_start).first() {
             return self.start_all(&[*number]).await;
         }
 
@@ -282,7 +282,7 @@ async fn disturb(sim: &Simulation, rng: &mut Rng) {
         sim.trace.note(format!("n{victim} is isolated"));
         let others = sim.all_replicas().into_iter();
         let links = others.flat_map(|other| [(victim, other), (other, victim)]);
-        sim.cut_links(links.map(|link| (link, (Cut::Stall, Scope::default()))).collect());
+        sim.cut_links(links.map(|link| (link, (Cut::Stall, CutScope::default()))).collect());
     }
 
     sleep(Duration::from_millis(rng.below(10_000))).await;
@@ -309,7 +309,7 @@ async fn wait_until_quiet(sim: &Simulation) {
 }
 
 fn running(sim: &Simulation) -> Vec<u64> {
-    sim.replicas_where(Replica::is_active)
+    sim.replicas_where(SimReplica::is_active)
 }
 
 fn statuses(sim: &Simulation) -> Vec<Status> {

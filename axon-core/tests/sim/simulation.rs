@@ -12,14 +12,14 @@
 //! The small files with a replica's identity are on the real file system and survive every crash.
 
 use crate::engine::SimEngine;
-use crate::plan::{Plan, SMALL_DISK_BYTES};
+use crate::plan::{RunPlan, SMALL_DISK_BYTES};
 use crate::random::choose;
-use crate::trace::Trace;
+use crate::trace::SimTrace;
 use crate::transport::TracedTransport;
 use axon_core::config::{Origin, Promotion, Secret};
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
-use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork, Scope};
+use axon_core::internals::transport::memory::{Cut, CutScope, Faults, MemNetwork};
 use axon_core::status::{Metrics, Status};
 use axon_core::storage::StorageError;
 use axon_core::testing::FaultyDisk;
@@ -57,7 +57,7 @@ static SECRET: LazyLock<Secret> = LazyLock::new(|| Secret::new("86a3f7d0c1e95b24
 
 /// The first failed check of a run.
 #[derive(Debug, Clone)]
-pub struct Failure {
+pub struct CheckFailure {
     /// The name of the check.
     pub check: &'static str,
     pub text: String,
@@ -67,16 +67,16 @@ pub struct Failure {
 pub type Link = (u64, u64);
 
 /// The links that are cut: how, and for which of their channels or frames.
-pub type Cuts = BTreeMap<Link, (Cut, Scope)>;
+pub type Cuts = BTreeMap<Link, (Cut, CutScope)>;
 
 /// The simulated cluster, shared by the workloads, the nemesis and the checks.
 pub struct Simulation {
-    pub plan: Plan,
-    pub trace: Trace,
+    pub plan: RunPlan,
+    pub trace: SimTrace,
     network: MemNetwork,
-    replicas: Mutex<BTreeMap<u64, Replica>>,
+    replicas: Mutex<BTreeMap<u64, SimReplica>>,
     links: Mutex<Links>,
-    failure: Mutex<Option<Failure>>,
+    failure: Mutex<Option<CheckFailure>>,
     /// The number of membership changes and leadership transfers that the nemesis has in flight.
     pub changes_in_flight: AtomicUsize,
     clients_stopped: AtomicBool,
@@ -85,7 +85,7 @@ pub struct Simulation {
 
 /// A replica, running or not.
 #[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
-pub struct Replica {
+pub struct SimReplica {
     pub config: Config,
     pub disk: FaultyDisk,
     /// The simulated node of its current or last instance.
@@ -107,7 +107,7 @@ pub struct Replica {
     pub retired: bool,
 }
 
-impl Replica {
+impl SimReplica {
     /// Returns whether the replica is running and not paused.
     pub fn is_active(&self) -> bool {
         self.cluster.is_some() && !self.paused
@@ -174,13 +174,13 @@ fn temp_dir() -> TempDir {
 }
 
 impl Simulation {
-    pub fn new(plan: Plan) -> Arc<Self> {
+    pub fn new(plan: RunPlan) -> Arc<Self> {
         simulation::set_shrink(plan.shrink);
 
         let root = temp_dir();
         Arc::new(Self {
             plan,
-            trace: Trace::new(&root.path().display().to_string()),
+            trace: SimTrace::new(&root.path().display().to_string()),
             network: MemNetwork::new(),
             replicas: Mutex::default(),
             links: Mutex::default(),
@@ -202,7 +202,7 @@ impl Simulation {
         let mut failure = lock(&self.failure);
         if failure.is_none() {
             self.trace.note(format!("VIOLATION: {check}: {text}"));
-            *failure = Some(Failure { check, text });
+            *failure = Some(CheckFailure { check, text });
         }
     }
 
@@ -233,7 +233,7 @@ impl Simulation {
         }
     }
 
-    pub fn failure(&self) -> Option<Failure> {
+    pub fn failure(&self) -> Option<CheckFailure> {
         lock(&self.failure).clone()
     }
 
@@ -270,7 +270,7 @@ impl Simulation {
             ..self.plan.config.clone()
         });
 
-        let replica = Replica {
+        let replica = SimReplica {
             config,
             disk: FaultyDisk::new(),
             node: number * INSTANCES_MAX,
@@ -287,7 +287,7 @@ impl Simulation {
     }
 
     /// Calls `access` with a replica. All replicas are locked meanwhile.
-    pub fn with_replica<T>(&self, number: u64, access: impl FnOnce(&mut Replica) -> T) -> T {
+    pub fn with_replica<T>(&self, number: u64, access: impl FnOnce(&mut SimReplica) -> T) -> T {
         access(lock(&self.replicas).get_mut(&number).expect("the replica exists"))
     }
 
@@ -302,7 +302,7 @@ impl Simulation {
     }
 
     /// Returns the numbers of the replicas that satisfy `predicate`, in ascending order.
-    pub fn replicas_where(&self, predicate: impl Fn(&Replica) -> bool) -> Vec<u64> {
+    pub fn replicas_where(&self, predicate: impl Fn(&SimReplica) -> bool) -> Vec<u64> {
         let replicas = lock(&self.replicas);
         let matching = replicas.iter().filter(|(_, replica)| predicate(replica));
         matching.map(|(number, _)| *number).collect()

@@ -15,24 +15,24 @@ const TAIL_LINES: usize = 120;
 
 /// The trace of one run. Cheap to clone.
 #[derive(Clone)]
-pub struct Trace(Arc<Mutex<Inner>>);
+pub struct SimTrace(Arc<Mutex<TraceState>>);
 
-struct Inner {
+struct TraceState {
     started: Instant,
     lines: Vec<String>,
     hash: DefaultHasher,
     /// Whether each frame gets a line.
     lists_frames: bool,
-    /// The last result of [`Trace::moment`], in microseconds.
+    /// The last result of [`SimTrace::moment`], in microseconds.
     last_moment: u64,
     root: String,
 }
 
-impl Trace {
+impl SimTrace {
     /// Creates a trace. `root` is the run's directory, which is removed from lines and frames
     /// because it differs between runs.
     pub fn new(root: &str) -> Self {
-        Self(Arc::new(Mutex::new(Inner {
+        Self(Arc::new(Mutex::new(TraceState {
             started: runtime::now(),
             lines: Vec::new(),
             hash: DefaultHasher::new(),
@@ -42,7 +42,7 @@ impl Trace {
         })))
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+    fn inner(&self) -> MutexGuard<'_, TraceState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -110,7 +110,7 @@ fn mask_root<'a>(bytes: &'a [u8], root: &[u8]) -> Cow<'a, [u8]> {
     bytes
 }
 
-impl Inner {
+impl TraceState {
     fn elapsed_micros(&self) -> u64 {
         self.started.elapsed().as_micros() as u64
     }

@@ -1,6 +1,6 @@
 //! The in-memory transport, with every sent frame added to the trace.
 
-use crate::trace::Trace;
+use crate::trace::SimTrace;
 use async_trait::async_trait;
 use axon_core::internals::transport::memory::MemTransport;
 use axon_core::transport::{Channel, FrameSink, Lane, Transport, TransportError};
@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 /// The transport of a simulated replica.
 pub struct TracedTransport {
     pub inner: MemTransport,
-    pub trace: Trace,
+    pub trace: SimTrace,
 }
 
 impl TracedTransport {
@@ -48,7 +48,7 @@ impl Transport for TracedTransport {
 struct TracedSink {
     sink: FrameSink,
     direction: String,
-    trace: Trace,
+    trace: SimTrace,
 }
 
 impl Sink<Bytes> for TracedSink {

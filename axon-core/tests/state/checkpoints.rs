@@ -1,7 +1,8 @@
 //! When checkpoints are written, and when they must not be.
 
 use super::support::{
-    RecordingStore, Replica, config, delete, position, put, rows, sample_commands, settle, simulate,
+    RecordingStore, TestReplica, config, delete, position, put, rows, sample_commands, settle,
+    simulate,
 };
 use axon_core::internals::mvcc::State;
 use axon_core::internals::storage::memory::MemState;
@@ -11,9 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-fn recording_replica() -> (RecordingStore, Replica) {
+fn recording_replica() -> (RecordingStore, TestReplica) {
     let recording = RecordingStore::default();
-    let replica = Replica::open(recording.clone()).unwrap();
+    let replica = TestReplica::open(recording.clone()).unwrap();
     recording.recorded.lock().unwrap().durable = Some(replica.durable.subscribe());
     (recording, replica)
 }
@@ -41,7 +42,7 @@ fn a_checkpoint_commits_only_after_the_log_is_durable_up_to_it() {
         replica.durable.send_replace(LogIndex(last));
         assert_eq!(checkpoint.await.unwrap().unwrap(), position(last));
         assert_eq!(recording.recorded.lock().unwrap().commits, [LogIndex(last)]);
-        let reopened = Replica::open(recording.store).unwrap();
+        let reopened = TestReplica::open(recording.store).unwrap();
         assert_eq!(reopened.state.position(), position(last));
         assert_eq!(reopened.reader().view().get(b"later").unwrap(), None);
         assert!(replica.reader().view().get(b"later").unwrap().is_some());
@@ -58,7 +59,7 @@ fn a_log_that_closes_early_fails_the_checkpoint() {
         drop(durable);
         state.checkpointer().checkpoint_now().await.unwrap_err();
         state.apply(&[], position(4)).unwrap_err();
-        assert!(Replica::open(recording.store).unwrap().state.position().is_start());
+        assert!(TestReplica::open(recording.store).unwrap().state.position().is_start());
     });
 }
 
@@ -167,7 +168,7 @@ fn readers_on_other_threads_never_see_a_partial_checkpoint() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_time().build().unwrap();
     let _inside = runtime.enter();
     let small = fill!(Config { memory_bytes: Some(32 << 10), ..config() });
-    let mut replica = Replica::open_with(Arc::new(MemState::new()), small).unwrap();
+    let mut replica = TestReplica::open_with(Arc::new(MemState::new()), small).unwrap();
     let reader = replica.reader();
     let done = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let stop = done.clone();
@@ -202,7 +203,8 @@ fn readers_on_other_threads_never_see_a_partial_checkpoint() {
 #[test]
 fn scans_that_keep_skipping_deleted_keys_start_a_checkpoint() {
     simulate(async {
-        let mut replica = Replica::open_with(Arc::new(MemState::new()), Config::default()).unwrap();
+        let mut replica =
+            TestReplica::open_with(Arc::new(MemState::new()), Config::default()).unwrap();
         for key in (0..1_000).map(|number| number.to_string()) {
             replica.apply(&[put(&key, ""), delete(&key)]);
         }
@@ -220,7 +222,7 @@ fn scans_that_keep_skipping_deleted_keys_start_a_checkpoint() {
 #[test]
 fn the_checkpoint_of_a_large_store_waits_while_the_memtable_grows_quickly() {
     simulate(async {
-        let mut replica = Replica::open(MemState::new()).unwrap();
+        let mut replica = TestReplica::open(MemState::new()).unwrap();
         let put_key = |number: u64| put(&number.to_string(), &"v".repeat(120));
         replica.apply(&(0..500).map(put_key).collect::<Vec<_>>());
         let filled = replica.checkpoint().await;

@@ -1,6 +1,6 @@
 //! Compaction deletes exactly the compacted rows, and the bytes of the history are counted.
 
-use super::support::{Map, Replica, logged, put, rows, sample_commands, simulate};
+use super::support::{Map, TestReplica, logged, put, rows, sample_commands, simulate};
 use axon_core::Revision;
 use axon_core::internals::machine::Metadata;
 use axon_core::internals::machine::commands::{
@@ -12,7 +12,7 @@ use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::internals::mvcc::{Totals, View, scrub};
 use axon_core::internals::sizes::Sizes;
 use axon_core::internals::storage::memory::MemState;
-use axon_core::storage::{Direction, Space, StateStore};
+use axon_core::storage::{Direction, StateStore, Table};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -23,14 +23,14 @@ use std::ops::Bound;
 type Versions = BTreeMap<u64, Option<Bytes>>;
 
 /// A model that is never compacted.
-struct Model {
+struct UncompactedModel {
     revision: u64,
     compacted: u64,
     swept: u64,
     keys: BTreeMap<Bytes, Versions>,
 }
 
-impl Model {
+impl UncompactedModel {
     fn new() -> Self {
         Self { revision: 1, compacted: 1, swept: 1, keys: BTreeMap::new() }
     }
@@ -98,9 +98,9 @@ impl Model {
             }
         }
         let rows = rows(view).unwrap();
-        let keys_of = |space| rows.keys().filter(move |(of, _)| *of == space).map(|(_, key)| key);
+        let keys_of = |table| rows.keys().filter(move |(of, _)| *of == table).map(|(_, key)| key);
         let mut found: BTreeSet<_> =
-            keys_of(Space::History).map(|key| history_key(key).unwrap()).collect();
+            keys_of(Table::History).map(|key| history_key(key).unwrap()).collect();
         // The swept revision keeps its row, with what is inlined in it.
         let changes =
             view.changes(Revision(self.swept + 1)).unwrap().flat_map(|changes| changes.unwrap().1);
@@ -118,18 +118,18 @@ impl Model {
         let large = current
             .chain(old)
             .filter(|(_, value)| value.len() > Sizes::DEFAULT.inline_value_bytes_max);
-        assert_eq!(keys_of(Space::Values).count(), large.count());
+        assert_eq!(keys_of(Table::Values).count(), large.count());
 
-        let changes: Vec<_> = keys_of(Space::Changes).map(|key| number(key).unwrap()).collect();
+        let changes: Vec<_> = keys_of(Table::Changes).map(|key| number(key).unwrap()).collect();
         assert_eq!(changes, (self.swept.max(2)..=self.revision).collect::<Vec<_>>());
         assert_eq!(view.totals().bytes, bytes_of(&rows));
     }
 }
 
-/// Bytes of keys and rows in each space.
-fn bytes_of(rows: &Map) -> [u64; Space::ALL.len()] {
-    Space::ALL.map(|space| {
-        let rows = rows.iter().filter(|((of, _), _)| *of == space);
+/// Bytes of keys and rows in each table.
+fn bytes_of(rows: &Map) -> [u64; Table::ALL.len()] {
+    Table::ALL.map(|table| {
+        let rows = rows.iter().filter(|((of, _), _)| *of == table);
         rows.map(|((_, key), row)| (key.len() + row.len()) as u64).sum()
     })
 }
@@ -149,7 +149,7 @@ fn any_op() -> impl Strategy<Value = Command> {
 fn meta(store: &MemState) -> Vec<(Bytes, Bytes)> {
     let view = store.view().unwrap();
     let rows =
-        view.scan(Space::Meta, Bound::Unbounded, Bound::Unbounded, Direction::Forward).unwrap();
+        view.scan(Table::Meta, Bound::Unbounded, Bound::Unbounded, Direction::Forward).unwrap();
     rows.collect::<Result<_, _>>().unwrap()
 }
 
@@ -166,8 +166,8 @@ proptest! {
         simulate(async {
             let commands: Vec<_> = ops.iter().cloned().map(logged).collect();
             let store = MemState::new();
-            let mut replica = Replica::open(store.clone()).unwrap();
-            let (mut model, mut done) = (Model::new(), 0);
+            let mut replica = TestReplica::open(store.clone()).unwrap();
+            let (mut model, mut done) = (UncompactedModel::new(), 0);
             for (count, event) in steps {
                 let batch = &commands[done..(done + count).min(commands.len())];
                 if batch.is_empty() {
@@ -183,7 +183,7 @@ proptest! {
                 }
                 if event == 0 {
                     drop(replica);
-                    replica = Replica::open(store.clone()).unwrap();
+                    replica = TestReplica::open(store.clone()).unwrap();
                 }
                 model.check(&replica.reader().view());
             }
@@ -192,7 +192,7 @@ proptest! {
 
             // In one batch, without restarts: the same rows, metadata and totals, byte for byte.
             let unbatched_store = MemState::new();
-            let mut unbatched = Replica::open(unbatched_store.clone()).unwrap();
+            let mut unbatched = TestReplica::open(unbatched_store.clone()).unwrap();
             unbatched.apply(&commands);
             unbatched.checkpoint().await;
             let (view, unbatched_view) = (replica.reader().view(), unbatched.reader().view());
@@ -220,7 +220,7 @@ fn transfer(from: &MemState, to: &MemState) -> SnapshotSink {
     sink
 }
 
-fn expect(replica: &Replica, store: &MemState) -> Totals {
+fn expect(replica: &TestReplica, store: &MemState) -> Totals {
     let view = replica.reader().view();
     assert_eq!(view.totals().bytes, bytes_of(&rows(&view).unwrap()));
     assert_eq!(scrub(&*store.view().unwrap()).unwrap(), view.totals());
@@ -231,17 +231,17 @@ fn expect(replica: &Replica, store: &MemState) -> Totals {
 fn the_bytes_of_history_survive_checkpoints_restarts_and_snapshots() {
     simulate(async {
         let store = MemState::new();
-        let mut replica = Replica::open(store.clone()).unwrap();
+        let mut replica = TestReplica::open(store.clone()).unwrap();
         replica.apply(&commands_with_history());
         replica.checkpoint().await;
         let before = expect(&replica, &store);
         assert!(replica.reader().view().history_bytes() > 1_000);
         drop(replica);
-        let mut replica = Replica::open(store.clone()).unwrap();
+        let mut replica = TestReplica::open(store.clone()).unwrap();
         assert_eq!(expect(&replica, &store), before);
 
         let other = MemState::new();
-        let mut receiver = Replica::open(other.clone()).unwrap();
+        let mut receiver = TestReplica::open(other.clone()).unwrap();
         let snapshot = transfer(&store, &other).verify().unwrap();
         receiver.state.install(snapshot).await.unwrap();
         assert_eq!(expect(&receiver, &other), before);
@@ -281,7 +281,7 @@ fn metadata_keeps_its_layout() {
     let metadata = Metadata {
         next_value_id: 20,
         released_value_bytes: 21,
-        places: 22,
+        lock_keys: 22,
         expiry_millis: 23,
         expiry_wall_millis: 24,
         expiring_keys: 25,

@@ -1,7 +1,7 @@
 //! Counts between writes, against a count of the listed keys: each one leaves blocks in the cache
 //! for the next.
 
-use super::support::{Replica, logged, simulate};
+use super::support::{TestReplica, logged, simulate};
 use axon_core::internals::machine::commands::Compact;
 use axon_core::internals::mvcc::View;
 use axon_core::internals::runtime::simulation;
@@ -53,7 +53,7 @@ fn range(keys: &Range<u8>) -> KeyRange {
 }
 
 fn check(steps: Vec<Step>) {
-    let mut replica = Replica::open(MemState::new()).unwrap();
+    let mut replica = TestReplica::open(MemState::new()).unwrap();
     let mut views: Vec<View> = Vec::new();
     let txn = |then| logged(Txn { then, ..Txn::default() });
 
@@ -89,7 +89,7 @@ fn check(steps: Vec<Step>) {
 fn counts_at_two_distant_revisions_keep_their_blocks() {
     simulate(async {
         simulation::set_shrink(SHRINK_MAX);
-        let mut replica = Replica::open(MemState::new()).unwrap();
+        let mut replica = TestReplica::open(MemState::new()).unwrap();
         let put = |key| logged(Txn { then: vec![Op::put([key], "v")], ..Txn::default() });
 
         // More revisions lie between the two than the range has keys.
@@ -103,7 +103,7 @@ fn counts_at_two_distant_revisions_keep_their_blocks() {
         let view = replica.reader().view();
         let steps = |at| {
             let mut counter = view.snapshot_at(at).counter(&range(&KEYS)).unwrap();
-            (1..10_000).find(|_| counter.step().unwrap().is_some()).unwrap()
+            (1..10_000).find(|_| counter.advance().unwrap().is_some()).unwrap()
         };
         assert!(revisions.map(steps).iter().all(|first| *first > 20));
         assert_eq!(revisions.map(steps), [2, 2], "only the blocks at the bounds are read again");

@@ -1,6 +1,6 @@
 //! Corruption of the engine's files, and power cuts: detected or harmless, never served.
 
-use super::support::{Map, Replica, config, put, rows, sample_commands, simulate};
+use super::support::{Map, TestReplica, config, put, rows, sample_commands, simulate};
 use axon_core::Config;
 use axon_core::internals::machine::commands::LoggedCommand;
 use axon_core::internals::mvcc::Position;
@@ -42,7 +42,7 @@ fn open(disk: &FaultyDisk) -> Result<RedbState, StorageError> {
 /// The state after some entries: its position, and all its rows.
 type Moment = (Position, Map);
 
-fn moment(replica: &Replica) -> Result<Moment, StorageError> {
+fn moment(replica: &TestReplica) -> Result<Moment, StorageError> {
     Ok((replica.state.position(), rows(&replica.reader().view())?))
 }
 
@@ -53,7 +53,7 @@ fn parts() -> Vec<Vec<LoggedCommand>> {
 
 /// The expected state after none, one, two ... of the parts.
 fn moments() -> Vec<Moment> {
-    let mut replica = Replica::open(MemState::new()).unwrap();
+    let mut replica = TestReplica::open(MemState::new()).unwrap();
     let mut moments = vec![moment(&replica).unwrap()];
     for part in parts() {
         replica.apply(&part);
@@ -65,12 +65,12 @@ fn moments() -> Vec<Moment> {
 /// Opens the state and reads all of it; then applies more entries, and reads all of it again.
 async fn read_and_write(disk: &FaultyDisk, scrub: u64) -> Result<(Moment, Map), StorageError> {
     let config = fill!(Config { scrub_bytes_max: scrub, ..config() });
-    let mut replica = Replica::open_with(Arc::new(open(disk)?), config.clone())?;
+    let mut replica = TestReplica::open_with(Arc::new(open(disk)?), config.clone())?;
     let found = moment(&replica)?;
     replica.try_apply(&[put("key-3", "changed"), put("key-new", "new")])?;
     replica.state.checkpointer().checkpoint_now().await?;
     drop(replica);
-    let again = Replica::open_with(Arc::new(open(disk)?), config)?;
+    let again = TestReplica::open_with(Arc::new(open(disk)?), config)?;
     let rows = rows(&again.reader().view())?;
     Ok((found, rows))
 }
@@ -78,7 +78,7 @@ async fn read_and_write(disk: &FaultyDisk, scrub: u64) -> Result<(Moment, Map), 
 /// The result of [`read_and_write`] after the checkpoints of `parts` without damage.
 async fn undamaged(parts: &[Vec<LoggedCommand>]) -> (Moment, Map) {
     let disk = disk();
-    let mut replica = Replica::open(create(&disk).unwrap()).unwrap();
+    let mut replica = TestReplica::open(create(&disk).unwrap()).unwrap();
     for part in parts {
         replica.apply(part);
         replica.checkpoint().await;
@@ -96,7 +96,7 @@ fn a_flipped_bit_is_detected_or_harmless() {
             expected.push(undamaged(&parts[..count]).await);
         }
         let disk = disk();
-        let mut replica = Replica::open(create(&disk).unwrap()).unwrap();
+        let mut replica = TestReplica::open(create(&disk).unwrap()).unwrap();
         for part in &parts {
             replica.apply(part);
             replica.checkpoint().await;
@@ -143,7 +143,7 @@ fn a_truncated_or_zeroed_file_is_detected_or_harmless() {
     let sweep = simulate(async {
         let expected = undamaged(&parts()).await;
         let disk = disk();
-        let mut replica = Replica::open(create(&disk).unwrap()).unwrap();
+        let mut replica = TestReplica::open(create(&disk).unwrap()).unwrap();
         for part in parts() {
             replica.apply(&part);
             replica.checkpoint().await;
@@ -172,7 +172,7 @@ fn a_truncated_or_zeroed_file_is_detected_or_harmless() {
 
 /// Creates a state and writes checkpoints until the power cut; counts the completed ones.
 async fn run_until_power_cut(disk: &FaultyDisk) -> Option<usize> {
-    let mut replica = Replica::open(create(disk).ok()?).ok()?;
+    let mut replica = TestReplica::open(create(disk).ok()?).ok()?;
     let mut completed = 0;
     for part in parts() {
         if replica.try_apply(&part).is_err() {
@@ -206,7 +206,7 @@ fn a_power_cut_leaves_the_last_checkpoint_or_the_current_one() {
                 }
                 (Err(error), _) => panic!("cut after {cut} of {operations}: {error}"),
             };
-            let replica = Replica::open(store).unwrap();
+            let replica = TestReplica::open(store).unwrap();
             let found = moment(&replica).unwrap();
             let completed = completed.unwrap_or(0);
             let possible = &moments[completed..(completed + 2).min(moments.len())];
@@ -219,7 +219,7 @@ fn a_power_cut_leaves_the_last_checkpoint_or_the_current_one() {
 fn sample_snapshot() -> (Vec<Bytes>, Moment) {
     simulate(async {
         let store = MemState::new();
-        let mut replica = Replica::open(store.clone()).unwrap();
+        let mut replica = TestReplica::open(store.clone()).unwrap();
         replica.apply(&sample_commands(120));
         replica.checkpoint().await;
         let mut source = SnapshotSource::open(&store).unwrap();
@@ -229,7 +229,7 @@ fn sample_snapshot() -> (Vec<Bytes>, Moment) {
 }
 
 async fn install(
-    replica: &mut Replica,
+    replica: &mut TestReplica,
     store: &RedbState,
     chunks: &[Bytes],
 ) -> Result<(), StorageError> {
@@ -245,7 +245,7 @@ fn a_power_cut_during_an_install_leaves_the_old_state_or_the_new_one() {
     let (chunks, new) = sample_snapshot();
     simulate(async {
         let before = disk();
-        let mut replica = Replica::open(create(&before).unwrap()).unwrap();
+        let mut replica = TestReplica::open(create(&before).unwrap()).unwrap();
         replica.apply(&parts()[0]);
         replica.checkpoint().await;
         let old = moment(&replica).unwrap();
@@ -256,12 +256,12 @@ fn a_power_cut_during_an_install_leaves_the_old_state_or_the_new_one() {
         loop {
             let disk = before.fork();
             let store = Arc::new(open(&disk).unwrap());
-            let mut replica = Replica::open_with(store.clone(), config()).unwrap();
+            let mut replica = TestReplica::open_with(store.clone(), config()).unwrap();
             disk.cut_power_after(disk.operations() + cut);
             let installed = install(&mut replica, &store, &chunks).await;
             drop((replica, store));
             let found = disk.crash(cut);
-            let reopened = Replica::open(open(&found).unwrap()).unwrap();
+            let reopened = TestReplica::open(open(&found).unwrap()).unwrap();
             let found = moment(&reopened).unwrap();
             assert!(found == new || (found == old && installed.is_err()), "cut after {cut}");
             outcomes[usize::from(found == new)] += 1;
@@ -280,7 +280,7 @@ fn a_failed_write_or_sync_of_a_checkpoint_is_never_retried() {
     for (nth, sync) in [(1, false), (2, false), (1, true), (2, true)] {
         simulate(async {
             let disk = disk();
-            let mut replica = Replica::open(create(&disk).unwrap()).unwrap();
+            let mut replica = TestReplica::open(create(&disk).unwrap()).unwrap();
             replica.apply(&parts()[0]);
             replica.checkpoint().await;
             let old = moment(&replica).unwrap();
@@ -298,7 +298,7 @@ fn a_failed_write_or_sync_of_a_checkpoint_is_never_retried() {
             assert_eq!(again.unwrap_err(), error);
             drop(replica);
             let found = disk.crash(1);
-            let reopened = Replica::open(open(&found).unwrap()).unwrap();
+            let reopened = TestReplica::open(open(&found).unwrap()).unwrap();
             let found = moment(&reopened).unwrap();
             assert!(found == old || found == new, "it is at {:?}", found.0);
         });

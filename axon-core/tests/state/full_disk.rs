@@ -1,6 +1,6 @@
 //! Checkpoints on a full disk: postponed, cancelled, and retried.
 
-use super::support::{Replica, config, put, rows, settle, simulate};
+use super::support::{TestReplica, config, put, rows, settle, simulate};
 use axon_core::internals::storage::redb::RedbState;
 use axon_core::storage::StateStore;
 use axon_core::storage::disk::Disk;
@@ -20,12 +20,12 @@ fn store(disk: &FaultyDisk) -> Arc<dyn StateStore> {
     Arc::new(RedbState::create(shared, directory, 1 << 20).unwrap())
 }
 
-fn open(disk: &FaultyDisk) -> Replica {
-    Replica::open_with(store(disk), config()).unwrap()
+fn open(disk: &FaultyDisk) -> TestReplica {
+    TestReplica::open_with(store(disk), config()).unwrap()
 }
 
 /// Puts until the memtable is full and apply would wait; returns the number of the last key.
-async fn fill(replica: &mut Replica) -> u64 {
+async fn fill(replica: &mut TestReplica) -> u64 {
     for number in 0.. {
         let capacity = tokio::time::timeout(A_WHILE, replica.state.wait_for_capacity());
         if capacity.await.is_err() {

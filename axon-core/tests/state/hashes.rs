@@ -1,8 +1,8 @@
-//! Recorded hashes, and scrubs of the base.
+//! Recorded hashes, and scrubs of the checkpoint.
 
-use super::support::{Replica, config, delete, logged, put, sample_commands, simulate};
+use super::support::{TestReplica, config, delete, logged, put, sample_commands, simulate};
 use axon_core::internals::machine::commands::{
-    Command, Compact, CompareHashes, Comparison, HashReport, LoggedCommand, RecordHash,
+    Command, Compact, CompareHashes, HashComparison, HashReport, LoggedCommand, RecordHash,
     RecordedHash, Sweep,
 };
 use axon_core::internals::mvcc::{HashRecord, Scrub};
@@ -10,7 +10,7 @@ use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::{SHRINK_MAX, Sizes};
 use axon_core::internals::storage::memory::MemState;
 use axon_core::internals::tamper;
-use axon_core::storage::{Direction, RowChange, Space, StateStore, StorageError};
+use axon_core::storage::{Direction, RowChange, StateStore, StorageError, Table};
 use axon_core::{Config, LogIndex, NodeId, Revision};
 use axon_testkit::fill;
 use bytes::Bytes;
@@ -42,7 +42,7 @@ fn recorded_hashes_depend_on_the_log_alone() {
         let mut found: Vec<Vec<HashRecord>> = Vec::new();
         for (batch, checkpoints) in [(1, false), (1, true), (5, false), (16, true), (999, false)] {
             let store = MemState::new();
-            let mut replica = Replica::open(store.clone()).unwrap();
+            let mut replica = TestReplica::open(store.clone()).unwrap();
             for (at, chunk) in commands.chunks(batch).enumerate() {
                 replica.apply(chunk);
                 if checkpoints {
@@ -52,7 +52,7 @@ fn recorded_hashes_depend_on_the_log_alone() {
                 let early = (at + 2) * batch < last[0] as usize;
                 if checkpoints && early && at % 2 == 1 {
                     drop(replica);
-                    replica = Replica::open(store.clone()).unwrap();
+                    replica = TestReplica::open(store.clone()).unwrap();
                 }
             }
             let reader = replica.reader();
@@ -71,7 +71,7 @@ fn recorded_hashes_depend_on_the_log_alone() {
 #[test]
 fn a_recorded_hash_is_that_of_the_applied_state() {
     simulate(async {
-        let mut replica = Replica::open(MemState::new()).unwrap();
+        let mut replica = TestReplica::open(MemState::new()).unwrap();
         replica.apply(&sample_commands(20));
         let before = replica.reader().view().totals();
         replica.apply(&[logged(RecordHash)]);
@@ -91,14 +91,14 @@ fn a_recorded_hash_is_that_of_the_applied_state() {
 #[test]
 fn a_comparison_is_published_and_changes_nothing() {
     simulate(async {
-        let mut replica = Replica::open(MemState::new()).unwrap();
+        let mut replica = TestReplica::open(MemState::new()).unwrap();
         replica.apply(&sample_commands(20));
         let before = replica.reader().view().totals();
         let mut compared = replica.reader().compared();
         assert_eq!(*compared.borrow_and_update(), None);
         let report =
             HashReport { id: NodeId(1), votes: true, recorded: RecordedHash::Hash(before.hash) };
-        let comparison = Comparison { index: LogIndex(9), reports: vec![report] };
+        let comparison = HashComparison { index: LogIndex(9), reports: vec![report] };
         replica.apply(&[logged(CompareHashes(comparison.clone()))]);
         assert!(compared.has_changed().unwrap());
         assert_eq!(*compared.borrow(), Some(comparison));
@@ -106,24 +106,24 @@ fn a_comparison_is_published_and_changes_nothing() {
     });
 }
 
-/// Scrubs the base in steps of `bytes`; returns their number.
-fn scrub(replica: &Replica, bytes: u64) -> Result<usize, StorageError> {
+/// Scrubs the checkpoint in chunks of `bytes`; returns their number.
+fn scrub(replica: &TestReplica, bytes: u64) -> Result<usize, StorageError> {
     let mut scrub = Scrub::begin(&replica.reader()).unwrap();
-    for steps in 1.. {
-        if scrub.step(bytes)? {
+    for chunks in 1.. {
+        if scrub.verify_chunk(bytes)? {
             let totals = replica.reader().view().totals();
             let all = (totals.rows.iter().sum(), totals.bytes.iter().sum());
             assert_eq!((scrub.rows_read(), scrub.bytes_read()), all, "everything was read");
-            return Ok(steps);
+            return Ok(chunks);
         }
     }
     unreachable!("a scrub ends")
 }
 
 #[test]
-fn a_scrub_reads_all_rows_in_steps() {
+fn a_scrub_reads_all_rows_in_chunks() {
     simulate(async {
-        let mut replica = Replica::open(MemState::new()).unwrap();
+        let mut replica = TestReplica::open(MemState::new()).unwrap();
         assert!(Scrub::begin(&replica.reader()).is_none(), "the state is empty");
         replica.apply(&sample_commands(60));
         assert!(Scrub::begin(&replica.reader()).is_none(), "nothing is on disk");
@@ -138,17 +138,17 @@ fn a_scrub_reads_all_rows_in_steps() {
 }
 
 #[test]
-fn a_scrub_ends_although_every_step_is_followed_by_writes_and_a_restart() {
+fn a_scrub_ends_although_every_chunk_is_followed_by_writes_and_a_restart() {
     simulate(async {
         let store = MemState::new();
-        let mut replica = Replica::open(store.clone()).unwrap();
+        let mut replica = TestReplica::open(store.clone()).unwrap();
         replica.apply(&sample_commands(60));
 
         for round in 0..100 {
             replica.checkpoint().await;
-            replica = Replica::open(store.clone()).unwrap();
+            replica = TestReplica::open(store.clone()).unwrap();
             let mut scrub = Scrub::begin(&replica.reader()).unwrap();
-            let is_complete = scrub.step(500).unwrap();
+            let is_complete = scrub.verify_chunk(500).unwrap();
             assert_eq!(scrub.was_resumed(), round > 0);
             if is_complete {
                 return assert!(round > 5);
@@ -170,34 +170,34 @@ fn churn(round: u64) -> [LoggedCommand; 4] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_scrub_accounts_for_the_writes_during_its_steps() {
-    let mut replica = Replica::open(MemState::new()).unwrap();
+async fn a_scrub_accounts_for_the_writes_during_its_chunks() {
+    let mut replica = TestReplica::open(MemState::new()).unwrap();
     replica.apply(&sample_commands(60));
     replica.checkpoint().await;
 
     let mut scrub = Scrub::begin(&replica.reader()).unwrap();
-    let (steps, stepping) = std::sync::mpsc::sync_channel(0);
+    let (chunks, scrubbed_chunks) = std::sync::mpsc::sync_channel(0);
     let scrubbing = std::thread::spawn(move || {
         for _ in 0..500 {
-            steps.send(()).unwrap();
-            scrub.step(4_000).unwrap();
+            chunks.send(()).unwrap();
+            scrub.verify_chunk(4_000).unwrap();
         }
     });
 
-    for (round, ()) in (0..).zip(stepping) {
+    for (round, ()) in (0..).zip(scrubbed_chunks) {
         replica.apply(&churn(round));
     }
     scrubbing.join().unwrap();
 }
 
-/// Every row of the base that the hash covers.
-fn all_rows(store: &MemState) -> Vec<(Space, Bytes)> {
+/// Every row of the checkpoint that the hash covers.
+fn all_rows(store: &MemState) -> Vec<(Table, Bytes)> {
     let view = store.view().unwrap();
     let mut rows = Vec::new();
-    for space in [Space::Kv, Space::History, Space::Changes, Space::System] {
+    for table in [Table::Kv, Table::History, Table::Changes, Table::System] {
         let found =
-            view.scan(space, Bound::Unbounded, Bound::Unbounded, Direction::Forward).unwrap();
-        rows.extend(found.map(|row| (space, row.unwrap().0)));
+            view.scan(table, Bound::Unbounded, Bound::Unbounded, Direction::Forward).unwrap();
+        rows.extend(found.map(|row| (table, row.unwrap().0)));
     }
     rows
 }
@@ -206,33 +206,33 @@ fn all_rows(store: &MemState) -> Vec<(Space, Bytes)> {
 fn a_scrub_detects_missing_rows_and_changed_ones_with_valid_checksums() {
     simulate(async {
         let store = MemState::new();
-        let mut replica = Replica::open(store.clone()).unwrap();
+        let mut replica = TestReplica::open(store.clone()).unwrap();
         replica.apply(&sample_commands(60));
         replica.checkpoint().await;
         drop(replica);
         let rows = all_rows(&store);
         assert!(rows.len() > 60);
-        for (space, key) in rows {
-            let checksummed = store.view().unwrap().get(space, &key).unwrap();
+        for (table, key) in rows {
+            let checksummed = store.view().unwrap().get(table, &key).unwrap();
             let commit = |value| {
-                let change = RowChange { space, key: key.clone(), value };
+                let change = RowChange { table, key: key.clone(), value };
                 store.commit(&mut [change].into_iter()).unwrap();
             };
             for missing in [false, true] {
                 if missing {
                     commit(None);
                 } else {
-                    assert!(tamper(&store, space, &key, 3).unwrap());
+                    assert!(tamper(&store, table, &key, 3).unwrap());
                 }
                 let unscrubbed = fill!(Config { scrub_bytes_max: 0, ..config() });
-                let opened = Replica::open_with(Arc::new(store.clone()), unscrubbed);
+                let opened = TestReplica::open_with(Arc::new(store.clone()), unscrubbed);
                 let found = opened.and_then(|replica| scrub(&replica, 500));
                 let detected = matches!(found, Err(StorageError::Corrupt { .. }));
-                assert!(detected, "{space:?} {key:?}, missing: {missing}: {found:?}");
+                assert!(detected, "{table:?} {key:?}, missing: {missing}: {found:?}");
             }
             commit(checksummed);
         }
-        assert!(Replica::open(store).unwrap().reader().was_scrubbed_at_open());
+        assert!(TestReplica::open(store).unwrap().reader().was_scrubbed_at_open());
     });
 }
 
@@ -246,14 +246,14 @@ fn a_store_with_many_keys_separates_smaller_values_also_after_a_restart() {
 
         let store = MemState::new();
         for put in puts.clone() {
-            let mut restarted = Replica::open(store.clone()).unwrap();
+            let mut restarted = TestReplica::open(store.clone()).unwrap();
             restarted.apply(&[put]);
             restarted.checkpoint().await;
         }
 
-        let mut batched = Replica::open(MemState::new()).unwrap();
+        let mut batched = TestReplica::open(MemState::new()).unwrap();
         batched.apply(&puts.collect::<Vec<_>>());
-        assert_eq!(batched.hash(), Replica::open(store).unwrap().hash());
+        assert_eq!(batched.hash(), TestReplica::open(store).unwrap().hash());
 
         let [.., separate_values] = batched.reader().view().totals().rows;
         assert_eq!(separate_values, 3);

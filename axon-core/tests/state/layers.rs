@@ -1,12 +1,12 @@
 //! Reads through the layers, independent of batches and checkpoints.
 
-use super::support::{Replica, config, delete, logged, put, rows, sample_commands, simulate};
+use super::support::{TestReplica, config, delete, logged, put, rows, sample_commands, simulate};
 use axon_core::internals::machine::clock::Stamp;
 use axon_core::internals::machine::commands::{Command, Delete, LoggedCommand, OpenSession, Put};
 use axon_core::internals::mvcc::{StateEntry, scrub};
 use axon_core::internals::storage::memory::MemState;
 use axon_core::internals::types::{RequestId, SessionId};
-use axon_core::storage::{Direction, RowChange, Space, StateStore, StorageError};
+use axon_core::storage::{Direction, RowChange, StateStore, StorageError, Table};
 use axon_core::{Config, KeyRange, KeyValue, LogIndex, Revision};
 use axon_testkit::fill;
 use bytes::Bytes;
@@ -20,9 +20,9 @@ fn keys(pairs: &[KeyValue]) -> String {
 }
 
 #[test]
-fn reads_merge_the_base_the_frozen_and_the_active_memtable() {
+fn reads_merge_the_checkpoint_the_frozen_and_the_active_memtable() {
     simulate(async {
-        let mut replica = Replica::open(MemState::new()).unwrap();
+        let mut replica = TestReplica::open(MemState::new()).unwrap();
         replica.apply(&[put("a", "1"), put("b", "1"), put("c", "1"), put("d", "1")]);
         replica.checkpoint().await;
         // This checkpoint waits for the log: its memtable stays frozen.
@@ -55,7 +55,7 @@ fn reads_merge_the_base_the_frozen_and_the_active_memtable() {
 #[test]
 fn a_page_respects_its_range_and_its_limits() {
     simulate(async {
-        let mut replica = Replica::open(MemState::new()).unwrap();
+        let mut replica = TestReplica::open(MemState::new()).unwrap();
         replica.apply(&["a", "b", "ba", "bb", "c"].map(|key| put(key, "12345678")));
         let view = replica.reader().view();
         let page = |range: &KeyRange, items, bytes| keys(&view.page(range, items, bytes).unwrap());
@@ -75,7 +75,7 @@ fn a_page_respects_its_range_and_its_limits() {
 #[test]
 fn a_view_does_not_change_while_apply_and_checkpoints_continue() {
     simulate(async {
-        let mut replica = Replica::open(MemState::new()).unwrap();
+        let mut replica = TestReplica::open(MemState::new()).unwrap();
         let mut held = Vec::new();
         for (place, commands) in sample_commands(600).chunks(29).enumerate() {
             replica.apply(commands);
@@ -95,7 +95,7 @@ fn a_view_does_not_change_while_apply_and_checkpoints_continue() {
 #[test]
 fn a_batch_is_published_as_a_whole_before_its_index() {
     simulate(async {
-        let mut replica = Replica::open(MemState::new()).unwrap();
+        let mut replica = TestReplica::open(MemState::new()).unwrap();
         let before = replica.reader().view();
         let mut applied = replica.reader().applied();
         applied.mark_unchanged();
@@ -111,7 +111,7 @@ fn a_batch_is_published_as_a_whole_before_its_index() {
 fn entries_out_of_order_halt_the_state() {
     for (index, ends) in [(1, 1), (3, 3), (2, 3)] {
         simulate(async {
-            let mut replica = Replica::open(MemState::new()).unwrap();
+            let mut replica = TestReplica::open(MemState::new()).unwrap();
             replica.apply(&[put("a", "1")]);
             let entry =
                 StateEntry { index: LogIndex(index), stamp: Stamp::default(), command: None };
@@ -127,19 +127,19 @@ fn entries_out_of_order_halt_the_state() {
 fn a_row_changed_in_the_engine_fails_reads_and_stops_apply() {
     simulate(async {
         let store = MemState::new();
-        let mut replica = Replica::open(store.clone()).unwrap();
+        let mut replica = TestReplica::open(store.clone()).unwrap();
         replica.apply(&[put("a", "1"), put("b", "1")]);
         replica.checkpoint().await;
-        let original = store.view().unwrap().get(Space::Kv, b"a").unwrap().unwrap();
+        let original = store.view().unwrap().get(Table::Kv, b"a").unwrap().unwrap();
         drop(replica);
         let key = Bytes::from_static(b"b");
-        let change = RowChange { space: Space::Kv, key, value: Some(original) };
+        let change = RowChange { table: Table::Kv, key, value: Some(original) };
         store.commit(&mut [change].into_iter()).unwrap();
-        let error = Replica::open(store.clone()).err().unwrap();
+        let error = TestReplica::open(store.clone()).err().unwrap();
         assert!(matches!(error, StorageError::Corrupt { .. }), "scrubbed at open");
 
         let unscrubbed = fill!(Config { scrub_bytes_max: 0, ..config() });
-        let mut replica = Replica::open_with(Arc::new(store), unscrubbed).unwrap();
+        let mut replica = TestReplica::open_with(Arc::new(store), unscrubbed).unwrap();
         let view = replica.reader().view();
         assert_eq!(view.get(b"a").unwrap().unwrap().value, "1");
         let error = view.get(b"b").unwrap_err();
@@ -153,26 +153,26 @@ fn a_row_changed_in_the_engine_fails_reads_and_stops_apply() {
 #[test]
 fn a_missing_row_is_found_at_open() {
     simulate(async {
-        for space in Space::ALL {
+        for table in Table::ALL {
             let store = MemState::new();
-            let mut replica = Replica::open(store.clone()).unwrap();
+            let mut replica = TestReplica::open(store.clone()).unwrap();
             replica.apply(&sample_commands(50));
             replica.checkpoint().await;
             drop(replica);
             let view = store.view().unwrap();
             let mut rows =
-                view.scan(space, Bound::Unbounded, Bound::Unbounded, Direction::Forward).unwrap();
+                view.scan(table, Bound::Unbounded, Bound::Unbounded, Direction::Forward).unwrap();
             let (key, _) = rows.next().unwrap().unwrap();
             drop(rows);
-            store.commit(&mut [RowChange { space, key, value: None }].into_iter()).unwrap();
-            let error = match Replica::open(store) {
+            store.commit(&mut [RowChange { table, key, value: None }].into_iter()).unwrap();
+            let error = match TestReplica::open(store) {
                 Ok(replica) => {
-                    assert!(matches!(space, Space::History | Space::Changes | Space::Values));
+                    assert!(matches!(table, Table::History | Table::Changes | Table::Values));
                     replica.reader().damage().unwrap().clone()
                 }
                 Err(error) => error,
             };
-            assert!(matches!(error, StorageError::Corrupt { .. }), "{space:?}");
+            assert!(matches!(error, StorageError::Corrupt { .. }), "{table:?}");
         }
     });
 }
@@ -210,11 +210,11 @@ proptest! {
         simulate(async {
             let commands: Vec<_> =
                 std::iter::once(logged(OpenSession)).chain(commands).collect();
-            let mut unbatched = Replica::open(MemState::new()).unwrap();
+            let mut unbatched = TestReplica::open(MemState::new()).unwrap();
             let expected = unbatched.apply(&commands);
 
             let store = MemState::new();
-            let mut replica = Replica::open(store.clone()).unwrap();
+            let mut replica = TestReplica::open(store.clone()).unwrap();
             let (mut rest, mut outcomes) = (commands.as_slice(), Vec::new());
             for (count, event) in steps {
                 let (batch, later) = rest.split_at(count.min(rest.len()));
@@ -228,7 +228,7 @@ proptest! {
                 }
                 if event == 0 {
                     drop(replica);
-                    replica = Replica::open(store.clone()).unwrap();
+                    replica = TestReplica::open(store.clone()).unwrap();
                 }
             }
             if !rest.is_empty() {

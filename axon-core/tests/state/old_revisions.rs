@@ -1,7 +1,7 @@
 //! Reads at earlier revisions (ranges in both directions, single keys and histories), against a model
 //! that stores the whole key space of every revision.
 
-use super::support::{Replica, delete, logged, put, settle, simulate};
+use super::support::{TestReplica, delete, logged, put, settle, simulate};
 use axon_core::internals::machine::commands::{Compact, Delete, Put, Sweep, packed};
 use axon_core::internals::mvcc::View;
 use axon_core::internals::runtime::simulation;
@@ -9,7 +9,7 @@ use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::internals::storage::memory::MemState;
 use axon_core::serve::{LocalSnapshot, PageOptions};
 use axon_core::storage::{
-    Direction, Replacement, Result, RowChange, Rows, Space, StateStore, StateView,
+    Direction, Replacement, Result, RowChange, Rows, StateStore, StateView, Table,
 };
 use axon_core::{KeyRange, KeyValue, LogIndex, Revision};
 use bytes::Bytes;
@@ -39,9 +39,9 @@ const KEYS: [&[u8]; 14] = [
 ];
 
 /// The key space after each revision. There is no revision 0.
-struct Model(Vec<BTreeMap<Bytes, KeyValue>>);
+struct RevisionModel(Vec<BTreeMap<Bytes, KeyValue>>);
 
-impl Model {
+impl RevisionModel {
     fn new() -> Self {
         Self(vec![BTreeMap::new(); 2])
     }
@@ -151,7 +151,11 @@ fn any_query() -> impl Strategy<Value = Query> {
         .prop_map(|(start, end, at, reverse, limit)| (KeyRange { start, end }, at, reverse, limit))
 }
 
-async fn apply_steps(replica: &mut Replica, model: &mut Model, steps: &[Step]) -> Vec<View> {
+async fn apply_steps(
+    replica: &mut TestReplica,
+    model: &mut RevisionModel,
+    steps: &[Step],
+) -> Vec<View> {
     let mut held = Vec::new();
     for (number, step) in steps.iter().enumerate() {
         match step {
@@ -209,7 +213,7 @@ fn read_all(snapshot: &LocalSnapshot, range: &KeyRange, options: PageOptions) ->
     items
 }
 
-fn check(view: &View, model: &Model, (range, at, reverse, limit): &Query) {
+fn check(view: &View, model: &RevisionModel, (range, at, reverse, limit): &Query) {
     let (oldest, newest) = (view.compacted_revision().0, view.revision().0);
     let at = Revision(oldest + at.index((newest - oldest) as usize + 1) as u64);
     let expected = model.page(range, at, *reverse);
@@ -239,7 +243,7 @@ fn check(view: &View, model: &Model, (range, at, reverse, limit): &Query) {
     }
 }
 
-fn check_history(view: &View, model: &Model, below: prop::sample::Index) {
+fn check_history(view: &View, model: &RevisionModel, below: prop::sample::Index) {
     let below = Revision(below.index(view.revision().0 as usize + 2) as u64);
     for key in KEYS {
         let with_value = |version| view.key_value(Bytes::copy_from_slice(key), &version).unwrap();
@@ -269,7 +273,7 @@ proptest! {
     ) {
         simulate(async {
             simulation::set_shrink(shrink);
-            let (mut replica, mut model) = (Replica::open(MemState::new()).unwrap(), Model::new());
+            let (mut replica, mut model) = (TestReplica::open(MemState::new()).unwrap(), RevisionModel::new());
             let views = apply_steps(&mut replica, &mut model, &steps).await;
             assert_eq!(views[views.len() - 1].revision(), model.revision());
             for view in &views {
@@ -286,12 +290,12 @@ proptest! {
 #[derive(Clone, Default)]
 struct Counting {
     store: MemState,
-    scanned: Arc<Mutex<Scanned>>,
+    scanned: Arc<Mutex<ScanCounts>>,
     get_delay: Duration,
 }
 
 #[derive(Default)]
-struct Scanned {
+struct ScanCounts {
     kv_rows: usize,
     history_rows: usize,
     /// The bytes of the bounds of all scans.
@@ -301,14 +305,14 @@ struct Scanned {
 
 impl Counting {
     /// Returns the counts since the last call.
-    fn take(&self) -> Scanned {
+    fn take(&self) -> ScanCounts {
         std::mem::take(&mut self.scanned.lock().unwrap())
     }
 }
 
 struct CountingView {
     view: Arc<dyn StateView>,
-    scanned: Arc<Mutex<Scanned>>,
+    scanned: Arc<Mutex<ScanCounts>>,
     get_delay: Duration,
 }
 
@@ -335,15 +339,15 @@ impl StateStore for Counting {
 }
 
 impl StateView for CountingView {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
         std::thread::sleep(self.get_delay);
-        self.scanned.lock().unwrap().kv_gets += usize::from(space == Space::Kv);
-        self.view.get(space, key)
+        self.scanned.lock().unwrap().kv_gets += usize::from(table == Table::Kv);
+        self.view.get(table, key)
     }
 
     fn scan(
         &self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
         direction: Direction,
@@ -354,11 +358,11 @@ impl StateView for CountingView {
             }
         }
 
-        let rows = self.view.scan(space, start, end, direction)?;
+        let rows = self.view.scan(table, start, end, direction)?;
         Ok(Box::new(rows.inspect(move |_| {
             let mut scanned = self.scanned.lock().unwrap();
-            scanned.kv_rows += usize::from(space == Space::Kv);
-            scanned.history_rows += usize::from(space == Space::History);
+            scanned.kv_rows += usize::from(table == Table::Kv);
+            scanned.history_rows += usize::from(table == Table::History);
         })))
     }
 }
@@ -367,7 +371,7 @@ impl StateView for CountingView {
 fn few_versions_are_read_however_many_a_key_has() {
     simulate(async {
         let store = Counting::default();
-        let mut replica = Replica::open(store.clone()).unwrap();
+        let mut replica = TestReplica::open(store.clone()).unwrap();
         replica.apply(&[put("a", "1")]);
         replica.apply(&(0..3_000).map(|number| put("b", &number.to_string())).collect::<Vec<_>>());
         replica.apply(&[put("c", "1")]);
@@ -395,7 +399,7 @@ fn a_long_bound_is_not_copied_for_each_key_with_many_versions() {
 
     simulate(async {
         let store = Counting::default();
-        let mut replica = Replica::open(store.clone()).unwrap();
+        let mut replica = TestReplica::open(store.clone()).unwrap();
         for key in 0..20 {
             replica.apply(&vec![put(&format!("k{key}"), "v"); 100]);
         }
@@ -424,7 +428,7 @@ fn a_range_that_was_counted_is_counted_again_from_few_rows() {
 
     simulate(async {
         let store = Counting::default();
-        let mut replica = Replica::open(store.clone()).unwrap();
+        let mut replica = TestReplica::open(store.clone()).unwrap();
         let key = |number: u64| format!("k{number:05}");
         replica.apply(&(0..KEYS).map(|number| put(&key(number), "v")).collect::<Vec<_>>());
         replica.checkpoint().await;
@@ -457,7 +461,7 @@ fn a_range_that_was_counted_is_counted_again_from_few_rows() {
 
         // A page leaves the count for the next one, but only for its own revision.
         let mut counter = view.snapshot_at(listed).counter(&KeyRange::prefix("k")).unwrap();
-        while counter.step().unwrap().is_none() {}
+        while counter.advance().unwrap().is_none() {}
         counter.record_page(500, key(499).as_bytes());
 
         let rest = KeyRange { start: Bound::Excluded(key(499).into()), ..KeyRange::prefix("k") };
@@ -471,7 +475,7 @@ fn a_range_that_was_counted_is_counted_again_from_few_rows() {
 #[tokio::test]
 async fn apply_finds_prefetched_keys_in_memory_when_the_disk_is_slow() {
     let store = Counting { get_delay: Duration::from_millis(1), ..Counting::default() };
-    let mut replica = Replica::open(store.clone()).unwrap();
+    let mut replica = TestReplica::open(store.clone()).unwrap();
     let puts: Vec<_> = (0..40).map(|number| put(&number.to_string(), "v")).collect();
     replica.apply(&puts[..20]);
     assert_eq!(store.take().kv_gets, 20);
@@ -486,7 +490,7 @@ async fn apply_finds_prefetched_keys_in_memory_when_the_disk_is_slow() {
 #[test]
 fn most_versions_are_stored_with_the_revision_that_superseded_them() {
     simulate(async {
-        let mut replica = Replica::open(MemState::new()).unwrap();
+        let mut replica = TestReplica::open(MemState::new()).unwrap();
         let mut rows_of_history_after = |key: &str, value: &str| {
             replica.apply(&vec![put(key, value); 81]);
             replica.reader().view().totals().rows[1]

@@ -4,7 +4,7 @@
 //! earlier release. So a line of the recording must never change. To cover a new command or
 //! rejection, append it to [`script`], and add the lines that the test prints to the recording.
 
-use super::support::{CLUSTER, Replica, logged, simulate};
+use super::support::{CLUSTER, TestReplica, logged, simulate};
 use axon_core::access::{
     Amendment, Author, Authorization, Edit, Fingerprint, InvitationId, NewToken, PasswordChange,
     Permission, Precondition, TokenDigest,
@@ -13,7 +13,7 @@ use axon_core::internals::machine::commands::*;
 use axon_core::internals::runtime::codec;
 use axon_core::internals::storage::memory::MemState;
 use axon_core::migration::{self, Migration, Step};
-use axon_core::serve::{Commit, KeyTurn, RequestId, SessionId};
+use axon_core::serve::{AdvisoryLock, Commit, RequestId, SessionId};
 use axon_core::settings::{Change, Quota, Settings};
 use axon_core::status::Member;
 use axon_core::{
@@ -30,7 +30,7 @@ const LEASE: LeaseId = LeaseId(9);
 #[test]
 fn a_log_with_every_command_and_rejection_replays_to_its_recorded_hashes() {
     simulate(async {
-        let mut replica = Replica::open(MemState::new()).unwrap();
+        let mut replica = TestReplica::open(MemState::new()).unwrap();
         for line in RECORDING.lines() {
             let encoded = BASE64_STANDARD.decode(line.rsplit(' ').next().unwrap()).unwrap();
             assert_eq!(apply(&mut replica, &codec::decode(&encoded).unwrap()), line);
@@ -61,7 +61,7 @@ fn limits_keep_their_numbers() {
 }
 
 /// Applies `logged`, and returns its line of the recording.
-fn apply(replica: &mut Replica, logged: &LoggedCommand) -> String {
+fn apply(replica: &mut TestReplica, logged: &LoggedCommand) -> String {
     let outcome = match replica.apply(std::slice::from_ref(logged)).remove(0) {
         Outcome::Rejected(rejection) => variant_name(&rejection),
         outcome => variant_name(&outcome),
@@ -122,10 +122,10 @@ fn membership() -> Vec<Command> {
 
 fn migration() -> Vec<Command> {
     let migrate = |step| Command::from(Migrate { step });
-    let migration = Migration { source: 7, base: Revision(1) };
+    let migration = Migration { source: 7, start_revision: Revision(1) };
     let begin = |revision| migrate(Step::Begin { migration, revision: Revision(revision) });
     let apply = |changes| migrate(Step::Apply { after: Revision(1), upto: Revision(2), changes });
-    let created = migration::Change::Put(KeyValue {
+    let created = migration::SourceChange::Put(KeyValue {
         key: "a".into(),
         value: "".into(),
         create_revision: Revision(2),
@@ -141,7 +141,7 @@ fn migration() -> Vec<Command> {
         begin(1),
         put("a", "text"),
         apply(vec![]),
-        apply(vec![migration::Change::Delete { key: "a".into(), revision: Revision(2) }]),
+        apply(vec![migration::SourceChange::Delete { key: "a".into(), revision: Revision(2) }]),
         apply(vec![created.clone(), created]),
         migrate(Step::Abort),
         put("a", "text"),
@@ -175,7 +175,7 @@ fn keys() -> Vec<Command> {
         RevokeLease { lease: LEASE }.into(),
         RevokeLease { lease: LEASE }.into(),
         grant(Some(LEASE)),
-        KeyTurn { id: 1, ranges: vec![KeyRange::prefix("a")], millis: 5 }.into(),
+        AdvisoryLock { id: 1, ranges: vec![KeyRange::prefix("a")], millis: 5 }.into(),
         Delete { key: "n".into() }.into(),
         DeleteRange { range: KeyRange::prefix("l"), limit: 9 }.into(),
     ]
@@ -258,7 +258,7 @@ fn housekeeping() -> Vec<Command> {
         Compact { upto: Revision(8), is_requested: true }.into(),
         Sweep { limit: 100 }.into(),
         RecordHash.into(),
-        CompareHashes(Comparison { index: LogIndex(1), reports: vec![] }).into(),
+        CompareHashes(HashComparison { index: LogIndex(1), reports: vec![] }).into(),
         RecordArchive { location: 7, id: 8 }.into(),
     ]
 }

@@ -1,7 +1,7 @@
 //! Snapshot transfer: complete snapshots are installed, all others are rejected.
 
 use super::support::{
-    CLUSTER, Replica, bootstrap, config, logged, put, rows, sample_commands, settle, simulate,
+    CLUSTER, TestReplica, bootstrap, config, logged, put, rows, sample_commands, settle, simulate,
 };
 use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::internals::storage::memory::MemState;
@@ -13,9 +13,9 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 /// A store with a checkpoint of several chunks, and the replica that wrote it.
-async fn source() -> (MemState, Replica) {
+async fn source() -> (MemState, TestReplica) {
     let store = MemState::new();
-    let mut replica = Replica::open(store.clone()).unwrap();
+    let mut replica = TestReplica::open(store.clone()).unwrap();
     replica.apply(&sample_commands(300));
     let mut random = 1_u32;
     for n in 0..3 {
@@ -48,7 +48,7 @@ fn load(store: &dyn StateStore, chunks: &[Bytes]) -> Result<SnapshotSink, Storag
 fn a_revision_that_is_larger_than_a_chunk_is_sent_in_several() {
     simulate(async {
         let store = MemState::new();
-        let mut replica = Replica::open(store.clone()).unwrap();
+        let mut replica = TestReplica::open(store.clone()).unwrap();
         let keys = (0..200).map(|number| put(&format!("{number:04000}"), ""));
         replica.apply(&[bootstrap()].into_iter().chain(keys).collect::<Vec<_>>());
         replica.apply(&[logged(Txn {
@@ -92,7 +92,7 @@ fn a_snapshot_is_installed_unchanged_and_survives_a_restart() {
         let open = || RedbState::open(Arc::new(RealDisk), directory.path(), 4 << 20);
         let target =
             Arc::new(RedbState::create(Arc::new(RealDisk), directory.path(), 4 << 20).unwrap());
-        let mut to = Replica::open_with(target.clone(), config()).unwrap();
+        let mut to = TestReplica::open_with(target.clone(), config()).unwrap();
         to.apply(&[put("old", "1")]);
         to.checkpoint().await;
         let old_view = to.reader().view();
@@ -120,7 +120,7 @@ fn a_snapshot_is_installed_unchanged_and_survives_a_restart() {
         to.checkpoint().await;
         drop((to, target, old_view));
         settle().await;
-        let again = Replica::open(open().unwrap()).unwrap();
+        let again = TestReplica::open(open().unwrap()).unwrap();
         assert_eq!(again.hash(), from.hash());
         assert_eq!(rows(&again.reader().view()).unwrap(), rows(&from.reader().view()).unwrap());
     });
@@ -133,7 +133,7 @@ fn an_incomplete_snapshot_is_rejected_and_changes_nothing() {
         let intact = chunks(&store);
         let last = intact.len() - 1;
         let target = MemState::new();
-        let mut replica = Replica::open(target.clone()).unwrap();
+        let mut replica = TestReplica::open(target.clone()).unwrap();
         replica.apply(&[put("k", "v")]);
         replica.checkpoint().await;
         let assert_rejected = |chunks: &[Bytes], why: &str| {
@@ -166,7 +166,7 @@ fn an_incomplete_snapshot_is_rejected_and_changes_nothing() {
 
         // A valid chunk of another snapshot.
         let other = MemState::new();
-        let mut another = Replica::open(other.clone()).unwrap();
+        let mut another = TestReplica::open(other.clone()).unwrap();
         another.apply(&sample_commands(299));
         another.checkpoint().await;
         let mut mixed = intact.clone();
@@ -175,7 +175,7 @@ fn an_incomplete_snapshot_is_rejected_and_changes_nothing() {
 
         let view = replica.reader().view();
         assert_eq!(view.page(&KeyRange::all(), 9, 999).unwrap().len(), 1);
-        let reopened = Replica::open(target).unwrap();
+        let reopened = TestReplica::open(target).unwrap();
         assert_eq!(reopened.hash(), replica.hash());
     });
 }
@@ -216,7 +216,7 @@ fn an_install_cancels_a_waiting_checkpoint() {
         let (store, from) = source().await;
         let chunks = chunks(&store);
         let target = MemState::new();
-        let mut to = Replica::open(target.clone()).unwrap();
+        let mut to = TestReplica::open(target.clone()).unwrap();
         to.durable.send_replace(LogIndex(0));
         to.apply(&[put("old", "1")]);
         let checkpointer = to.state.checkpointer();
@@ -227,7 +227,7 @@ fn an_install_cancels_a_waiting_checkpoint() {
         to.durable.send_replace(LogIndex(u64::MAX));
         assert_eq!(waiting.await.unwrap().unwrap(), from.state.position());
         settle().await;
-        let reopened = Replica::open(target).unwrap();
+        let reopened = TestReplica::open(target).unwrap();
         assert_eq!(reopened.hash(), from.hash());
         assert_eq!(to.reader().view().get(b"old").unwrap(), None);
     });

@@ -9,7 +9,7 @@ use axon_core::internals::storage::memory::MemState;
 use axon_core::internals::types::{RequestId, SessionId};
 use axon_core::settings::Settings;
 use axon_core::storage::{
-    Replacement, Result, RowChange, Space, StateStore, StateView, StorageError,
+    Replacement, Result, RowChange, StateStore, StateView, StorageError, Table,
 };
 use axon_core::{ClusterId, Config, LogIndex, NodeId};
 use axon_testkit::fill;
@@ -55,7 +55,7 @@ impl StateStore for RecordingStore {
 
     fn commit(&self, changes: &mut dyn Iterator<Item = RowChange>) -> Result<()> {
         let changes: Vec<_> = changes.collect();
-        let places: Vec<_> = changes.iter().map(|change| (change.space, &change.key)).collect();
+        let places: Vec<_> = changes.iter().map(|change| (change.table, &change.key)).collect();
         assert!(places.is_sorted_by(|one, next| one < next), "sorted, each key once");
         let mut recorded = self.recorded.lock().unwrap();
         let durable = recorded.durable.as_ref().map(|durable| *durable.borrow());
@@ -76,7 +76,7 @@ impl StateStore for RecordingStore {
 }
 
 /// A state with a log whose durability the test controls.
-pub struct Replica {
+pub struct TestReplica {
     pub state: State,
     pub durable: watch::Sender<LogIndex>,
     pub next: u64,
@@ -94,7 +94,7 @@ pub fn config() -> Config {
     fill!(Config { memory_bytes: Some(256 << 10) })
 }
 
-impl Replica {
+impl TestReplica {
     pub fn open(store: impl StateStore) -> Result<Self> {
         Self::open_with(Arc::new(store), config())
     }
@@ -181,17 +181,17 @@ pub fn sample_commands(rounds: u64) -> Vec<LoggedCommand> {
     commands
 }
 
-pub type Map = BTreeMap<(Space, Bytes), Bytes>;
+pub type Map = BTreeMap<(Table, Bytes), Bytes>;
 
 /// Returns every row of a view.
 pub fn rows(view: &View) -> Result<Map> {
     let mut map = Map::new();
-    for space in [Space::Kv, Space::History, Space::Changes, Space::System, Space::Values] {
-        for row in view.rows(space, Bound::Unbounded, Bound::Unbounded)? {
+    for table in [Table::Kv, Table::History, Table::Changes, Table::System, Table::Values] {
+        for row in view.rows(table, Bound::Unbounded, Bound::Unbounded)? {
             let (key, row) = row?;
-            let found = view.row(space, &key)?;
+            let found = view.row(table, &key)?;
             assert!(found.as_ref() == Some(&row), "a point read agrees with a scan");
-            map.insert((space, key), row);
+            map.insert((table, key), row);
         }
     }
     Ok(map)

@@ -138,7 +138,7 @@ async fn connect(a: &dyn Transport, b: &dyn Transport) -> (Channel, Channel) {
     (dialed.unwrap(), accepted.unwrap())
 }
 
-struct Connected {
+struct TransportPair {
     network: MemNetwork,
     a: MemTransport,
     b: MemTransport,
@@ -146,11 +146,11 @@ struct Connected {
     accepted: Channel,
 }
 
-async fn connected() -> Connected {
+async fn connected() -> TransportPair {
     let network = MemNetwork::new();
     let (a, b) = (network.transport("a"), network.transport("b"));
     let (dialed, accepted) = connect(&a, &b).await;
-    Connected { network, a, b, dialed, accepted }
+    TransportPair { network, a, b, dialed, accepted }
 }
 
 fn frame(number: u64) -> Bytes {
@@ -160,7 +160,7 @@ fn frame(number: u64) -> Bytes {
 #[tokio::test(start_paused = true)]
 async fn a_break_closes_both_ends_and_rejects_dials_until_it_heals() {
     for (from, to) in [("a", "b"), ("b", "a")] {
-        let Connected { network, a, b, mut dialed, mut accepted } = connected().await;
+        let TransportPair { network, a, b, mut dialed, mut accepted } = connected().await;
         network.cut_one_way(from, to, Some(Cut::Break));
         assert!(matches!(dialed.stream.next().await, Some(Err(TransportError::Closed { .. }))));
         assert!(matches!(accepted.stream.next().await, Some(Err(TransportError::Closed { .. }))));
@@ -175,7 +175,7 @@ async fn a_break_closes_both_ends_and_rejects_dials_until_it_heals() {
 
 #[tokio::test(start_paused = true)]
 async fn a_one_way_stall_delays_one_direction_until_it_heals() {
-    let Connected { network, a, b: _b, mut dialed, mut accepted } = connected().await;
+    let TransportPair { network, a, b: _b, mut dialed, mut accepted } = connected().await;
     network.cut_one_way("a", "b", Some(Cut::Stall));
     dialed.sink.send(frame(1)).await.unwrap();
     accepted.sink.send(frame(2)).await.unwrap();
@@ -196,7 +196,7 @@ async fn a_one_way_stall_delays_one_direction_until_it_heals() {
 
 #[tokio::test(start_paused = true)]
 async fn a_writer_does_not_notice_a_closed_reader_during_a_stall() {
-    let Connected { network, a: _a, b: _b, mut dialed, accepted } = connected().await;
+    let TransportPair { network, a: _a, b: _b, mut dialed, accepted } = connected().await;
     network.isolate("b", Some(Cut::Stall));
     drop(accepted);
     dialed.sink.send(frame(1)).await.unwrap();
@@ -210,7 +210,7 @@ async fn a_writer_does_not_notice_a_closed_reader_during_a_stall() {
 
 #[tokio::test(start_paused = true)]
 async fn held_frames_keep_their_order_and_dials_do_not_wait() {
-    let Connected { network, a, b, mut dialed, mut accepted } = connected().await;
+    let TransportPair { network, a, b, mut dialed, mut accepted } = connected().await;
     network.set_faults("a", "b", Faults { hold: true, ..Faults::default() });
     for number in 0..10 {
         dialed.sink.send(frame(number)).await.unwrap();
@@ -225,7 +225,7 @@ async fn held_frames_keep_their_order_and_dials_do_not_wait() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dial_waits_until_a_stall_ends() {
-    let Connected { network, a, b, .. } = connected().await;
+    let TransportPair { network, a, b, .. } = connected().await;
     network.cut("a", "b", Some(Cut::Stall));
     let mut joined = Box::pin(connect(&a, &b));
     assert!(joined.as_mut().now_or_never().is_none());
@@ -235,7 +235,7 @@ async fn a_dial_waits_until_a_stall_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn delays_are_in_their_range_and_keep_the_order() {
-    let Connected { network, a: _a, b: _b, mut dialed, mut accepted } = connected().await;
+    let TransportPair { network, a: _a, b: _b, mut dialed, mut accepted } = connected().await;
     let (delay_min, delay_max) = (Duration::from_millis(5), Duration::from_millis(20));
     network.set_faults("a", "b", Faults { delay_min, delay_max, ..Faults::default() });
     let mut distinct = std::collections::BTreeSet::new();
@@ -284,7 +284,8 @@ async fn a_lost_frame_breaks_the_channel_and_leaves_no_gap() {
 
 #[tokio::test]
 async fn unflushed_frames_do_not_arrive() {
-    let Connected { mut dialed, mut accepted, network: _network, a: _a, b: _b } = connected().await;
+    let TransportPair { mut dialed, mut accepted, network: _network, a: _a, b: _b } =
+        connected().await;
     dialed.sink.feed(frame(1)).await.unwrap();
     assert!(accepted.stream.next().now_or_never().is_none());
     drop(dialed);
@@ -305,7 +306,8 @@ async fn a_restarted_replica_takes_over_its_address() {
 fn a_simulation_replays_from_its_seed() {
     let run = |seed: u64| {
         axon_testkit::simulate(seed, async {
-            let Connected { network, a: _a, b: _b, mut dialed, mut accepted } = connected().await;
+            let TransportPair { network, a: _a, b: _b, mut dialed, mut accepted } =
+                connected().await;
             let delay_max = Duration::from_millis(50);
             let faults = Faults { delay_max, break_probability: 0.02, ..Faults::default() };
             network.set_all_faults(faults);

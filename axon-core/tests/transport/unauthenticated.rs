@@ -3,7 +3,7 @@
 use axon_core::config::{Origin, Secret};
 use axon_core::internals::machine::commands::{Command, LoggedCommand, Put};
 use axon_core::internals::runtime::codec;
-use axon_core::internals::transport::rpc::{self, Client, Hello};
+use axon_core::internals::transport::rpc::{self, Hello, RpcClient};
 use axon_core::internals::transport::tcp::TcpTransport;
 use axon_core::transport::{Lane, RefusalCode, TransportError};
 use axon_core::{Cluster, Error, NodeId};
@@ -141,7 +141,7 @@ async fn invalid_forwarded_commands_do_not_affect_valid_ones() {
     let member = members.into_iter().find(|member| member.leader).unwrap().member;
     let hello = hello_of(&cluster[0]);
     let transport = Arc::new(TcpTransport::bind("127.0.0.1:0", Some(&secret())).await.unwrap());
-    let client = Client::new(transport, member.peer_address, hello, None);
+    let client = RpcClient::new(transport, member.peer_address, hello, None);
     let put = |key: &'static str| {
         let op = Command::Put(Put { key: key.into(), value: "forwarded".into() });
         codec::encode(&LoggedCommand::repeatable(op)).to_vec()

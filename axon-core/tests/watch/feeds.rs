@@ -1,7 +1,9 @@
 //! The events of feeds, and their costs.
 
-use super::world::{PROGRESS_INTERVAL, World, compact, end, interest, next, next_batch, soon};
-use crate::state::support::{Replica, delete, logged, put, settle, simulate};
+use super::fixture::{
+    HubFixture, PROGRESS_INTERVAL, compact, end, interest, next, next_batch, soon,
+};
+use crate::state::support::{TestReplica, delete, logged, put, settle, simulate};
 use axon_core::internals::machine::commands::Sweep;
 use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::internals::mvcc::watch::{Feed, Hub, Interest, WatchChange, WatchEvent};
@@ -20,18 +22,18 @@ fn all() -> KeyRange {
 #[test]
 fn a_put_wakes_one_of_ten_thousand_watchers_of_other_keys() {
     simulate(async {
-        let mut world = World::new();
+        let mut fixture = HubFixture::new();
         let key = |number: usize| format!("key-{number}");
         let mut feeds: Vec<Feed> =
-            (0..10_000).map(|number| world.feed_now(KeyRange::key(key(number)))).collect();
+            (0..10_000).map(|number| fixture.feed_now(KeyRange::key(key(number)))).collect();
         for feed in &mut feeds {
             assert_eq!(feed.next().now_or_never(), None);
         }
-        assert_eq!(world.hub.metrics().watchers, 10_000);
-        let before = world.hub.metrics().wakes;
-        world.replica.apply(&[put(&key(77), "1"), put("other", "1"), put(&key(77), "2")]);
+        assert_eq!(fixture.hub.metrics().watchers, 10_000);
+        let before = fixture.hub.metrics().wakes;
+        fixture.replica.apply(&[put(&key(77), "1"), put("other", "1"), put(&key(77), "2")]);
         settle().await;
-        assert_eq!(world.hub.metrics().wakes - before, 1);
+        assert_eq!(fixture.hub.metrics().wakes - before, 1);
         let woken: Vec<usize> = (0..feeds.len())
             .filter(|number| feeds[*number].next().now_or_never().is_some())
             .collect();
@@ -43,29 +45,29 @@ fn a_put_wakes_one_of_ten_thousand_watchers_of_other_keys() {
 #[test]
 fn without_watchers_the_hub_does_not_read_the_state() {
     simulate(async {
-        let mut world = World::new();
-        world.replica.apply(&[put("a", "1")]);
+        let mut fixture = HubFixture::new();
+        fixture.replica.apply(&[put("a", "1")]);
         settle().await;
-        assert_eq!(world.hub.metrics().looks, 0);
-        let feed = world.feed_now(all());
+        assert_eq!(fixture.hub.metrics().looks, 0);
+        let feed = fixture.feed_now(all());
         settle().await;
         drop(feed);
-        assert_eq!(world.hub.metrics().watchers, 0);
-        world.replica.apply(&[put("a", "2")]);
+        assert_eq!(fixture.hub.metrics().watchers, 0);
+        fixture.replica.apply(&[put("a", "2")]);
         settle().await;
-        let looks = world.hub.metrics().looks;
+        let looks = fixture.hub.metrics().looks;
         for _ in 0..10 {
-            world.replica.apply(&[put("a", "3")]);
+            fixture.replica.apply(&[put("a", "3")]);
             settle().await;
         }
-        assert_eq!(world.hub.metrics().looks, looks);
+        assert_eq!(fixture.hub.metrics().looks, looks);
 
         // Earlier changes can still be read on request.
-        let mut feed = world.feed(all(), 3);
+        let mut feed = fixture.feed(all(), 3);
         for revision in 3..=13 {
             assert_eq!(next_batch(&mut feed).await, revision);
         }
-        world.replica.apply(&[put("a", "4")]);
+        fixture.replica.apply(&[put("a", "4")]);
         assert_eq!(next_batch(&mut feed).await, 14);
     });
 }
@@ -73,17 +75,17 @@ fn without_watchers_the_hub_does_not_read_the_state() {
 #[test]
 fn a_reader_slower_than_the_history_gets_a_resync() {
     simulate(async {
-        let mut world = World::new();
-        let mut feed = world.feed_now(KeyRange::prefix("a/"));
-        world.replica.apply(&[put("b", "1"), put("a/1", "1"), put("a/2", "2"), put("b", "2")]);
-        world.replica.apply(&[put("a/3", "3")]);
+        let mut fixture = HubFixture::new();
+        let mut feed = fixture.feed_now(KeyRange::prefix("a/"));
+        fixture.replica.apply(&[put("b", "1"), put("a/1", "1"), put("a/2", "2"), put("b", "2")]);
+        fixture.replica.apply(&[put("a/3", "3")]);
         settle().await;
         // It reads nothing for so long that the recent changes are dropped, too.
         for _ in 0..12 {
-            world.replica.apply(&[put("a/large", &"x".repeat(1 << 20))]);
+            fixture.replica.apply(&[put("a/large", &"x".repeat(1 << 20))]);
             settle().await;
         }
-        world.replica.apply(&[compact(5)]);
+        fixture.replica.apply(&[compact(5)]);
         settle().await;
         let resync = WatchEvent::Resync { from: Revision(3), to: Revision(5) };
         assert_eq!(next(&mut feed).await, resync, "from the first change in its range");
@@ -92,39 +94,39 @@ fn a_reader_slower_than_the_history_gets_a_resync() {
             assert_eq!(next_batch(&mut feed).await, revision);
         }
         assert_eq!(soon(&mut feed).await, None);
-        assert_eq!(world.hub.metrics().resyncs, 1);
-        assert_eq!(world.hub.metrics().events, 13);
+        assert_eq!(fixture.hub.metrics().resyncs, 1);
+        assert_eq!(fixture.hub.metrics().events, 13);
     });
 }
 
 #[test]
 fn a_prompt_reader_misses_nothing_without_history() {
     simulate(async {
-        let mut world = World::new();
-        let mut idle = world.feed_now(KeyRange::key("rare"));
-        let mut feed = world.feed_now(all());
+        let mut fixture = HubFixture::new();
+        let mut idle = fixture.feed_now(KeyRange::key("rare"));
+        let mut feed = fixture.feed_now(all());
         for revision in 2..=21 {
-            world.replica.apply(&[put("a", "1"), compact(revision)]);
+            fixture.replica.apply(&[put("a", "1"), compact(revision)]);
             assert_eq!(next_batch(&mut feed).await, revision);
         }
         // A feed without changes has missed nothing.
-        world.replica.apply(&[put("rare", "1")]);
+        fixture.replica.apply(&[put("rare", "1")]);
         assert_eq!(next_batch(&mut idle).await, 22);
-        assert_eq!(world.hub.metrics().resyncs, 0);
+        assert_eq!(fixture.hub.metrics().resyncs, 0);
     });
 }
 
 #[test]
 fn only_feeds_that_need_swept_revisions_get_a_resync() {
     simulate(async {
-        let mut world = World::new();
-        world.replica.apply(&[put("a", "1"), put("b", "1")]);
-        let mut feeds: Vec<_> = [4, 4, 7].map(|next| world.feed(all(), next)).into();
+        let mut fixture = HubFixture::new();
+        fixture.replica.apply(&[put("a", "1"), put("b", "1")]);
+        let mut feeds: Vec<_> = [4, 4, 7].map(|next| fixture.feed(all(), next)).into();
         assert_eq!(feeds[0].next().now_or_never(), None, "one waits, the others do not");
-        assert_eq!(next_batch(&mut world.feed(all(), 2)).await, 2);
+        assert_eq!(next_batch(&mut fixture.feed(all(), 2)).await, 2);
         let sweep = logged(Sweep { limit: 100 });
-        world.replica.apply(&[put("a", "3"), put("a", "4"), put("a", "5"), compact(5), sweep]);
-        world.replica.apply(&[put("a", "6")]);
+        fixture.replica.apply(&[put("a", "3"), put("a", "4"), put("a", "5"), compact(5), sweep]);
+        fixture.replica.apply(&[put("a", "6")]);
         for feed in &mut feeds[..2] {
             let resync = WatchEvent::Resync { from: Revision(4), to: Revision(5) };
             assert_eq!(next(feed).await, resync);
@@ -140,17 +142,17 @@ fn only_feeds_that_need_swept_revisions_get_a_resync() {
 #[test]
 fn the_initial_state_comes_first_at_one_revision() {
     simulate(async {
-        let mut world = World::new();
+        let mut fixture = HubFixture::new();
         for number in 0..2_500 {
-            world.replica.apply(&[put(&format!("a/{number:04}"), "old")]);
+            fixture.replica.apply(&[put(&format!("a/{number:04}"), "old")]);
         }
-        world.replica.apply(&[put("b", "old")]);
-        world.replica.checkpoint().await;
-        world.replica.apply(&[delete("a/0000")]);
-        let view = world.replica.reader().view();
+        fixture.replica.apply(&[put("b", "old")]);
+        fixture.replica.checkpoint().await;
+        fixture.replica.apply(&[delete("a/0000")]);
+        let view = fixture.replica.reader().view();
         let range = interest(KeyRange::prefix("a/"));
-        let mut feed = Feed::with_initial_state(&world.hub, range, view).unwrap();
-        world.replica.apply(&[put("a/0001", "new"), delete("a/2499"), put("b", "new")]);
+        let mut feed = Feed::with_initial_state(&fixture.hub, range, view).unwrap();
+        fixture.replica.apply(&[put("a/0001", "new"), delete("a/2499"), put("b", "new")]);
 
         let (mut keys, mut batches) = (Vec::new(), 0);
         loop {
@@ -182,8 +184,8 @@ fn the_initial_state_comes_first_at_one_revision() {
         assert_eq!(soon(&mut feed).await, None);
 
         let nothing = interest(KeyRange::key("absent"));
-        let view = world.replica.reader().view();
-        let mut feed = Feed::with_initial_state(&world.hub, nothing, view).unwrap();
+        let view = fixture.replica.reader().view();
+        let mut feed = Feed::with_initial_state(&fixture.hub, nothing, view).unwrap();
         assert_eq!(next(&mut feed).await, WatchEvent::Progress(Revision(2_506)));
     });
 }
@@ -191,8 +193,8 @@ fn the_initial_state_comes_first_at_one_revision() {
 #[test]
 fn a_quiet_feed_sends_correct_progress() {
     simulate(async {
-        let mut world = World::new();
-        let mut feed = world.feed_now(KeyRange::key("a"));
+        let mut fixture = HubFixture::new();
+        let mut feed = fixture.feed_now(KeyRange::key("a"));
         let mut waiting = tokio::time::Instant::now();
         let mut next_timed = async |feed: &mut Feed| {
             let event = feed.next().await.unwrap().unwrap();
@@ -201,10 +203,10 @@ fn a_quiet_feed_sends_correct_progress() {
             (event, waited >= PROGRESS_INTERVAL)
         };
         assert_eq!(next_timed(&mut feed).await, (WatchEvent::Progress(Revision(1)), true));
-        world.replica.apply(&[put("b", "1"), put("c", "1")]);
+        fixture.replica.apply(&[put("b", "1"), put("c", "1")]);
         assert_eq!(next_timed(&mut feed).await, (WatchEvent::Progress(Revision(3)), true));
         tokio::time::sleep(PROGRESS_INTERVAL / 2).await;
-        world.replica.apply(&[put("a", "1")]);
+        fixture.replica.apply(&[put("a", "1")]);
         assert!(matches!(next_timed(&mut feed).await, (WatchEvent::Batch { .. }, false)));
         assert_eq!(
             next_timed(&mut feed).await,
@@ -218,23 +220,23 @@ fn a_quiet_feed_sends_correct_progress() {
 fn a_search_for_a_rare_key_sends_progress() {
     simulate(async {
         const REVISIONS: u64 = 30_000;
-        let mut world = World::new();
+        let mut fixture = HubFixture::new();
 
         // Too many to look up their changes key by key.
         for part in 0..100 {
             let then = (0..100).map(|key| Op::put(format!("rare/{part}/{key}"), "x")).collect();
-            world.replica.apply(&[logged(Txn { then, ..Txn::default() })]);
+            fixture.replica.apply(&[logged(Txn { then, ..Txn::default() })]);
         }
 
         for _ in 1..REVISIONS / 100 {
             let batch: Vec<_> = (0..100).map(|_| put("often", "x")).collect();
-            world.replica.apply(&batch);
+            fixture.replica.apply(&batch);
         }
-        world.replica.apply(&[put("rare", "1")]);
+        fixture.replica.apply(&[put("rare", "1")]);
         let range = KeyRange::prefix("rare");
         let progress_interval = Duration::from_millis(1);
         let interest = Interest { range, with_previous: false, progress_interval, budget: None };
-        let mut feed = Feed::from(&world.hub, interest, Revision(102)).unwrap();
+        let mut feed = Feed::from(&fixture.hub, interest, Revision(102)).unwrap();
         let mut progress = 0;
         loop {
             match next(&mut feed).await {
@@ -256,38 +258,38 @@ fn a_search_for_a_rare_key_sends_progress() {
 #[test]
 fn a_feed_ends_with_one_error() {
     simulate(async {
-        let mut world = World::new();
-        let mut feeds: Vec<_> = (0..3).map(|_| world.feed_now(all())).collect();
+        let mut fixture = HubFixture::new();
+        let mut feeds: Vec<_> = (0..3).map(|_| fixture.feed_now(all())).collect();
         assert_eq!(feeds[0].next().now_or_never(), None, "one waits, the others do not");
-        world.replica.apply(&[put("a", "1")]);
+        fixture.replica.apply(&[put("a", "1")]);
         settle().await;
         assert_eq!(next_batch(&mut feeds[1]).await, 2);
         let cause = Error::Halted { cause: "a bad disk".into() };
-        world.hub.close(&cause);
-        world.hub.close(&Error::ShutDown);
+        fixture.hub.close(&cause);
+        fixture.hub.close(&Error::ShutDown);
         for feed in &mut feeds {
             assert_eq!(end(feed).await, cause);
         }
-        let late = Feed::from(&world.hub, interest(all()), Revision(2));
+        let late = Feed::from(&fixture.hub, interest(all()), Revision(2));
         assert_eq!(late.err(), Some(cause));
         drop(feeds);
-        assert_eq!(world.hub.metrics().watchers, 0);
+        assert_eq!(fixture.hub.metrics().watchers, 0);
     });
 }
 
 #[test]
 fn a_hub_ends_its_feeds_when_its_task_ends() {
     simulate(async {
-        let world = World::new();
-        let mut feed = world.feed_now(all());
+        let fixture = HubFixture::new();
+        let mut feed = fixture.feed_now(all());
         assert_eq!(soon(&mut feed).await, None);
-        world.running.abort();
+        fixture.running.abort();
         assert_eq!(end(&mut feed).await, Error::ShutDown);
     });
 }
 
 /// Loads the checkpoint of `from` into `to`.
-async fn install(from: &MemState, store: &MemState, to: &mut Replica) {
+async fn install(from: &MemState, store: &MemState, to: &mut TestReplica) {
     let mut source = SnapshotSource::open(from as &dyn StateStore).unwrap();
     let mut sink = SnapshotSink::begin(store as &dyn StateStore, None).unwrap();
     while let Some(chunk) = source.next_chunk().unwrap() {
@@ -301,8 +303,8 @@ async fn install(from: &MemState, store: &MemState, to: &mut Replica) {
 fn an_installed_snapshot_delivers_its_changes() {
     simulate(async {
         let (from, store) = (MemState::new(), MemState::new());
-        let mut ahead = Replica::open(from.clone()).unwrap();
-        let mut behind = Replica::open(store.clone()).unwrap();
+        let mut ahead = TestReplica::open(from.clone()).unwrap();
+        let mut behind = TestReplica::open(store.clone()).unwrap();
         let hub = Hub::new(behind.reader());
         axon_core::internals::runtime::spawn(hub.clone().run());
         let feed = |range| Feed::from(&hub, interest(range), Revision(2)).unwrap();
@@ -349,7 +351,7 @@ fn an_installed_snapshot_delivers_its_changes() {
 async fn no_wake_up_is_lost() {
     const WATCHERS: u64 = 5;
     let rounds = axon_testkit::size(150, 500);
-    let mut replica = Replica::open(MemState::new()).unwrap();
+    let mut replica = TestReplica::open(MemState::new()).unwrap();
     let (reader, hub) = (replica.reader(), Hub::new(replica.reader()));
     let running = tokio::spawn(hub.clone().run());
     // The writer waits for the watchers, so that all of them wait again and again.
@@ -394,15 +396,15 @@ async fn no_wake_up_is_lost() {
 #[test]
 fn a_slow_reader_reads_older_changes_from_the_state() {
     simulate(async {
-        let mut world = World::new();
-        let mut feed = world.feed_now(all());
-        let mut prompt = world.feed_now(all());
+        let mut fixture = HubFixture::new();
+        let mut feed = fixture.feed_now(all());
+        let mut prompt = fixture.feed_now(all());
         let large = |number: u64| format!("{number}").repeat(1 << 19);
         for number in 10..40 {
-            world.replica.apply(&[put("a", &large(number))]);
+            fixture.replica.apply(&[put("a", &large(number))]);
             assert_eq!(next_batch(&mut prompt).await, number - 8);
         }
-        world.replica.checkpoint().await;
+        fixture.replica.checkpoint().await;
         for number in 10..40 {
             let WatchEvent::Batch { revision, changes, .. } = next(&mut feed).await else {
                 panic!("a batch");

@@ -1,7 +1,7 @@
 //! Feeds against a model: each delivers exactly the events of the model, once and in order, or a
 //! resync.
 
-use super::world::{PROGRESS_INTERVAL, World, compact};
+use super::fixture::{HubFixture, PROGRESS_INTERVAL, compact};
 use crate::state::support::{delete, logged, put, settle, simulate};
 use axon_core::internals::Rng;
 use axon_core::internals::machine::commands::{
@@ -20,14 +20,14 @@ use std::time::Duration;
 const KEYS: [&str; 8] = ["a", "a/1", "a/2", "a/2/x", "b", "b/1", "c", "\u{7f}"];
 
 /// The changes of each revision with the previous versions, and the current pairs.
-struct Model {
+struct WatchModel {
     /// The changes of revision N are at N - 1. Revision 1 has none.
     revisions: Vec<Vec<WatchChange>>,
     pairs: BTreeMap<Bytes, KeyValue>,
     compacted: u64,
 }
 
-impl Model {
+impl WatchModel {
     fn new() -> Self {
         Self { revisions: vec![Vec::new()], pairs: BTreeMap::new(), compacted: 1 }
     }
@@ -62,7 +62,7 @@ impl Model {
     }
 
     /// Returns the first event of `watcher` from revision `from` on.
-    fn next_batch(&self, watcher: &Watcher, from: u64) -> Option<WatchEvent> {
+    fn next_batch(&self, watcher: &CheckedFeed, from: u64) -> Option<WatchEvent> {
         (from..=self.revision()).find_map(|revision| {
             let changes = self.revisions[revision as usize - 1].iter();
             let inside = changes.filter(|change| watcher.range.contains(change.key()));
@@ -79,7 +79,7 @@ impl Model {
     }
 
     /// Returns the revision of that event; the highest number when there is none.
-    fn next_revision(&self, watcher: &Watcher) -> u64 {
+    fn next_revision(&self, watcher: &CheckedFeed) -> u64 {
         match self.next_batch(watcher, watcher.next) {
             Some(WatchEvent::Batch { revision, .. }) => revision.0,
             _ => u64::MAX,
@@ -88,7 +88,7 @@ impl Model {
 }
 
 /// A feed, and its expected position.
-struct Watcher {
+struct CheckedFeed {
     feed: Feed,
     range: KeyRange,
     with_previous: bool,
@@ -98,7 +98,7 @@ struct Watcher {
     initial: Option<Vec<WatchChange>>,
 }
 
-impl Watcher {
+impl CheckedFeed {
     fn wanted(&self, change: WatchChange) -> WatchChange {
         match change {
             change if self.with_previous => change,
@@ -110,7 +110,7 @@ impl Watcher {
     }
 
     /// Checks an event, and advances.
-    fn check(&mut self, event: WatchEvent, model: &Model) {
+    fn check(&mut self, event: WatchEvent, model: &WatchModel) {
         if let Some(initial) = &mut self.initial {
             match event {
                 WatchEvent::Batch { revision, changes, .. } => {
@@ -155,7 +155,7 @@ impl Watcher {
     }
 
     /// Reads up to `events` events, and drops each `next` several times while it waits.
-    async fn read_events(&mut self, model: &Model, events: u64, rng: &mut Rng) -> bool {
+    async fn read_events(&mut self, model: &WatchModel, events: u64, rng: &mut Rng) -> bool {
         for _ in 0..events {
             let mut next = None;
             for _ in 0..12 {
@@ -174,30 +174,30 @@ impl Watcher {
 }
 
 struct Scenario {
-    world: World,
-    model: Model,
-    watchers: Vec<Watcher>,
+    fixture: HubFixture,
+    model: WatchModel,
+    watchers: Vec<CheckedFeed>,
     rng: Rng,
 }
 
 impl Scenario {
     fn new(seed: u64) -> Self {
-        let (model, rng) = (Model::new(), Rng::new(seed));
-        Self { world: World::new(), model, watchers: Vec::new(), rng }
+        let (model, rng) = (WatchModel::new(), Rng::new(seed));
+        Self { fixture: HubFixture::new(), model, watchers: Vec::new(), rng }
     }
 
     async fn step(&mut self) {
         match self.rng.below(20) {
             0..=6 => self.write(),
-            7 => drop(self.world.replica.checkpoint().await),
+            7 => drop(self.fixture.replica.checkpoint().await),
             8 => {
                 let upto = self.model.compacted + self.rng.below(self.model.revision() + 3);
-                self.world.replica.apply(&[compact(upto)]);
+                self.fixture.replica.apply(&[compact(upto)]);
                 self.model.compacted = upto.min(self.model.revision()).max(self.model.compacted);
             }
             11 => {
                 let limit = 1 + self.rng.below(20);
-                self.world.replica.apply(&[logged(Sweep { limit })]);
+                self.fixture.replica.apply(&[logged(Sweep { limit })]);
             }
             9 | 10 => self.watch(),
             12 if !self.watchers.is_empty() => self.leave(),
@@ -224,7 +224,7 @@ impl Scenario {
             commands.push(command);
             revisions.push(self.model.revision());
         }
-        for (outcome, expected) in self.world.replica.apply(&commands).iter().zip(revisions) {
+        for (outcome, expected) in self.fixture.replica.apply(&commands).iter().zip(revisions) {
             match outcome {
                 Outcome::Put(PutOutcome { revision, .. })
                 | Outcome::Deleted(DeleteOutcome { revision, .. })
@@ -295,8 +295,8 @@ impl Scenario {
             progress_interval: PROGRESS_INTERVAL,
             budget: None,
         };
-        let view = self.world.replica.reader().view();
-        let (hub, rng) = (&self.world.hub, &mut self.rng);
+        let view = self.fixture.replica.reader().view();
+        let (hub, rng) = (&self.fixture.hub, &mut self.rng);
         if rng.once_in(4) {
             let next = view.revision().0 + 1;
             let pairs =
@@ -307,12 +307,12 @@ impl Scenario {
             };
             let initial = Some(pairs.map(put).collect());
             let feed = Feed::with_initial_state(hub, interest, view).unwrap();
-            self.watchers.push(Watcher { feed, range, with_previous, next, initial });
+            self.watchers.push(CheckedFeed { feed, range, with_previous, next, initial });
         } else {
             // From any revision, past or future.
             let next = 2 + rng.below(self.model.revision() + 3);
             let feed = Feed::from(hub, interest, Revision(next)).unwrap();
-            self.watchers.push(Watcher { feed, range, with_previous, next, initial: None });
+            self.watchers.push(CheckedFeed { feed, range, with_previous, next, initial: None });
         }
     }
 
@@ -320,14 +320,14 @@ impl Scenario {
     fn leave(&mut self) {
         let chosen = self.rng.below(self.watchers.len() as u64) as usize;
         let gone = self.watchers.swap_remove(chosen);
-        let Watcher { feed, range, with_previous, next, initial } = gone;
+        let CheckedFeed { feed, range, with_previous, next, initial } = gone;
         drop(feed);
         if initial.is_none() && self.rng.once_in(2) {
             let progress_interval = PROGRESS_INTERVAL;
             let interest =
                 Interest { range: range.clone(), with_previous, progress_interval, budget: None };
-            let feed = Feed::from(&self.world.hub, interest, Revision(next)).unwrap();
-            self.watchers.push(Watcher { feed, range, with_previous, next, initial });
+            let feed = Feed::from(&self.fixture.hub, interest, Revision(next)).unwrap();
+            self.watchers.push(CheckedFeed { feed, range, with_previous, next, initial });
         }
     }
 
@@ -356,10 +356,10 @@ impl Scenario {
                 watcher.check(event, &self.model);
             }
         }
-        let metrics = self.world.hub.metrics();
+        let metrics = self.fixture.hub.metrics();
         assert_eq!(metrics.watchers, self.watchers.len() as u64);
         self.watchers.clear();
-        assert_eq!(self.world.hub.metrics().watchers, 0);
+        assert_eq!(self.fixture.hub.metrics().watchers, 0);
     }
 }
 

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::Path;
 use std::time::SystemTime;
-use store::{EventStore, FILES_MAX, Origin, Record};
+use store::{EventOrigin, EventRecord, EventStore, FILES_MAX};
 
 /// The number of events that are kept in memory.
 const IN_MEMORY_MAX: usize = 1_000;
@@ -96,13 +96,13 @@ impl Filter {
 /// The event log. The default one is in memory only.
 #[derive(Debug, Default)]
 pub struct EventLog {
-    recent: Mutex<Recent>,
+    recent: Mutex<CachedEvents>,
     store: Option<EventStore>,
 }
 
 /// The part of the log that is in memory.
 #[derive(Debug, Default)]
-struct Recent {
+struct CachedEvents {
     last_id: u64,
     /// The newest events, oldest first.
     events: VecDeque<Event>,
@@ -112,8 +112,8 @@ struct Recent {
     positions: BTreeMap<String, EventPosition>,
 }
 
-impl Recent {
-    fn push(&mut self, record: Record) {
+impl CachedEvents {
+    fn push(&mut self, record: EventRecord) {
         self.last_id = self.last_id.max(record.event.id);
         if let Some(origin) = record.source {
             self.advance(origin);
@@ -127,7 +127,7 @@ impl Recent {
     }
 
     /// Notes that a node's list was read up to `origin`.
-    fn advance(&mut self, origin: Origin) {
+    fn advance(&mut self, origin: EventOrigin) {
         self.positions.insert(origin.node, (origin.boot, origin.seq));
     }
 }
@@ -138,7 +138,7 @@ impl EventLog {
         let store = EventStore::open(directory)?;
 
         // The oldest file has the highest number.
-        let mut recent = Recent::default();
+        let mut recent = CachedEvents::default();
         for number in (0..FILES_MAX).rev() {
             for record in store.read(number)? {
                 recent.push(record);
@@ -156,17 +156,17 @@ impl EventLog {
     }
 
     /// Records an event from a node's own list.
-    fn record_reported(&self, event: Event, origin: Origin) {
+    fn record_reported(&self, event: Event, origin: EventOrigin) {
         self.append(event, Some(origin));
     }
 
-    fn append(&self, mut event: Event, origin: Option<Origin>) {
+    fn append(&self, mut event: Event, origin: Option<EventOrigin>) {
         event.text.truncate(event.text.floor_char_boundary(TEXT_BYTES_MAX));
 
         // The event is queued under the lock, so that the files are in the order of the ids.
         let mut recent = self.recent.lock();
         event.id = recent.last_id + 1;
-        let record = Record { event, source: origin };
+        let record = EventRecord { event, source: origin };
         if let Some(store) = &self.store {
             store.write(&record);
         }
@@ -190,7 +190,7 @@ impl EventLog {
             if found.len() >= limit {
                 break;
             }
-            for Record { event, .. } in store.read(number)?.into_iter().rev() {
+            for EventRecord { event, .. } in store.read(number)?.into_iter().rev() {
                 // The files also have the events in memory, and a file that is rotated meanwhile is
                 // read twice.
                 if event.id >= oldest_seen {
@@ -222,7 +222,7 @@ impl EventLog {
     }
 
     /// Moves a node's position past an event without recording the event.
-    fn skip(&self, origin: Origin) {
+    fn skip(&self, origin: EventOrigin) {
         self.recent.lock().advance(origin);
     }
 

@@ -6,7 +6,7 @@
 //! * Each member's list is read from the last position, also after a restart of the monitor. A
 //!   restarted member has a new list, which is read from the start.
 
-use super::{EventLog, Origin};
+use super::{EventLog, EventOrigin};
 use crate::report::ReplicaEvent;
 use crate::wire::{Event, Severity};
 use axon_core::status::EventKind;
@@ -66,7 +66,7 @@ pub(crate) fn collect(log: &EventLog, lists: Vec<MemberEvents>) {
             let is_read =
                 position.is_some_and(|(known_boot, seq)| known_boot == boot && event.seq <= seq);
             if !is_read {
-                unread.push((Origin { node: name.clone(), boot, seq: event.seq }, event));
+                unread.push((EventOrigin { node: name.clone(), boot, seq: event.seq }, event));
             }
         }
     }
@@ -78,7 +78,7 @@ pub(crate) fn collect(log: &EventLog, lists: Vec<MemberEvents>) {
 }
 
 /// Records an event of a member, unless it is a duplicate.
-fn record(log: &EventLog, origin: Origin, reported: &ReplicaEvent) {
+fn record(log: &EventLog, origin: EventOrigin, reported: &ReplicaEvent) {
     let event = convert(&origin.node, reported);
 
     // A node that has just started may report a leader before it knows the leader's name. The
@@ -147,7 +147,7 @@ mod tests {
         let log = EventLog::default();
         for (seq, (node, kind, text, time)) in (1..).zip(reports) {
             let event = reported(seq, *time, kind, text);
-            record(&log, Origin { node: (*node).to_owned(), boot: 1, seq }, &event);
+            record(&log, EventOrigin { node: (*node).to_owned(), boot: 1, seq }, &event);
         }
         log.latest(0, 99).into_iter().map(|event| (event.actor, event.text)).collect()
     }

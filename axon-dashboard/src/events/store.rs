@@ -30,7 +30,7 @@ const FLUSH_WITHIN: Duration = Duration::from_secs(2);
 
 /// The position of an event in a node's own list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Origin {
+pub(super) struct EventOrigin {
     pub node: String,
     /// The node's boot id.
     pub boot: u64,
@@ -40,16 +40,16 @@ pub(super) struct Origin {
 
 /// An event in a file.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct EventRecord {
     #[serde(flatten)]
     pub event: Event,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub source: Option<Origin>,
+    pub source: Option<EventOrigin>,
 }
 
 /// A request to the writer thread.
 #[derive(Debug)]
-enum Job {
+enum WriterJob {
     /// Append this line.
     Write(Vec<u8>),
     /// Respond once the writes of all earlier lines have ended.
@@ -61,7 +61,7 @@ enum Job {
 #[derive(Debug)]
 pub(super) struct EventStore {
     path: PathBuf,
-    jobs: SyncSender<Job>,
+    jobs: SyncSender<WriterJob>,
 }
 
 impl EventStore {
@@ -78,17 +78,17 @@ impl EventStore {
     }
 
     /// Returns the events of a file, oldest first; the newest file has the number 0.
-    pub(super) fn read(&self, number: u32) -> io::Result<Vec<Record>> {
+    pub(super) fn read(&self, number: u32) -> io::Result<Vec<EventRecord>> {
         let bytes = if_exists(fs::read(rotated_path(&self.path, number)))?.unwrap_or_default();
         let lines = bytes.split(|byte| *byte == b'\n');
         Ok(lines.filter_map(|line| serde_json::from_slice(line).ok()).collect())
     }
 
     /// Queues an event for the disk; logs a warning when the queue is full.
-    pub(super) fn write(&self, record: &Record) {
+    pub(super) fn write(&self, record: &EventRecord) {
         let mut line = serde_json::to_vec(record).expect("an event has only string keys");
         line.push(b'\n');
-        if self.jobs.try_send(Job::Write(line)).is_err() {
+        if self.jobs.try_send(WriterJob::Write(line)).is_err() {
             tracing::warn!(id = record.event.id, "event not persisted: the write queue is full");
         }
     }
@@ -96,21 +96,21 @@ impl EventStore {
     /// Waits for the queued events, for [`FLUSH_WITHIN`] at most.
     pub(super) fn flush(&self) {
         let (done, wait) = sync_channel(1);
-        if self.jobs.try_send(Job::Flush(done)).is_ok() {
+        if self.jobs.try_send(WriterJob::Flush(done)).is_ok() {
             wait.recv_timeout(FLUSH_WITHIN).ok();
         }
     }
 }
 
 /// Writes batches of queued events, until the store is dropped.
-fn run_writer(path: &Path, inbox: &Receiver<Job>) {
+fn run_writer(path: &Path, inbox: &Receiver<WriterJob>) {
     while let Ok(first) = inbox.recv() {
         let mut lines = Vec::new();
         let mut flushes = Vec::new();
         for job in std::iter::once(first).chain(inbox.try_iter()).take(BATCH_MAX) {
             match job {
-                Job::Write(line) => lines.extend(line),
-                Job::Flush(done) => flushes.push(done),
+                WriterJob::Write(line) => lines.extend(line),
+                WriterJob::Flush(done) => flushes.push(done),
             }
         }
 

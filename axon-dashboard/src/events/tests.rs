@@ -25,7 +25,7 @@ fn events_survive_a_restart_and_ids_continue() {
         ..Event::new(Severity::Error, "crashed", "node1: halted")
     };
     log.record(crash.node("node1").actor("alice"));
-    let source = Origin { node: "node2".into(), boot: 11, seq: 5 };
+    let source = EventOrigin { node: "node2".into(), boot: 11, seq: 5 };
     log.record_reported(Event { t: 99, ..Event::new(Severity::Info, "joined", "x") }, source);
     let before = log.find(&Filter::default(), 10).unwrap();
     log.flush();
@@ -114,7 +114,7 @@ fn a_filter_selects_events() {
     let directory = tempfile::tempdir().unwrap();
     let log = EventLog::open(directory.path()).unwrap();
     let record = |severity, kind: &'static str, node: &str, text: &str, t| {
-        let source = Origin { node: "node1".into(), boot: 1, seq: t };
+        let source = EventOrigin { node: "node1".into(), boot: 1, seq: t };
         let event = Event::new(severity, kind, text).node(node).actor("node1");
         log.record_reported(Event { t, ..event }, source);
     };

@@ -8,8 +8,8 @@ use axon_core::status::{HealthState, MemberReport, PeerStatus};
 /// The reports of the members that respond, and the processes of a launcher.
 pub(crate) struct TestNodes {
     /// The most recent report, or the last one if nobody responds.
-    pub(crate) last: Replica,
-    pub(crate) reports: BTreeMap<String, Replica>,
+    pub(crate) last: ReplicaReport,
+    pub(crate) reports: BTreeMap<String, ReplicaReport>,
     pub(crate) processes: Vec<Node>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn nodes(voters: u64, learners: u64, up: u64, leads: bool) -> TestNod
         ..MemberView::default()
     };
 
-    let mut last = Replica { ready: leads, ..Replica::default() };
+    let mut last = ReplicaReport { ready: leads, ..ReplicaReport::default() };
     last.view.configs = vec![ids().take(voters as usize).collect()];
     last.view.members = ids().map(member_view).collect();
     last.status.term = 4;
@@ -64,7 +64,7 @@ impl TestNodes {
         Reports(reports.collect()).assess(&self.last, self.processes.clone())
     }
 
-    fn report(&mut self, name: &str) -> &mut Replica {
+    fn report(&mut self, name: &str) -> &mut ReplicaReport {
         self.reports.get_mut(name).unwrap()
     }
 

@@ -1,15 +1,15 @@
 //! Incidents: periods in which the cluster or a node needed attention. Pure.
 //!
 //! A [condition](conditions) that holds for long enough opens an incident. The incident ends when
-//! the condition has been absent for [`QUIET`]. An *outage* is an incident in which the cluster
-//! takes no writes.
+//! the condition has been absent for [`QUIET`]. It counts as an outage if the cluster takes no
+//! writes.
 //!
 //! * Each monitor decides by itself what is ongoing, and [merges](Incidents::merge) the lists of
 //!   the others. That is how it learns what happened while it was down, who has acknowledged an
 //!   incident, and which alerts were sent.
-//! * Every monitor is prepared to send every alert, but first waits one [`TURN`] for each reachable
-//!   monitor with a lower node id. So normally one monitor sends an alert, the next one takes over
-//!   if that fails, and each side of a partition sends its own.
+//! * Every monitor is prepared to send every alert, but first waits one [`ALERT_STAGGER`] for each
+//!   reachable monitor with a lower node id. So normally one monitor sends an alert, the next one
+//!   takes over if that fails, and each side of a partition sends its own.
 //! * An outage is compared with the [`Availability`] that all monitors have seen. It is refuted if
 //!   the others took writes meanwhile, and added afterwards if no monitor ran.
 //! * The latest [`INCIDENTS_MAX`] are kept.
@@ -19,7 +19,7 @@ mod conditions;
 pub(crate) use conditions::conditions;
 
 use crate::availability::{Availability, GAP_MIN};
-use crate::report::Shared;
+use crate::report::MonitorsState;
 use crate::wire::{Alert, AlertSettings, Incident, Severity};
 use axon_core::status::HealthState;
 use conditions::{Condition, SECOND};
@@ -36,7 +36,7 @@ const QUIET: u64 = 5 * SECOND;
 /// How far apart two monitors may see the same incident.
 const SKEW: u64 = 2 * SECOND;
 /// How long a monitor has to send an alert, and the others to learn of that.
-const TURN: u64 = 15 * SECOND;
+const ALERT_STAGGER: u64 = 15 * SECOND;
 /// An alert about an incident that ended longer ago is not sent any more.
 const STALE: u64 = 3_600 * SECOND;
 /// The shortest gap in the observations that counts as an outage. A busy machine may cause shorter
@@ -158,11 +158,11 @@ impl Incident {
 /// The incidents and the alert settings of a monitor. Times are milliseconds since 1970.
 #[derive(Debug)]
 pub(crate) struct Incidents {
-    shared: Shared,
+    shared: MonitorsState,
     /// Increases whenever the others should learn of a change of `shared`.
     revision: u64,
     /// The conditions that hold, by kind and node.
-    holding: BTreeMap<(String, Option<String>), Holding>,
+    holding: BTreeMap<(String, Option<String>), ActiveCondition>,
     pub(crate) availability: Availability,
     /// When this monitor started, until the time before that was checked for an outage.
     unchecked_start: Option<u64>,
@@ -174,7 +174,7 @@ pub(crate) struct Incidents {
 
 /// A condition that holds.
 #[derive(Debug, Clone, Copy)]
-struct Holding {
+struct ActiveCondition {
     since: u64,
     is_outage: bool,
     /// The requests that have failed during an outage, for the incident that it may yet open.
@@ -183,7 +183,7 @@ struct Holding {
 
 impl Incidents {
     /// Continues with what an earlier run has stored.
-    pub(crate) fn new(shared: Shared, availability: Availability, now: u64) -> Self {
+    pub(crate) fn new(shared: MonitorsState, availability: Availability, now: u64) -> Self {
         Self {
             shared,
             // Other monitors may remember a revision of an earlier run. If it recurred, they would
@@ -198,7 +198,7 @@ impl Incidents {
         }
     }
 
-    pub(crate) fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &MonitorsState {
         &self.shared
     }
 
@@ -252,7 +252,7 @@ impl Incidents {
     /// has held for long enough.
     fn hold(&mut self, now: u64, condition: &Condition) {
         let Condition { kind, node, is_outage, .. } = condition.clone();
-        let first = Holding { since: now, is_outage, failed_requests: 0 };
+        let first = ActiveCondition { since: now, is_outage, failed_requests: 0 };
         let holding = *self.holding.entry((kind.clone(), node.clone())).or_insert(first);
 
         let is_ongoing = |incident: &Incident| {
@@ -350,7 +350,7 @@ impl Incidents {
     }
 
     /// Adds what another monitor knows.
-    pub(crate) fn merge(&mut self, other: Shared) {
+    pub(crate) fn merge(&mut self, other: MonitorsState) {
         self.change(|this| {
             if other.settings_time > this.shared.settings_time {
                 this.shared.settings = other.settings;
@@ -416,10 +416,10 @@ impl Incidents {
         })
     }
 
-    /// Returns the incidents whose alerts this monitor should send `now`. The wait for its turn
-    /// begins with the first call that finds an alert unsent.
+    /// Returns the incidents whose alerts this monitor should send `now`. The delay begins with the
+    /// first call that finds an alert unsent.
     ///
-    /// `rank` is the number of monitors whose turn comes before that of this one.
+    /// `rank` is the number of monitors that may send an alert before this one.
     pub(crate) fn due_alerts(&mut self, now: u64, rank: usize) -> Vec<Incident> {
         let unsent = self.shared.incidents.iter().filter(|incident| incident.needs_alert(now));
         let mut due: Vec<Incident> = unsent.cloned().collect();
@@ -429,7 +429,8 @@ impl Incidents {
 
         // Without a webhook, alerts are due at once and count as sent. So a webhook that is set
         // later only receives what happens from then on.
-        let delay = if self.shared.settings.webhook.is_some() { rank as u64 * TURN } else { 0 };
+        let delay =
+            if self.shared.settings.webhook.is_some() { rank as u64 * ALERT_STAGGER } else { 0 };
         due.retain(|incident| {
             let since = *self.due_since.entry(alert_key(incident)).or_insert(now);
             now.abs_diff(since) >= delay

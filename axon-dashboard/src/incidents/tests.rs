@@ -7,7 +7,7 @@ use crate::wire::{State, Webhook, WebhookFormat};
 use std::ops::Range;
 
 fn monitor() -> Incidents {
-    Incidents::new(Shared::default(), Availability::default(), 0)
+    Incidents::new(MonitorsState::default(), Availability::default(), 0)
 }
 
 /// Lets `monitor` see `nodes` in each of these `seconds`.

@@ -1,7 +1,7 @@
 //! The metrics of the last 24 hours.
 //!
 //! Seconds are merged into intervals. The further one of the [`TIERS`] reaches back, the longer its
-//! intervals are. A *tick* has the metrics of one interval. [`Work`] is a tick together with the
+//! intervals are. [`Work`] has the metrics of one interval, together with the
 //! latencies from which its percentiles are computed.
 //!
 //! * A percentile covers at least [`REQUESTS_MIN`] requests, if there were that many in the last
@@ -26,16 +26,16 @@ const SECONDS_MAX: usize = 60;
 
 /// The resolution and the capacity of a tier.
 #[derive(Debug, Clone, Copy)]
-struct Resolution {
+struct TierSpec {
     interval_ms: u64,
     ticks_max: usize,
 }
 
 /// The tiers for 15 minutes, an hour and 24 hours.
-const TIERS: [Resolution; 3] = [
-    Resolution { interval_ms: 1_000, ticks_max: 900 },
-    Resolution { interval_ms: 10_000, ticks_max: 360 },
-    Resolution { interval_ms: 60_000, ticks_max: 1_440 },
+const TIERS: [TierSpec; 3] = [
+    TierSpec { interval_ms: 1_000, ticks_max: 900 },
+    TierSpec { interval_ms: 10_000, ticks_max: 360 },
+    TierSpec { interval_ms: 60_000, ticks_max: 1_440 },
 ];
 
 /// How far a range may reach beyond a tier, in milliseconds. A client computes its range a moment
@@ -94,7 +94,7 @@ impl MetricsHistory {
         let saved: Option<Saved> = file.and_then(|file| serde_json::from_reader(file).ok());
 
         let mut saved_tiers = saved.unwrap_or_default().into_iter();
-        let tiers = TIERS.map(|Resolution { interval_ms, ticks_max }| {
+        let tiers = TIERS.map(|TierSpec { interval_ms, ticks_max }| {
             let ticks = saved_tiers.next().unwrap_or_default().into();
             Tier { interval_ms, ticks_max, ticks, parts: Vec::new() }
         });

@@ -3,7 +3,7 @@
 //! A rate is the difference of two samples, divided by the time between them. An unknown rate is
 //! `None`, never 0: a node may not respond, or have only one sample so far.
 
-use crate::report::Replica;
+use crate::report::ReplicaReport;
 use crate::wire::{NodeTick, Tick};
 use axon_core::wire::counters::{Latencies, WriteTimes};
 use std::collections::BTreeMap;
@@ -13,15 +13,15 @@ use tokio::time::Instant;
 
 /// The state of a replica at one moment.
 #[derive(Debug, Clone)]
-pub(crate) struct Sample {
+pub(crate) struct MetricsSample {
     pub(crate) at: Instant,
     /// How long it took to respond.
     pub(crate) round_trip: Duration,
-    pub(crate) replica: Arc<Replica>,
+    pub(crate) replica: Arc<ReplicaReport>,
 }
 
 /// The samples of the members that respond, by name.
-pub(crate) type Samples = BTreeMap<String, Sample>;
+pub(crate) type Samples = BTreeMap<String, MetricsSample>;
 
 /// What the nodes did between two samples.
 #[derive(Debug, Clone, Default)]
@@ -61,7 +61,7 @@ pub(crate) fn work(t: u64, last: &Samples, samples: &Samples) -> Work {
 
 impl Work {
     /// Adds the requests that a node has served between two samples that are `seconds` apart.
-    fn add_requests(&mut self, before: &Replica, after: &Replica, seconds: f64) {
+    fn add_requests(&mut self, before: &ReplicaReport, after: &ReplicaReport, seconds: f64) {
         // `since` detects a restart between the samples, and then counts from zero.
         let reads = after.counters.reads.since(&before.counters.reads);
         let writes = after.counters.writes.since(&before.counters.writes);
@@ -100,7 +100,7 @@ impl Work {
 
     /// Raises the commit rate to that of a node. All nodes commit the same entries, so the highest
     /// rate counts, not the sum.
-    fn add_commits(&mut self, before: &Replica, after: &Replica, seconds: f64) {
+    fn add_commits(&mut self, before: &ReplicaReport, after: &ReplicaReport, seconds: f64) {
         // A node that has restarted first learns what was committed earlier. That jump of its
         // commit index would look like a burst of commits.
         if !before.ready || !after.ready {
@@ -117,7 +117,7 @@ impl Work {
 
 /// Returns the fraction of a core that a node has used between two samples; `None` if it has
 /// restarted in between.
-fn cpu_usage(before: &Replica, after: &Replica, seconds: f64) -> Option<f64> {
+fn cpu_usage(before: &ReplicaReport, after: &ReplicaReport, seconds: f64) -> Option<f64> {
     if after.boot != before.boot {
         return None;
     }
@@ -150,9 +150,10 @@ mod tests {
             let counters = Counters { reads, writes, errors, log_bytes: 8, write_times };
             let cpu_ms = Some(counts[1]);
 
-            let mut replica = Replica { boot, ready: true, cpu_ms, counters, ..Replica::default() };
+            let mut replica =
+                ReplicaReport { boot, ready: true, cpu_ms, counters, ..ReplicaReport::default() };
             replica.status.committed_index = (counts[1] / 10).into();
-            Sample { at, round_trip: Duration::ZERO, replica: replica.into() }
+            MetricsSample { at, round_trip: Duration::ZERO, replica: replica.into() }
         };
         (1..).map(|number| format!("node{number}")).zip(nodes.iter().map(sample)).collect()
     }

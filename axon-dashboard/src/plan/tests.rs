@@ -5,15 +5,15 @@ use crate::health::Assessment;
 use crate::health::tests::nodes;
 use axon_core::status::{DiskState, MemberReport, MemberView};
 
-const ACTIONS: [Action; 8] = [
-    Action::Start,
-    Action::Stop,
-    Action::Restart,
-    Action::Kill,
-    Action::Promote,
-    Action::Transfer,
-    Action::Replace,
-    Action::Decommission,
+const ACTIONS: [NodeAction; 8] = [
+    NodeAction::Start,
+    NodeAction::Stop,
+    NodeAction::Restart,
+    NodeAction::Kill,
+    NodeAction::Promote,
+    NodeAction::Transfer,
+    NodeAction::Replace,
+    NodeAction::Decommission,
 ];
 
 /// A cluster in letters, node1 first: `L` is the leader, `v` a voter that responds, `x` one that
@@ -62,7 +62,7 @@ fn view(nodes: &[NodeState], letters: &str) -> ClusterView {
     ClusterView { configs: vec![voters.collect()], members }
 }
 
-fn decided(letters: &str, action: Action, name: &str) -> DryRun {
+fn decided(letters: &str, action: NodeAction, name: &str) -> DryRun {
     decide(&cluster(letters), action, name).unwrap().dry_run
 }
 
@@ -149,29 +149,32 @@ fn without_an_answer_the_effect_is_unknown() {
         let Decision { dry_run: decision, checked } =
             decide(&cluster("xxx"), action, "node1").unwrap();
         assert_eq!(decision.effect, None, "{action:?}");
-        let unknown = matches!(checked, Err(Rejection::Unavailable(_)));
+        let unknown = matches!(checked, Err(PlanRejection::Unavailable(_)));
         let warned =
             decision.warnings.iter().any(|warning| warning.contains("the voters are unknown"));
         assert!(unknown || warned, "{action:?}: {decision:?}");
-        let may = matches!(action, Action::Start | Action::Stop | Action::Kill | Action::Restart);
+        let may = matches!(
+            action,
+            NodeAction::Start | NodeAction::Stop | NodeAction::Kill | NodeAction::Restart
+        );
         assert_eq!(decision.allowed, may, "{action:?}");
     }
-    assert!(matches!(decide_rolling(&cluster("xxx")).checked, Err(Rejection::Unavailable(_))));
+    assert!(matches!(decide_rolling(&cluster("xxx")).checked, Err(PlanRejection::Unavailable(_))));
 }
 
 #[test]
 fn leadership_moves_first_if_another_node_can_take_it() {
     for (letters, action, moves) in [
-        ("Lvv", Action::Stop, true),
-        ("Lvv", Action::Restart, true),
-        ("L", Action::Restart, false),
-        ("Lvv", Action::Replace, true),
-        ("Lvv", Action::Decommission, true),
-        ("Lv", Action::Decommission, true),
-        ("Lvx", Action::Stop, false),
-        ("Lvv", Action::Kill, false),
-        ("vLv", Action::Stop, false),
-        ("vLv", Action::Transfer, true),
+        ("Lvv", NodeAction::Stop, true),
+        ("Lvv", NodeAction::Restart, true),
+        ("L", NodeAction::Restart, false),
+        ("Lvv", NodeAction::Replace, true),
+        ("Lvv", NodeAction::Decommission, true),
+        ("Lv", NodeAction::Decommission, true),
+        ("Lvx", NodeAction::Stop, false),
+        ("Lvv", NodeAction::Kill, false),
+        ("vLv", NodeAction::Stop, false),
+        ("vLv", NodeAction::Transfer, true),
     ] {
         let decision = decided(letters, action, "node1");
         assert_eq!(decision.moves_leadership(), moves, "{action:?} of {letters}");
@@ -185,30 +188,32 @@ fn a_costly_action_has_warnings() {
     let warns =
         |letters: &str, action, name: &str| decided(letters, action, name).warnings.join("; ");
     assert_eq!(
-        warns("Lvx", Action::Stop, "node2"),
+        warns("Lvx", NodeAction::Stop, "node2"),
         "stopping node2 leaves 1 of 3 voters, 2 are needed: the quorum is lost, so writes and linearizable reads fail"
     );
-    assert!(warns("vxx", Action::Stop, "node1").contains("the quorum is lost already"));
+    assert!(warns("vxx", NodeAction::Stop, "node1").contains("the quorum is lost already"));
 
-    assert_eq!(warns("Lvv", Action::Stop, "node2"), "another failure stops writes");
+    assert_eq!(warns("Lvv", NodeAction::Stop, "node2"), "another failure stops writes");
     assert_eq!(
-        warns("Lvv", Action::Restart, "node2"),
+        warns("Lvv", NodeAction::Restart, "node2"),
         "another failure while it is down stops writes"
     );
     assert_eq!(
-        warns("L", Action::Restart, "node1"),
+        warns("L", NodeAction::Restart, "node1"),
         "restarting node1 leaves 0 of 1 voters, 1 is needed: the quorum is lost while it is down, so writes and linearizable reads fail"
     );
     assert!(
-        warns("Lvv", Action::Replace, "node2").contains("the data directory of node2 is deleted")
+        warns("Lvv", NodeAction::Replace, "node2")
+            .contains("the data directory of node2 is deleted")
     );
 
-    assert_eq!(warns("Lvvvv", Action::Stop, "node2"), "");
+    assert_eq!(warns("Lvvvv", NodeAction::Stop, "node2"), "");
     assert!(
-        warns("Lvv", Action::Kill, "node1").contains("writes wait until a new leader is elected")
+        warns("Lvv", NodeAction::Kill, "node1")
+            .contains("writes wait until a new leader is elected")
     );
-    assert!(warns("Lvv", Action::Kill, "node2").contains("the launcher restarts node2"));
-    assert_eq!(warns("Lvv", Action::Transfer, "node1"), "node1 is already the leader");
+    assert!(warns("Lvv", NodeAction::Kill, "node2").contains("the launcher restarts node2"));
+    assert_eq!(warns("Lvv", NodeAction::Transfer, "node1"), "node1 is already the leader");
 }
 
 #[test]
@@ -217,13 +222,13 @@ fn a_node_that_is_leaving_can_only_be_deleted_or_killed() {
     cluster_state.nodes[3].leaving = true;
     for action in ACTIONS {
         let allowed = decide(&cluster_state, action, "node4").unwrap().dry_run.allowed;
-        let may = matches!(action, Action::Kill | Action::Decommission);
+        let may = matches!(action, NodeAction::Kill | NodeAction::Decommission);
         assert_eq!(allowed, may, "{action:?}");
     }
     cluster_state.formed = false;
-    let decision = decide(&cluster_state, Action::Decommission, "node2").unwrap().dry_run;
+    let decision = decide(&cluster_state, NodeAction::Decommission, "node2").unwrap().dry_run;
     assert!(decision.reason.unwrap().contains("does not exist yet"));
-    assert!(decide(&cluster_state, Action::Start, "node9").is_none());
+    assert!(decide(&cluster_state, NodeAction::Start, "node9").is_none());
 }
 
 #[test]
@@ -278,7 +283,7 @@ fn the_cluster_state_has_the_members_that_the_launcher_does_not_run() {
         ]
     );
 
-    let removal = |name| decide(&cluster, Action::Decommission, name).unwrap().dry_run;
+    let removal = |name| decide(&cluster, NodeAction::Decommission, name).unwrap().dry_run;
     assert_eq!(removal("node4").steps, ["remove node4 from the cluster"]);
     assert!(removal("node4").allowed && !removal("node3").allowed);
 }

@@ -20,7 +20,7 @@ fn event(id: u64) -> Event {
 
 fn messages(ring: &Ring, after: u64) -> Vec<(u64, &'static str, Value)> {
     let messages = ring.following(after).unwrap();
-    let read = |m: &Arc<Message>| (m.seq, m.event, serde_json::from_str(&m.data).unwrap());
+    let read = |m: &Arc<StreamMessage>| (m.seq, m.event, serde_json::from_str(&m.data).unwrap());
     messages.iter().map(read).collect()
 }
 
@@ -59,7 +59,7 @@ fn a_withdrawn_incident_is_gone() {
 }
 
 #[test]
-fn figures_are_delayed_and_changes_of_state_are_not() {
+fn stats_are_delayed_and_changes_of_state_are_not() {
     let ring = Ring::default();
     let now = Instant::now();
     let show = |after: u64, node: Node, cluster: Cluster| {

@@ -1,23 +1,23 @@
 //! Decommissioning: removes a node from the membership, stops it and deletes its directory.
 //!
-//! A *mark* in the node's entry of the manifest ([`Decommission`]) records how far that has got.
+//! The removal intent ([`Decommission`]) is saved in the manifest, so a restart can resume it.
 //!
 //! ```text
 //!   step                                             if killed after it, the next start ...
-//! 1 save the mark `removing`                         continues with 2
+//! 1 save the intent `removing`                       continues with 2
 //! 2 remove the node from the membership              repeats it; no such member counts as done
 //! 3 stop its process                                 repeats 2 and 3
 //! 4 repeat 2: it may just have joined again          repeats 2, 3 and 4
-//! 5 save the mark `removed`                          continues with 6; this cannot be undone
+//! 5 save the intent `removed`                        continues with 6; this cannot be undone
 //! 6 rename its directory into the trash              finds it there, continues with 7
 //! 7 delete it                                        deletes the rest
 //! 8 delete its entry in the manifest                 knows nothing of it
 //! ```
 //!
 //! Data is deleted only after the cluster has confirmed the removal. If the cluster rejects the
-//! removal, because it would lose its quorum, the mark is cleared and the node stays. If there is
-//! no response, the removal may have happened: the mark stays, and the launcher repeats the
-//! request.
+//! removal, because it would lose its quorum, the removal intent is cleared and the node stays. If
+//! there is no response, the removal may have happened: the removal intent stays, and the launcher
+//! repeats the request.
 
 use crate::data_dir::manifest::{Decommission, Desired, NodeName, NodeSpec};
 use crate::error::ControlError;
@@ -46,10 +46,10 @@ pub async fn mark_removing(supervisor: &Supervisor, name: &NodeName) -> Result<(
     }
 
     // An earlier attempt may already have got further.
-    let mark = |spec: &mut NodeSpec| {
+    let set_intent = |spec: &mut NodeSpec| {
         spec.decommission.get_or_insert(Decommission::Removing);
     };
-    supervisor.manifest.update_node(name, mark).await
+    supervisor.manifest.update_node(name, set_intent).await
 }
 
 /// Continues the interrupted decommission of the node `name`, unless an operation is in the way.
@@ -76,8 +76,8 @@ pub async fn decommission(
         None => return Err(ControlError::UnknownNode(name.to_string())),
         Some(Decommission::Removing) => {
             remove_and_stop(supervisor, node).await?;
-            let mark = Some(Decommission::Removed);
-            supervisor.manifest.update_node(name, |node| node.decommission = mark).await?;
+            let intent = Some(Decommission::Removed);
+            supervisor.manifest.update_node(name, |node| node.decommission = intent).await?;
         }
         Some(Decommission::Removed) => {
             // An earlier attempt has stopped the process in step 3. Make sure again, because the
@@ -137,13 +137,15 @@ async fn remove_and_stop(supervisor: &Supervisor, node: &NodeHandle) -> Result<(
     node.until_stopped().await?;
 
     // The node may have joined again before it stopped, so remove it once more. The first removal
-    // has succeeded, so no error here may say that nothing was changed, and the mark stays.
+    // has succeeded, so no error here may say that nothing was changed, and the removal intent
+    // stays.
     remove(supervisor, node).await.map_err(|error| {
         ControlError::OutcomeUnknown(format!("{error}. The launcher keeps retrying"))
     })
 }
 
-/// Clears the mark of a node that stays a member, and makes sure that it runs if it should.
+/// Clears the removal intent of a node that stays a member, and makes sure that it runs if it
+/// should.
 async fn abandon(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), ControlError> {
     supervisor.manifest.update_node(node.name(), |spec| spec.decommission = None).await?;
 

@@ -16,12 +16,12 @@ pub mod steps;
 
 use crate::data_dir::manifest::{Manifest, NODES_MAX, NodeName, NodeSpec};
 use crate::error::ControlError;
-use crate::operations::{Operations, Run, is_urgent};
+use crate::operations::{OperationHandle, Operations, is_urgent};
 use crate::supervisor::node::NodeHandle;
 use crate::supervisor::{Supervisor, slot_is_free};
 use axon_dashboard::Monitor;
 use axon_dashboard::events::EventLog;
-use axon_dashboard::plan::{Action, Decision, decide_rolling, rolling_order};
+use axon_dashboard::plan::{Decision, NodeAction, decide_rolling, rolling_order};
 use axon_dashboard::wire::{DryRun, Event, Operation, Progress, Severity};
 use serde::Deserialize;
 use std::sync::Arc;
@@ -94,7 +94,11 @@ pub struct Actions {
 
 impl Actions {
     /// Returns what an action would do now.
-    pub async fn dry_run(&self, action: Action, name: &NodeName) -> Result<DryRun, ControlError> {
+    pub async fn dry_run(
+        &self,
+        action: NodeAction,
+        name: &NodeName,
+    ) -> Result<DryRun, ControlError> {
         Ok(decide_now(self, action, name).await?.dry_run)
     }
 
@@ -109,7 +113,7 @@ impl Actions {
     /// If there is no such node, another operation is in progress, or the action is unsafe.
     pub async fn act(
         &self,
-        action: Action,
+        action: NodeAction,
         name: &NodeName,
         actor: &str,
         if_busy: IfBusy,
@@ -129,10 +133,10 @@ impl Actions {
         let Decision { dry_run, checked } = decide_now(self, action, name).await?;
 
         let what = match action {
-            Action::Transfer => format!("transfer leadership to {name}"),
+            NodeAction::Transfer => format!("transfer leadership to {name}"),
             _ => format!("{} {name}", action.as_str()),
         };
-        let request = Request::new(action.as_str(), what, Some(name), actor);
+        let request = RequestedAction::new(action.as_str(), what, Some(name), actor);
         checked.map_err(|rejection| self.reject(&request, rejection.into()))?;
 
         let actions = self.clone();
@@ -151,7 +155,7 @@ impl Actions {
         let Decision { dry_run, checked } = decide_rolling(&cluster);
 
         let what = "restart all nodes, one at a time".to_owned();
-        let request = Request::new("rolling_restart", what, None, actor);
+        let request = RequestedAction::new("rolling_restart", what, None, actor);
         checked.map_err(|rejection| self.reject(&request, rejection.into()))?;
 
         let order: Vec<String> =
@@ -174,7 +178,7 @@ impl Actions {
         actor: &str,
     ) -> Result<Started, ControlError> {
         self.supervisor.nodes.check_not_stopping()?;
-        let request = Request::new("add", format!("add {name}"), Some(name), actor);
+        let request = RequestedAction::new("add", format!("add {name}"), Some(name), actor);
         let created = self.create_node(name, membership).await;
         let node = created.map_err(|error| self.reject(&request, error))?;
 
@@ -244,15 +248,15 @@ impl Actions {
     /// Begins an operation with these `steps`, and runs `work` in a task of its own.
     fn spawn_operation<F, Fut>(
         &self,
-        request: Request,
+        request: RequestedAction,
         steps: Vec<String>,
         work: F,
     ) -> Result<Started, ControlError>
     where
-        F: FnOnce(Arc<Run>) -> Fut,
+        F: FnOnce(Arc<OperationHandle>) -> Fut,
         Fut: Future<Output = Result<(), ControlError>> + Send + 'static,
     {
-        let Request { kind, node, actor, what } = request.clone();
+        let RequestedAction { kind, node, actor, what } = request.clone();
         let operations = self.operations.clone();
 
         let run = match operations.begin(kind, node, actor, steps) {
@@ -297,7 +301,7 @@ impl Actions {
     }
 
     /// Records that `request` is rejected with `error`, and returns the error.
-    fn reject(&self, request: &Request, error: ControlError) -> ControlError {
+    fn reject(&self, request: &RequestedAction, error: ControlError) -> ControlError {
         let text = format!("asked to {}: rejected, {error}", request.what);
         let event = request.event(Severity::Warning, request.kind, text);
         self.supervisor.events.record(Event { is_request: true, ..event });
@@ -306,7 +310,12 @@ impl Actions {
 }
 
 /// Ends the operation of `request` with its `outcome`. Records an event unless it has succeeded.
-fn finish(run: &Run, request: &Request, outcome: &Result<(), ControlError>, events: &EventLog) {
+fn finish(
+    run: &OperationHandle,
+    request: &RequestedAction,
+    outcome: &Result<(), ControlError>,
+    events: &EventLog,
+) {
     let record = |severity, result: &str| {
         let text = format!("operation {} ({}) {result}", run.id, request.what);
         let event = request.event(severity, "operation", text);
@@ -328,7 +337,7 @@ fn finish(run: &Run, request: &Request, outcome: &Result<(), ControlError>, even
 
 /// A request for an action.
 #[derive(Debug, Clone)]
-struct Request {
+struct RequestedAction {
     kind: &'static str,
     /// The action and its node, in words.
     what: String,
@@ -336,7 +345,7 @@ struct Request {
     actor: String,
 }
 
-impl Request {
+impl RequestedAction {
     fn new(kind: &'static str, what: String, node: Option<&NodeName>, actor: &str) -> Self {
         Self { kind, what, node: node.map(ToString::to_string), actor: actor.to_owned() }
     }

@@ -13,12 +13,10 @@
 //! 6 recovery.json is deleted
 //! ```
 //!
-//! A *marker* is the file in a node's directory that names the node and its cluster.
-//!
 //! The launcher's lock is held throughout, and the server rejects a directory whose node is still
 //! running.
 
-use crate::data_dir::DataDir;
+use crate::data_dir::LauncherDir;
 use crate::data_dir::manifest::{Desired, Manifest, NodeName};
 use crate::error::{StartError, at};
 use axon_core::{ClusterId, NodeId};
@@ -33,7 +31,7 @@ use std::process::{Command, ExitCode};
 /// A recovery that is in progress.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Plan {
+struct RecoveryPlan {
     #[serde(with = "axon_server::wire::cluster_id")]
     lost: ClusterId,
     survivor: NodeName,
@@ -43,14 +41,14 @@ struct Plan {
 
 /// The cluster that a recovery has created.
 #[derive(Debug, Clone, Copy)]
-struct NewCluster {
+struct RecoveredCluster {
     id: ClusterId,
     /// The survivor's id in it.
     survivor_id: NodeId,
 }
 
 /// Checks that no recovery was interrupted.
-pub fn check_finished(data: &DataDir) -> Result<(), StartError> {
+pub fn check_finished(data: &LauncherDir) -> Result<(), StartError> {
     let Some(plan) = read_plan(data)? else { return Ok(()) };
 
     let root = data.root().display();
@@ -70,7 +68,7 @@ pub fn run(root: &Path, server: &Path, confirmation: Option<&str>) -> Result<Exi
         return Err(format!("there is no cluster in {root}: choose another --data-dir").into());
     }
 
-    let data = DataDir::open(root)?;
+    let data = LauncherDir::open(root)?;
     let manifest = Manifest::load(&data.manifest())?.ok_or("cluster.json is missing")?;
     let plan = read_plan(&data)?;
 
@@ -107,9 +105,9 @@ pub fn run(root: &Path, server: &Path, confirmation: Option<&str>) -> Result<Exi
 
 /// Returns the directories of the replicas that are left.
 fn survivors(
-    data: &DataDir,
+    data: &LauncherDir,
     manifest: &Manifest,
-    plan: Option<&Plan>,
+    plan: Option<&RecoveryPlan>,
 ) -> Result<Vec<PathBuf>, String> {
     if let Some(plan) = plan {
         return Ok(vec![data.replica(&plan.survivor)]);
@@ -124,7 +122,7 @@ fn survivors(
 }
 
 /// Prints the server's findings about `directories`, and how to recover if that is needed.
-fn show(data: &DataDir, server: &Path, directories: &[PathBuf]) -> Result<(), StartError> {
+fn show(data: &LauncherDir, server: &Path, directories: &[PathBuf]) -> Result<(), StartError> {
     // The server's text ends with its own command for the next step, which does not apply here.
     let text = run_server(server, directories, &[])?;
     let (findings, _) = text.split_once("\nNothing was changed.").unwrap_or((&text, ""));
@@ -149,11 +147,11 @@ fn show(data: &DataDir, server: &Path, directories: &[PathBuf]) -> Result<(), St
 
 /// Step 1: selects the survivor and saves the plan.
 fn create_plan(
-    data: &DataDir,
+    data: &LauncherDir,
     server: &Path,
     manifest: &Manifest,
     confirmation: ClusterId,
-) -> Result<Plan, StartError> {
+) -> Result<RecoveryPlan, StartError> {
     if confirmation != manifest.cluster_id {
         return Err(format!(
             "cluster id mismatch: the data directory has {}, not {confirmation}",
@@ -177,7 +175,7 @@ fn create_plan(
     let mut names = (1_u32..).map(|number| format!("before-recovery-{number}"));
     let keep = names.find(|name| !data.root().join(name).exists()).expect("the range is unbounded");
 
-    let plan = Plan { lost: confirmation, survivor: survivor.name.clone(), keep };
+    let plan = RecoveryPlan { lost: confirmation, survivor: survivor.name.clone(), keep };
     let bytes = serde_json::to_vec_pretty(&plan).expect("a plan has only string keys");
     let path = plan_path(data);
     replace_file(&path, &bytes).map_err(at(&path))?;
@@ -185,22 +183,26 @@ fn create_plan(
 }
 
 /// Step 2: creates the new cluster, unless an interrupted recovery has already done so.
-fn create_cluster(data: &DataDir, server: &Path, plan: &Plan) -> Result<NewCluster, StartError> {
+fn create_cluster(
+    data: &LauncherDir,
+    server: &Path,
+    plan: &RecoveryPlan,
+) -> Result<RecoveredCluster, StartError> {
     let directory = [data.replica(&plan.survivor)];
     let lost = plan.lost.to_string();
 
     // If the survivor is no longer in the lost cluster, it is already in the new one.
     let report = run_server_json(server, &directory, &[])?;
     if text_field(&report, "cluster_id")? != lost {
-        return NewCluster::parse(&report, &report["replicas"][0]);
+        return RecoveredCluster::parse(&report, &report["replicas"][0]);
     }
 
     // `--force` is safe: `create_plan` has checked all directories, and found no majority.
     let report = run_server_json(server, &directory, &["--force", "--yes", &lost])?;
-    NewCluster::parse(&report["recovered"], &report["recovered"])
+    RecoveredCluster::parse(&report["recovered"], &report["recovered"])
 }
 
-impl NewCluster {
+impl RecoveredCluster {
     /// Reads the ids from the objects in the server's output that describe the `cluster` and the
     /// `survivor`.
     fn parse(cluster: &Value, survivor: &Value) -> Result<Self, StartError> {
@@ -212,10 +214,10 @@ impl NewCluster {
 
 /// Steps 3 to 6: updates the launcher's files to the new cluster.
 fn update_files(
-    data: &DataDir,
+    data: &LauncherDir,
     mut manifest: Manifest,
-    plan: &Plan,
-    cluster: NewCluster,
+    plan: &RecoveryPlan,
+    cluster: RecoveredCluster,
 ) -> Result<(), StartError> {
     for node in manifest.nodes.iter().filter(|node| node.name != plan.survivor) {
         data.set_aside(&node.name, plan.lost, &plan.keep)?;
@@ -241,11 +243,11 @@ fn update_files(
     Ok(sync_directory(data.root())?)
 }
 
-fn plan_path(data: &DataDir) -> PathBuf {
+fn plan_path(data: &LauncherDir) -> PathBuf {
     data.root().join("recovery.json")
 }
 
-fn read_plan(data: &DataDir) -> Result<Option<Plan>, StartError> {
+fn read_plan(data: &LauncherDir) -> Result<Option<RecoveryPlan>, StartError> {
     let path = plan_path(data);
     let Some(bytes) = if_exists(fs::read(&path)).map_err(at(&path))? else { return Ok(None) };
     let plan = serde_json::from_slice(&bytes);

@@ -6,10 +6,10 @@ use super::steps::{
 };
 use crate::data_dir::manifest::RollingRestart;
 use crate::error::ControlError;
-use crate::operations::{Cancel, Run};
+use crate::operations::{Cancel, OperationHandle};
 use crate::supervisor::Supervisor;
 use crate::supervisor::node::NodeHandle;
-use axon_dashboard::plan::{Action, rolling_order};
+use axon_dashboard::plan::{NodeAction, rolling_order};
 use axon_dashboard::wire::{Event, Severity};
 use tokio::time::Instant;
 
@@ -18,9 +18,9 @@ pub async fn run(
     actions: &Actions,
     order: &[String],
     actor: &str,
-    run: &Run,
+    run: &OperationHandle,
 ) -> Result<(), ControlError> {
-    // The mark in the manifest lets the next launcher report an interrupted restart.
+    // The flag in the manifest lets the next launcher report an interrupted restart.
     let supervisor = &actions.supervisor;
     let rolling = RollingRestart { actor: actor.to_owned() };
     supervisor.manifest.update(|manifest| manifest.rolling_restart = Some(rolling)).await?;
@@ -30,7 +30,11 @@ pub async fn run(
     outcome
 }
 
-async fn restart_all(actions: &Actions, order: &[String], run: &Run) -> Result<(), ControlError> {
+async fn restart_all(
+    actions: &Actions,
+    order: &[String],
+    run: &OperationHandle,
+) -> Result<(), ControlError> {
     for name in order {
         restart(actions, name, run).await?;
     }
@@ -38,7 +42,7 @@ async fn restart_all(actions: &Actions, order: &[String], run: &Run) -> Result<(
 }
 
 /// Restarts one node, as one step of the operation.
-async fn restart(actions: &Actions, name: &str, run: &Run) -> Result<(), ControlError> {
+async fn restart(actions: &Actions, name: &str, run: &OperationHandle) -> Result<(), ControlError> {
     run.begin_step(Cancel::AfterStep)?;
     let Some(node) = find_if_wanted(&actions.supervisor, name) else {
         run.note("skipped: the node was stopped");
@@ -49,7 +53,8 @@ async fn restart(actions: &Actions, name: &str, run: &Run) -> Result<(), Control
     run.note("stopping");
     // The lock keeps other actions from starting, stopping or deleting the node until it is started
     // again.
-    let request_lock = take_down(actions, &node, Action::Restart, QuorumLoss::Forbidden).await?;
+    let request_lock =
+        take_down(actions, &node, NodeAction::Restart, QuorumLoss::Forbidden).await?;
 
     run.note("starting");
     bring_up(&node, request_lock).await?;

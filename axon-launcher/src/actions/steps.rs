@@ -8,22 +8,23 @@
 //! * Leadership is transferred before the leader stops, so that writes do not wait for an election.
 //! * Waiting can be cancelled, and has a deadline.
 //!
-//! The names of the steps come from [`decide`]. Each call of [`Run::begin_step`] or
-//! [`Run::force_step`] here begins the next one of them. Its argument says whether a client may
-//! cancel the operation during that step. `force_step` goes on even if the operation is cancelled,
-//! as a stop or a kill may do at any time. It is used where ending would leave the work half done.
+//! The names of the steps come from [`decide`]. Each call of [`OperationHandle::begin_step`] or
+//! [`OperationHandle::force_step`] here begins the next one of them. Its argument says whether a
+//! client may cancel the operation during that step. `force_step` goes on even if the operation is
+//! cancelled, as a stop or a kill may do at any time. It is used where ending would leave the work
+//! half done.
 
 use super::{Actions, NewMembership, decommission};
 use crate::data_dir::manifest::{Desired, NodeName};
 use crate::error::ControlError;
-use crate::operations::{Cancel, Run};
+use crate::operations::{Cancel, OperationHandle};
 use crate::supervisor::Supervisor;
-use crate::supervisor::lifecycle::Phase;
+use crate::supervisor::lifecycle::ProcessPhase;
 use crate::supervisor::node::NodeHandle;
-use crate::supervisor::view::View;
+use crate::supervisor::view::NodeView;
 use axon_core::NodeId;
 use axon_core::status::{ClusterView, Membership};
-use axon_dashboard::plan::{Action, ClusterPhase, ClusterState, Decision, decide};
+use axon_dashboard::plan::{ClusterPhase, ClusterState, Decision, NodeAction, decide};
 use axon_dashboard::wire::{DryRun, Node, State};
 use hyper::Method;
 use serde_json::json;
@@ -61,16 +62,16 @@ pub enum QuorumLoss {
 /// Executes the steps that [`decide`] has returned for an action.
 pub async fn execute(
     actions: &Actions,
-    action: Action,
+    action: NodeAction,
     node: &NodeHandle,
     dry_run: &DryRun,
-    run: &Run,
+    run: &OperationHandle,
 ) -> Result<(), ControlError> {
     // An action that takes the leader down has the transfer of leadership as an extra first step.
-    if dry_run.moves_leadership() && action != Action::Transfer {
+    if dry_run.moves_leadership() && action != NodeAction::Transfer {
         run.begin_step(Cancel::AfterStep)?;
         if let Err(error) = run.unless_cancelled(move_leadership(actions, node)).await? {
-            if matches!(action, Action::Restart | Action::Replace) {
+            if matches!(action, NodeAction::Restart | NodeAction::Replace) {
                 return Err(error);
             }
             // A stop or a decommission continues anyway. The node tries the transfer again as it
@@ -80,18 +81,22 @@ pub async fn execute(
     }
 
     match action {
-        Action::Start => start(actions, node, run).await,
-        Action::Stop => stop(&actions.supervisor, node, run).await,
-        Action::Restart => restart(actions, node, dry_run, run).await,
-        Action::Replace => replace(actions, node, run).await,
-        Action::Kill => kill(node, run).await,
-        Action::Promote => promote(&actions.supervisor, node, run).await,
-        Action::Transfer => transfer(actions, node, run).await,
-        Action::Decommission => delete(&actions.supervisor, node, run).await,
+        NodeAction::Start => start(actions, node, run).await,
+        NodeAction::Stop => stop(&actions.supervisor, node, run).await,
+        NodeAction::Restart => restart(actions, node, dry_run, run).await,
+        NodeAction::Replace => replace(actions, node, run).await,
+        NodeAction::Kill => kill(node, run).await,
+        NodeAction::Promote => promote(&actions.supervisor, node, run).await,
+        NodeAction::Transfer => transfer(actions, node, run).await,
+        NodeAction::Decommission => delete(&actions.supervisor, node, run).await,
     }
 }
 
-async fn start(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
+async fn start(
+    actions: &Actions,
+    node: &NodeHandle,
+    run: &OperationHandle,
+) -> Result<(), ControlError> {
     run.begin_step(Cancel::AfterStep)?;
     {
         let _request = node.request_lock.lock().await;
@@ -104,7 +109,11 @@ async fn start(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), Co
     wait_until_ready(actions, node, run).await
 }
 
-async fn stop(supervisor: &Supervisor, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
+async fn stop(
+    supervisor: &Supervisor,
+    node: &NodeHandle,
+    run: &OperationHandle,
+) -> Result<(), ControlError> {
     run.begin_step(Cancel::No)?;
     let _request = node.request_lock.lock().await;
     supervisor.manifest.set_desired(node.name(), Desired::Stopped).await?;
@@ -116,11 +125,11 @@ async fn restart(
     actions: &Actions,
     node: &NodeHandle,
     dry_run: &DryRun,
-    run: &Run,
+    run: &OperationHandle,
 ) -> Result<(), ControlError> {
     run.begin_step(Cancel::No)?;
     let loss = if dry_run.loses_quorum() { QuorumLoss::Accepted } else { QuorumLoss::Forbidden };
-    let request_lock = take_down(actions, node, Action::Restart, loss).await?;
+    let request_lock = take_down(actions, node, NodeAction::Restart, loss).await?;
 
     run.force_step(Cancel::No);
     bring_up(node, request_lock).await?;
@@ -134,9 +143,13 @@ async fn restart(
 ///
 /// If the launcher is killed in between, the next one starts the node, which continues in the same
 /// way.
-async fn replace(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
+async fn replace(
+    actions: &Actions,
+    node: &NodeHandle,
+    run: &OperationHandle,
+) -> Result<(), ControlError> {
     run.begin_step(Cancel::No)?;
-    let request_lock = take_down(actions, node, Action::Replace, QuorumLoss::Forbidden).await?;
+    let request_lock = take_down(actions, node, NodeAction::Replace, QuorumLoss::Forbidden).await?;
     let stopped = node.until_stopped().await;
 
     run.force_step(Cancel::No);
@@ -161,7 +174,7 @@ async fn replace(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), 
     Ok(())
 }
 
-async fn kill(node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
+async fn kill(node: &NodeHandle, run: &OperationHandle) -> Result<(), ControlError> {
     run.begin_step(Cancel::No)?;
     let Some(pid) = node.view().pid else {
         run.note("no process is running");
@@ -179,7 +192,7 @@ async fn kill(node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
 async fn promote(
     supervisor: &Supervisor,
     node: &NodeHandle,
-    run: &Run,
+    run: &OperationHandle,
 ) -> Result<(), ControlError> {
     run.begin_step(Cancel::No)?;
     let path = format!("/v1/members/{}/promote", id_of(supervisor, node)?);
@@ -190,7 +203,11 @@ async fn promote(
 }
 
 /// Makes `node` the leader.
-async fn transfer(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
+async fn transfer(
+    actions: &Actions,
+    node: &NodeHandle,
+    run: &OperationHandle,
+) -> Result<(), ControlError> {
     run.begin_step(Cancel::No)?;
     let id = id_of(&actions.supervisor, node)?;
     let body = json!({ "to": id }).to_string();
@@ -210,7 +227,11 @@ async fn transfer(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(),
 }
 
 /// Decommissions a node. Deleting its directory is the second step of the operation.
-async fn delete(supervisor: &Supervisor, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
+async fn delete(
+    supervisor: &Supervisor,
+    node: &NodeHandle,
+    run: &OperationHandle,
+) -> Result<(), ControlError> {
     run.begin_step(Cancel::No)?;
     let _taking_down = supervisor.taking_down.lock().await;
     let _request = node.request_lock.lock().await;
@@ -224,7 +245,7 @@ pub async fn add(
     actions: &Actions,
     node: &NodeHandle,
     membership: NewMembership,
-    run: &Run,
+    run: &OperationHandle,
 ) -> Result<(), ControlError> {
     run.begin_step(Cancel::AfterStep)?;
     {
@@ -248,7 +269,7 @@ pub async fn add(
 pub async fn take_down(
     actions: &Actions,
     node: &NodeHandle,
-    action: Action,
+    action: NodeAction,
     loss: QuorumLoss,
 ) -> Result<OwnedMutexGuard<()>, ControlError> {
     // Decide again under the lock. Since the first decision, another voter may have failed, or this
@@ -320,19 +341,22 @@ async fn move_leadership(actions: &Actions, node: &NodeHandle) -> Result<(), Con
 /// Waits until a node responds, joined or not, or has failed to start. A node that is still
 /// starting after [`START_TIMEOUT`] is not an error.
 async fn until_started(node: &NodeHandle) -> Result<(), ControlError> {
-    let is_decided = |view: &View| {
-        matches!(view.phase, Phase::Running { .. } | Phase::Crashed { .. } | Phase::Removed)
+    let is_decided = |view: &NodeView| {
+        matches!(
+            view.phase,
+            ProcessPhase::Running { .. } | ProcessPhase::Crashed { .. } | ProcessPhase::Removed
+        )
     };
     node.until(START_TIMEOUT, is_decided).await;
 
     let name = node.name();
     let view = node.view();
     match view.phase {
-        Phase::Crashed { .. } => {
+        ProcessPhase::Crashed { .. } => {
             let reason = view.error.unwrap_or_else(|| "the process exited immediately".to_owned());
             Err(ControlError::StartFailed { name: name.to_string(), reason })
         }
-        Phase::Removed => Err(ControlError::Rejected(format!(
+        ProcessPhase::Removed => Err(ControlError::Rejected(format!(
             "{name} was removed from the cluster, permanently; delete it, then add a new node"
         ))),
         _ => Ok(()),
@@ -343,7 +367,7 @@ async fn until_started(node: &NodeHandle) -> Result<(), ControlError> {
 pub async fn wait_until_ready(
     actions: &Actions,
     node: &NodeHandle,
-    run: &Run,
+    run: &OperationHandle,
 ) -> Result<(), ControlError> {
     run.unless_cancelled(until_shown(actions, node, run, READY_TIMEOUT, is_ready)).await?
 }
@@ -352,7 +376,7 @@ pub async fn wait_until_ready(
 async fn join_step(
     actions: &Actions,
     node: &NodeHandle,
-    run: &Run,
+    run: &OperationHandle,
     wanted: fn(&Node) -> bool,
 ) -> Result<(), ControlError> {
     run.begin_step(Cancel::Now)?;
@@ -364,7 +388,7 @@ async fn join_step(
 async fn until_shown(
     actions: &Actions,
     node: &NodeHandle,
-    run: &Run,
+    run: &OperationHandle,
     timeout: Duration,
     wanted: fn(&Node) -> bool,
 ) -> Result<(), ControlError> {
@@ -443,7 +467,7 @@ async fn change_cluster(
 /// Decides on an action by the current state of the cluster.
 pub async fn decide_now(
     actions: &Actions,
-    action: Action,
+    action: NodeAction,
     name: &NodeName,
 ) -> Result<Decision, ControlError> {
     // Reject a member that the launcher does not run, which `decide` would accept.

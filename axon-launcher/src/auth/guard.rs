@@ -1,6 +1,6 @@
 //! Decides which requests are served.
 //!
-//! Any client of the control API can delete a node. There are three kinds of [`Access`]:
+//! Any client of the control API can delete a node. There are three kinds of [`AccessPolicy`]:
 //!
 //! | | listens on | serves |
 //! |---|---|---|
@@ -21,19 +21,19 @@
 //! * A valid token is always accepted, so nobody can lock others out. Tokens are too long to guess.
 //! * A stream ends when its client loses the right to it.
 
-use super::users::{Identity, Rights, Users, VALID_FOR};
+use super::users::{Principal, Rights, UserLookup, VALID_FOR};
 use crate::args::{Args, TOKEN_VARIABLE};
 use crate::supervisor::Supervisor;
-use crate::supervisor::client::Client;
+use crate::supervisor::client::ClientIdentity;
 use crate::supervisor::secret::AccessToken;
 use axon_dashboard::Monitor;
-use axon_server::auth::audit::{Audit, Entry};
+use axon_server::auth::audit::{Audit, AuditEntry};
 use axon_server::cli::args::{ArgsError, access};
 use axon_server::dashboard::request::Actor;
 use axon_server::net::{self, Budget, Connection};
 use axon_server::wire::access::{ClusterIdentity, Me};
 use axon_server::wire::problem::{Code, Problem};
-use axon_server::{Hosts, Token, bearer, routes_at};
+use axon_server::{BearerToken, Hosts, bearer, routes_at};
 use axum::Json;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
@@ -51,7 +51,7 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// Who may use the launcher.
 #[derive(Debug, Clone)]
-pub enum Access {
+pub enum AccessPolicy {
     /// Programs of this machine and the dashboard.
     Loopback,
     /// Clients that present the token.
@@ -60,7 +60,7 @@ pub enum Access {
     Anyone,
 }
 
-impl Access {
+impl AccessPolicy {
     /// Chooses by the command line, and by the value of the variable that may hold the token.
     ///
     /// # Errors
@@ -99,8 +99,8 @@ impl Access {
 pub struct Guard {
     hosts: Hosts,
     /// The tokens that allow everything.
-    tokens: Vec<Token>,
-    pub users: Arc<Users>,
+    tokens: Vec<BearerToken>,
+    pub users: Arc<UserLookup>,
     /// Knows the id and the name of the cluster.
     monitor: Arc<Monitor>,
     audit: Audit,
@@ -111,7 +111,7 @@ pub struct Guard {
 impl Guard {
     /// Creates the rules for `access`. Its token, and `launcher_token`, allow everything.
     pub fn new(
-        access: &Access,
+        access: &AccessPolicy,
         launcher_token: &AccessToken,
         supervisor: Supervisor,
         monitor: Arc<Monitor>,
@@ -122,15 +122,15 @@ impl Guard {
 
         // The accepted values of `Host`. The empty lists add no host names to `localhost`.
         let hosts = match access {
-            Access::Loopback => Hosts::Loopback(Vec::new()),
-            Access::Token(_) => Hosts::Any,
-            Access::Anyone => Hosts::Addresses(Vec::new()),
+            AccessPolicy::Loopback => Hosts::Loopback(Vec::new()),
+            AccessPolicy::Token(_) => Hosts::Any,
+            AccessPolicy::Anyone => Hosts::Addresses(Vec::new()),
         };
 
         Self {
             hosts,
             tokens,
-            users: Arc::new(Users::new(supervisor, allows_anonymous)),
+            users: Arc::new(UserLookup::new(supervisor, allows_anonymous)),
             monitor,
             audit: Audit::default(),
             responses: Budget::new("response_bytes", RESPONSE_BYTES_MAX),
@@ -151,7 +151,7 @@ impl Guard {
         // An action is never allowed from the cache, so that a revocation takes effect at once.
         let is_action = !request.method().is_safe() && needed > Rights::User;
         let age_max = if is_action { Duration::ZERO } else { VALID_FOR };
-        let Identity { user, rights } = self.users.authenticate(&client, address, age_max).await?;
+        let Principal { user, rights } = self.users.authenticate(&client, address, age_max).await?;
         if rights < needed {
             return Err(self.refuse(user.as_deref(), address, rights, needed));
         }
@@ -164,8 +164,8 @@ impl Guard {
 
         let response = self.serve_within_limits(user, request, next).await;
 
-        // The node ends a user's forwarded streams itself, and lets them outlast the session.
-        let is_left_to_node = matches!(client, Client::User(_)) && needed == Rights::User;
+        // The node ends a user's forwarded streams itself, and lets them outlast the login token.
+        let is_left_to_node = matches!(client, ClientIdentity::User(_)) && needed == Rights::User;
         let is_stream = response.body().size_hint().exact().is_none();
         if is_left_to_node || !is_stream {
             return Ok(response);
@@ -209,7 +209,7 @@ impl Guard {
         };
 
         if let Some(address) = address {
-            self.audit.refused(Entry { user, address, route: "launcher" }, problem.message());
+            self.audit.refused(AuditEntry { user, address, route: "launcher" }, problem.message());
         }
         problem
     }
@@ -227,8 +227,8 @@ impl Guard {
         };
 
         let client = match user {
-            Some(name) => net::Client::User(name.into()),
-            None => net::Client::at(client_address(&request).unwrap_or(connection.address())),
+            Some(name) => net::ClientId::User(name.into()),
+            None => net::ClientId::at(client_address(&request).unwrap_or(connection.address())),
         };
         if let Err(problem) = connection.admit(&client) {
             return problem.into_response();
@@ -243,12 +243,14 @@ impl Guard {
 
     /// Identifies the sender by its bearer token. An `Authorization` header of another scheme is
     /// ignored: it is meant for a proxy in front.
-    fn identify(&self, request: &Request) -> Client {
+    fn identify(&self, request: &Request) -> ClientIdentity {
         match bearer(request.headers()) {
-            None => Client::Anonymous,
-            Some(presented) if self.tokens.iter().any(|token| token.is(presented)) => Client::Owner,
+            None => ClientIdentity::Anonymous,
+            Some(presented) if self.tokens.iter().any(|token| token.is(presented)) => {
+                ClientIdentity::Owner
+            }
             Some(presented) => {
-                Client::User(AccessToken::header(&String::from_utf8_lossy(presented)))
+                ClientIdentity::User(AccessToken::header(&String::from_utf8_lossy(presented)))
             }
         }
     }
@@ -272,7 +274,7 @@ fn needed_rights(method: &Method, path: &str) -> Option<Rights> {
 
     let is_monitoring = path == "/api/control/nodes"
         || path.starts_with("/api/v1/operations")
-        || routes_at(path).iter().any(|route| route.access == axon_server::Access::Monitor);
+        || routes_at(path).iter().any(|route| route.access == axon_server::RouteAccess::Monitor);
     Some(if is_monitoring && method.is_safe() { Rights::Monitor } else { Rights::Operator })
 }
 

@@ -7,7 +7,7 @@
 //!   no users when a ready node last responded. The launcher's own tokens always work.
 
 use crate::supervisor::Supervisor;
-use crate::supervisor::client::Client;
+use crate::supervisor::client::ClientIdentity;
 use axon_server::wire::access::{Allowed, Me};
 use axon_server::wire::problem::{Code, Problem};
 use axum::body::Body;
@@ -73,13 +73,13 @@ enum Lookup {
 
 /// Who a client is, and what it may do.
 #[derive(Debug, Clone)]
-pub struct Identity {
+pub struct Principal {
     /// The name of the user, if the client is one.
     pub user: Option<String>,
     pub rights: Rights,
 }
 
-impl Identity {
+impl Principal {
     fn without_user(rights: Rights) -> Self {
         Self { user: None, rights }
     }
@@ -89,21 +89,21 @@ impl Identity {
 #[derive(Debug)]
 struct Cached {
     at: Instant,
-    identity: Identity,
+    identity: Principal,
 }
 
 /// Looks up the permissions of clients.
 #[derive(Debug)]
-pub struct Users {
+pub struct UserLookup {
     supervisor: Supervisor,
     /// Whether clients need no token as long as the cluster has no users.
     allows_anonymous: bool,
-    cache: Mutex<HashMap<Client, Cached>>,
+    cache: Mutex<HashMap<ClientIdentity, Cached>>,
     /// A file that exists if the cluster has users.
     marker: PathBuf,
 }
 
-impl Users {
+impl UserLookup {
     /// Creates a lookup that asks the nodes of `supervisor`.
     pub fn new(supervisor: Supervisor, allows_anonymous: bool) -> Self {
         let marker = supervisor.data.users_marker();
@@ -117,16 +117,16 @@ impl Users {
     /// If only a node can decide, and none is available.
     pub async fn authenticate(
         &self,
-        client: &Client,
+        client: &ClientIdentity,
         address: Option<IpAddr>,
         age_max: Duration,
-    ) -> Result<Identity, Problem> {
+    ) -> Result<Principal, Problem> {
         match client {
-            Client::Owner => return Ok(Identity::without_user(Rights::Operator)),
-            Client::Anonymous if !self.allows_anonymous => {
-                return Ok(Identity::without_user(Rights::Nothing));
+            ClientIdentity::Owner => return Ok(Principal::without_user(Rights::Operator)),
+            ClientIdentity::Anonymous if !self.allows_anonymous => {
+                return Ok(Principal::without_user(Rights::Nothing));
             }
-            Client::Anonymous | Client::User(_) => {}
+            ClientIdentity::Anonymous | ClientIdentity::User(_) => {}
         }
         if let Some(identity) = self.cached(client, age_max) {
             return Ok(identity);
@@ -135,10 +135,10 @@ impl Users {
         let identity = match self.look_up(client, address).await {
             Lookup::Known(me) => {
                 let rights = Rights::of(&me);
-                Identity { user: me.user.map(Cow::into_owned), rights }
+                Principal { user: me.user.map(Cow::into_owned), rights }
             }
-            Lookup::Rejected => Identity::without_user(Rights::Nothing),
-            Lookup::Unavailable => Identity::without_user(self.rights_without_nodes()?),
+            Lookup::Rejected => Principal::without_user(Rights::Nothing),
+            Lookup::Unavailable => Principal::without_user(self.rights_without_nodes()?),
         };
 
         let mut cache = self.cache.lock();
@@ -149,7 +149,7 @@ impl Users {
         Ok(identity)
     }
 
-    fn cached(&self, client: &Client, age_max: Duration) -> Option<Identity> {
+    fn cached(&self, client: &ClientIdentity, age_max: Duration) -> Option<Principal> {
         let cache = self.cache.lock();
         let cached = cache.get(client)?;
         (cached.at.elapsed() < age_max).then(|| cached.identity.clone())
@@ -159,7 +159,7 @@ impl Users {
     /// not count as a revocation.
     pub async fn until_revoked(
         self: Arc<Self>,
-        client: Client,
+        client: ClientIdentity,
         address: Option<IpAddr>,
         needed: Rights,
     ) {
@@ -177,13 +177,13 @@ impl Users {
     pub async fn poll_for_users(self: Arc<Self>) {
         loop {
             // The lookup is made only because it updates the marker file.
-            self.look_up(&Client::Owner, None).await;
+            self.look_up(&ClientIdentity::Owner, None).await;
             tokio::time::sleep(VALID_FOR).await;
         }
     }
 
     /// Asks a node who `client` is, and records whether the cluster has users.
-    async fn look_up(&self, client: &Client, address: Option<IpAddr>) -> Lookup {
+    async fn look_up(&self, client: &ClientIdentity, address: Option<IpAddr>) -> Lookup {
         let nodes = self.supervisor.nodes.all();
         let any_is_ready = nodes.iter().any(|node| node.view().observed.ready());
 
@@ -209,7 +209,7 @@ impl Users {
     /// Requests `/v1/me` from the best node, on behalf of `client`.
     async fn request_me(
         &self,
-        client: &Client,
+        client: &ClientIdentity,
         address: Option<IpAddr>,
     ) -> Option<(StatusCode, Bytes)> {
         let port = self.supervisor.nodes.best()?.location.api_port;

@@ -89,11 +89,11 @@ pub enum Desired {
     Stopped,
 }
 
-/// The progress of a decommissioning. The steps after each mark are idempotent.
+/// The removal intent of a node. The steps after each state are idempotent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Decommission {
-    /// It is being removed from the membership. If the cluster rejects that, the mark is cleared.
+    /// It is being removed from the membership. If the cluster rejects that, the intent is cleared.
     Removing,
     /// It is no member and has no process. Its directory is deleted next, then this entry.
     Removed,

@@ -48,7 +48,7 @@ const LOCK_RETRY_EVERY: Duration = Duration::from_millis(10);
 
 /// A data directory that this process holds.
 #[derive(Debug)]
-pub struct DataDir {
+pub struct LauncherDir {
     root: PathBuf,
     lock: File,
 }
@@ -76,7 +76,7 @@ fn check_format(root: &Path) -> Result<(), FileError> {
     Ok(())
 }
 
-impl DataDir {
+impl LauncherDir {
     /// Creates the directory if needed, and locks it for this process. A directory of an earlier
     /// build is rejected, and stays untouched.
     pub fn open(root: &Path) -> Result<Self, FileError> {
@@ -331,9 +331,9 @@ mod tests {
     use super::*;
     use crate::data_dir::manifest::random_cluster_id;
 
-    fn fixture() -> (tempfile::TempDir, DataDir, NodeName, ClusterId) {
+    fn fixture() -> (tempfile::TempDir, LauncherDir, NodeName, ClusterId) {
         let directory = tempfile::tempdir().unwrap();
-        let data = DataDir::open(&directory.path().join("axon-data")).unwrap();
+        let data = LauncherDir::open(&directory.path().join("axon-data")).unwrap();
         (directory, data, "node1".parse().unwrap(), random_cluster_id())
     }
 
@@ -341,13 +341,13 @@ mod tests {
     fn the_error_of_a_second_launcher_names_the_holder() {
         let (_directory, data, ..) = fixture();
         data.set_holder("process 42, http://127.0.0.1:8080").unwrap();
-        let error = DataDir::open(data.root()).unwrap_err();
+        let error = LauncherDir::open(data.root()).unwrap_err();
         assert!(matches!(error, FileError::InUse { .. }));
         assert!(error.to_string().contains("process 42, http://127.0.0.1:8080"), "{error}");
 
         let root = data.root().to_path_buf();
         drop(data);
-        DataDir::open(&root).unwrap();
+        LauncherDir::open(&root).unwrap();
     }
 
     #[test]
@@ -362,7 +362,7 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             fs::create_dir_all(directory.path().join(file).parent().unwrap()).unwrap();
             fs::write(directory.path().join(file), earlier).unwrap();
-            let error = DataDir::open(directory.path()).unwrap_err();
+            let error = LauncherDir::open(directory.path()).unwrap_err();
             assert!(error.to_string().contains("an earlier build of Axon"), "{error}");
             assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
             assert_eq!(fs::read_to_string(directory.path().join(file)).unwrap(), earlier);
@@ -377,7 +377,7 @@ mod tests {
         let left = std::process::Stdio::from(data.lock.try_clone().unwrap());
         let mut child = std::process::Command::new("sleep").arg("0.2").stdin(left).spawn().unwrap();
         drop(data);
-        DataDir::open(&root).unwrap();
+        LauncherDir::open(&root).unwrap();
         child.wait().unwrap();
     }
 
@@ -435,7 +435,7 @@ mod tests {
         }
         fs::set_permissions(root.join("nodes"), Permissions::from_mode(0o755)).unwrap();
         drop(data);
-        DataDir::open(&root).unwrap();
+        LauncherDir::open(&root).unwrap();
         assert_eq!(mode(&root.join("nodes")), 0o700);
         drop(directory);
     }
@@ -453,7 +453,7 @@ mod tests {
             std::os::unix::fs::symlink(&outside, root.join(inside)).unwrap();
             let error = data.move_to_trash(&name, id).unwrap_err();
             assert!(matches!(error, FileError::Foreign { .. }), "{error}");
-            assert!(DataDir::open(&root).is_err());
+            assert!(LauncherDir::open(&root).is_err());
             fs::remove_file(root.join(inside)).unwrap();
             fs::rename(&outside, root.join(inside)).unwrap();
         }

@@ -6,7 +6,9 @@
 
 use crate::auth::guard::ClientAddress;
 use axon_server::net::tls::Tls;
-use axon_server::net::{self, Arrival, Connection, Connections, IpNet, RequestBody, Timeouts};
+use axon_server::net::{
+    self, BodyHandle, Connection, ConnectionLimits, IpNet, RequestBody, Timeouts,
+};
 use axon_server::wire::problem::{Code, Problem};
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
@@ -51,7 +53,7 @@ pub async fn serve(
             draining.clone(),
         )
     };
-    Connections::new(CONNECTIONS_MAX, DESCRIPTORS)
+    ConnectionLimits::new(CONNECTIONS_MAX, DESCRIPTORS)
         .accept(&listener, &mut JoinSet::new(), on_connection)
         .await;
 }
@@ -86,7 +88,7 @@ where
     B: hyper::body::Body<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static,
 {
     let (head, body) = request.into_parts();
-    let (body, arrival) = Arrival::of(body);
+    let (body, arrival) = BodyHandle::of(body);
     let request = Request::from_parts(head, Body::new(body));
 
     tokio::select! {

@@ -2,12 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 use crate::args::{Args, TOKEN_VARIABLE};
-use crate::auth::guard::{Access, guard};
+use crate::auth::guard::{AccessPolicy, guard};
 use crate::auth::users::VALID_FOR;
-use crate::data_dir::DataDir;
+use crate::data_dir::LauncherDir;
 use crate::launcher::Launcher;
 use crate::supervisor::secret::AccessToken;
-use axon_server::Token;
+use axon_server::BearerToken;
 use axum::extract::Request;
 use axum::response::Response;
 use axum::{Router, body::Body};
@@ -19,16 +19,16 @@ use tower::ServiceExt;
 const TOKEN: &str = "correct-horse-battery";
 
 /// A guard in front of one handler for all paths. No node runs.
-struct Guarded {
+struct GuardedRouter {
     app: Router,
     launcher: Launcher,
     _directory: tempfile::TempDir,
 }
 
-impl Guarded {
-    fn new(access: &Access) -> Self {
+impl GuardedRouter {
+    fn new(access: &AccessPolicy) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let data = DataDir::open(&directory.path().join("data")).unwrap();
+        let data = LauncherDir::open(&directory.path().join("data")).unwrap();
         let launcher =
             Launcher::open(data, "/bin/false".into(), 26_300, 1, access, Vec::new()).unwrap();
         let app = Router::new()
@@ -55,8 +55,8 @@ impl Guarded {
     }
 }
 
-fn token() -> Access {
-    Access::Token(AccessToken::new(Token::new(TOKEN).unwrap(), TOKEN.to_owned()))
+fn token() -> AccessPolicy {
+    AccessPolicy::Token(AccessToken::new(BearerToken::new(TOKEN).unwrap(), TOKEN.to_owned()))
 }
 
 const HOST: (&str, &str) = ("host", "axon.example:8080");
@@ -70,7 +70,7 @@ async fn text(response: Response) -> String {
 }
 
 async fn ask(method: &str, headers: &[(&str, &str)]) -> Response {
-    Guarded::new(&Access::Loopback).ask(method, "/", headers).await
+    GuardedRouter::new(&AccessPolicy::Loopback).ask(method, "/", headers).await
 }
 
 async fn status(method: &str, headers: &[(&str, &str)]) -> u16 {
@@ -134,7 +134,7 @@ async fn every_answer_carries_the_security_headers() {
 
 #[tokio::test]
 async fn without_a_token_off_loopback_only_addresses_are_accepted_as_host() {
-    let open = Guarded::new(&Access::Anyone);
+    let open = GuardedRouter::new(&AccessPolicy::Anyone);
     for host in ["10.0.0.1:8080", "[fe80::1]:8080", "localhost:8080"] {
         assert_eq!(open.status("POST", &[("host", host)]).await, 200, "{host}");
     }
@@ -145,7 +145,7 @@ async fn without_a_token_off_loopback_only_addresses_are_accepted_as_host() {
 
 #[tokio::test]
 async fn a_token_protects_everything_but_the_pages_and_signing_in() {
-    let guarded = Guarded::with_token();
+    let guarded = GuardedRouter::with_token();
     let bearer = format!("bearer {TOKEN}");
     for (method, path) in [
         ("GET", "/v1/kv"),
@@ -165,7 +165,7 @@ async fn a_token_protects_everything_but_the_pages_and_signing_in() {
         }
     }
 
-    let guarded = Guarded::with_token();
+    let guarded = GuardedRouter::with_token();
     assert_eq!(guarded.status("POST", &[HOST, ("authorization", &bearer)]).await, 200);
     for (method, path) in [("GET", "/"), ("GET", "/theme.js"), ("POST", "/v1/login")] {
         assert_eq!(guarded.ask(method, path, &[HOST]).await.status(), 200, "{path}");
@@ -176,7 +176,7 @@ async fn a_token_protects_everything_but_the_pages_and_signing_in() {
 
 #[tokio::test]
 async fn a_cluster_with_users_stays_protected_while_no_node_runs() {
-    let guarded = Guarded::new(&Access::Loopback);
+    let guarded = GuardedRouter::new(&AccessPolicy::Loopback);
     let host = ("host", "localhost");
     assert_eq!(guarded.status("GET", &[host]).await, 200);
 
@@ -190,9 +190,9 @@ async fn a_cluster_with_users_stays_protected_while_no_node_runs() {
     assert!(text(me).await.contains(r#""unrestricted":true,"enforced":true"#));
 }
 
-fn choose(line: &[&str], variable: Option<&str>) -> Result<Access, String> {
+fn choose(line: &[&str], variable: Option<&str>) -> Result<AccessPolicy, String> {
     let args = Args::try_parse_from([&["axon-launcher"], line].concat()).unwrap();
-    Access::choose(&args, variable.map(OsString::from))
+    AccessPolicy::choose(&args, variable.map(OsString::from))
 }
 
 #[test]
@@ -203,12 +203,12 @@ fn a_public_address_needs_a_token_or_consent() {
             assert!(error.contains(option), "{error}");
         }
         let open = choose(&["--listen", address, "--insecure"], None);
-        assert!(matches!(open, Ok(Access::Anyone)));
-        assert!(matches!(choose(&["--listen", address], Some(TOKEN)), Ok(Access::Token(_))));
+        assert!(matches!(open, Ok(AccessPolicy::Anyone)));
+        assert!(matches!(choose(&["--listen", address], Some(TOKEN)), Ok(AccessPolicy::Token(_))));
     }
     assert!(matches!(
         choose(&["--listen", "[::1]:8080", "--insecure"], None),
-        Ok(Access::Loopback)
+        Ok(AccessPolicy::Loopback)
     ));
 }
 

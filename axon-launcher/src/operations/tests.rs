@@ -2,7 +2,11 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 use super::*;
 
-fn begin(operations: &Operations, kind: &str, node: Option<&str>) -> Result<Run, ControlError> {
+fn begin(
+    operations: &Operations,
+    kind: &str,
+    node: Option<&str>,
+) -> Result<OperationHandle, ControlError> {
     let steps = vec!["first".to_owned(), "second".to_owned()];
     operations.begin(kind, node.map(ToOwned::to_owned), "anna".to_owned(), steps)
 }

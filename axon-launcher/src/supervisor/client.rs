@@ -4,7 +4,7 @@
 //! the cluster's CA ([`NodeClient::trust`]).
 //!
 //! Every request has a timeout, and every response that is read here has a size limit. A node that
-//! does not respond to a probe is an [`Observation`], not an error.
+//! does not respond to a probe is a [`ProbeResult`], not an error.
 
 use super::secret::AccessToken;
 use crate::data_dir::manifest::NodeName;
@@ -13,7 +13,7 @@ use axon_core::ClusterId;
 use axon_core::config::Secret;
 use axon_core::status::Status;
 use axon_server::FORWARDED_FOR;
-use axon_server::net::Arrival;
+use axon_server::net::BodyHandle;
 use axon_server::net::tls::{client_config, trusting};
 use axon_server::wire::{self, NOT_APPLIED};
 use axum::body::Body;
@@ -60,7 +60,7 @@ pub enum ForwardError {
 
 /// The identity of a client of the launcher.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Client {
+pub enum ClientIdentity {
     /// Has a token of the launcher.
     Owner,
     /// Has another token, which may be a user's. The header is marked as sensitive, so `Debug` does
@@ -88,14 +88,14 @@ struct Http {
 
 /// A complete response.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct NodeResponse {
     /// Its status.
     pub status: StatusCode,
     /// Its body.
     pub body: Bytes,
 }
 
-impl Answer {
+impl NodeResponse {
     fn problem(&self) -> Option<wire::ProblemDocument<'static>> {
         serde_json::from_slice(&self.body).ok()
     }
@@ -116,7 +116,7 @@ impl Answer {
 
 /// The state of a node when it was last probed.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub enum Observation {
+pub enum ProbeResult {
     /// The node responds with its own name and cluster id.
     Responding {
         status: Box<Status>,
@@ -134,7 +134,7 @@ pub enum Observation {
     Unresponsive,
 }
 
-impl Observation {
+impl ProbeResult {
     /// Returns the node's status, if it responds with its own identity.
     pub fn status(&self) -> Option<&Status> {
         match self {
@@ -196,11 +196,16 @@ impl NodeClient {
     }
 
     /// Sends a request with the token of `client`.
-    fn begin(&self, http: &Http, client: &Client, mut request: Request<Body>) -> ResponseFuture {
+    fn begin(
+        &self,
+        http: &Http,
+        client: &ClientIdentity,
+        mut request: Request<Body>,
+    ) -> ResponseFuture {
         let authorization = match client {
-            Client::Owner => Some(self.token.bearer()),
-            Client::User(header) => Some(header.clone()),
-            Client::Anonymous => None,
+            ClientIdentity::Owner => Some(self.token.bearer()),
+            ClientIdentity::User(header) => Some(header.clone()),
+            ClientIdentity::Anonymous => None,
         };
         if let Some(authorization) = authorization {
             request.headers_mut().append(header::AUTHORIZATION, authorization);
@@ -219,7 +224,7 @@ impl NodeClient {
         path: &str,
         body: impl Into<Bytes>,
         timeout: Duration,
-    ) -> Result<Answer, String> {
+    ) -> Result<NodeResponse, String> {
         let http = self.http();
         let request = Request::builder()
             .method(method)
@@ -230,11 +235,11 @@ impl NodeClient {
             .map_err(|error| error.to_string())?;
 
         let exchange = async {
-            let response = self.begin(&http, &Client::Owner, request).await;
+            let response = self.begin(&http, &ClientIdentity::Owner, request).await;
             let response = response.map_err(|error| root_cause(&error))?;
             let status = response.status();
             let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-            Ok(Answer { status, body: body.map_err(|error| error.to_string())?.to_bytes() })
+            Ok(NodeResponse { status, body: body.map_err(|error| error.to_string())?.to_bytes() })
         };
 
         tokio::time::timeout(timeout, exchange)
@@ -251,7 +256,7 @@ impl NodeClient {
     pub async fn forward(
         &self,
         port: u16,
-        client: &Client,
+        client: &ClientIdentity,
         address: Option<IpAddr>,
         request: Request<Body>,
     ) -> Result<Response<Incoming>, ForwardError> {
@@ -268,7 +273,7 @@ impl NodeClient {
 
         // The node's time only starts once the whole request has arrived. A client that never sends
         // all of it is disconnected by `http::serve`.
-        let (body, arrival) = Arrival::of(body);
+        let (body, arrival) = BodyHandle::of(body);
         let timed_out = async {
             while !arrival.is_over() {
                 tokio::time::sleep(CHECK_EVERY).await;
@@ -296,35 +301,35 @@ impl NodeClient {
         port: u16,
         name: &NodeName,
         cluster: ClusterId,
-    ) -> Observation {
+    ) -> ProbeResult {
         let get = |path| self.send(Method::GET, port, path, Bytes::new(), PROBE_TIMEOUT);
         let (status, ready) = futures_util::future::join(get("/v1/status"), get("/readyz")).await;
 
-        let Ok(response) = status else { return Observation::Unresponsive };
+        let Ok(response) = status else { return ProbeResult::Unresponsive };
         if response.status == StatusCode::UNAUTHORIZED {
-            return Observation::Unauthorized;
+            return ProbeResult::Unauthorized;
         }
         if response.status != StatusCode::OK {
             // A node that is not a member yet has no status; `/livez` tells it from other servers.
             return match get("/livez").await {
-                Ok(live) if live.status.is_success() => Observation::Joining,
-                Ok(_) => Observation::Foreign(format!("another server ({})", response.error())),
-                Err(_) => Observation::Unresponsive,
+                Ok(live) if live.status.is_success() => ProbeResult::Joining,
+                Ok(_) => ProbeResult::Foreign(format!("another server ({})", response.error())),
+                Err(_) => ProbeResult::Unresponsive,
             };
         }
 
         let Ok(status) = serde_json::from_slice::<Status>(&response.body) else {
-            return Observation::Foreign("a server that is not axon-server".to_owned());
+            return ProbeResult::Foreign("a server that is not axon-server".to_owned());
         };
         if status.name != name.as_str() {
-            return Observation::Foreign(format!("another node, {:?}", status.name));
+            return ProbeResult::Foreign(format!("another node, {:?}", status.name));
         }
         if status.cluster_id != cluster {
-            return Observation::Foreign(format!("a node of cluster {}", status.cluster_id));
+            return ProbeResult::Foreign(format!("a node of cluster {}", status.cluster_id));
         }
 
         let ready = ready.is_ok_and(|response| response.status.is_success());
-        Observation::Responding { status: Box::new(status), ready }
+        ProbeResult::Responding { status: Box::new(status), ready }
     }
 
     /// Requests a change of the cluster from the node at `port`. A 404 for a `DELETE` counts as

@@ -22,8 +22,8 @@
 
 use super::Supervisor;
 use super::process::{ExitReason, run_to_end};
-use super::view::View;
-use crate::data_dir::DataDir;
+use super::view::NodeView;
+use crate::data_dir::LauncherDir;
 use crate::data_dir::manifest::{Desired, Manifest};
 use crate::error::StartError;
 use std::time::Duration;
@@ -96,7 +96,7 @@ pub async fn start_nodes(supervisor: Supervisor, formation: Formation) {
         }
         Formation::Unconfirmed => {
             // A probe only yields a status if the name and the cluster id are the expected ones.
-            let is_confirmed = |view: &View| view.observed.status().is_some();
+            let is_confirmed = |view: &NodeView| view.observed.status().is_some();
             while !node.until(WARN_EVERY, is_confirmed).await {
                 tracing::warn!(node = %first.name, "still waiting for the node to report its cluster id");
             }
@@ -113,7 +113,11 @@ pub async fn start_nodes(supervisor: Supervisor, formation: Formation) {
 }
 
 /// Step 2: loads the manifest, or saves a new one if the data directory is empty.
-pub fn load_or_create(data: &DataDir, base_port: u16, nodes: u8) -> Result<Manifest, StartError> {
+pub fn load_or_create(
+    data: &LauncherDir,
+    base_port: u16,
+    nodes: u8,
+) -> Result<Manifest, StartError> {
     let root = data.root().display();
     let path = data.manifest();
     let directories = data.found_nodes()?;

@@ -17,9 +17,6 @@
 //!
 //! External causes do not count towards that limit, and are retried indefinitely: a signal says
 //! nothing about the node, and a full disk may be freed at any time.
-//!
-//! A *fault* is an exit in which the replica has halted itself. A process has *settled* once it has
-//! responded for [`SETTLED_AFTER`].
 
 use super::process::ExitReason;
 use axon_core::serve::Backoff;
@@ -49,7 +46,7 @@ const RESTART_BACKOFF: Backoff =
 
 /// The failures of a node since it last ran for a while.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Failures {
+pub struct CrashHistory {
     /// Consecutive unexpected exits.
     pub exits: u32,
     /// Those of them that the node itself caused.
@@ -60,16 +57,16 @@ pub struct Failures {
 
 /// The phase of a node's process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Phase {
+pub enum ProcessPhase {
     /// Stopped on request, or not started yet.
     #[default]
     Stopped,
     /// The process is running but has not responded yet.
-    Starting { failures: Failures },
+    Starting { failures: CrashHistory },
     /// The process is running and responding.
-    Running { failures: Failures },
+    Running { failures: CrashHistory },
     /// The process is running but has stopped responding.
-    Unhealthy { failures: Failures },
+    Unhealthy { failures: CrashHistory },
     /// The process was asked to stop and has not exited yet.
     Stopping {
         /// Whether it is started again afterwards.
@@ -77,7 +74,7 @@ pub enum Phase {
     },
     /// The process exited unexpectedly.
     Crashed {
-        failures: Failures,
+        failures: CrashHistory,
         /// Whether it is restarted after a back-off, or only on request.
         again: bool,
     },
@@ -87,7 +84,7 @@ pub enum Phase {
 
 /// Why a process exited unexpectedly, as far as it matters for the next phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum ExitCause {
     Removed,
     /// The replica halted after a fault.
     Fault,
@@ -98,7 +95,7 @@ pub enum End {
     Failed,
 }
 
-impl End {
+impl ExitCause {
     /// Classifies the exit of a process.
     pub fn of(exit: ExitReason) -> Self {
         match exit {
@@ -133,7 +130,7 @@ pub enum Input {
     ProbeSucceeded,
     ProbeFailed,
     /// The process exited unexpectedly, or could not be started.
-    Ended(End),
+    Ended(ExitCause),
     TimerExpired,
 }
 
@@ -150,7 +147,7 @@ pub enum Output {
     Wait(Duration),
 }
 
-impl Phase {
+impl ProcessPhase {
     /// Its name in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -176,17 +173,17 @@ impl Phase {
     }
 }
 
-impl Failures {
+impl CrashHistory {
     /// Returns the counts after one more unexpected exit.
-    fn after(self, end: End) -> Self {
+    fn after(self, end: ExitCause) -> Self {
         let exits = self.exits.saturating_add(1);
-        let own = self.own + u32::from(matches!(end, End::Fault | End::Failed));
+        let own = self.own + u32::from(matches!(end, ExitCause::Fault | ExitCause::Failed));
         // Another failure of the node ends a series of faults. An external cause neither ends nor
         // extends it.
         let faults = match end {
-            End::Fault => self.faults + 1,
-            End::DiskFull | End::External => self.faults,
-            End::Failed | End::Removed => 0,
+            ExitCause::Fault => self.faults + 1,
+            ExitCause::DiskFull | ExitCause::External => self.faults,
+            ExitCause::Failed | ExitCause::Removed => 0,
         };
         Self { exits, own, faults }
     }
@@ -214,18 +211,18 @@ impl Failures {
 }
 
 /// Returns the transition after an unexpected exit.
-fn ended(before: Failures, end: End) -> (Phase, Output) {
+fn ended(before: CrashHistory, end: ExitCause) -> (ProcessPhase, Output) {
     let failures = before.after(end);
     match end {
-        End::Removed => (Phase::Removed, Output::None),
-        End::DiskFull => {
-            (Phase::Crashed { failures, again: true }, Output::Wait(RESTART_BACKOFF.max))
+        ExitCause::Removed => (ProcessPhase::Removed, Output::None),
+        ExitCause::DiskFull => {
+            (ProcessPhase::Crashed { failures, again: true }, Output::Wait(RESTART_BACKOFF.max))
         }
-        End::Fault | End::Failed if failures.keeps_failing() => {
-            (Phase::Crashed { failures, again: false }, Output::None)
+        ExitCause::Fault | ExitCause::Failed if failures.keeps_failing() => {
+            (ProcessPhase::Crashed { failures, again: false }, Output::None)
         }
-        End::Fault | End::Failed | End::External => (
-            Phase::Crashed { failures, again: true },
+        ExitCause::Fault | ExitCause::Failed | ExitCause::External => (
+            ProcessPhase::Crashed { failures, again: true },
             Output::Wait(RESTART_BACKOFF.delay(failures.exits)),
         ),
     }
@@ -233,9 +230,9 @@ fn ended(before: Failures, end: End) -> (Phase, Output) {
 
 /// Returns the next phase after `input`, and what to do.
 #[allow(clippy::match_same_arms, reason = "arms are grouped by event, not by result")]
-pub fn next(phase: Phase, input: Input) -> (Phase, Output) {
-    use Phase::{Crashed, Running, Starting, Stopped, Stopping, Unhealthy};
-    let fresh = Failures::default();
+pub fn next(phase: ProcessPhase, input: Input) -> (ProcessPhase, Output) {
+    use ProcessPhase::{Crashed, Running, Starting, Stopped, Stopping, Unhealthy};
+    let fresh = CrashHistory::default();
 
     match (phase, input) {
         // Starting.
@@ -291,18 +288,18 @@ pub fn next(phase: Phase, input: Input) -> (Phase, Output) {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use Phase::{Crashed, Removed, Running, Starting, Stopped, Stopping, Unhealthy};
+    use ProcessPhase::{Crashed, Removed, Running, Starting, Stopped, Stopping, Unhealthy};
     use rustix::io::Errno;
 
-    const FRESH: Failures = failed(0);
-    const FAILED: Input = Input::Ended(End::Failed);
+    const FRESH: CrashHistory = failed(0);
+    const FAILED: Input = Input::Ended(ExitCause::Failed);
 
     /// So many ordinary failures in a row.
-    pub(crate) const fn failed(exits: u32) -> Failures {
-        Failures { exits, own: exits, faults: 0 }
+    pub(crate) const fn failed(exits: u32) -> CrashHistory {
+        CrashHistory { exits, own: exits, faults: 0 }
     }
 
-    type Row = (Phase, Input, Phase, Output);
+    type Row = (ProcessPhase, Input, ProcessPhase, Output);
 
     fn check(table: &[Row]) {
         for (phase, input, then, output) in table {
@@ -310,11 +307,11 @@ pub(crate) mod tests {
         }
     }
 
-    const fn crashed(row: u32) -> Phase {
+    const fn crashed(row: u32) -> ProcessPhase {
         Crashed { failures: failed(row), again: true }
     }
 
-    const GIVEN_UP: Phase = Crashed { failures: failed(10), again: false };
+    const GIVEN_UP: ProcessPhase = Crashed { failures: failed(10), again: false };
 
     #[test]
     fn requests_are_served_in_every_phase() {
@@ -375,10 +372,10 @@ pub(crate) mod tests {
             (Starting { failures: failed(1) }, FAILED, crashed(2), wait(1_000)),
             (Running { failures: failed(8) }, FAILED, crashed(9), wait(30_000)),
             (Running { failures: failed(9) }, FAILED, GIVEN_UP, Output::None),
-            (running, Input::Ended(End::Removed), Removed, Output::None),
+            (running, Input::Ended(ExitCause::Removed), Removed, Output::None),
             (stopping, Input::TimerExpired, stopping, Output::Kill),
             (again, FAILED, fresh, Output::Spawn),
-            (stopping, Input::Ended(End::External), Stopped, Output::None),
+            (stopping, Input::Ended(ExitCause::External), Stopped, Output::None),
             (stopping, Input::ProbeSucceeded, stopping, Output::None),
             (crashed(3), Input::TimerExpired, Starting { failures: failed(3) }, Output::Spawn),
             (GIVEN_UP, Input::TimerExpired, GIVEN_UP, Output::None),
@@ -394,7 +391,7 @@ pub(crate) mod tests {
 
     /// Restarts a node that exits with each of `ends`, each time after `timers` timers have
     /// expired. Returns the number of exits after which it stays down.
-    fn tries(ends: impl IntoIterator<Item = End>, timers: usize) -> Option<usize> {
+    fn tries(ends: impl IntoIterator<Item = ExitCause>, timers: usize) -> Option<usize> {
         let mut phase = next(Stopped, Input::Start).0;
         for (number, end) in ends.into_iter().enumerate() {
             phase = next(phase, Input::ProbeSucceeded).0;
@@ -414,7 +411,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_node_that_keeps_failing_stays_down_unless_it_runs_for_a_while_in_between() {
-        use End::{DiskFull, External, Failed, Fault};
+        use ExitCause::{DiskFull, External, Failed, Fault};
         let ever = std::iter::repeat;
         assert_eq!(tries(ever(Failed), 0), Some(10));
         assert_eq!(tries(ever(Failed).take(1_000), 1), None);
@@ -432,7 +429,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_full_disk_is_retried_at_the_longest_interval() {
-        let (phase, output) = next(Starting { failures: FRESH }, Input::Ended(End::DiskFull));
+        let (phase, output) = next(Starting { failures: FRESH }, Input::Ended(ExitCause::DiskFull));
         assert_eq!(output, Output::Wait(RESTART_BACKOFF.max));
         assert!(matches!(phase, Crashed { again: true, .. }));
     }
@@ -440,27 +437,27 @@ pub(crate) mod tests {
     #[test]
     fn an_exit_is_classified_by_its_code_or_signal() {
         for (exit, end) in [
-            (ExitReason::Code(6), End::External),
-            (ExitReason::Code(5), End::DiskFull),
-            (ExitReason::Code(4), End::Removed),
-            (ExitReason::Code(3), End::Fault),
-            (ExitReason::Code(1), End::Failed),
-            (ExitReason::Code(0), End::Failed),
-            (ExitReason::Signal(9), End::External),
-            (ExitReason::Signal(15), End::External),
-            (ExitReason::Signal(6), End::Failed),
-            (ExitReason::Unknown, End::External),
+            (ExitReason::Code(6), ExitCause::External),
+            (ExitReason::Code(5), ExitCause::DiskFull),
+            (ExitReason::Code(4), ExitCause::Removed),
+            (ExitReason::Code(3), ExitCause::Fault),
+            (ExitReason::Code(1), ExitCause::Failed),
+            (ExitReason::Code(0), ExitCause::Failed),
+            (ExitReason::Signal(9), ExitCause::External),
+            (ExitReason::Signal(15), ExitCause::External),
+            (ExitReason::Signal(6), ExitCause::Failed),
+            (ExitReason::Unknown, ExitCause::External),
         ] {
-            assert_eq!(End::of(exit), end, "{exit}");
+            assert_eq!(ExitCause::of(exit), end, "{exit}");
         }
 
         for (errno, end) in [
-            (Errno::NOSPC, End::DiskFull),
-            (Errno::NOMEM, End::External),
-            (Errno::MFILE, End::External),
-            (Errno::ADDRINUSE, End::Failed),
+            (Errno::NOSPC, ExitCause::DiskFull),
+            (Errno::NOMEM, ExitCause::External),
+            (Errno::MFILE, ExitCause::External),
+            (Errno::ADDRINUSE, ExitCause::Failed),
         ] {
-            assert_eq!(End::of_start(&errno.into()), end, "{errno}");
+            assert_eq!(ExitCause::of_start(&errno.into()), end, "{errno}");
         }
     }
 
@@ -486,7 +483,7 @@ pub(crate) mod tests {
             Input::ProbeSucceeded,
             Input::ProbeFailed,
             FAILED,
-            Input::Ended(End::Removed),
+            Input::Ended(ExitCause::Removed),
             Input::TimerExpired,
         ];
 

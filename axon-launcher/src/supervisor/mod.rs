@@ -16,8 +16,8 @@ pub mod process;
 pub mod secret;
 pub mod view;
 
-use crate::data_dir::DataDir;
-use crate::data_dir::logs::follow::Log;
+use crate::data_dir::LauncherDir;
+use crate::data_dir::logs::follow::NodeLog;
 use crate::data_dir::manifest::{Decommission, Desired, Manifest, NodeName, NodeSpec};
 use crate::data_dir::manifest_store::ManifestStore;
 use crate::error::ControlError;
@@ -26,7 +26,7 @@ use axon_dashboard::events::EventLog;
 use client::NodeClient;
 use futures_util::future::join_all;
 use hyper::Method;
-use node::{Location, MakeLaunch, NodeHandle};
+use node::{MakeLaunch, NodeHandle, NodeLocation};
 use parking_lot::RwLock;
 use process::Launch;
 use serde_json::{Value, json};
@@ -39,7 +39,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
-use view::View;
+use view::NodeView;
 
 /// Variables of the launcher's environment that nodes do not inherit: settings of a single node,
 /// and settings that the launcher makes for all. Others, such as `AXON_LOG`, reach all nodes.
@@ -74,7 +74,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Keeps the nodes of a cluster running. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Supervisor {
-    pub data: Arc<DataDir>,
+    pub data: Arc<LauncherDir>,
     pub manifest: ManifestStore,
     pub nodes: Nodes,
     pub events: Arc<EventLog>,
@@ -90,7 +90,7 @@ pub struct Supervisor {
 impl Supervisor {
     /// Adopts the nodes of `manifest` that run; starts nothing. Must be called within a runtime.
     pub fn new(
-        data: DataDir,
+        data: LauncherDir,
         manifest: Manifest,
         events: Arc<EventLog>,
         server: PathBuf,
@@ -163,12 +163,12 @@ impl Supervisor {
 
     /// Supervises a node. Adopts a process that an earlier launcher left, but starts none.
     pub fn supervise(&self, node: &NodeSpec) -> NodeHandle {
-        let location = Location {
+        let location = NodeLocation {
             name: node.name.clone(),
             cluster: self.manifest.get().cluster_id,
             api_port: node.api_port,
             replica: self.data.replica(&node.name),
-            log: Log::new(self.data.log(&node.name)),
+            log: NodeLog::new(self.data.log(&node.name)),
         };
 
         let client = self.client.clone();
@@ -279,10 +279,10 @@ impl Supervisor {
 
 /// The supervised nodes. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Nodes(Arc<Inner>);
+pub struct Nodes(Arc<NodesInner>);
 
 #[derive(Debug, Default)]
-struct Inner {
+struct NodesInner {
     nodes: RwLock<BTreeMap<String, NodeHandle>>,
     closing: AtomicBool,
 }
@@ -295,7 +295,7 @@ impl Nodes {
     }
 
     /// Returns the state of each node by its name.
-    pub fn views(&self) -> BTreeMap<String, View> {
+    pub fn views(&self) -> BTreeMap<String, NodeView> {
         self.all().iter().map(|node| (node.name().to_string(), node.view())).collect()
     }
 
@@ -355,7 +355,7 @@ impl Nodes {
 }
 
 /// Returns the command line `axon-server COMMAND` with the name and the directory of a node.
-fn launch(server: &Path, command: &str, name: &NodeName, data: &DataDir) -> Launch {
+fn launch(server: &Path, command: &str, name: &NodeName, data: &LauncherDir) -> Launch {
     let mut launch = Launch {
         program: server.to_path_buf(),
         args: vec![command.into()],

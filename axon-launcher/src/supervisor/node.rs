@@ -2,23 +2,20 @@
 //!
 //! [`lifecycle`] decides the transitions; this task executes their outputs.
 //!
-//! * A node has at most one process: only this task starts one, and it first looks for one that an
-//!   earlier launcher left.
-//! * The [`View`] is never older than the last transition, so a stopped node is never shown as
+//! * A node has at most one process: only this task starts one, and it first tries to adopt one
+//!   that an earlier launcher left, which it finds by its command line.
+//! * The [`NodeView`] is never older than the last transition, so a stopped node is never shown as
 //!   running.
 //! * An adopted process is signalled only if no other server responds at the node's address. That
 //!   is checked right before the command.
 //! * Transitions that matter to operators become events, here and nowhere else.
 //! * The task ends when its last [`NodeHandle`] is dropped. The process keeps running.
-//!
-//! A *probe* asks the node for its status over HTTP. An *adopted* process is one that an earlier
-//! launcher started, and that this one has found by its command line.
 
-use super::client::{NodeClient, Observation};
-use super::lifecycle::{self, End, Input, Output, Phase, STOP_GRACE};
+use super::client::{NodeClient, ProbeResult};
+use super::lifecycle::{self, ExitCause, Input, Output, ProcessPhase, STOP_GRACE};
 use super::process::{ExitReason, Launch, Process};
-use super::view::{LastExit, View};
-use crate::data_dir::logs::{self, follow::Log};
+use super::view::{LastExit, NodeView};
+use crate::data_dir::logs::{self, follow::NodeLog};
 use crate::data_dir::manifest::NodeName;
 use crate::error::ControlError;
 use axon_core::ClusterId;
@@ -49,17 +46,17 @@ const LAST_LINES: usize = 50;
 
 /// The name, port and files of a node. They never change.
 #[derive(Debug)]
-pub struct Location {
+pub struct NodeLocation {
     pub name: NodeName,
     pub cluster: ClusterId,
     pub api_port: u16,
     /// Its replica's directory, absolute.
     pub replica: std::path::PathBuf,
-    pub log: Log,
+    pub log: NodeLog,
 }
 
 #[derive(Debug)]
-enum Command {
+enum NodeCommand {
     Start,
     Stop,
     Close,
@@ -68,20 +65,20 @@ enum Command {
 
 /// A command for the task, which reports on `done` when it has executed the command.
 #[derive(Debug)]
-struct Message {
-    command: Command,
+struct NodeMessage {
+    command: NodeCommand,
     done: oneshot::Sender<()>,
 }
 
 /// A handle on a supervised node.
 #[derive(Debug, Clone)]
 pub struct NodeHandle {
-    pub location: Arc<Location>,
+    pub location: Arc<NodeLocation>,
     /// Held while the node is started, stopped or deleted on request, so that requests do not
     /// interleave.
     pub request_lock: Arc<Mutex<()>>,
-    commands: mpsc::Sender<Message>,
-    view: watch::Receiver<View>,
+    commands: mpsc::Sender<NodeMessage>,
+    view: watch::Receiver<NodeView>,
 }
 
 /// Prepares the node's directory and returns the command line that starts the node now.
@@ -90,7 +87,7 @@ pub type MakeLaunch = Box<dyn Fn() -> io::Result<Launch> + Send + Sync>;
 impl NodeHandle {
     /// Starts the task of a node. Adopts a process that an earlier launcher left, but starts none.
     pub fn supervise(
-        location: Location,
+        location: NodeLocation,
         make_launch: MakeLaunch,
         client: NodeClient,
         events: Arc<EventLog>,
@@ -98,7 +95,7 @@ impl NodeHandle {
         let location = Arc::new(location);
         let (commands, inbox) = mpsc::channel(16);
         let since = millis(SystemTime::now());
-        let (publish, view) = watch::channel(View { since, ..View::default() });
+        let (publish, view) = watch::channel(NodeView { since, ..NodeView::default() });
 
         let mut task = Task {
             location: Arc::clone(&location),
@@ -123,32 +120,32 @@ impl NodeHandle {
         &self.location.name
     }
 
-    pub fn view(&self) -> View {
+    pub fn view(&self) -> NodeView {
         self.view.borrow().clone()
     }
 
     /// Starts the node, without waiting for it to respond.
     pub async fn start(&self) {
-        self.send(Command::Start).await;
+        self.send(NodeCommand::Start).await;
     }
 
     /// Stops the node, without waiting for it to exit.
     pub async fn stop(&self) {
-        self.send(Command::Stop).await;
+        self.send(NodeCommand::Stop).await;
     }
 
     /// Stops the node for good: this launcher never starts it again.
     pub async fn close(&self) {
-        self.send(Command::Close).await;
+        self.send(NodeCommand::Close).await;
     }
 
     /// Kills the node's process, if it has one.
     pub async fn kill(&self) {
-        self.send(Command::Kill).await;
+        self.send(NodeCommand::Kill).await;
     }
 
     /// Waits until the view is as `wanted`, for `timeout` at most. Returns whether it is.
-    pub async fn until(&self, timeout: Duration, wanted: impl FnMut(&View) -> bool) -> bool {
+    pub async fn until(&self, timeout: Duration, wanted: impl FnMut(&NodeView) -> bool) -> bool {
         let mut view = self.view.clone();
         let reached = tokio::time::timeout(timeout, view.wait_for(wanted)).await;
         matches!(reached, Ok(Ok(_)))
@@ -166,24 +163,24 @@ impl NodeHandle {
         Err(ControlError::Internal(format!("{} was killed and has not exited", self.name())))
     }
 
-    async fn send(&self, command: Command) {
+    async fn send(&self, command: NodeCommand) {
         let (done, wait) = oneshot::channel();
         // Both fail only if the task is gone, that is, when the runtime shuts down.
-        if self.commands.send(Message { command, done }).await.is_ok() {
+        if self.commands.send(NodeMessage { command, done }).await.is_ok() {
             wait.await.ok();
         }
     }
 }
 
 struct Task {
-    location: Arc<Location>,
+    location: Arc<NodeLocation>,
     make_launch: MakeLaunch,
     client: NodeClient,
     events: Arc<EventLog>,
-    publish: watch::Sender<View>,
+    publish: watch::Sender<NodeView>,
     process: Option<Process>,
     /// The next probe, including the delay before it.
-    probe: Option<BoxFuture<'static, Observation>>,
+    probe: Option<BoxFuture<'static, ProbeResult>>,
     /// The number of consecutive probes without a response.
     failed_probes: u32,
     /// Until when the node is probed at the short interval if it is not ready.
@@ -196,19 +193,19 @@ struct Task {
 
 /// Why a process could not be started.
 struct SpawnError {
-    end: End,
+    end: ExitCause,
     message: String,
 }
 
 impl Task {
-    async fn run(mut self, mut inbox: mpsc::Receiver<Message>) {
+    async fn run(mut self, mut inbox: mpsc::Receiver<NodeMessage>) {
         let mut rotate = tokio::time::interval(ROTATE_EVERY);
         loop {
             // An `OptionFuture` of `None` yields `None`, which disables its branch: without a
             // process, a probe or a timer, there is nothing to wait for.
             tokio::select! {
                 message = inbox.recv() => {
-                    let Some(Message { command, done }) = message else { return };
+                    let Some(NodeMessage { command, done }) = message else { return };
                     self.on_command(command).await;
                     // The caller may be gone; the command was executed anyway.
                     done.send(()).ok();
@@ -226,26 +223,26 @@ impl Task {
         }
     }
 
-    async fn on_command(&mut self, command: Command) {
+    async fn on_command(&mut self, command: NodeCommand) {
         // Every other command may signal the process.
-        if !matches!(command, Command::Start) {
+        if !matches!(command, NodeCommand::Start) {
             self.disown_if_foreign().await;
         }
 
         match command {
-            Command::Start if self.closed => {}
-            Command::Start => self.step(Input::Start),
-            Command::Stop => self.step(Input::Stop),
-            Command::Close => {
+            NodeCommand::Start if self.closed => {}
+            NodeCommand::Start => self.step(Input::Start),
+            NodeCommand::Stop => self.step(Input::Stop),
+            NodeCommand::Close => {
                 self.closed = true;
                 self.step(Input::Stop);
             }
-            Command::Kill => self.signal(Process::kill),
+            NodeCommand::Kill => self.signal(Process::kill),
         }
     }
 
-    fn on_probe(&mut self, observed: Observation) {
-        if matches!(observed, Observation::Responding { .. } | Observation::Joining) {
+    fn on_probe(&mut self, observed: ProbeResult) {
+        if matches!(observed, ProbeResult::Responding { .. } | ProbeResult::Joining) {
             self.failed_probes = 0;
             self.publish_probe(observed);
             self.step(Input::ProbeSucceeded);
@@ -258,7 +255,7 @@ impl Task {
         }
 
         // Probes are frequent at first, so that the start of a node is noticed quickly.
-        let is_starting = matches!(self.phase(), Phase::Starting { .. });
+        let is_starting = matches!(self.phase(), ProcessPhase::Starting { .. });
         let is_eager = !self.publish.borrow().observed.ready() && Instant::now() < self.eager_until;
         let delay = if is_starting || is_eager { PROBE_EVERY_AT_START } else { PROBE_EVERY };
         self.schedule_probe(delay);
@@ -269,7 +266,7 @@ impl Task {
         let lines = logs::tail(&self.location.log.path, LAST_LINES);
         let last_line = lines.iter().rev().find(|line| !line.trim().is_empty());
 
-        let requested = matches!(self.phase(), Phase::Stopping { .. });
+        let requested = matches!(self.phase(), ProcessPhase::Stopping { .. });
         let error = if requested {
             tracing::info!(node = %self.location.name, "stopped");
             None
@@ -290,7 +287,7 @@ impl Task {
             view.last_exit = Some(LastExit { exit: details, requested });
             view.error = error;
         });
-        self.step(Input::Ended(End::of(exit)));
+        self.step(Input::Ended(ExitCause::of(exit)));
     }
 
     fn rotate_log(&self) {
@@ -299,7 +296,7 @@ impl Task {
         }
     }
 
-    fn phase(&self) -> Phase {
+    fn phase(&self) -> ProcessPhase {
         self.publish.borrow().phase
     }
 
@@ -318,7 +315,7 @@ impl Task {
             if is_new {
                 begin_phase(view);
             }
-            if let (Phase::Crashed { .. }, Output::Wait(back_off)) = (phase, output) {
+            if let (ProcessPhase::Crashed { .. }, Output::Wait(back_off)) = (phase, output) {
                 view.next_start = Some(millis(SystemTime::now() + back_off));
             }
         });
@@ -356,28 +353,29 @@ impl Task {
     }
 
     /// Records a transition as an event, if it matters to operators.
-    fn announce(&self, before: Phase, phase: Phase) {
+    fn announce(&self, before: ProcessPhase, phase: ProcessPhase) {
         let view = self.publish.borrow();
         let name = &self.location.name;
 
         let event = match (before, phase) {
-            (Phase::Stopping { .. }, Phase::Stopped | Phase::Starting { .. }) => {
-                Event::new(Severity::Info, "stopped", format!("{name} stopped"))
-            }
-            (_, Phase::Unhealthy { .. }) => {
+            (
+                ProcessPhase::Stopping { .. },
+                ProcessPhase::Stopped | ProcessPhase::Starting { .. },
+            ) => Event::new(Severity::Info, "stopped", format!("{name} stopped")),
+            (_, ProcessPhase::Unhealthy { .. }) => {
                 let text = format!("{name} is running but not responding");
                 Event::new(Severity::Warning, "unhealthy", text)
             }
-            (Phase::Unhealthy { .. }, Phase::Running { .. }) => {
+            (ProcessPhase::Unhealthy { .. }, ProcessPhase::Running { .. }) => {
                 Event::new(Severity::Info, "answers_again", format!("{name} is responding again"))
             }
-            (_, Phase::Crashed { again, .. }) => {
+            (_, ProcessPhase::Crashed { again, .. }) => {
                 let severity = if again { Severity::Warning } else { Severity::Error };
                 let error = view.error.as_deref().unwrap_or("the process exited");
                 let exit = view.last_exit.as_ref().map(|last| last.exit.clone());
                 Event { exit, ..Event::new(severity, "crashed", format!("{name}: {error}")) }
             }
-            (_, Phase::Removed) => {
+            (_, ProcessPhase::Removed) => {
                 let text = format!("{name} exited after its removal from the cluster");
                 Event::new(Severity::Warning, "removed", text)
             }
@@ -393,9 +391,9 @@ impl Task {
             Some(process) if process.is_adopted() => process.pid(),
             _ => return,
         };
-        let Location { name, cluster, api_port, .. } = &*self.location;
+        let NodeLocation { name, cluster, api_port, .. } = &*self.location;
         let observed = self.client.observe(*api_port, name, *cluster).await;
-        let Observation::Foreign(what) = observed else { return };
+        let ProbeResult::Foreign(what) = observed else { return };
 
         let error = format!(
             "process {pid} has the directory of {name} on its command line, but {what} responds on \
@@ -459,12 +457,12 @@ impl Task {
 
     fn spawn_process(&self) -> Result<Process, SpawnError> {
         let launch = (self.make_launch)().map_err(|error| SpawnError {
-            end: End::of_start(&error),
+            end: ExitCause::of_start(&error),
             message: error.to_string(),
         })?;
 
         Process::spawn(&launch).map_err(|error| SpawnError {
-            end: End::of_start(&error),
+            end: ExitCause::of_start(&error),
             message: format!("cannot run {}: {error}", launch.program.display()),
         })
     }
@@ -502,13 +500,13 @@ impl Task {
     }
 
     /// Publishes the result of a probe, with an error if the wrong server responds.
-    fn publish_probe(&self, observed: Observation) {
+    fn publish_probe(&self, observed: ProbeResult) {
         let port = self.location.api_port;
         let error = match &observed {
-            Observation::Unauthorized => Some(format!(
+            ProbeResult::Unauthorized => Some(format!(
                 "the server on port {port} rejects the launcher's token; restart the node"
             )),
-            Observation::Foreign(what) => Some(format!("{what} responds on port {port}")),
+            ProbeResult::Foreign(what) => Some(format!("{what} responds on port {port}")),
             _ => None,
         };
 
@@ -520,11 +518,11 @@ impl Task {
 }
 
 /// Updates `view` for the phase that it has just entered.
-fn begin_phase(view: &mut View) {
+fn begin_phase(view: &mut NodeView) {
     view.since = millis(SystemTime::now());
     view.next_start = None;
 
-    if let Phase::Crashed { failures, again: false } = view.phase {
+    if let ProcessPhase::Crashed { failures, again: false } = view.phase {
         let reason = view.error.as_deref().unwrap_or("the process exited");
         let times = failures.exits;
         view.error = Some(format!(

@@ -112,11 +112,11 @@ impl fmt::Display for ExitReason {
 pub struct Process {
     pid: u32,
     started: SystemTime,
-    kind: Kind,
+    kind: ProcessKind,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum ProcessKind {
     Child(Child),
     #[cfg(target_os = "linux")]
     Adopted(std::os::fd::OwnedFd),
@@ -131,7 +131,7 @@ impl Process {
         let log = logs::open(&launch.log)?;
         let child = launch.command().stdout(log.try_clone()?).stderr(log).spawn()?;
         let pid = child.id().expect("a child that was never waited for has an id");
-        Ok(Self { pid, started: SystemTime::now(), kind: Kind::Child(child) })
+        Ok(Self { pid, started: SystemTime::now(), kind: ProcessKind::Child(child) })
     }
 
     /// Finds a running process with the arguments `flag value` on its command line.
@@ -150,7 +150,7 @@ impl Process {
             // The id may have been reused before the pidfd pinned the process.
             if holds_argument(pid, flag, value) {
                 let started = started(pid).unwrap_or_else(SystemTime::now);
-                return Some(Self { pid, started, kind: Kind::Adopted(pidfd) });
+                return Some(Self { pid, started, kind: ProcessKind::Adopted(pidfd) });
             }
         }
         None
@@ -164,7 +164,7 @@ impl Process {
 
     /// Returns whether it was started by an earlier launcher.
     pub fn is_adopted(&self) -> bool {
-        !matches!(self.kind, Kind::Child(_))
+        !matches!(self.kind, ProcessKind::Child(_))
     }
 
     /// Returns whether `flag value` is on its command line.
@@ -185,7 +185,7 @@ impl Process {
     /// Waits until it exits. Cancel safe; must not be called again after it has returned.
     pub async fn exited(&mut self) -> ExitReason {
         match &mut self.kind {
-            Kind::Child(child) => match child.wait().await {
+            ProcessKind::Child(child) => match child.wait().await {
                 Ok(status) => ExitReason::from_status(status),
                 Err(error) => {
                     tracing::error!(pid = self.pid, %error, "cannot wait for a process");
@@ -193,7 +193,7 @@ impl Process {
                 }
             },
             #[cfg(target_os = "linux")]
-            Kind::Adopted(fd) => {
+            ProcessKind::Adopted(fd) => {
                 while !has_ended(fd) {
                     tokio::time::sleep(POLL_EVERY).await;
                 }
@@ -214,13 +214,13 @@ impl Process {
 
     fn signal(&self, signal: Signal) {
         let sent = match &self.kind {
-            Kind::Child(child) => {
+            ProcessKind::Child(child) => {
                 // `id` is `None` once the child was reaped, so a reused id is never signalled.
                 let Some(pid) = child.id().and_then(to_pid) else { return };
                 rustix::process::kill_process(pid, signal)
             }
             #[cfg(target_os = "linux")]
-            Kind::Adopted(fd) => rustix::process::pidfd_send_signal(fd, signal),
+            ProcessKind::Adopted(fd) => rustix::process::pidfd_send_signal(fd, signal),
         };
 
         match sent {

@@ -13,12 +13,12 @@
 //! The launcher presents its own token to its nodes, which reload it on change.
 
 use super::process::Process;
-use crate::data_dir::DataDir;
+use crate::data_dir::LauncherDir;
 use crate::data_dir::manifest::Manifest;
 use axon_core::config::Secret;
 use axon_dashboard::files::{if_exists, replace_file};
 use axon_server::cli::args::access;
-use axon_server::{Token, random_digits};
+use axon_server::{BearerToken, random_digits};
 use axum::http::HeaderValue;
 use std::fmt;
 use std::net::IpAddr;
@@ -32,13 +32,13 @@ pub const LAUNCHER_TOKEN_OPTION: &str = "--launcher-token-file";
 /// A bearer token, which clients present to the launcher and the launcher to its nodes.
 #[derive(Clone)]
 pub struct AccessToken {
-    pub(crate) token: Token,
+    pub(crate) token: BearerToken,
     text: String,
 }
 
 impl AccessToken {
     /// Holds a token with its text.
-    pub fn new(token: Token, text: String) -> Self {
+    pub fn new(token: BearerToken, text: String) -> Self {
         Self { token, text }
     }
 
@@ -46,7 +46,7 @@ impl AccessToken {
     #[cfg(test)]
     pub fn random() -> Self {
         let text = random_digits();
-        let token = Token::new(&text).expect("random digits are a valid token");
+        let token = BearerToken::new(&text).expect("random digits are a valid token");
         Self { token, text }
     }
 
@@ -81,7 +81,7 @@ impl fmt::Debug for AccessToken {
 
 /// What the launcher and its nodes share.
 #[derive(Debug)]
-pub struct Shared {
+pub struct SharedSecrets {
     pub secret: Secret,
     /// The token with which the launcher authenticates to its nodes.
     pub launcher_token: AccessToken,
@@ -90,10 +90,10 @@ pub struct Shared {
 /// Writes the files that the nodes share: the cluster's secret, the launcher's own token and the
 /// access token. Must be called before any node is started.
 pub fn share(
-    data: &DataDir,
+    data: &LauncherDir,
     manifest: &Manifest,
     token: Option<&AccessToken>,
-) -> Result<Shared, String> {
+) -> Result<SharedSecrets, String> {
     check_or_generate(&data.secret_path(), &running_nodes(data, manifest))?;
 
     // Running nodes are no obstacle to a new token of the launcher, because they reload it.
@@ -109,11 +109,11 @@ pub fn share(
     saved.map_err(|error| format!("{}: {error}", path.display()))?;
 
     let secret = access::secret(&data.secret_path())?;
-    Ok(Shared { secret, launcher_token })
+    Ok(SharedSecrets { secret, launcher_token })
 }
 
 /// Returns the nodes of `manifest` that an earlier launcher left running.
-fn running_nodes(data: &DataDir, manifest: &Manifest) -> Vec<RunningNode> {
+fn running_nodes(data: &LauncherDir, manifest: &Manifest) -> Vec<RunningNode> {
     let mut running = Vec::new();
     for node in &manifest.nodes {
         // This only looks the process up: dropping a `Process` leaves it running.
@@ -137,9 +137,10 @@ fn running_nodes(data: &DataDir, manifest: &Manifest) -> Vec<RunningNode> {
 fn read_token(path: &Path) -> Result<AccessToken, String> {
     let malformed = || format!("{} is malformed", path.display());
 
-    let bytes = axon_server::auth::read_private(path, Token::BYTES_MIN, Token::BYTES_MAX)?;
+    let bytes =
+        axon_server::auth::read_private(path, BearerToken::BYTES_MIN, BearerToken::BYTES_MAX)?;
     let text = String::from_utf8(bytes).map_err(|_| malformed())?;
-    let token = Token::new(&text).ok_or_else(malformed)?;
+    let token = BearerToken::new(&text).ok_or_else(malformed)?;
     Ok(AccessToken { token, text })
 }
 
@@ -214,7 +215,7 @@ mod tests {
     #[test]
     fn a_token_is_never_shown() {
         let text = "correct-horse-battery";
-        let token = AccessToken::new(Token::new(text).unwrap(), text.to_owned());
+        let token = AccessToken::new(BearerToken::new(text).unwrap(), text.to_owned());
         let shown = format!("{token:?} {:?}", token.bearer());
         assert!(!shown.contains("horse"), "{shown}");
     }

@@ -1,7 +1,7 @@
 //! The state of a node, as its task sees it.
 
-use super::client::Observation;
-use super::lifecycle::Phase;
+use super::client::ProbeResult;
+use super::lifecycle::ProcessPhase;
 use crate::data_dir::manifest::NodeSpec;
 use axon_core::NodeId;
 use axon_core::status::Status;
@@ -17,8 +17,8 @@ pub struct LastExit {
 
 /// The state of a node, as its task sees it. Times are milliseconds since 1970.
 #[derive(Debug, Clone, Default)]
-pub struct View {
-    pub phase: Phase,
+pub struct NodeView {
+    pub phase: ProcessPhase,
     /// When the phase began.
     pub since: u64,
     /// Its process id while it runs.
@@ -28,7 +28,7 @@ pub struct View {
     /// When the node will be restarted after a crash.
     pub next_start: Option<u64>,
     /// The result of the last probe.
-    pub observed: Observation,
+    pub observed: ProbeResult,
     /// The id that it last reported, also while it is down.
     pub node_id: Option<NodeId>,
     pub last_exit: Option<LastExit>,
@@ -36,14 +36,14 @@ pub struct View {
     pub error: Option<String>,
 }
 
-impl View {
+impl NodeView {
     /// Returns whether the node runs and responds.
     pub fn online(&self) -> bool {
-        matches!(self.phase, Phase::Running { .. })
+        matches!(self.phase, ProcessPhase::Running { .. })
     }
 
     /// Records the result of a probe.
-    pub fn observe(&mut self, observed: Observation) {
+    pub fn observe(&mut self, observed: ProbeResult) {
         // The cluster assigns ids from 1 on, so 0 is not an id.
         let id = observed.status().map(|status| status.node_id).filter(|id| id.0 != 0);
         self.node_id = id.or(self.node_id);
@@ -54,7 +54,7 @@ impl View {
     pub fn clear_process(&mut self) {
         self.pid = None;
         self.started = None;
-        self.observed = Observation::Unresponsive;
+        self.observed = ProbeResult::Unresponsive;
     }
 
     /// Returns the node's status, if it runs and responds.
@@ -76,7 +76,7 @@ impl View {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::supervisor::lifecycle::Failures;
+    use crate::supervisor::lifecycle::CrashHistory;
 
     /// The status of the node `name`.
     pub(crate) fn status(name: &str) -> Status {
@@ -87,13 +87,13 @@ pub(crate) mod tests {
     }
 
     /// A node with that status that runs and responds.
-    pub(crate) fn view(name: &str) -> View {
-        View {
-            phase: Phase::Running { failures: Failures::default() },
+    pub(crate) fn view(name: &str) -> NodeView {
+        NodeView {
+            phase: ProcessPhase::Running { failures: CrashHistory::default() },
             pid: Some(1),
-            observed: Observation::Responding { status: Box::new(status(name)), ready: true },
+            observed: ProbeResult::Responding { status: Box::new(status(name)), ready: true },
             node_id: Some(NodeId(1)),
-            ..View::default()
+            ..NodeView::default()
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A real launcher with real servers, with their own directory and ports.
 
 use axon_server::wire::Members;
-use axon_testkit::harness::http::{Answer, Call, Http};
+use axon_testkit::harness::http::{Answer, Call, HttpPool};
 use axon_testkit::harness::process::Process;
 pub use axon_testkit::harness::running::server;
 use axon_testkit::{ports, until};
@@ -20,7 +20,7 @@ use tempfile::TempDir;
 /// The longest wait for an answer; longer than the launcher's own deadlines.
 const ANSWER: Duration = Duration::from_secs(45);
 
-/// A site has ports for this many nodes.
+/// A cluster has ports for this many nodes.
 const NODES_MAX: usize = 9;
 
 /// Returns the address of a port of this machine.
@@ -40,9 +40,9 @@ static CLUSTER_ENDED: Condvar = Condvar::new();
 
 /// Permission to run a cluster. Debug builds need CPU time even when idle, and too many clusters at
 /// once make each other miss their heartbeats.
-struct Permit;
+struct ClusterPermit;
 
-impl Permit {
+impl ClusterPermit {
     fn acquire() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let clusters = CLUSTERS.lock().unwrap();
@@ -51,7 +51,7 @@ impl Permit {
     }
 }
 
-impl Drop for Permit {
+impl Drop for ClusterPermit {
     fn drop(&mut self) {
         *CLUSTERS.lock().unwrap() -= 1;
         CLUSTER_ENDED.notify_one();
@@ -59,7 +59,7 @@ impl Drop for Permit {
 }
 
 /// The directory and ports of a cluster, for one launcher after the other.
-pub struct Site {
+pub struct ClusterDir {
     pub base_port: u16,
     /// The program that runs a node.
     pub server: PathBuf,
@@ -69,19 +69,19 @@ pub struct Site {
     /// Further variables of their environment.
     pub environment: Vec<(&'static str, &'static str)>,
     directory: TempDir,
-    http: Http,
-    _permit: Permit,
+    http: HttpPool,
+    _permit: ClusterPermit,
 }
 
 /// A running launcher.
-pub struct Launcher<'a> {
-    site: &'a Site,
+pub struct TestLauncher<'a> {
+    dir: &'a ClusterDir,
     process: Process,
     /// The port of the dashboard, once the launcher is ready.
     pub port: u16,
 }
 
-impl Site {
+impl ClusterDir {
     /// For three nodes.
     pub fn new() -> Self {
         Self::of(3)
@@ -90,27 +90,27 @@ impl Site {
     /// For `nodes` nodes.
     pub fn of(nodes: u8) -> Self {
         Self {
-            _permit: Permit::acquire(),
+            _permit: ClusterPermit::acquire(),
             base_port: ports::find(NODES_MAX).unwrap(),
             server: server(),
             nodes,
             flags: Vec::new(),
             environment: Vec::new(),
             directory: tempfile::tempdir().unwrap(),
-            http: Http::default(),
+            http: HttpPool::default(),
         }
     }
 
     /// For launchers that listen on all addresses and require `token`.
     pub fn with_token(token: &str) -> Self {
-        let mut site = Self::new();
-        let file = site.directory.path().join("token");
+        let mut dir = Self::new();
+        let file = dir.directory.path().join("token");
         fs::write(&file, token).unwrap();
         fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
         let file = file.to_str().unwrap();
-        site.flags = ["--listen", "0.0.0.0:0", "--token-file", file].map(str::to_owned).to_vec();
-        site.http.token = Some(token.to_owned());
-        site
+        dir.flags = ["--listen", "0.0.0.0:0", "--token-file", file].map(str::to_owned).to_vec();
+        dir.http.token = Some(token.to_owned());
+        dir
     }
 
     pub fn data(&self) -> PathBuf {
@@ -142,15 +142,15 @@ impl Site {
     }
 
     /// Starts a launcher and does not wait.
-    pub fn begin(&self) -> Launcher<'_> {
+    pub fn begin(&self) -> TestLauncher<'_> {
         let output = tempfile::NamedTempFile::new().unwrap();
         let mut command = self.command(&self.flags.iter().map(String::as_str).collect::<Vec<_>>());
         let process = Process::spawn("axon-launcher", &mut command, output.path()).unwrap();
-        Launcher { site: self, process, port: 0 }
+        TestLauncher { dir: self, process, port: 0 }
     }
 
     /// Starts a launcher and waits until its cluster has a leader.
-    pub async fn launch(&self) -> Launcher<'_> {
+    pub async fn launch(&self) -> TestLauncher<'_> {
         let mut launcher = self.begin();
         launcher.until_ready().await;
         launcher
@@ -206,7 +206,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for ClusterDir {
     /// Kills all servers, whatever the test did to its launchers.
     fn drop(&mut self) {
         let nodes = fs::read_dir(self.data().join("nodes")).into_iter().flatten().flatten();
@@ -220,7 +220,7 @@ impl Drop for Site {
     }
 }
 
-impl Launcher<'_> {
+impl TestLauncher<'_> {
     /// The port of the dashboard.
     pub fn port(&self) -> u16 {
         self.port
@@ -255,18 +255,18 @@ impl Launcher<'_> {
     /// Posts to the first control API, and returns the status and the body.
     pub async fn control(&self, path: &str, body: &str) -> (u16, Value) {
         let path = format!("/api/control/{path}");
-        let answer = self.site.send(Method::POST, self.port, &path, body).await;
+        let answer = self.dir.send(Method::POST, self.port, &path, body).await;
         (answer.status, answer.json())
     }
 
     /// Sends a request to `/api/v1`, and returns the status and the body.
     pub async fn api(&self, method: Method, path: &str, body: &str) -> (u16, Value) {
-        let answer = self.site.send(method, self.port, &format!("/api/v1/{path}"), body).await;
+        let answer = self.dir.send(method, self.port, &format!("/api/v1/{path}"), body).await;
         (answer.status, answer.json())
     }
 
     pub async fn nodes(&self) -> Value {
-        self.site.send(Method::GET, self.port, "/api/control/nodes", "").await.json()
+        self.dir.send(Method::GET, self.port, "/api/control/nodes", "").await.json()
     }
 
     /// Waits until a node is as `wanted`, and returns it.

@@ -1,17 +1,12 @@
 //! The table of routes, and the handlers of three APIs: Axon's own, etcd's and the dashboard's. The
 //! first two do not know each other.
 //!
-//! The handlers share these terms:
+//! Handlers bound their memory and never block:
 //!
-//! * A *page* is a response, or a part of one, of bounded size. A handler
-//!   [reserves](Call::reserve_page) its memory before it reads it.
-//! * A *download* is a larger response, which is read while it is sent. It needs a
-//!   [permit](Call::start_download).
-//! * A *scan* is work that may block or take long, such as reading or encoding a page.
-//!   [`Cluster::scan`](axon_core::Cluster::scan) runs it on a pool of threads, and
+//! * A handler [reserves](Call::reserve_page) the memory for a page before reading it.
+//! * A larger response is streamed, and needs a [permit](Call::start_download).
+//! * [`Cluster::scan`](axon_core::Cluster::scan) runs slow or blocking work on a thread pool, and
 //!   [`Cluster::lookup`](axon_core::Cluster::lookup) does the same for a read of a few rows.
-//! * A *queue* has the holder of a lock, or the leader of an election, and those who wait. Each of
-//!   them has a *place*: a key below the name of the queue.
 
 #[cfg(feature = "dashboard")]
 pub mod dashboard;
@@ -23,7 +18,7 @@ mod table;
 pub use table::monitor_router;
 
 use crate::net::RequestBody;
-use crate::service::{Access, Api, Call, Class, Handler, Route, Router, Rules};
+use crate::service::{Api, Call, Class, Handler, Route, RouteAccess, Router, Rules};
 use crate::wire::problem::{Code, Problem};
 use axum::body::Body;
 use axum::http::{Method, Request, Response};
@@ -64,7 +59,7 @@ fn fallback() -> Route {
     };
 
     let rules = Rules {
-        access: Access::Public,
+        access: RouteAccess::Public,
         class: Class::Read,
         waits: false,
         needs_certificate: true,

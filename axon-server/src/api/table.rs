@@ -1,9 +1,9 @@
 //! Every HTTP route and every method of etcd's API, with its rules.
 //!
-//! A line names the handler, its [`Access`] and its [`Class`]. After these comes `Waits` if the
-//! route [waits](Route::waits), or its action in the audit log. Before them comes `NoCertificate`
-//! if it never [needs a certificate](Route::needs_certificate). Dispatch, authorization, budgets,
-//! audit, metrics, `OpenAPI` and the launcher's proxy all come from here.
+//! A line names the handler, its [`RouteAccess`] and its [`Class`]. After these comes `Waits` if
+//! the route [waits](Route::waits), or its action in the audit log. Before them comes
+//! `NoCertificate` if it never [needs a certificate](Route::needs_certificate). Dispatch,
+//! authorization, budgets, audit, metrics, `OpenAPI` and the launcher's proxy all come from here.
 //!
 //! Each path is written once. That of a REST route is in the `#[utoipa::path]` of its handler,
 //! because the `OpenAPI` description needs it there. All others are in their lines.
@@ -14,7 +14,7 @@
 #[cfg(feature = "dashboard")]
 use super::dashboard;
 use super::{etcd, rest};
-use crate::service::{Access, Class, Handler, Route, Rules};
+use crate::service::{Class, Handler, Route, RouteAccess, Rules};
 use axum::http::Method;
 use futures_util::FutureExt;
 use std::future::ready;
@@ -31,7 +31,7 @@ macro_rules! rules {
     };
     ($access:ident, $class:ident $(, $audit:literal)?) => {
         Rules {
-            access: Access::$access,
+            access: RouteAccess::$access,
             class: Class::$class,
             waits: false,
             needs_certificate: true,

@@ -5,7 +5,7 @@
 //! address and the route, but never a secret, a key or a value. Anybody can cause refusals and
 //! failures, so they are throttled for each user and route; the next entry counts the omitted ones.
 
-use crate::net::Throttle;
+use crate::net::LogThrottle;
 use std::net::IpAddr;
 
 /// The target of all entries.
@@ -15,7 +15,7 @@ const OBJECT_BYTES_MAX: usize = 320;
 
 /// Who has sent which request.
 #[derive(Debug, Clone, Copy)]
-pub struct Entry<'a> {
+pub struct AuditEntry<'a> {
     /// The user, who must exist; `None` for everybody else.
     pub user: Option<&'a str>,
     /// The address of the client.
@@ -28,13 +28,13 @@ pub struct Entry<'a> {
 #[derive(Debug, Default)]
 pub struct Audit {
     /// By user and route.
-    refusals: Throttle<(Option<String>, &'static str)>,
+    refusals: LogThrottle<(Option<String>, &'static str)>,
 }
 
 impl Audit {
     /// Records that an administrative action or a sign-in has ended with the HTTP `status`.
-    pub fn record(&self, entry: Entry<'_>, action: &str, object: &str, status: u16) {
-        let Entry { user, address, route } = entry;
+    pub fn record(&self, entry: AuditEntry<'_>, action: &str, object: &str, status: u16) {
+        let AuditEntry { user, address, route } = entry;
         let object = &object[..object.floor_char_boundary(OBJECT_BYTES_MAX)];
 
         if status < 400 {
@@ -45,8 +45,8 @@ impl Audit {
     }
 
     /// Records that a request was refused for its credentials or its permissions.
-    pub fn refused(&self, entry: Entry<'_>, reason: &str) {
-        let Entry { user, address, route } = entry;
+    pub fn refused(&self, entry: AuditEntry<'_>, reason: &str) {
+        let AuditEntry { user, address, route } = entry;
         let Some(omitted) = self.refusals.admit((user.map(str::to_owned), route)) else { return };
         tracing::warn!(target: TARGET, user, %address, route, reason, omitted, "refused");
     }

@@ -4,19 +4,19 @@
 //! here are immediate, and rest on what this replica has applied; [`service`](crate::service) knows
 //! when to catch up first.
 //!
-//! A user authenticates with a client certificate, with the token of a *session*, which a sign-in
-//! creates, or with a *named token*, which is meant for programs. Guarantees:
+//! A user authenticates with a client certificate, a login token, or a named token (for programs).
+//! Guarantees:
 //!
 //! * The node's own token (`--token-file`) allows everything. Without it, a client needs the
 //!   credentials of a user, unless the node has no token and the cluster has no users.
 //! * A replica that does not know the users yet, because it has not joined, identifies nobody but
 //!   the holder of the node's token.
 //! * A running request may continue until it loses a permission that it has used, its named token
-//!   ends, or its user signs out. A session that merely expires ends no read.
+//!   ends, or its user signs out. A login token that merely expires ends no read.
 //! * A write carries its [`Authorization`] into the log, where every replica checks it again.
 
-use super::guard::{FORWARDED_FOR, Token, bearer, unauthorized};
-use crate::net::{Client, Encrypted};
+use super::guard::{BearerToken, FORWARDED_FOR, bearer, unauthorized};
+use crate::net::{ClientId, Encrypted};
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::{Access, Author, Authorization, Edit, Permission, TokenDigest};
 use axon_core::wire::problem::subcode;
@@ -58,10 +58,10 @@ pub(crate) fn unix_seconds() -> u64 {
 pub(crate) struct Authenticator {
     cluster: Cluster,
     /// The node's own token.
-    owner: Option<Token>,
+    owner: Option<BearerToken>,
     /// The token of the launcher that manages the node. Unlike `owner`, it does not make tokens
     /// mandatory for other clients.
-    launcher: Option<Token>,
+    launcher: Option<BearerToken>,
     /// The tokens whose use is being recorded.
     recording: Arc<Mutex<BTreeSet<TokenDigest>>>,
 }
@@ -74,12 +74,12 @@ pub(crate) enum Caller {
     Anonymous,
     /// Has the node's own token or the launcher's, and may do everything. The digest is that of the
     /// presented text, which stops being valid when the token is replaced.
-    Owner(Token, TokenDigest),
-    User(User),
+    Owner(BearerToken, TokenDigest),
+    User(AuthUser),
 }
 
 /// A user who has presented a token or a client certificate.
-pub(crate) struct User {
+pub(crate) struct AuthUser {
     name: Arc<str>,
     proof: Proof,
     checked: Mutex<Checked>,
@@ -90,7 +90,7 @@ pub(crate) struct User {
 enum Proof {
     Certificate,
     /// The token of a sign-in.
-    Session(TokenDigest),
+    LoginToken(TokenDigest),
     NamedToken(TokenDigest),
 }
 
@@ -98,7 +98,7 @@ impl Proof {
     fn token(self) -> Option<TokenDigest> {
         match self {
             Self::Certificate => None,
-            Self::Session(digest) | Self::NamedToken(digest) => Some(digest),
+            Self::LoginToken(digest) | Self::NamedToken(digest) => Some(digest),
         }
     }
 }
@@ -116,7 +116,11 @@ struct Checked {
 }
 
 impl Authenticator {
-    pub(crate) fn new(cluster: Cluster, owner: Option<Token>, launcher: Option<Token>) -> Self {
+    pub(crate) fn new(
+        cluster: Cluster,
+        owner: Option<BearerToken>,
+        launcher: Option<BearerToken>,
+    ) -> Self {
         Self { cluster, owner, launcher, recording: Arc::default() }
     }
 
@@ -145,7 +149,7 @@ impl Authenticator {
     /// Identifies the sender of `request`. The use of a token is recorded in the background.
     pub(crate) fn identify<B>(&self, request: &Request<B>) -> Result<Caller, Problem> {
         let token = presented_token(request.headers());
-        let digest = token.and_then(Token::digest);
+        let digest = token.and_then(BearerToken::digest);
         let encrypted = request.extensions().get::<Encrypted>();
         let common_name = encrypted.and_then(|encrypted| encrypted.client.as_deref());
 
@@ -175,26 +179,33 @@ impl Authenticator {
             self.user_with_token(&access, digest)?
         } else {
             let name = common_name.ok_or_else(credentials_required)?;
-            User::new(&access, name, Proof::Certificate)?
+            AuthUser::new(&access, name, Proof::Certificate)?
         };
         Ok(Caller::User(user))
     }
 
     /// Returns the node's or the launcher's token, if `digest` belongs to one of them.
-    fn own_token(&self, digest: &TokenDigest) -> Option<&Token> {
+    fn own_token(&self, digest: &TokenDigest) -> Option<&BearerToken> {
         [&self.owner, &self.launcher].into_iter().flatten().find(|own| own.has(digest))
     }
 
-    fn user_with_token(&self, access: &Arc<Access>, digest: TokenDigest) -> Result<User, Problem> {
+    fn user_with_token(
+        &self,
+        access: &Arc<Access>,
+        digest: TokenDigest,
+    ) -> Result<AuthUser, Problem> {
         let now = unix_seconds();
         let token = access.token(&digest, now).ok_or_else(|| unauthorized(INVALID_TOKEN))?;
         if token.should_record_use(now) {
             self.record_use(digest, now);
         }
 
-        let proof =
-            if token.name.is_some() { Proof::NamedToken(digest) } else { Proof::Session(digest) };
-        User::new(access, &token.user, proof)
+        let proof = if token.name.is_some() {
+            Proof::NamedToken(digest)
+        } else {
+            Proof::LoginToken(digest)
+        };
+        AuthUser::new(access, &token.user, proof)
     }
 
     /// Records in the background that a token was used `at` this time. If that is skipped or fails,
@@ -242,16 +253,16 @@ impl Caller {
     }
 
     /// Returns the token of a user who has signed in.
-    pub(crate) fn session(&self) -> Option<TokenDigest> {
+    pub(crate) fn login_token(&self) -> Option<TokenDigest> {
         match self {
-            Self::User(User { proof: Proof::Session(digest), .. }) => Some(*digest),
+            Self::User(AuthUser { proof: Proof::LoginToken(digest), .. }) => Some(*digest),
             _ => None,
         }
     }
 
     /// Returns the client whose share of the budgets the caller uses.
-    pub(crate) fn client(&self, address: IpAddr) -> Client {
-        self.name().map_or_else(|| Client::at(address), |name| Client::User(name.clone()))
+    pub(crate) fn client(&self, address: IpAddr) -> ClientId {
+        self.name().map_or_else(|| ClientId::at(address), |name| ClientId::User(name.clone()))
     }
 
     /// Returns the author that the caller's commands name.
@@ -355,14 +366,14 @@ impl Caller {
 
     /// Returns when the caller's named token expires, in Unix seconds; `u64::MAX` if it has none.
     fn expires(&self, access: &Access) -> u64 {
-        let Self::User(User { proof: Proof::NamedToken(digest), .. }) = self else {
+        let Self::User(AuthUser { proof: Proof::NamedToken(digest), .. }) = self else {
             return u64::MAX;
         };
         access.tokens.get(digest).map_or(u64::MAX, |token| token.expires)
     }
 }
 
-impl User {
+impl AuthUser {
     /// Fails if there is no user `name`.
     fn new(access: &Arc<Access>, name: &str, proof: Proof) -> Result<Self, Problem> {
         let signed_out =
@@ -421,14 +432,14 @@ impl User {
 
         let invalid = || match self.proof {
             Proof::Certificate => unauthorized(UNKNOWN_USER),
-            Proof::Session(_) | Proof::NamedToken(_) => unauthorized(INVALID_TOKEN),
+            Proof::LoginToken(_) | Proof::NamedToken(_) => unauthorized(INVALID_TOKEN),
         };
         let signed_out = access.users.get(&*self.name).ok_or_else(invalid)?.signed_out;
         let is_valid = match self.proof {
             Proof::Certificate => true,
             Proof::NamedToken(digest) => access.tokens.contains_key(&digest),
-            // A session that is gone although its user has not signed out has merely expired.
-            Proof::Session(digest) => {
+            // A login token that is gone although its user has not signed out has merely expired.
+            Proof::LoginToken(digest) => {
                 access.tokens.contains_key(&digest) || signed_out == checked.signed_out
             }
         };
@@ -467,7 +478,7 @@ mod tests {
         let password = PasswordChange::Replace(Some("hash".into()));
         let roles = Some(["r".to_owned()].into());
         cluster.edit_access(Edit::SetUser { name: "ada".into(), password, roles }).await.unwrap();
-        let user = User::new(&cluster.access().unwrap(), "ada", Proof::Certificate).unwrap();
+        let user = AuthUser::new(&cluster.access().unwrap(), "ada", Proof::Certificate).unwrap();
         let caller = Caller::User(user);
 
         let read_long_keys = |prefix: &str| {

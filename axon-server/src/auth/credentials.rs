@@ -48,7 +48,7 @@ type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The key of an invited node, with its certificates.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Credentials {
+pub struct NodeCredentials {
     /// In PKCS #8.
     pub(crate) private_key: Base64,
     pub(crate) certificates: NodeCertificates,
@@ -56,7 +56,7 @@ pub struct Credentials {
     received: u64,
 }
 
-impl Credentials {
+impl NodeCredentials {
     pub(crate) fn new(private_key: Base64, certificates: NodeCertificates) -> Self {
         Self { private_key, certificates, received: unix_seconds() }
     }

@@ -45,12 +45,12 @@ const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
 ///
 /// Clones share the token, so that it can be replaced while a server runs.
 #[derive(Clone)]
-pub struct Token(watch::Sender<ValidDigests>);
+pub struct BearerToken(watch::Sender<ValidDigests>);
 
 /// The SHA-256 digests of the two texts that are valid during a rotation; otherwise the same twice.
 type ValidDigests = [[u8; 32]; 2];
 
-impl Token {
+impl BearerToken {
     /// The shortest token, in bytes.
     pub const BYTES_MIN: usize = 16;
     /// The longest token, in bytes.
@@ -117,17 +117,17 @@ pub fn random_digits() -> String {
     format!("{:032x}{:032x}", random.random::<u128>(), random.random::<u128>())
 }
 
-impl PartialEq for Token {
+impl PartialEq for BearerToken {
     fn eq(&self, other: &Self) -> bool {
         self.current() == other.current()
     }
 }
 
-impl Eq for Token {}
+impl Eq for BearerToken {}
 
-impl fmt::Debug for Token {
+impl fmt::Debug for BearerToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Token(..)")
+        f.write_str("BearerToken(..)")
     }
 }
 
@@ -411,7 +411,7 @@ mod tests {
 
     #[test]
     fn a_bearer_token_is_compared_as_a_whole() {
-        let token = Token::new(TOKEN).unwrap();
+        let token = BearerToken::new(TOKEN).unwrap();
         let accepts = |value: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(AUTHORIZATION, HeaderValue::from_str(value).unwrap());
@@ -445,8 +445,8 @@ mod tests {
             ("two words, and long enough".into(), false),
             ("ünicode-and-long-enough".into(), false),
         ] {
-            assert_eq!(Token::new(&text).is_some(), fits, "{text}");
+            assert_eq!(BearerToken::new(&text).is_some(), fits, "{text}");
         }
-        assert_eq!(format!("{:?}", Token::new(TOKEN).unwrap()), "Token(..)");
+        assert_eq!(format!("{:?}", BearerToken::new(TOKEN).unwrap()), "BearerToken(..)");
     }
 }

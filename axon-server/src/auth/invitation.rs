@@ -3,7 +3,7 @@
 //! An invitation is a line of text for `axon-server run --join-token`. It names a member, the
 //! cluster's certificate authority and a code. Whoever has the secret can make one. The new
 //! node connects to the member with HTTPS, and sends the code only to a node with a certificate of
-//! that authority. It stores its [`Credentials`] in its data directory, and joins.
+//! that authority. It stores its [`NodeCredentials`] in its data directory, and joins.
 //!
 //! * A code is valid until it expires or is used. It carries its expiry and an HMAC under a key
 //!   derived from the secret. So it can be made without the cluster, which then does not list it.
@@ -13,7 +13,7 @@
 //!   members, one is rejected. Revoking a code marks it as used.
 
 use crate::auth::caller::unix_seconds;
-use crate::auth::credentials::{self, Credentials, canonical_host};
+use crate::auth::credentials::{self, NodeCredentials, canonical_host};
 use crate::net::tls::{Authority, trusting};
 use crate::wire::{self, Base64, HostPort};
 use axon_core::access::{INVITATION_LIFETIME, InvitationId};
@@ -44,9 +44,9 @@ const AUTHORITY_BYTES: usize = 65;
 
 /// The part of an invitation that the new node sends to the member.
 #[derive(Clone, PartialEq, Eq)]
-struct Code([u8; Code::BYTES]);
+struct InvitationCode([u8; InvitationCode::BYTES]);
 
-impl Code {
+impl InvitationCode {
     const BYTES: usize = 56;
 
     /// A random number, big endian.
@@ -90,7 +90,7 @@ impl Code {
 /// An invitation for one node.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Invitation {
-    code: Code,
+    code: InvitationCode,
     /// The public key of the cluster's authority.
     authority: [u8; AUTHORITY_BYTES],
     /// A member's API.
@@ -112,7 +112,7 @@ impl Invitation {
     ) -> Self {
         let host = host.map(canonical_host).unwrap_or_default();
         let expires = unix_seconds() + valid_for.min(VALID_FOR_MAX).as_secs();
-        let code = Code::new(secret, &host, expires);
+        let code = InvitationCode::new(secret, &host, expires);
 
         let authority = Authority::issuer_of(secret);
         let authority = authority.public_key().try_into().expect("it is a point of the curve");
@@ -129,7 +129,7 @@ impl Invitation {
     ///
     /// # Errors
     /// One line, if the member cannot be reached, is not of the cluster, or rejects the code.
-    pub async fn accept(&self, host: String) -> Result<Credentials, String> {
+    pub async fn accept(&self, host: String) -> Result<NodeCredentials, String> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
             .map_err(|error| format!("cannot generate a private key: {error}"))?;
 
@@ -143,7 +143,7 @@ impl Invitation {
             .await
             .map_err(|error| format!("the invitation was not accepted by {error}"))?;
 
-        Ok(Credentials::new(Base64(key.serialize_der()), certificates))
+        Ok(NodeCredentials::new(Base64(key.serialize_der()), certificates))
     }
 
     /// Decodes the text that `Display` writes.
@@ -154,7 +154,7 @@ impl Invitation {
         let (api, peer) = std::str::from_utf8(addresses).ok()?.split_once(' ')?;
 
         Some(Self {
-            code: Code(*code),
+            code: InvitationCode(*code),
             authority: *authority,
             api: api.parse().ok()?,
             peer: peer.parse().ok()?,
@@ -195,7 +195,7 @@ pub(crate) fn verify(
     host: &str,
     address: IpAddr,
 ) -> Result<InvitationId, &'static str> {
-    let code = Code(code.try_into().map_err(|_| "the invitation is malformed")?);
+    let code = InvitationCode(code.try_into().map_err(|_| "the invitation is malformed")?);
 
     if !code.is_for(secret, host) {
         if !code.is_for(secret, NO_HOST) {

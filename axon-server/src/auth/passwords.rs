@@ -4,9 +4,10 @@
 //! some 20 ms. A user who was migrated from etcd has a bcrypt hash until the first sign-in.
 //! Guarantees:
 //!
-//! * One hash is computed at a time, on a thread that may block. Addresses take turns, but only one
-//!   whose last password was correct has a turn of its own. Those whose last password was wrong
-//!   share one turn, and so do all unknown ones. So guessing does not keep users from signing in.
+//! * One hash is computed at a time, on a thread that may block. Addresses are served round-robin,
+//!   but only one whose last password was correct has a queue of its own. Those whose last password
+//!   was wrong share one queue, and so do all unknown ones. So guessing does not keep users from
+//!   signing in.
 //! * After a wrong password, the next attempt of that address for that user waits
 //!   [`FAILURE_PAUSE`].
 //! * The empty password matches no hash. etcd allows it, for users who have a certificate.
@@ -28,7 +29,7 @@ use tokio::time::{sleep, timeout};
 /// The longest password, in bytes.
 const BYTES_MAX: usize = 1024;
 
-/// How long an attempt waits for its turn. The small budget for callers without credentials bounds
+/// How long an attempt waits for a permit. The small budget for callers without credentials bounds
 /// how many wait.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
@@ -81,8 +82,8 @@ fn insert_bounded(addresses: &mut HashSet<IpAddr>, address: IpAddr) {
     addresses.insert(address);
 }
 
-/// The right to check one password.
-pub(crate) struct Turn {
+/// A permit to check one password.
+pub(crate) struct HashPermit {
     /// The guards that are released once the hash is computed.
     hashing: Vec<OwnedMutexGuard<()>>,
     /// Released together with `hashing`.
@@ -93,7 +94,7 @@ pub(crate) struct Turn {
     outcomes: Arc<parking_lot::Mutex<Outcomes>>,
 }
 
-impl Turn {
+impl HashPermit {
     /// Returns `hash` if `password` matches it. Pass `None` for an unknown user, or one without a
     /// password.
     pub(crate) async fn verify(self, password: String, hash: Option<String>) -> Option<String> {
@@ -127,7 +128,7 @@ impl Turn {
 
 impl Passwords {
     /// Waits until a password for `user` from `address` can be checked. Cancel safe.
-    pub(crate) async fn turn(&self, address: IpAddr, user: &str) -> Result<Turn, Problem> {
+    pub(crate) async fn acquire(&self, address: IpAddr, user: &str) -> Result<HashPermit, Problem> {
         let address = network(address);
 
         // Each queue lets one attempt into the next, wider one. So however many attempts an address
@@ -140,14 +141,20 @@ impl Passwords {
                 hashing.push(queue.lock_owned().await);
             }
             hashing.push(self.hasher.clone().lock_owned().await);
-            Turn { hashing, first_of_address, attempt, address, outcomes: self.outcomes.clone() }
+            HashPermit {
+                hashing,
+                first_of_address,
+                attempt,
+                address,
+                outcomes: self.outcomes.clone(),
+            }
         };
 
         let overloaded = |_| Problem::overloaded("too many sign-in attempts; retry shortly");
         timeout(QUEUE_TIMEOUT, waiting).await.map_err(overloaded)
     }
 
-    /// Returns the queue that `address` shares with others; `None` if it has a turn of its own.
+    /// Returns the queue that `address` shares with others; `None` if it has a queue of its own.
     fn shared_queue(&self, address: IpAddr) -> Option<Arc<Mutex<()>>> {
         let outcomes = self.outcomes.lock();
         if outcomes.correct.contains(&address) {
@@ -245,9 +252,9 @@ mod tests {
         let stored = hash(b"right");
         let begun = tokio::time::Instant::now();
         let attempt = async |last: u8, user, password: &str| {
-            let turn = passwords.turn([10, 0, 0, last].into(), user).await.unwrap();
+            let permit = passwords.acquire([10, 0, 0, last].into(), user).await.unwrap();
             let hash = (user != "nobody").then(|| stored.clone());
-            (turn.verify(password.into(), hash).await.is_some(), begun.elapsed())
+            (permit.verify(password.into(), hash).await.is_some(), begun.elapsed())
         };
 
         let attempts = tokio::join!(

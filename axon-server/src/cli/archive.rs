@@ -54,11 +54,12 @@ pub fn progress_bar() -> impl Fn(Progress) + Sync {
 
     move |progress| {
         let (stage, fraction) = match progress {
-            Progress::Base(fraction) => ("loading the base", fraction),
+            Progress::BaseBackup(fraction) => ("loading the base backup", fraction),
             Progress::Log(fraction) => ("replaying the log", fraction),
-            Progress::SkippedBase(damage) => {
-                let _ =
-                    bar.suspend(|| writeln!(io::stderr(), "warning: {damage}; using another base"));
+            Progress::SkippedBaseBackup(damage) => {
+                let _ = bar.suspend(|| {
+                    writeln!(io::stderr(), "warning: {damage}; using another base backup")
+                });
                 return;
             }
         };

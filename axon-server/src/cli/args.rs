@@ -1,4 +1,4 @@
-//! Parses the command line into a [`Command`].
+//! Parses the command line into a [`ServerCommand`].
 //!
 //! Every setting is declared in [`table`], and can be given as a flag (`--data-dir`), an
 //! environment variable (`AXON_DATA_DIR`) or a key in a TOML file (`data_dir`). The token is the
@@ -14,8 +14,8 @@ mod syntax;
 mod table;
 mod values;
 
-pub use offline::{Recover, Restore, RestoreSource};
-pub use settings::Settings;
+pub use offline::{Recover, RestoreCommand, RestoreSource};
+pub use settings::ServerSettings;
 pub use syntax::format_size;
 pub use values::LogFormat;
 
@@ -28,7 +28,7 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use syntax::{format_duration, parse_duration};
 use table::SETTINGS;
-use values::Values;
+use values::ArgValues;
 
 const PROGRAM: &str = "axon-server";
 
@@ -111,13 +111,13 @@ const CA_FLAGS: &[&str] = &["secret-file"];
 
 /// The command to execute.
 #[derive(Debug, Clone)]
-pub enum Command {
+pub enum ServerCommand {
     /// Create a cluster.
-    Init(Settings),
+    Init(ServerSettings),
     /// Run a replica.
-    Run(Settings),
+    Run(ServerSettings),
     /// Create a cluster from a backup.
-    Restore(Restore),
+    Restore(RestoreCommand),
     /// Create a cluster from the survivors of another one.
     Recover(Recover),
     /// Print the cluster's CA certificates.
@@ -144,7 +144,7 @@ fn missing(flag: &str) -> ArgsError {
 pub fn parse(
     arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
     environment: &BTreeMap<OsString, OsString>,
-) -> Result<Command, ArgsError> {
+) -> Result<ServerCommand, ArgsError> {
     let matches = parser().try_get_matches_from(arguments).map_err(|error| args_error(&error))?;
     let (verb, flags) = matches.subcommand().unwrap_or(("run", &matches));
 
@@ -154,16 +154,19 @@ pub fn parse(
     sources::reject_typos(&known, environment).map_err(ArgsError::Usage)?;
 
     match verb {
-        "restore" => Restore::parse(flags, environment).map(Command::Restore),
-        "recover" => Recover::parse(flags, environment).map(Command::Recover),
-        "ca" => parse_ca(flags, environment).map(Command::Ca),
-        "init" => Settings::for_init(&read_all(flags, environment)?).map(Command::Init),
-        "invite" => parse_invite(flags, environment).map(Command::Invite),
-        _ => parse_run(flags, environment).map(Command::Run),
+        "restore" => RestoreCommand::parse(flags, environment).map(ServerCommand::Restore),
+        "recover" => Recover::parse(flags, environment).map(ServerCommand::Recover),
+        "ca" => parse_ca(flags, environment).map(ServerCommand::Ca),
+        "init" => ServerSettings::for_init(&read_all(flags, environment)?).map(ServerCommand::Init),
+        "invite" => parse_invite(flags, environment).map(ServerCommand::Invite),
+        _ => parse_run(flags, environment).map(ServerCommand::Run),
     }
 }
 
-fn parse_run(flags: &ArgMatches, environment: Environment<'_>) -> Result<Settings, ArgsError> {
+fn parse_run(
+    flags: &ArgMatches,
+    environment: Environment<'_>,
+) -> Result<ServerSettings, ArgsError> {
     reject_cluster_id(flags)?;
     let values = read_all(flags, environment)?;
 
@@ -171,7 +174,7 @@ fn parse_run(flags: &ArgMatches, environment: Environment<'_>) -> Result<Setting
     // rejected as an invalid token: the node must not silently run without a token.
     let token = environment.get(OsStr::new(access::TOKEN_VARIABLE));
     let token = token.filter(|text| !text.is_empty() || values.token_file.is_none()).cloned();
-    Settings::for_run(&values, token)
+    ServerSettings::for_run(&values, token)
 }
 
 fn parse_invite(flags: &ArgMatches, environment: Environment<'_>) -> Result<Invitation, ArgsError> {
@@ -179,7 +182,7 @@ fn parse_invite(flags: &ArgMatches, environment: Environment<'_>) -> Result<Invi
     let values = read_all(flags, environment)?;
 
     let valid_for = flags.get_one("valid-for").copied().unwrap_or(VALID_FOR);
-    Settings::invitation(&values, flags.get_one("host"), valid_for)
+    ServerSettings::invitation(&values, flags.get_one("host"), valid_for)
 }
 
 fn parse_ca(flags: &ArgMatches, environment: Environment<'_>) -> Result<Secret, ArgsError> {
@@ -200,7 +203,7 @@ fn reject_cluster_id(flags: &ArgMatches) -> Result<(), ArgsError> {
 }
 
 /// Reads the settings of a command that takes all of them.
-fn read_all(flags: &ArgMatches, environment: Environment<'_>) -> Result<Values, ArgsError> {
+fn read_all(flags: &ArgMatches, environment: Environment<'_>) -> Result<ArgValues, ArgsError> {
     let settings: Vec<_> = SETTINGS.iter().collect();
     sources::read(&settings, flags, environment).map_err(ArgsError::Usage)
 }
@@ -210,7 +213,7 @@ fn read_named(
     names: &[&str],
     flags: &ArgMatches,
     environment: Environment<'_>,
-) -> Result<Values, ArgsError> {
+) -> Result<ArgValues, ArgsError> {
     let settings: Vec<_> =
         SETTINGS.iter().filter(|setting| names.contains(&setting.flag)).collect();
     sources::read(&settings, flags, environment).map_err(ArgsError::Usage)
@@ -250,7 +253,7 @@ fn parser() -> Parser {
         .max_term_width(100)
         .args_conflicts_with_subcommands(true)
         .subcommands([run, init, invite_parser(), ca])
-        .subcommands([Restore::parser(), Recover::parser()])
+        .subcommands([RestoreCommand::parser(), Recover::parser()])
 }
 
 fn invite_parser() -> Parser {

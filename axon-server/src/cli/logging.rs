@@ -27,14 +27,14 @@ const FLUSH_DEADLINE: Duration = Duration::from_millis(250);
 /// frames that any client can send, and `object_store` logs each retry.
 const NOISY_CRATES: [&str; 3] = ["openraft", "h2", "object_store"];
 
-static BUFFER: Mutex<Buffer> = Mutex::new(Buffer { lines: Vec::new(), is_writing: false });
+static BUFFER: Mutex<LogBuffer> = Mutex::new(LogBuffer { lines: Vec::new(), is_writing: false });
 /// Notified when lines were added to the buffer, or written.
 static CHANGED: Condvar = Condvar::new();
 /// Starts the writer thread at its first use, and tells whether that has succeeded.
 static HAS_WRITER: LazyLock<bool> =
     LazyLock::new(|| thread::Builder::new().name("log".into()).spawn(write_lines).is_ok());
 
-struct Buffer {
+struct LogBuffer {
     lines: Vec<u8>,
     is_writing: bool,
 }
@@ -93,7 +93,7 @@ pub fn print(line: &str) {
 
 /// Waits a moment until all lines are written. Call it before the process exits.
 pub fn flush() {
-    let is_busy = |buffer: &mut Buffer| buffer.is_writing || !buffer.lines.is_empty();
+    let is_busy = |buffer: &mut LogBuffer| buffer.is_writing || !buffer.lines.is_empty();
     CHANGED.wait_while_for(&mut BUFFER.lock(), is_busy, FLUSH_DEADLINE);
 }
 

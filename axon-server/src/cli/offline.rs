@@ -2,10 +2,10 @@
 
 use crate::api::etcd::auth::ROOT;
 use crate::cli::archive::{decrypted, progress_bar};
-use crate::cli::args::{Recover, Restore, RestoreSource};
-use crate::etcd_snapshot::{self, Snapshot, SnapshotError};
-use axon_core::archive::{ArchiveError, Users};
-use axon_core::recovery::{Damage, MemberEntry, OfflineStatus, Recovered, Replica, Survey};
+use crate::cli::args::{Recover, RestoreCommand, RestoreSource};
+use crate::etcd_snapshot::{self, EtcdSnapshot, SnapshotError};
+use axon_core::archive::{ArchiveError, RestoredUsers};
+use axon_core::recovery::{Damage, MemberEntry, OfflineStatus, Recovered, StoredReplica, Survey};
 use axon_core::status::ArchivePoint;
 use axon_core::storage::StorageError;
 use axon_core::{Builder, Cluster, Error, backup};
@@ -20,8 +20,8 @@ use std::path::Path;
 ///
 /// # Errors
 /// As [`Builder::restore`] and [`Builder::restore_archive`].
-pub async fn restore(restore: &Restore) -> Result<(), ArchiveError> {
-    let Restore { name, data_dir, options, source } = restore.clone();
+pub async fn restore(restore: &RestoreCommand) -> Result<(), ArchiveError> {
+    let RestoreCommand { name, data_dir, options, source } = restore.clone();
     let builder = Cluster::builder().name(name).data_dir(data_dir);
 
     let restored = match source {
@@ -40,7 +40,7 @@ pub async fn restore(restore: &Restore) -> Result<(), ArchiveError> {
     Ok(print(&describe_restored(&restored, restore))?)
 }
 
-fn describe_restored(restored: &backup::Restored, restore: &Restore) -> String {
+fn describe_restored(restored: &backup::Restored, restore: &RestoreCommand) -> String {
     let backup::Restored { cluster_id, node_id, revision, contents, .. } = restored;
     let reached = ArchivePoint { revision: contents.revision, time: contents.time };
     let keys = contents.keys;
@@ -79,7 +79,7 @@ async fn restore_etcd(
 ) -> Result<backup::Restored, Error> {
     let unusable =
         |error: SnapshotError| Error::from(StorageError::mismatch(path, error.to_string()));
-    let snapshot = Snapshot::open(file).map_err(unusable)?;
+    let snapshot = EtcdSnapshot::open(file).map_err(unusable)?;
 
     // Axon's administrator must have a password, while etcd's may have only a certificate. Then it
     // gets `!`, which no password matches.
@@ -98,37 +98,39 @@ async fn restore_etcd(
 }
 
 /// Describes the users and tokens that a restore has brought back; empty if there are none.
-fn describe_access(restored: &backup::Restored, restore: &Restore) -> String {
+fn describe_access(restored: &backup::Restored, restore: &RestoreCommand) -> String {
     if restored.contents.users.is_empty() {
         return String::new();
     }
     let users = restored.contents.users.join(", ");
 
-    // A token without a name is a session.
+    // A token without a name is a login token.
     let mut named = BTreeSet::new();
-    let mut sessions = 0_usize;
+    let mut login_tokens = 0_usize;
     for token in &restored.tokens {
         if let Some(name) = &token.name {
             named.insert(format!("{}/{name}", token.user));
         } else {
-            sessions += 1;
+            login_tokens += 1;
         }
     }
     let tokens = if named.is_empty() { "none".into() } else { Vec::from_iter(named).join(", ") };
 
     let origin = match restore.source {
         RestoreSource::File { .. } => "those of the backup",
-        RestoreSource::Archive { users: Some(Users::Latest), .. } => "the newest in the archive",
+        RestoreSource::Archive { users: Some(RestoredUsers::Latest), .. } => {
+            "the newest in the archive"
+        }
         RestoreSource::Archive { .. } => "those of that moment",
     };
     let notice = if restore.options.drop_tokens {
-        "All tokens and sessions were dropped."
+        "All tokens were dropped."
     } else {
-        "So are tokens and sessions, even if they were revoked since: --drop-tokens drops them."
+        "So are all tokens, even if they were revoked since: --drop-tokens drops them."
     };
 
     format!(
-        "users: {users}\ntokens: {tokens}\nsessions: {sessions}\n\
+        "users: {users}\ntokens: {tokens}\nlogin tokens: {login_tokens}\n\
          Users, passwords and roles are {origin}.\n{notice}\n"
     )
 }
@@ -208,7 +210,7 @@ fn survey_json(survey: &Survey) -> Value {
     })
 }
 
-fn replica_json(replica: &Replica) -> Value {
+fn replica_json(replica: &StoredReplica) -> Value {
     let identity = replica.identity.as_ref().ok();
     let status = replica.status.as_ref().ok();
     json!({
@@ -275,7 +277,7 @@ fn describe_losses(status: &OfflineStatus) -> Vec<String> {
 }
 
 /// Returns why `replica` cannot be used. An interrupted recovery does not count as damage.
-fn damage(replica: &Replica) -> Option<String> {
+fn damage(replica: &StoredReplica) -> Option<String> {
     if replica.unfinished {
         return None;
     }
@@ -313,7 +315,7 @@ fn describe_survey(survey: &Survey, args: &Recover) -> String {
 }
 
 /// Describes one survivor, with a star if it is the `best`.
-fn describe_replica(replica: &Replica, best: Option<&Replica>) -> String {
+fn describe_replica(replica: &StoredReplica, best: Option<&StoredReplica>) -> String {
     let who = match &replica.identity {
         Ok((_, id, name)) => format!("{name} (id {id})"),
         Err(_) => "unknown".to_owned(),
@@ -340,7 +342,7 @@ fn describe_replica(replica: &Replica, best: Option<&Replica>) -> String {
 }
 
 /// Describes the best survivor, the missing members and the possible data loss.
-fn describe_best(survey: &Survey, best: &Replica) -> String {
+fn describe_best(survey: &Survey, best: &StoredReplica) -> String {
     let name = best.identity.as_ref().map_or("unknown", |(.., name)| name.as_str());
     let members = survey.members().iter().map(|MemberEntry { id, member, is_voter, .. }| {
         let votes = if *is_voter { "" } else { ", learner" };

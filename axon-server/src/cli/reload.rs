@@ -1,11 +1,11 @@
 //! Reloads the files that may change while a node runs: its secret, its tokens and its
-//! certificates. An invited node also renews its [`Credentials`].
+//! certificates. An invited node also renews its [`NodeCredentials`].
 //!
 //! A file that cannot be used is reported once and changes nothing.
 
-use crate::auth::credentials::Credentials;
-use crate::auth::guard::Token;
-use crate::cli::args::{ArgsError, Settings, access};
+use crate::auth::credentials::NodeCredentials;
+use crate::auth::guard::BearerToken;
+use crate::cli::args::{ArgsError, ServerSettings, access};
 use crate::cli::watched_file::WatchedFile;
 use axon_core::Cluster;
 use std::convert::Infallible;
@@ -24,7 +24,7 @@ const WARN_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Reloads the changed files and certificates of a node until the future is dropped. Each of the
 /// `hangups` reloads all files.
-pub async fn follow(settings: Settings, cluster: Cluster, hangups: Signal) -> Infallible {
+pub async fn follow(settings: ServerSettings, cluster: Cluster, hangups: Signal) -> Infallible {
     let (sender, renewed) = mpsc::channel(1);
     let credentials = settings.credentials.clone();
 
@@ -38,9 +38,9 @@ pub async fn follow(settings: Settings, cluster: Cluster, hangups: Signal) -> In
 /// Keeps asking for current credentials, and sends each new version to `renewed`. Does nothing on a
 /// node that was not invited, and so has no `credentials`.
 async fn renew_credentials(
-    credentials: Option<Credentials>,
+    credentials: Option<NodeCredentials>,
     cluster: &Cluster,
-    renewed: mpsc::Sender<Credentials>,
+    renewed: mpsc::Sender<NodeCredentials>,
 ) -> Infallible {
     let Some(mut credentials) = credentials else { return std::future::pending().await };
     let mut warned: Option<Instant> = None;
@@ -69,23 +69,23 @@ async fn renew_credentials(
 
 /// What the blocking thread works on at each check.
 struct Reloader {
-    settings: Settings,
+    settings: ServerSettings,
     cluster: Cluster,
     /// Renewed credentials that are not stored yet.
     unstored: Option<Unstored>,
 }
 
 struct Unstored {
-    credentials: Credentials,
+    credentials: NodeCredentials,
     /// Whether a failure to store them was logged.
     has_warned: bool,
 }
 
 /// Puts changed files and `renewed` credentials into use.
 async fn watch_files(
-    settings: Settings,
+    settings: ServerSettings,
     cluster: &Cluster,
-    mut renewed: mpsc::Receiver<Credentials>,
+    mut renewed: mpsc::Receiver<NodeCredentials>,
     mut hangups: Signal,
 ) -> Infallible {
     let mut reloader = Reloader { settings, cluster: cluster.clone(), unstored: None };
@@ -143,7 +143,7 @@ impl Reloader {
     }
 
     fn reload_tokens(&mut self) {
-        let Settings { files, options, .. } = &mut self.settings;
+        let ServerSettings { files, options, .. } = &mut self.settings;
         if let (Some(file), Some(token)) = (&mut files.token, &options.token) {
             reload_token("--token-file", file, token);
         }
@@ -203,7 +203,7 @@ impl Reloader {
 }
 
 /// Replaces `token` if its `file`, which `flag` names, has changed.
-fn reload_token(flag: &str, file: &mut WatchedFile, token: &Token) {
+fn reload_token(flag: &str, file: &mut WatchedFile, token: &BearerToken) {
     if !file.take_change() {
         return;
     }

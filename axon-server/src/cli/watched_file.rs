@@ -9,19 +9,19 @@ use std::path::{Path, PathBuf};
 pub struct WatchedFile {
     path: PathBuf,
     /// The version at the last check; `None` if the file was missing.
-    seen: Option<Version>,
+    seen: Option<FileVersion>,
 }
 
 /// The metadata that changes when a file is written or replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Version {
+struct FileVersion {
     inode: u64,
     bytes: u64,
     ctime_seconds: i64,
     ctime_nanos: i64,
 }
 
-impl Version {
+impl FileVersion {
     fn of(path: &Path) -> Option<Self> {
         let metadata = fs::metadata(path).ok()?;
         Some(Self {
@@ -37,7 +37,7 @@ impl WatchedFile {
     /// Starts to watch a file. Call it before the file is read, so that no change is missed.
     #[must_use]
     pub fn new(path: PathBuf) -> Self {
-        let seen = Version::of(&path);
+        let seen = FileVersion::of(&path);
         Self { path, seen }
     }
 
@@ -55,7 +55,7 @@ impl WatchedFile {
     /// Returns whether the file exists and has changed since the last call. Each change is returned
     /// only once.
     pub fn take_change(&mut self) -> bool {
-        let found = Version::of(&self.path);
+        let found = FileVersion::of(&self.path);
         let changed = found.is_some() && found != self.seen;
         self.seen = found;
         changed

@@ -45,7 +45,7 @@ const DEPTH_MAX: usize = 64;
 
 /// An open database file.
 #[derive(Debug)]
-pub(super) struct Database {
+pub(super) struct BoltDb {
     file: File,
     page_bytes: u64,
     pages: u64,
@@ -58,7 +58,7 @@ pub(super) fn has_magic(file: &File) -> bool {
     file.read_exact_at(&mut magic, HEADER_BYTES as u64).is_ok() && magic == MAGIC.to_le_bytes()
 }
 
-impl Database {
+impl BoltDb {
     /// Opens the database in the first `bytes` of `file`. It must be a copy that bbolt has made,
     /// whose first meta page is the current one.
     pub(super) fn open(file: File, bytes: u64) -> Result<Self> {
@@ -78,9 +78,9 @@ impl Database {
 
     /// Returns the entries of the bucket `name`, which must exist: etcd creates all its buckets at
     /// its first start.
-    pub(super) fn bucket(&self, name: &str) -> Result<Entries<'_>> {
+    pub(super) fn bucket(&self, name: &str) -> Result<BucketIter<'_>> {
         for entry in self.entries(self.page(self.root)?) {
-            let Entry { key, value: bucket } = entry?;
+            let BoltEntry { key, value: bucket } = entry?;
             if key != name {
                 continue;
             }
@@ -95,9 +95,9 @@ impl Database {
         Err(SnapshotError::Damaged("a bucket is missing"))
     }
 
-    fn entries(&self, root: Bytes) -> Entries<'_> {
-        let path = vec![Position { page: root, next: 0 }];
-        Entries { database: self, path, pages_left: self.pages }
+    fn entries(&self, root: Bytes) -> BucketIter<'_> {
+        let path = vec![PageCursor { page: root, next: 0 }];
+        BucketIter { database: self, path, pages_left: self.pages }
     }
 
     /// Reads a page with its overflow.
@@ -124,30 +124,30 @@ impl Database {
 }
 
 /// The keys and values of a bucket, in key order. They share the memory of their page.
-pub(super) struct Entries<'a> {
-    database: &'a Database,
+pub(super) struct BucketIter<'a> {
+    database: &'a BoltDb,
     /// From the root to the current page.
-    path: Vec<Position>,
+    path: Vec<PageCursor>,
     /// How many more pages may be read. A tree has each page at most once, so this ends a cycle.
     pages_left: u64,
 }
 
 /// A key with its value.
-pub(super) struct Entry {
+pub(super) struct BoltEntry {
     pub(super) key: Bytes,
     pub(super) value: Bytes,
 }
 
-struct Position {
+struct PageCursor {
     page: Bytes,
     /// The next element.
     next: usize,
 }
 
-impl Entries<'_> {
+impl BucketIter<'_> {
     /// Walks the tree depth first, up to the next element of a leaf.
-    fn advance(&mut self) -> Result<Option<Entry>> {
-        while let Some(Position { page, next }) = self.path.last_mut() {
+    fn advance(&mut self) -> Result<Option<BoltEntry>> {
+        while let Some(PageCursor { page, next }) = self.path.last_mut() {
             let elements = usize::from(u16::from_le_bytes(array(page, ELEMENTS_AT)?));
             let flags = u16::from_le_bytes(array(page, FLAGS_AT)?);
             if *next >= elements {
@@ -173,14 +173,14 @@ impl Entries<'_> {
                 return Err(SnapshotError::Damaged("the pages form no tree"));
             }
             self.pages_left -= 1;
-            self.path.push(Position { page: self.database.page(child)?, next: 0 });
+            self.path.push(PageCursor { page: self.database.page(child)?, next: 0 });
         }
         Ok(None)
     }
 }
 
-impl Iterator for Entries<'_> {
-    type Item = Result<Entry>;
+impl Iterator for BucketIter<'_> {
+    type Item = Result<BoltEntry>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let next = self.advance();
@@ -193,7 +193,7 @@ impl Iterator for Entries<'_> {
 }
 
 /// Returns the entry of the element at the offset `element` in a leaf.
-fn leaf_entry(page: &Bytes, element: usize) -> Result<Entry> {
+fn leaf_entry(page: &Bytes, element: usize) -> Result<BoltEntry> {
     let field =
         |offset| array(page, element + offset).map(|bytes| u32::from_le_bytes(bytes) as usize);
     let position = field(4)?;
@@ -203,7 +203,7 @@ fn leaf_entry(page: &Bytes, element: usize) -> Result<Entry> {
     let start = element + position;
     let key = slice(page, start, key_bytes)?;
     let value = slice(page, start + key_bytes, value_bytes)?;
-    Ok(Entry { key, value })
+    Ok(BoltEntry { key, value })
 }
 
 fn slice(page: &Bytes, start: usize, len: usize) -> Result<Bytes> {

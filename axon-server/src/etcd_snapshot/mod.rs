@@ -21,9 +21,9 @@ use crate::api::etcd::auth::{ROOT, root_permissions};
 use crate::api::etcd::convert;
 use crate::api::etcd::messages::{KeyPermission, KeyValue, UserOptions};
 use axon_core::access::{Account, Accounts};
-use axon_core::migration::Change;
+use axon_core::migration::SourceChange;
 use axon_core::{LeaseId, Revision};
-use bolt::{Database, Entry};
+use bolt::{BoltDb, BoltEntry};
 use bytes::Bytes;
 use prost::Message;
 use sha2::{Digest, Sha256};
@@ -64,8 +64,8 @@ impl From<prost::DecodeError> for SnapshotError {
 
 /// A snapshot whose checksum is verified.
 #[derive(Debug)]
-pub struct Snapshot {
-    database: Database,
+pub struct EtcdSnapshot {
+    database: BoltDb,
     bytes: u64,
     compacted_revision: Revision,
     revision: Revision,
@@ -77,7 +77,7 @@ pub fn is_snapshot(file: &File) -> bool {
     bolt::has_magic(file)
 }
 
-impl Snapshot {
+impl EtcdSnapshot {
     /// Reads the whole file, and verifies it.
     ///
     /// # Errors
@@ -87,12 +87,12 @@ impl Snapshot {
             return Err(SnapshotError::OtherFormat);
         }
         let bytes = verify(&file)?;
-        let database = Database::open(file, bytes)?;
+        let database = BoltDb::open(file, bytes)?;
 
         // A compaction counts from when it is scheduled.
         let mut compacted_revision = Revision::INITIAL;
         for entry in database.bucket("meta")? {
-            let Entry { key: name, value } = entry?;
+            let BoltEntry { key: name, value } = entry?;
             if COMPACTION_KEYS.iter().any(|key| name == *key) {
                 compacted_revision = compacted_revision.max(Revision(leading_number(&value)?));
             }
@@ -127,9 +127,9 @@ impl Snapshot {
     /// Returns the changes that are not compacted, in the order of their revisions.
     pub fn changes(
         &self,
-    ) -> Result<impl Iterator<Item = Result<Change, SnapshotError>>, SnapshotError> {
+    ) -> Result<impl Iterator<Item = Result<SourceChange, SnapshotError>>, SnapshotError> {
         let changes = self.database.bucket("key")?.map(|entry| {
-            let Entry { key, value } = entry?;
+            let BoltEntry { key, value } = entry?;
             decode_change(&key, &value)
         });
         Ok(changes.filter_map(Result::transpose))
@@ -184,7 +184,7 @@ impl Snapshot {
 
     fn auth_setting(&self, name: &str) -> Result<Option<Bytes>, SnapshotError> {
         for entry in self.database.bucket("auth")? {
-            let Entry { key, value } = entry?;
+            let BoltEntry { key, value } = entry?;
             if key == name {
                 return Ok(Some(value));
             }
@@ -225,7 +225,7 @@ fn digest(file: &File, bytes: u64) -> io::Result<[u8; DIGEST_BYTES as usize]> {
 
 /// Decodes an entry of the bucket `key`. Returns `None` for the empty one with which `etcdutl`
 /// raises the revision.
-fn decode_change(position: &[u8], record: &[u8]) -> Result<Option<Change>, SnapshotError> {
+fn decode_change(position: &[u8], record: &[u8]) -> Result<Option<SourceChange>, SnapshotError> {
     /// The revision, `_`, and the position in the revision.
     const POSITION_BYTES: usize = 17;
 
@@ -237,9 +237,9 @@ fn decode_change(position: &[u8], record: &[u8]) -> Result<Option<Change>, Snaps
 
     let revision = Revision(leading_number(position)?);
     if position.get(POSITION_BYTES) == Some(&b't') {
-        return Ok(Some(Change::Delete { key: stored.key, revision }));
+        return Ok(Some(SourceChange::Delete { key: stored.key, revision }));
     }
-    Ok(Some(Change::Put(stored.into())))
+    Ok(Some(SourceChange::Put(stored.into())))
 }
 
 /// Reads the number that `bytes` begin with.

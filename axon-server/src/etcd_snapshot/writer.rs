@@ -3,8 +3,8 @@
 //! The snapshot is that of an etcd which was just compacted: each key is stored at its mod
 //! revision, and there is no other history. etcd continues from the compacted revision.
 
-use super::bolt::Entry;
-use super::bolt::builder::Builder;
+use super::bolt::BoltEntry;
+use super::bolt::builder::BoltBuilder;
 use super::{COMPACTION_KEYS, Lease, digest};
 use crate::api::etcd::convert;
 use axon_core::{KeyValue, LeaseId, Revision};
@@ -27,12 +27,12 @@ const EMPTY_BUCKETS: [&str; 7] =
 #[derive(Debug)]
 pub struct SnapshotWriter {
     spool: BufWriter<File>,
-    records: Vec<Record>,
+    records: Vec<SpillLocation>,
 }
 
 /// Where a key-value is in the temporary file.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Record {
+struct SpillLocation {
     revision: Revision,
     offset: u64,
     bytes: usize,
@@ -55,7 +55,7 @@ impl SnapshotWriter {
         self.spool.write_all(&encoded)?;
 
         let offset = self.records.last().map_or(0, |last| last.offset + last.bytes as u64);
-        self.records.push(Record { revision, offset, bytes: encoded.len() });
+        self.records.push(SpillLocation { revision, offset, bytes: encoded.len() });
         Ok(())
     }
 
@@ -79,13 +79,13 @@ impl SnapshotWriter {
         let keys = numbered.map(|(record, position)| {
             let mut value = vec![0; record.bytes];
             spool.read_exact_at(&mut value, record.offset)?;
-            Ok(Entry { key: revision_key(record.revision, position), value: value.into() })
+            Ok(BoltEntry { key: revision_key(record.revision, position), value: value.into() })
         });
         let leases = leases.iter().map(|(lease, ttl)| Ok(lease_entry(*lease, *ttl)));
         let compaction = COMPACTION_KEYS
-            .map(|name| Ok(Entry { key: name.into(), value: revision_key(revision, 0) }));
+            .map(|name| Ok(BoltEntry { key: name.into(), value: revision_key(revision, 0) }));
 
-        let mut database = Builder::new(file);
+        let mut database = BoltBuilder::new(file);
         database.add_bucket("key", keys)?;
         database.add_bucket("lease", leases)?;
         database.add_bucket("meta", compaction)?;
@@ -103,8 +103,11 @@ fn revision_key(revision: Revision, position: u64) -> Bytes {
     [&revision.0.to_be_bytes()[..], b"_", &position.to_be_bytes()].concat().into()
 }
 
-fn lease_entry(LeaseId(id): LeaseId, ttl: Duration) -> Entry {
+fn lease_entry(LeaseId(id): LeaseId, ttl: Duration) -> BoltEntry {
     // Round up, so that no lease ends earlier than its holder expects.
     let lease = Lease { id, ttl_seconds: ttl.as_millis().div_ceil(1_000) as u64 };
-    Entry { key: Bytes::copy_from_slice(&id.to_be_bytes()), value: lease.encode_to_vec().into() }
+    BoltEntry {
+        key: Bytes::copy_from_slice(&id.to_be_bytes()),
+        value: lease.encode_to_vec().into(),
+    }
 }

@@ -10,7 +10,7 @@
 //! * Admitted connections are limited by the caller's maximum and by the available descriptors.
 //! * A failed accept is retried, after a pause if the process has run out of a resource.
 
-use super::budget::{Account, Budget, Client, Closer, Permit};
+use super::budget::{Budget, BudgetAccount, ClientId, Closer, Permit};
 use crate::wire::problem::Problem;
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -53,12 +53,12 @@ pub fn raise_open_files_limit() {
 
 /// The budgets for the connections of a server.
 #[derive(Debug, Clone)]
-pub struct Connections {
+pub struct ConnectionLimits {
     pub(crate) unauthenticated: Budget,
     pub(crate) admitted: Budget,
 }
 
-impl Connections {
+impl ConnectionLimits {
     /// Allows `wanted` connections, or fewer if the limit on open files is too low. Each connection
     /// needs `descriptors_each` file descriptors.
     #[must_use]
@@ -146,7 +146,7 @@ pub struct Connection(Arc<ConnectionState>);
 #[derive(Debug)]
 struct ConnectionState {
     address: IpAddr,
-    budgets: Connections,
+    budgets: ConnectionLimits,
     closer: Arc<Closer>,
     is_admitted: AtomicBool,
     /// The connection's permit, from the budget of unauthenticated clients until it is admitted.
@@ -154,7 +154,7 @@ struct ConnectionState {
 }
 
 impl Connection {
-    pub(crate) fn new(budgets: Connections, address: IpAddr) -> Self {
+    pub(crate) fn new(budgets: ConnectionLimits, address: IpAddr) -> Self {
         let connection = Self(Arc::new(ConnectionState {
             address,
             budgets,
@@ -181,8 +181,8 @@ impl Connection {
 
     /// Returns the account of `client` on this connection.
     #[must_use]
-    pub fn account(&self, client: Client) -> Account {
-        Account { client, closer: self.0.closer.clone() }
+    pub fn account(&self, client: ClientId) -> BudgetAccount {
+        BudgetAccount { client, closer: self.0.closer.clone() }
     }
 
     pub(crate) fn is_admitted(&self) -> bool {
@@ -193,7 +193,7 @@ impl Connection {
     ///
     /// # Errors
     /// The maximum number of connections is open, and nobody has over twice as many as `client`.
-    pub fn admit(&self, client: &Client) -> Result<(), Problem> {
+    pub fn admit(&self, client: &ClientId) -> Result<(), Problem> {
         if self.is_admitted() {
             return Ok(());
         }
@@ -224,7 +224,7 @@ impl Connection {
         }
 
         // The old permit is released before the new one is charged, which resets the age.
-        let account = self.account(Client::at(self.0.address));
+        let account = self.account(ClientId::at(self.0.address));
         let renewed = permit.insert(self.0.budgets.unauthenticated.permit(account));
         renewed.force(1);
     }

@@ -73,11 +73,11 @@ where
 
 /// A handle that tells whether a request body is still arriving, and cuts it off if it is late.
 #[derive(Debug)]
-pub struct Arrival(Weak<Reader>);
+pub struct BodyHandle(Weak<BodyState>);
 
-/// The state that a body shares with its [`Arrival`]. It is dropped with the body.
+/// The state that a body shares with its [`BodyHandle`]. It is dropped with the body.
 #[derive(Debug, Default)]
-struct Reader {
+struct BodyState {
     is_late: AtomicBool,
     waker: AtomicWaker,
 }
@@ -87,7 +87,7 @@ struct Arriving<B> {
     /// `None` once the body was cut off.
     body: Option<B>,
     /// `None` for an empty body: it has arrived even if nobody reads or drops it.
-    reader: Option<Arc<Reader>>,
+    reader: Option<Arc<BodyState>>,
 }
 
 impl<B: Body + Unpin> Body for Arriving<B> {
@@ -120,7 +120,7 @@ impl<B: Body + Unpin> Body for Arriving<B> {
     }
 }
 
-impl Arrival {
+impl BodyHandle {
     /// Wraps `body`, and returns it with its handle. Drop the body once it is read to its end.
     pub fn of<B: Body + Unpin>(body: B) -> (impl Body<Data = B::Data, Error = B::Error>, Self) {
         let reader = Arc::default();
@@ -178,26 +178,26 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(30);
 
-    async fn times_out(arrival: Arrival) -> bool {
+    async fn times_out(arrival: BodyHandle) -> bool {
         tokio::time::timeout(2 * LIMIT, arrival.timed_out(LIMIT)).await.is_ok()
     }
 
     #[tokio::test(start_paused = true)]
     async fn only_a_body_that_is_still_arriving_times_out() {
-        let (mut body, arrival) = Arrival::of(Frames { left: 1, ends: false });
+        let (mut body, arrival) = BodyHandle::of(Frames { left: 1, ends: false });
         assert!(body.frame().await.is_some());
         assert!(times_out(arrival).await, "more frames are missing");
         assert!(body.frame().await.is_none(), "it is cut off");
 
-        let (mut body, arrival) = Arrival::of(Frames { left: 1, ends: true });
+        let (mut body, arrival) = BodyHandle::of(Frames { left: 1, ends: true });
         while body.frame().await.is_some() {}
         drop(body);
         assert!(!times_out(arrival).await, "it has arrived");
 
-        let (_body, arrival) = Arrival::of(Empty::<Bytes>::new());
+        let (_body, arrival) = BodyHandle::of(Empty::<Bytes>::new());
         assert!(!times_out(arrival).await, "it is empty");
 
-        let (body, arrival) = Arrival::of(Frames { left: 1, ends: false });
+        let (body, arrival) = BodyHandle::of(Frames { left: 1, ends: false });
         drop(body);
         assert!(!times_out(arrival).await, "it was dropped");
     }

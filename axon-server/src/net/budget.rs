@@ -2,16 +2,16 @@
 //!
 //! A [`Budget`] of memory makes clients wait, or refuses their requests:
 //!
-//! * A client's *share* is three times what stays free. So one client alone gets three quarters,
+//! * A client's share is three times what stays free. So one client alone gets three quarters,
 //!   busy clients converge on equal parts, and something is left for the next one. This is the
 //!   dynamic threshold of Choudhury and Hahne, *Dynamic Queue Length Thresholds for Shared-Memory
 //!   Packet Switches*, 1998.
-//! * A *light* client, which holds next to nothing, is always within its share. If the budget is
-//!   used up, light clients are served in the order of their arrival.
+//! * A client that holds next to nothing is always within its share. If the budget is
+//!   used up, such light clients are served in the order of their arrival.
 //! * A permit that waits for memory holds none meanwhile.
 //! * What cannot be refused, such as the response to a write, is charged anyway.
 //!
-//! It *evicts*, that is, closes connections in only two cases, and logs them:
+//! It evicts connections in only two cases, and logs them:
 //!
 //! * The first client in the queue has waited for [`STALL_TIMEOUT`]. This closes the connections
 //!   that have left a response unread for all that time.
@@ -25,9 +25,9 @@ mod ledger;
 
 pub(super) use ledger::Closer;
 pub(crate) use ledger::network;
-pub use ledger::{Account, Client};
+pub use ledger::{BudgetAccount, ClientId};
 
-use super::throttle::Throttle;
+use super::throttle::LogThrottle;
 use axon_core::serve::KeyedMutex;
 use bytes::Bytes;
 use ledger::Ledger;
@@ -54,10 +54,10 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An amount that clients share. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Budget(Arc<Shared>);
+pub struct Budget(Arc<BudgetInner>);
 
 #[derive(Debug)]
-struct Shared {
+struct BudgetInner {
     /// The label in metrics and logs.
     name: &'static str,
     capacity: usize,
@@ -66,12 +66,12 @@ struct Shared {
     policy: Policy,
     ledger: Mutex<Ledger>,
     /// Queues the waiting requests of each client, so that only its first competes with others.
-    client_queues: KeyedMutex<Client>,
+    client_queues: KeyedMutex<ClientId>,
     /// Queues the clients that are within their share, while the budget is used up.
     queue: tokio::sync::Mutex<()>,
     released: Notify,
     evictions: AtomicU64,
-    eviction_log: Throttle<()>,
+    eviction_log: LogThrottle<()>,
 }
 
 /// How a budget that is used up treats a further client.
@@ -83,7 +83,7 @@ enum Policy {
 
 /// Where a request stands in the queue of its budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Position {
+enum QueuePosition {
     First,
     Outside,
 }
@@ -115,7 +115,7 @@ impl Budget {
     }
 
     fn with_policy(name: &'static str, capacity: usize, share_max: usize, policy: Policy) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(BudgetInner {
             name,
             capacity,
             share_max,
@@ -125,7 +125,7 @@ impl Budget {
             queue: tokio::sync::Mutex::default(),
             released: Notify::new(),
             evictions: AtomicU64::new(0),
-            eviction_log: Throttle::default(),
+            eviction_log: LogThrottle::default(),
         }))
     }
 
@@ -159,14 +159,19 @@ impl Budget {
 
     /// Returns an empty permit.
     #[must_use]
-    pub fn permit(&self, account: Account) -> Permit {
+    pub fn permit(&self, account: BudgetAccount) -> Permit {
         Permit { budget: self.clone(), account, amount: 0 }
     }
 }
 
-impl Shared {
+impl BudgetInner {
     /// Charges `growth` to `account`, if the policy allows that now.
-    fn grant(&self, account: &Account, growth: usize, position: Position) -> Result<(), Shortage> {
+    fn grant(
+        &self,
+        account: &BudgetAccount,
+        growth: usize,
+        position: QueuePosition,
+    ) -> Result<(), Shortage> {
         let mut ledger = self.ledger.lock();
         let held = ledger.held_by(&account.client);
         let is_light = held <= self.capacity / LIGHT_DIVISOR;
@@ -191,7 +196,7 @@ impl Shared {
                 if !is_light && wanted > share {
                     return Err(Shortage::Share);
                 }
-                let is_next = position == Position::First || self.queue.try_lock().is_ok();
+                let is_next = position == QueuePosition::First || self.queue.try_lock().is_ok();
                 is_next && used <= self.capacity
             }
         };
@@ -204,7 +209,7 @@ impl Shared {
     }
 
     /// Charges `growth` to `account`, and enforces the hard limit of the budget.
-    fn charge(&self, ledger: &mut Ledger, account: &Account, growth: usize) {
+    fn charge(&self, ledger: &mut Ledger, account: &BudgetAccount, growth: usize) {
         let used_max = match self.policy {
             Policy::Queue => self.capacity + self.capacity / 2,
             Policy::Preempt => self.capacity,
@@ -230,7 +235,7 @@ impl Shared {
         }
     }
 
-    fn evict(&self, ledger: &mut Ledger, account: &Account, reason: &str) {
+    fn evict(&self, ledger: &mut Ledger, account: &BudgetAccount, reason: &str) {
         if let Some(omitted) = self.eviction_log.admit(()) {
             tracing::warn!(
                 budget = self.name,
@@ -253,7 +258,7 @@ impl Shared {
 #[derive(Debug)]
 pub struct Permit {
     budget: Budget,
-    account: Account,
+    account: BudgetAccount,
     amount: usize,
 }
 
@@ -264,10 +269,10 @@ impl Permit {
     /// up.
     #[must_use]
     pub(crate) fn try_resize(&mut self, amount: usize) -> bool {
-        self.resize(amount, Position::Outside).is_ok()
+        self.resize(amount, QueuePosition::Outside).is_ok()
     }
 
-    fn resize(&mut self, amount: usize, position: Position) -> Result<(), Shortage> {
+    fn resize(&mut self, amount: usize, position: QueuePosition) -> Result<(), Shortage> {
         if amount <= self.amount {
             self.shrink_to(amount);
             return Ok(());
@@ -295,7 +300,7 @@ impl Permit {
         let _first_of_client = budget.client_queues.lock(self.account.client.clone()).await;
 
         // A client that has its share waits outside the queue, where it holds up nobody.
-        while self.resize_after(Shortage::Share, amount, Position::Outside).await.is_err() {
+        while self.resize_after(Shortage::Share, amount, QueuePosition::Outside).await.is_err() {
             // It queues in a task, because a response that is not read is not polled either.
             // Dropping the set aborts the task.
             let mut task = JoinSet::new();
@@ -311,10 +316,10 @@ impl Permit {
         let budget = self.budget.0.clone();
         let _first = budget.queue.lock().await;
 
-        let waiting = self.resize_after(Shortage::Capacity, amount, Position::First);
+        let waiting = self.resize_after(Shortage::Capacity, amount, QueuePosition::First);
         if timeout(STALL_TIMEOUT, waiting).await.is_err() {
             budget.evict_stalled();
-            let _ = self.resize(amount, Position::First);
+            let _ = self.resize(amount, QueuePosition::First);
         }
         self
     }
@@ -324,7 +329,7 @@ impl Permit {
         &mut self,
         shortage: Shortage,
         amount: usize,
-        position: Position,
+        position: QueuePosition,
     ) -> Result<(), Shortage> {
         let budget = self.budget.0.clone();
         loop {

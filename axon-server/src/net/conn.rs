@@ -2,7 +2,7 @@
 //!
 //! Hyper's own timers cannot distinguish a client that is slow to send a head from one that is idle
 //! between two requests, and they allocate per request. Here one coarse timer per connection checks
-//! the current [`Phase`]. Guarantees:
+//! the current [`ConnPhase`]. Guarantees:
 //!
 //! * A phase lasts at most its limit plus half of the shortest limit.
 //! * After the last response, the client's remaining bytes are drained, within bounds. Otherwise
@@ -49,7 +49,7 @@ impl Timeouts {
 
 /// What a connection is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum ConnPhase {
     /// The first byte of the first request.
     Fresh,
     /// The rest of a request head.
@@ -60,7 +60,7 @@ enum Phase {
     Idle,
 }
 
-impl Phase {
+impl ConnPhase {
     /// Indexed by discriminant.
     const ALL: [Self; 4] = [Self::Fresh, Self::Head, Self::Busy, Self::Idle];
 }
@@ -70,9 +70,9 @@ impl Phase {
 /// The socket, the requests and the timer share it. They all run in one task, so relaxed memory
 /// ordering is enough. Times are milliseconds after `began`.
 #[derive(Debug)]
-struct Activity {
+struct ConnActivity {
     began: Instant,
-    /// A [`Phase`].
+    /// A [`ConnPhase`].
     phase: AtomicU8,
     /// When the phase was entered.
     phase_since: AtomicU64,
@@ -88,7 +88,7 @@ struct Activity {
 
 /// Why a connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
+enum CloseReason {
     /// Hyper or the client closed the connection.
     Closed,
     /// The client speaks HTTP/2, which hyper does not answer.
@@ -99,11 +99,11 @@ enum End {
     Abandoned,
 }
 
-impl Activity {
+impl ConnActivity {
     fn new() -> Self {
         Self {
             began: Instant::now(),
-            phase: AtomicU8::new(Phase::Fresh as u8),
+            phase: AtomicU8::new(ConnPhase::Fresh as u8),
             phase_since: AtomicU64::new(0),
             is_stalled: AtomicBool::new(false),
             written_bytes: AtomicU64::new(0),
@@ -116,22 +116,22 @@ impl Activity {
         self.began.elapsed().as_millis() as u64
     }
 
-    fn phase(&self) -> Phase {
-        Phase::ALL[usize::from(self.phase.load(Ordering::Relaxed))]
+    fn phase(&self) -> ConnPhase {
+        ConnPhase::ALL[usize::from(self.phase.load(Ordering::Relaxed))]
     }
 
-    fn enter(&self, phase: Phase) {
+    fn enter(&self, phase: ConnPhase) {
         self.phase.store(phase as u8, Ordering::Relaxed);
 
         // A running request has its own deadlines, so reading the clock for it would be wasted.
-        if phase != Phase::Busy {
+        if phase != ConnPhase::Busy {
             self.phase_since.store(self.now(), Ordering::Relaxed);
         }
     }
 
     fn on_read(&self) {
-        if matches!(self.phase(), Phase::Fresh | Phase::Idle) {
-            self.enter(Phase::Head);
+        if matches!(self.phase(), ConnPhase::Fresh | ConnPhase::Idle) {
+            self.enter(ConnPhase::Head);
         }
     }
 
@@ -162,50 +162,58 @@ impl Activity {
     }
 
     /// Returns how the connection ended, once hyper is done with it.
-    fn end(&self, outcome: &Result<(), hyper::Error>, is_stopping: bool) -> End {
+    fn end(&self, outcome: &Result<(), hyper::Error>, is_stopping: bool) -> CloseReason {
         if outcome.as_ref().is_err_and(hyper::Error::is_parse_version_h2) {
-            return End::Http2;
+            return CloseReason::Http2;
         }
 
         // An idle connection has no unread bytes, so a shutdown need not wait for its client.
-        if is_stopping && self.phase() == Phase::Idle { End::Abandoned } else { End::Closed }
+        if is_stopping && self.phase() == ConnPhase::Idle {
+            CloseReason::Abandoned
+        } else {
+            CloseReason::Closed
+        }
     }
 
     /// Returns how the connection ends if one of its deadlines has passed.
-    fn expired(&self, timeouts: &Timeouts) -> Option<End> {
+    fn expired(&self, timeouts: &Timeouts) -> Option<CloseReason> {
         let now = self.now();
         let has_elapsed = |limit: Duration, since: &AtomicU64| {
             now.saturating_sub(since.load(Ordering::Relaxed)) >= limit.as_millis() as u64
         };
 
         if self.is_stalled.load(Ordering::Relaxed) && has_elapsed(timeouts.stall, &self.read_by) {
-            return Some(End::Abandoned);
+            return Some(CloseReason::Abandoned);
         }
 
         let is_known = self.accepted_request.load(Ordering::Relaxed);
         let idle = if is_known { timeouts.idle } else { timeouts.idle.min(timeouts.head) };
         match self.phase() {
-            Phase::Fresh if has_elapsed(timeouts.head, &self.phase_since) => Some(End::Abandoned),
-            Phase::Head if has_elapsed(timeouts.head, &self.phase_since) => Some(End::SlowHead),
-            Phase::Idle if has_elapsed(idle, &self.phase_since) => Some(End::Abandoned),
+            ConnPhase::Fresh if has_elapsed(timeouts.head, &self.phase_since) => {
+                Some(CloseReason::Abandoned)
+            }
+            ConnPhase::Head if has_elapsed(timeouts.head, &self.phase_since) => {
+                Some(CloseReason::SlowHead)
+            }
+            ConnPhase::Idle if has_elapsed(idle, &self.phase_since) => Some(CloseReason::Abandoned),
             _ => None,
         }
     }
 }
 
 /// Makes the connection idle when the response to a request was handed over or dropped.
-struct EndOfRequest(Arc<Activity>);
+struct EndOfRequest(Arc<ConnActivity>);
 
 impl Drop for EndOfRequest {
     fn drop(&mut self) {
-        self.0.enter(Phase::Idle);
+        self.0.enter(ConnPhase::Idle);
     }
 }
 
-/// A socket that reports its reads and writes to an [`Activity`].
+/// A socket that reports its reads and writes to a [`ConnActivity`].
 struct ObservedSocket<S> {
     stream: S,
-    activity: Arc<Activity>,
+    activity: Arc<ConnActivity>,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for ObservedSocket<S> {
@@ -277,13 +285,13 @@ pub async fn drive<F, B>(
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     let encryption = encryption(&stream);
-    let activity = Arc::new(Activity::new());
+    let activity = Arc::new(ConnActivity::new());
     let io = ObservedSocket { stream, activity: activity.clone() };
 
     let service = service_fn(|mut request: Request<Incoming>| {
         // The connection is busy until this guard is dropped with the body of the response.
         let end_of_request = EndOfRequest(activity.clone());
-        activity.enter(Phase::Busy);
+        activity.enter(ConnPhase::Busy);
 
         if let Some(encryption) = &encryption {
             request.extensions_mut().insert(encryption.clone());
@@ -332,8 +340,8 @@ pub async fn drive<F, B>(
                 },
                 () = &mut stop, if !is_stopping => {
                     // Hyper would wait for the first request of a new connection.
-                    if activity.phase() == Phase::Fresh {
-                        break End::Abandoned;
+                    if activity.phase() == ConnPhase::Fresh {
+                        break CloseReason::Abandoned;
                     }
                     is_stopping = true;
                     Pin::new(&mut connection).graceful_shutdown();
@@ -345,10 +353,10 @@ pub async fn drive<F, B>(
     // Take the socket back from hyper, to send a last error and to close it without a reset.
     let stream = connection.into_parts().io.into_inner().stream;
     let problem = match end {
-        End::Abandoned => return,
-        End::Closed => None,
-        End::Http2 => Some(Problem::bad_request("only HTTP/1.1 is supported")),
-        End::SlowHead => {
+        CloseReason::Abandoned => return,
+        CloseReason::Closed => None,
+        CloseReason::Http2 => Some(Problem::bad_request("only HTTP/1.1 is supported")),
+        CloseReason::SlowHead => {
             let error = format!("request head timed out after {:?}", timeouts.head);
             Some(Problem::new(Code::RequestTimeout, error).retryable())
         }
@@ -363,12 +371,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_phase_has_its_own_limit() {
         let timeouts = Timeouts::default();
-        let activity = Activity::new();
+        let activity = ConnActivity::new();
         let wait = |seconds| tokio::time::advance(Duration::from_secs(seconds));
         wait(9).await;
         assert_eq!(activity.expired(&timeouts), None);
         wait(1).await;
-        assert_eq!(activity.expired(&timeouts), Some(End::Abandoned), "no byte was received");
+        assert_eq!(
+            activity.expired(&timeouts),
+            Some(CloseReason::Abandoned),
+            "no byte was received"
+        );
 
         activity.on_read();
         wait(9).await;
@@ -377,18 +389,18 @@ mod tests {
         wait(1).await;
         assert_eq!(
             activity.expired(&timeouts),
-            Some(End::SlowHead),
+            Some(CloseReason::SlowHead),
             "further bytes do not extend the limit"
         );
 
-        activity.enter(Phase::Busy);
+        activity.enter(ConnPhase::Busy);
         wait(1000).await;
         assert_eq!(activity.expired(&timeouts), None, "a running request has its own deadlines");
         activity.on_write(&Poll::Pending);
         wait(30).await;
         assert_eq!(
             activity.expired(&timeouts),
-            Some(End::Abandoned),
+            Some(CloseReason::Abandoned),
             "the client does not read the response"
         );
         activity.on_write(&Poll::Ready(Ok(1)));
@@ -399,16 +411,20 @@ mod tests {
         wait(61).await;
         assert_eq!(activity.expired(&timeouts), None, "it may still be reading buffered bytes");
         wait(2).await;
-        assert_eq!(activity.expired(&timeouts), Some(End::Abandoned));
+        assert_eq!(activity.expired(&timeouts), Some(CloseReason::Abandoned));
         activity.on_write(&Poll::Ready(Ok(1)));
 
-        activity.enter(Phase::Idle);
+        activity.enter(ConnPhase::Idle);
         wait(10).await;
-        assert_eq!(activity.expired(&timeouts), Some(End::Abandoned), "no request was accepted");
+        assert_eq!(
+            activity.expired(&timeouts),
+            Some(CloseReason::Abandoned),
+            "no request was accepted"
+        );
         activity.accepted_request.store(true, Ordering::Relaxed);
         wait(49).await;
         assert_eq!(activity.expired(&timeouts), None);
         wait(1).await;
-        assert_eq!(activity.expired(&timeouts), Some(End::Abandoned));
+        assert_eq!(activity.expired(&timeouts), Some(CloseReason::Abandoned));
     }
 }

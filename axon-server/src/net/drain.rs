@@ -30,10 +30,10 @@ const REST_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// If a handler drops an HTTP/1.1 body early, a short rest is drained before the response is sent.
 #[derive(Debug, Default)]
-pub struct RequestBody(Source);
+pub struct RequestBody(BodySource);
 
 #[derive(Debug, Default)]
-enum Source {
+enum BodySource {
     #[default]
     Empty,
     Http1(Arc<Mutex<Incoming>>),
@@ -83,17 +83,17 @@ impl RequestBody {
     /// Shares `body` between the handler and the connection.
     pub(crate) fn share(body: Incoming) -> (Self, Rest) {
         if body.is_end_stream() {
-            return (Self(Source::Empty), Rest(None));
+            return (Self(BodySource::Empty), Rest(None));
         }
 
         let shared = Arc::new(Mutex::new(body));
-        (Self(Source::Http1(shared.clone())), Rest(Some(shared)))
+        (Self(BodySource::Http1(shared.clone())), Rest(Some(shared)))
     }
 
     /// Charges the bytes that arrive before the handler reads them. With HTTP/1.1 they stay in the
     /// kernel, and need no `permit`.
     pub(crate) fn charge_unread(&self, permit: impl FnOnce() -> Permit) {
-        if let Source::Http2(body) = &self.0 {
+        if let BodySource::Http2(body) = &self.0 {
             body.charge_to(permit());
         }
     }
@@ -101,13 +101,13 @@ impl RequestBody {
 
 impl From<RecvBody> for RequestBody {
     fn from(body: RecvBody) -> Self {
-        Self(Source::Http2(body))
+        Self(BodySource::Http2(body))
     }
 }
 
 impl From<axum::body::Body> for RequestBody {
     fn from(body: axum::body::Body) -> Self {
-        Self(Source::Nested(body.into()))
+        Self(BodySource::Nested(body.into()))
     }
 }
 
@@ -120,12 +120,12 @@ impl Body for RequestBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         match &mut self.0 {
-            Source::Empty => Poll::Ready(None),
-            Source::Http1(body) => {
+            BodySource::Empty => Poll::Ready(None),
+            BodySource::Http1(body) => {
                 Pin::new(&mut *body.lock()).poll_frame(context).map_err(io::Error::other)
             }
-            Source::Http2(body) => Pin::new(body).poll_frame(context).map_err(io::Error::other),
-            Source::Nested(body) => {
+            BodySource::Http2(body) => Pin::new(body).poll_frame(context).map_err(io::Error::other),
+            BodySource::Nested(body) => {
                 Pin::new(body.get_mut()).poll_frame(context).map_err(io::Error::other)
             }
         }
@@ -133,19 +133,19 @@ impl Body for RequestBody {
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
-            Source::Empty => true,
-            Source::Http1(body) => body.lock().is_end_stream(),
-            Source::Http2(body) => body.is_end_stream(),
-            Source::Nested(body) => body.lock().is_end_stream(),
+            BodySource::Empty => true,
+            BodySource::Http1(body) => body.lock().is_end_stream(),
+            BodySource::Http2(body) => body.is_end_stream(),
+            BodySource::Nested(body) => body.lock().is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
-            Source::Empty => SizeHint::with_exact(0),
-            Source::Http1(body) => body.lock().size_hint(),
-            Source::Http2(body) => body.size_hint(),
-            Source::Nested(body) => body.lock().size_hint(),
+            BodySource::Empty => SizeHint::with_exact(0),
+            BodySource::Http1(body) => body.lock().size_hint(),
+            BodySource::Http2(body) => body.size_hint(),
+            BodySource::Nested(body) => body.lock().size_hint(),
         }
     }
 }

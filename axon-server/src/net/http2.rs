@@ -128,7 +128,7 @@ async fn peek_version(stream: &TcpStream) -> Option<Version> {
 }
 
 /// How a connection ends.
-enum End {
+enum CloseMode {
     /// After the running requests.
     Graceful,
     Immediate,
@@ -136,7 +136,7 @@ enum End {
 
 /// What requests tell their connection.
 #[derive(Default)]
-struct Signals {
+struct ConnSignals {
     /// Notified when a response has `Connection: close`.
     closing: Notify,
     /// Notified when the client stops reading within a large message.
@@ -171,7 +171,7 @@ pub(crate) async fn serve<F, B>(
     let encryption = encryption(&socket);
     let socket = Corked::new(socket);
     let unanswered = Unanswered::default();
-    let signals = Arc::new(Signals::default());
+    let signals = Arc::new(ConnSignals::default());
     let lingering = Arc::new(Semaphore::new(LINGERING_MAX));
 
     let serving = async {
@@ -187,10 +187,10 @@ pub(crate) async fn serve<F, B>(
         // are polled only when they are woken, not with each request.
         let pings = connection.ping_pong().expect("it is taken once");
         let mut ends = FuturesUnordered::from_iter([
-            until_draining(draining).map(|()| End::Graceful).boxed(),
-            signals.closing.notified().map(|()| End::Graceful).boxed(),
-            signals.stalled.notified().map(|()| End::Immediate).boxed(),
-            unresponsive(pings).map(|()| End::Immediate).boxed(),
+            until_draining(draining).map(|()| CloseMode::Graceful).boxed(),
+            signals.closing.notified().map(|()| CloseMode::Graceful).boxed(),
+            signals.stalled.notified().map(|()| CloseMode::Immediate).boxed(),
+            unresponsive(pings).map(|()| CloseMode::Immediate).boxed(),
         ]);
 
         let mut bodies = Bodies::default();
@@ -198,8 +198,8 @@ pub(crate) async fn serve<F, B>(
             tokio::select! {
                 biased;
                 end = ends.next() => match end {
-                    Some(End::Graceful) => connection.graceful_shutdown(),
-                    Some(End::Immediate) | None => return,
+                    Some(CloseMode::Graceful) => connection.graceful_shutdown(),
+                    Some(CloseMode::Immediate) | None => return,
                 },
                 accepted = connection.accept() => {
                     let Some(Ok((request, reply))) = accepted else { return };
@@ -215,7 +215,7 @@ pub(crate) async fn serve<F, B>(
                     }
 
                     let has_body = !body.is_end_stream();
-                    let exchange = Exchange {
+                    let exchange = PendingRequest {
                         reply,
                         is_head_only: head.method == Method::HEAD,
                         stall: timeouts.stall,
@@ -261,19 +261,19 @@ async fn unresponsive(mut pings: PingPong) {
 }
 
 /// A request that is not answered yet.
-struct Exchange {
+struct PendingRequest {
     reply: SendResponse<Bytes>,
     is_head_only: bool,
     /// How long the client may stop reading within a large message.
     stall: Duration,
-    signals: Arc<Signals>,
+    signals: Arc<ConnSignals>,
     unanswered: Unanswered,
     /// The permits for lingering streams, which end with the connection. `None` if the request has
     /// no body, and so no reason to linger.
     lingering: Option<Weak<Semaphore>>,
 }
 
-impl Exchange {
+impl PendingRequest {
     /// Answers an admitted request in a new task, and a refused one at once.
     fn start<F, B>(self, handling: Result<F, Box<Response<B>>>)
     where

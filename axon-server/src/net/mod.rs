@@ -1,13 +1,13 @@
 //! The connections of Axon's HTTP servers, the node's and the launcher's: hyper on a socket, with
 //! limits.
 //!
-//! A server calls [`Connections::accept`] with a function that serves one connection through
+//! A server calls [`ConnectionLimits::accept`] with a function that serves one connection through
 //! [`open`] and [`drive`]. Everything that a slow or hostile client can hold on to is bounded here:
 //!
-//! * the number of connections, within the limit on file descriptors: [`Connections`];
+//! * the number of connections, within the limit on file descriptors: [`ConnectionLimits`];
 //! * the time for a TLS handshake, for a request head, between requests, and for a response that
 //!   the client does not read: [`Timeouts`];
-//! * the time for a request body, for handlers that do not bound it themselves: [`Arrival`];
+//! * the time for a request body, for handlers that do not bound it themselves: [`BodyHandle`];
 //! * the unread rest of a request that is answered early: [`RequestBody`];
 //! * memory, over all connections and fairly between clients: [`Budget`].
 //!
@@ -31,17 +31,17 @@ mod throttle;
 pub mod tls;
 mod unread;
 
-pub use accept::{Connection, Connections, raise_open_files_limit};
-pub use body::{Arrival, map_data};
+pub use accept::{Connection, ConnectionLimits, raise_open_files_limit};
+pub use body::{BodyHandle, map_data};
 pub(crate) use budget::network;
-pub use budget::{Account, Budget, Client, Permit};
+pub use budget::{Budget, BudgetAccount, ClientId, Permit};
 pub use conn::drive;
 pub use drain::RequestBody;
 pub use ipnet::IpNet;
 pub(crate) use open::client_chain;
 pub use open::{Encrypted, Socket, Timeouts, open};
 pub use proxies::{client_behind, parse_network};
-pub(crate) use throttle::Throttle;
+pub(crate) use throttle::LogThrottle;
 
 use tokio::sync::watch;
 

@@ -15,14 +15,14 @@ use std::time::Duration;
 
 /// A complete request body. Holds its share of the budget until dropped.
 #[derive(Debug)]
-pub(crate) struct Received {
+pub(crate) struct ReceivedBody {
     bytes: Bytes,
     /// Whether `bytes` is a window into the connection's read buffer.
     is_borrowed: bool,
     _permit: Permit,
 }
 
-impl Received {
+impl ReceivedBody {
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -68,7 +68,7 @@ pub(crate) async fn receive(
     body: impl HttpBody<Data = Bytes>,
     limit: usize,
     mut permit: Permit,
-) -> Result<Received, Problem> {
+) -> Result<ReceivedBody, Problem> {
     if body.size_hint().lower() > limit as u64 {
         return Err(Problem::body_too_large(limit));
     }
@@ -108,7 +108,7 @@ pub(crate) async fn receive(
 
     let is_borrowed = buffer.is_empty();
     let bytes = if is_borrowed { first } else { Bytes::from(buffer) };
-    Ok(Received { bytes, is_borrowed, _permit: permit })
+    Ok(ReceivedBody { bytes, is_borrowed, _permit: permit })
 }
 
 #[cfg(test)]

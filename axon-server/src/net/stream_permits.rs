@@ -1,7 +1,7 @@
 //! Limits how many clients stream the whole store at the same time.
 //!
 //! A stream holds a snapshot, and disk space with it, for as long as its client takes to read. So
-//! the number of streams is limited, and further ones are refused or wait their turn. A stream
+//! the number of streams is limited, and further ones are refused or queued. A stream
 //! that can wait leaves the last quarter of the permits to clients that have none. When no permit
 //! is left for it, a new stream may evict another one, whose response then breaks off:
 //!
@@ -12,7 +12,7 @@
 //! * Or it evicts a stream below [`BYTES_PER_SECOND_MIN`], unless that is in its first minute or
 //!   its client has fewer streams.
 
-use super::Client;
+use super::ClientId;
 use crate::wire::problem::Problem;
 use axon_core::Error;
 use axon_core::serve::KeyedMutex;
@@ -33,27 +33,27 @@ const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
 /// The permits to stream from a node. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct StreamPermits(Arc<Shared>);
+pub(crate) struct StreamPermits(Arc<PermitsInner>);
 
 #[derive(Debug, Default)]
-struct Shared {
+struct PermitsInner {
     streams_max: usize,
-    streams: Mutex<Vec<Arc<Progress>>>,
+    streams: Mutex<Vec<Arc<StreamProgress>>>,
     /// Queues the waiting streams of each client, so that only its first waits for `released`.
-    client_queues: KeyedMutex<Client>,
+    client_queues: KeyedMutex<ClientId>,
     released: Notify,
 }
 
 /// How far a stream has come.
 #[derive(Debug)]
-struct Progress {
-    client: Client,
+struct StreamProgress {
+    client: ClientId,
     since: Instant,
     bytes: AtomicU64,
     advanced_at: Mutex<Instant>,
 }
 
-impl Progress {
+impl StreamProgress {
     /// Returns the average rate in bytes a second.
     fn rate(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed) / self.since.elapsed().as_secs().max(1)
@@ -79,23 +79,23 @@ enum Rebalance {
 /// The right to stream; released when dropped.
 #[derive(Debug)]
 pub(crate) struct StreamPermit {
-    progress: Arc<Progress>,
+    progress: Arc<StreamProgress>,
     permits: StreamPermits,
 }
 
 impl StreamPermits {
     pub(crate) fn new(streams_max: usize) -> Self {
-        Self(Arc::new(Shared { streams_max, ..Shared::default() }))
+        Self(Arc::new(PermitsInner { streams_max, ..PermitsInner::default() }))
     }
 
     /// Returns a permit at once, or refuses it.
-    pub(crate) fn acquire(&self, client: &Client) -> Result<StreamPermit, Problem> {
+    pub(crate) fn acquire(&self, client: &ClientId) -> Result<StreamPermit, Problem> {
         let overloaded = || Problem::overloaded("too many concurrent backups; retry shortly");
         self.take(client, Rebalance::Always).ok_or_else(overloaded)
     }
 
     /// Waits for a permit. Cancel safe.
-    pub(crate) async fn wait(&self, client: &Client) -> StreamPermit {
+    pub(crate) async fn wait(&self, client: &ClientId) -> StreamPermit {
         let _first_of_client = self.0.client_queues.lock(client.clone()).await;
         let begun = Instant::now();
 
@@ -113,8 +113,8 @@ impl StreamPermits {
     }
 
     /// Takes a free permit, or that of an evicted stream.
-    fn take(&self, client: &Client, rebalance: Rebalance) -> Option<StreamPermit> {
-        let progress = Arc::new(Progress {
+    fn take(&self, client: &ClientId, rebalance: Rebalance) -> Option<StreamPermit> {
+        let progress = Arc::new(StreamProgress {
             client: client.clone(),
             since: Instant::now(),
             bytes: AtomicU64::new(0),
@@ -135,7 +135,7 @@ impl StreamPermits {
         Some(StreamPermit { progress, permits: self.clone() })
     }
 
-    fn streams(&self) -> MutexGuard<'_, Vec<Arc<Progress>>> {
+    fn streams(&self) -> MutexGuard<'_, Vec<Arc<StreamProgress>>> {
         self.0.streams.lock()
     }
 }
@@ -143,14 +143,15 @@ impl StreamPermits {
 /// Returns the index of the stream that a new one of `client` evicts: of those that it may, the
 /// slowest of the client with most streams.
 fn choose_victim(
-    streams: &[Arc<Progress>],
-    client: &Client,
+    streams: &[Arc<StreamProgress>],
+    client: &ClientId,
     rebalance: Rebalance,
 ) -> Option<usize> {
-    let count = |client: &Client| streams.iter().filter(|stream| stream.client == *client).count();
+    let count =
+        |client: &ClientId| streams.iter().filter(|stream| stream.client == *client).count();
     let own = count(client);
 
-    let may_evict = |stream: &Progress| {
+    let may_evict = |stream: &StreamProgress| {
         let may_rebalance = match rebalance {
             Rebalance::Always => true,
             Rebalance::IfStalled => own == 0 && stream.is_stalled(),
@@ -197,8 +198,8 @@ mod tests {
 
     const STREAMS_MAX: usize = 8;
 
-    fn client(number: usize) -> Client {
-        Client::at([10, 0, 0, number as u8].into())
+    fn client(number: usize) -> ClientId {
+        ClientId::at([10, 0, 0, number as u8].into())
     }
 
     #[tokio::test(start_paused = true)]

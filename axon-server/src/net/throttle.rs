@@ -12,17 +12,17 @@ const BURST: u32 = 20;
 /// A token bucket for each key, so that the noise of one key does not hide the others. Buckets are
 /// never removed, so there must be few keys.
 #[derive(Debug)]
-pub(crate) struct Throttle<K>(Mutex<HashMap<K, Bucket>>);
+pub(crate) struct LogThrottle<K>(Mutex<HashMap<K, TokenBucket>>);
 
 #[derive(Debug)]
-struct Bucket {
+struct TokenBucket {
     tokens: u32,
     refilled: Instant,
     /// The lines that were omitted since the last one that was logged.
     omitted: u64,
 }
 
-impl Bucket {
+impl TokenBucket {
     /// Adds a token for each whole second since the last refill.
     fn refill(&mut self, now: Instant) {
         let seconds = now.duration_since(self.refilled).as_secs();
@@ -31,19 +31,19 @@ impl Bucket {
     }
 }
 
-impl<K> Default for Throttle<K> {
+impl<K> Default for LogThrottle<K> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<K: Eq + Hash> Throttle<K> {
+impl<K: Eq + Hash> LogThrottle<K> {
     /// Decides whether a line for `key` is logged. If so, returns how many were omitted before it.
     pub(crate) fn admit(&self, key: K) -> Option<u64> {
         let mut buckets = self.0.lock();
         let now = Instant::now();
         let bucket =
-            buckets.entry(key).or_insert(Bucket { tokens: BURST, refilled: now, omitted: 0 });
+            buckets.entry(key).or_insert(TokenBucket { tokens: BURST, refilled: now, omitted: 0 });
         bucket.refill(now);
 
         if bucket.tokens == 0 {
@@ -61,7 +61,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_lines_of_each_key_are_limited_and_counted() {
-        let throttle = Throttle::default();
+        let throttle = LogThrottle::default();
         assert_eq!((0..BURST + 5).filter_map(|_| throttle.admit("noisy")).count(), BURST as usize);
         assert_eq!(throttle.admit("quiet"), Some(0));
         tokio::time::advance(Duration::from_secs(1)).await;

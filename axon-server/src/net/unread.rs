@@ -18,12 +18,12 @@ use std::task::{Context, Poll, ready};
 
 /// The request bodies of a connection.
 #[derive(Default)]
-pub(super) struct Bodies(Vec<Weak<Mutex<Buffer>>>);
+pub(super) struct Bodies(Vec<Weak<Mutex<BodyBuffer>>>);
 
 impl Bodies {
     /// Returns the body of a new request.
     pub(super) fn open(&mut self, headers: &HeaderMap, stream: RecvStream) -> RecvBody {
-        let buffer = Arc::new(Mutex::new(Buffer { stream, permit: None }));
+        let buffer = Arc::new(Mutex::new(BodyBuffer { stream, permit: None }));
 
         // Dropped bodies are swept whenever the list would otherwise grow.
         if self.0.len() == self.0.capacity() {
@@ -46,13 +46,13 @@ impl Bodies {
 }
 
 #[derive(Debug)]
-struct Buffer {
+struct BodyBuffer {
     stream: RecvStream,
     /// `None` until the request is admitted.
     permit: Option<Permit>,
 }
 
-impl Buffer {
+impl BodyBuffer {
     fn charge(&mut self) {
         if let Some(permit) = &mut self.permit {
             // The bytes have arrived already, so they cannot be refused.
@@ -73,7 +73,7 @@ impl Buffer {
 /// is missing.
 #[derive(Debug)]
 pub(super) struct RecvBody {
-    buffer: Arc<Mutex<Buffer>>,
+    buffer: Arc<Mutex<BodyBuffer>>,
     /// The bytes that were announced and have not been read. The `h2` crate enforces them.
     left: Option<u64>,
 }

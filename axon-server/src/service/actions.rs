@@ -6,12 +6,12 @@
 
 use super::Call;
 use crate::auth::caller::unix_seconds;
-use crate::auth::guard::{Token, random_digits, unauthorized};
+use crate::auth::guard::{BearerToken, random_digits, unauthorized};
 use crate::auth::passwords;
-use crate::net::Client;
+use crate::net::ClientId;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
-use axon_core::access::{Amendment, Author, Edit, NewToken, Precondition, SESSION_SECONDS};
+use axon_core::access::{Amendment, Author, Edit, LOGIN_TOKEN_SECONDS, NewToken, Precondition};
 use axon_core::migration::Step;
 use axon_core::settings::Change;
 use axon_core::{Error, Rejection};
@@ -73,14 +73,14 @@ impl Call {
         Ok(self.issued(&stored, text))
     }
 
-    /// Begins a session of `user`, if its password still has this `hash`.
-    async fn begin_session(
+    /// Issues a login token for `user`, if its password still has this `hash`.
+    async fn issue_login_token(
         &self,
         user: String,
         hash: String,
     ) -> Result<wire::access::NewToken, Problem> {
         let author = Author::Password { name: user.clone(), hash };
-        let (stored, text) = generate_token(user, None, SESSION_SECONDS);
+        let (stored, text) = generate_token(user, None, LOGIN_TOKEN_SECONDS);
         self.edit_access_as(author, Edit::AddToken(stored.clone())).await?;
         Ok(self.issued(&stored, text))
     }
@@ -94,7 +94,7 @@ impl Call {
         wire::access::NewToken { token: text, expires: expires * 1000 }
     }
 
-    /// Begins a session for a user who has a password.
+    /// Issues a login token for a user who has a password.
     pub(crate) async fn sign_in(
         &self,
         user: String,
@@ -112,13 +112,13 @@ impl Call {
 
         // From now on the connection counts as one of the user, not of an unauthenticated client.
         // If there are too many connections, the client learns that from its next request.
-        let _ = self.connection.admit(&Client::User((*user).into()));
+        let _ = self.connection.admit(&ClientId::User((*user).into()));
 
-        self.begin_session(user, hash).await
+        self.issue_login_token(user, hash).await
     }
 
-    /// Replaces the `current` password of `user` by a `new` one. That ends all sessions of the user,
-    /// so this returns a new one.
+    /// Replaces the `current` password of `user` by a `new` one. That revokes all login tokens of
+    /// the user, so this returns a new one.
     pub(crate) async fn change_password(
         &self,
         user: String,
@@ -128,7 +128,7 @@ impl Call {
         self.set_audit_object(&user);
         self.read_barrier().await?;
 
-        // Not 401, which would tell the client that its session has ended.
+        // Not 401, which would tell the client that its login token is invalid.
         let wrong = || Problem::new(Code::Forbidden, "the current password is wrong");
         let current_hash = self.verify_password(&user, current, wrong).await?;
         let new_hash = self.hash_password(new).await?;
@@ -138,8 +138,8 @@ impl Call {
         self.edit_access_as(author, Edit::Amend(change)).await?;
 
         // The password has changed by now, so an error must not say that nothing was applied.
-        self.begin_session(user, new_hash).await.map_err(|_| {
-            let error = "the password was changed, but no session has begun: sign in again";
+        self.issue_login_token(user, new_hash).await.map_err(|_| {
+            let error = "the password was changed, but no login token was issued: sign in again";
             Problem::new(Code::ResultLost, error).outcome_unknown()
         })
     }
@@ -159,7 +159,7 @@ impl Call {
         mismatch: fn() -> Problem,
     ) -> Result<String, Problem> {
         // Verifying a password is expensive, so attempts queue for it.
-        let turn = self.passwords.turn(self.address, user).await?;
+        let permit = self.passwords.acquire(self.address, user).await?;
 
         // After the wait, this may be the oldest unauthenticated connection, which is evicted
         // first. Make it the newest one.
@@ -170,7 +170,7 @@ impl Call {
         // An unknown name is not logged: it may be a password.
         let name = known.is_some().then_some(user);
 
-        let matched = turn.verify(password.into(), known.flatten()).await;
+        let matched = permit.verify(password.into(), known.flatten()).await;
         matched.ok_or_else(|| self.audit_refusal_as(name, mismatch()))
     }
 
@@ -207,10 +207,10 @@ fn invalid_credentials() -> Problem {
 }
 
 /// Generates a token that is valid for `seconds`. Returns what the cluster stores, and what the
-/// client gets. A token without a `name` is a session.
+/// client gets. A token without a `name` is a login token.
 fn generate_token(user: String, name: Option<String>, seconds: u64) -> (NewToken, String) {
     let token = format!("axon_{}", random_digits());
-    let digest = Token::digest(token.as_bytes()).expect("it is short enough");
+    let digest = BearerToken::digest(token.as_bytes()).expect("it is short enough");
     let created = unix_seconds();
     (NewToken { digest, user, name, created, seconds }, token)
 }

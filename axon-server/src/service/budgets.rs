@@ -1,7 +1,7 @@
 //! Charges the memory of a request to its client.
 //!
-//! A *client* is a user, or else an address. Its *share* is the most that it gets of a [`Budget`],
-//! and a [`Permit`] is an amount that it holds.
+//! Clients are identified by user, or else by address. Each holds [`Permit`]s for at most its fair
+//! share of a [`Budget`].
 //!
 //! * The head and the body are charged as they arrive. Beyond the client's share, the request is
 //!   refused.
@@ -14,9 +14,9 @@
 //! * Unauthenticated clients have one small budget for everything, and
 //!   stricter limits.
 
-use super::{Access, Call, Class, Route};
-use crate::net::receive::{self, Received, in_time};
-use crate::net::{Account, Budget, Client, Permit, RequestBody};
+use super::{Call, Class, Route, RouteAccess};
+use crate::net::receive::{self, ReceivedBody, in_time};
+use crate::net::{Budget, BudgetAccount, ClientId, Permit, RequestBody};
 use crate::wire::problem::Problem;
 use axon_core::limits::PAGE_BYTES_MAX;
 use axon_core::serve::{Reservation, WatchBudget};
@@ -41,11 +41,11 @@ const SMALL_RESPONSE_BYTES: usize = 16 << 10;
 /// Permits.
 impl Call {
     /// Returns the client whose share of the budgets the request uses.
-    pub(crate) fn client(&self) -> &Client {
+    pub(crate) fn client(&self) -> &ClientId {
         &self.client
     }
 
-    fn account(&self) -> Account {
+    fn account(&self) -> BudgetAccount {
         self.connection.account(self.client.clone())
     }
 
@@ -84,7 +84,8 @@ impl Call {
         // Health checks and monitoring must reach a node that is at its limits.
         let Route { access, class, waits, .. } = *self.route;
         let is_short_read = class == Class::Read && !waits;
-        let is_monitoring = is_short_read && matches!(access, Access::Public | Access::Monitor);
+        let is_monitoring =
+            is_short_read && matches!(access, RouteAccess::Public | RouteAccess::Monitor);
 
         // A connection counts as unauthenticated until a request on it has identified its client.
         if !self.caller.is_unauthenticated()
@@ -126,7 +127,7 @@ impl Call {
         &self,
         body: RequestBody,
         limit: usize,
-    ) -> Result<Received, Problem> {
+    ) -> Result<ReceivedBody, Problem> {
         let receiving = receive::receive(body, self.body_limit(limit), self.body_permit());
         let received = self.await_body(receiving).await??;
         self.count_received(received.bytes().len());
@@ -169,7 +170,7 @@ impl Call {
         waited.map_err(|_| too_many_responses())
     }
 
-    /// Reserves memory for a *page*: a response, or a part of one, of bounded size. A scan that
+    /// Reserves memory for one page of a response. A scan that
     /// needs little memory but takes as long as a page calls this too, to limit how many run.
     pub(crate) async fn reserve_page(&self) -> Result<(), Problem> {
         self.reserve(PAGE_BYTES_MAX).await
@@ -243,7 +244,7 @@ impl Call {
 #[derive(Debug)]
 struct ClientShare {
     budget: Budget,
-    account: Account,
+    account: BudgetAccount,
 }
 
 impl WatchBudget for ClientShare {

@@ -4,10 +4,10 @@
 //! (`budgets.rs`), and collects what the audit log and the usage record about the request.
 
 use super::{Class, Node, Route};
-use crate::auth::audit::Entry;
+use crate::auth::audit::AuditEntry;
 use crate::auth::caller::Caller;
 use crate::net::stream_permits::StreamPermit;
-use crate::net::{Client, Connection, Permit};
+use crate::net::{ClientId, Connection, Permit};
 use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
 use axon_core::access::Permission;
@@ -39,12 +39,12 @@ pub(crate) struct Call {
     /// the permissions that the request has used.
     pub(crate) store: Store,
     pub(super) connection: Connection,
-    pub(super) client: Client,
+    pub(super) client: ClientId,
     state: Mutex<CallState>,
 }
 
 /// How a request has reached the node. See the fields of [`Call`].
-pub(super) struct Arrival {
+pub(super) struct CallOrigin {
     pub(super) address: IpAddr,
     pub(super) is_grpc: bool,
     pub(super) is_encrypted: bool,
@@ -99,9 +99,9 @@ impl Call {
         node: Arc<Node>,
         route: &'static Route,
         caller: Caller,
-        arrival: Arrival,
+        arrival: CallOrigin,
     ) -> Self {
-        let Arrival { address, is_grpc, is_encrypted, connection } = arrival;
+        let CallOrigin { address, is_grpc, is_encrypted, connection } = arrival;
         let client = caller.client(address);
         let caller = Arc::new(caller);
 
@@ -113,8 +113,8 @@ impl Call {
         };
         let store = node.cluster.store_authorized_by(authorize);
         let store = match &client {
-            Client::User(name) => store.as_user(name.clone()),
-            Client::Address(network) => store.for_address(*network),
+            ClientId::User(name) => store.as_user(name.clone()),
+            ClientId::Address(network) => store.for_address(*network),
         };
 
         Self {
@@ -133,7 +133,7 @@ impl Call {
 
     /// Returns a call for the same request, from `caller`.
     pub(super) fn with_caller(&self, caller: Caller) -> Self {
-        let arrival = Arrival {
+        let arrival = CallOrigin {
             address: self.address,
             is_grpc: self.is_grpc,
             is_encrypted: self.is_encrypted,
@@ -172,13 +172,13 @@ impl Call {
     pub(super) fn audit_refusal_as(&self, user: Option<&str>, problem: Problem) -> Problem {
         if matches!(problem.code(), Code::Unauthorized | Code::Forbidden) {
             self.state().is_refused = true;
-            self.audit.refused(Entry { user, ..self.audit_entry() }, problem.message());
+            self.audit.refused(AuditEntry { user, ..self.audit_entry() }, problem.message());
         }
         problem
     }
 
-    pub(super) fn audit_entry(&self) -> Entry<'_> {
-        Entry { user: self.user(), address: self.address, route: &self.route.name }
+    pub(super) fn audit_entry(&self) -> AuditEntry<'_> {
+        AuditEntry { user: self.user(), address: self.address, route: &self.route.name }
     }
 }
 

@@ -1,12 +1,12 @@
 //! Takes a request from its arrival to the head of its response, and records it.
 //!
-//! To *admit* a request is to charge it to the budgets of its client (`budgets.rs`).
+//! Admission control charges each request to the budgets of its client (`budgets.rs`).
 
 use super::budgets::too_many_responses;
-use super::call::{Arrival, CallState};
+use super::call::{CallOrigin, CallState};
 use super::metrics::GrpcCall;
 use super::request_id::{REQUEST_ID, RequestIds, chosen_id};
-use super::{Access, Call, Class, Node};
+use super::{Call, Class, Node, RouteAccess};
 use crate::auth::caller::Caller;
 use crate::auth::guard::{Hosts, add_security_headers, unauthorized};
 use crate::net::{Connection, Encrypted, RequestBody, client_behind, map_data};
@@ -73,7 +73,7 @@ impl Service {
         request: Request<RequestBody>,
         connection: &Connection,
     ) -> Result<impl Future<Output = Response<Body>> + use<>, Box<Response<Body>>> {
-        tracing::trace!(target: "axon_steps", "request received");
+        tracing::trace!(target: "axon_phases", "request received");
 
         // Without a required certificate, no other credentials count. Any other unauthenticated
         // client gets a second chance in `identify_again`, which reports the error.
@@ -161,7 +161,7 @@ impl Service {
         let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
 
         let address = client_behind(&node.options.trusted_proxies, connection.address(), headers);
-        let arrival = Arrival {
+        let arrival = CallOrigin {
             address: node.authenticator.address(headers, address),
             is_grpc: route.api.has_grpc && media_type.starts_with(b"application/grpc"),
             is_encrypted: request.extensions().get::<Encrypted>().is_some(),
@@ -275,7 +275,7 @@ impl Exchange {
             check_cluster(&self.call, expected)?;
         }
 
-        if route.access != Access::Public {
+        if route.access != RouteAccess::Public {
             if self.call.caller.is_unauthenticated() {
                 self.call = Box::pin(identify_again(&self.call, &request)).await?;
                 // The cluster may turn out to have no users.
@@ -291,7 +291,7 @@ impl Exchange {
 
         // The caller may have lost a permission since it was authorized, and must not get data that
         // was written after that.
-        if route.class == Class::Read && route.access != Access::Public {
+        if route.class == Class::Read && route.access != RouteAccess::Public {
             call.recheck_permissions()?;
         }
 
@@ -330,7 +330,7 @@ impl Exchange {
         }
 
         self.add_headers(response.headers_mut());
-        tracing::trace!(target: "axon_steps", "response ready");
+        tracing::trace!(target: "axon_phases", "response ready");
 
         // The bytes of a stream are counted as they pass, because its size is not known here. Those
         // of a batch are counted with its calls.
@@ -391,7 +391,7 @@ impl Exchange {
         // The server's own refusals go through `Call::audit_refusal`, and have returned above. So
         // this one comes from the state machine, which checks each write again.
         if matches!(status, 401 | 403) && call.route.class == Class::Write {
-            let reason = "the write was not authorized at its place in the log";
+            let reason = "the write was not authorized at its position in the log";
             call.audit.refused(call.audit_entry(), reason);
         }
 

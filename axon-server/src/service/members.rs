@@ -23,7 +23,7 @@ pub(crate) enum Question {
         user: Option<Arc<str>>,
     },
     #[cfg(feature = "dashboard")]
-    Report(Box<axon_dashboard::report::Query>),
+    Report(Box<axon_dashboard::report::ReportQuery>),
 }
 
 impl Node {

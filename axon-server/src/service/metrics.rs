@@ -3,7 +3,7 @@
 //! A series of requests appears with its first request. Times are in seconds and sizes in bytes, as
 //! Prometheus recommends.
 //!
-//! To count something in the server, add a field to [`Metrics`] and update it through
+//! To count something in the server, add a field to [`ServerMetrics`] and update it through
 //! `call.metrics`. To report a current value, add a line to [`families`]. The library's
 //! measurements appear without any change here.
 
@@ -11,7 +11,7 @@ mod etcd;
 
 pub(super) use etcd::GrpcCall;
 
-use super::{Access, Call, Class, Node, Route};
+use super::{Call, Class, Node, Route, RouteAccess};
 use crate::net::Budget;
 use crate::wire::counters::{Counters, Latencies, WriteTimes};
 use axon_core::status::{self, MeasuredValue, Measurement, WritePhase, WritePhases};
@@ -40,7 +40,7 @@ const BOUNDS: [f64; 14] =
 pub(crate) static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 
 /// What the server counts.
-pub(crate) struct Metrics {
+pub(crate) struct ServerMetrics {
     registry: Registry,
     durations: HistogramVec,
     key_requests: KeyRequests,
@@ -67,7 +67,7 @@ fn register<M: Collector + Clone + 'static>(
     metric
 }
 
-impl Metrics {
+impl ServerMetrics {
     pub(super) fn new() -> Self {
         let registry = Registry::new();
         let counter = |name: &str, help: &str| register(&registry, IntCounter::new(name, help));
@@ -110,7 +110,7 @@ impl Metrics {
         // A client that cannot open a session or get a lease does not send its write, so these
         // failures count as well.
         let is_failed_write = route.class == Class::Write && status.is_server_error();
-        let is_for_keys = matches!(route.access, Access::Keys | Access::ReadAll);
+        let is_for_keys = matches!(route.access, RouteAccess::Keys | RouteAccess::ReadAll);
         if !route.waits && (is_for_keys || is_failed_write) {
             self.observe_keys(route.class, status, elapsed);
         }
@@ -199,7 +199,7 @@ pub(crate) fn page(node: &Node) -> String {
 
 /// Returns all metrics that have a value.
 fn families(node: &Node) -> Vec<MetricFamily> {
-    let mut page = Page::default();
+    let mut page = ScrapeOutput::default();
 
     let ready = f64::from(node.readiness().is_ok());
     page.gauge("axon_ready", "1 if linearizable reads can be served.", ready);
@@ -226,11 +226,11 @@ fn families(node: &Node) -> Vec<MetricFamily> {
 
 /// The metrics that one scrape returns.
 #[derive(Default)]
-struct Page {
+struct ScrapeOutput {
     families: Vec<MetricFamily>,
 }
 
-impl Page {
+impl ScrapeOutput {
     /// Adds a series. The series of one metric must be added one after another.
     fn add(&mut self, Measurement { name, help, labels, value }: Measurement) {
         let labels = labels.into_iter().map(|(name, value)| {

@@ -6,8 +6,8 @@
 //! 1. rejected if a page of another site has sent it;
 //! 2. identified, and charged to the budgets of its client. Unauthenticated clients share a small
 //!    budget of their own;
-//! 3. authorized for the [`Access`] of its route, by a replica that is up to date if the request
-//!    changes anything;
+//! 3. authorized for the [`RouteAccess`] of its route, by a replica that is up to date if the
+//!    request changes anything;
 //! 4. handled, and authorized again if it only reads;
 //! 5. counted in the metrics and the usage, and logged. This happens also if it was refused or
 //!    cancelled, or if its handler has panicked.
@@ -36,5 +36,5 @@ pub(crate) use exchange::{Failed, Service};
 pub(crate) use members::Question;
 pub(crate) use node::Node;
 pub use options::{ClientAuth, Options};
-pub use route::{Access, Class, Route};
 pub(crate) use route::{Api, Handler, Router, Rules};
+pub use route::{Class, Route, RouteAccess};

@@ -3,8 +3,8 @@
 use super::members::Question;
 use super::{Node, Options};
 use axon_core::Cluster;
-use axon_dashboard::report::{Query, Report};
-use axon_dashboard::{Monitor, Source};
+use axon_dashboard::report::{Report, ReportQuery};
+use axon_dashboard::{Monitor, ReportSource};
 use futures_util::future::BoxFuture;
 use std::sync::{Arc, Weak};
 
@@ -21,23 +21,23 @@ pub(super) fn open(cluster: &Cluster, options: &Options, node: Weak<Node>) -> Op
     };
 
     let events = Monitor::open_events(directory.as_deref());
-    let members = Members { name: config.name.clone(), node };
+    let members = MemberSource { name: config.name.clone(), node };
     Some(Arc::new(Monitor::new(members, events, directory)))
 }
 
 /// The members, as the node `name` reaches them.
-struct Members {
+struct MemberSource {
     name: String,
     /// Weak, because the node owns the monitor.
     node: Weak<Node>,
 }
 
-impl Source for Members {
+impl ReportSource for MemberSource {
     fn name(&self) -> Option<&str> {
         Some(&self.name)
     }
 
-    fn ask<'a>(&'a self, name: &'a str, query: Query) -> BoxFuture<'a, Option<Report>> {
+    fn ask<'a>(&'a self, name: &'a str, query: ReportQuery) -> BoxFuture<'a, Option<Report>> {
         Box::pin(async move {
             let node = self.node.upgrade()?;
             let report = node.ask_member(Some(name), Question::Report(query.into())).await.ok()?;

@@ -1,13 +1,13 @@
 //! The state that all requests share: the replica, the options, the budgets and the counters.
 
-use super::metrics::Metrics;
-use super::usage::Usage;
+use super::metrics::ServerMetrics;
+use super::usage::UsageTracker;
 use super::{Options, Router};
 use crate::auth::audit::Audit;
 use crate::auth::caller::Authenticator;
 use crate::auth::passwords::Passwords;
 use crate::net::stream_permits::StreamPermits;
-use crate::net::{Budget, Connections, Throttle};
+use crate::net::{Budget, ConnectionLimits, LogThrottle};
 use crate::wire::change_cache::ChangeCache;
 use axon_core::access::Authorization;
 use axon_core::serve::LocalSnapshot;
@@ -32,7 +32,7 @@ const BACKUPS_MAX: usize = 8;
 const DOWNLOAD_BYTES: usize = 8 << 20;
 /// How long a local read waits for the replica to apply a revision that a response has reported.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long an [`Origin`] is cached.
+/// How long a [`ResponseOrigin`] is cached.
 const ORIGIN_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// The state of one server.
@@ -49,19 +49,19 @@ pub(crate) struct Node {
     pub(super) downloads: StreamPermits,
     pub(crate) change_cache: ChangeCache,
     pub(crate) passwords: Passwords,
-    pub(crate) metrics: Metrics,
-    pub(crate) usage: Usage,
+    pub(crate) metrics: ServerMetrics,
+    pub(crate) usage: UsageTracker,
     /// `None` if the dashboard is disabled.
     #[cfg(feature = "dashboard")]
     pub(crate) monitor: Option<Arc<axon_dashboard::Monitor>>,
-    pub(crate) connections: Connections,
+    pub(crate) connections: ConnectionLimits,
     /// `true` from the start of a shutdown.
     pub(crate) draining: Sender<bool>,
-    pub(super) memory: Memory,
+    pub(super) memory: MemoryBudgets,
     pub(super) authenticator: Authenticator,
     pub(super) audit: Audit,
     /// Throttles the log lines about slow requests, for each user.
-    pub(super) slow_log: Throttle<Option<Arc<str>>>,
+    pub(super) slow_log: LogThrottle<Option<Arc<str>>>,
     /// Whether the replica has caught up with its cluster since this server started.
     pub(super) was_current: AtomicBool,
     /// The highest revision that a response has reported.
@@ -71,7 +71,7 @@ pub(crate) struct Node {
 
 /// The budgets of memory, in bytes. They are separate, so that a client's watches do not hold up
 /// its writes and lists.
-pub(super) struct Memory {
+pub(super) struct MemoryBudgets {
     /// Everything that unauthenticated clients send and receive.
     pub(super) unauthenticated: Budget,
     /// Heads and bodies of requests.
@@ -84,7 +84,7 @@ pub(super) struct Memory {
     pub(super) streams: Budget,
 }
 
-impl Memory {
+impl MemoryBudgets {
     /// Divides [`Options::client_memory_bytes`]. One quarter is left for connections.
     fn new(client_memory_bytes: usize) -> Self {
         let quarter = client_memory_bytes / 4;
@@ -104,7 +104,7 @@ impl Memory {
 
 /// The replica that a response comes from.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Origin {
+pub(crate) struct ResponseOrigin {
     pub(crate) cluster_id: ClusterId,
     pub(crate) node_id: NodeId,
     pub(crate) term: u64,
@@ -113,7 +113,7 @@ pub(crate) struct Origin {
 
 #[derive(Default)]
 struct CachedOrigin {
-    origin: Origin,
+    origin: ResponseOrigin,
     read_at: Option<Instant>,
 }
 
@@ -134,7 +134,7 @@ impl Node {
         // Answer the questions that the servers of other members send with `ask_member`.
         cluster.respond_to_hosts(move |request| super::members::respond(&node, request));
 
-        let memory = Memory::new(options.client_memory_bytes);
+        let memory = MemoryBudgets::new(options.client_memory_bytes);
         let downloads_max = (memory.responses.capacity() / DOWNLOAD_BYTES).max(2);
         let owner_token = options.token.clone();
         let launcher_token = options.launcher_token.clone();
@@ -154,13 +154,13 @@ impl Node {
             downloads: StreamPermits::new(downloads_max),
             change_cache: ChangeCache::default(),
             passwords: Passwords::default(),
-            metrics: Metrics::new(),
-            usage: Usage::default(),
-            connections: Connections::new(options.connections_max.get(), descriptors_each),
+            metrics: ServerMetrics::new(),
+            usage: UsageTracker::default(),
+            connections: ConnectionLimits::new(options.connections_max.get(), descriptors_each),
             draining: Sender::new(false),
             memory,
             audit: Audit::default(),
-            slow_log: Throttle::default(),
+            slow_log: LogThrottle::default(),
             was_current: AtomicBool::new(false),
             reported: AtomicU64::new(0),
             origin: Mutex::default(),
@@ -238,14 +238,14 @@ impl Node {
 
     /// Returns the ids, the term and the revision of the replica as of a moment ago. Much cheaper
     /// than [`Cluster::status`].
-    pub(crate) fn origin(&self) -> Origin {
+    pub(crate) fn origin(&self) -> ResponseOrigin {
         let mut cached = self.origin.lock();
         let is_stale = cached.read_at.is_none_or(|read_at| read_at.elapsed() > ORIGIN_AGE_MAX);
 
         // A replica that has stopped has no status. Its last values are then the best there are.
         if is_stale && let Ok(status) = self.cluster.status() {
             cached.read_at = Some(Instant::now());
-            cached.origin = Origin {
+            cached.origin = ResponseOrigin {
                 cluster_id: status.cluster_id,
                 node_id: status.node_id,
                 term: status.term,

@@ -1,6 +1,6 @@
 //! The settings of a server.
 
-use crate::auth::guard::{Token, random_digits};
+use crate::auth::guard::{BearerToken, random_digits};
 use crate::net::Timeouts;
 use crate::net::tls::Tls;
 use crate::wire::ClientCertificates;
@@ -35,10 +35,10 @@ pub struct Options {
     pub client_memory_bytes: usize,
     /// The node's own token, which allows everything. Without this token and without users,
     /// everybody may do everything. Default none.
-    pub token: Option<Token>,
+    pub token: Option<BearerToken>,
     /// The token of the launcher that manages the node, which allows everything as well. Setting it
     /// does not make other clients need a token. Default none.
-    pub launcher_token: Option<Token>,
+    pub launcher_token: Option<BearerToken>,
     /// Encrypts connections. Default none.
     pub tls: Option<Arc<Tls>>,
     /// Whether clients need a certificate, if [`tls`](Self::tls) has a CA bundle for them. Default
@@ -116,7 +116,7 @@ impl Options {
     pub(crate) fn require_credentials(&mut self) {
         if self.token.is_none() && !self.insecure {
             // Nobody knows this token, so only users and clients with a certificate are served.
-            self.token = Token::new(&random_digits());
+            self.token = BearerToken::new(&random_digits());
         }
     }
 }

@@ -15,7 +15,7 @@ use utoipa::openapi::OpenApi;
 
 /// Who may send a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Access {
+pub enum RouteAccess {
     /// Everybody, also without credentials.
     Public,
     /// Every user. The handler refuses what belongs to another one.
@@ -34,7 +34,7 @@ pub enum Access {
     Admin,
 }
 
-impl Access {
+impl RouteAccess {
     /// Describes who may send a request of `class`, for the `OpenAPI` document.
     pub(crate) const fn who(self, class: Class) -> &'static str {
         match self {
@@ -96,7 +96,7 @@ pub struct Route {
     /// the path.
     pub paths: Vec<String>,
     /// Who may send it.
-    pub access: Access,
+    pub access: RouteAccess,
     /// What it does.
     pub class: Class,
     /// Whether a request lasts as long as the client wants, as a stream or a wait for a lock does.
@@ -128,7 +128,7 @@ pub(crate) struct Api {
 /// The fields of a [`Route`] that its line in the table states.
 #[derive(Clone, Copy)]
 pub(crate) struct Rules {
-    pub(crate) access: Access,
+    pub(crate) access: RouteAccess,
     pub(crate) class: Class,
     pub(crate) waits: bool,
     pub(crate) needs_certificate: bool,

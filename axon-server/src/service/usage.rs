@@ -23,7 +23,7 @@ const COUNTED_MAX: usize = 400;
 
 /// The slices of the last minute, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Usage {
+pub(crate) struct UsageTracker {
     slices: Mutex<VecDeque<Slice>>,
 }
 
@@ -81,7 +81,7 @@ impl<K: Eq + Hash> Table<K> {
     }
 }
 
-impl Usage {
+impl UsageTracker {
     /// Counts `load` for the caller of `call`, and for the `prefix` of its keys.
     pub(super) fn add(&self, call: &Call, prefix: Option<&[u8]>, load: Load) {
         self.count(call.user(), call.address, prefix, load);
@@ -151,7 +151,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_heavy_consumer_is_listed_among_many_light_ones_for_a_minute() {
-        let usage = Usage::default();
+        let usage = UsageTracker::default();
         let address = IpAddr::from([10, 0, 0, 1]);
         let load = Load { requests: 1, ..Load::default() };
         for number in 0..10_000_u32 {

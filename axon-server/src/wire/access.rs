@@ -234,7 +234,7 @@ pub struct PasswordRequest {
     pub password: String,
 }
 
-/// A new token or session.
+/// A new named token or login token.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct NewToken {
     /// The token, which is not shown again.
@@ -313,7 +313,7 @@ impl<'a> Roles<'a> {
 /// The response to `GET /v1/tokens`.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Tokens<'a> {
-    /// The tokens, including sessions.
+    /// The tokens, including login tokens.
     pub tokens: Vec<TokenEntry<'a>>,
 }
 
@@ -323,14 +323,15 @@ pub struct Tokens<'a> {
 pub struct TokenEntry<'a> {
     /// The user.
     user: &'a str,
-    /// The name; null for the session of a user who has signed in.
+    /// The name; null for a login token.
     #[schema(required = true)]
     name: Option<&'a str>,
     /// When it was created.
     created: u64,
     /// When it expires.
     expires: u64,
-    /// When it was last used, to the hour; null if it never was, or for an idle session among many.
+    /// When it was last used, to the hour; null if it never was, or for an idle login token among
+    /// many.
     #[schema(required = true)]
     used: Option<u64>,
 }

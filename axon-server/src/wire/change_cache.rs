@@ -19,10 +19,10 @@ const CACHE_BYTES_MAX: usize = 4 << 20;
 /// Watchers that keep up receive a change at nearly the same time, and never need it again. So the
 /// cache is simply emptied when it is full.
 #[derive(Clone, Default)]
-pub(crate) struct ChangeCache(Arc<Mutex<Entries>>);
+pub(crate) struct ChangeCache(Arc<Mutex<CacheEntries>>);
 
 #[derive(Default)]
-struct Entries {
+struct CacheEntries {
     documents: HashMap<CacheKey, Arc<OnceLock<Bytes>>>,
     bytes: usize,
 }
@@ -61,7 +61,7 @@ impl ChangeCache {
         }
 
         if entries.bytes >= CACHE_BYTES_MAX {
-            *entries = Entries::default();
+            *entries = CacheEntries::default();
         }
         entries.bytes += change.size();
         entries.documents.entry(key).or_default().clone()

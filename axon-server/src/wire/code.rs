@@ -107,7 +107,7 @@ codes! {
     Internal = INTERNAL_SERVER_ERROR, "internal", "Internal error";
     /// The write was applied, but what it has read cannot be returned. Do not repeat the write.
     ResultLost = INTERNAL_SERVER_ERROR, "result_lost", "Result lost";
-    /// A write in steps has failed after its first one. Repeat it to apply the rest.
+    /// A batched write has failed after its first batch. Repeat it to apply the rest.
     PartlyApplied = INTERNAL_SERVER_ERROR, "partly_applied", "Partly applied";
     /// No leader is known. Retry: an election takes about a second.
     NoLeader = SERVICE_UNAVAILABLE, "no_leader", "No leader";

@@ -8,8 +8,7 @@ use utoipa::ToSchema;
 /// A line of `POST /v1/import`: a key-value as an export has it.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = ImportLine)]
-pub struct Line {
+pub struct ImportLine {
     /// The key.
     pub key: String,
     /// The encoding of `key` if it is not text.
@@ -61,14 +60,13 @@ pub struct ImportedKey<'a> {
     #[schema(nullable = false)]
     pub key_encoding: Option<Encoding>,
     /// What happens to its value.
-    pub action: Action,
+    pub action: ImportAction,
 }
 
 /// What an import does to the value of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[schema(as = ImportAction)]
-pub enum Action {
+pub enum ImportAction {
     /// The key is absent.
     Create,
     /// The key has another value.
@@ -80,7 +78,7 @@ pub enum Action {
 impl<'a> Imported<'a> {
     /// Creates the response for the keys with their `actions`.
     #[must_use]
-    pub fn new(revision: u64, actions: &'a [(bytes::Bytes, Action)], skipped: usize) -> Self {
+    pub fn new(revision: u64, actions: &'a [(bytes::Bytes, ImportAction)], skipped: usize) -> Self {
         let count = |wanted| actions.iter().filter(|(_, action)| *action == wanted).count();
 
         let mut keys = Vec::new();
@@ -91,9 +89,9 @@ impl<'a> Imported<'a> {
 
         Self {
             revision,
-            created: count(Action::Create),
-            overwritten: count(Action::Overwrite),
-            unchanged: count(Action::Unchanged),
+            created: count(ImportAction::Create),
+            overwritten: count(ImportAction::Overwrite),
+            unchanged: count(ImportAction::Unchanged),
             skipped,
             keys,
         }

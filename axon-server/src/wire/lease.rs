@@ -1,6 +1,6 @@
 //! The types of leases, locks and elections. Times are in whole seconds.
 
-pub use axon_core::wire::lease::{Key, Lease, Leases};
+pub use axon_core::wire::lease::{Lease, LeasedKey, Leases};
 
 use super::parse_object;
 use super::text::{Encoding, Text, decode};
@@ -152,7 +152,7 @@ pub struct Acquired {
 
 /// A holder or a waiting client of a lock, or a candidate of an election.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct Place<'a> {
+pub struct QueueEntry<'a> {
     /// The fencing token.
     token: u64,
     /// The lease, in hexadecimal digits.
@@ -167,8 +167,8 @@ pub struct Place<'a> {
     encoding: Option<Encoding>,
 }
 
-impl<'a> Place<'a> {
-    /// Converts a place in the queue of a lock.
+impl<'a> QueueEntry<'a> {
+    /// Converts a key in the queue of a lock.
     #[must_use]
     pub fn of_lock(key_value: &KeyValue) -> Self {
         let lease = key_value.lease.map_or_else(String::new, |lease| lease.to_string());
@@ -188,9 +188,9 @@ impl<'a> Place<'a> {
 pub struct Lock<'a> {
     /// The holder; null if the lock is free.
     #[schema(required = true)]
-    pub holder: Option<Place<'a>>,
+    pub holder: Option<QueueEntry<'a>>,
     /// The waiters, in queue order.
-    pub queue: Vec<Place<'a>>,
+    pub queue: Vec<QueueEntry<'a>>,
 }
 
 /// The response to `GET /v1/elections/{name}`, and an event of it.
@@ -198,11 +198,11 @@ pub struct Lock<'a> {
 pub struct Election<'a> {
     /// The leader; null if there is none.
     #[schema(required = true)]
-    pub leader: Option<Place<'a>>,
+    pub leader: Option<QueueEntry<'a>>,
     /// The other candidates, in their order. Events have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    pub candidates: Option<Vec<Place<'a>>>,
+    pub candidates: Option<Vec<QueueEntry<'a>>>,
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct MigrationStatus {
     /// How far the migration has come.
-    pub phase: Phase,
+    pub phase: MigrationPhase,
     /// The store's revision.
     pub revision: Revision,
     /// Its oldest readable revision.
@@ -24,7 +24,7 @@ pub struct MigrationStatus {
     pub expiring_keys: u64,
     /// The store that the cluster follows, or has taken over from; null in the phase `none`.
     #[schema(required = true)]
-    pub source: Option<Source>,
+    pub source: Option<MigrationSource>,
 }
 
 impl MigrationStatus {
@@ -34,12 +34,12 @@ impl MigrationStatus {
         metrics: &Metrics,
     ) -> Self {
         let (phase, source) = match state {
-            None => (Phase::None, None),
-            Some(MigrationState::Following(source)) if revision < source.base => {
-                (Phase::Copying, Some(source))
+            None => (MigrationPhase::None, None),
+            Some(MigrationState::Following(source)) if revision < source.start_revision => {
+                (MigrationPhase::Copying, Some(source))
             }
-            Some(MigrationState::Following(source)) => (Phase::Following, Some(source)),
-            Some(MigrationState::Finished(source)) => (Phase::Switched, Some(source)),
+            Some(MigrationState::Following(source)) => (MigrationPhase::Following, Some(source)),
+            Some(MigrationState::Finished(source)) => (MigrationPhase::Switched, Some(source)),
         };
         let Metrics { compacted_revision, expiring_keys, .. } = *metrics;
         Self { phase, revision, compacted_revision, expiring_keys, source: source.map(Into::into) }
@@ -49,8 +49,7 @@ impl MigrationStatus {
 /// How far a migration has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[schema(as = MigrationPhase)]
-pub enum Phase {
+pub enum MigrationPhase {
     /// None has begun, or the last one was aborted.
     None,
     /// The cluster has only a part of the source's keys.
@@ -64,26 +63,28 @@ pub enum Phase {
 /// The source of a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = MigrationSource)]
-pub struct Source {
+pub struct MigrationSource {
     /// Its cluster id, in hexadecimal.
     pub id: String,
     /// The first revision that is complete. Up to there, revisions may be skipped.
-    pub base: Revision,
+    pub start_revision: Revision,
 }
 
-impl From<migration::Migration> for Source {
+impl From<migration::Migration> for MigrationSource {
     fn from(migration: migration::Migration) -> Self {
-        Self { id: format!("{:x}", migration.source), base: migration.base }
+        Self { id: format!("{:x}", migration.source), start_revision: migration.start_revision }
     }
 }
 
-impl TryFrom<Source> for migration::Migration {
+impl TryFrom<MigrationSource> for migration::Migration {
     type Error = String;
 
-    fn try_from(source: Source) -> Result<Self, String> {
+    fn try_from(source: MigrationSource) -> Result<Self, String> {
         let id = u64::from_str_radix(&source.id, 16);
-        Ok(Self { source: id.map_err(|_| "`id` must be hexadecimal")?, base: source.base })
+        Ok(Self {
+            source: id.map_err(|_| "`id` must be hexadecimal")?,
+            start_revision: source.start_revision,
+        })
     }
 }
 
@@ -93,7 +94,7 @@ impl TryFrom<Source> for migration::Migration {
 #[schema(as = BeginMigration)]
 pub struct Begin {
     /// The store to follow.
-    pub source: Source,
+    pub source: MigrationSource,
     /// The revision that the store must have.
     pub revision: Revision,
 }
@@ -108,28 +109,26 @@ pub struct Changes {
     /// The revision that it has afterwards.
     pub upto: Revision,
     /// All changes in between, in the order of their revisions.
-    pub changes: Vec<Change>,
+    pub changes: Vec<MigratedChange>,
 }
 
 /// A change of one key.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = MigratedChange)]
-pub struct Change {
+pub struct MigratedChange {
     /// The key.
     pub key: Base64,
     /// The revision of the change.
     pub revision: Revision,
     /// The version that it stored; null if it removed the key.
-    pub put: Option<Version>,
+    pub put: Option<MigratedVersion>,
 }
 
 /// A version of a key.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = MigratedVersion)]
 #[allow(clippy::struct_field_names, reason = "the name that all APIs use")]
-pub struct Version {
+pub struct MigratedVersion {
     /// The value.
     pub value: Base64,
     /// The revision that created the key.
@@ -143,8 +142,7 @@ pub struct Version {
 /// The body of `POST /v1/migration/leases`. Ids are hexadecimal.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = MigratedLeases)]
-pub struct Leases {
+pub struct MigratedLeases {
     /// The leases that exist, each with its time to live in milliseconds.
     pub granted: BTreeMap<String, u64>,
     /// The leases that have ended.
@@ -159,7 +157,7 @@ pub struct Finish<'a> {
     /// The revision that the store must have.
     pub revision: Revision,
     /// The users of the source, by name.
-    pub users: BTreeMap<String, User>,
+    pub users: BTreeMap<String, MigratedUser>,
     /// The permissions of its roles, by name.
     pub roles: BTreeMap<String, Vec<PermissionDocument<'a>>>,
 }
@@ -167,8 +165,7 @@ pub struct Finish<'a> {
 /// A user of the source.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = MigratedUser)]
-pub struct User {
+pub struct MigratedUser {
     /// The bcrypt hash of the password, if there is one.
     pub password_hash: Option<String>,
     /// The names of the roles.
@@ -183,13 +180,13 @@ pub fn request(step: Step) -> (&'static str, Value) {
             ("/v1/migration/begin", json!(Begin { source: migration.into(), revision }))
         }
         Step::Apply { after, upto, changes } => {
-            let changes = changes.iter().map(Change::from).collect();
+            let changes = changes.iter().map(MigratedChange::from).collect();
             ("/v1/migration/changes", json!(Changes { after, upto, changes }))
         }
         Step::Leases { granted, ended } => {
             let granted = granted.into_iter().map(|(id, ttl)| (id.to_string(), ttl)).collect();
             let ended = ended.iter().map(LeaseId::to_string).collect();
-            ("/v1/migration/leases", json!(Leases { granted, ended }))
+            ("/v1/migration/leases", json!(MigratedLeases { granted, ended }))
         }
         Step::Finish { revision, accounts } => {
             ("/v1/migration/finish", json!(Finish::new(revision, accounts)))
@@ -198,9 +195,9 @@ pub fn request(step: Step) -> (&'static str, Value) {
     }
 }
 
-impl From<&migration::Change> for Change {
-    fn from(change: &migration::Change) -> Self {
-        let put = change.stored().map(|stored| Version {
+impl From<&migration::SourceChange> for MigratedChange {
+    fn from(change: &migration::SourceChange) -> Self {
+        let put = change.stored().map(|stored| MigratedVersion {
             value: Base64(stored.value.to_vec()),
             create_revision: stored.create_revision,
             version: stored.version,
@@ -210,10 +207,10 @@ impl From<&migration::Change> for Change {
     }
 }
 
-impl TryFrom<Change> for migration::Change {
+impl TryFrom<MigratedChange> for migration::SourceChange {
     type Error = String;
 
-    fn try_from(change: Change) -> Result<Self, String> {
+    fn try_from(change: MigratedChange) -> Result<Self, String> {
         let key = change.key.0.into();
         let Some(put) = change.put else {
             return Ok(Self::Delete { key, revision: change.revision });
@@ -236,7 +233,7 @@ impl Finish<'_> {
         let mut finish = Self { revision, users: BTreeMap::new(), roles: BTreeMap::new() };
 
         for (name, Account { password, roles }) in accounts.users {
-            finish.users.insert(name, User { password_hash: password, roles });
+            finish.users.insert(name, MigratedUser { password_hash: password, roles });
         }
         for (name, permissions) in accounts.roles {
             finish.roles.insert(name, permissions.iter().map(PermissionDocument::new).collect());
@@ -262,10 +259,10 @@ impl TryFrom<Changes> for Step {
     }
 }
 
-impl TryFrom<Leases> for Step {
+impl TryFrom<MigratedLeases> for Step {
     type Error = String;
 
-    fn try_from(leases: Leases) -> Result<Self, String> {
+    fn try_from(leases: MigratedLeases) -> Result<Self, String> {
         let granted = leases.granted.iter().map(|(id, ttl)| Ok((parse_lease_id(id)?, *ttl)));
         let ended = leases.ended.iter().map(|id| parse_lease_id(id));
 
@@ -282,7 +279,7 @@ impl TryFrom<Finish<'_>> for Step {
     fn try_from(finish: Finish<'_>) -> Result<Self, String> {
         let mut accounts = Accounts::default();
 
-        for (name, User { password_hash, roles }) in finish.users {
+        for (name, MigratedUser { password_hash, roles }) in finish.users {
             if let Some(hash) = &password_hash {
                 check_password_hash(hash)?;
             }

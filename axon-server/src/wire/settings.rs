@@ -10,8 +10,7 @@ use utoipa::ToSchema;
 
 /// The settings of the cluster.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
-#[schema(as = ClusterSettings)]
-pub struct Settings {
+pub struct ClusterSettings {
     /// What people call the cluster; may be empty.
     pub name: String,
     /// The longest new key, in bytes.
@@ -34,7 +33,7 @@ pub struct Settings {
     pub voters: usize,
 }
 
-impl From<settings::Settings> for Settings {
+impl From<settings::Settings> for ClusterSettings {
     fn from(settings: settings::Settings) -> Self {
         Self {
             name: settings.name,

@@ -67,7 +67,7 @@ impl AddAssign for Load {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Space<'a> {
     /// The folders with keys in this part.
-    pub folders: Vec<Folder<'a>>,
+    pub folders: Vec<FolderSpace<'a>>,
     /// The `cursor` of the next part; null after the last one.
     #[schema(required = true)]
     pub next: Option<String>,
@@ -75,8 +75,7 @@ pub struct Space<'a> {
 
 /// The keys with a common prefix.
 #[derive(Debug, Serialize, ToSchema)]
-#[schema(as = FolderSpace)]
-pub struct Folder<'a> {
+pub struct FolderSpace<'a> {
     /// The prefix.
     #[schema(value_type = String)]
     pub prefix: Text<'a>,

@@ -1,8 +1,9 @@
-//! Strangers and a reader take all that they can get of a small node. Another user does not notice.
+//! Unauthenticated clients and a reader take all that they can get of a small node. Another user
+//! does not notice.
 
-use super::Site;
+use super::SecuredCluster;
 use crate::permissions::PASSWORD;
-use axon_testkit::harness::http::{Client, Connection};
+use axon_testkit::harness::http::{Client, RawConnection};
 use axon_testkit::server::WAIT_MAX;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
@@ -20,19 +21,19 @@ use tokio::time::{sleep, timeout};
 const SMALL: [&str; 2] = ["--client-memory-bytes", "268435456"];
 
 /// Returns what must be kept for it to go on.
-type Attack = for<'a> fn(&'a Site) -> LocalBoxFuture<'a, Box<dyn Any>>;
+type Attack = for<'a> fn(&'a SecuredCluster) -> LocalBoxFuture<'a, Box<dyn Any>>;
 
 macro_rules! attacks {
     ($($(#[$attribute:meta])* $name:ident),*) => {
-        const ATTACKS: &[Attack] = &[$(|site| $name(site).map(|held| Box::new(held) as _).boxed_local()),*];
+        const ATTACKS: &[Attack] = &[$(|cluster| $name(cluster).map(|held| Box::new(held) as _).boxed_local()),*];
 
         mod alone {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
             $(#[$attribute])*
             async fn $name() {
-                let site = super::site().await;
-                let _held = super::$name(&site).await;
-                super::assert_unharmed(&site, 300).await;
+                let cluster = super::cluster().await;
+                let _held = super::$name(&cluster).await;
+                super::assert_unharmed(&cluster, 300).await;
             })*
         }
     };
@@ -61,13 +62,13 @@ struct Http2<'a> {
 type Exchange = (ResponseFuture, SendStream<Bytes>);
 
 impl<'a> Http2<'a> {
-    async fn of(site: &'a Site, user: &str, window: u32) -> Self {
-        let socket = TcpStream::connect(site.node.api).await.unwrap();
+    async fn of(cluster: &'a SecuredCluster, user: &str, window: u32) -> Self {
+        let socket = TcpStream::connect(cluster.node.api).await.unwrap();
         let mut builder = h2::client::Builder::new();
         builder.initial_window_size(window).initial_connection_window_size(1 << 30);
         let (requests, connection) = builder.handshake(socket).await.unwrap();
         tokio::spawn(connection);
-        Self { requests, headers: site.headers(user) }
+        Self { requests, headers: cluster.headers(user) }
     }
 
     /// Begins a request. A `message` makes it one of gRPC, which does not end. `None` if the connection is closed.
@@ -113,42 +114,44 @@ fn field(tag: u8, content: &[u8]) -> Vec<u8> {
     [field, content.into()].concat()
 }
 
-async fn unfinished_sign_ins(site: &Site) -> Vec<Connection> {
+async fn unfinished_sign_ins(cluster: &SecuredCluster) -> Vec<RawConnection> {
     let head = "POST /v1/login HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1048576\r\n\r\n";
     let request = [head.as_bytes(), &vec![b' '; (1 << 20) - 1]].concat();
     let mut clients = Vec::new();
     for bytes in [[request.len(); 70], [request.len() / 16; 70]].concat() {
-        clients.push(Connection::to(site.node.api).await);
+        clients.push(RawConnection::to(cluster.node.api).await);
         clients.last_mut().unwrap().send(&request[..bytes]).await;
     }
     clients
 }
 
-async fn large_heads(site: &Site) -> Vec<Exchange> {
-    let (mut stranger, padding) = (Http2::of(site, "", 0).await, "x".repeat(3_000));
+async fn large_heads(cluster: &SecuredCluster) -> Vec<Exchange> {
+    let (mut unauthenticated, padding) = (Http2::of(cluster, "", 0).await, "x".repeat(3_000));
     // The connection compresses each to a byte.
-    stranger.headers.extend([("padding", &*padding); 18]);
+    unauthenticated.headers.extend([("padding", &*padding); 18]);
     let mut held = Vec::new();
     for _ in 0..5_500 {
-        held.extend(stranger.send("POST", "/v1/login", None).await);
+        held.extend(unauthenticated.send("POST", "/v1/login", None).await);
     }
-    stranger.settle().await;
+    unauthenticated.settle().await;
     held
 }
 
-async fn health_watches(site: &Site) -> Vec<h2::RecvStream> {
-    let stranger = Http2::of(site, "", 1 << 10).await;
-    let calls = stream::iter(0..2_000).map(|_| stranger.call("/grpc.health.v1.Health/Watch", &[]));
+async fn health_watches(cluster: &SecuredCluster) -> Vec<h2::RecvStream> {
+    let unauthenticated = Http2::of(cluster, "", 1 << 10).await;
+    let calls =
+        stream::iter(0..2_000).map(|_| unauthenticated.call("/grpc.health.v1.Health/Watch", &[]));
     let responses = calls.buffer_unordered(50).collect::<Vec<_>>().await.into_iter().flatten();
     let open = responses.filter(|response| !response.headers().contains_key("grpc-status"));
     let open: Vec<_> = open.map(hyper::Response::into_body).collect();
-    assert!(open.len() < 1_000, "a stranger has {} streams", open.len());
+    assert!(open.len() < 1_000, "an unauthenticated client has {} streams", open.len());
     open
 }
 
-async fn watches(site: &Site) -> Option<(h2::RecvStream, SendStream<Bytes>)> {
+async fn watches(cluster: &SecuredCluster) -> Option<(h2::RecvStream, SendStream<Bytes>)> {
     const WATCHES: usize = 8_000;
-    let (reader, create) = (Http2::of(site, "reader", 1 << 30).await, field(1, &field(1, b"a/1")));
+    let (reader, create) =
+        (Http2::of(cluster, "reader", 1 << 30).await, field(1, &field(1, b"a/1")));
     let (response, mut requests) =
         reader.send("POST", "/etcdserverpb.Watch/Watch", Some(&create)).await?;
     requests.send_data(framed(&create).repeat(WATCHES).into(), false).ok()?;
@@ -161,22 +164,22 @@ async fn watches(site: &Site) -> Option<(h2::RecvStream, SendStream<Bytes>)> {
     }
 }
 
-async fn lock_queues(site: &Site) {
-    let reader = Http2::of(site, "reader", 1 << 20).await;
+async fn lock_queues(cluster: &SecuredCluster) {
+    let reader = Http2::of(cluster, "reader", 1 << 20).await;
     let read = async |_| reader.send("GET", "/v1/locks/a", None).await?.0.await.ok().map(drop);
     join_all((0..600).map(read)).await;
 }
 
-async fn unread_responses(site: &Site) -> Vec<hyper::Response<h2::RecvStream>> {
-    let reader = Http2::of(site, "reader", 0).await;
+async fn unread_responses(cluster: &SecuredCluster) -> Vec<hyper::Response<h2::RecvStream>> {
+    let reader = Http2::of(cluster, "reader", 0).await;
     let get = async |_| reader.send("GET", "/kv/a/large", None).await?.0.await.ok();
     join_all((0..700).map(get)).await.into_iter().flatten().collect()
 }
 
-async fn unread_history(site: &Site) -> Vec<Exchange> {
+async fn unread_history(cluster: &SecuredCluster) -> Vec<Exchange> {
     // Watches `a/large` from revision 2.
     let create = field(1, &[field(1, b"a/large"), vec![0x18, 2]].concat());
-    let (reader, mut held) = (Http2::of(site, "reader", 0).await, Vec::new());
+    let (reader, mut held) = (Http2::of(cluster, "reader", 0).await, Vec::new());
     for _ in 0..600 {
         held.extend(reader.send("POST", "/etcdserverpb.Watch/Watch", Some(&create)).await);
         reader.settle().await;
@@ -186,7 +189,7 @@ async fn unread_history(site: &Site) -> Vec<Exchange> {
 
 /// Fills the windows of many connections with requests that the node cannot read: their responses
 /// are not read either.
-async fn unread_requests(site: &Site) -> Vec<Exchange> {
+async fn unread_requests(cluster: &SecuredCluster) -> Vec<Exchange> {
     let create = field(1, &field(1, b"a/none"));
     // Asks for progress. Field 9 is unknown, and only makes the message long.
     let progress = framed(&[field(3, &[]), field(9, &[0; 1_000])].concat());
@@ -194,7 +197,7 @@ async fn unread_requests(site: &Site) -> Vec<Exchange> {
 
     let mut held = Vec::new();
     for _ in 0..100 {
-        let reader = Http2::of(site, "reader", 0).await;
+        let reader = Http2::of(cluster, "reader", 0).await;
         for _ in 0..4 {
             let stream = reader.send("POST", "/etcdserverpb.Watch/Watch", Some(&create)).await;
             let Some((response, mut requests)) = stream else { continue };
@@ -209,29 +212,30 @@ async fn unread_requests(site: &Site) -> Vec<Exchange> {
     held
 }
 
-async fn nested_ranges(site: &Site) {
+async fn nested_ranges(cluster: &SecuredCluster) {
     let range = field(1, &[field(1, b"a/"), field(2, b"a0")].concat());
     for count in [64, 30] {
         let inner = field(4, &field(2, &range).repeat(count));
-        let reader = Http2::of(site, "reader", 0).await;
+        let reader = Http2::of(cluster, "reader", 0).await;
         reader.call("/etcdserverpb.KV/Txn", &field(2, &inner).repeat(count)).await;
     }
 }
 
-async fn empty_operations(site: &Site) {
-    let reader = Http2::of(site, "reader", 0).await;
+async fn empty_operations(cluster: &SecuredCluster) {
+    let reader = Http2::of(cluster, "reader", 0).await;
     reader.call("/etcdserverpb.KV/Txn", &field(2, &[]).repeat(1_000_000)).await;
-    site.call("reader", "POST", "/v3/kv/txn", &format!("[{}0]", r#"{"":0},"#.repeat(440_000)))
+    cluster
+        .call("reader", "POST", "/v3/kv/txn", &format!("[{}0]", r#"{"":0},"#.repeat(440_000)))
         .await;
 }
 
 /// Sends wrong passwords for `other` for ever: 17 at once, each from a new address.
-async fn guess(site: &Site) {
+async fn guess(cluster: &SecuredCluster) {
     let guesses = (2..19).map(async |last| {
         for third in (0..=255).cycle() {
             let socket = TcpSocket::new_v4().unwrap();
             socket.bind(([127, 0, third, last], 0).into()).unwrap();
-            let mut client = Connection::from(socket.connect(site.node.api).await.unwrap());
+            let mut client = RawConnection::from(socket.connect(cluster.node.api).await.unwrap());
             let body = r#"{"user":"other","password":"wrong password"}"#;
             let head = format!("host: localhost\r\ncontent-length: {}", body.len());
             client
@@ -243,45 +247,45 @@ async fn guess(site: &Site) {
     join_all(guesses).await;
 }
 
-async fn site() -> Site {
-    let site = Site::start(&SMALL).await;
+async fn cluster() -> SecuredCluster {
+    let cluster = SecuredCluster::start(&SMALL).await;
     assert_eq!(
-        site.call("writer", "PUT", "/v1/kv/a/large", &"v".repeat(1_000_000)).await.status,
+        cluster.call("writer", "PUT", "/v1/kv/a/large", &"v".repeat(1_000_000)).await.status,
         201
     );
     let puts = (0..500).map(|at| json!({"put": {"key": format!("a/{at}"), "value": "v"}}));
-    site.ok("writer", "POST", "/v1/txn", &json!({"success": puts.collect::<Value>()})).await;
-    site
+    cluster.ok("writer", "POST", "/v1/txn", &json!({"success": puts.collect::<Value>()})).await;
+    cluster
 }
 
 /// Returns a number in the status of the node's process.
-fn status(site: &Site, name: &str) -> usize {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", site.node.pid())).unwrap();
+fn status(cluster: &SecuredCluster, name: &str) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.node.pid())).unwrap();
     let line =
         status.lines().find_map(|line| line.strip_prefix(name)).expect("the node is running");
     line.split_whitespace().next().unwrap().parse().unwrap()
 }
 
 /// Checks that another user can write and watch, and that the node has never had `mebibytes` of memory.
-async fn assert_unharmed(site: &Site, mebibytes: usize) {
-    let client = Client::to(site.node.api);
-    let (head, mut watch) = client.open("/v1/watch?key=b/1", &site.headers("other")).await;
+async fn assert_unharmed(cluster: &SecuredCluster, mebibytes: usize) {
+    let client = Client::to(cluster.node.api);
+    let (head, mut watch) = client.open("/v1/watch?key=b/1", &cluster.headers("other")).await;
     assert_eq!(head.status, 200);
-    site.ok("other", "PUT", "/v1/kv/b/1", &json!("v".repeat(1_000_000))).await;
+    cluster.ok("other", "PUT", "/v1/kv/b/1", &json!("v".repeat(1_000_000))).await;
     assert_eq!(watch.skip_progress().await.name, "change");
-    let (peak, threads) = (status(site, "VmHWM:") >> 10, status(site, "Threads:"));
+    let (peak, threads) = (status(cluster, "VmHWM:") >> 10, status(cluster, "Threads:"));
     println!("{peak} MiB, {threads} threads");
     assert!(peak < mebibytes && threads < 64, "{peak} MiB, {threads} threads");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn correct_passwords_wait_their_turn_among_wrong_ones() {
-    let site = Site::start(&[]).await;
+async fn correct_passwords_are_queued_fairly_among_wrong_ones() {
+    let cluster = SecuredCluster::start(&[]).await;
     let login = json!({"user": "other", "password": PASSWORD});
     tokio::select! {
         biased;
-        () = guess(&site) => {}
-        _ = join_all((0..12).map(|_| site.ok("", "POST", "/v1/login", &login))) => {}
+        () = guess(&cluster) => {}
+        _ = join_all((0..12).map(|_| cluster.ok("", "POST", "/v1/login", &login))) => {}
     }
 }
 
@@ -289,22 +293,22 @@ async fn correct_passwords_wait_their_turn_among_wrong_ones() {
 fn all_attacks_at_once_delay_no_put_and_take_no_lock() {
     const TIME: Duration = Duration::from_secs(10);
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let site = runtime().block_on(site());
+    let cluster = runtime().block_on(cluster());
     let attack = async || {
         let repeated = ATTACKS.iter().map(async |attack| {
             loop {
-                let _held = attack(&site).await;
+                let _held = attack(&cluster).await;
                 sleep(Duration::from_secs(2)).await;
             }
         });
-        let _ = timeout(TIME, async { tokio::join!(join_all(repeated), guess(&site)) }).await;
+        let _ = timeout(TIME, async { tokio::join!(join_all(repeated), guess(&cluster)) }).await;
     };
     // On a thread of its own, so that the attacker's work is not measured.
     let work = async || {
-        let lock = site.ok("other", "POST", "/v1/locks/b/job", &json!({"ttl": 5})).await;
+        let lock = cluster.ok("other", "POST", "/v1/locks/b/job", &json!({"ttl": 5})).await;
         let keep_alive = format!("/v1/leases/{}/keepalive", lock["lease"].as_str().unwrap());
-        let mut client = Connection::to(site.node.api).await;
-        let headers = site.headers("other");
+        let mut client = RawConnection::to(cluster.node.api).await;
+        let headers = cluster.headers("other");
         let (begun, mut latencies) = (Instant::now(), Vec::new());
         while begun.elapsed() < TIME {
             let sent = Instant::now();
@@ -318,7 +322,7 @@ fn all_attacks_at_once_delay_no_put_and_take_no_lock() {
         let p99 = latencies[latencies.len() * 99 / 100];
         println!("{} puts, p99 {p99:?}", latencies.len());
         axon_testkit::assert_latency(p99, Duration::from_millis(250));
-        assert_unharmed(&site, 512).await;
+        assert_unharmed(&cluster, 512).await;
     };
     std::thread::scope(|scope| {
         scope.spawn(|| runtime().block_on(attack()));

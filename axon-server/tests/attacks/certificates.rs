@@ -1,6 +1,6 @@
 //! Which clients a node with `--tls-client-ca` serves.
 
-use super::Site;
+use super::SecuredCluster;
 use crate::access::private;
 use crate::permissions::PASSWORD;
 use axon_server::routes;
@@ -22,13 +22,13 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 /// A CA for a node and its clients.
-struct Authority {
+struct TestCa {
     certificate: Certificate,
     issuer: Issuer<'static, KeyPair>,
     files: tempfile::TempDir,
 }
 
-struct Identity {
+struct TlsIdentity {
     certificate: Certificate,
     key: KeyPair,
 }
@@ -40,7 +40,7 @@ fn named(name: &str) -> CertificateParams {
     params
 }
 
-impl Authority {
+impl TestCa {
     fn new() -> Self {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
@@ -49,9 +49,9 @@ impl Authority {
         Self { certificate, issuer: Issuer::new(params, key), files: tempfile::tempdir().unwrap() }
     }
 
-    fn issue(&self, params: &CertificateParams) -> Identity {
+    fn issue(&self, params: &CertificateParams) -> TlsIdentity {
         let key = KeyPair::generate().unwrap();
-        Identity { certificate: params.signed_by(&key, &self.issuer).unwrap(), key }
+        TlsIdentity { certificate: params.signed_by(&key, &self.issuer).unwrap(), key }
     }
 
     /// Returns a list that revokes one serial number, and that has expired.
@@ -88,12 +88,13 @@ impl Authority {
         ]
     }
 
-    /// Restarts the node of `site` with this CA and `more` flags.
-    fn restart(&self, site: &mut Site, more: &[&str]) {
+    /// Restarts the node of `cluster` with this CA and `more` flags.
+    fn restart(&self, cluster: &mut SecuredCluster, more: &[&str]) {
         let flags = self.flags();
-        site.node.kill();
-        site.node = site.start_node("n1", &[&flags.each_ref().map(String::as_str), more].concat());
-        site.node.call("GET", "/readyz", "");
+        cluster.node.kill();
+        cluster.node =
+            cluster.start_node("n1", &[&flags.each_ref().map(String::as_str), more].concat());
+        cluster.node.call("GET", "/readyz", "");
     }
 
     /// Returns a client that presents a certificate with `params`, or none.
@@ -107,7 +108,7 @@ impl Authority {
         let builder = builder.unwrap().with_root_certificates(roots);
 
         let config = if let Some(params) = params {
-            let Identity { certificate, key } = self.issue(&params);
+            let TlsIdentity { certificate, key } = self.issue(&params);
             let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
             builder.with_client_auth_cert(vec![certificate.der().clone()], key).unwrap()
         } else {
@@ -124,7 +125,7 @@ impl TlsClient {
     /// Returns the status, or 0 if the connection is refused, and the rest of the response.
     async fn send(
         &self,
-        site: &Site,
+        cluster: &SecuredCluster,
         line: &str,
         headers: &[(&str, &str)],
         body: &str,
@@ -136,7 +137,7 @@ impl TlsClient {
         }
         let request = format!("{}\r\n\r\n{body}", head.join("\r\n"));
 
-        let stream = TcpStream::connect(site.node.api).await.unwrap();
+        let stream = TcpStream::connect(cluster.node.api).await.unwrap();
         let mut stream = self.0.connect("localhost".try_into().unwrap(), stream).await.unwrap();
 
         // In TLS 1.3, a client learns only now that its certificate is rejected.
@@ -146,24 +147,24 @@ impl TlsClient {
         (str::from_utf8(&start[9..]).unwrap().parse().unwrap(), stream)
     }
 
-    async fn status(&self, site: &Site, line: &str, headers: &[(&str, &str)]) -> u16 {
-        self.send(site, line, headers, "").await.0
+    async fn status(&self, cluster: &SecuredCluster, line: &str, headers: &[(&str, &str)]) -> u16 {
+        self.send(cluster, line, headers, "").await.0
     }
 
-    async fn sign_in(&self, site: &Site) -> u16 {
+    async fn sign_in(&self, cluster: &SecuredCluster) -> u16 {
         let login = json!({"name": "root", "password": PASSWORD}).to_string();
-        self.send(site, "POST /v3/auth/authenticate", &[], &login).await.0
+        self.send(cluster, "POST /v3/auth/authenticate", &[], &login).await.0
     }
 
     /// Asserts that `distrust` ends a running watch, and keeps the client from connecting again.
-    async fn assert_locked_out_by(&self, site: &Site, distrust: impl FnOnce()) {
-        let (status, mut watch) = self.send(site, "GET /v1/watch?prefix=a/", &[], "").await;
+    async fn assert_locked_out_by(&self, cluster: &SecuredCluster, distrust: impl FnOnce()) {
+        let (status, mut watch) = self.send(cluster, "GET /v1/watch?prefix=a/", &[], "").await;
         assert_eq!(status, 200);
 
         distrust();
         let has_ended = timeout(WAIT_MAX, watch.read_to_end(&mut Vec::new())).await.is_ok();
         assert!(has_ended, "the watch goes on");
-        assert_eq!(self.status(site, "GET /v1/me", &[]).await, 0);
+        assert_eq!(self.status(cluster, "GET /v1/me", &[]).await, 0);
     }
 }
 
@@ -179,10 +180,10 @@ fn only_probes_and_invited_nodes_need_no_certificate() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_password_or_a_token_replaces_a_certificate_only_if_that_is_chosen() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let certified = authority.client(Some(named("reader")));
     let uncertified = authority.client(None);
-    let mut site = Site::start(&[]).await;
+    let mut cluster = SecuredCluster::start(&[]).await;
 
     for (flags, sign_in, with_tls, without_tls) in [
         (&[][..], 403, 401, 401),
@@ -190,46 +191,50 @@ async fn a_password_or_a_token_replaces_a_certificate_only_if_that_is_chosen() {
         (&["--plaintext-clients=127.0.0.1"], 403, 401, 200),
         (&["--tls-client-auth=optional"], 200, 200, 200),
     ] {
-        authority.restart(&mut site, flags);
-        let root = site.headers("root");
+        authority.restart(&mut cluster, flags);
+        let root = cluster.headers("root");
 
-        assert_eq!(uncertified.sign_in(&site).await, sign_in, "{flags:?}");
-        assert_eq!(uncertified.status(&site, "GET /v1/users", &root).await, with_tls, "{flags:?}");
+        assert_eq!(uncertified.sign_in(&cluster).await, sign_in, "{flags:?}");
         assert_eq!(
-            site.call("root", "GET", "/v1/users", "").await.status,
+            uncertified.status(&cluster, "GET /v1/users", &root).await,
+            with_tls,
+            "{flags:?}"
+        );
+        assert_eq!(
+            cluster.call("root", "GET", "/v1/users", "").await.status,
             without_tls,
             "{flags:?}"
         );
-        assert_eq!(uncertified.status(&site, "GET /v1/me", &[]).await, 401);
-        assert_eq!(uncertified.status(&site, "GET /readyz", &[]).await, 200);
+        assert_eq!(uncertified.status(&cluster, "GET /v1/me", &[]).await, 401);
+        assert_eq!(uncertified.status(&cluster, "GET /readyz", &[]).await, 200);
 
-        assert_eq!(certified.sign_in(&site).await, 200);
-        assert_eq!(certified.status(&site, "GET /v1/users", &root).await, 200);
-        assert_eq!(certified.status(&site, "GET /v1/users", &[]).await, 403);
+        assert_eq!(certified.sign_in(&cluster).await, 200);
+        assert_eq!(certified.status(&cluster, "GET /v1/users", &root).await, 200);
+        assert_eq!(certified.status(&cluster, "GET /v1/users", &[]).await, 403);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invited_node_joins_without_a_client_certificate() {
-    let authority = Authority::new();
-    let mut site = Site::start(&[]).await;
+    let authority = TestCa::new();
+    let mut cluster = SecuredCluster::start(&[]).await;
     // The test asks for the invitation without TLS. The new node uses TLS, and so is not exempt.
-    authority.restart(&mut site, &["--plaintext-clients=127.0.0.1"]);
-    let invitation = site.ok("root", "POST", "/v1/invitations", &Value::Null).await;
+    authority.restart(&mut cluster, &["--plaintext-clients=127.0.0.1"]);
+    let invitation = cluster.ok("root", "POST", "/v1/invitations", &Value::Null).await;
 
-    let data = format!("--data-dir={}", site.root.path().join("n2").display());
+    let data = format!("--data-dir={}", cluster.root.path().join("n2").display());
     let join = format!("--join-token={}", invitation["token"].as_str().unwrap());
     let ca = authority.write("tls-client-ca", &authority.certificate.pem());
     let invited = Running::start(&["--name=n2", "--listen=127.0.0.1:0", &data, &join, &ca]);
     invited.call("GET", "/readyz", "");
 
-    let answer = invited.request_with("GET", "/v1/me", &site.headers("root"), "").unwrap();
+    let answer = invited.request_with("GET", "/v1/me", &cluster.headers("root"), "").unwrap();
     answer.assert_problem(401, "unauthorized");
 }
 
 #[test]
 fn settings_that_would_protect_nothing_are_refused() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let flags = authority.flags();
 
     for (flags, reason) in [
@@ -245,26 +250,26 @@ fn settings_that_would_protect_nothing_are_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_ends_when_the_authority_of_its_certificate_is_withdrawn() {
-    let authority = Authority::new();
-    let mut site = Site::start(&[]).await;
-    site.ok("root", "POST", "/v3/auth/disable", &json!({})).await;
-    authority.restart(&mut site, &["--tls-client-auth=optional"]);
+    let authority = TestCa::new();
+    let mut cluster = SecuredCluster::start(&[]).await;
+    cluster.ok("root", "POST", "/v3/auth/disable", &json!({})).await;
+    authority.restart(&mut cluster, &["--tls-client-auth=optional"]);
 
     // Without a token or users, only a certificate admits a client.
-    site.call("", "GET", "/v1/kv/a/1", "").await.assert_problem(401, "unauthorized");
+    cluster.call("", "GET", "/v1/kv/a/1", "").await.assert_problem(401, "unauthorized");
 
     // Without users, a certificate needs no common name.
     let mut params = named("");
     params.distinguished_name.remove(DnType::CommonName);
     params.distinguished_name.push(DnType::OrganizationName, "clients");
 
-    let withdraw = || drop(authority.write("tls-client-ca", &Authority::new().certificate.pem()));
-    authority.client(Some(params)).assert_locked_out_by(&site, withdraw).await;
+    let withdraw = || drop(authority.write("tls-client-ca", &TestCa::new().certificate.pem()));
+    authority.client(Some(params)).assert_locked_out_by(&cluster, withdraw).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revoked_certificate_is_refused_without_a_restart() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let [first, second, valid] = [1_u64, 2, 3].map(|serial| {
         let mut params = named("reader");
         params.serial_number = Some(serial.into());
@@ -275,43 +280,43 @@ async fn a_revoked_certificate_is_refused_without_a_restart() {
 
     // etcd's lists are in DER.
     write(authority.revoke(1).der());
-    let mut site = Site::start(&[]).await;
-    authority.restart(&mut site, &["--tls-client-crl", file.to_str().unwrap()]);
-    assert_eq!(first.status(&site, "GET /v1/me", &[]).await, 0);
+    let mut cluster = SecuredCluster::start(&[]).await;
+    authority.restart(&mut cluster, &["--tls-client-crl", file.to_str().unwrap()]);
+    assert_eq!(first.status(&cluster, "GET /v1/me", &[]).await, 0);
 
     let list = authority.revoke(2).pem().unwrap();
-    second.assert_locked_out_by(&site, || write(list.as_bytes())).await;
-    site.node.logged("reloaded --tls-client-crl");
+    second.assert_locked_out_by(&cluster, || write(list.as_bytes())).await;
+    cluster.node.logged("reloaded --tls-client-crl");
 
     // An unusable file leaves the old list in force.
     let appended = authority.revoke(1).pem().unwrap() + &list;
     for (text, reason) in [("", "expected an X.509 v2"), (&appended, "the same issuer")] {
         write(text.as_bytes());
-        site.node.logged(reason);
-        assert_eq!(second.status(&site, "GET /v1/me", &[]).await, 0);
-        assert_eq!(valid.status(&site, "GET /v1/me", &[]).await, 200);
+        cluster.node.logged(reason);
+        assert_eq!(second.status(&cluster, "GET /v1/me", &[]).await, 0);
+        assert_eq!(valid.status(&cluster, "GET /v1/me", &[]).await, 200);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_with_two_common_names_identifies_nobody() {
-    let authority = Authority::new();
-    let mut site = Site::start(&[]).await;
-    authority.restart(&mut site, &[]);
+    let authority = TestCa::new();
+    let mut cluster = SecuredCluster::start(&[]).await;
+    authority.restart(&mut cluster, &[]);
 
     // Under its usual name, the second one would replace the first.
     let mut params = named("root");
     params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "reader");
-    assert_eq!(authority.client(Some(params)).status(&site, "GET /v1/me", &[]).await, 401);
+    assert_eq!(authority.client(Some(params)).status(&cluster, "GET /v1/me", &[]).await, 401);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_of_another_site_cannot_use_the_certificate_of_a_browser() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let client = authority.client(Some(named("root")));
-    let mut site = Site::start(&[]).await;
-    site.ok("root", "PUT", "/v1/kv/a", &json!(1)).await;
-    authority.restart(&mut site, &["--public-hosts=axon.example"]);
+    let mut cluster = SecuredCluster::start(&[]).await;
+    cluster.ok("root", "PUT", "/v1/kv/a", &json!(1)).await;
+    authority.restart(&mut cluster, &["--public-hosts=axon.example"]);
 
     let cases = [
         ("PUT", "evil.example", ("origin", "https://evil.example"), 403),
@@ -322,11 +327,14 @@ async fn a_page_of_another_site_cannot_use_the_certificate_of_a_browser() {
         ("PUT", "balancer.example", ("user-agent", "Patroni"), 200),
     ];
     for users in ["enable", "disable"] {
-        assert_eq!(client.send(&site, &format!("POST /v3/auth/{users}"), &[], "{}").await.0, 200);
+        assert_eq!(
+            client.send(&cluster, &format!("POST /v3/auth/{users}"), &[], "{}").await.0,
+            200
+        );
 
         for (method, host, header, expected) in cases {
             let line = format!("{method} /v1/kv/a");
-            let status = client.status(&site, &line, &[("host", host), header]).await;
+            let status = client.status(&cluster, &line, &[("host", host), header]).await;
             assert_eq!(status, expected, "{users}: {method} at {host} with {header:?}");
         }
     }

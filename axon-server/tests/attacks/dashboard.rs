@@ -1,6 +1,6 @@
 //! The dashboard's routes on real nodes, without a launcher.
 
-use super::Site;
+use super::SecuredCluster;
 use axon_testkit::harness::http::Client;
 use axon_testkit::harness::running::Running;
 use axon_testkit::until;
@@ -20,7 +20,7 @@ async fn webhook() -> (String, UnboundedReceiver<Value>) {
     (url, messages)
 }
 
-impl Site {
+impl SecuredCluster {
     /// Starts two more nodes, and waits until the first one sees three voters online.
     async fn grow(&self) -> [Running; 2] {
         let nodes = ["n2", "n3"].map(|name| self.join(name, &[]));
@@ -36,14 +36,14 @@ impl Site {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_sends_each_alert_and_so_does_a_node_without_a_quorum() {
-    let site = Site::start(&[]).await;
-    let [second, third] = site.grow().await;
-    assert_eq!(site.get("/v1/status?node=n3").await["name"], "n3");
+    let cluster = SecuredCluster::start(&[]).await;
+    let [second, third] = cluster.grow().await;
+    assert_eq!(cluster.get("/v1/status?node=n3").await["name"], "n3");
     let (url, mut messages) = webhook().await;
-    let mut settings = site.get("/api/v1/alerts").await;
+    let mut settings = cluster.get("/api/v1/alerts").await;
     settings["webhook"] = json!({"url": url});
-    site.ok("root", "PATCH", "/v1/settings", &json!({"name": "production"})).await;
-    site.ok("root", "PUT", "/api/v1/alerts", &settings).await;
+    cluster.ok("root", "PATCH", "/v1/settings", &json!({"name": "production"})).await;
+    cluster.ok("root", "PUT", "/api/v1/alerts", &settings).await;
 
     let mut next = async || until("an alert arrives", async || messages.try_recv().ok()).await;
     drop(third);
@@ -55,7 +55,8 @@ async fn one_node_sends_each_alert_and_so_does_a_node_without_a_quorum() {
     );
     // The second node knows the same incident, and that its alert was sent.
     let is_shared = async || {
-        let answer = second.request_with("GET", "/api/v1/incidents", &site.headers("root"), "")?;
+        let answer =
+            second.request_with("GET", "/api/v1/incidents", &cluster.headers("root"), "")?;
         let incidents = answer.try_json().ok()?;
         (incidents[0]["alerted"] != Value::Null).then_some(incidents)
     };
@@ -64,52 +65,53 @@ async fn one_node_sends_each_alert_and_so_does_a_node_without_a_quorum() {
 
     drop(second);
     assert_eq!(next().await["incident"]["kind"], "no_quorum");
-    assert_eq!(site.get("/api/v1/cluster").await["health"], "no_quorum");
-    assert_eq!(site.get("/api/v1/nodes/n2").await["state"], "unreachable");
-    assert_eq!(site.call("", "GET", "/ui/nodes", "").await.status, 200);
+    assert_eq!(cluster.get("/api/v1/cluster").await["health"], "no_quorum");
+    assert_eq!(cluster.get("/api/v1/nodes/n2").await["state"], "unreachable");
+    assert_eq!(cluster.call("", "GET", "/ui/nodes", "").await.status, 200);
     // The first request of the Rust client for a write.
-    assert_eq!(site.call("root", "POST", "/v1/sessions", "").await.status, 503);
+    assert_eq!(cluster.call("root", "POST", "/v1/sessions", "").await.status, 503);
     let is_counted =
-        async || (site.get("/api/v1/incidents").await[0]["failed_requests"] != 0).then_some(());
+        async || (cluster.get("/api/v1/incidents").await[0]["failed_requests"] != 0).then_some(());
     until("the outage counts the request", is_counted).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_space_is_summed_up_by_folder_in_parts() {
-    let site = Site::start(&[]).await;
+    let cluster = SecuredCluster::start(&[]).await;
     for part in 0..6 {
         let put =
             |number| json!({"put": {"key": format!("b/{part}{number:02}/key"), "value": "v"}});
         let txn = json!({"success": (0..100).map(put).collect::<Value>()});
-        site.ok("root", "POST", "/v1/txn", &txn).await;
+        cluster.ok("root", "POST", "/v1/txn", &txn).await;
     }
-    site.ok("root", "PUT", "/v1/kv/top", &json!(12)).await;
+    cluster.ok("root", "PUT", "/v1/kv/top", &json!(12)).await;
     let folders = json!([{"prefix": "b/", "keys": 600, "bytes": 6_000}, {"prefix": "", "keys": 1, "bytes": 5}]);
-    assert_eq!(site.get("/v1/space").await, json!({"folders": folders, "next": null}));
+    assert_eq!(cluster.get("/v1/space").await, json!({"folders": folders, "next": null}));
 
-    let first = site.get("/v1/space?prefix=b/").await;
-    let rest =
-        site.get(&format!("/v1/space?prefix=b/&cursor={}", first["next"].as_str().unwrap())).await;
+    let first = cluster.get("/v1/space?prefix=b/").await;
+    let rest = cluster
+        .get(&format!("/v1/space?prefix=b/&cursor={}", first["next"].as_str().unwrap()))
+        .await;
     let lengths = [&first, &rest].map(|part| part["folders"].as_array().unwrap().len());
     assert_eq!((lengths, &rest["folders"][0]["prefix"]), ([500, 100], &json!("b/500/")));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_the_dashboard_serves_and_stores_nothing_of_it() {
-    let site = Site::start(&["--dashboard=false"]).await;
+    let cluster = SecuredCluster::start(&["--dashboard=false"]).await;
     for path in ["/", "/ui/", "/api/v1/cluster"] {
-        site.call("root", "GET", path, "").await.assert_problem(404, "not_found");
+        cluster.call("root", "GET", path, "").await.assert_problem(404, "not_found");
     }
-    assert!(!site.root.path().join("n1/dashboard").exists());
+    assert!(!cluster.root.path().join("n1/dashboard").exists());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_monitor_cannot_take_all_streams() {
-    let mut site = Site::start(&[]).await;
-    site.add_user("monitor", &json!([{"allow": "monitor"}])).await;
+    let mut cluster = SecuredCluster::start(&[]).await;
+    cluster.add_user("monitor", &json!([{"allow": "monitor"}])).await;
     let open = async |user: &str| {
-        let client = Client::to(site.node.api);
-        let (head, stream) = client.open("/api/v1/stream", &site.headers(user)).await;
+        let client = Client::to(cluster.node.api);
+        let (head, stream) = client.open("/api/v1/stream", &cluster.headers(user)).await;
         (head.status == 200).then_some(stream)
     };
 

@@ -1,4 +1,4 @@
-//! What strangers and users try against real nodes.
+//! What unauthenticated clients and users try against real nodes.
 
 mod budgets;
 mod certificates;
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 
 /// A cluster with a secret and users. `root` may do everything, `reader` read `a/`, `writer` write `a/`, and
 /// `other` read and write `b/`.
-struct Site {
+struct SecuredCluster {
     /// The first node.
     node: Running,
     tokens: BTreeMap<&'static str, String>,
@@ -32,7 +32,7 @@ struct Site {
     root: tempfile::TempDir,
 }
 
-impl Site {
+impl SecuredCluster {
     /// Starts the first node with the additional `flags`.
     async fn start(flags: &[&str]) -> Self {
         let root = tempfile::tempdir().unwrap();
@@ -41,7 +41,7 @@ impl Site {
         let node = ["--name", "n1", "--data-dir", &data, "--secret-file", &secret];
         let node = Running::create(&node, &[&["--listen", "127.0.0.1:0"], flags].concat());
         node.call("GET", "/readyz", "");
-        let mut site = Self { node, tokens: BTreeMap::new(), secret, root };
+        let mut cluster = Self { node, tokens: BTreeMap::new(), secret, root };
         for (user, allowed, prefix) in [
             ("root", "read write operator admin", None),
             ("reader", "read", Some("a/")),
@@ -52,9 +52,9 @@ impl Site {
                 Some(prefix) => json!({"allow": allow, "prefix": prefix}),
                 None => json!({"allow": allow}),
             });
-            site.add_user(user, &permissions.collect()).await;
+            cluster.add_user(user, &permissions.collect()).await;
         }
-        site
+        cluster
     }
 
     /// Adds a user with a role of its own, and signs it in.
@@ -64,8 +64,8 @@ impl Site {
         let request = json!({"password": PASSWORD, "roles": [user]});
         self.ok("root", "PUT", &format!("/v1/users/{user}"), &request).await;
         let login = json!({"user": user, "password": PASSWORD});
-        let session = self.ok("", "POST", "/v1/login", &login).await;
-        self.tokens.insert(user, format!("Bearer {}", session["token"].as_str().unwrap()));
+        let issued = self.ok("", "POST", "/v1/login", &login).await;
+        self.tokens.insert(user, format!("Bearer {}", issued["token"].as_str().unwrap()));
     }
 
     /// Starts another node, which joins through the first.
@@ -85,7 +85,7 @@ impl Site {
         Running::start(&[&node[..], &["--listen", "127.0.0.1:0"], flags].concat())
     }
 
-    /// Returns the headers of a request of `user`; an unknown user is a stranger.
+    /// Returns the headers of a request of `user`; an unknown user is unauthenticated.
     fn headers(&self, user: &str) -> Vec<(&str, &str)> {
         self.tokens.get(user).map(|token| ("authorization", token.as_str())).into_iter().collect()
     }

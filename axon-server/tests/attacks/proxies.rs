@@ -1,18 +1,18 @@
 //! Clients behind a proxy or a load balancer.
 
-use super::Site;
+use super::SecuredCluster;
 use crate::permissions::PASSWORD;
-use axon_testkit::harness::http::{Call, Http, WAIT_MAX};
+use axon_testkit::harness::http::{Call, HttpPool, WAIT_MAX};
 use axum::http::Method;
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_host_is_accepted_while_users_are_enforced() {
-    let site = Site::start(&[]).await;
+    let cluster = SecuredCluster::start(&[]).await;
     let status = async |user: &str, path: &str, body: Value| {
         let call = Call::new(Method::POST, path).header("host", "balancer.example:2379");
-        let call = call.headers(&site.headers(user)).body(body.to_string()).wait_max(WAIT_MAX);
-        Http::default().send(site.node.api, call).await.unwrap().status
+        let call = call.headers(&cluster.headers(user)).body(body.to_string()).wait_max(WAIT_MAX);
+        HttpPool::default().send(cluster.node.api, call).await.unwrap().status
     };
 
     let login = json!({"name": "root", "password": PASSWORD});
@@ -28,12 +28,12 @@ async fn any_host_is_accepted_while_users_are_enforced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_password_counts_against_the_client_of_a_trusted_proxy() {
     for (proxy, client) in [("127.0.0.1", "192.0.2.1"), ("10.0.0.0/8", "127.0.0.1")] {
-        let site = Site::start(&["--trusted-proxies", proxy]).await;
+        let cluster = SecuredCluster::start(&["--trusted-proxies", proxy]).await;
         let login = json!({"user": "root", "password": "a guess"}).to_string();
         let headers = [("x-forwarded-for", "192.0.2.9, 192.0.2.1")];
 
-        let answer = site.node.request_with("POST", "/v1/login", &headers, &login).unwrap();
+        let answer = cluster.node.request_with("POST", "/v1/login", &headers, &login).unwrap();
         assert_eq!(answer.status, 401);
-        site.node.logged(&format!(r#"user="root" address={client} route="POST /v1/login""#));
+        cluster.node.logged(&format!(r#"user="root" address={client} route="POST /v1/login""#));
     }
 }

@@ -1,11 +1,11 @@
 //! Checking permissions takes time and memory, so an oversized request is rejected before that.
 
-use super::Site;
+use super::SecuredCluster;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sizes_are_checked_before_permissions() {
-    let site = Site::start(&[]).await;
+    let cluster = SecuredCluster::start(&[]).await;
     let long = "z".repeat(8_000);
 
     for (request, body) in [
@@ -24,7 +24,7 @@ async fn sizes_are_checked_before_permissions() {
     ] {
         let (method, path) = request.split_once(' ').unwrap();
         let [path, body] = [path, body].map(|text| text.replace("LONG", &long));
-        let answer = site.call("reader", method, &path, &body).await;
+        let answer = cluster.call("reader", method, &path, &body).await;
         assert!(answer.text().contains("large"), "{request}: {}", answer.text());
     }
 
@@ -34,7 +34,7 @@ async fn sizes_are_checked_before_permissions() {
         ("/v1/batch", json!({"op": {"txn": {"success": deletes}}})),
         ("/v1/batch", json!({"op": {"commit": {"revision": 1, "reads": [], "writes": deletes}}})),
     ] {
-        let answer = site.call("reader", "POST", path, &body.to_string()).await;
+        let answer = cluster.call("reader", "POST", path, &body.to_string()).await;
         assert!(answer.text().contains("operations in a transaction"), "{path}: {answer:?}");
     }
 }

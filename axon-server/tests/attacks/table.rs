@@ -1,7 +1,7 @@
 //! Sends every route of the table as each kind of client, to a node in each state.
 
-use super::Site;
-use axon_server::{Access, Class, Route, routes, routes_at};
+use super::SecuredCluster;
+use axon_server::{Class, Route, RouteAccess, routes, routes_at};
 use axon_testkit::harness::http::Client;
 use axon_testkit::server::{Server, WAIT_MAX};
 use axon_testkit::within;
@@ -13,18 +13,18 @@ use std::net::SocketAddr;
 
 /// `plain` has no permission, `reader` and `writer` have theirs for `a/`. `admin` is last: it can disable permissions.
 const CLIENTS: [&str; 7] =
-    ["stranger", "plain", "reader", "writer", "monitor", "operator", "admin"];
+    ["unauthenticated", "plain", "reader", "writer", "monitor", "operator", "admin"];
 
 /// A line of `fixtures/permissions.txt`.
 #[derive(Debug)]
-struct Line {
+struct PermissionRow {
     allowed: &'static str,
     route: &'static Route,
     target: &'static str,
     body: String,
 }
 
-fn lines() -> Vec<Line> {
+fn lines() -> Vec<PermissionRow> {
     let text = include_str!("../fixtures/permissions.txt");
     let lines = text.lines().filter(|line| !line.starts_with('#')).map(|line| {
         let (allowed, request) = line.split_once("| ").unwrap();
@@ -37,20 +37,21 @@ fn lines() -> Vec<Line> {
             0 => text.to_owned(),
             _ => json!(STANDARD.encode(text)).to_string(),
         };
-        Line { allowed, route, target, body: parts.map(encode).collect() }
+        PermissionRow { allowed, route, target, body: parts.map(encode).collect() }
     });
     lines.collect()
 }
 
-impl Line {
+impl PermissionRow {
     fn allows(&self, client: &str) -> bool {
-        let groups = [client, "everybody", if client == "stranger" { client } else { "users" }];
+        let groups =
+            [client, "everybody", if client == "unauthenticated" { client } else { "users" }];
         self.allowed.split(' ').any(|name| groups.contains(&name))
     }
 
     /// Returns the status of the response. etcd's errors have that of the same error in Axon's own API.
-    async fn send(&self, site: &Site, node: SocketAddr, client: &str) -> u16 {
-        let (method, headers) = (self.route.method.as_str(), site.headers(client));
+    async fn send(&self, cluster: &SecuredCluster, node: SocketAddr, client: &str) -> u16 {
+        let (method, headers) = (self.route.method.as_str(), cluster.headers(client));
         let mut http = Client::to(node);
         let is_endless =
             ["watch", "observe", "stream"].iter().any(|it| self.target.to_lowercase().contains(it));
@@ -75,26 +76,32 @@ impl Line {
     }
 }
 
-async fn site() -> Site {
-    let mut site = Site::start(&[]).await;
-    site.add_user("plain", &json!([])).await;
+async fn cluster() -> SecuredCluster {
+    let mut cluster = SecuredCluster::start(&[]).await;
+    cluster.add_user("plain", &json!([])).await;
     for permission in ["monitor", "operator", "admin"] {
-        site.add_user(permission, &json!([{"allow": permission}])).await;
+        cluster.add_user(permission, &json!([{"allow": permission}])).await;
     }
     for name in ["a", "b"] {
-        site.ok("root", "POST", "/v1/leases", &json!({"id": name, "ttl": 600})).await;
-        site.ok("root", "PUT", &format!("/v1/kv/{name}/leased?lease={name}"), &Value::Null).await;
+        cluster.ok("root", "POST", "/v1/leases", &json!({"id": name, "ttl": 600})).await;
+        cluster
+            .ok("root", "PUT", &format!("/v1/kv/{name}/leased?lease={name}"), &Value::Null)
+            .await;
     }
-    site
+    cluster
 }
 
 /// Sends all lines as all clients, many at once. `may_succeed` tells which may.
-async fn assert_refused(site: &Site, node: SocketAddr, may_succeed: fn(&Line, &str) -> bool) {
+async fn assert_refused(
+    cluster: &SecuredCluster,
+    node: SocketAddr,
+    may_succeed: fn(&PermissionRow, &str) -> bool,
+) {
     let lines = lines();
     let requests = lines.iter().flat_map(|line| CLIENTS.map(|client| (line, client)));
     let requests = stream::iter(requests.filter(|(line, client)| !may_succeed(line, client)));
-    let check = async |(line, client): (&Line, &str)| {
-        let status = line.send(site, node, client).await;
+    let check = async |(line, client): (&PermissionRow, &str)| {
+        let status = line.send(cluster, node, client).await;
         let is_refused = matches!(status, 401 | 403 | 503 | 504);
         assert!(is_refused || line.allows(client) && status >= 400, "{client}: {status}: {line:?}");
     };
@@ -119,20 +126,20 @@ fn no_route_for_writers_is_classed_as_a_read() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ready_node_allows_exactly_what_the_roles_say() {
-    let site = site().await;
+    let cluster = cluster().await;
     for line in lines() {
         for client in CLIENTS {
-            let status = line.send(&site, site.node.api, client).await;
-            let refused = if client == "stranger" { 401 } else { 403 };
+            let status = line.send(&cluster, cluster.node.api, client).await;
+            let refused = if client == "unauthenticated" { 401 } else { 403 };
             assert_eq!(status != refused, line.allows(client), "{client}: {status}: {line:?}");
         }
         if line.target == "/v3/auth/disable" {
-            site.ok("", "POST", "/v3/auth/enable", &json!({})).await;
+            cluster.ok("", "POST", "/v3/auth/enable", &json!({})).await;
         }
     }
     for client in CLIENTS {
         assert_eq!(
-            site.call(client, "GET", "/v1/me", "").await.status,
+            cluster.call(client, "GET", "/v1/me", "").await.status,
             401,
             "{client} has signed out"
         );
@@ -170,25 +177,25 @@ async fn no_write_ignores_a_condition_or_a_parameter() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_joining_node_serves_only_health_checks() {
-    let site = site().await;
-    let node = site.start_node("n2", &["--join", "127.0.0.1:1", "--request-timeout", "100ms"]);
-    let is_health_check = |line: &Line, _: &str| {
-        line.route.access == Access::Public && line.route.class != Class::Admin
+    let cluster = cluster().await;
+    let node = cluster.start_node("n2", &["--join", "127.0.0.1:1", "--request-timeout", "100ms"]);
+    let is_health_check = |line: &PermissionRow, _: &str| {
+        line.route.access == RouteAccess::Public && line.route.class != Class::Admin
     };
-    assert_refused(&site, node.api, is_health_check).await;
+    assert_refused(&cluster, node.api, is_health_check).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_a_quorum_changes_nothing_and_allows_no_more() {
-    let mut site = site().await;
-    let node = site.join("n2", &["--request-timeout", "100ms"]);
+    let mut cluster = cluster().await;
+    let node = cluster.join("n2", &["--request-timeout", "100ms"]);
     within(WAIT_MAX, "it is a voter", || {
-        let answer = node.request_with("GET", "/v1/status", &site.headers("root"), "")?;
+        let answer = node.request_with("GET", "/v1/status", &cluster.headers("root"), "")?;
         let status = answer.try_json().ok()?;
         (status["membership"] == "voter").then_some(())
     });
-    site.node.kill();
+    cluster.node.kill();
     let only_reads =
-        |line: &Line, client: &str| line.allows(client) && line.route.class == Class::Read;
-    assert_refused(&site, node.api, only_reads).await;
+        |line: &PermissionRow, client: &str| line.allows(client) && line.route.class == Class::Read;
+    assert_refused(&cluster, node.api, only_reads).await;
 }

@@ -1,9 +1,9 @@
 //! What cannot be decided is refused.
 
-use super::Site;
+use super::SecuredCluster;
 use crate::access::private;
 use crate::permissions::PASSWORD;
-use axon_testkit::harness::http::{Client, Connection};
+use axon_testkit::harness::http::{Client, RawConnection};
 use axon_testkit::harness::running::Running;
 use axon_testkit::server::WAIT_MAX;
 use axon_testkit::{until, within};
@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_joining_node_serves_no_stranger() {
-    let site = Site::start(&[]).await;
-    let joining = site.join("n2", &[]);
+async fn a_joining_node_serves_no_unauthenticated_client() {
+    let cluster = SecuredCluster::start(&[]).await;
+    let joining = cluster.join("n2", &[]);
     let attempts = [
         ("POST", "/v1/tokens", r#"{"user":"root","name":"x"}"#),
         ("PUT", "/v1/kv/a/1", "v"),
@@ -41,26 +41,28 @@ async fn a_user_who_was_deleted_just_before_a_crash_cannot_read() {
 
     // With one voter, the restarted node settles the removal. With two, it has no quorum.
     for voters in [1, 2] {
-        let mut site = Site::start(&[]).await;
-        let second = (voters == 2).then(|| site.join("n2", &[]));
+        let mut cluster = SecuredCluster::start(&[]).await;
+        let second = (voters == 2).then(|| cluster.join("n2", &[]));
         if let Some(second) = &second {
             within(WAIT_MAX, "it is a voter", || {
-                let answer = second.request_with("GET", "/v1/status", &site.headers("root"), "")?;
+                let answer =
+                    second.request_with("GET", "/v1/status", &cluster.headers("root"), "")?;
                 (answer.try_json().ok()?["membership"] == "voter").then_some(())
             });
         }
 
-        site.ok("root", "PUT", "/v1/kv/a/1", &json!(1)).await;
-        site.ok("root", "DELETE", "/v1/users/reader", &Value::Null).await;
-        site.node.kill();
+        cluster.ok("root", "PUT", "/v1/kv/a/1", &json!(1)).await;
+        cluster.ok("root", "DELETE", "/v1/users/reader", &Value::Null).await;
+        cluster.node.kill();
         drop(second);
 
-        let file = private(&site.root.path().join("token"), TOKEN);
-        site.tokens.insert("owner", format!("Bearer {TOKEN}"));
-        site.node = site.start_node("n1", &["--token-file", &file, "--request-timeout", "100ms"]);
+        let file = private(&cluster.root.path().join("token"), TOKEN);
+        cluster.tokens.insert("owner", format!("Bearer {TOKEN}"));
+        cluster.node =
+            cluster.start_node("n1", &["--token-file", &file, "--request-timeout", "100ms"]);
 
         let can_read = async |user: &str| {
-            site.call(user, "GET", "/v1/kv/a/1?consistency=local", "").await.status == 200
+            cluster.call(user, "GET", "/v1/kv/a/1?consistency=local", "").await.status == 200
         };
         let served = if voters == 1 { "root" } else { "owner" };
         until("the node serves reads", async || can_read(served).await.then_some(())).await;
@@ -81,22 +83,22 @@ fn a_cluster_without_a_secret_gets_no_users() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_whose_body_arrives_after_its_user_was_deleted_changes_nothing() {
-    let mut site = Site::start(&[]).await;
-    site.add_user("eve", &json!([{"allow": "admin"}, {"allow": "write"}])).await;
+    let mut cluster = SecuredCluster::start(&[]).await;
+    cluster.add_user("eve", &json!([{"allow": "admin"}, {"allow": "write"}])).await;
     let mut unfinished = Vec::new();
     for (request, body) in [
         ("PUT /v1/users/back", r#"{"roles":["root"]}"#),
         ("POST /v3/auth/role/add", r#"{"name":"back"}"#),
         ("PUT /v1/kv/back", "{}"),
     ] {
-        let (token, length, begun) = (&site.tokens["eve"], body.len(), &body[..body.len() - 1]);
+        let (token, length, begun) = (&cluster.tokens["eve"], body.len(), &body[..body.len() - 1]);
         let head = format!("host: localhost\r\nauthorization: {token}\r\ncontent-length: {length}");
-        let mut client = Connection::to(site.node.api).await;
+        let mut client = RawConnection::to(cluster.node.api).await;
         client.send(format!("{request} HTTP/1.1\r\n{head}\r\n\r\n{begun}").as_bytes()).await;
         unfinished.push(client);
     }
-    site.ok("eve", "PUT", "/v1/kv/meanwhile", &Value::Null).await;
-    site.ok("root", "DELETE", "/v1/users/eve", &Value::Null).await;
+    cluster.ok("eve", "PUT", "/v1/kv/meanwhile", &Value::Null).await;
+    cluster.ok("root", "DELETE", "/v1/users/eve", &Value::Null).await;
     for mut client in unfinished {
         client.send(b"}").await;
         let answer = client.answer().await.unwrap();
@@ -106,7 +108,7 @@ async fn a_request_whose_body_arrives_after_its_user_was_deleted_changes_nothing
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn null_stands_neither_for_all_keys_nor_for_the_caller() {
-    let site = Site::start(&[]).await;
+    let cluster = SecuredCluster::start(&[]).await;
     let role = |member: &str| json!({"permissions": [{"allow": "read", member: null}]});
     let delete = |range: Value| json!({"success": [{"delete_range": range}]});
 
@@ -119,7 +121,7 @@ async fn null_stands_neither_for_all_keys_nor_for_the_caller() {
         ("POST", "/v1/txn", delete(json!({"start": null, "end": "a"}))),
         ("POST", "/v1/tokens", json!({"name": "ci", "user": null})),
     ] {
-        let answer = site.call("root", method, path, &body.to_string()).await;
+        let answer = cluster.call("root", method, path, &body.to_string()).await;
         assert!(answer.status == 400 && answer.text().contains("null"), "{body}: {answer:?}");
     }
 }

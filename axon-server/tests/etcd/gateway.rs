@@ -275,9 +275,9 @@ async fn a_lock_is_passed_on_in_order() {
     let mut other = etcd.server.client();
     let request = json!({"name": encoded("l")});
     let waiting = tokio::spawn(async move { super::call(&mut other, "lock/lock", &request).await });
-    let places =
+    let lock_keys =
         async |etcd: &mut Gateway| etcd.range("l/", "l0", json!({"count_only": true})).await;
-    while places(&mut etcd).await["count"] != "2" {
+    while lock_keys(&mut etcd).await["count"] != "2" {
         tokio::task::yield_now().await;
     }
     assert!(!waiting.is_finished());

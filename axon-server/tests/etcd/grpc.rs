@@ -2,7 +2,7 @@
 
 use axon_core::LeaseId;
 use axon_server::etcd::PutRequest;
-use axon_server::{Options, Token};
+use axon_server::{BearerToken, Options};
 use axon_testkit::server::{Server, WAIT_MAX};
 use axon_testkit::until;
 use bytes::Bytes;
@@ -161,7 +161,8 @@ async fn a_stream_answers_while_requests_arrive_and_ends_with_the_server() {
 #[tokio::test]
 async fn a_server_with_a_token_requires_it_here_too() {
     let token = "a-token-of-some-length";
-    let server = Server::with(Options { token: Token::new(token), ..Options::default() }).await;
+    let server =
+        Server::with(Options { token: BearerToken::new(token), ..Options::default() }).await;
     let mut client = connect(server.address).await;
     let right = format!("Bearer {token}");
     for (shown, expected) in [("", "3"), ("Bearer another-token", "16"), (&right, "0")] {

@@ -83,7 +83,7 @@ async fn a_client_that_never_reads_a_response_is_disconnected() {
         // All keys.
         let all = Full::new(framed(&[0x0a, 1, 0, 0x12, 1, 0]));
         let answer = client.send_request(request("etcdserverpb.KV/Range", all)).await.unwrap();
-        assert!(!answer.headers().contains_key("grpc-status"), "it waits its turn: {answer:?}");
+        assert!(!answer.headers().contains_key("grpc-status"), "it waits for a permit: {answer:?}");
         while client.ready().await.is_ok() {
             tokio::task::yield_now().await;
         }

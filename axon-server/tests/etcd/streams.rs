@@ -1,7 +1,7 @@
 //! Streams over gRPC: the progress and the permissions of watches, and streamed ranges.
 
 use super::grpc::{connect, framed, request};
-use crate::permissions::Guarded;
+use crate::permissions::AuthServer;
 use axon_server::Options;
 use axon_server::etcd::{
     Empty, RangeRequest, RangeResponse, RangeStreamResponse, SortOrder, SortTarget,
@@ -22,14 +22,14 @@ const UNAVAILABLE: &str = "14";
 const UNIMPLEMENTED: &str = "12";
 
 /// A call with streams of messages.
-struct Stream {
+struct StreamingCall {
     requests: mpsc::UnboundedSender<Bytes>,
     headers: HeaderMap,
     body: Incoming,
     received: BytesMut,
 }
 
-impl Stream {
+impl StreamingCall {
     /// Sends `first`, and with `is_only` ends the request.
     async fn open(
         server: &Server,
@@ -122,7 +122,7 @@ async fn progress_is_neither_behind_nor_ahead_of_the_events_of_a_stream() {
         store.put("old", vec![0; 100 << 10]).await.unwrap();
     }
 
-    let mut stream = Stream::watch(&server, None, &create("new", 0)).await;
+    let mut stream = StreamingCall::watch(&server, None, &create("new", 0)).await;
     stream.send(&create("old", 1));
     stream.send(&progress());
 
@@ -153,7 +153,7 @@ async fn progress_is_neither_behind_nor_ahead_of_the_events_of_a_stream() {
 async fn a_request_for_progress_gets_one_answer_under_writes() {
     let server = Server::start().await;
     let store = server.cluster.store();
-    let mut stream = Stream::watch(&server, None, &create("hot", 0)).await;
+    let mut stream = StreamingCall::watch(&server, None, &create("hot", 0)).await;
     stream.send(&create("idle", 0));
     assert!(stream.response().await.created && stream.response().await.created);
 
@@ -181,11 +181,11 @@ async fn a_request_for_progress_gets_one_answer_under_writes() {
 /// jetcd signs in again only if it finds the reason in the response to its watch.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_with_an_expired_token_is_cancelled_with_the_reason() {
-    let guarded = Guarded::start().await;
+    let guarded = AuthServer::start().await;
     let token = guarded.token("reader");
     assert_eq!(guarded.call("reader", "POST", "/v1/logout", "").await.status, 200);
 
-    let mut stream = Stream::watch(&guarded.server, Some(token), &create("a/1", 0)).await;
+    let mut stream = StreamingCall::watch(&guarded.server, Some(token), &create("a/1", 0)).await;
     let response = stream.response().await;
 
     assert!(response.created && response.canceled, "{response:?}");
@@ -196,11 +196,11 @@ async fn a_watch_with_an_expired_token_is_cancelled_with_the_reason() {
 /// Clients resume the watches of a stream that ends as unavailable, and of no other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_access_ends_for_good_only_what_is_no_longer_allowed() {
-    let guarded = Guarded::start().await;
+    let guarded = AuthServer::start().await;
     let server = &guarded.server;
     let token = Some(guarded.token("reader"));
 
-    let mut stream = Stream::watch(server, token, &create("a/kept", 0)).await;
+    let mut stream = StreamingCall::watch(server, token, &create("a/kept", 0)).await;
     stream.send(&create("a/revoked", 0));
     let cancel_request = Some(WatchCancelRequest { watch_id: 1 });
     stream.send(&WatchRequest { cancel_request, ..WatchRequest::default() });
@@ -210,13 +210,13 @@ async fn a_change_of_access_ends_for_good_only_what_is_no_longer_allowed() {
     assert_eq!(guarded.call("root", "PUT", "/v1/roles/reader", role).await.status, 200);
     assert_eq!(stream.next::<WatchResponse>().await.unwrap_err(), UNAVAILABLE);
 
-    let mut resumed = Stream::watch(server, token, &create("a/revoked", 0)).await;
+    let mut resumed = StreamingCall::watch(server, token, &create("a/revoked", 0)).await;
     resumed.send(&create("a/kept", 0));
     assert!(resumed.response().await.cancel_reason.ends_with("permission denied"));
     assert!(!resumed.response().await.canceled);
 
     assert_eq!(guarded.call("root", "POST", "/v3/auth/disable", "{}").await.status, 200);
-    let mut anonymous = Stream::watch(server, None, &create("a/kept", 0)).await;
+    let mut anonymous = StreamingCall::watch(server, None, &create("a/kept", 0)).await;
     assert!(anonymous.response().await.created);
     assert_eq!(guarded.call("root", "POST", "/v3/auth/enable", "{}").await.status, 200);
     assert_eq!(anonymous.next::<WatchResponse>().await.unwrap_err(), UNAVAILABLE);
@@ -224,9 +224,9 @@ async fn a_change_of_access_ends_for_good_only_what_is_no_longer_allowed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_keeps_nothing_of_a_watch_whose_key_is_too_long() {
-    let guarded = Guarded::start().await;
+    let guarded = AuthServer::start().await;
     let token = Some(guarded.token("reader"));
-    let mut stream = Stream::watch(&guarded.server, token, &create("a/kept", 0)).await;
+    let mut stream = StreamingCall::watch(&guarded.server, token, &create("a/kept", 0)).await;
     assert!(stream.response().await.created);
 
     for range_end in ["", "a0"] {
@@ -251,7 +251,8 @@ async fn the_chunks_of_a_streamed_range_add_up_to_the_range() {
         store.put(format!("k/{number:02}"), vec![number; 50 << 10]).await.unwrap();
     }
     let call = async |method: &str, request: &RangeRequest| {
-        Stream::open(&server, &format!("etcdserverpb.KV/{method}"), None, request, true).await
+        StreamingCall::open(&server, &format!("etcdserverpb.KV/{method}"), None, request, true)
+            .await
     };
 
     let all = RangeRequest { key: "k/".into(), range_end: "k0".into(), ..RangeRequest::default() };
@@ -296,7 +297,7 @@ async fn the_chunks_of_a_streamed_range_add_up_to_the_range() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streamed_ranges_that_wait_their_turn_do_not_block_those_that_have_one() {
+async fn streamed_ranges_that_wait_for_a_permit_do_not_block_those_that_have_one() {
     let options = Options { client_memory_bytes: 256 << 20, ..Options::default() };
     let server = Server::with(options).await;
     for key in ["k/1", "k/2"] {
@@ -306,7 +307,7 @@ async fn streamed_ranges_that_wait_their_turn_do_not_block_those_that_have_one()
     let all = RangeRequest { key: "k/".into(), range_end: "k0".into(), ..RangeRequest::default() };
     let read_all = async |_| {
         let mut stream =
-            Stream::open(&server, "etcdserverpb.KV/RangeStream", None, &all, true).await;
+            StreamingCall::open(&server, "etcdserverpb.KV/RangeStream", None, &all, true).await;
         while stream.next::<RangeStreamResponse>().await.is_ok() {}
         assert_eq!(stream.headers["grpc-status"], "0");
     };

@@ -4,13 +4,13 @@ use super::{Gateway, encoded};
 use axon_core::KeyRange;
 use axon_core::config::History;
 use axon_server::Options;
-use axon_testkit::harness::http::Events;
+use axon_testkit::harness::http::SseStream;
 use axon_testkit::server::Server;
 use axon_testkit::until;
 use serde_json::{Value, json};
 
 /// Opens a watch; returns its stream after the first response.
-async fn watch(etcd: &Gateway, request: Value) -> (Value, Events) {
+async fn watch(etcd: &Gateway, request: Value) -> (Value, SseStream) {
     let body = json!({"create_request": request}).to_string();
     let client = etcd.server.client();
     let (head, mut stream) = client.open_with("POST", "/v3/watch", &[], &body).await;
@@ -18,7 +18,7 @@ async fn watch(etcd: &Gateway, request: Value) -> (Value, Events) {
     (next(&mut stream).await, stream)
 }
 
-async fn next(stream: &mut Events) -> Value {
+async fn next(stream: &mut SseStream) -> Value {
     stream.document().await.expect("the stream goes on")["result"].take()
 }
 

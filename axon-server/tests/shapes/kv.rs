@@ -1,7 +1,7 @@
 //! Keys, pages and histories.
 
 use super::assert_json;
-use axon_core::wire::kv::{Delete, Envelope, Folder, History, HistoryEntry, Page, Put, Values};
+use axon_core::wire::kv::{Delete, Envelope, Folder, History, HistoryEntry, Page, Put, ValueMode};
 use axon_core::{Bytes, Child, KeyValue, KeyVersion, Revision};
 use std::time::UNIX_EPOCH;
 
@@ -29,12 +29,12 @@ fn envelopes_are_encoded_as_documented() {
 fn a_preview_has_the_size_of_the_complete_value() {
     let long = pair(b"a", "h\u{e9}llo".as_bytes());
     let fixture = r#"{"key":"a","value":"h","value_bytes":6,"create_revision":3,"mod_revision":17,"version":4}"#;
-    assert_json(&Envelope::with(&long, Values::Preview(2)), fixture);
+    assert_json(&Envelope::with(&long, ValueMode::Preview(2)), fixture);
     let binary = pair(b"a", b"\xff\xfe\xfd");
     let fixture = r#"{"key":"a","value":"//4=","encoding":"base64","value_bytes":3,"create_revision":3,"mod_revision":17,"version":4}"#;
-    assert_json(&Envelope::with(&binary, Values::Preview(2)), fixture);
+    assert_json(&Envelope::with(&binary, ValueMode::Preview(2)), fixture);
     let fixture = r#"{"key":"a","create_revision":3,"mod_revision":17,"version":4}"#;
-    assert_json(&Envelope::with(&binary, Values::Omitted), fixture);
+    assert_json(&Envelope::with(&binary, ValueMode::Omitted), fixture);
 }
 
 #[test]

@@ -2,13 +2,13 @@
 
 use super::assert_json;
 use axon_core::limits::OPERATIONS_MAX;
-use axon_core::wire::txn::{Fault, TxnAnswer, parse};
+use axon_core::wire::txn::{TxnAnswer, TxnJsonError, parse};
 use axon_core::{
     Bytes, Compare, KeyRange, KeyValue, Op, OpResult, Relation, Revision, Txn, TxnResult,
 };
 use proptest::prelude::*;
 
-fn fault(body: &str) -> Fault {
+fn fault(body: &str) -> TxnJsonError {
     parse(body.as_bytes()).expect_err(body)
 }
 
@@ -92,9 +92,9 @@ fn errors_have_their_position() {
             "`end`",
         ),
     ];
-    for (body, place, reason) in cases {
+    for (body, path, reason) in cases {
         let fault = fault(body);
-        assert_eq!(fault.place, place, "{body}: {fault:?}");
+        assert_eq!(fault.path, path, "{body}: {fault:?}");
         assert!(fault.reason.contains(reason), "{body}: {fault:?}");
         assert!(!fault.in_compare, "{body}: {fault:?}");
     }
@@ -118,10 +118,10 @@ fn errors_in_compares_are_distinguished() {
     ];
     for compare in compares {
         let top = fault(&format!(r#"{{"compare":[{compare}]}}"#));
-        assert!(top.in_compare && top.place.starts_with("compare[0]"), "{compare}: {top:?}");
+        assert!(top.in_compare && top.path.starts_with("compare[0]"), "{compare}: {top:?}");
         let inner = fault(&format!(r#"{{"failure":[{{"txn":{{"compare":[{compare}]}}}}]}}"#));
-        let place = "failure[0].txn.compare[0]";
-        assert!(inner.in_compare && inner.place.starts_with(place), "{compare}: {inner:?}");
+        let path = "failure[0].txn.compare[0]";
+        assert!(inner.in_compare && inner.path.starts_with(path), "{compare}: {inner:?}");
     }
     assert!(fault(r#"{"compare":7}"#).in_compare);
     let elsewhere = fault(r#"{"success":[{"get":{"key":"a","compare":[1]}}]}"#);

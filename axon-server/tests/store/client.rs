@@ -1,7 +1,7 @@
 //! What only a client has: credentials, batches, and connections that fail.
 
 use super::{connect, request};
-use crate::permissions::{Guarded, PASSWORD};
+use crate::permissions::{AuthServer, PASSWORD};
 use axon_core::{ClusterId, Error, ErrorKind, ErrorOutcome, Op, Stage, Store, WatchEvent};
 use axon_testkit::harness::lossy::LossyProxy;
 use axon_testkit::server::{Server, WAIT_MAX};
@@ -30,7 +30,7 @@ async fn a_failed_connection_names_its_stage() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_call_of_a_batch_needs_its_permission() {
-    let guarded = Guarded::start().await;
+    let guarded = AuthServer::start().await;
     for wrong in [request(&guarded.server), request(&guarded.server).token("x".repeat(40))] {
         assert!(matches!(wrong.await, Err(Error::Unauthenticated { .. })));
     }
@@ -56,7 +56,7 @@ async fn each_call_of_a_batch_needs_its_permission() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_belongs_to_its_user() {
-    let guarded = Guarded::start().await;
+    let guarded = AuthServer::start().await;
     let both = json!({"roles": ["reader", "writer"]}).to_string();
     assert_eq!(guarded.call("root", "PUT", "/v1/users/reader", &both).await.status, 200);
     let session = guarded.call("writer", "POST", "/v1/sessions", "").await.json()["session"].take();

@@ -133,30 +133,30 @@ async fn batch(server: &Server, calls: impl IntoIterator<Item = Value>) {
     assert!(!answer.text().contains("error"), "{}", answer.text());
 }
 
-/// Returns the call that takes the longest turn on `key`.
-fn turn(id: u64, key: &str) -> Value {
-    json!({"op": {"turn": {"id": id, "ranges": [{"prefix": key}], "time_ms": 2_000}}})
+/// Returns the call that takes the longest advisory lock on `key`.
+fn advisory_lock(id: u64, key: &str) -> Value {
+    json!({"op": {"advisory_lock": {"id": id, "ranges": [{"prefix": key}], "time_ms": 2_000}}})
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_in_its_turn_waits_for_no_other_turn() {
+async fn a_write_with_a_lock_waits_for_no_other_lock() {
     let server = Server::start().await;
-    batch(&server, [turn(1, "a"), turn(2, "b")]).await;
+    batch(&server, [advisory_lock(1, "a"), advisory_lock(2, "b")]).await;
 
     let begun = Instant::now();
-    batch(&server, [json!({"op": {"put": {"key": "b", "value": ""}}, "turn": 1})]).await;
+    batch(&server, [json!({"op": {"put": {"key": "b", "value": ""}}, "advisory_lock": 1})]).await;
     axon_testkit::assert_latency(begun.elapsed(), Duration::from_millis(1_500));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_that_a_turn_holds_back_leaves_time_for_another_attempt() {
+async fn a_commit_that_a_lock_holds_back_leaves_time_for_another_attempt() {
     let server = Server::start().await;
     let store = server.cluster.store().with_timeout(Duration::from_secs(5));
 
     let body = async |tx: &Transaction| {
         if tx.get("k").await?.is_none() {
             store.put("k", "rival").await?;
-            batch(&server, [turn(1, "k")]).await;
+            batch(&server, [advisory_lock(1, "k")]).await;
         }
         tx.put("k", "mine");
         Ok::<_, Error>(())
@@ -165,11 +165,11 @@ async fn a_commit_that_a_turn_holds_back_leaves_time_for_another_attempt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_that_a_turn_holds_back_do_not_block_their_client() {
+async fn writes_that_a_lock_holds_back_do_not_block_their_client() {
     let server = Server::start().await;
     let store = connect(&server).await;
     store.put("held", "").await.unwrap();
-    batch(&server, [turn(1, "held")]).await;
+    batch(&server, [advisory_lock(1, "held")]).await;
 
     // Each round is a request of its own, which stays open.
     let mut puts = Vec::new();
@@ -181,8 +181,8 @@ async fn writes_that_a_turn_holds_back_do_not_block_their_client() {
         let begun = Instant::now();
         store.get("other").await.unwrap();
 
-        let has_outlasted_turn = was_held && puts.iter().any(JoinHandle::is_finished);
-        if has_outlasted_turn {
+        let has_outlasted_lock = was_held && puts.iter().any(JoinHandle::is_finished);
+        if has_outlasted_lock {
             axon_testkit::assert_latency(begun.elapsed(), Duration::from_secs(1));
         }
     }

@@ -15,7 +15,7 @@ on_both_backends! {
     keys_with_the_same_deadline_expire_under_one_revision,
     a_lock_passes_on_and_fences_its_former_holder,
     a_lock_whose_key_is_detached_from_its_lease_is_lost,
-    a_detached_place_is_entered_again_at_the_end,
+    a_detached_lock_key_is_entered_again_at_the_end,
     data_that_is_named_after_its_lease_is_not_hidden,
     observers_get_each_leader,
     the_longest_duration_is_a_valid_timeout,
@@ -112,7 +112,7 @@ async fn a_lock_whose_key_is_detached_from_its_lease_is_lost(store: Store) {
     assert_eq!(fenced, Err(Error::NotHeld { token: first.token() }));
 }
 
-async fn a_detached_place_is_entered_again_at_the_end(store: Store) {
+async fn a_detached_lock_key_is_entered_again_at_the_end(store: Store) {
     let session = store.lease(MINUTE).await.unwrap();
     let first = store.lock("job").reentrant(&session).await.unwrap();
     store.put(first.key(), "note").await.unwrap();
@@ -129,7 +129,7 @@ async fn data_that_is_named_after_its_lease_is_not_hidden(store: Store) {
     nodes.put(format!("{}-web", lease.id()), &1).lease(&lease).await.unwrap();
     assert_eq!(nodes.range(..).page().await.unwrap().items.len(), 1);
 
-    // That is the key of a place in the queue `nodes`.
+    // That is a lock key in the queue `nodes`.
     let refused = nodes.put(lease.id().to_string(), &2).lease(&lease).await.unwrap_err();
     assert!(refused.to_string().contains("lock"), "{refused}");
 }

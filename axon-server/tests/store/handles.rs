@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 const SERVING: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Backend {
+enum BackendKind {
     Embedded,
     Remote,
     /// A client that follows restores.
@@ -32,7 +32,7 @@ enum Backend {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Event {
+enum LifecycleEvent {
     /// The replica stops, and is started again.
     Stop,
     Removal,
@@ -56,7 +56,7 @@ macro_rules! table {
     ($($name:ident: $backend:ident, $event:ident, $reporting:expr, $working:expr;)*) => {$(
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn $name() {
-            check(Backend::$backend, Event::$event, $reporting, $working).await;
+            check(BackendKind::$backend, LifecycleEvent::$event, $reporting, $working).await;
         }
     )*};
 }
@@ -76,10 +76,10 @@ table! {
     following_replacement: Following, Replacement, ALL, "";
 }
 
-async fn check(backend: Backend, event: Event, reporting: &str, working: &str) {
-    let mut setup = Setup::start().await;
+async fn check(backend: BackendKind, event: LifecycleEvent, reporting: &str, working: &str) {
+    let mut setup = HandleFixture::start().await;
     let store = setup.store(backend).await;
-    let base = setup.server.cluster.base().unwrap();
+    let checkpoint = setup.server.cluster.weak_checkpoint().unwrap();
 
     // What must survive must not depend on the speed of the machine. A stream ends if it cannot
     // reconnect and sign in within the timeout.
@@ -103,7 +103,8 @@ async fn check(backend: Backend, event: Event, reporting: &str, working: &str) {
 
     let serving = setup.server.cluster.clone();
     let _ = serving.checkpoint().await;
-    until("the old state is released", async || (base.strong_count() == 0).then_some(())).await;
+    until("the old state is released", async || (checkpoint.strong_count() == 0).then_some(()))
+        .await;
 
     drop(handles);
     until("all watchers have ended", async || (serving.metrics().watchers == 0).then_some(()))
@@ -113,16 +114,16 @@ async fn check(backend: Backend, event: Event, reporting: &str, working: &str) {
 /// Its lease is kept alive for other purposes, so it does not end with that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_does_not_outlast_its_guard_when_a_permission_is_missing_for_a_while() {
-    let mut setup = Setup::start().await;
-    let store = setup.store(Backend::Remote).await;
+    let mut setup = HandleFixture::start().await;
+    let store = setup.store(BackendKind::Remote).await;
     let session = store.lease(Duration::from_mins(1)).await.unwrap();
     let guard = store.lock("lock").lease(&session).await.unwrap();
 
-    setup.begin(Event::Withdrawal).await;
+    setup.begin(LifecycleEvent::Withdrawal).await;
     guard.release().await.unwrap_err();
     store.put("k", "v").await.unwrap_err();
     store.put("k", "v").await.unwrap_err();
-    setup.end(Event::Withdrawal).await;
+    setup.end(LifecycleEvent::Withdrawal).await;
 
     store.lock_within("lock", Duration::from_secs(10)).await.unwrap().release().await.unwrap();
     assert!(!session.is_lost());
@@ -130,22 +131,22 @@ async fn a_lock_does_not_outlast_its_guard_when_a_permission_is_missing_for_a_wh
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_does_not_revive_a_released_lock_for_long() {
-    let mut setup = Setup::start().await;
-    let store = setup.store(Backend::Following).await.with_timeout(DEADLINE);
+    let mut setup = HandleFixture::start().await;
+    let store = setup.store(BackendKind::Following).await.with_timeout(DEADLINE);
     let session = store.lease(Duration::from_secs(3)).await.unwrap();
     let guard = store.lock("lock").lease(&session).await.unwrap();
     let rarely_renewed = store.lease(Duration::from_hours(1)).await.unwrap();
 
     setup.backup = back_up(&setup.cluster).await;
     guard.release().await.unwrap();
-    setup.begin(Event::Restore).await;
+    setup.begin(LifecycleEvent::Restore).await;
 
     store.lock_within("lock", Duration::from_secs(15)).await.unwrap().release().await.unwrap();
     assert!(session.is_lost() && rarely_renewed.is_lost());
 }
 
 /// A cluster with a user, and a server of one replica behind a fixed address.
-struct Setup {
+struct HandleFixture {
     cluster: TestCluster,
     server: Server,
     relay: Relay,
@@ -154,7 +155,7 @@ struct Setup {
     directory: Option<tempfile::TempDir>,
 }
 
-impl Setup {
+impl HandleFixture {
     async fn start() -> Self {
         // Users need one.
         let secret = Secret::new("86a3f7d0c1e95b24").unwrap();
@@ -167,12 +168,12 @@ impl Setup {
         Self { cluster, server, relay, backup, directory: None }
     }
 
-    async fn store(&self, backend: Backend) -> Store {
+    async fn store(&self, backend: BackendKind) -> Store {
         let request = request_through(&self.relay).password("ada", PASSWORD);
         let store = match backend {
-            Backend::Embedded => return self.server.cluster.store(),
-            Backend::Remote => request.await,
-            Backend::Following => request.follow_restores().await,
+            BackendKind::Embedded => return self.server.cluster.store(),
+            BackendKind::Remote => request.await,
+            BackendKind::Following => request.follow_restores().await,
         };
         store.unwrap().with_timeout(Duration::from_secs(5))
     }
@@ -182,44 +183,51 @@ impl Setup {
         if self.directory.is_some() { self.server.cluster.clone() } else { self.cluster.replica(0) }
     }
 
-    async fn begin(&mut self, event: Event) {
+    async fn begin(&mut self, event: LifecycleEvent) {
         match event {
-            Event::Stop => self.cluster.stop(SERVING).await.unwrap(),
-            Event::Removal => self.admin().remove(NodeId(SERVING as u64 + 1)).await.unwrap(),
-            Event::Partition => self.cluster.isolate(SERVING),
-            Event::Withdrawal => self.set_permissions(Vec::new()).await,
-            Event::Compaction => {
+            LifecycleEvent::Stop => self.cluster.stop(SERVING).await.unwrap(),
+            LifecycleEvent::Removal => {
+                self.admin().remove(NodeId(SERVING as u64 + 1)).await.unwrap();
+            }
+            LifecycleEvent::Partition => self.cluster.isolate(SERVING),
+            LifecycleEvent::Withdrawal => self.set_permissions(Vec::new()).await,
+            LifecycleEvent::Compaction => {
                 let store = self.admin().store();
                 store.compact(store.put("other", "").await.unwrap().revision).await.unwrap();
             }
-            Event::Restore | Event::Replacement => self.replace_cluster(event).await,
+            LifecycleEvent::Restore | LifecycleEvent::Replacement => {
+                self.replace_cluster(event).await;
+            }
         }
     }
 
-    async fn end(&mut self, event: Event) {
+    async fn end(&mut self, event: LifecycleEvent) {
         match event {
-            Event::Stop => {
+            LifecycleEvent::Stop => {
                 self.cluster.restart(SERVING).await.unwrap();
                 self.serve(Server::of(self.cluster.replica(SERVING), Options::default()).await);
             }
-            Event::Partition => self.cluster.heal().await.unwrap(),
-            Event::Withdrawal => {
+            LifecycleEvent::Partition => self.cluster.heal().await.unwrap(),
+            LifecycleEvent::Withdrawal => {
                 let all = KeyRange::all;
                 self.set_permissions(vec![Permission::Read(all()), Permission::Write(all())]).await;
             }
-            Event::Removal | Event::Compaction | Event::Restore | Event::Replacement => {}
+            LifecycleEvent::Removal
+            | LifecycleEvent::Compaction
+            | LifecycleEvent::Restore
+            | LifecycleEvent::Replacement => {}
         }
     }
 
-    async fn replace_cluster(&mut self, event: Event) {
+    async fn replace_cluster(&mut self, event: LifecycleEvent) {
         let path = self.directory.insert(tempfile::tempdir().unwrap()).path().join("data");
-        if event == Event::Restore {
+        if event == LifecycleEvent::Restore {
             let target = Cluster::builder().data_dir(&path);
             target.restore(&self.backup[..], backup::RestoreOptions::default()).unwrap();
         }
 
         let server = Server::of(Cluster::open(path).await.unwrap(), Options::default()).await;
-        if event == Event::Replacement {
+        if event == LifecycleEvent::Replacement {
             add_user(&server).await;
 
             let store = server.cluster.store();

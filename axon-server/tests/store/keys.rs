@@ -13,7 +13,7 @@ on_both_backends! {
     invalid_writes_are_rejected_with_their_reason,
     a_txn_has_the_results_of_its_branch,
     an_idempotency_key_applies_its_write_once,
-    a_large_range_is_streamed_and_deleted_in_steps,
+    a_large_range_is_streamed_and_deleted_in_batches,
     a_watch_has_the_initial_state_changes_and_progress,
     a_live_view_follows_changes,
 }
@@ -98,7 +98,7 @@ async fn an_idempotency_key_applies_its_write_once(store: Store) {
     }
 }
 
-async fn a_large_range_is_streamed_and_deleted_in_steps(store: Store) {
+async fn a_large_range_is_streamed_and_deleted_in_batches(store: Store) {
     for batch in 0..12 {
         let puts = (0..500).map(|key| Op::put(format!("{:04}", batch * 500 + key), "v"));
         store.txn().then(puts).commit().await.unwrap();
@@ -106,7 +106,7 @@ async fn a_large_range_is_streamed_and_deleted_in_steps(store: Store) {
     let range =
         KeyRange { start: Bound::Excluded("0000".into()), end: Bound::Included("5998".into()) };
     let stream = store.range(range.clone()).stream().await.unwrap();
-    assert_eq!(store.delete_range_in_steps(range).await.unwrap().deleted, 5_998);
+    assert_eq!(store.delete_range_in_batches(range).await.unwrap().deleted, 5_998);
     let keys: Vec<_> = stream.map_ok(|it| it.key).try_collect().await.unwrap();
     assert!(keys.into_iter().eq((1..=5_998).map(|key| format!("{key:04}"))));
     assert_eq!(store.prefix("").count().await.unwrap().count, 2);

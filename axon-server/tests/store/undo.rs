@@ -156,12 +156,12 @@ async fn an_undo_never_overwrites_the_changes_of_others() {
 }
 
 #[tokio::test]
-async fn an_undo_keeps_each_revision_whole_across_steps_and_changes_in_between() {
+async fn an_undo_keeps_each_revision_whole_across_batches_and_changes_in_between() {
     let server = Server::start().await;
     let store = server.cluster.store();
     let ada = store.as_user("ada");
 
-    // In key order, the first step would have only halves.
+    // In key order, the first batch would have only halves.
     let since = moment().await;
     let pair =
         |number| ada.txn().then(["a", "b"].map(|side| Op::put(format!("{side}/{number}"), "")));

@@ -61,7 +61,7 @@ async fn the_size_of_a_history_page_is_limited() {
     loop {
         let page = request(&mut client, "GET", &path, &[]).await.json();
         let versions = page["versions"].as_array().unwrap();
-        assert!((4..=8).contains(&versions.len()), "4 MiB plus at most one step");
+        assert!((4..=8).contains(&versions.len()), "4 MiB plus at most one chunk");
         revisions.extend(versions.iter().map(|version| version["mod_revision"].as_u64().unwrap()));
         if page["next"] == Value::Null {
             break;

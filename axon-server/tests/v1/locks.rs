@@ -89,7 +89,7 @@ async fn post_once(server: &Server, path: &str, key: &str, body: &str) -> Answer
 }
 
 #[tokio::test]
-async fn a_repeated_request_gets_the_place_of_the_first_one() {
+async fn a_repeated_request_gets_the_lock_key_of_the_first_one() {
     let server = Server::start().await;
     let lock = ("/v1/locks/job", r#"{"ttl":60}"#);
     let election = ("/v1/elections/scheduler", r#"{"ttl":60,"value":"a"}"#);

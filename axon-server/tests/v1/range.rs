@@ -228,7 +228,7 @@ async fn the_number_of_concurrent_streams_is_limited() {
         200,
         "backups have separate permits"
     );
-    assert!(!waiting.is_finished(), "it waits its turn");
+    assert!(!waiting.is_finished(), "it waits for a permit");
     drop(stalled);
     assert_eq!(timeout(WAIT_MAX, waiting).await.unwrap().unwrap().status, 200);
 }
@@ -362,7 +362,7 @@ async fn deleting_every_key_needs_a_confirmation() {
     let conditional = request(&mut client, "DELETE", "/v1/kv?prefix=k", &[("if-match", "*")]).await;
     conditional.assert_problem(400, "bad_request");
     let before = server.cluster.status().unwrap().revision.0;
-    let deleted = request(&mut client, "DELETE", "/v1/kv?prefix=k/&in_steps=true", &[]).await;
+    let deleted = request(&mut client, "DELETE", "/v1/kv?prefix=k/&in_batches=true", &[]).await;
     assert_eq!(deleted.json(), json!({ "deleted": 2500, "revision": before + 3 }));
     let deleted = request(&mut client, "DELETE", "/v1/kv?start=l/00001&end=l/00003", &[]).await;
     assert_eq!(deleted.json(), json!({ "deleted": 2, "revision": before + 4 }));

@@ -11,7 +11,7 @@ pub(super) const REVISIONS_BACK_MAX: u64 = 5;
 
 /// What a sequence of requests is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scene {
+pub(super) enum RequestScope {
     /// A few small keys, with leases and compactions.
     Small,
     /// The same keys, used by users whose permissions change.
@@ -24,20 +24,20 @@ pub(super) enum Scene {
 pub(super) struct Random {
     /// The state of xorshift.
     state: u64,
-    pub(super) scene: Scene,
+    pub(super) scope: RequestScope,
 }
 
 impl Random {
     pub(super) fn new(seed: u64) -> Self {
-        let scene = match seed % 500 {
-            // More than one step of a delete in steps, and than one pass of a sort.
-            499 => Scene::Large { keys: 30_000, bytes: 10 },
-            number if number % 50 == 7 => Scene::Large { keys: 10, bytes: 300_000 },
-            number if number % 50 == 9 => Scene::Large { keys: 2_500, bytes: 500 },
-            number if number % 4 == 0 => Scene::Users,
-            _ => Scene::Small,
+        let scope = match seed % 500 {
+            // More than one batch of a range delete, and than one pass of a sort.
+            499 => RequestScope::Large { keys: 30_000, bytes: 10 },
+            number if number % 50 == 7 => RequestScope::Large { keys: 10, bytes: 300_000 },
+            number if number % 50 == 9 => RequestScope::Large { keys: 2_500, bytes: 500 },
+            number if number % 4 == 0 => RequestScope::Users,
+            _ => RequestScope::Small,
         };
-        Self { state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1, scene }
+        Self { state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1, scope }
     }
 
     fn below(&mut self, limit: u64) -> u64 {
@@ -56,7 +56,7 @@ impl Random {
     }
 
     fn key(&mut self) -> String {
-        if let Scene::Large { .. } = self.scene {
+        if let RequestScope::Large { .. } = self.scope {
             return encoded(self.pick(&["l/", "l/", "l/0", "l/1", "l/17", "l/5", "l/8"]));
         }
         encoded(self.pick(&["a", "b", "ba", "b\0", "c", "d"]))
@@ -64,18 +64,18 @@ impl Random {
 
     /// The end of a range; mostly none.
     fn end(&mut self) -> String {
-        if let Scene::Large { .. } = self.scene {
+        if let RequestScope::Large { .. } = self.scope {
             return encoded(self.pick(&["", "\0", "l0", "l/2", "l/9"]));
         }
         // Differs: an empty range needs no permission.
-        if self.scene == Scene::Users {
+        if self.scope == RequestScope::Users {
             return encoded(self.pick(&["", "", "", "\0", "da", "e"]));
         }
         encoded(self.pick(&["", "", "", "\0", "b", "c", "e"]))
     }
 
     fn value(&mut self) -> String {
-        if let Scene::Large { .. } = self.scene {
+        if let RequestScope::Large { .. } = self.scope {
             return encoded(self.below(u64::MAX).to_string());
         }
         encoded(self.pick(&["", "x", "y", "long"]))
@@ -97,7 +97,7 @@ impl Random {
             "keys_only": self.one_in(4), "count_only": self.one_in(6),
         });
         // Undefined: the order of more than 12 key-values that are equal in what they are sorted by.
-        if matches!(self.scene, Scene::Large { keys: 13.., .. }) {
+        if matches!(self.scope, RequestScope::Large { keys: 13.., .. }) {
             request["sort_target"] = self.pick(&["KEY", "VALUE"]).into();
         }
         if let Some(now) = now {
@@ -118,7 +118,7 @@ impl Random {
             0 => request["ignore_value"] = true.into(),
             1 => request["ignore_lease"] = true.into(),
             // Differs: who may use a lease.
-            2 | 3 if self.scene != Scene::Users => request["lease"] = self.lease().into(),
+            2 | 3 if self.scope != RequestScope::Users => request["lease"] = self.lease().into(),
             _ => {}
         }
         if request.get("ignore_value").is_none() || self.one_in(8) {
@@ -164,7 +164,7 @@ impl Random {
                     _ => {
                         let mut put = self.put();
                         // Differs: in a transaction, etcd returns the previous value to a user who may not read it.
-                        if self.scene == Scene::Users {
+                        if self.scope == RequestScope::Users {
                             put["prev_kv"] = false.into();
                         }
                         json!({"request_put": put})
@@ -205,7 +205,7 @@ impl Random {
 
     /// Returns who sends a request, its method, and its message. `now` is the revision of the store.
     pub(super) fn request(&mut self, now: u64) -> (&'static str, &'static str, Value) {
-        let has_users = self.scene == Scene::Users;
+        let has_users = self.scope == RequestScope::Users;
         if has_users && self.one_in(4) {
             let (method, request) = self.administer();
             return (if self.one_in(8) { USERS[0] } else { ROOT }, method, request);
@@ -230,7 +230,7 @@ impl Random {
     pub(super) fn watch(&mut self, from: u64) -> Value {
         let start = (from + 1).saturating_sub(self.below(3)).max(1);
         // etcd takes minutes to find so many previous values. The response to their delete has them, too.
-        let prev_kv = !matches!(self.scene, Scene::Large { keys: 10_000.., .. });
+        let prev_kv = !matches!(self.scope, RequestScope::Large { keys: 10_000.., .. });
         json!({"key": encoded("\0"), "range_end": encoded("\0"), "start_revision": start, "prev_kv": prev_kv})
     }
 }

@@ -16,182 +16,182 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-pub struct Fault {
+pub struct FaultCase {
     pub name: &'static str,
-    pub needs: Needs,
-    pub cause: for<'a> fn(&'a mut Scene<'_>) -> LocalBoxFuture<'a, Check>,
+    pub needs: Prerequisites,
+    pub cause: for<'a> fn(&'a mut FaultTarget<'_>) -> LocalBoxFuture<'a, Check>,
     /// The kind of its finding.
     pub finding: &'static str,
     /// Whether the cluster still takes writes.
     pub is_writable: bool,
 }
 
-pub const FAULTS: &[Fault] = &[
-    Fault {
+pub const FAULTS: &[FaultCase] = &[
+    FaultCase {
         name: "a follower is killed",
-        needs: Needs::Nothing,
-        cause: |scene| scene.cluster.kill(1).boxed_local(),
+        needs: Prerequisites::Nothing,
+        cause: |target| target.cluster.kill(1).boxed_local(),
         finding: "member_unreachable",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "a follower is paused",
-        needs: Needs::Nothing,
-        cause: |scene| scene.pause_follower().boxed_local(),
+        needs: Prerequisites::Nothing,
+        cause: |target| target.pause_follower().boxed_local(),
         finding: "member_unreachable",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "both followers are killed",
-        needs: Needs::Nothing,
-        cause: |scene| scene.kill_followers().boxed_local(),
+        needs: Prerequisites::Nothing,
+        cause: |target| target.kill_followers().boxed_local(),
         finding: "no_quorum",
         is_writable: false,
     },
-    Fault {
+    FaultCase {
         name: "a follower keeps crashing",
-        needs: Needs::Nothing,
-        cause: |scene| scene.crash_repeatedly().boxed_local(),
+        needs: Prerequisites::Nothing,
+        cause: |target| target.crash_repeatedly().boxed_local(),
         finding: "repeated_restarts",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "leaders keep failing",
-        needs: Needs::Nothing,
-        cause: |scene| scene.pause_leaders().boxed_local(),
+        needs: Prerequisites::Nothing,
+        cause: |target| target.pause_leaders().boxed_local(),
         finding: "repeated_elections",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "a follower is rolled back",
-        needs: Needs::Nothing,
-        cause: |scene| scene.roll_back().boxed_local(),
+        needs: Prerequisites::Nothing,
+        cause: |target| target.roll_back().boxed_local(),
         finding: "rolled_back",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "a follower has a flipped bit",
-        needs: Needs::Nothing,
-        cause: |scene| scene.corrupt_state().boxed_local(),
+        needs: Prerequisites::Nothing,
+        cause: |target| target.corrupt_state().boxed_local(),
         finding: "member_unreachable",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "one list of members has two clusters",
-        needs: Needs::Nothing,
-        cause: |scene| scene.split().boxed_local(),
+        needs: Prerequisites::Nothing,
+        cause: |target| target.split().boxed_local(),
         finding: "other_cluster",
         is_writable: false,
     },
-    Fault {
+    FaultCase {
         name: "a certificate is about to expire",
-        needs: Needs::Nothing,
-        cause: |scene| scene.use_expiring_certificate().boxed_local(),
+        needs: Prerequisites::Nothing,
+        cause: |target| target.use_expiring_certificate().boxed_local(),
         finding: "certificate_expiring",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "a quota is nearly full",
-        needs: Needs::Nothing,
-        cause: |scene| scene.fill_quota().boxed_local(),
+        needs: Prerequisites::Nothing,
+        cause: |target| target.fill_quota().boxed_local(),
         finding: "quota_nearly_full",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "one disk is full",
-        needs: Needs::SmallDisks,
-        cause: |scene| scene.fill_disks(1).boxed_local(),
+        needs: Prerequisites::SmallDisks,
+        cause: |target| target.fill_disks(1).boxed_local(),
         finding: "disk_full",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "all disks are full",
-        needs: Needs::SmallDisks,
-        cause: |scene| scene.fill_disks(NODES).boxed_local(),
+        needs: Prerequisites::SmallDisks,
+        cause: |target| target.fill_disks(NODES).boxed_local(),
         finding: "read_only",
         is_writable: false,
     },
-    Fault {
+    FaultCase {
         name: "a disk is slow",
-        needs: Needs::Nothing,
-        cause: |scene| scene.delay_syncs(Duration::from_millis(700)).boxed_local(),
+        needs: Prerequisites::Nothing,
+        cause: |target| target.delay_syncs(Duration::from_millis(700)).boxed_local(),
         finding: "slow_disk",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "a disk hangs",
-        needs: Needs::Nothing,
-        cause: |scene| scene.delay_syncs(Duration::from_mins(5)).boxed_local(),
+        needs: Prerequisites::Nothing,
+        cause: |target| target.delay_syncs(Duration::from_mins(5)).boxed_local(),
         finding: "disk_stalled",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "the leader's state file hangs",
-        needs: Needs::Nothing,
-        cause: |scene| scene.stall_state().boxed_local(),
+        needs: Prerequisites::Nothing,
+        cause: |target| target.stall_state().boxed_local(),
         finding: "disk_stalled",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "a clock is wrong",
-        needs: Needs::Clocks,
-        cause: |scene| scene.skew_clock().boxed_local(),
+        needs: Prerequisites::Clocks,
+        cause: |target| target.skew_clock().boxed_local(),
         finding: "clock_skew",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "the voters are far apart",
-        needs: Needs::Relays,
-        cause: |scene| scene.move_apart().boxed_local(),
+        needs: Prerequisites::Relays,
+        cause: |target| target.move_apart().boxed_local(),
         finding: "distant_voter",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "the followers do not reach each other",
-        needs: Needs::Network,
-        cause: |scene| scene.cut_followers().boxed_local(),
+        needs: Prerequisites::Network,
+        cause: |target| target.cut_followers().boxed_local(),
         finding: "partial_partition",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "the leader's peer port is blocked",
-        needs: Needs::Network,
-        cause: |scene| scene.block_leader().boxed_local(),
+        needs: Prerequisites::Network,
+        cause: |target| target.block_leader().boxed_local(),
         finding: "member_unreachable",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "the leader's large packets are lost",
-        needs: Needs::Network,
-        cause: |scene| scene.lower_mtu().boxed_local(),
+        needs: Prerequisites::Network,
+        cause: |target| target.lower_mtu().boxed_local(),
         finding: "member_behind",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "a node has no archive",
-        needs: Needs::Archive,
-        cause: |scene| scene.drop_archive_setting().boxed_local(),
+        needs: Prerequisites::Archive,
+        cause: |target| target.drop_archive_setting().boxed_local(),
         finding: "archive_missing",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "the archive cannot be written",
-        needs: Needs::Archive,
-        cause: |scene| scene.break_archive().boxed_local(),
+        needs: Prerequisites::Archive,
+        cause: |target| target.break_archive().boxed_local(),
         finding: "archive_error",
         is_writable: true,
     },
-    Fault {
+    FaultCase {
         name: "the archive loses objects",
-        needs: Needs::Archive,
-        cause: |scene| scene.delete_archived_parts().boxed_local(),
+        needs: Prerequisites::Archive,
+        cause: |target| target.delete_archived_parts().boxed_local(),
         finding: "archive_unverified",
         is_writable: true,
     },
 ];
 
 /// What a cluster needs, so that a fault can be caused in it.
-pub enum Needs {
+pub enum Prerequisites {
     Nothing,
     SmallDisks,
     Clocks,
@@ -200,7 +200,7 @@ pub enum Needs {
     Archive,
 }
 
-impl Needs {
+impl Prerequisites {
     pub fn setup(&self, archive: &Path) -> Check<Setup> {
         let mut setup = Setup::default();
         match self {
@@ -217,7 +217,7 @@ impl Needs {
                     &format!("--archive={}", archive.display()),
                     "--archive-plaintext",
                     "--archive-interval=200ms",
-                    "--archive-base-interval=5s",
+                    "--archive-base-backup-interval=5s",
                 ]);
             }
         }
@@ -226,7 +226,7 @@ impl Needs {
 }
 
 /// What a fault acts on.
-pub struct Scene<'a> {
+pub struct FaultTarget<'a> {
     pub cluster: &'a mut Cluster,
     pub archive: &'a Path,
     /// Delays the syncs of a node while it runs.
@@ -238,7 +238,7 @@ fn text(error: impl std::fmt::Display) -> String {
 }
 
 #[allow(clippy::unused_async, reason = "all causes have one type")]
-impl Scene<'_> {
+impl FaultTarget<'_> {
     async fn pause_follower(&self) -> Check {
         self.cluster.nodes[1].process()?.signal(Signal::STOP)
     }

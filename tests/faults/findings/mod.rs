@@ -5,13 +5,13 @@
 mod faults;
 mod observers;
 
-use crate::{Run, SKIPPED};
+use crate::{SKIPPED, TestRun};
 use axon_core::Cluster as Replica;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::http::Call;
 use axon_testkit::harness::{Check, WAIT_MAX, command, v1};
 use axon_testkit::{ensure, try_until};
-use faults::{FAULTS, Fault, Scene};
+use faults::{FAULTS, FaultCase, FaultTarget};
 use futures_util::future::try_join_all;
 use observers::Observers;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 /// The writers of the full load, each of which sends one put after the other.
 const WRITERS: usize = 256;
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     command("prometheus", &["--version"]).map_err(|error| format!("{SKIPPED}{error}"))?;
     let is_chosen = |name: &str| run.args.only.as_ref().is_none_or(|only| name.contains(only));
 
@@ -44,7 +44,7 @@ pub async fn run(run: &Run) -> Check<String> {
 }
 
 /// Causes `fault` in a new cluster, and returns the time until the status had its finding.
-async fn check(run: &Run, fault: &Fault) -> Check<Duration> {
+async fn check(run: &TestRun, fault: &FaultCase) -> Check<Duration> {
     let kinds = Replica::finding_kinds();
     let kind = kinds.iter().find(|kind| kind.name == fault.finding).ok_or("no such finding")?;
     let archive = tempfile::tempdir_in(run.directory()).map_err(|error| error.to_string())?;
@@ -55,18 +55,18 @@ async fn check(run: &Run, fault: &Fault) -> Check<Duration> {
 
         // Some faults show only while there are writes.
         let _writes = keep_writing(cluster);
-        let mut scene = Scene { cluster, archive: archive.path(), strace: None };
-        (fault.cause)(&mut scene).await?;
+        let mut target = FaultTarget { cluster, archive: archive.path(), strace: None };
+        (fault.cause)(&mut target).await?;
 
         let begun = Instant::now();
         observers.until_in_status(kind).await?;
         let took = begun.elapsed();
 
         observers.until_everywhere(kind).await?;
-        until_puts_agree(scene.cluster, &observers, fault.is_writable).await?;
+        until_puts_agree(target.cluster, &observers, fault.is_writable).await?;
 
         // A node with such a fault may not stop in time.
-        drop(scene);
+        drop(target);
         for node in 0..NODES {
             if cluster.nodes[node].pid().is_some() {
                 cluster.kill(node).await?;
@@ -115,7 +115,7 @@ async fn until_puts_agree(cluster: &Cluster, observers: &Observers, is_writable:
 }
 
 /// Writes as fast as the cluster allows, and checks that no observer has a finding at any time.
-async fn full_load(run: &Run, cluster: &Cluster) -> Check<usize> {
+async fn full_load(run: &TestRun, cluster: &Cluster) -> Check<usize> {
     let observers = Observers::start(cluster).await?;
     observers.until_quiet().await?;
     let end = Instant::now() + run.time();

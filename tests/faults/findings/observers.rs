@@ -3,7 +3,7 @@
 use crate::cli::axon;
 use axon_core::status::{FindingKind, Severity};
 use axon_testkit::harness::cluster::Cluster;
-use axon_testkit::harness::http::{Call, Http, encoded};
+use axon_testkit::harness::http::{Call, HttpPool, encoded};
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::{Check, WAIT_MAX};
 use axon_testkit::{ensure, ports, try_until};
@@ -27,7 +27,7 @@ const RULES: &str = include_str!("../../../deploy/monitoring/alerts.yaml");
 const GRAFANA: &str = include_str!("../../../deploy/monitoring/grafana.json");
 
 #[derive(Debug, Clone, Copy)]
-enum Observer {
+enum ObserverKind {
     Status,
     Doctor,
     Dashboard,
@@ -37,13 +37,13 @@ enum Observer {
 }
 
 /// These have each finding.
-const VIEWS: [Observer; 4] =
-    [Observer::Status, Observer::Doctor, Observer::Dashboard, Observer::Metrics];
+const VIEWS: [ObserverKind; 4] =
+    [ObserverKind::Status, ObserverKind::Doctor, ObserverKind::Dashboard, ObserverKind::Metrics];
 /// These leave out what is only for information.
-const ALARMS: [Observer; 2] = [Observer::Alerts, Observer::Webhook];
+const ALARMS: [ObserverKind; 2] = [ObserverKind::Alerts, ObserverKind::Webhook];
 
 pub struct Observers {
-    http: Http,
+    http: HttpPool,
     node: SocketAddr,
     /// The file with the CA, if the nodes serve only HTTPS.
     ca: Option<PathBuf>,
@@ -94,7 +94,7 @@ impl Observers {
     }
 
     pub async fn until_in_status(&self, kind: &FindingKind) -> Check {
-        self.until_found(Observer::Status, kind).await
+        self.until_found(ObserverKind::Status, kind).await
     }
 
     pub async fn until_everywhere(&self, kind: &FindingKind) -> Check {
@@ -122,7 +122,7 @@ impl Observers {
         Ok(())
     }
 
-    async fn until_found(&self, observer: Observer, kind: &FindingKind) -> Check {
+    async fn until_found(&self, observer: ObserverKind, kind: &FindingKind) -> Check {
         let what = format!("{observer:?} has {}", kind.name);
         let wait_max = WAIT_MAX + Duration::from_secs(kind.alert_after_seconds);
 
@@ -135,19 +135,19 @@ impl Observers {
     }
 
     /// Returns the kinds of the findings that `observer` has now.
-    async fn kinds(&self, observer: Observer) -> Check<Vec<String>> {
+    async fn kinds(&self, observer: ObserverKind) -> Check<Vec<String>> {
         let findings = match observer {
-            Observer::Status => self.health().await?["findings"].take(),
-            Observer::Doctor => self.doctor().await?.into(),
-            Observer::Dashboard => {
+            ObserverKind::Status => self.health().await?["findings"].take(),
+            ObserverKind::Doctor => self.doctor().await?.into(),
+            ObserverKind::Dashboard => {
                 self.http.get_json(self.node, "/api/v1/cluster").await?["findings"].take()
             }
-            Observer::Metrics => self.labels("axon_finding").await?.into(),
-            Observer::Alerts => self
+            ObserverKind::Metrics => self.labels("axon_finding").await?.into(),
+            ObserverKind::Alerts => self
                 .labels("ALERTS{alertname=~'AxonCritical|AxonWarning', alertstate='firing'}")
                 .await?
                 .into(),
-            Observer::Webhook => self.incidents.borrow().clone().into(),
+            ObserverKind::Webhook => self.incidents.borrow().clone().into(),
         };
 
         let findings =

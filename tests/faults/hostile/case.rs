@@ -29,7 +29,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 
 /// An HTTP interface.
 #[derive(Debug, Clone)]
-pub struct Api {
+pub struct HttpApi {
     pub port: u16,
     /// Whether this is the launcher, which forwards `/v1` to a node and has routes of its own.
     pub is_launcher: bool,
@@ -61,7 +61,7 @@ pub struct Case {
     pub wait_max: Duration,
 }
 
-impl Api {
+impl HttpApi {
     /// Returns any bytes as a case.
     pub fn raw(&self, name: &str, bytes: impl Into<Vec<u8>>, want: Want) -> Case {
         let server = if self.is_launcher { "launcher" } else { "node" };
@@ -228,7 +228,7 @@ mod tests {
         "retryable":false,"details":{}}"#;
 
     fn check(want: Want, status: u16, kind: &str, body: &str) -> Check {
-        let case = Api { port: 1, is_launcher: false }.raw("", "", want);
+        let case = HttpApi { port: 1, is_launcher: false }.raw("", "", want);
         case.check_answer(status, kind, body.as_bytes())
     }
 
@@ -271,7 +271,7 @@ mod tests {
                 let written = stream.write_all(answer.repeat(answers).as_bytes()).await;
                 written.expect("the client reads");
             };
-            let case = Api { port, is_launcher: false }.raw("", "hello", Want::Any).slow();
+            let case = HttpApi { port, is_launcher: false }.raw("", "hello", Want::Any).slow();
             let (checked, ()) = tokio::join!(case.check(), server);
             assert_eq!(checked.is_ok(), expected, "{checked:?}");
         }

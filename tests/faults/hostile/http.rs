@@ -1,6 +1,6 @@
 //! Requests that are not valid HTTP, incomplete, ambiguous, too large or too slow.
 
-use super::case::{Api, Case, Want, shown};
+use super::case::{Case, HttpApi, Want, shown};
 
 /// Invalid request lines; `PATH` stands for a valid path.
 const LINES: [&str; 20] = [
@@ -73,7 +73,7 @@ const SMUGGLED: [&str; 20] = [
 ];
 
 /// Returns all cases but the slow ones.
-pub fn malformed(api: &Api) -> Vec<Case> {
+pub fn malformed(api: &HttpApi) -> Vec<Case> {
     let host = format!("host: 127.0.0.1:{}\r\n", api.port);
     let put = |key: &str| format!("PUT /v1/kv/{key} HTTP/1.1\r\n{host}");
     let mut cases = Vec::new();
@@ -146,7 +146,7 @@ pub fn malformed(api: &Api) -> Vec<Case> {
 }
 
 /// Slow clients. The server closes the connection, after a 408 if a request has begun.
-pub fn slow(api: &Api) -> Vec<Case> {
+pub fn slow(api: &HttpApi) -> Vec<Case> {
     let late = Want::Status(&[408]);
     let put = api.request("PUT", "/v1/kv/never/slow", None, b"value");
     let head = put.len() - 5;

@@ -12,21 +12,21 @@ mod requests;
 mod target;
 mod tls;
 
-use crate::Run;
+use crate::TestRun;
 use axon_testkit::harness::Check;
 use case::Case;
 use futures_util::{StreamExt, stream};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use target::Target;
+use target::AttackTarget;
 
 /// Connections at a time; 16 of them wait for timeouts.
 const CONCURRENCY: usize = 64;
 /// Errors that are printed.
 const SHOWN_MAX: usize = 40;
 
-pub async fn run(run: &Run) -> Check<String> {
-    let mut target = Target::start(run).await?;
+pub async fn run(run: &TestRun) -> Check<String> {
+    let mut target = AttackTarget::start(run).await?;
     let apis = target.apis();
     let (mut count, mut errors) = (0, Vec::<String>::new());
     for pass in 0..run.count(1) {

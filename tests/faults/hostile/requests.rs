@@ -1,7 +1,7 @@
 //! Requests that are valid HTTP: methods, paths, queries, bodies and headers that must be rejected, or may be
 //! ignored. The tests of `axon-server` check the parameters of the data API in detail.
 
-use super::case::{Api, Case, Want};
+use super::case::{Case, HttpApi, Want};
 
 const METHODS: [&str; 13] = [
     "GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS", "TRACE", "CONNECT", "PROPFIND",
@@ -171,7 +171,7 @@ const ODD: [(&str, &[u8]); 21] = [
 ];
 
 /// Returns the cases.
-pub fn all(api: &Api) -> Vec<Case> {
+pub fn all(api: &HttpApi) -> Vec<Case> {
     let mut cases = Vec::new();
     let path = |rest: &str| format!("/v1/{rest}");
     let (bad, foreign) = (Want::Status(&[400]), Want::Status(&[400, 403]));
@@ -228,7 +228,7 @@ pub fn all(api: &Api) -> Vec<Case> {
 }
 
 /// Returns requests to the launcher's own endpoints.
-fn launcher(api: &Api) -> Vec<Case> {
+fn launcher(api: &HttpApi) -> Vec<Case> {
     let mut cases = Vec::new();
     let bad = Want::Status(&[400]);
     for (method, path, queries) in QUERIES {
@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn there_are_hundreds_of_requests() {
-        assert!(all(&Api { port: 1, is_launcher: false }).len() > 600);
-        assert!(all(&Api { port: 1, is_launcher: true }).len() > 1_500);
+        assert!(all(&HttpApi { port: 1, is_launcher: false }).len() > 600);
+        assert!(all(&HttpApi { port: 1, is_launcher: true }).len() > 1_500);
     }
 }

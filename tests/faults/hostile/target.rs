@@ -1,12 +1,12 @@
 //! The processes under attack: a launcher with three nodes.
 
-use super::case::Api;
+use super::case::HttpApi;
 use super::peer::PeerPort;
-use crate::Run;
+use crate::TestRun;
 use axon_core::config::Secret;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::NODES;
-use axon_testkit::harness::http::{Call, Http};
+use axon_testkit::harness::http::{Call, HttpPool};
 use axon_testkit::harness::proc::memory_mib;
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::{Check, binary, v1};
@@ -25,8 +25,8 @@ const WAIT_MAX: Duration = Duration::from_mins(2);
 const MEMORY_MIB_MAX: f64 = 320.0;
 
 /// The processes, and the state that must not change.
-pub struct Target {
-    http: Http,
+pub struct AttackTarget {
+    http: HttpPool,
     /// The launcher, which stops its nodes before its directory is removed.
     process: Process,
     port: u16,
@@ -36,8 +36,8 @@ pub struct Target {
     kept: BTreeMap<String, (u64, Vec<u8>)>,
 }
 
-impl Target {
-    pub async fn start(run: &Run) -> Check<Self> {
+impl AttackTarget {
+    pub async fn start(run: &TestRun) -> Check<Self> {
         let program = binary(run.args.launcher.as_deref(), "axon-launcher")?;
         let directory =
             tempfile::Builder::new().prefix("axon-hostile-").tempdir_in(run.directory());
@@ -51,7 +51,7 @@ impl Target {
         let output = directory.path().join("launcher.log");
         let mut process = Process::spawn("axon-launcher", &mut command, &output)?;
         process.terminate_on_drop();
-        let (http, pids, kept) = (Http::default(), BTreeMap::new(), BTreeMap::new());
+        let (http, pids, kept) = (HttpPool::default(), BTreeMap::new(), BTreeMap::new());
         let mut target = Self { http, process, port, directory, pids, kept };
         try_until("all nodes are voters", WAIT_MAX, async || {
             let voters = target.json("/v1/status").await?["voters"].as_array().map(Vec::len);
@@ -70,9 +70,9 @@ impl Target {
     }
 
     /// Returns the HTTP interfaces of the launcher and of the first node.
-    pub fn apis(&self) -> [Api; 2] {
-        let node = Api { port: self.port + ports::STEP, is_launcher: false };
-        [Api { port: self.port, is_launcher: true }, node]
+    pub fn apis(&self) -> [HttpApi; 2] {
+        let node = HttpApi { port: self.port + ports::STEP, is_launcher: false };
+        [HttpApi { port: self.port, is_launcher: true }, node]
     }
 
     /// Returns the peer port of the first node.

@@ -1,7 +1,7 @@
 //! The clients that must not notice a migration: writers and a watcher of Kubernetes, and a lock
 //! and a watch of `etcdctl`.
 
-use super::stores::{APP, Shell};
+use super::stores::{APP, OperatorShell};
 use crate::kubernetes::Kubernetes;
 use axon_testkit::harness::http::Call;
 use axon_testkit::harness::process::Process;
@@ -24,13 +24,13 @@ const DELIVERY_MAX: Duration = Duration::from_secs(30);
 
 /// What the clients of Kubernetes have seen.
 #[derive(Default)]
-pub struct Load {
+pub struct KubernetesLoad {
     /// The names of the config maps that were created, and when that was acknowledged.
     created: RefCell<Vec<(String, Instant)>>,
     watched: RefCell<BTreeSet<String>>,
 }
 
-impl Load {
+impl KubernetesLoad {
     /// Writes and watches. Returns only if the watch ends, or repeats or reorders an event.
     pub async fn run(&self, kubernetes: &Kubernetes) -> Check {
         let writers = join_all((0..WRITERS).map(|writer| self.write(kubernetes, writer)));
@@ -113,7 +113,7 @@ pub struct Etcdctl {
 }
 
 impl Etcdctl {
-    pub async fn start(shell: &Shell, address: SocketAddr) -> Check<Self> {
+    pub async fn start(shell: &OperatorShell, address: SocketAddr) -> Check<Self> {
         let etcdctl =
             format!("export ETCDCTL_ENDPOINTS=https://{address}; exec etcdctl --user {APP}");
 
@@ -130,7 +130,7 @@ impl Etcdctl {
 
     /// Checks that the lock was never lost, and that the watch has had each revision once, at least
     /// up to `revision`. Returns the number of its revisions.
-    pub async fn check(&self, shell: &Shell, revision: u64) -> Check<usize> {
+    pub async fn check(&self, shell: &OperatorShell, revision: u64) -> Check<usize> {
         let revisions = try_until("the watch is complete", DELIVERY_MAX, async || {
             self.watcher.check_running()?;
             let revisions = self.watched_revisions();

@@ -1,12 +1,12 @@
 //! The memory that `axon migrate` takes for a large etcd.
 
-use super::stores::Shell;
+use super::stores::OperatorShell;
 use super::{require_etcd, until_printed};
-use crate::Run;
+use crate::TestRun;
 use axon_testkit::ensure;
 use axon_testkit::gateway::{call, encoded};
 use axon_testkit::harness::cluster::Setup;
-use axon_testkit::harness::etcd::Etcd;
+use axon_testkit::harness::etcd::EtcdProcess;
 use axon_testkit::harness::http::Client;
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::{Check, proc};
@@ -18,15 +18,15 @@ const MIB_MAX: f64 = 256.0;
 /// Each megabyte is one revision, with values of one of these sizes in turn.
 const VALUE_BYTES: [usize; 3] = [8_000, 100_000, 1_000_000];
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     require_etcd()?;
     let megabytes = run.count(MEGABYTES);
 
-    let etcd = Etcd::start_with(&["--quota-backend-bytes=8000000000"]).await;
+    let etcd = EtcdProcess::start_with(&["--quota-backend-bytes=8000000000"]).await;
     fill(&etcd, megabytes).await?;
 
     run.on(Setup::default(), async |cluster| {
-        let shell = Shell::new(cluster, etcd.address.to_string());
+        let shell = OperatorShell::new(cluster, etcd.address.to_string());
 
         let start = Instant::now();
         let copy = shell.start("copy", "exec axon migrate copy")?;
@@ -49,7 +49,7 @@ pub async fn run(run: &Run) -> Check<String> {
 }
 
 /// Writes the keys, and compacts the first half of their revisions.
-async fn fill(etcd: &Etcd, megabytes: usize) -> Check {
+async fn fill(etcd: &EtcdProcess, megabytes: usize) -> Check {
     let mut client = Client::to(etcd.address);
     let values = VALUE_BYTES.map(|bytes| encoded("v".repeat(bytes)));
 
@@ -71,7 +71,7 @@ async fn fill(etcd: &Etcd, megabytes: usize) -> Check {
 }
 
 /// Waits until `switch` has succeeded. Returns its peak memory, and for how long the clients were stopped.
-async fn observe(switch: &Process, shell: &Shell) -> Check<(f64, Duration)> {
+async fn observe(switch: &Process, shell: &OperatorShell) -> Check<(f64, Duration)> {
     let mut mib = 0.0;
     let mut stopped_at = None;
 

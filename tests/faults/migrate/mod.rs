@@ -6,19 +6,19 @@ mod clients;
 pub mod large;
 mod stores;
 
-use crate::kubernetes::{self, Flags, Kubernetes};
-use crate::{Run, SKIPPED};
+use crate::kubernetes::{self, KubeFlags, Kubernetes};
+use crate::{SKIPPED, TestRun};
 use axon_testkit::harness::cluster::{Cluster, Setup, write_secret};
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::{Check, WAIT_MAX, command};
 use axon_testkit::{ensure, try_until};
 use balancer::Balancer;
-use clients::{Etcdctl, Load};
+use clients::{Etcdctl, KubernetesLoad};
 use serde_json::Value;
 use std::fs;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use stores::Shell;
+use stores::OperatorShell;
 use tokio::time::sleep;
 
 const MEGABYTES: usize = 50;
@@ -41,7 +41,7 @@ fn require_etcd() -> Check {
     found.map_err(|error| format!("{SKIPPED}{error}"))
 }
 
-pub async fn run(run: &Run) -> Check<String> {
+pub async fn run(run: &TestRun) -> Check<String> {
     kubernetes::require_programs().and(require_etcd())?;
 
     let directory = tempfile::tempdir().map_err(|error| error.to_string())?;
@@ -60,7 +60,7 @@ async fn test(cluster: &mut Cluster, megabytes: usize, kills: Kills) -> Check<St
     let (etcd, shell) = stores::prepare(cluster).await?;
     let balancer = Balancer::start(etcd.address).await?;
 
-    let flags = Flags {
+    let flags = KubeFlags {
         api_server: format!(
             "--etcd-servers=https://{} --etcd-cafile=ca.pem --etcd-certfile=client.pem
              --etcd-keyfile=client.key --etcd-compaction-interval=20s --event-ttl=10s",
@@ -73,8 +73,8 @@ async fn test(cluster: &mut Cluster, megabytes: usize, kills: Kills) -> Check<St
     kubernetes.check().await?;
 
     let etcdctl = Etcdctl::start(&shell, balancer.address).await?;
-    let load = Load::default();
-    let mut migration = Migration {
+    let load = KubernetesLoad::default();
+    let mut migration = MigrationTest {
         cluster,
         shell: &shell,
         balancer: &balancer,
@@ -107,35 +107,32 @@ async fn test(cluster: &mut Cluster, megabytes: usize, kills: Kills) -> Check<St
     }
 }
 
-struct Migration<'a> {
+struct MigrationTest<'a> {
     cluster: &'a mut Cluster,
-    shell: &'a Shell,
+    shell: &'a OperatorShell,
     balancer: &'a Balancer,
     etcd: SocketAddr,
-    load: &'a Load,
+    load: &'a KubernetesLoad,
     kills: Kills,
 }
 
-impl Migration<'_> {
+impl MigrationTest<'_> {
     /// Copies, follows and switches. Returns the pause, and the process that keeps etcd current.
     async fn move_to_axon(&mut self) -> Check<(Duration, Process)> {
         self.shell.run("axon migrate check").await?;
-        let mut follower = self.shell.start("follower", FOLLOW)?;
+        let mut mirror = self.shell.start("mirror", FOLLOW)?;
 
         if self.kills == Kills::InEachPhase {
             self.until_revision_above(1).await?;
             self.kill_leader().await?;
-            follower.kill();
-            ensure!(
-                !follower.output().contains("follows"),
-                "the copy was done before it was killed"
-            );
-            follower = self.shell.start("follower", FOLLOW)?;
+            mirror.kill();
+            ensure!(!mirror.output().contains("follows"), "the copy was done before it was killed");
+            mirror = self.shell.start("mirror", FOLLOW)?;
         }
 
-        let follower = self.follow(follower, "Axon follows etcd").await?;
+        let mirror = self.follow(mirror, "Axon follows etcd").await?;
         let (pause, _) = self.switch("", &[self.etcd], &self.cluster.addresses()).await?;
-        Ok((pause, follower))
+        Ok((pause, mirror))
     }
 
     /// Follows and switches back. Returns the pause, and the revision of the switch.
@@ -147,23 +144,23 @@ impl Migration<'_> {
         Ok(switched)
     }
 
-    /// Lets the `follower` work for a phase, which begins when it prints `text`.
-    async fn follow(&mut self, mut follower: Process, text: &str) -> Check<Process> {
-        until_printed(&follower, text).await?;
+    /// Lets the `mirror` work for a phase, which begins when it prints `text`.
+    async fn follow(&mut self, mut mirror: Process, text: &str) -> Check<Process> {
+        until_printed(&mirror, text).await?;
 
         if self.kills == Kills::InEachPhase {
             self.kill_leader().await?;
-            follower.check_running()?;
-            follower.kill();
+            mirror.check_running()?;
+            mirror.kill();
 
-            follower = self.shell.start("follower", FOLLOW)?;
-            until_printed(&follower, text).await?;
+            mirror = self.shell.start("mirror", FOLLOW)?;
+            until_printed(&mirror, text).await?;
         }
 
         sleep(PHASE).await;
-        follower.check_running()?;
+        mirror.check_running()?;
         self.shell.run("axon migrate status").await?;
-        Ok(follower)
+        Ok(mirror)
     }
 
     /// Moves the clients `from` one store `to` the other. Returns the pause and the revision.
@@ -254,9 +251,9 @@ impl Migration<'_> {
     }
 }
 
-async fn until_printed(follower: &Process, text: &str) -> Check {
+async fn until_printed(mirror: &Process, text: &str) -> Check {
     let has_news =
-        async || Ok((follower.output().contains(text) || follower.id().is_none()).then_some(()));
-    try_until("the follower has caught up", WAIT_MAX, has_news).await?;
-    follower.check_running()
+        async || Ok((mirror.output().contains(text) || mirror.id().is_none()).then_some(()));
+    try_until("the mirror has caught up", WAIT_MAX, has_news).await?;
+    mirror.check_running()
 }

@@ -2,7 +2,7 @@
 
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, write_private};
-use axon_testkit::harness::etcd::Etcd;
+use axon_testkit::harness::etcd::EtcdProcess;
 use axon_testkit::harness::process::{Process, clear_settings};
 use axon_testkit::harness::{Check, profile_directory};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
@@ -16,12 +16,12 @@ const KUBERNETES_USER: &str = "kube-apiserver-etcd-client";
 pub const APP: &str = "app:short";
 
 /// Runs the commands of an operator, in the directory that has the certificates.
-pub struct Shell {
+pub struct OperatorShell {
     pub directory: PathBuf,
     variables: Vec<(&'static str, String)>,
 }
 
-impl Shell {
+impl OperatorShell {
     pub fn new(cluster: &Cluster, etcd: String) -> Self {
         let nodes: Vec<_> = cluster.addresses().iter().map(SocketAddr::to_string).collect();
         let path = std::env::var("PATH").unwrap_or_default();
@@ -60,7 +60,7 @@ impl Shell {
 }
 
 /// Starts etcd, and restarts the nodes of `cluster` with its certificates.
-pub async fn prepare(cluster: &mut Cluster) -> Check<(Etcd, Shell)> {
+pub async fn prepare(cluster: &mut Cluster) -> Check<(EtcdProcess, OperatorShell)> {
     let directory = cluster.root().to_owned();
     write_certificates(&directory).map_err(|error| error.to_string())?;
     let file = |flag: &str, name: &str| format!("--{flag}={}", directory.join(name).display());
@@ -74,9 +74,9 @@ pub async fn prepare(cluster: &mut Cluster) -> Check<(Etcd, Shell)> {
         // As kubeadm sets it. Otherwise idle watches stay behind the compaction, and cannot resume.
         "--watch-progress-notify-interval=5s".into(),
     ];
-    let etcd = Etcd::start_with(&flags.each_ref().map(String::as_str)).await;
+    let etcd = EtcdProcess::start_with(&flags.each_ref().map(String::as_str)).await;
 
-    let mut shell = Shell::new(cluster, format!("https://{}", etcd.address));
+    let mut shell = OperatorShell::new(cluster, format!("https://{}", etcd.address));
     shell.variables.extend([
         ("ETCDCTL_CACERT", "ca.pem".into()),
         ("ETCDCTL_CERT", "client.pem".into()),

@@ -1,7 +1,7 @@
 //! A server in this process.
 
 use crate::fill;
-use crate::harness::http::{Answer, Client, Connection};
+use crate::harness::http::{Answer, Client, RawConnection};
 use axon_core::config::{History, Limits, Origin};
 use axon_core::{Cluster, Config};
 use axon_server::{Options, serve};
@@ -78,8 +78,8 @@ impl Server {
     }
 
     /// Opens a bare connection to this server.
-    pub async fn connect(&self) -> Connection {
-        Connection::to(self.address).await
+    pub async fn connect(&self) -> RawConnection {
+        RawConnection::to(self.address).await
     }
 
     /// Sends one request on a new connection.

@@ -235,7 +235,7 @@ test.describe('with a user', () => {
 				expect(await tab.evaluate(() => JSON.stringify(sessionStorage))).not.toContain('secret');
 			}
 		};
-		// A new password ends the sessions of a user.
+		// A new password revokes the login tokens of a user.
 		const expire = async () => {
 			await cluster.json('PUT', '/v1/users/grace', { password: PASSWORD });
 			await expect(async () => {

@@ -291,7 +291,7 @@ test.describe('@deep', () => {
 // Many long keys are too much for one revision.
 for (const { how, prefix, result } of [
 	{ how: 'atomically', prefix: 'doomed/', result: /Deleted 10,000 keys at revision \d/ },
-	{ how: 'in steps', prefix: 'doomed/'.padEnd(1_000, 'x'), result: 'Deleted 10,000 keys.' }
+	{ how: 'in batches', prefix: 'doomed/'.padEnd(1_000, 'x'), result: 'Deleted 10,000 keys.' }
 ]) {
 	test(`all keys with a prefix are deleted ${how}, and no others`, async ({
 		page,
@@ -322,7 +322,7 @@ for (const { how, prefix, result } of [
 	});
 }
 
-test('a delete in steps spares a key that is created meanwhile', async ({
+test('a delete in batches spares a key that is created meanwhile', async ({
 	page,
 	cluster,
 	checks

@@ -3,7 +3,7 @@
 //! Each node of Axon reports its settings. etcd does not, so it is called with fewer credentials.
 //! What that cannot reveal, such as a revocation list or another listener, is only a warning.
 
-use super::client::{Client, is_transient, message_contains};
+use super::client::{GrpcClient, is_transient, message_contains};
 use super::etcd::Etcd;
 use crate::connection::Axon;
 use crate::failure::Result;
@@ -75,7 +75,7 @@ async fn requires_certificate(etcd: &Etcd) -> bool {
     let Some(anonymous) = &etcd.0.without_certificate else { return false };
 
     // Any response, even a refusal, means that the handshake has succeeded.
-    Etcd(Client::clone(anonymous)).header().await.is_err_and(|status| is_transient(&status))
+    Etcd(GrpcClient::clone(anonymous)).header().await.is_err_and(|status| is_transient(&status))
 }
 
 /// Reports whether etcd asks for a user despite the certificate, as without `--client-cert-auth`.

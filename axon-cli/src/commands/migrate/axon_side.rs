@@ -1,15 +1,15 @@
 //! Axon as the source and as the target of a migration.
 
-use super::mirror::{Side, Ttls, compacted};
+use super::mirror::{MirrorSide, Ttls, compacted};
 use crate::connection::Axon;
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::interrupt;
 use axon_core::limits::LEASE_LIMIT_MAX;
-use axon_core::migration::{Batcher, Change, Step};
+use axon_core::migration::{Batcher, SourceChange, Step};
 use axon_core::{
     Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, Rejection, Revision, WatchChange, WatchEvent,
 };
-use axon_server::wire::migration::{self, MigrationStatus, Phase};
+use axon_server::wire::migration::{self, MigrationPhase, MigrationStatus};
 use futures_util::stream::LocalBoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use serde_json::Value;
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// How often a step is sent while its outcome is unknown.
 const ATTEMPTS: usize = 3;
-/// How often a follower checks whether the migration has been switched.
+/// How often a mirror checks whether the migration has been switched.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Axon {
@@ -66,7 +66,7 @@ impl Axon {
                 Err(_) if unknown.is_some() => break,
                 Err(error @ (Error::Rejected(_) | Error::InvalidRequest { .. })) => {
                     let message = format!("Axon: {error}");
-                    return Err(Failure { exit: Exit::Condition, message, ..error.into() });
+                    return Err(Failure { exit: FailureCode::Condition, message, ..error.into() });
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -74,17 +74,17 @@ impl Axon {
         Err(unknown.expect("an attempt has had no outcome").into())
     }
 
-    /// Runs `follower`, which replays the revisions of one store in the other, until the migration
+    /// Runs `mirroring`, which replays the revisions of one store in the other, until the migration
     /// has left `phase`. Returns the new phase.
     pub async fn follow_during(
         &self,
-        phase: Phase,
-        follower: impl Future<Output = Result>,
-    ) -> Result<Phase> {
+        phase: MigrationPhase,
+        mirroring: impl Future<Output = Result>,
+    ) -> Result<MigrationPhase> {
         tokio::select! {
             next = self.wait_for_phase_after(phase) => Ok(next),
-            Err(failure) = follower => {
-                // After a switch, the follower may be the first to notice, and fail because clients
+            Err(failure) = mirroring => {
+                // After a switch, the mirror may be the first to notice, and fail because clients
                 // write to its target. That is no failure if the phase has changed.
                 interrupt::clear_state();
                 self.phase_after(phase).await.ok_or(failure)
@@ -93,7 +93,7 @@ impl Axon {
     }
 
     /// Waits until the migration has left `phase`, and returns the new one.
-    async fn wait_for_phase_after(&self, phase: Phase) -> Phase {
+    async fn wait_for_phase_after(&self, phase: MigrationPhase) -> MigrationPhase {
         loop {
             if let Some(next) = self.phase_after(phase).await {
                 return next;
@@ -103,7 +103,7 @@ impl Axon {
     }
 
     /// Returns the current phase, unless it is still `phase` or Axon does not answer.
-    async fn phase_after(&self, phase: Phase) -> Option<Phase> {
+    async fn phase_after(&self, phase: MigrationPhase) -> Option<MigrationPhase> {
         let current = self.migration().await.ok()?.phase;
         (current != phase).then_some(current)
     }
@@ -123,14 +123,14 @@ fn without_deadline(key_value: KeyValue) -> KeyValue {
     KeyValue { expires_at: None, ..key_value }
 }
 
-fn change_for_etcd(change: WatchChange) -> Change {
-    match Change::from(change) {
-        Change::Put(key_value) => Change::Put(without_deadline(key_value)),
-        delete @ Change::Delete { .. } => delete,
+fn change_for_etcd(change: WatchChange) -> SourceChange {
+    match SourceChange::from(change) {
+        SourceChange::Put(key_value) => SourceChange::Put(without_deadline(key_value)),
+        delete @ SourceChange::Delete { .. } => delete,
     }
 }
 
-impl Side for Axon {
+impl MirrorSide for Axon {
     const NAME: &str = "Axon";
     const FOLLOW_COMMAND: &str = "axon migrate copy";
 
@@ -139,7 +139,7 @@ impl Side for Axon {
     }
 
     async fn takes_writes(&self) -> Result<bool> {
-        Ok(matches!(self.migration().await?.phase, Phase::None | Phase::Switched))
+        Ok(matches!(self.migration().await?.phase, MigrationPhase::None | MigrationPhase::Switched))
     }
 
     async fn count(&self, at: Revision) -> Result<u64> {
@@ -151,7 +151,10 @@ impl Side for Axon {
         Ok(keys.map_ok(without_deadline).map_err(Failure::from).boxed_local())
     }
 
-    async fn revisions(&self, from: Revision) -> Result<LocalBoxStream<'_, Result<Vec<Change>>>> {
+    async fn revisions(
+        &self,
+        from: Revision,
+    ) -> Result<LocalBoxStream<'_, Result<Vec<SourceChange>>>> {
         let lost = |revision| {
             compacted(Self::NAME, revision)
                 .hint("the rollback window has closed; `axon migrate export` moves to a new etcd")
@@ -198,8 +201,13 @@ impl Side for Axon {
         Ok(ttls)
     }
 
-    async fn apply(&self, _: &impl Side, after: Revision, changes: Vec<Change>) -> Result {
-        let upto = changes.last().map_or(after, Change::revision);
+    async fn apply(
+        &self,
+        _: &impl MirrorSide,
+        after: Revision,
+        changes: Vec<SourceChange>,
+    ) -> Result {
+        let upto = changes.last().map_or(after, SourceChange::revision);
         let mut batcher = Batcher::new(after);
 
         for change in changes {

@@ -3,12 +3,12 @@
 use super::copy::verify_source;
 use super::etcd::Etcd;
 use super::etcd_side::WRITER_LEASE;
-use super::mirror::{Mirror, Side, retry_transient};
+use super::mirror::{Mirror, MirrorSide, retry_transient};
 use crate::connection::Axon;
-use crate::failure::{Exit, Result};
+use crate::failure::{FailureCode, Result};
 use crate::interrupt;
 use axon_core::{LeaseId, Revision};
-use axon_server::wire::migration::Phase;
+use axon_server::wire::migration::MigrationPhase;
 use serde_json::json;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -24,9 +24,11 @@ const COMPACTION_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
     let status = axon.migration().await?;
-    if status.phase != Phase::Switched {
+    if status.phase != MigrationPhase::Switched {
         let text = "Axon has not taken over from etcd";
-        return Err(Exit::Condition.because(text).hint("run this after `axon migrate switch`"));
+        return Err(FailureCode::Condition
+            .because(text)
+            .hint("run this after `axon migrate switch`"));
     }
     verify_source(etcd, &status).await?;
 
@@ -37,13 +39,13 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
 
     // etcd's leases are renewed even before this command is the writer. Otherwise a short one could
     // expire while it waits for the `WRITER_LEASE`.
-    let follower = async {
+    let mirroring = async {
         tokio::select! {
             result = retry_transient(async || keep_leases_alive(etcd).await) => result,
             result = write(etcd, axon) => result,
         }
     };
-    Box::pin(axon.follow_during(Phase::Switched, follower)).await?;
+    Box::pin(axon.follow_during(MigrationPhase::Switched, mirroring)).await?;
 
     axon.done(&json!({ "primary": "etcd" }), "etcd takes writes now, and no longer follows Axon")
 }
@@ -70,7 +72,9 @@ async fn become_writer(etcd: &Etcd) -> Result {
 
     while !etcd.grant(WRITER_LEASE, WRITER_TTL).await? {
         if Instant::now() >= deadline {
-            return Err(Exit::Condition.because("another `axon migrate back` writes to this etcd"));
+            return Err(
+                FailureCode::Condition.because("another `axon migrate back` writes to this etcd")
+            );
         }
         sleep(LEASE_INTERVAL).await;
     }
@@ -120,7 +124,7 @@ async fn compact(etcd: &Etcd, axon: &Axon) -> Result {
         sleep(COMPACTION_INTERVAL).await;
 
         // If etcd has not reached that revision, Axon has compacted changes that etcd still needs.
-        // The follower fails on that, and etcd keeps its history.
+        // The mirror fails on that, and etcd keeps its history.
         let due = axon.migration().await?.compacted_revision;
         if compacted < due && due <= etcd.revision().await? {
             etcd.compact(due).await?;

@@ -3,20 +3,20 @@
 use super::authentication;
 use super::client::message_contains;
 use super::etcd::Etcd;
-use super::mirror::Side;
+use super::mirror::MirrorSide;
 use crate::connection::Axon;
-use crate::failure::{Exit, Failure, Result, malformed};
+use crate::failure::{Failure, FailureCode, Result, malformed};
 use crate::terminal;
 use crate::values::{counted, escaped, quoted, size};
 use axon_core::access::Accounts;
-use axon_core::migration::{Change, RevisionSize};
+use axon_core::migration::{RevisionSize, SourceChange};
 use axon_core::{Bytes, Revision};
 use axon_server::etcd::{RangeRequest, RequestOp, TxnRequest};
-use axon_server::etcd_snapshot::Snapshot;
+use axon_server::etcd_snapshot::EtcdSnapshot;
 use axon_server::wire::NodeStatus;
 use axon_server::wire::access::Me;
-use axon_server::wire::migration::{Phase, check_password_hash};
-use axon_server::wire::settings::{Quotas, Settings};
+use axon_server::wire::migration::{MigrationPhase, check_password_hash};
+use axon_server::wire::settings::{ClusterSettings, Quotas};
 use serde_json::json;
 use std::collections::HashSet;
 
@@ -26,10 +26,10 @@ const TXN_OPS_MAX: usize = 128;
 const SHOWN_KEY_BYTES: usize = 200;
 
 /// Prints each problem, and fails if there is one.
-pub async fn check(snapshot: &Snapshot, etcd: &Etcd, axon: &Axon) -> Result {
-    let mut check = Check { axon, problems: 0 };
+pub async fn check(snapshot: &EtcdSnapshot, etcd: &Etcd, axon: &Axon) -> Result {
+    let mut check = Preflight { axon, problems: 0 };
 
-    let settings: Settings = axon.get("/v1/settings").await?;
+    let settings: ClusterSettings = axon.get("/v1/settings").await?;
     if settings.history_age_seconds == 0 {
         check.report("setting history-age: it is 0, so no watch could resume")?;
     }
@@ -46,7 +46,7 @@ pub async fn check(snapshot: &Snapshot, etcd: &Etcd, axon: &Axon) -> Result {
 
     // Only a new migration looks for names that both stores have. One that went to Axon and back
     // has copied etcd's users and roles already, and will replace them.
-    if axon.migration().await?.phase == Phase::None {
+    if axon.migration().await?.phase == MigrationPhase::None {
         check.names(&accounts).await?;
     }
 
@@ -61,7 +61,7 @@ pub async fn check(snapshot: &Snapshot, etcd: &Etcd, axon: &Axon) -> Result {
 
 /// Like [`check`], for the users and roles only.
 pub async fn check_accounts(accounts: &Accounts, axon: &Axon) -> Result {
-    let mut check = Check { axon, problems: 0 };
+    let mut check = Preflight { axon, problems: 0 };
     check.accounts(accounts).await?;
     check.finish()
 }
@@ -78,17 +78,17 @@ pub async fn warn_of_alarms(etcd: &Etcd) -> Result {
 /// Returns the error for a cluster that has been written to.
 pub fn not_empty(revision: Revision) -> Failure {
     let text = format!("Axon is not empty: it has been written to, up to revision {revision}");
-    Exit::Condition
+    FailureCode::Condition
         .because(text)
         .hint("use a new cluster, or `axon migrate prefix` to copy keys without their revisions")
 }
 
-struct Check<'a> {
+struct Preflight<'a> {
     axon: &'a Axon,
     problems: u64,
 }
 
-impl Check<'_> {
+impl Preflight<'_> {
     fn report(&mut self, problem: &str) -> Result {
         self.problems += 1;
         if self.axon.json {
@@ -103,11 +103,11 @@ impl Check<'_> {
         }
 
         let text = format!("{} found; nothing was changed", counted(self.problems, "problem"));
-        Err(Exit::Condition.because(text))
+        Err(FailureCode::Condition.because(text))
     }
 
     /// Checks every version of every key, and every revision. Returns the bytes of all of them.
-    fn changes(&mut self, snapshot: &Snapshot, settings: &Settings) -> Result<u64> {
+    fn changes(&mut self, snapshot: &EtcdSnapshot, settings: &ClusterSettings) -> Result<u64> {
         let bar =
             terminal::bar(snapshot.revision().0, "checking {wide_bar} revision {pos} of {len}");
         let mut bytes = 0;
@@ -243,7 +243,7 @@ struct RevisionCheck {
 
 impl RevisionCheck {
     /// Adds one of its changes. Returns why Axon cannot take the revision with it.
-    fn add(&mut self, change: &Change, compacted: Revision) -> Option<&'static str> {
+    fn add(&mut self, change: &SourceChange, compacted: Revision) -> Option<&'static str> {
         // A revision that is too large was reported at an earlier change.
         if !self.size.fits() {
             return None;

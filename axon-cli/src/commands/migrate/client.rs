@@ -1,7 +1,7 @@
 //! Connections to etcd. A call that fails because a member is lost is repeated on the next one, so
 //! every call must be safe to repeat.
 
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::interrupt::lock;
 use axon_server::etcd::{AuthenticateRequest, AuthenticateResponse};
 use axon_server::wire::HostPort;
@@ -34,18 +34,18 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
 /// A client of a cluster. Its clones share the connections and the token.
 #[derive(Clone)]
-pub struct Client {
+pub struct GrpcClient {
     members: Vec<Grpc<Channel>>,
     login: Option<AuthenticateRequest>,
     /// A client of the same members without any credentials, if this one has a certificate.
     pub without_certificate: Option<Arc<Self>>,
     /// Whether its calls may take long even on a healthy member.
     has_long_timeout: bool,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<GrpcClientState>>,
 }
 
 #[derive(Default)]
-struct State {
+struct GrpcClientState {
     /// The position of the member that gets the next call.
     current: usize,
     token: Option<AsciiMetadataValue>,
@@ -56,7 +56,7 @@ struct State {
     latency: Duration,
 }
 
-impl Client {
+impl GrpcClient {
     pub fn new(
         endpoints: &[String],
         tls: Option<&ClientTlsConfig>,
@@ -104,7 +104,7 @@ impl Client {
         &self,
         method: &str,
         messages: Vec<Q>,
-        requests: Requests,
+        requests: StreamEnd,
     ) -> Result<(A, Responses<A>), Status>
     where
         Q: Message + Clone + 'static,
@@ -112,7 +112,7 @@ impl Client {
     {
         let attempt = async |mut member: Grpc<Channel>, metadata| {
             // `take(1)` of a pending stream never ends, and `take(0)` ends at once.
-            let rest = stream::pending().take(usize::from(requests == Requests::StayOpen));
+            let rest = stream::pending().take(usize::from(requests == StreamEnd::StayOpen));
             let messages = stream::iter(messages.clone()).chain(rest);
             let request = Request::from_parts(metadata, Extensions::new(), messages);
 
@@ -221,7 +221,7 @@ impl Client {
 
 /// What becomes of the stream of requests after its messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Requests {
+pub enum StreamEnd {
     End,
     /// The stream stays open, because its end would end the responses as well.
     StayOpen,
@@ -287,17 +287,17 @@ impl From<Status> for Failure {
             .any(|part| message_contains(&status, part));
 
         if is_denied || is_token_stale(&status) {
-            Exit::Denied
+            FailureCode::Denied
                 .because(text)
                 .hint("pass --etcd-user or --etcd-cert, of a user with the role root")
         } else if message_contains(&status, "database space exceeded") {
             let hint = "compact and defragment etcd, and run `etcdctl alarm disarm`";
-            Exit::NotApplied.because(text).hint(hint)
+            FailureCode::NotApplied.because(text).hint(hint)
         } else if is_transient(&status) {
             let hint = "check --etcd, and whether etcd needs https://, --etcd-ca and --etcd-cert";
-            Exit::NotApplied.because(text).hint(hint)
+            FailureCode::NotApplied.because(text).hint(hint)
         } else {
-            Exit::Failed.because(text)
+            FailureCode::Failed.because(text)
         }
     }
 }
@@ -319,12 +319,14 @@ fn check_plain_text(endpoint: &str) -> Result {
     }
 
     let message = format!("--etcd {endpoint}: the password would be sent in plain text");
-    Err(Exit::Usage.because(message).hint("pass --etcd-ca, or write http://HOST:PORT to allow it"))
+    Err(FailureCode::Usage
+        .because(message)
+        .hint("pass --etcd-ca, or write http://HOST:PORT to allow it"))
 }
 
 /// Prepares a connection, which is opened when it is needed.
 fn connect(endpoint: &str, tls: Option<&ClientTlsConfig>) -> Result<Grpc<Channel>> {
-    let invalid = |reason: &str| Exit::Usage.because(format!("--etcd {endpoint}: {reason}"));
+    let invalid = |reason: &str| FailureCode::Usage.because(format!("--etcd {endpoint}: {reason}"));
     let scheme = if endpoint.contains("://") {
         ""
     } else if tls.is_some() {

@@ -1,20 +1,19 @@
 //! `migrate copy`: loads a snapshot of etcd into Axon, and then follows etcd until the switch.
 //!
-//! The *base* of a migration is the revision up to which etcd was compacted when the snapshot was
-//! taken. Up to there, Axon must be loaded from a snapshot. Later revisions can also come from a
-//! watch.
+//! The start revision is the snapshot's compacted revision. Up to there, Axon must be loaded from a
+//! snapshot. Later revisions can also come from a watch.
 
 use super::check::{check, not_empty};
 use super::etcd::Etcd;
-use super::mirror::{Mirror, Side, compacted, retry_transient};
+use super::mirror::{Mirror, MirrorSide, compacted, retry_transient};
 use super::snapshot::download;
 use crate::connection::Axon;
-use crate::failure::{Exit, Failure, Result, malformed};
+use crate::failure::{Failure, FailureCode, Result, malformed};
 use crate::{interrupt, terminal};
 use axon_core::Revision;
 use axon_core::migration::{Batcher, Migration, Step};
-use axon_server::etcd_snapshot::Snapshot;
-use axon_server::wire::migration::{MigrationStatus, Phase};
+use axon_server::etcd_snapshot::EtcdSnapshot;
+use axon_server::wire::migration::{MigrationPhase, MigrationStatus};
 use serde_json::json;
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt;
@@ -40,15 +39,15 @@ pub async fn run(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
 
     interrupt::set_state(RESUME);
     let mut mirror = Mirror::new(etcd, axon);
-    let follower = retry_transient(async || {
+    let mirroring = retry_transient(async || {
         verify_source(etcd, &axon.migration().await?).await?;
         mirror.follow().await
     });
-    let phase = axon.follow_during(Phase::Following, follower).await?;
+    let phase = axon.follow_during(MigrationPhase::Following, mirroring).await?;
 
     interrupt::clear_state();
-    if phase != Phase::Switched {
-        return Err(Exit::Condition.because("the migration was aborted"));
+    if phase != MigrationPhase::Switched {
+        return Err(FailureCode::Condition.because("the migration was aborted"));
     }
     axon.done(&json!({ "primary": "axon" }), "Axon takes writes now, and no longer follows etcd")
 }
@@ -65,40 +64,43 @@ pub async fn verify_source(etcd: &Etcd, status: &MigrationStatus) -> Result<Opti
             "Axon was copied from the etcd cluster {:x}, and this is {id:x}",
             migration.source
         );
-        return Err(Exit::Condition
+        return Err(FailureCode::Condition
             .because(text)
             .hint("check --etcd; a restored etcd is another cluster"));
     }
     Ok(Some(migration))
 }
 
-/// Begins the migration, and brings Axon at least to its base. Skips what is done already.
+/// Begins the migration, and brings Axon at least to its start revision. Skips what is done
+/// already.
 async fn load(etcd: &Etcd, axon: &Axon, path: &Path) -> Result {
     let status = axon.migration().await?;
     let position = status.revision;
-    let base = verify_source(etcd, &status).await?.map(|migration| migration.base);
-    if status.phase == Phase::Switched {
+    let start_revision =
+        verify_source(etcd, &status).await?.map(|migration| migration.start_revision);
+    if status.phase == MigrationPhase::Switched {
         return Ok(());
     }
 
     // An earlier run may have left its snapshot. That is usable only if its download was complete,
-    // and if it has the base of this migration.
-    let kept = File::open(path).ok().and_then(|file| Snapshot::open(file).ok());
-    let kept = kept.filter(|kept| Some(kept.compacted_revision()) == base);
+    // and if it has the start revision of this migration.
+    let kept = File::open(path).ok().and_then(|file| EtcdSnapshot::open(file).ok());
+    let kept = kept.filter(|kept| Some(kept.compacted_revision()) == start_revision);
 
-    let snapshot = match (kept, base) {
+    let snapshot = match (kept, start_revision) {
         (Some(kept), _) => kept,
-        // From the base on, the follower gets the revisions from a watch.
-        (None, Some(base)) if position >= base => return Ok(()),
+        // From the start revision on, the mirror gets the revisions from a watch.
+        (None, Some(start_revision)) if position >= start_revision => return Ok(()),
         // Nothing is copied yet, so any snapshot will do.
         (None, _) if position == Revision::INITIAL => begin(etcd, axon, path).await?,
         (None, None) => return Err(not_empty(position)),
-        // The copy was interrupted before the base. Only a snapshot with that base can continue it.
-        (None, Some(base)) => {
+        // The copy was interrupted before the start revision. Only a snapshot with that start
+        // revision can continue it.
+        (None, Some(start_revision)) => {
             let snapshot = save(etcd, path).await?;
-            if snapshot.compacted_revision() != base {
+            if snapshot.compacted_revision() != start_revision {
                 let hint = "start again, with a new Axon cluster";
-                return Err(compacted(Etcd::NAME, base).hint(hint));
+                return Err(compacted(Etcd::NAME, start_revision).hint(hint));
             }
             snapshot
         }
@@ -106,26 +108,26 @@ async fn load(etcd: &Etcd, axon: &Axon, path: &Path) -> Result {
     apply(&snapshot, axon, position).await
 }
 
-/// Downloads and checks a snapshot, and begins a migration with its base.
-async fn begin(etcd: &Etcd, axon: &Axon, path: &Path) -> Result<Snapshot> {
+/// Downloads and checks a snapshot, and begins a migration with its start revision.
+async fn begin(etcd: &Etcd, axon: &Axon, path: &Path) -> Result<EtcdSnapshot> {
     let source = etcd.header().await?.cluster_id;
     let snapshot = save(etcd, path).await?;
     check(&snapshot, etcd, axon).await?;
 
-    let migration = Migration { source, base: snapshot.compacted_revision() };
+    let migration = Migration { source, start_revision: snapshot.compacted_revision() };
     axon.migrate(Step::Begin { migration, revision: Revision::INITIAL }).await?;
     Ok(snapshot)
 }
 
 /// Downloads a snapshot into a new file that only its owner can read.
-async fn save(etcd: &Etcd, path: &Path) -> Result<Snapshot> {
+async fn save(etcd: &Etcd, path: &Path) -> Result<EtcdSnapshot> {
     let _ = fs::remove_file(path);
     let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path);
     download(etcd, file.map_err(Failure::of_file(path))?, path).await
 }
 
 /// Applies the changes of `snapshot` that come `after` a revision.
-async fn apply(snapshot: &Snapshot, axon: &Axon, after: Revision) -> Result {
+async fn apply(snapshot: &EtcdSnapshot, axon: &Axon, after: Revision) -> Result {
     let upto = snapshot.revision();
     terminal::say(format_args!("copying etcd's snapshot, up to revision {upto}"));
     let bar = terminal::bar(upto.0, "{wide_bar} revision {pos} of {len}, {eta} left");

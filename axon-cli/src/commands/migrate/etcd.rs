@@ -1,9 +1,9 @@
 //! The calls of etcd that a migration needs, in Axon's types.
 
-use super::client::{Client, Requests, Responses, message_contains};
+use super::client::{GrpcClient, Responses, StreamEnd, message_contains};
 use super::mirror::{LEASE_CALLS, Ttls};
 use crate::failure::Result;
-use axon_core::migration::Change;
+use axon_core::migration::SourceChange;
 use axon_core::{Bytes, KeyRange, KeyValue, LeaseId, Revision};
 use axon_server::etcd::{
     AlarmRequest, AlarmResponse, AlarmType, AuthStatusResponse, CompactionRequest, Empty, Event,
@@ -37,7 +37,7 @@ const KEEP_ALIVE_LEASES: usize = 32;
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An etcd cluster.
-pub struct Etcd(pub Client);
+pub struct Etcd(pub GrpcClient);
 
 /// Reports whether a call has failed because its revision is compacted.
 pub fn is_compacted(status: &Status) -> bool {
@@ -83,13 +83,13 @@ impl Etcd {
     }
 
     /// Reads the keys with `prefix` at revision `at`.
-    pub fn scan(&self, prefix: &[u8], at: Revision) -> Scan<'_> {
+    pub fn scan(&self, prefix: &[u8], at: Revision) -> EtcdScan<'_> {
         let rest = RangeRequest { limit: PAGE_KEYS_FIRST, ..prefix_request(prefix, Some(at)) };
-        Scan { etcd: self, rest: Some(rest), page: VecDeque::new() }
+        EtcdScan { etcd: self, rest: Some(rest), page: VecDeque::new() }
     }
 
     /// Watches all keys from a revision on.
-    pub async fn watch(&self, from: Revision) -> Result<Watch, Status> {
+    pub async fn watch(&self, from: Revision) -> Result<EtcdWatch, Status> {
         // etcd cancels a watch with an expired token as if a permission were missing. So read
         // first, which replaces such a token.
         self.header().await?;
@@ -103,9 +103,9 @@ impl Etcd {
         };
         let request = WatchRequest { create_request: Some(create), ..WatchRequest::default() };
         let (first, responses) =
-            self.0.open_stream("Watch/Watch", vec![request], Requests::StayOpen).await?;
+            self.0.open_stream("Watch/Watch", vec![request], StreamEnd::StayOpen).await?;
 
-        let mut watch = Watch { responses, changes: VecDeque::new(), is_fragment: false };
+        let mut watch = EtcdWatch { responses, changes: VecDeque::new(), is_fragment: false };
         watch.push_response(first)?;
         Ok(watch)
     }
@@ -127,7 +127,7 @@ impl Etcd {
         self.header().await?;
         self.0
             .with_long_timeout()
-            .open_stream("Maintenance/Snapshot", vec![Empty {}], Requests::End)
+            .open_stream("Maintenance/Snapshot", vec![Empty {}], StreamEnd::End)
             .await
     }
 
@@ -212,7 +212,7 @@ impl Etcd {
         let requests = leases.iter().map(|lease| LeaseRequest { id: lease.0.cast_signed() });
         let (first, mut rest) = self
             .0
-            .open_stream("Lease/LeaseKeepAlive", requests.collect(), Requests::StayOpen)
+            .open_stream("Lease/LeaseKeepAlive", requests.collect(), StreamEnd::StayOpen)
             .await?;
 
         let mut responses: Vec<LeaseKeepAliveResponse> = vec![first];
@@ -234,14 +234,14 @@ impl Etcd {
 }
 
 /// Reads a range of etcd in pages of one revision.
-pub struct Scan<'a> {
+pub struct EtcdScan<'a> {
     etcd: &'a Etcd,
     /// The request for the next page; `None` after the last.
     rest: Option<RangeRequest>,
     page: VecDeque<KeyValue>,
 }
 
-impl Scan<'_> {
+impl EtcdScan<'_> {
     pub async fn next(&mut self) -> Result<Option<KeyValue>, Status> {
         while self.page.is_empty()
             && let Some(request) = &mut self.rest
@@ -275,18 +275,18 @@ fn is_too_large(status: &Status) -> bool {
 }
 
 /// The revisions of a watch.
-pub struct Watch {
+pub struct EtcdWatch {
     responses: Responses<WatchResponse>,
-    changes: VecDeque<Change>,
+    changes: VecDeque<SourceChange>,
     /// Whether the next response may have more changes of the last revision.
     is_fragment: bool,
 }
 
-impl Watch {
+impl EtcdWatch {
     /// Waits for the changes of the next revision. Cancel safe.
-    pub async fn next(&mut self) -> Result<Vec<Change>, Status> {
+    pub async fn next(&mut self) -> Result<Vec<SourceChange>, Status> {
         loop {
-            if let Some(revision) = self.changes.front().map(Change::revision) {
+            if let Some(revision) = self.changes.front().map(SourceChange::revision) {
                 let count = self.changes.partition_point(|change| change.revision() == revision);
                 let has_later_revision = count < self.changes.len();
                 let is_complete = has_later_revision || !self.is_fragment;
@@ -315,10 +315,10 @@ impl Watch {
     }
 }
 
-fn change(event: Event) -> Change {
+fn change(event: Event) -> SourceChange {
     let stored = KeyValue::from(event.kv.unwrap_or_default());
     if event.kind == EventType::PUT {
-        return Change::Put(stored);
+        return SourceChange::Put(stored);
     }
-    Change::Delete { key: stored.key, revision: stored.mod_revision }
+    SourceChange::Delete { key: stored.key, revision: stored.mod_revision }
 }

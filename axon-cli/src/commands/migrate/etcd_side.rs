@@ -5,10 +5,10 @@
 
 use super::client::message_contains;
 use super::etcd::{Etcd, is_compacted, prefix_request, revision_of};
-use super::mirror::{LEASE_CALLS, Side, Ttls, changes_of, compacted, diverged};
-use crate::failure::{Exit, Failure, Result};
+use super::mirror::{LEASE_CALLS, MirrorSide, Ttls, changes_of, compacted, diverged};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::values::counted;
-use axon_core::migration::{Change, UNKNOWN_TTL_MILLIS};
+use axon_core::migration::{SourceChange, UNKNOWN_TTL_MILLIS};
 use axon_core::{KeyRange, KeyValue, LeaseId, Revision};
 use axon_server::etcd::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
@@ -30,7 +30,7 @@ const LIST_MAX: usize = 32;
 /// The keys that a transaction guards, with two compares each.
 const GUARDED_KEYS: usize = LIST_MAX / 2;
 
-impl Side for Etcd {
+impl MirrorSide for Etcd {
     const NAME: &str = "etcd";
     const FOLLOW_COMMAND: &str = "axon migrate back";
 
@@ -54,7 +54,10 @@ impl Side for Etcd {
         Ok(keys.boxed_local())
     }
 
-    async fn revisions(&self, from: Revision) -> Result<LocalBoxStream<'_, Result<Vec<Change>>>> {
+    async fn revisions(
+        &self,
+        from: Revision,
+    ) -> Result<LocalBoxStream<'_, Result<Vec<SourceChange>>>> {
         let failure = |status: Status, next| {
             if !is_compacted(&status) {
                 return Failure::from(status);
@@ -88,7 +91,12 @@ impl Side for Etcd {
         Ok(self.keep_alive(&leases).await?)
     }
 
-    async fn apply(&self, source: &impl Side, _: Revision, batch: Vec<Change>) -> Result {
+    async fn apply(
+        &self,
+        source: &impl MirrorSide,
+        _: Revision,
+        batch: Vec<SourceChange>,
+    ) -> Result {
         for changes in batch.chunk_by(|one, other| one.revision() == other.revision()) {
             self.make_revision(source, changes, &batch).await?;
         }
@@ -121,9 +129,9 @@ impl Etcd {
     /// Makes the revision that has `changes`, which must be the next one. It is part of `batch`.
     async fn make_revision(
         &self,
-        source: &impl Side,
-        changes: &[Change],
-        batch: &[Change],
+        source: &impl MirrorSide,
+        changes: &[SourceChange],
+        batch: &[SourceChange],
     ) -> Result {
         let revision = changes[0].revision();
 
@@ -160,7 +168,7 @@ impl Etcd {
     }
 
     /// Creates the leases that the keys of `changes` are attached to.
-    async fn grant_leases_of(&self, source: &impl Side, changes: &[Change]) -> Result {
+    async fn grant_leases_of(&self, source: &impl MirrorSide, changes: &[SourceChange]) -> Result {
         let leases: BTreeSet<_> =
             changes.iter().filter_map(|change| change.stored()?.lease).collect();
 
@@ -177,9 +185,9 @@ impl Etcd {
     /// Makes a revision that is too large for a transaction, as one delete of a range. That works
     /// only if `changes` delete all keys of a range and do nothing else. Otherwise it changes
     /// nothing, and returns `false`.
-    async fn try_delete_as_range(&self, changes: &[Change]) -> Result<bool> {
+    async fn try_delete_as_range(&self, changes: &[SourceChange]) -> Result<bool> {
         let only_deletes = changes.iter().all(|change| change.stored().is_none());
-        if !only_deletes || !changes.is_sorted_by_key(Change::key) {
+        if !only_deletes || !changes.is_sorted_by_key(SourceChange::key) {
             return Ok(false);
         }
 
@@ -204,7 +212,7 @@ impl Etcd {
 /// One case escapes the compares: the transaction creates a key, a later revision deletes it, and
 /// then a delayed duplicate of the transaction arrives. That creates the key again. The stores then
 /// diverge, which the next revision or check finds.
-fn transaction(changes: &[Change]) -> TxnRequest {
+fn transaction(changes: &[SourceChange]) -> TxnRequest {
     let compare = changes.iter().take(GUARDED_KEYS).flat_map(guards).collect();
 
     // A long list of operations becomes a tree of nested transactions.
@@ -221,7 +229,7 @@ fn transaction(changes: &[Change]) -> TxnRequest {
 }
 
 /// Returns the compares that hold while the key has the version that `change` supersedes.
-fn guards(change: &Change) -> [Compare; 2] {
+fn guards(change: &SourceChange) -> [Compare; 2] {
     let of_key = |target, result| Compare {
         key: change.key().clone(),
         target,
@@ -245,7 +253,7 @@ fn guards(change: &Change) -> [Compare; 2] {
     [is_older, has_version]
 }
 
-fn operation(change: &Change) -> RequestOp {
+fn operation(change: &SourceChange) -> RequestOp {
     let key = change.key().clone();
     let Some(KeyValue { value, lease, .. }) = change.stored() else {
         let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
@@ -261,7 +269,7 @@ fn is_over_limit(status: &Status) -> bool {
     message_contains(status, "request is too large") || message_contains(status, "larger than max")
 }
 
-fn cannot_take(changes: &[Change], status: Status) -> Failure {
+fn cannot_take(changes: &[SourceChange], status: Status) -> Failure {
     let text = format!(
         "etcd cannot take revision {}, which changes {} ({})",
         changes[0].revision(),
@@ -269,7 +277,7 @@ fn cannot_take(changes: &[Change], status: Status) -> Failure {
         Failure::from(status).message
     );
     let hint = "restart etcd with a higher --max-request-bytes";
-    Exit::NotApplied.because(text).hint(hint)
+    FailureCode::NotApplied.because(text).hint(hint)
 }
 
 /// Returns the error for an etcd that has made a revision of its own.

@@ -3,10 +3,10 @@
 //! It writes a file because no call of etcd sets a revision. Keys that are put into an empty etcd
 //! would start again at revision 2, and a watch that resumes there would silently miss changes.
 
-use super::mirror::{Side, Ttls};
+use super::mirror::{MirrorSide, Ttls};
 use super::switch::QUIET_TIME;
 use crate::connection::Axon;
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::values::counted;
 use crate::{interrupt, terminal};
 use axon_core::{KeyRange, LeaseId, Revision, WatchChange, WatchEvent};
@@ -35,16 +35,18 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
 /// roles, tokens, quotas, settings and idempotency keys are not exported. A key with a time to live
 /// gets a lease with the time that it has left.
 #[derive(Args)]
-pub struct Export {
+pub struct EtcdExportArgs {
     /// The file for `etcdutl snapshot restore`, which is replaced only by a complete snapshot
     file: PathBuf,
 }
 
-impl Export {
+impl EtcdExportArgs {
     pub async fn run(&self, axon: &Axon) -> Result {
         let path = &self.file;
         if path == "-" || path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
-            return Err(Exit::Usage.because("a snapshot can only be written to a regular file"));
+            return Err(
+                FailureCode::Usage.because("a snapshot can only be written to a regular file")
+            );
         }
         let file = terminal::temporary_beside(path)?;
         let mut writer = SnapshotWriter::new(terminal::temporary_beside(path)?.into_file());
@@ -156,7 +158,7 @@ impl DeadlineLeases {
 }
 
 fn changed() -> Failure {
-    Exit::Condition
+    FailureCode::Condition
         .because("Axon changed during the export: a client wrote to it, or a lease expired")
         .hint("stop all clients, and repeat the command")
 }

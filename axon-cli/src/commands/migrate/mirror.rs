@@ -1,13 +1,12 @@
 //! Keeps one store equal to another, revision by revision. It works alike in both directions.
 //!
-//! The *source* is the store that takes the writes. A *follower*, the running `copy` or `back`
-//! command, replays its revisions in the *target*. The target's revision is its *position*. That
-//! says where to continue, so a mirror has no durable state.
+//! A running `copy` or `back` command replays the source's revisions in the target. The target's
+//! revision says where to continue, so a mirror has no durable state.
 
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::terminal;
 use crate::values::quoted;
-use axon_core::migration::Change;
+use axon_core::migration::SourceChange;
 use axon_core::{Bytes, KeyValue, LeaseId, Revision};
 use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
@@ -15,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-/// How often a follower copies the leases, and checks both revisions.
+/// How often a mirror copies the leases, and checks both revisions.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failure that may pass.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -35,7 +34,7 @@ const TTL_ROUNDING: Duration = Duration::from_secs(5);
 pub type Ttls = BTreeMap<LeaseId, Duration>;
 
 /// etcd or Axon.
-pub trait Side {
+pub trait MirrorSide {
     const NAME: &str;
     /// The command that makes this store follow the other one.
     const FOLLOW_COMMAND: &str;
@@ -53,7 +52,10 @@ pub trait Side {
     async fn keys(&self, at: Revision) -> Result<LocalBoxStream<'_, Result<KeyValue>>>;
 
     /// Returns the changes of each revision. The stream ends only after an error.
-    async fn revisions(&self, from: Revision) -> Result<LocalBoxStream<'_, Result<Vec<Change>>>>;
+    async fn revisions(
+        &self,
+        from: Revision,
+    ) -> Result<LocalBoxStream<'_, Result<Vec<SourceChange>>>>;
 
     async fn leases(&self) -> Result<BTreeSet<LeaseId>>;
 
@@ -64,7 +66,12 @@ pub trait Side {
     async fn renew_leases(&self) -> Result<Ttls>;
 
     /// Replays `changes`, which are the whole revisions of `source` that follow `after`.
-    async fn apply(&self, source: &impl Side, after: Revision, changes: Vec<Change>) -> Result;
+    async fn apply(
+        &self,
+        source: &impl MirrorSide,
+        after: Revision,
+        changes: Vec<SourceChange>,
+    ) -> Result;
 
     /// Creates leases, or corrects their times to live if it can.
     async fn grant_leases(&self, leases: Ttls) -> Result;
@@ -81,7 +88,7 @@ pub struct Mirror<'a, Source, Target> {
     copied_leases: BTreeSet<LeaseId>,
 }
 
-impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
+impl<'a, Source: MirrorSide, Target: MirrorSide> Mirror<'a, Source, Target> {
     pub const fn new(source: &'a Source, target: &'a Target) -> Self {
         Self { source, target, copied_leases: BTreeSet::new() }
     }
@@ -89,7 +96,7 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
     /// Returns the target's revision. Fails if the stores have diverged: if the source has not made
     /// that revision, or has made it with other changes.
     pub async fn verified_position(&self) -> Result<Revision> {
-        // Read the target first. In the other order, a running follower could make it seem ahead.
+        // Read the target first. In the other order, a running mirror could make it seem ahead.
         let position = self.target.revision().await?;
         if position > self.source.revision().await? {
             return Err(Self::diverged(position));
@@ -138,7 +145,7 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
             tokio::select! {
                 first = revisions.try_next() => {
                     let changes = append_arrived(first?.unwrap_or_default(), &mut revisions)?;
-                    let last = changes.last().map_or(position, Change::revision);
+                    let last = changes.last().map_or(position, SourceChange::revision);
                     self.target.apply(self.source, position, changes).await?;
                     position = last;
                 }
@@ -230,7 +237,9 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
                     Source::NAME,
                     Target::NAME
                 );
-                return Err(Exit::Condition.because(text).hint("let its client use a new lease"));
+                return Err(FailureCode::Condition
+                    .because(text)
+                    .hint("let its client use a new lease"));
             }
         }
         Ok(())
@@ -241,7 +250,7 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
         let Some(key) = self.first_difference(at).await? else { return Ok(()) };
 
         let text = format!("etcd and Axon differ in the key {} at revision {at}", quoted(&key));
-        Err(Exit::Condition.because(text).hint(Self::advice()))
+        Err(FailureCode::Condition.because(text).hint(Self::advice()))
     }
 
     /// Returns the first key in which the stores differ at a revision.
@@ -313,17 +322,18 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
 
 /// Returns the error for two stores that have made different revisions.
 pub fn diverged(revision: Revision) -> Failure {
-    Exit::Condition.because(format!("etcd and Axon have diverged at revision {revision} or before"))
+    FailureCode::Condition
+        .because(format!("etcd and Axon have diverged at revision {revision} or before"))
 }
 
 /// Returns the error for a source that no longer has a revision.
 pub fn compacted(source: &str, revision: Revision) -> Failure {
     let text = format!("{source} has compacted revision {revision}, which is still needed");
-    Exit::Condition.because(text)
+    FailureCode::Condition.because(text)
 }
 
 /// Returns what `side` still has of the changes of a revision.
-pub async fn changes_of(side: &impl Side, revision: Revision) -> Result<Vec<Change>> {
+pub async fn changes_of(side: &impl MirrorSide, revision: Revision) -> Result<Vec<SourceChange>> {
     let mut revisions = side.revisions(revision).await?;
     let first = timeout(CHANGES_TIMEOUT, revisions.try_next()).await.unwrap_or(Ok(None))?;
 
@@ -334,10 +344,10 @@ pub async fn changes_of(side: &impl Side, revision: Revision) -> Result<Vec<Chan
 
 /// Adds the revisions that have arrived already to `changes`.
 fn append_arrived(
-    mut changes: Vec<Change>,
-    revisions: &mut LocalBoxStream<'_, Result<Vec<Change>>>,
-) -> Result<Vec<Change>> {
-    let cost_of = |changes: &[Change]| changes.iter().map(Change::cost).sum::<u64>();
+    mut changes: Vec<SourceChange>,
+    revisions: &mut LocalBoxStream<'_, Result<Vec<SourceChange>>>,
+) -> Result<Vec<SourceChange>> {
+    let cost_of = |changes: &[SourceChange]| changes.iter().map(SourceChange::cost).sum::<u64>();
     let mut cost = cost_of(&changes);
 
     while cost < BATCH_COST

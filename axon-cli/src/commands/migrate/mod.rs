@@ -2,15 +2,12 @@
 //!
 //! A migration goes through these phases, which Axon records:
 //!
-//! 1. `Copying`: Axon loads etcd's snapshot up to its *base*, the revision up to which etcd was
+//! 1. `Copying`: Axon loads etcd's snapshot up to the start revision, at which etcd was
 //!    compacted.
 //! 2. `Following`: Axon replays etcd's revisions, while the clients still write to etcd.
 //! 3. `Switched`: the clients write to Axon. `migrate back` replays its revisions in etcd, so that
-//!    `switch --back` can return to the second phase. That *rollback window* closes once etcd can
+//!    `switch --back` can return to the second phase. That rollback window closes once etcd can
 //!    no longer follow. After that, only `migrate export` leads to etcd.
-//!
-//! The *source* is the store that takes the writes, and the *target* is the other one. The
-//! *follower* is the running `copy` or `back` command. Its *position* is the target's revision.
 //!
 //! Each module uses only those above it:
 //!
@@ -39,15 +36,15 @@ mod status;
 mod switch;
 
 use crate::connection::{Axon, Consent};
-use crate::failure::{Exit, Result};
+use crate::failure::{FailureCode, Result};
 use crate::terminal;
 use crate::values::{counted, size};
 use axon_core::Revision;
 use axon_core::migration::Step;
 use axon_server::etcd::AuthenticateRequest;
-use axon_server::wire::migration::Phase;
+use axon_server::wire::migration::MigrationPhase;
 use clap::{Args, Subcommand};
-use client::Client;
+use client::GrpcClient;
 use etcd::Etcd;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -60,15 +57,15 @@ use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 /// Run `copy --back`, and `switch` beside it when you are ready.
 /// It needs the role root in etcd, and all permissions in Axon.
 #[derive(Args)]
-pub struct Migrate {
+pub struct MigrateArgs {
     #[command(subcommand)]
-    command: Command,
+    command: MigrateCommand,
     #[command(flatten)]
     source: EtcdOptions,
 }
 
 #[derive(Subcommand)]
-enum Command {
+enum MigrateCommand {
     /// List what Axon could not take from etcd; changes nothing
     Check,
     /// Copy etcd into a new cluster, and follow it until the switch
@@ -92,7 +89,7 @@ enum Command {
     /// Stop following etcd: Axon takes writes with what it has, without etcd's users
     Abort(Consent),
     Prefix(prefix::Prefix),
-    Export(export::Export),
+    Export(export::EtcdExportArgs),
 }
 
 #[derive(Args)]
@@ -128,24 +125,24 @@ struct EtcdOptions {
     snapshot_dir: PathBuf,
 }
 
-impl Migrate {
+impl MigrateArgs {
     pub async fn run(self, axon: &Axon) -> Result {
         let Self { command, source } = self;
         let directory = &source.snapshot_dir;
 
         match command {
-            Command::Check => check(&source.connect()?, axon, directory).await,
-            Command::Copy { back } => {
+            MigrateCommand::Check => check(&source.connect()?, axon, directory).await,
+            MigrateCommand::Copy { back } => {
                 let etcd = source.connect()?;
                 copy::run(&etcd, axon, directory).await?;
                 if back { back::run(&etcd, axon).await } else { Ok(()) }
             }
-            Command::Status => status::run(&source.connect()?, axon).await,
-            Command::Switch(switch) => switch.run(&source.connect()?, axon, directory).await,
-            Command::Back => back::run(&source.connect()?, axon).await,
-            Command::Abort(consent) => abort(axon, &consent).await,
-            Command::Prefix(prefix) => prefix.run(&source.connect()?, axon).await,
-            Command::Export(export) => export.run(axon).await,
+            MigrateCommand::Status => status::run(&source.connect()?, axon).await,
+            MigrateCommand::Switch(switch) => switch.run(&source.connect()?, axon, directory).await,
+            MigrateCommand::Back => back::run(&source.connect()?, axon).await,
+            MigrateCommand::Abort(consent) => abort(axon, &consent).await,
+            MigrateCommand::Prefix(prefix) => prefix.run(&source.connect()?, axon).await,
+            MigrateCommand::Export(export) => export.run(axon).await,
         }
     }
 }
@@ -154,12 +151,14 @@ impl EtcdOptions {
     fn connect(&self) -> Result<Etcd> {
         if self.etcd.is_empty() {
             let text = "etcd's addresses are missing";
-            return Err(Exit::Usage.because(text).hint("pass --etcd, or set ETCDCTL_ENDPOINTS"));
+            return Err(FailureCode::Usage
+                .because(text)
+                .hint("pass --etcd, or set ETCDCTL_ENDPOINTS"));
         }
 
-        let mut client = Client::new(&self.etcd, self.tls()?.as_ref(), self.login()?)?;
+        let mut client = GrpcClient::new(&self.etcd, self.tls()?.as_ref(), self.login()?)?;
         if let (Some(ca), Some(_)) = (&self.etcd_ca, &self.etcd_cert) {
-            let anonymous = Client::new(&self.etcd, Some(&tls_with_ca(ca)?), None)?;
+            let anonymous = GrpcClient::new(&self.etcd, Some(&tls_with_ca(ca)?), None)?;
             client.without_certificate = Some(Arc::new(anonymous));
         }
         Ok(Etcd(client))
@@ -173,10 +172,8 @@ impl EtcdOptions {
                 let identity = Identity::from_pem(terminal::read(cert)?, terminal::read(key)?);
                 Ok(Some(tls_with_ca(ca)?.identity(identity)))
             }
-            _ => {
-                Err(Exit::Usage
-                    .because("--etcd-cert and --etcd-key need each other, and --etcd-ca"))
-            }
+            _ => Err(FailureCode::Usage
+                .because("--etcd-cert and --etcd-key need each other, and --etcd-ca")),
         }
     }
 
@@ -204,7 +201,7 @@ fn tls_with_ca(file: &Path) -> Result<ClientTlsConfig> {
 
 async fn check(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
     let status = axon.migration().await?;
-    if status.phase == Phase::None && status.revision > Revision::INITIAL {
+    if status.phase == MigrationPhase::None && status.revision > Revision::INITIAL {
         return Err(check::not_empty(status.revision));
     }
 
@@ -225,9 +222,9 @@ async fn check(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
 
 async fn abort(axon: &Axon, consent: &Consent) -> Result {
     let keys = match axon.migration().await?.phase {
-        Phase::Copying => "a part of etcd's keys",
-        Phase::Following => "etcd's keys",
-        Phase::None | Phase::Switched => {
+        MigrationPhase::Copying => "a part of etcd's keys",
+        MigrationPhase::Following => "etcd's keys",
+        MigrationPhase::None | MigrationPhase::Switched => {
             return axon.done(&json!({ "primary": "axon" }), "Axon follows no etcd");
         }
     };

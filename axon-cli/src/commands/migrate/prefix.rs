@@ -2,14 +2,14 @@
 //!
 //! The copy compares both stores in the order of their keys, and writes only differences. So it can
 //! be repeated. It does not follow later changes: Axon's clients may write to the same keys, and a
-//! follower would overwrite their writes.
+//! mirror would overwrite their writes.
 
-use super::etcd::{Etcd, Scan, is_compacted, prefix_request};
-use super::mirror::Side;
-use crate::commands::bulk::Writer;
+use super::etcd::{Etcd, EtcdScan, is_compacted, prefix_request};
+use super::mirror::MirrorSide;
+use crate::commands::bulk::BulkWriter;
 use crate::commands::scope::ImpliedPrefix;
 use crate::connection::{Axon, Consent};
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::terminal;
 use crate::values::{Raw, counted, quoted};
 use axon_core::{Expiry, KeyValue, Revision};
@@ -55,11 +55,11 @@ impl Prefix {
         }
 
         let bar = terminal::progress(count);
-        let mut import = Import {
+        let mut import = PrefixImport {
             etcd,
             axon,
             options: self,
-            writer: Writer::new(axon, "copied", bar.clone()).await?,
+            writer: BulkWriter::new(axon, "copied", bar.clone()).await?,
             with_lease: 0,
         };
         let revision = import.copy().await?;
@@ -72,11 +72,11 @@ impl Prefix {
     }
 }
 
-struct Import<'a> {
+struct PrefixImport<'a> {
     etcd: &'a Etcd,
     axon: &'a Axon,
     options: &'a Prefix,
-    writer: Writer<'a>,
+    writer: BulkWriter<'a>,
     /// Keys that were left out, or have lost their lease.
     with_lease: u64,
 }
@@ -99,7 +99,7 @@ impl From<Failure> for Stop {
     }
 }
 
-impl Import<'_> {
+impl PrefixImport<'_> {
     fn summary(&self, revision: Revision) -> String {
         let changes = counted(self.writer.written, "change");
         let with_lease = counted(self.with_lease, "key");
@@ -159,7 +159,7 @@ impl Import<'_> {
     }
 
     /// Returns the next key of `source` that is not left out because of its lease.
-    async fn next_wanted(&mut self, source: &mut Scan<'_>) -> Result<Option<KeyValue>, Status> {
+    async fn next_wanted(&mut self, source: &mut EtcdScan<'_>) -> Result<Option<KeyValue>, Status> {
         while let Some(found) = source.next().await? {
             self.with_lease += u64::from(found.lease.is_some());
             if found.lease.is_none() || self.options.leased {
@@ -182,7 +182,7 @@ impl Import<'_> {
             (None, Some(present)) => {
                 let text =
                     format!("Axon has the key {}, which etcd does not have", quoted(&present.key));
-                Err(Exit::Condition.because(text).hint("--delete removes such keys"))
+                Err(FailureCode::Condition.because(text).hint("--delete removes such keys"))
             }
             (None, None) => Ok(()),
         }

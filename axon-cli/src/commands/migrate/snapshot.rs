@@ -2,15 +2,15 @@
 //! changes it while it is read.
 
 use super::etcd::Etcd;
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::terminal;
-use axon_server::etcd_snapshot::{Snapshot, SnapshotError};
+use axon_server::etcd_snapshot::{EtcdSnapshot, SnapshotError};
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 
 /// Downloads a snapshot into an empty `file`, and verifies it. Errors name `path`.
-pub async fn download(etcd: &Etcd, mut file: File, path: &Path) -> Result<Snapshot> {
+pub async fn download(etcd: &Etcd, mut file: File, path: &Path) -> Result<EtcdSnapshot> {
     let (first, mut others) = etcd.snapshot().await?;
     let bytes = first.remaining_bytes + first.blob.len() as u64;
     let bar = terminal::bar(bytes, "etcd's snapshot {wide_bar} {bytes}/{total_bytes}, {eta} left");
@@ -21,17 +21,17 @@ pub async fn download(etcd: &Etcd, mut file: File, path: &Path) -> Result<Snapsh
         bar.inc(part.blob.len() as u64);
         next = others.next().await?;
     }
-    Ok(Snapshot::open(file)?)
+    Ok(EtcdSnapshot::open(file)?)
 }
 
 /// Downloads a snapshot into a file without a name, which no interruption leaves behind.
-pub async fn download_temporary(etcd: &Etcd, directory: &Path) -> Result<Snapshot> {
+pub async fn download_temporary(etcd: &Etcd, directory: &Path) -> Result<EtcdSnapshot> {
     let file = tempfile::tempfile_in(directory).map_err(Failure::of_file(directory))?;
     download(etcd, file, directory).await
 }
 
 impl From<SnapshotError> for Failure {
     fn from(error: SnapshotError) -> Self {
-        Exit::Failed.because(error.to_string())
+        FailureCode::Failed.because(error.to_string())
     }
 }

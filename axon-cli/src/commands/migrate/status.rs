@@ -3,12 +3,12 @@
 use super::copy::verify_source;
 use super::etcd::Etcd;
 use super::etcd_side::WRITER_LEASE;
-use super::mirror::{Mirror, Side};
+use super::mirror::{Mirror, MirrorSide};
 use crate::connection::Axon;
 use crate::failure::Result;
 use crate::terminal::{self, Table, cell};
 use crate::values::counted;
-use axon_server::wire::migration::Phase;
+use axon_server::wire::migration::MigrationPhase;
 use serde_json::json;
 
 pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
@@ -21,9 +21,9 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
     let phase = json!(status.phase);
     let primary = match status.phase {
         // Both take writes, and neither follows the other.
-        Phase::None => None,
-        Phase::Copying | Phase::Following => Some("etcd"),
-        Phase::Switched => Some("axon"),
+        MigrationPhase::None => None,
+        MigrationPhase::Copying | MigrationPhase::Following => Some("etcd"),
+        MigrationPhase::Switched => Some("axon"),
     };
 
     if axon.json {
@@ -49,14 +49,14 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
     // Only now does an unreachable etcd fail the command.
     etcd_revision?;
     verify_source(etcd, &status).await?;
-    if status.phase == Phase::Switched && etcd.ttl(WRITER_LEASE).await?.is_none() {
+    if status.phase == MigrationPhase::Switched && etcd.ttl(WRITER_LEASE).await?.is_none() {
         terminal::say("warning: no `axon migrate back` keeps the rollback window open");
     }
 
     // A lag means nothing if both have taken writes, so fail if the stores have diverged.
     match status.phase {
-        Phase::Following => Mirror::new(etcd, axon).verified_position().await.map(drop),
-        Phase::Switched => Mirror::new(axon, etcd).verified_position().await.map(drop),
-        Phase::None | Phase::Copying => Ok(()),
+        MigrationPhase::Following => Mirror::new(etcd, axon).verified_position().await.map(drop),
+        MigrationPhase::Switched => Mirror::new(axon, etcd).verified_position().await.map(drop),
+        MigrationPhase::None | MigrationPhase::Copying => Ok(()),
     }
 }

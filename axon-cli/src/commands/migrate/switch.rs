@@ -3,24 +3,22 @@
 //! All that takes long is done while the clients still run. After they have stopped, only the last
 //! revisions are compared. So the pause does not depend on the size of the store.
 //!
-//! The *source* is the store that takes the writes so far, and the *target* is the other one. This
-//! command replays no revision itself: it waits for the *follower*, a `migrate copy` or `migrate
-//! back` that runs beside it.
+//! This command replays no revision itself: it waits for a running `copy` or `back` command.
 
 use super::check::{check_accounts, warn_of_alarms};
 use super::copy::verify_source;
 use super::etcd::Etcd;
-use super::mirror::{Mirror, Side, Ttls, diverged};
+use super::mirror::{Mirror, MirrorSide, Ttls, diverged};
 use super::snapshot::download_temporary;
 use crate::connection::Axon;
-use crate::failure::{Exit, Result};
+use crate::failure::{FailureCode, Result};
 use crate::values::{counted, escaped};
 use crate::{interrupt, terminal};
 use axon_core::Revision;
 use axon_core::access::Accounts;
 use axon_core::migration::{Migration, Step};
 use axon_server::wire::access::{Me, PermissionDocument};
-use axon_server::wire::migration::Phase;
+use axon_server::wire::migration::MigrationPhase;
 use clap::Args;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,9 +31,9 @@ use tokio::time::{Instant, sleep};
 const SETTLE_TIME: Duration = Duration::from_millis(250);
 /// For how long the source must not change after that.
 pub const QUIET_TIME: Duration = Duration::from_millis(750);
-/// A follower that gets no further in this time is not running.
-const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The lag at which the clients may be stopped: the follower makes up for it while they are quiet.
+/// A mirror that gets no further in this time is not running.
+const MIRROR_TIMEOUT: Duration = Duration::from_secs(10);
+/// The lag at which the clients may be stopped: the mirror makes up for it while they are quiet.
 const SMALL_LAG: Duration = Duration::from_millis(500);
 /// How long the lag may take to become that small.
 const LAG_TIMEOUT: Duration = Duration::from_mins(1);
@@ -62,17 +60,19 @@ pub struct Switch {
 impl Switch {
     pub async fn run(&self, etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
         let status = axon.migration().await?;
-        if let Phase::None | Phase::Copying = status.phase {
-            let has_begun = status.phase == Phase::Copying;
+        if let MigrationPhase::None | MigrationPhase::Copying = status.phase {
+            let has_begun = status.phase == MigrationPhase::Copying;
             let text = if has_begun {
                 "etcd's snapshot is not copied yet"
             } else {
                 "no migration has begun"
             };
-            return Err(Exit::Condition.because(text).hint("`axon migrate copy` comes first"));
+            return Err(FailureCode::Condition
+                .because(text)
+                .hint("`axon migrate copy` comes first"));
         }
 
-        let is_on_axon = status.phase == Phase::Switched;
+        let is_on_axon = status.phase == MigrationPhase::Switched;
         let primary = if is_on_axon { "Axon" } else { "etcd" };
         interrupt::set_state(format!("nothing was switched: {primary} takes the writes"));
         verify_source(etcd, &status).await?;
@@ -119,7 +119,7 @@ impl Switch {
         // `accounts` was read before the hand-over. Axon would miss any change since then.
         if etcd.auth_revision().await?.is_some_and(|current| current != auth_revision) {
             let text = "etcd's users or roles have changed meanwhile";
-            return Err(Exit::Condition.because(text).hint("repeat the command"));
+            return Err(FailureCode::Condition.because(text).hint("repeat the command"));
         }
 
         interrupt::set_state("`axon migrate status` shows whether it was switched");
@@ -148,7 +148,7 @@ impl Switch {
         // Axon begins to follow etcd again. That step fails if Axon has taken a write after
         // `revision`, and makes it refuse all further ones.
         interrupt::set_state("`axon migrate status` shows whether it was switched");
-        let migration = Migration { source, base: revision };
+        let migration = Migration { source, start_revision: revision };
         axon.migrate(Step::Begin { migration, revision }).await?;
 
         // A client that was not stopped may have renewed its lease in Axon until now. That lease
@@ -161,7 +161,7 @@ impl Switch {
     }
 
     /// Has the clients stopped, and returns the revision at which both stores are equal then.
-    async fn hand_over<Source: Side, Target: Side>(
+    async fn hand_over<Source: MirrorSide, Target: MirrorSide>(
         &self,
         mut mirror: Mirror<'_, Source, Target>,
     ) -> Result<Revision> {
@@ -175,7 +175,7 @@ impl Switch {
         terminal::say(format_args!("all keys are equal at revision {compared}"));
 
         // Catch up with what was written meanwhile, so that little is left for the pause. Leases
-        // are only added here: the follower still applies revisions, which could attach a key to a
+        // are only added here: the mirror still applies revisions, which could attach a key to a
         // lease that is about to be ended.
         mirror.add_leases().await?;
         let caught_up = wait_for_small_lag(source, target).await?;
@@ -214,7 +214,7 @@ impl Switch {
         interrupt::set_state(format!("nothing was switched: let the clients use {store} again"));
         let status = Command::new("sh").args(["-c", command]).status().await?;
         if !status.success() {
-            return Err(Exit::Failed.because(format!("--stop-clients has failed: {status}")));
+            return Err(FailureCode::Failed.because(format!("--stop-clients has failed: {status}")));
         }
         Ok(())
     }
@@ -222,7 +222,7 @@ impl Switch {
 
 /// Waits until the source has become quiet, and the target has the same revisions after `compared`.
 /// Renews the source's leases, and returns their times to live and the last revision.
-async fn drain<Source: Side, Target: Side>(
+async fn drain<Source: MirrorSide, Target: MirrorSide>(
     mirror: &Mirror<'_, Source, Target>,
     compared: Revision,
 ) -> Result<(Ttls, Revision)> {
@@ -255,21 +255,21 @@ async fn check_no_deadlines(axon: &Axon) -> Result {
 
     let text = format!("{} with a time to live would never expire in etcd", counted(keys, "key"));
     let hint = "let them expire, attach them to a lease, or use `axon migrate export`";
-    Err(Exit::Condition.because(text).hint(hint))
+    Err(FailureCode::Condition.because(text).hint(hint))
 }
 
 /// Fails if `source` has left `revision`.
-async fn verify_unchanged<Source: Side>(source: &Source, revision: Revision) -> Result {
+async fn verify_unchanged<Source: MirrorSide>(source: &Source, revision: Revision) -> Result {
     if source.revision().await? != revision {
         let text = format!("{} still changes", Source::NAME);
-        return Err(Exit::Condition.because(text).hint("stop all its clients"));
+        return Err(FailureCode::Condition.because(text).hint("stop all its clients"));
     }
     Ok(())
 }
 
-/// Waits until the follower is hardly behind, since any lag adds to the pause. Returns a revision
+/// Waits until the mirror is hardly behind, since any lag adds to the pause. Returns a revision
 /// that it has reached.
-async fn wait_for_small_lag<Source: Side, Target: Side>(
+async fn wait_for_small_lag<Source: MirrorSide, Target: MirrorSide>(
     source: &Source,
     target: &Target,
 ) -> Result<Revision> {
@@ -286,28 +286,28 @@ async fn wait_for_small_lag<Source: Side, Target: Side>(
     }
 
     let text = format!("`{}` does not keep up with {}", Target::FOLLOW_COMMAND, Source::NAME);
-    Err(Exit::Condition
+    Err(FailureCode::Condition
         .because(text)
         .hint("switch when there are fewer writes, or stop the clients first"))
 }
 
-/// Waits until the follower has brought `target` to a revision.
-async fn wait_for_revision<Target: Side>(target: &Target, revision: Revision) -> Result {
+/// Waits until the mirror has brought `target` to a revision.
+async fn wait_for_revision<Target: MirrorSide>(target: &Target, revision: Revision) -> Result {
     let mut position = target.revision().await?;
-    let mut deadline = Instant::now() + FOLLOWER_TIMEOUT;
+    let mut deadline = Instant::now() + MIRROR_TIMEOUT;
 
     while position < revision {
         if Instant::now() >= deadline {
             let text = format!("{} stays at revision {position} of {revision}", Target::NAME);
             let hint = format!("`{}` must be running", Target::FOLLOW_COMMAND);
-            return Err(Exit::Condition.because(text).hint(hint));
+            return Err(FailureCode::Condition.because(text).hint(hint));
         }
         sleep(POLL_INTERVAL).await;
 
         let reached = target.revision().await?;
         if reached > position {
             position = reached;
-            deadline = Instant::now() + FOLLOWER_TIMEOUT;
+            deadline = Instant::now() + MIRROR_TIMEOUT;
         }
     }
     Ok(())

@@ -10,7 +10,7 @@ use crate::archive::objects::ORIGIN;
 use crate::machine::commands::{LoggedCommand, RecordArchive};
 use crate::machine::corrupt;
 use crate::runtime::{self, codec};
-use crate::storage::Space;
+use crate::storage::Table;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Returns the id of the archive, which it begins if the location is new. Returns `None` if that
@@ -58,7 +58,7 @@ pub(super) async fn check(archiver: &Archiver, id: u128) -> Result<()> {
 async fn recorded(archiver: &Archiver) -> Result<Option<u128>> {
     let view = archiver.replica.reader().view();
     let key = RecordArchive::row_key(location(archiver));
-    let row = runtime::blocking(move || view.row(Space::System, &key)).await?;
+    let row = runtime::blocking(move || view.row(Table::System, &key)).await?;
 
     let id = row.map(|row| codec::decode(&row)).transpose();
     Ok(id.map_err(|error| corrupt("the id of the archive", error))?)

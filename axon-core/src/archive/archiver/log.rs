@@ -1,8 +1,7 @@
 //! Uploads the log, in rounds.
 //!
-//! The segments form a *chain*, each beginning after the one before. The *head* is an object that
-//! says how far the chain reaches. The *backlog* is what remains to upload after a full segment.
-//! The head has a *fingerprint*, a digest of the last entries, by which logs are compared.
+//! Each segment begins where the previous one ends. The head object points to the end of this
+//! chain, and has a fingerprint of the last entries, by which logs are compared.
 //!
 //! * Only applied entries are uploaded, so all writers upload the same ones.
 //! * A segment is named after its first entry, and written only if it is absent. So there is one
@@ -13,17 +12,17 @@
 //!   `raft/replica/purge.rs` sets. When no replica has the next entry any more, the chain continues
 //!   after a gap, which is a segment without entries.
 
-use super::{Archiver, Job, Role, identity};
+use super::{ArchiveJob, Archiver, ArchiverRole, identity};
 use crate::archive::error::{ArchiveError, Result};
 use crate::archive::folder::separate_damage;
 use crate::archive::objects::{
-    BLOCK_BYTES, Block, Fingerprint, HEAD, Head, OBJECT_BYTES, Point, Segment,
+    ArchiveSegment, BLOCK_BYTES, EntryBlock, HEAD, Head, LogDigest, OBJECT_BYTES, Point,
 };
 use crate::archive::users;
 use crate::raft::replica::Replica;
 use crate::raft::ticker::Ticks;
 use crate::runtime;
-use crate::storage::space::SpaceLevel;
+use crate::storage::space::DiskPressure;
 use crate::types::LogIndex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +37,7 @@ const GAP_INTERVALS: u32 = 18;
 const GAP_AFTER_MIN: Duration = Duration::from_secs(90);
 /// How long a round waits for a quorum. Without one, it uploads what is applied.
 const QUORUM_DEADLINE: Duration = Duration::from_millis(500);
-/// The interval between rounds while disk space is scarce.
+/// The interval between rounds under disk pressure.
 const HURRIED_INTERVAL: Duration = Duration::from_millis(500);
 /// The most bytes of entries in a segment, however well they compress.
 const ENTRY_BYTES_MAX: u64 = 64 << 20;
@@ -52,14 +51,14 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
         ticks.next().await;
     }
 
-    let mut writer = Writer::new(&archiver);
+    let mut writer = SegmentWriter::new(&archiver);
     while replica.fault().is_none() && replica.state_health().corrupt.get().is_none() {
         let due = runtime::now() + archiver.config.archive_interval;
         writer.is_last_round = *stopping.borrow();
         let result = writer.round().await;
 
         let has_diverged = matches!(result, Err(ArchiveError::Diverged(_)));
-        let round = archiver.record(Job::Log, result);
+        let round = archiver.record(ArchiveJob::Log, result);
         if round.is_none() {
             // After an error, the next round probes the archive again.
             writer.id = None;
@@ -67,11 +66,11 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
         }
 
         // Pings report this id, so that peers leave a role only to a replica that can write.
-        let writable_id = if round == Some(Round::Unable) { None } else { writer.id };
+        let writable_id = if round == Some(UploadOutcome::Unable) { None } else { writer.id };
         replica.archiving().state().writable_id = writable_id;
 
         // A backlog is uploaded without a pause, even in the last round.
-        if round == Some(Round::More) {
+        if round == Some(UploadOutcome::More) {
             continue;
         }
         if has_diverged || writer.is_last_round {
@@ -80,7 +79,7 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
 
         tokio::select! {
             () = sleep_until(due) => {}
-            () = space_is_needed(replica, &mut ticks), if round == Some(Round::Done) => {
+            () = space_is_needed(replica, &mut ticks), if round == Some(UploadOutcome::Done) => {
                 // Otherwise early rounds would shorten the wait before a takeover or a gap.
                 writer.unchanged = writer.unchanged.saturating_sub(1);
             }
@@ -91,7 +90,7 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
     replica.archiving().state().writable_id = None;
 }
 
-/// Waits until disk space is scarce and more entries are applied. They can be purged only once
+/// Waits until there is disk pressure and more entries are applied. They can be purged only once
 /// they are archived.
 async fn space_is_needed(replica: &Replica, ticks: &mut Ticks) {
     let applied = || *replica.reader().applied().borrow();
@@ -99,8 +98,8 @@ async fn space_is_needed(replica: &Replica, ticks: &mut Ticks) {
 
     loop {
         ticks.after(HURRIED_INTERVAL).await;
-        let is_scarce = replica.disk_guard().policy().own.level >= SpaceLevel::Scarce;
-        if is_scarce && applied() > applied_before {
+        let is_under_pressure = replica.disk_guard().policy().own.level >= DiskPressure::Mild;
+        if is_under_pressure && applied() > applied_before {
             return;
         }
     }
@@ -108,7 +107,7 @@ async fn space_is_needed(replica: &Replica, ticks: &mut Ticks) {
 
 /// The result of a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Round {
+enum UploadOutcome {
     Done,
     /// There is a backlog.
     More,
@@ -118,20 +117,20 @@ enum Round {
 
 /// What the next segment holds.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Link {
+enum NextSegment {
     Entries,
     Gap,
 }
 
 /// The state that an upload leads to.
 #[derive(Clone, Copy)]
-struct Target {
+struct UploadTarget {
     point: Point,
     /// The digest of its users.
     users: u64,
 }
 
-struct Writer<'a> {
+struct SegmentWriter<'a> {
     archiver: &'a Archiver,
     /// The id of the archive; `None` until it is probed, and after an error.
     id: Option<u128>,
@@ -142,12 +141,12 @@ struct Writer<'a> {
     /// When this replica last wrote the head.
     written: Instant,
     /// Where the backlog ends, while this replica uploads one.
-    target: Option<Target>,
+    target: Option<UploadTarget>,
     /// Whether the replica is stopping. It then writes in any case: no other one may be left.
     is_last_round: bool,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> SegmentWriter<'a> {
     fn new(archiver: &'a Archiver) -> Self {
         Self {
             archiver,
@@ -161,17 +160,17 @@ impl<'a> Writer<'a> {
     }
 
     /// Reads the head, and uploads at most one segment.
-    async fn round(&mut self) -> Result<Round> {
+    async fn round(&mut self) -> Result<UploadOutcome> {
         let replica = &self.archiver.replica;
         if !replica.has_joined() {
-            return Ok(Round::Unable);
+            return Ok(UploadOutcome::Unable);
         }
-        let Some(archive_id) = self.identify().await? else { return Ok(Round::Unable) };
+        let Some(archive_id) = self.identify().await? else { return Ok(UploadOutcome::Unable) };
 
         let is_head_current = self.read_head().await?;
         let has_reached_head = self.check_and_publish_head().await?;
         if !has_reached_head {
-            return Ok(Round::Unable);
+            return Ok(UploadOutcome::Unable);
         }
 
         let has_new_entries = self.head.index < *replica.reader().applied().borrow();
@@ -179,9 +178,9 @@ impl<'a> Writer<'a> {
         let continues_chain = has_new_entries && !is_new_archive;
         if continues_chain && !replica.has_entry(self.head.index.next()) {
             if self.is_next_entry_lost(archive_id) {
-                return self.write(Link::Gap).await;
+                return self.write(NextSegment::Gap).await;
             }
-            return Ok(Round::Unable);
+            return Ok(UploadOutcome::Unable);
         }
 
         // The head of an idle cluster is rewritten with a later time. Otherwise no time after its
@@ -191,11 +190,11 @@ impl<'a> Writer<'a> {
         let starts_upload = is_due && self.should_write(archive_id);
         let continues_backlog = self.target.is_some();
         if !starts_upload && !continues_backlog {
-            return Ok(Round::Done);
+            return Ok(UploadOutcome::Done);
         }
 
         // An archive begins with a gap, for the time before it.
-        self.write(if is_new_archive { Link::Gap } else { Link::Entries }).await
+        self.write(if is_new_archive { NextSegment::Gap } else { NextSegment::Entries }).await
     }
 
     /// Reports whether no replica is going to upload the next entry, which this one has purged.
@@ -211,7 +210,9 @@ impl<'a> Writer<'a> {
         let takeover_lag = self.archiver.config.archive_interval * TAKEOVER_INTERVALS;
         let is_abandoned =
             self.unchanged >= TAKEOVER_INTERVALS && self.archiver.known().lag >= takeover_lag;
-        self.archiver.is_chosen(archive_id, Role::LogWriter) || is_abandoned || self.is_last_round
+        self.archiver.is_chosen(archive_id, ArchiverRole::LogWriter)
+            || is_abandoned
+            || self.is_last_round
     }
 
     /// Checks that the bucket has the cluster's archive, and returns its id; `None` until the
@@ -320,14 +321,14 @@ impl<'a> Writer<'a> {
         let records = runtime::blocking(move || replica.read_applied(range, bytes_max)).await?;
 
         let is_complete = records.last().is_some_and(|last| last.index == last_index);
-        if is_complete && records.iter().fold(None, Fingerprint::after) != Some(theirs) {
+        if is_complete && records.iter().fold(None, LogDigest::after) != Some(theirs) {
             return Err(ArchiveError::Diverged(last_index));
         }
         Ok(())
     }
 
     /// Returns the current state of this replica.
-    async fn observe(&self) -> Target {
+    async fn observe(&self) -> UploadTarget {
         let reader = self.archiver.replica.reader();
         let now = runtime::wall_clock_millis();
         let has_caught_up = self.catch_up().await;
@@ -339,15 +340,15 @@ impl<'a> Writer<'a> {
         if has_caught_up {
             point.wall_millis = point.wall_millis.max(now.saturating_sub(1));
         }
-        Target { point, users: users::digest(&reader.access()) }
+        UploadTarget { point, users: users::digest(&reader.access()) }
     }
 
     /// Writes the next segment, and then the head.
-    async fn write(&mut self, link: Link) -> Result<Round> {
+    async fn write(&mut self, link: NextSegment) -> Result<UploadOutcome> {
         let folder = &self.archiver.folder;
         self.unchanged = 0;
         let target = match self.target.take() {
-            Some(target) if link == Link::Entries => target,
+            Some(target) if link == NextSegment::Entries => target,
             _ => self.observe().await,
         };
 
@@ -358,15 +359,15 @@ impl<'a> Writer<'a> {
         if head.index == self.head.index {
             // There is no segment to write. That is right only for an idle cluster, whose head
             // gets a later time.
-            if link == Link::Gap || has_backlog {
-                return Ok(Round::Unable);
+            if link == NextSegment::Gap || has_backlog {
+                return Ok(UploadOutcome::Unable);
             }
         } else {
-            let name = Segment::name(self.head.index.next());
+            let name = ArchiveSegment::name(self.head.index.next());
             if !folder.put_new(&name, segment).await? {
                 // Another writer was faster: continue after its segment.
-                self.head = folder.get::<Segment>(&name).await?.head;
-                return Ok(Round::More);
+                self.head = folder.get::<ArchiveSegment>(&name).await?.head;
+                return Ok(UploadOutcome::More);
             }
         }
 
@@ -378,15 +379,19 @@ impl<'a> Writer<'a> {
         self.written = runtime::now();
 
         self.check_and_publish_head().await?;
-        Ok(if has_backlog { Round::More } else { Round::Done })
+        Ok(if has_backlog { UploadOutcome::More } else { UploadOutcome::Done })
     }
 
     /// Builds the segment after the head. It leads to `target`, or as far towards it as fits.
-    async fn next_segment(&self, link: Link, target: Target) -> Result<Segment> {
-        let mut segment = Segment { head: self.head.clone(), blocks: Vec::new() };
+    async fn next_segment(
+        &self,
+        link: NextSegment,
+        target: UploadTarget,
+    ) -> Result<ArchiveSegment> {
+        let mut segment = ArchiveSegment { head: self.head.clone(), blocks: Vec::new() };
         match link {
-            Link::Gap => segment.head.skip(target.point),
-            Link::Entries => {
+            NextSegment::Gap => segment.head.skip(target.point),
+            NextSegment::Entries => {
                 let replica = self.archiver.replica.clone();
                 segment =
                     runtime::paced(move || fill(segment, &replica, target.point.index)).await?;
@@ -404,8 +409,8 @@ impl<'a> Writer<'a> {
 
 /// Adds the entries up to `last` to `segment`, as far as they fit and the log has them. Blocks on
 /// the disk.
-fn fill(mut segment: Segment, replica: &Replica, last: LogIndex) -> Result<Segment> {
-    let Segment { head, blocks } = &mut segment;
+fn fill(mut segment: ArchiveSegment, replica: &Replica, last: LogIndex) -> Result<ArchiveSegment> {
+    let ArchiveSegment { head, blocks } = &mut segment;
     let log_bytes_max = head.log_bytes + ENTRY_BYTES_MAX;
     let mut bytes = 0;
 
@@ -423,7 +428,7 @@ fn fill(mut segment: Segment, replica: &Replica, last: LogIndex) -> Result<Segme
             head.append(record);
         }
 
-        let block = Block::new(&records);
+        let block = EntryBlock::new(&records);
         bytes += block.0.len();
         blocks.push(block);
         runtime::throttle();

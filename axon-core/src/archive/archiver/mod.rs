@@ -1,16 +1,16 @@
 //! The tasks of a replica that write its archive.
 //!
-//! Every replica with an archive reads its *head*, the object that says where the archived log
-//! ends, and compares that with its own log. So the lag is measured in the bucket, and the log is
-//! kept until it is there. And if two copies of a cluster, such as on cloned disks, share the
-//! archive, the one whose log differs notices.
+//! Every replica with an archive reads the head of the archived log, and compares that with its own
+//! log. So the lag is measured in the bucket, and the log is kept until it is there. And if two
+//! copies of a cluster, such as on cloned disks, share the archive, the one whose log differs
+//! notices.
 //!
 //! Pings say who can write which archive. Among those replicas, the leader uploads the [`log`]. One
-//! follower, the *maintainer*, uploads [`bases`], and does the [`verification`] and the
+//! follower does the maintenance: it uploads [`base_backups`], and runs [`verification`] and
 //! [`retention`]. These roles only avoid duplicate work: it is safe if several replicas have one at
 //! once.
 
-mod bases;
+mod base_backups;
 mod identity;
 mod log;
 mod report;
@@ -20,7 +20,7 @@ mod verification;
 use super::Archive;
 use super::catalog::Catalog;
 use super::error::{ArchiveError, Result};
-use super::folder::Folder;
+use super::folder::ArchiveFolder;
 use crate::config::Config;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, lock};
@@ -40,14 +40,14 @@ pub(crate) fn start(
 ) {
     let archiver = Arc::new(Archiver {
         replica: replica.clone(),
-        folder: Folder { archive, cluster_id: replica.peers().myself().cluster_id },
+        folder: ArchiveFolder { archive, cluster_id: replica.peers().myself().cluster_id },
         config,
         known: Mutex::default(),
         listing: tokio::sync::Mutex::default(),
     });
     replica.spawn(report::run(archiver.clone()));
     replica.spawn(log::run(archiver.clone()));
-    replica.spawn(bases::run(archiver.clone()));
+    replica.spawn(base_backups::run(archiver.clone()));
 
     let engine = scratch_engine(&verification::config(&archiver.config));
     replica.spawn(verification::run(archiver, engine));
@@ -56,10 +56,10 @@ pub(crate) fn start(
 /// What the tasks share.
 struct Archiver {
     replica: Arc<Replica>,
-    folder: Folder,
+    folder: ArchiveFolder,
     config: Arc<Config>,
     known: Mutex<Known>,
-    /// Keeps an older listing of the bases from replacing a newer one.
+    /// Keeps an older listing of the base backups from replacing a newer one.
     listing: tokio::sync::Mutex<()>,
 }
 
@@ -68,15 +68,15 @@ struct Archiver {
 struct Known {
     /// Its head was compared with this replica's log.
     catalog: Catalog,
-    /// Why a base is missing from the catalog.
-    base_damage: Option<ArchiveError>,
+    /// Why a base backup is missing from the catalog.
+    backup_damage: Option<ArchiveError>,
     /// The age of the oldest entry that is applied here and not in the archive.
     lag: Duration,
-    /// The current failure of each [`Job`].
-    failures: [Option<Failure>; 3],
+    /// The current failure of each [`ArchiveJob`].
+    failures: [Option<JobFailure>; 3],
 }
 
-struct Failure {
+struct JobFailure {
     /// When the job began to fail.
     since: Instant,
     /// Its latest error.
@@ -85,17 +85,17 @@ struct Failure {
 
 /// A share of the work on the archive.
 #[derive(Clone, Copy)]
-enum Role {
+enum ArchiverRole {
     /// Uploads the log. The leader is preferred.
     LogWriter,
-    /// Uploads bases, verifies and deletes. A follower is preferred.
+    /// Uploads base backups, verifies and deletes. A follower is preferred.
     Maintainer,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Job {
+enum ArchiveJob {
     Log,
-    Bases,
+    BaseBackups,
     Verification,
 }
 
@@ -119,12 +119,12 @@ impl Archiver {
 
     /// Reports whether this replica is the first choice for `role`, among those that can write the
     /// archive `id`. Of equally suited replicas, that is the one with the highest node id.
-    fn is_chosen(&self, id: u128, role: Role) -> bool {
+    fn is_chosen(&self, id: u128, role: ArchiverRole) -> bool {
         let leader = self.replica.leader().map(|leader| leader.id);
         let rank = |member| {
             let is_preferred = match role {
-                Role::LogWriter => Some(member) == leader,
-                Role::Maintainer => Some(member) != leader,
+                ArchiverRole::LogWriter => Some(member) == leader,
+                ArchiverRole::Maintainer => Some(member) != leader,
             };
             (is_preferred, member)
         };
@@ -134,24 +134,24 @@ impl Archiver {
     /// Reports whether this replica is the chosen maintainer, and does not lag behind its leader.
     fn is_maintainer(&self) -> bool {
         let Some(id) = self.replica.archiving().state().writable_id else { return false };
-        self.is_chosen(id, Role::Maintainer) && self.replica.is_current()
+        self.is_chosen(id, ArchiverRole::Maintainer) && self.replica.is_caught_up()
     }
 
-    /// Brings the bases in the catalog up to date.
-    async fn list_bases(&self) -> Result<()> {
+    /// Brings the base backups in the catalog up to date.
+    async fn list_backups(&self) -> Result<()> {
         let _listing = self.listing.lock().await;
-        let before = self.known().catalog.bases.clone();
-        let listed = self.folder.bases(&before).await?;
+        let before = self.known().catalog.backups.clone();
+        let listed = self.folder.backups(&before).await?;
 
         let mut known = self.known();
-        known.catalog.bases = listed.found;
-        known.base_damage = listed.damage;
+        known.catalog.backups = listed.found;
+        known.backup_damage = listed.damage;
         Ok(())
     }
 
     /// Records the result of a job for the status, and returns its value; `None` after an error.
     /// Only the first of a series of errors is logged.
-    fn record<T>(&self, job: Job, result: Result<T>) -> Option<T> {
+    fn record<T>(&self, job: ArchiveJob, result: Result<T>) -> Option<T> {
         let mut known = self.known();
         let failure = &mut known.failures[job as usize];
 
@@ -165,7 +165,7 @@ impl Archiver {
                     tracing::warn!(?job, %error, "archiving failed");
                 }
                 let since = failure.as_ref().map_or_else(runtime::now, |failure| failure.since);
-                *failure = Some(Failure { since, error });
+                *failure = Some(JobFailure { since, error });
                 None
             }
         }

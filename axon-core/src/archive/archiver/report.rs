@@ -1,10 +1,10 @@
 //! Derives the status and the problems of the archive. It sends no request, so it continues while
 //! the bucket hangs.
 
-use super::{Archiver, Failure, Job, Known};
+use super::{ArchiveJob, Archiver, JobFailure, Known};
 use crate::archive::encryption::Encryption;
 use crate::archive::error::ArchiveError;
-use crate::archive::objects::{Base, time};
+use crate::archive::objects::{BaseBackup, time};
 use crate::raft::replica::archiving::ArchiveProblems;
 use crate::runtime;
 use crate::status::{ArchivePoint, ArchiveStatus};
@@ -39,7 +39,7 @@ fn publish(archiver: &Archiver, backlog: &mut Backlog, successes: &mut Successes
     let applied = *replica.reader().applied().borrow();
     let mut known = archiver.known();
     known.lag = backlog.update_lag(applied, known.catalog.head.index);
-    successes.update(&known.catalog.bases);
+    successes.update(&known.catalog.backups);
 
     let status = ArchiveStatus {
         url: folder.archive.bucket.url(),
@@ -50,7 +50,7 @@ fn publish(archiver: &Archiver, backlog: &mut Backlog, successes: &mut Successes
     };
 
     let tolerated = archiver.slow_interval().max(TOLERATED_MIN);
-    let interval = config.archive_base_interval.max(OVERDUE_MIN);
+    let interval = config.archive_base_backup_interval.max(OVERDUE_MIN);
     let problems = ArchiveProblems {
         error: error(&known, tolerated),
         lag: lag(known.lag, tolerated),
@@ -71,8 +71,8 @@ struct Successes {
 }
 
 impl Successes {
-    fn update(&mut self, bases: &[Base]) {
-        let successes = bases.iter().filter_map(Base::success);
+    fn update(&mut self, backups: &[BaseBackup]) {
+        let successes = backups.iter().filter_map(BaseBackup::success);
         let digest = successes.fold(0, |digest, success| digest ^ success.wall_millis);
         if digest != self.digest {
             self.digest = digest;
@@ -107,16 +107,16 @@ impl Backlog {
 /// Describes the first job that fails. An error that may pass is `tolerated` for a while.
 fn error(known: &Known, tolerated: Duration) -> Option<String> {
     let jobs = [
-        (Job::Log, "archive the log"),
-        (Job::Bases, "archive a base"),
-        (Job::Verification, "verify or prune the archive"),
+        (ArchiveJob::Log, "archive the log"),
+        (ArchiveJob::BaseBackups, "archive a base backup"),
+        (ArchiveJob::Verification, "verify or prune the archive"),
     ];
 
     // An archive that has never worked is probably set up wrongly.
     let has_worked = !known.catalog.head.is_empty();
 
     for (job, what) in jobs {
-        let Some(Failure { since, error }) = &known.failures[job as usize] else { continue };
+        let Some(JobFailure { since, error }) = &known.failures[job as usize] else { continue };
         let may_pass =
             has_worked && matches!(error, ArchiveError::Unavailable(_) | ArchiveError::Local(_));
         if !may_pass || since.elapsed() >= tolerated {
@@ -131,16 +131,17 @@ fn lag(lag: Duration, tolerated: Duration) -> Option<String> {
     (lag >= tolerated).then(|| format!("the archive is more than {seconds} s behind"))
 }
 
-/// Describes the last gap. A gap cannot be repaired, so it is reported until there is a base after
-/// it, and for at least `interval`.
+/// Describes the last gap. A gap cannot be repaired, so it is reported until there is a base backup
+/// after it, and for at least `interval`.
 fn gap(known: &Known, interval: Duration) -> Option<String> {
     // The first gap is the time before the archive.
     let gap = known.catalog.head.gaps.get(1..)?.last()?;
 
-    let lacks_base = known.catalog.bases.last().is_some_and(|base| base.point.index < gap.to.index);
+    let lacks_backup =
+        known.catalog.backups.last().is_some_and(|backup| backup.point.index < gap.to.index);
     let age =
         Duration::from_millis(runtime::wall_clock_millis().saturating_sub(gap.to.wall_millis));
-    if !lacks_base && age >= interval {
+    if !lacks_backup && age >= interval {
         return None;
     }
 
@@ -153,8 +154,9 @@ fn gap(known: &Known, interval: Duration) -> Option<String> {
 
 /// Describes damage, or that this replica has `waited` too long for a successful verification.
 fn unverified(known: &Known, interval: Duration, waited: Duration) -> Option<String> {
-    let failure = known.catalog.bases.iter().rev().find_map(|base| base.failure()?.error.clone());
-    if let Some(damage) = failure.or(known.base_damage.as_ref().map(ToString::to_string)) {
+    let failure =
+        known.catalog.backups.iter().rev().find_map(|backup| backup.failure()?.error.clone());
+    if let Some(damage) = failure.or(known.backup_damage.as_ref().map(ToString::to_string)) {
         return Some(format!("a part of the archive cannot be restored: {damage}"));
     }
 

@@ -4,17 +4,17 @@
 //! Damage is recorded in the archive, where every replica sees it. An error of the bucket or of
 //! this replica proves nothing, and is retried.
 
-use super::{Archiver, Job, retention};
+use super::{ArchiveJob, Archiver, retention};
 use crate::archive::error::{ArchiveError, Result};
 use crate::archive::folder::separate_damage;
-use crate::archive::objects::{Base, Point, Verification};
+use crate::archive::objects::{BaseBackup, Point, Verification};
 use crate::archive::replay::{Reached, Replay, RestorePoint, Scratch, TempDir};
 use crate::config::Config;
 use crate::error::StorageError;
 use crate::runtime;
 use crate::storage::StorageEngine;
 use crate::storage::identity::SCRATCH;
-use crate::storage::space::SpaceLevel;
+use crate::storage::space::DiskPressure;
 use crate::types::LogIndex;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -51,25 +51,26 @@ pub(super) async fn run(archiver: Arc<Archiver>, engine: Arc<dyn StorageEngine>)
             Ok(())
         };
 
-        if archiver.record(Job::Verification, result).is_some() {
+        if archiver.record(ArchiveJob::Verification, result).is_some() {
             doublings = 0;
         } else {
-            // Back off, since each attempt may download a whole base.
+            // Back off, since each attempt may download a whole base backup.
             doublings = DOUBLINGS_MAX.min(doublings + 1);
             tokio::time::sleep(archiver.config.archive_interval * (1 << doublings)).await;
         }
     }
 }
 
-/// Verifies the base that is due, if any, and records the result in a new version of its manifest.
+/// Verifies the base backup that is due, if any, and records the result in a new version of its
+/// manifest.
 async fn verify_next(archiver: &Archiver, engine: &Arc<dyn StorageEngine>) -> Result<()> {
-    let interval = archiver.config.archive_base_interval;
+    let interval = archiver.config.archive_base_backup_interval;
     let due = || archiver.known().catalog.due_verification(interval, runtime::wall_clock_millis());
     if due().is_some() {
-        // Another replica may have verified the base since the last listing.
-        archiver.list_bases().await?;
+        // Another replica may have verified the base backup since the last listing.
+        archiver.list_backups().await?;
     }
-    let Some((mut base, end)) = due() else { return Ok(()) };
+    let Some((mut backup, end)) = due() else { return Ok(()) };
 
     let folder = &archiver.folder;
     let config = config(&archiver.config);
@@ -85,46 +86,46 @@ async fn verify_next(archiver: &Archiver, engine: &Arc<dyn StorageEngine>) -> Re
     };
     let result = tokio::select! {
         biased;
-        error = out_of_space(archiver, path.unwrap_or_default(), base.disk_bytes) => Err(error),
-        result = verify(&replay, &base, &end) => result,
+        error = out_of_space(archiver, path.unwrap_or_default(), backup.disk_bytes) => Err(error),
+        result = verify(&replay, &backup, &end) => result,
     };
     runtime::blocking(move || drop(scratch)).await;
 
-    let Outcome { reached, damage } = result?;
+    let VerifyOutcome { reached, damage } = result?;
     match &damage {
         None => {
-            tracing::info!(from = %base.point.revision, to = %end.revision, "verified the archive");
+            tracing::info!(from = %backup.point.revision, to = %end.revision, "verified the archive");
         }
         Some(error) => tracing::error!(%error, "the archive cannot be restored"),
     }
 
-    base.verification = Some(Verification {
+    backup.verification = Some(Verification {
         wall_millis: runtime::wall_clock_millis(),
         reached,
         error: damage.map(|damage| damage.to_string()),
     });
-    base.version += 1;
+    backup.version += 1;
 
     // The write is unconditional: the version may exist, if it is damaged or another replica was
     // faster.
-    folder.put(&base.name(), base).await?;
-    archiver.list_bases().await
+    folder.put(&backup.name(), backup).await?;
+    archiver.list_backups().await
 }
 
 /// What a test restore has found.
-struct Outcome {
-    /// The last state that was restored; `None` if the base itself is damaged.
+struct VerifyOutcome {
+    /// The last state that was restored; `None` if the base backup itself is damaged.
     reached: Option<Point>,
     damage: Option<ArchiveError>,
 }
 
-/// Loads `base`, and replays the log from there to `end`.
-async fn verify(replay: &Replay<'_>, base: &Base, end: &Point) -> Result<Outcome> {
-    if let Err(damage) = separate_damage(replay.load(base).await)? {
-        return Ok(Outcome { reached: None, damage: Some(damage) });
+/// Loads `backup`, and replays the log from there to `end`.
+async fn verify(replay: &Replay<'_>, backup: &BaseBackup, end: &Point) -> Result<VerifyOutcome> {
+    if let Err(damage) = separate_damage(replay.load(backup).await)? {
+        return Ok(VerifyOutcome { reached: None, damage: Some(damage) });
     }
 
-    let mut reached = Reached::new(base);
+    let mut reached = Reached::new(backup);
     let result = replay.run(RestorePoint::Latest, end.index, &mut reached).await;
     let damage = match separate_damage(result)? {
         Ok(replayer) => {
@@ -133,7 +134,7 @@ async fn verify(replay: &Replay<'_>, base: &Base, end: &Point) -> Result<Outcome
         }
         Err(damage) => Some(damage),
     };
-    Ok(Outcome { reached: Some(reached.point), damage })
+    Ok(VerifyOutcome { reached: Some(reached.point), damage })
 }
 
 /// Returns an error at once unless twice `bytes` are free, and otherwise as soon as the replica
@@ -142,9 +143,9 @@ async fn out_of_space(archiver: &Archiver, path: PathBuf, bytes: u64) -> Archive
     let replica = &archiver.replica;
     let mut ticks = replica.ticks();
 
-    // `bytes` is an estimate. If it is too low, the disk becomes scarce before the copy is done.
+    // `bytes` is an estimate. If it is too low, the disk pressure rises before the copy is done.
     let free_bytes = replica.disk_status().map_or(u64::MAX, |disk| disk.free);
-    while free_bytes > bytes && replica.disk_guard().policy().own.level == SpaceLevel::Ample {
+    while free_bytes > bytes && replica.disk_guard().policy().own.level == DiskPressure::Normal {
         ticks.next().await;
     }
 

@@ -10,7 +10,7 @@
 //! address, or names too many nodes. For this, the module parses the layout of chitchat's messages,
 //! which is another reason why chitchat's version is pinned.
 
-use super::{Gossip, Host};
+use super::{DiscoveryHost, Gossip};
 use crate::runtime::lock;
 use crate::types::NodeId;
 use anyhow::{anyhow, bail, ensure};
@@ -81,7 +81,7 @@ fn digest_bytes(id: &ChitchatId) -> usize {
 /// The transport for chitchat, which opens one socket on it.
 #[derive(Clone)]
 pub(super) struct GossipTransport {
-    pub(super) host: Arc<dyn Host>,
+    pub(super) host: Arc<dyn DiscoveryHost>,
     pub(super) queue: Arc<tokio::sync::Mutex<mpsc::Receiver<Gossip>>>,
     pub(super) book: Arc<Mutex<AddressBook>>,
 }

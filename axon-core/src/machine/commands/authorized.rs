@@ -10,8 +10,8 @@ use crate::types::Limits;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Applies `command` if `authorization` holds at this place in the log. Its revision, and whatever
-/// it stores besides keys, belong to the author.
+/// Applies `command` if `authorization` holds at this position in the log. Its revision, and
+/// whatever it stores besides keys, belong to the author.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authorized {
     /// The author, and the permissions that the command needs.

@@ -70,8 +70,8 @@ impl ReplicatedCommand for ChangeSettings {
         changed.check_fits_command()?;
         Limit::Quotas.check(quotas.count(), QUOTAS_MAX)?;
 
-        // Most prefixes have few keys. One step counts them, so their quotas hold at once.
-        quotas.count_step(context.metadata, context.rows)?;
+        // Most prefixes have few keys. One batch counts them, so their quotas hold at once.
+        quotas.count_batch(context.metadata, context.rows)?;
         settings::store(context, changed);
 
         // The state machine charges for the batch after this returns. If it rejected the command

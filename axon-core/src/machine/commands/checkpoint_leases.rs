@@ -1,7 +1,6 @@
 //! Records how much time leases have left.
 //!
-//! The *lessor* is the part of the leader that times leases (`raft/lease/lessor.rs`). This has
-//! nothing to do with the checkpoints of the state.
+//! As in etcd, the leader's lessor proposes these lease checkpoints (`raft/lease/lessor.rs`).
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, invalid_request};
 use crate::machine::abort::Result;

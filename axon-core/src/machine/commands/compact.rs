@@ -7,7 +7,7 @@ use crate::types::Revision;
 use serde::{Deserialize, Serialize};
 
 /// Raises the compacted revision to `upto`, so that reads below it are rejected from here on.
-/// [`Sweep`](super::Sweep) removes the rows later, in bounded steps.
+/// [`Sweep`](super::Sweep) removes the rows later, in bounded batches.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compact {
     /// The new compacted revision, at most the store's revision. It never decreases.

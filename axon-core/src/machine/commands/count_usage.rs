@@ -1,4 +1,4 @@
-//! Counts the keys that are older than their quotas, one step at a time.
+//! Counts the keys that are older than their quotas, one batch at a time.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, invalid_request};
 use crate::machine::Context;
@@ -16,9 +16,9 @@ impl ReplicatedCommand for CountUsage {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        // The step ends by itself when it is full.
+        // The batch ends by itself when it is full.
         context.rows.lift_limit();
-        context.quotas.count_step(context.metadata, context.rows)?;
+        context.quotas.count_batch(context.metadata, context.rows)?;
         Ok(Outcome::Done.into())
     }
 }

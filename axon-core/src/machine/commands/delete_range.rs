@@ -1,4 +1,4 @@
-//! Removes the keys of a range, one step at a time.
+//! Removes the keys of a range, one batch at a time.
 
 use super::outcome::stored;
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_range};
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// Removes the first `limit` keys of `range`, under one revision.
 ///
-/// A step ends earlier when the meter says that it is full, but removes one key at least.
+/// A batch ends earlier when the meter says that it is full, but removes one key at least.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteRange {
     /// The keys.
@@ -19,7 +19,7 @@ pub struct DeleteRange {
     pub limit: u64,
 }
 
-/// What a step of a range delete did.
+/// What a batch of a range delete did.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteRangeOutcome {
     /// The store's revision after it; unchanged when there was nothing to delete.
@@ -51,7 +51,8 @@ impl ReplicatedCommand for DeleteRange {
         context.check_not_migrating()?;
 
         let keys = kv::scan(context.metadata, context.rows, &self.range)?;
-        let kv::Step { removals, more } = kv::Step::take(context.rows, keys, self.limit)?;
+        let kv::RemovalBatch { removals, more } =
+            kv::RemovalBatch::take(context.rows, keys, self.limit)?;
 
         let deleted = removals.len() as u64;
         let revision = kv::commit(context.metadata, context.batch, removals);

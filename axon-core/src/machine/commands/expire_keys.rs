@@ -5,7 +5,7 @@ use crate::machine::abort::Result;
 use crate::machine::deadlines::{self, ExpiringKey};
 use crate::machine::kv::{self, KeyEdit};
 use crate::machine::{Context, corrupt};
-use crate::storage::Space;
+use crate::storage::Table;
 use crate::types::Limits;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ const KEYS_MAX: usize = 500;
 
 /// Deletes the keys that are due first, under one revision.
 ///
-/// Keys with the same deadline are deleted together, unless they alone cost more than a step.
+/// Keys with the same deadline are deleted together, unless they alone cost more than a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireKeys;
 
@@ -27,10 +27,10 @@ impl ReplicatedCommand for ExpireKeys {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        // The command ends by itself when its step is full.
+        // The command ends by itself when its batch is full.
         context.rows.lift_limit();
 
-        // Starting at the first row would pass the tombstones of all earlier steps.
+        // Starting at the first row would pass the tombstones of all earlier batches.
         let mut next_due_millis = context.metadata.next_due_millis;
         let start = Bound::Included(deadlines::row_key(next_due_millis, &[]));
         let end = Bound::Excluded(Bytes::from_static(&[deadlines::PREFIX + 1]));
@@ -38,7 +38,7 @@ impl ReplicatedCommand for ExpireKeys {
         // The first `complete` removals have all keys of their deadlines.
         let mut removals = Vec::new();
         let mut complete = 0;
-        for found in context.rows.scan(Space::System, &start, &end)? {
+        for found in context.rows.scan(Table::System, &start, &end)? {
             let ExpiringKey { due_millis, key } = ExpiringKey::decode(&found?.0)?;
             if due_millis > next_due_millis {
                 next_due_millis = due_millis;
@@ -48,7 +48,7 @@ impl ReplicatedCommand for ExpireKeys {
             if due_millis > context.metadata.expiry_millis || complete >= KEYS_MAX {
                 break;
             }
-            if context.rows.is_step_full() && !removals.is_empty() {
+            if context.rows.is_batch_full() && !removals.is_empty() {
                 if complete > 0 {
                     removals.truncate(complete);
                 }

@@ -1,7 +1,7 @@
 //! Removes expired leases.
 //!
-//! The *lessor* is the part of the leader that times leases (`raft/lease/lessor.rs`). One command
-//! is a *step*: it is full once its reads have cost [`Sizes::step_cost`].
+//! The leader proposes this command (`raft/lease/lessor.rs`). It removes one batch, which ends once
+//! its reads have cost [`Sizes::batch_cost`].
 
 use super::revoke_lease::Revocation;
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, invalid_request};
@@ -10,7 +10,7 @@ use crate::machine::kv::KeyEdit;
 use crate::machine::meter::row_cost;
 use crate::machine::{Context, rows};
 use crate::sizes::Sizes;
-use crate::storage::Space;
+use crate::storage::Table;
 use crate::types::{LeaseId, Limits, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -38,7 +38,7 @@ impl ReplicatedCommand for ExpireLeases {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        // The command ends by itself when its step is full.
+        // The command ends by itself when its batch is full.
         context.rows.lift_limit();
 
         let mut deleted = 0;
@@ -48,21 +48,21 @@ impl ReplicatedCommand for ExpireLeases {
             // A command cannot read its own changes, so a lease that came twice would be removed
             // twice.
             let is_repeated = !seen.insert(lease);
-            let is_full = deleted >= EXPIRED_KEYS_MAX || context.rows.is_step_full();
+            let is_full = deleted >= EXPIRED_KEYS_MAX || context.rows.is_batch_full();
             if is_repeated || is_full {
                 break;
             }
 
             let Some(revocation) = Revocation::prepare(context, lease)? else { continue };
 
-            // Earlier leases have used a part of this step. Leave this one to the next command,
+            // Earlier leases have used a part of this batch. Leave this one to the next command,
             // where all its keys may fit, and are then removed under one revision.
-            if revocation.step.more && deleted > 0 {
+            if revocation.removal.more && deleted > 0 {
                 break;
             }
 
             // The batch outlives this command, so the author is cleared before an error returns.
-            context.batch.author = authors.attached_by(context, &revocation.step.removals)?;
+            context.batch.author = authors.attached_by(context, &revocation.removal.removals)?;
             let ended = revocation.commit(context);
             context.batch.author = None;
             deleted += ended?.deleted;
@@ -79,7 +79,7 @@ impl ReplicatedCommand for ExpireLeases {
 /// Looks up the authors of revisions.
 ///
 /// Their rows may be large, and finding a name must not delay the expiry of leases. So these reads
-/// are not metered, but have a budget of their own: one step for the whole command.
+/// are not metered, but have a budget of their own: one batch for the whole command.
 #[derive(Default)]
 struct Authors {
     known: BTreeMap<Revision, Option<Arc<str>>>,
@@ -115,11 +115,11 @@ impl Authors {
         if let Some(author) = self.known.get(&revision) {
             return Ok(author.clone());
         }
-        if self.bytes_read > Sizes::current().step_cost {
+        if self.bytes_read > Sizes::current().batch_cost {
             return Ok(None);
         }
 
-        let row = context.rows.unmetered().get(Space::Changes, &rows::number_key(revision.0))?;
+        let row = context.rows.unmetered().get(Table::Changes, &rows::number_key(revision.0))?;
         self.bytes_read += row_cost(row.as_ref().map_or(0, Bytes::len));
 
         let header = row.map(|row| rows::header(&row)).transpose()?;

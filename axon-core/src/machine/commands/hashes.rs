@@ -12,11 +12,11 @@ pub struct RecordHash;
 
 /// Sends every replica the hashes that all members recorded, when some of them differ.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CompareHashes(pub Comparison);
+pub struct CompareHashes(pub HashComparison);
 
 /// What the members recorded as of one entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Comparison {
+pub struct HashComparison {
     /// The entry.
     pub index: LogIndex,
     /// One for each member.

@@ -1,8 +1,8 @@
 //! Idempotency keys: a command is applied once under its key, whichever client or replica sends it.
 //!
 //! Sessions do this for the retries of one client. An idempotency key is chosen by the application
-//! and is valid for the whole cluster. A stored key has two rows: a *record* with the outcome, and
-//! an *entry* in its user's queue, which decides when it is removed.
+//! and is valid for the whole cluster. A stored key has two rows: a record with the outcome, and
+//! an entry in its user's queue, which decides when it is removed.
 //!
 //! * A command under a stored key is not applied. It gets the outcome of the first one.
 //! * Keys expire after [`EXPIRES_AFTER`] of cluster time. Each command that stores a key removes a
@@ -23,9 +23,9 @@ use crate::error::Rejection;
 use crate::machine::abort::Result;
 use crate::machine::clock::ClusterTime;
 use crate::machine::key_queues::{self, Entry};
-use crate::machine::rows::{Reader, put_varint};
+use crate::machine::rows::{RowReader, put_varint};
 use crate::machine::{Context, corrupt};
-use crate::storage::{self, Space};
+use crate::storage::{self, Table};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::time::Duration;
 
@@ -92,7 +92,7 @@ pub(super) fn apply_once(
     }
 
     let now = context.metadata.clock;
-    let old = context.rows.get(Space::System, &row_key(key))?;
+    let old = context.rows.get(Table::System, &row_key(key))?;
     match old.as_ref().map(KeyRecord::decode).transpose()? {
         Some(known) if known.is_expired(now) => {}
         Some(known) if known.fingerprint == fingerprint => return Ok(known.outcome.into()),
@@ -134,10 +134,10 @@ fn store(
     make_room(context, &user, &entry)?;
 
     context.metadata.idempotency_stored += u64::from(old.is_none());
-    context.batch.change(Space::System, row_key(key), old, Some(row));
+    context.batch.change(Table::System, row_key(key), old, Some(row));
 
     let entry = context.batch.row(|out| entry.encode(out));
-    context.batch.change(Space::System, key_queues::row_key(&user, number), None, Some(entry));
+    context.batch.change(Table::System, key_queues::row_key(&user, number), None, Some(entry));
     Ok(())
 }
 
@@ -161,7 +161,7 @@ fn make_room(context: &mut Context<'_>, user: &Bytes, new: &Entry) -> Result<()>
         }
 
         let entry_key = key_queues::row_key(victim, number);
-        let entry_row = context.rows.get(Space::System, &entry_key)?;
+        let entry_row = context.rows.get(Table::System, &entry_key)?;
         let entry_row = entry_row.ok_or_else(|| corrupt("idempotency keys", "a row is missing"))?;
         let entry = Entry::decode(&entry_row)?;
 
@@ -173,17 +173,17 @@ fn make_room(context: &mut Context<'_>, user: &Bytes, new: &Entry) -> Result<()>
 
         // The key may have been stored again since, or is being stored now. Then only the entry is
         // removed.
-        let row = context.rows.get(Space::System, &row_key(&entry.key))?;
+        let row = context.rows.get(Table::System, &row_key(&entry.key))?;
         let record = row.as_ref().map(KeyRecord::decode).transpose()?;
         if let Some(record) = record
             && record.number == number
             && entry.key != new.key
         {
-            context.batch.change(Space::System, row_key(&entry.key), row, None);
+            context.batch.change(Table::System, row_key(&entry.key), row, None);
             context.metadata.idempotency_removed += 1;
         }
 
-        context.batch.change(Space::System, entry_key, Some(entry_row), None);
+        context.batch.change(Table::System, entry_key, Some(entry_row), None);
         freed += entry.bytes;
     }
     Ok(())
@@ -213,7 +213,7 @@ impl KeyRecord {
     }
 
     fn decode(row: &Bytes) -> storage::Result<Self> {
-        let mut reader = Reader::new("an idempotency key's outcome", row, FORMAT)?;
+        let mut reader = RowReader::new("an idempotency key's outcome", row, FORMAT)?;
         Ok(Self {
             fingerprint: u128::from_be_bytes(reader.array()?),
             number: reader.varint()?,

@@ -2,7 +2,7 @@
 //!
 //! * A step that changes keys names the revision that it expects. A replayed revision must give the
 //!   same versions as it did in the source.
-//! * Up to the base revision, a step skips ahead and leaves everything before it compacted. So the
+//! * Up to the start revision, a step skips ahead and leaves everything before it compacted. So the
 //!   keys never change without the revision, and no cache or watcher needs to know of migrations.
 //! * While a migration is in progress, the state machine rejects every other command that reads or
 //!   changes a key, or creates or ends a lease.
@@ -11,10 +11,10 @@ use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use super::{check_key_value, check_lease, check_ttl, invalid_request};
 use crate::error::Rejection;
 use crate::machine::abort::Result;
-use crate::machine::kv::{self, KeyEdit, ValueEdit, Written};
+use crate::machine::kv::{self, KeyEdit, ValueEdit, WrittenKeys};
 use crate::machine::{Context, access, leases};
 use crate::migration::MigrationState::{Finished, Following};
-use crate::migration::{Change, Migration, REVISION_MAX, Step, UNKNOWN_TTL_MILLIS};
+use crate::migration::{Migration, REVISION_MAX, SourceChange, Step, UNKNOWN_TTL_MILLIS};
 use crate::types::{KeyValue, Limits, Revision};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -45,8 +45,8 @@ impl ReplicatedCommand for Migrate {
 
     fn check(&self, limits: &Limits) -> Checked {
         match &self.step {
-            Step::Begin { migration, .. } if migration.base > REVISION_MAX => {
-                Err(invalid_request("the base revision is out of range"))
+            Step::Begin { migration, .. } if migration.start_revision > REVISION_MAX => {
+                Err(invalid_request("the start revision is out of range"))
             }
             Step::Begin { .. } | Step::Abort => Ok(()),
             Step::Apply { upto, changes, .. } => check_changes(*upto, changes, limits),
@@ -66,11 +66,14 @@ impl ReplicatedCommand for Migrate {
 
         match (self.step, context.metadata.migration) {
             (Step::Begin { migration, revision }, _) => begin(context, migration, revision)?,
-            (Step::Apply { after, upto, changes }, Some(Following(Migration { base, .. }))) => {
+            (
+                Step::Apply { after, upto, changes },
+                Some(Following(Migration { start_revision, .. })),
+            ) => {
                 let is_applied_already = upto <= context.metadata.revision;
                 if !is_applied_already {
                     expect_revision(context, after)?;
-                    apply_changes(context, base, upto, &changes)?;
+                    apply_changes(context, start_revision, upto, &changes)?;
                 }
             }
             (Step::Leases { granted, ended }, Some(Following(_))) => {
@@ -97,15 +100,16 @@ impl ReplicatedCommand for Migrate {
     }
 }
 
-fn check_changes(upto: Revision, changes: &[Change], limits: &Limits) -> Checked {
+fn check_changes(upto: Revision, changes: &[SourceChange], limits: &Limits) -> Checked {
     // The revisions must not decrease, and none may exceed `upto` or `REVISION_MAX`.
-    let is_in_order = changes.iter().map(Change::revision).chain([upto, REVISION_MAX]).is_sorted();
+    let is_in_order =
+        changes.iter().map(SourceChange::revision).chain([upto, REVISION_MAX]).is_sorted();
     if !is_in_order {
         return Err(invalid_request("the revisions are out of order"));
     }
 
     for change in changes {
-        let Change::Put(stored) = change else {
+        let SourceChange::Put(stored) = change else {
             check_key_value(change.key(), &[], limits)?;
             continue;
         };
@@ -133,7 +137,9 @@ fn begin(context: &mut Context<'_>, migration: Migration, revision: Revision) ->
     let is_new = revision == Revision::INITIAL;
     let continues_migration = match context.metadata.migration {
         Some(Following(current)) => current == migration,
-        Some(Finished(last)) => last.source == migration.source && migration.base <= revision,
+        Some(Finished(last)) => {
+            last.source == migration.source && migration.start_revision <= revision
+        }
         None => false,
     };
     if !is_new && !continues_migration {
@@ -144,19 +150,19 @@ fn begin(context: &mut Context<'_>, migration: Migration, revision: Revision) ->
     Ok(())
 }
 
-/// Loads the changes up to `base`, and replays the others.
+/// Loads the changes up to `start_revision`, and replays the others.
 fn apply_changes(
     context: &mut Context<'_>,
-    base: Revision,
+    start_revision: Revision,
     upto: Revision,
-    mut changes: &[Change],
+    mut changes: &[SourceChange],
 ) -> Result<()> {
     add_unknown_leases(context, changes)?;
-    let mut written = Written::default();
+    let mut written = WrittenKeys::default();
 
-    let load_upto = base.min(upto);
+    let load_upto = start_revision.min(upto);
     if context.metadata.revision < load_upto {
-        let count = changes.partition_point(|change| change.revision() <= base);
+        let count = changes.partition_point(|change| change.revision() <= start_revision);
         kv::load(context, &mut written, load_upto, &changes[..count])?;
         changes = &changes[count..];
     }
@@ -174,7 +180,7 @@ fn apply_changes(
 }
 
 /// Creates the leases that `changes` name. The source may no longer know those of its history.
-fn add_unknown_leases(context: &mut Context<'_>, changes: &[Change]) -> Result<()> {
+fn add_unknown_leases(context: &mut Context<'_>, changes: &[SourceChange]) -> Result<()> {
     let named: BTreeSet<_> = changes.iter().filter_map(|change| change.stored()?.lease).collect();
 
     for lease in named {
@@ -186,7 +192,11 @@ fn add_unknown_leases(context: &mut Context<'_>, changes: &[Change]) -> Result<(
 }
 
 /// Makes the next revision, which must have exactly the result that it had in the source.
-fn replay(context: &mut Context<'_>, written: &mut Written, changes: &[Change]) -> Result<()> {
+fn replay(
+    context: &mut Context<'_>,
+    written: &mut WrittenKeys,
+    changes: &[SourceChange],
+) -> Result<()> {
     let revision = context.metadata.revision.next();
     if changes[0].revision() != revision {
         return Err(Rejection::RevisionMissing { revision }.into());

@@ -13,6 +13,7 @@
 #[macro_use]
 mod table;
 
+mod advisory_lock;
 mod allocate_node;
 mod authorized;
 mod ban_node;
@@ -31,7 +32,6 @@ mod grant_lease;
 mod hashes;
 pub mod idempotency;
 mod idempotent;
-mod key_turn;
 mod migrate;
 mod open_client_session;
 mod open_session;
@@ -46,6 +46,7 @@ mod txn;
 mod upgrade;
 
 pub use super::metadata::CLUSTER_VERSION;
+pub use advisory_lock::AnnouncedLock;
 pub use allocate_node::AllocateNode;
 pub use authorized::Authorized;
 pub use ban_node::BanNode;
@@ -61,9 +62,8 @@ pub use edit_access::EditAccess;
 pub use expire_keys::ExpireKeys;
 pub use expire_leases::ExpireLeases;
 pub use grant_lease::GrantLease;
-pub use hashes::{CompareHashes, Comparison, HashReport, RecordHash, RecordedHash};
+pub use hashes::{CompareHashes, HashComparison, HashReport, RecordHash, RecordedHash};
 pub use idempotent::Idempotent;
-pub use key_turn::AnnouncedTurn;
 pub use migrate::Migrate;
 pub use open_client_session::OpenClientSession;
 pub use open_session::OpenSession;
@@ -81,7 +81,7 @@ use crate::error::{Error, Limit, Rejection, check_len};
 use crate::runtime::codec;
 use crate::sizes::{COST_MAX, KEY_BYTES_MAX, Sizes};
 use crate::storage;
-use crate::txn::{Commit, KeyTurn, Txn};
+use crate::txn::{AdvisoryLock, Commit, Txn};
 use crate::types::{KeyRange, LeaseId, Limits, NodeId, RequestId, Revision, SessionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -112,7 +112,7 @@ commands! {
     Authorized,
     ChangeSettings,
     CountUsage,
-    KeyTurn,
+    AdvisoryLock,
     Migrate,
     RecordArchive,
     BanNode,
@@ -136,11 +136,11 @@ outcomes! {
     6 => Rejected(Rejection),
     /// The transaction is done.
     7 => Txn(TxnOutcome),
-    /// A step of a range delete is done.
+    /// A batch of a range delete is done.
     8 => DeletedRange(DeleteRangeOutcome),
     /// History up to this revision can no longer be read.
     9 => Compacted(Revision),
-    /// A step of a sweep is done.
+    /// A batch of a sweep is done.
     10 => Swept(SweepOutcome),
     /// The lease is created.
     13 => LeaseGranted(LeaseId),
@@ -368,7 +368,7 @@ mod tests {
             (txn(txn::Op::get("")), "at least one byte"),
             (bootstrap(), "only the first node"),
             (
-                CompareHashes(Comparison { index: LogIndex(1), reports: Vec::new() }).into(),
+                CompareHashes(HashComparison { index: LogIndex(1), reports: Vec::new() }).into(),
                 "only a leader",
             ),
             (ExpireLeases { leases: Vec::new() }.into(), "only a leader"),
@@ -415,7 +415,7 @@ mod tests {
             votes: id < 3,
             recorded,
         });
-        let comparison = Comparison { index: LogIndex(5), reports: reports.collect() };
+        let comparison = HashComparison { index: LogIndex(5), reports: reports.collect() };
         let get = Txn { then: vec![txn::Op::get("k")], ..Txn::default() };
         let leased = txn::Op::put_expiring("k", "v", LeaseId(9));
         let leased = Txn { then: vec![leased], ..Txn::default() };
@@ -424,8 +424,8 @@ mod tests {
         let authorization = Authorization::new(Author::Anonymous, vec![Permission::Admin]);
         let quota = Quota { bytes: Some(5), keys: None };
         let changes = vec![Change::HistoryBytes(6), Change::SetQuota { prefix: "k".into(), quota }];
-        let migration = Migration { source: 7, base: Revision(8) };
-        let deleted = migration::Change::Delete { key: "k".into(), revision: Revision(2) };
+        let migration = Migration { source: 7, start_revision: Revision(8) };
+        let deleted = migration::SourceChange::Delete { key: "k".into(), revision: Revision(2) };
 
         let commands: [Command; 29] = [
             OpenSession.into(),

@@ -10,7 +10,7 @@
 use super::{OpOutcome, Outcome};
 use crate::error::Rejection;
 use crate::machine::corrupt;
-use crate::machine::rows::{Reader, put_varint};
+use crate::machine::rows::{RowReader, put_varint};
 use crate::runtime::codec;
 use crate::storage::Result;
 use crate::types::{LeaseId, NodeId, Revision, SessionId};
@@ -64,7 +64,7 @@ pub(crate) trait Stored: Sized {
     fn put(&self, out: &mut BytesMut);
 
     /// Reads what [`put`](Self::put) appended.
-    fn take(reader: &mut Reader) -> Result<Self>;
+    fn take(reader: &mut RowReader) -> Result<Self>;
 }
 
 /// Stores the fields of an outcome in the given order.
@@ -76,7 +76,7 @@ macro_rules! stored {
             }
 
             fn take(
-                reader: &mut $crate::machine::rows::Reader,
+                reader: &mut $crate::machine::rows::RowReader,
             ) -> $crate::storage::Result<Self> {
                 Ok(Self { $($field: $crate::machine::commands::outcome::Stored::take(reader)?),* })
             }
@@ -90,7 +90,7 @@ impl Stored for u64 {
         put_varint(out, *self);
     }
 
-    fn take(reader: &mut Reader) -> Result<Self> {
+    fn take(reader: &mut RowReader) -> Result<Self> {
         reader.varint()
     }
 }
@@ -100,7 +100,7 @@ impl Stored for bool {
         put_varint(out, u64::from(*self));
     }
 
-    fn take(reader: &mut Reader) -> Result<Self> {
+    fn take(reader: &mut RowReader) -> Result<Self> {
         match reader.varint()? {
             0 => Ok(false),
             1 => Ok(true),
@@ -117,7 +117,7 @@ macro_rules! stored_numbers {
                 put_varint(out, self.0);
             }
 
-            fn take(reader: &mut Reader) -> Result<Self> {
+            fn take(reader: &mut RowReader) -> Result<Self> {
                 reader.varint().map(Self)
             }
         }
@@ -131,7 +131,7 @@ impl Stored for Option<Revision> {
         put_varint(out, self.map_or(0, |revision| revision.0));
     }
 
-    fn take(reader: &mut Reader) -> Result<Self> {
+    fn take(reader: &mut RowReader) -> Result<Self> {
         Ok(reader.nonzero_varint()?.map(Revision))
     }
 }
@@ -143,7 +143,7 @@ impl Stored for Rejection {
         out.extend_from_slice(&encoded);
     }
 
-    fn take(reader: &mut Reader) -> Result<Self> {
+    fn take(reader: &mut RowReader) -> Result<Self> {
         let len = reader.varint()?;
         codec::decode(&reader.bytes(len)?).map_err(|error| corrupt("a rejection", error))
     }

@@ -9,7 +9,7 @@ use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::runtime::codec;
-use crate::storage::Space;
+use crate::storage::Table;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -39,8 +39,8 @@ impl ReplicatedCommand for RecordArchive {
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let key = Self::row_key(self.location);
-        if context.rows.get(Space::System, &key)?.is_none() {
-            context.batch.change(Space::System, key, None, Some(codec::encode(&self.id)));
+        if context.rows.get(Table::System, &key)?.is_none() {
+            context.batch.change(Table::System, key, None, Some(codec::encode(&self.id)));
         }
         Ok(Outcome::Done.into())
     }

@@ -4,10 +4,10 @@ use super::outcome::stored;
 use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::error::Rejection;
 use crate::machine::abort::Result;
-use crate::machine::kv::{self, Step};
+use crate::machine::kv::{self, RemovalBatch};
 use crate::machine::leases::{self, LeaseRow, key_rows_after, leased_key, row_key};
 use crate::machine::{Context, corrupt};
-use crate::storage::Space;
+use crate::storage::Table;
 use crate::types::{LeaseId, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -50,21 +50,21 @@ impl ReplicatedCommand for RevokeLease {
     }
 }
 
-/// The next step in the removal of a lease and its keys.
+/// The next batch in the removal of a lease and its keys.
 pub(super) struct Revocation {
     lease: LeaseId,
     row: Bytes,
-    pub(super) step: Step,
+    pub(super) removal: RemovalBatch,
 }
 
 impl Revocation {
-    /// Reads the keys of the step. Returns `None` if there is no such lease.
+    /// Reads the keys of the batch. Returns `None` if there is no such lease.
     pub(super) fn prepare(context: &Context<'_>, lease: LeaseId) -> Result<Option<Self>> {
         let Context { metadata, rows: store, .. } = context;
-        let Some(row) = store.get(Space::System, &row_key(lease))? else { return Ok(None) };
+        let Some(row) = store.get(Table::System, &row_key(lease))? else { return Ok(None) };
 
         let (start, end) = key_rows_after(lease, None);
-        let keys = store.scan(Space::System, &start, &end)?.map(|found| {
+        let keys = store.scan(Table::System, &start, &end)?.map(|found| {
             let (row_key, _) = found?;
             let key = leased_key(row_key)?;
             match kv::current(metadata, store, &key)? {
@@ -74,13 +74,13 @@ impl Revocation {
         });
 
         let keys_max = u64::MAX;
-        let step = Step::take(store, keys, keys_max)?;
-        Ok(Some(Self { lease, row, step }))
+        let removal = RemovalBatch::take(store, keys, keys_max)?;
+        Ok(Some(Self { lease, row, removal }))
     }
 
-    /// Removes the keys of the step, and the lease if they were its last ones.
+    /// Removes the keys of the batch, and the lease if they were its last ones.
     pub(super) fn commit(self, context: &mut Context<'_>) -> Result<RevokeLeaseOutcome> {
-        let Self { lease, row, step: Step { removals, more } } = self;
+        let Self { lease, row, removal: RemovalBatch { removals, more } } = self;
         let Context { metadata, batch, .. } = context;
 
         let deleted = removals.len() as u64;
@@ -90,9 +90,9 @@ impl Revocation {
             // No remaining time marks the lease as ending, so that it accepts no more keys.
             let ending = LeaseRow { remaining_millis: 0, ..LeaseRow::decode(&row)? };
             let ending = batch.row(|out| ending.encode(out));
-            batch.change(Space::System, row_key(lease), Some(row), Some(ending));
+            batch.change(Table::System, row_key(lease), Some(row), Some(ending));
         } else {
-            batch.change(Space::System, row_key(lease), Some(row), None);
+            batch.change(Table::System, row_key(lease), Some(row), None);
             metadata.leases -= 1;
         }
         Ok(RevokeLeaseOutcome { revision, deleted, more })

@@ -7,23 +7,23 @@
 //!   name exist too, since each is removed by one revision alone. A missing row is corruption.
 //! * The swept revision keeps its own row of `changes`, because etcd's clients watch from the
 //!   compacted revision.
-//! * A step is limited in revisions and by the meter. But each revision is swept completely, which
+//! * A batch is limited in revisions and by the meter. But each revision is swept completely, which
 //!   costs about as much as the command that made it.
 //!
-//! What a step removes depends on the rows alone. It reads each row before deleting it, because the
-//! row must be subtracted from the state hash. It reads no value.
+//! What a batch removes depends on the rows alone. It reads each row before deleting it, because
+//! the row must be subtracted from the state hash. It reads no value.
 
 use super::outcome::stored;
 use super::{CommandResult, Outcome, ReplicatedCommand};
 use crate::machine::abort::{Abort, Result};
-use crate::machine::rows::{self, KeyChange, Kind};
+use crate::machine::rows::{self, KeyChange, VersionKind};
 use crate::machine::{Context, corrupt, kv, values};
-use crate::storage::Space;
+use crate::storage::Table;
 use crate::types::Revision;
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 
-/// Revisions that one step sweeps at most.
+/// Revisions that one batch sweeps at most.
 pub const SWEEP_REVISIONS_MAX: u64 = 1_000;
 
 /// Removes what the next `limit` revisions up to the compacted one superseded.
@@ -33,7 +33,7 @@ pub struct Sweep {
     pub limit: u64,
 }
 
-/// What a step of a sweep did.
+/// What a batch of a sweep did.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SweepOutcome {
     /// The last revision that was swept.
@@ -46,7 +46,7 @@ stored!(SweepOutcome { upto, more });
 
 impl ReplicatedCommand for Sweep {
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        // A revision is always swept completely, and the step ends by itself when it is full.
+        // A revision is always swept completely, and the batch ends by itself when it is full.
         let store = context.rows;
         store.lift_limit();
 
@@ -58,10 +58,10 @@ impl ReplicatedCommand for Sweep {
 
         let kept_key = rows::number_key(swept.0);
         let start = Bound::Excluded(kept_key.clone());
-        let mut changes = store.scan(Space::Changes, &start, &Bound::Unbounded)?;
+        let mut changes = store.scan(Table::Changes, &start, &Bound::Unbounded)?;
 
         // The row of the swept revision is removed only once the next revision is swept.
-        let mut kept = store.get(Space::Changes, &kept_key)?.map(|row| (kept_key, row));
+        let mut kept = store.get(Table::Changes, &kept_key)?.map(|row| (kept_key, row));
 
         let last = compacted.0.min(swept.0 + self.limit.min(SWEEP_REVISIONS_MAX));
         for revision in (swept.0 + 1..=last).map(Revision) {
@@ -77,9 +77,9 @@ impl ReplicatedCommand for Sweep {
             context.metadata.swept_revision = revision;
 
             if let Some((key, row)) = kept.replace((key, row)) {
-                context.batch.change(Space::Changes, key, Some(row), None);
+                context.batch.change(Table::Changes, key, Some(row), None);
             }
-            if store.is_step_full() {
+            if store.is_batch_full() {
                 break;
             }
         }
@@ -101,7 +101,7 @@ fn sweep_change(context: &mut Context<'_>, revision: Revision, change: &KeyChang
         values::remove(context.metadata, context.batch, reference);
     }
 
-    if change.kind == Kind::Delete {
+    if change.kind == VersionKind::Delete {
         remove_history(context, &change.key, revision)?;
 
         // No watch can start before a requested compaction, so earlier deletes need no record.
@@ -114,8 +114,8 @@ fn sweep_change(context: &mut Context<'_>, revision: Revision, change: &KeyChang
 
 fn remove_history(context: &mut Context<'_>, key: &[u8], revision: Revision) -> Result<()> {
     let key = kv::history_key(context.batch, key, revision);
-    let row = context.rows.get(Space::History, &key)?.ok_or_else(|| missing("a history row"))?;
-    context.batch.change(Space::History, key, Some(row), None);
+    let row = context.rows.get(Table::History, &key)?.ok_or_else(|| missing("a history row"))?;
+    context.batch.change(Table::History, key, Some(row), None);
     Ok(())
 }
 

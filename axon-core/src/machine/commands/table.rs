@@ -85,7 +85,7 @@ macro_rules! outcomes {
             }
 
             /// Reads what [`put`](Self::put) appended.
-            pub(crate) fn take(reader: &mut crate::machine::rows::Reader) -> storage::Result<Self> {
+            pub(crate) fn take(reader: &mut crate::machine::rows::RowReader) -> storage::Result<Self> {
                 let [tag] = reader.array()?;
                 Ok(match tag {
                     $($tag => Self::$name $((<$fields as outcome::Stored>::take(reader)?))?,)*

@@ -18,7 +18,7 @@ use crate::error::Rejection;
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, Current, KeyEdit, ValueEdit};
 use crate::machine::meter::{MeteredRows, returned_cost};
-use crate::machine::rows::{Reader, Version, put_varint};
+use crate::machine::rows::{RowReader, VersionRow, put_varint};
 use crate::machine::{Batch, Context, Metadata, corrupt, deadlines, leases, values};
 use crate::storage;
 use crate::txn::{Compare, DEPTH_MAX, Expiry, OPERATIONS_MAX, Op, Relation, Target, Txn, sum};
@@ -384,7 +384,7 @@ impl<'a> Execution<'a> {
 
     /// Returns the version of a key after the operations so far, and the revision at which that
     /// version can be read later.
-    fn current(&self, key: &Bytes) -> Result<(Revision, Option<Version>)> {
+    fn current(&self, key: &Bytes) -> Result<(Revision, Option<VersionRow>)> {
         if let Some(position) = self.edited.get(key) {
             let revision = self.metadata.revision.next();
             return Ok((revision, self.edits[*position].after(revision)));
@@ -436,7 +436,7 @@ impl<'a> Execution<'a> {
         let found = current.map(|current| &current.version);
 
         // The numbers of an absent key are 0.
-        let number = |field: fn(&Version) -> u64, expected| {
+        let number = |field: fn(&VersionRow) -> u64, expected| {
             relation.holds(&found.map_or(0, field), &expected)
         };
 
@@ -510,7 +510,7 @@ impl Stored for TxnOutcome {
         put_results(out, &self.results);
     }
 
-    fn take(reader: &mut Reader) -> storage::Result<Self> {
+    fn take(reader: &mut RowReader) -> storage::Result<Self> {
         let depth = 1;
         Ok(Self {
             succeeded: Stored::take(reader)?,
@@ -557,7 +557,7 @@ fn put_results(out: &mut BytesMut, results: &[OpOutcome]) {
 }
 
 /// Reads what [`put_results`] appended, for a transaction that is nested `depth` levels deep.
-fn take_results(reader: &mut Reader, depth: usize) -> storage::Result<Vec<OpOutcome>> {
+fn take_results(reader: &mut RowReader, depth: usize) -> storage::Result<Vec<OpOutcome>> {
     let count = reader.varint()?;
     if count > OPERATIONS_MAX as u64 || depth > DEPTH_MAX {
         return Err(corrupt("an outcome", "more results than a transaction can have"));

@@ -4,16 +4,13 @@
 //! of the revision that superseded it. So a read starts at the first newer version in `history` or
 //! `kv`, and follows the inlined ones backwards. It ends at one that is old enough, or at the last
 //! older row in `history`.
-//!
-//! The inlined versions between two such rows form a *chain*. A key is *escaped* as it is in the
-//! keys of `history` ([`rows`]).
 
 use super::decode_version;
 use crate::machine::corrupt;
-use crate::machine::rows::{self, Version};
+use crate::machine::rows::{self, VersionRow};
 use crate::mvcc::memtable::as_slice;
 use crate::mvcc::view::View;
-use crate::storage::{Direction, Result, Row, Rows, Space};
+use crate::storage::{Direction, Result, Row, Rows, Table};
 use crate::types::Revision;
 use bytes::{Bytes, BytesMut};
 use std::ops::Bound;
@@ -25,12 +22,12 @@ pub(super) const NEVER: Revision = Revision(u64::MAX);
 pub(super) struct KeyEvent {
     pub revision: Revision,
     /// The version that it stored; `None` if it removed the key.
-    pub version: Option<Version>,
+    pub version: Option<VersionRow>,
 }
 
 impl KeyEvent {
     /// Returns the event that stored `version`.
-    pub(super) fn stored(version: Version) -> Self {
+    pub(super) fn stored(version: VersionRow) -> Self {
         Self { revision: version.mod_revision, version: Some(version) }
     }
 
@@ -82,7 +79,7 @@ impl Neighbours {
         self,
         view: &View,
         key: &[u8],
-        current: Option<Version>,
+        current: Option<VersionRow>,
         at: Revision,
     ) -> Result<Option<KeyEvent>> {
         let chain_end = self.chain_end(current, at)?;
@@ -100,7 +97,7 @@ impl Neighbours {
     }
 
     /// Reports whether the key existed at `at`. Unlike finding its version, that reads no row.
-    pub(super) fn existed(self, current: Option<Version>, at: Revision) -> Result<bool> {
+    pub(super) fn existed(self, current: Option<VersionRow>, at: Revision) -> Result<bool> {
         if self.chain_end(current, at)?.is_some() {
             return Ok(true);
         }
@@ -114,7 +111,7 @@ impl Neighbours {
         self,
         view: &View,
         key: &[u8],
-        current: Option<Version>,
+        current: Option<VersionRow>,
         at: Revision,
     ) -> Result<Option<Revision>> {
         let older = KeyEvent::decode(self.older)?;
@@ -147,7 +144,7 @@ impl Neighbours {
 
     /// Returns the first version after `at` that is not inlined. Returns `None` if the key was
     /// removed or created in between: then the version at `at` is not inlined either.
-    fn chain_end(&self, current: Option<Version>, at: Revision) -> Result<Option<Version>> {
+    fn chain_end(&self, current: Option<VersionRow>, at: Revision) -> Result<Option<VersionRow>> {
         let newer = match &self.newer {
             Some((_, row)) => rows::history(row)?,
             None => current,
@@ -157,14 +154,14 @@ impl Neighbours {
 }
 
 /// Reports whether `version` directly follows the version that `older` has stored.
-fn supersedes(version: &Version, older: Option<&KeyEvent>) -> bool {
+fn supersedes(version: &VersionRow, older: Option<&KeyEvent>) -> bool {
     let older = older.and_then(|event| event.version.as_ref());
     older.is_some_and(|older| older.version + 1 == version.version)
 }
 
 /// Reads the version of `key` that `revision` has superseded and inlined.
-fn read_inlined(view: &View, key: &[u8], revision: Revision) -> Result<Version> {
-    let changes = match view.row(Space::Changes, &rows::number_key(revision.0))? {
+fn read_inlined(view: &View, key: &[u8], revision: Revision) -> Result<VersionRow> {
+    let changes = match view.row(Table::Changes, &rows::number_key(revision.0))? {
         Some(row) => rows::changes(&row)?,
         None => Vec::new(),
     };
@@ -195,7 +192,7 @@ impl HistoryRange {
     pub(super) fn scan<'a>(&self, view: &'a View, direction: Direction) -> Result<Rows<'a>> {
         let layers = view.state_version.layers();
         let rows =
-            layers.scan(Space::History, as_slice(&self.start), as_slice(&self.end), direction)?;
+            layers.scan(Table::History, as_slice(&self.start), as_slice(&self.end), direction)?;
         Ok(Box::new(rows.present()))
     }
 

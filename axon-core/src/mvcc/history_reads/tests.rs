@@ -3,11 +3,11 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 use super::*;
 use crate::config::Config;
-use crate::machine::Change;
+use crate::machine::RowUpdate;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::packed;
 use crate::machine::commands::{Command, Delete, LoggedCommand, Put};
-use crate::machine::rows::{KeyChange, Kind};
+use crate::machine::rows::{KeyChange, VersionKind};
 use crate::mvcc::{Position, State, StateEntry};
 use crate::runtime::simulation;
 use crate::storage::Direction;
@@ -80,11 +80,11 @@ fn sweep(state: &State, compacted: Revision) -> View {
     for change in view.changes(Revision(1)).unwrap() {
         let (revision, changed) = change.unwrap();
         for KeyChange { kind, previous, key, .. } in changed {
-            let tombstone = (kind == Kind::Delete).then_some(revision);
+            let tombstone = (kind == VersionKind::Delete).then_some(revision);
             for gone in previous.into_iter().chain(tombstone) {
                 if revision <= compacted {
                     let key = rows::encode_history_key(&key, gone);
-                    let change = Change { space: Space::History, key, old: None, new: None };
+                    let change = RowUpdate { table: Table::History, key, old: None, new: None };
                     core.state_version.insert(change);
                 }
             }

@@ -4,25 +4,25 @@
 //! of those that were changed. At the view's own revision it is not needed.
 
 use super::neighbours::{HistoryRange, NEVER, Neighbours, history_key};
-use crate::machine::rows::{self, Version};
+use crate::machine::rows::{self, VersionRow};
 use crate::mvcc::memtable::as_slice;
 use crate::mvcc::view::View;
 use crate::storage::merge::{KeyRow, Merge};
-use crate::storage::{Direction, Result, Row, Rows, Space};
+use crate::storage::{Direction, Result, Row, Rows, Table};
 use crate::types::{KeyRange, Revision};
 use bytes::{Bytes, BytesMut};
 use std::cmp::Ordering;
 use std::ops::Bound;
 
-/// The most rows of one key that are skipped one by one, before a search skips the rest. A step is
+/// The most rows of one key that are skipped one by one, before a search skips the rest. A skip is
 /// several times cheaper than a search, and most keys have few versions.
-const STEPS_MAX: u32 = 8;
+const SKIPS_MAX: u32 = 8;
 
 /// The longest bound of a client that a scan copies for each key.
 const BOUND_BYTES_MAX: usize = 4 << 10;
 
 /// A key with its version at the revision of a walk; `None` if it was absent.
-pub(crate) type KeyAtRevision = (Bytes, Option<Version>);
+pub(crate) type KeyAtRevision = (Bytes, Option<VersionRow>);
 
 /// The keys of a range at one revision. Ends after the first error.
 pub(crate) struct Walk<'a> {
@@ -41,7 +41,7 @@ pub(crate) struct Walk<'a> {
 struct KeyRows {
     key: Bytes,
     /// Its version in `kv`.
-    current: Option<Version>,
+    current: Option<VersionRow>,
     /// `None` if `current` is the version at the revision of the walk.
     neighbours: Option<Neighbours>,
 }
@@ -54,7 +54,7 @@ impl<'a> Walk<'a> {
         direction: Direction,
     ) -> Result<Self> {
         let layers = view.state_version.layers();
-        let kv = layers.scan(Space::Kv, as_slice(&range.start), as_slice(&range.end), direction)?;
+        let kv = layers.scan(Table::Kv, as_slice(&range.start), as_slice(&range.end), direction)?;
 
         let history = if at < view.revision() {
             Some(HistoryScan::open(view, range, at, direction)?)
@@ -242,7 +242,7 @@ impl<'a> HistoryScan<'a> {
         let escaped = encoded.slice(..escaped.len());
 
         let mut is_collecting = collect == Collect::Neighbours;
-        for _ in 0..STEPS_MAX {
+        for _ in 0..SKIPS_MAX {
             let next = self.head.take_if(|(encoded, _)| belongs_to(encoded, &escaped));
             let Some((encoded, row)) = next else { return Ok(found) };
             let (_, revision) = rows::split_history_key(&encoded)?;

@@ -1,11 +1,11 @@
 //! A feed: the stream of events of one watcher.
 //!
-//! A feed may have a *budget*: memory that its host shares between watchers ([`WatchBudget`]). It
-//! reserves a part before it reads, and keeps that *reservation* until the events are delivered.
+//! Feeds may share a memory budget ([`WatchBudget`]). A feed reserves memory before it reads, and
+//! keeps that reservation until the events are delivered.
 
 use super::hub::{Hub, NextAction, read_error};
 use super::index::WatcherId;
-use super::read::{self, ScanResult, Step};
+use super::read::{self, PageRequest, ScanResult};
 use crate::error::{Error, StorageError};
 use crate::mvcc::{HeldView, View};
 use crate::runtime;
@@ -137,7 +137,7 @@ struct FeedState {
     range: Arc<KeyRange>,
     with_previous: bool,
     initial: Option<InitialState>,
-    /// See [`Step::walked_max`].
+    /// See [`PageRequest::walked_max`].
     walked_max: u64,
     /// Events of the last read that were not delivered yet.
     ready: VecDeque<WatchEvent>,
@@ -314,13 +314,13 @@ impl FeedState {
         let reader = self.hub.reader()?;
         let range = self.range.clone();
         let Self { with_previous, walked_max, .. } = *self;
-        let step = Step { from, upto, with_previous, walked_max };
+        let request = PageRequest { from, upto, with_previous, walked_max };
 
-        let reading = move || read_or_resync(&reader.view(), &range, step);
+        let reading = move || read_or_resync(&reader.view(), &range, request);
         let size = |found: &ScanResult| found.events.iter().map(WatchEvent::size).sum();
         let ScanResult { events, through } = self.read_state(reading, size).await?;
 
-        self.walked_max = step.next_walked_max(through);
+        self.walked_max = request.next_walked_max(through);
         self.ready = events;
         self.release_budget();
         self.hub.advance(self.id, through);
@@ -358,10 +358,14 @@ impl FeedState {
 
 /// Reads the first changes of `range`. Returns a `Resync` instead if a compaction may have removed
 /// one of them.
-fn read_or_resync(view: &View, range: &KeyRange, step: Step) -> Result<ScanResult, StorageError> {
-    let from = step.from;
+fn read_or_resync(
+    view: &View,
+    range: &KeyRange,
+    request: PageRequest,
+) -> Result<ScanResult, StorageError> {
+    let from = request.from;
     if let Some(first) = view.resume_watch(range, from)? {
-        return read::step(view, range, Step { from: first, ..step });
+        return read::page(view, range, PageRequest { from: first, ..request });
     }
 
     let to = view.compacted_revision();
@@ -371,7 +375,7 @@ fn read_or_resync(view: &View, range: &KeyRange, step: Step) -> Result<ScanResul
 /// Reads the first key-values of `range` at revision `at`, for one event of the initial state.
 ///
 /// The outer error is a fault of the state. The inner one ends only this feed: its view was
-/// renewed, and `at` is compacted in the new one.
+/// refreshed, and `at` is compacted in the new one.
 fn read_page(
     held: &HeldView,
     range: &KeyRange,

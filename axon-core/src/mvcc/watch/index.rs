@@ -17,7 +17,7 @@ type Watchers = BTreeSet<WatcherId>;
 
 /// The watched ranges.
 #[derive(Default)]
-pub(super) struct Index {
+pub(super) struct RangeIndex {
     keys: HashMap<Bytes, Watchers>,
     /// By length, then by the prefix itself.
     prefixes: BTreeMap<usize, HashMap<Bytes, Watchers>>,
@@ -25,13 +25,13 @@ pub(super) struct Index {
 }
 
 /// The part of the index that a range belongs to.
-enum Shape {
+enum RangeKind {
     Key(Bytes),
     Prefix(Bytes),
     Other,
 }
 
-impl Shape {
+impl RangeKind {
     fn of(range: &KeyRange) -> Self {
         match (&range.start, &range.end) {
             (Bound::Included(start), Bound::Included(end)) if start == end => {
@@ -46,18 +46,18 @@ impl Shape {
     }
 }
 
-impl Index {
+impl RangeIndex {
     /// Adds a watcher of `range`.
     pub(super) fn add(&mut self, id: WatcherId, range: &Arc<KeyRange>) {
-        match Shape::of(range) {
-            Shape::Key(key) => {
+        match RangeKind::of(range) {
+            RangeKind::Key(key) => {
                 self.keys.entry(key).or_default().insert(id);
             }
-            Shape::Prefix(prefix) => {
+            RangeKind::Prefix(prefix) => {
                 let of_length = self.prefixes.entry(prefix.len()).or_default();
                 of_length.entry(prefix).or_default().insert(id);
             }
-            Shape::Other => {
+            RangeKind::Other => {
                 self.ranges.insert(id, range.clone());
             }
         }
@@ -74,16 +74,16 @@ impl Index {
             }
         };
 
-        match Shape::of(range) {
-            Shape::Key(key) => remove_from(&mut self.keys, &key),
-            Shape::Prefix(prefix) => {
+        match RangeKind::of(range) {
+            RangeKind::Key(key) => remove_from(&mut self.keys, &key),
+            RangeKind::Prefix(prefix) => {
                 let Some(of_length) = self.prefixes.get_mut(&prefix.len()) else { return };
                 remove_from(of_length, &prefix);
                 if of_length.is_empty() {
                     self.prefixes.remove(&prefix.len());
                 }
             }
-            Shape::Other => {
+            RangeKind::Other => {
                 self.ranges.remove(&id);
             }
         }
@@ -180,12 +180,12 @@ mod tests {
         }
 
         let ranges: Vec<_> = (0..).map(WatcherId).zip(ranges.into_iter().map(Arc::new)).collect();
-        let mut index = Index::default();
+        let mut index = RangeIndex::default();
         for (id, range) in &ranges {
             index.add(*id, range);
         }
 
-        let check = |index: &Index, ranges: &[(WatcherId, Arc<KeyRange>)]| {
+        let check = |index: &RangeIndex, ranges: &[(WatcherId, Arc<KeyRange>)]| {
             for keys in strings.chunks(3) {
                 let mut found = BTreeSet::new();
                 let all = keys.iter().map(|key| &key[..]).collect();

@@ -6,7 +6,7 @@
 //! [`WatchEvent::Resync`]. So does a watcher for which one revision has more than 64 MiB of events.
 //!
 //! Each replica has one [`Hub`] that wakes the feeds. It reads the changes of each new revision
-//! once, and *matches* them: it looks the keys up in an index of the watched ranges ([`index`]),
+//! once, matches their keys against an index of the watched ranges ([`index`]),
 //! and marks the revision as unread in the [`slot`] of each feed concerned. It keeps the decoded
 //! changes for a moment ([`recent`]), for the feeds that are polled promptly. The others read them
 //! from the state ([`read`]).

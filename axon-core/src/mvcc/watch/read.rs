@@ -1,11 +1,11 @@
-//! Reads the changes of revisions from a view, in bounded steps. May block on the disk.
+//! Reads the changes of revisions from a view, in bounded pages. May block on the disk.
 //!
-//! A feed reads one *step* at a time, with the events of its range. The hub reads one [`Chunk`] at
-//! a time, with the changed keys of all ranges.
+//! A feed reads one page at a time, with the events of its range. The hub reads one
+//! [`RevisionChunk`] at a time, with the changed keys of all ranges.
 
 use super::recent::DecodedRevision;
 use super::{WatchChange, WatchEvent};
-use crate::machine::rows::{KeyChange, Kind, Value, Version};
+use crate::machine::rows::{KeyChange, Value, VersionKind, VersionRow};
 use crate::mvcc::View;
 use crate::sizes::Sizes;
 use crate::storage::Result;
@@ -13,13 +13,13 @@ use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The most revisions that a step reads.
+/// The most revisions in a page.
 const SCANNED_MAX: usize = 4096;
-/// The most events that a step returns.
+/// The most events in a page.
 const FOUND_MAX: usize = 256;
-/// Bytes of events after which a step ends. A feed buffers this much while it is not polled.
+/// Bytes of events after which a page ends. A feed buffers this much while it is not polled.
 const FOUND_BYTES_MAX: usize = 64 << 10;
-/// The bounds of [`Step::walked_max`].
+/// The bounds of [`PageRequest::walked_max`].
 const WALKED_MIN: u64 = 64;
 pub(super) const WALKED_MAX: u64 = 16 << 10;
 /// The most changed keys of a range whose changes are looked up key by key.
@@ -28,15 +28,15 @@ const LOOKUP_KEYS_MAX: u64 = 256;
 const LOOKUP_REVISIONS: u64 = 16;
 /// The most revisions in a chunk.
 const CHUNK_REVISIONS_MAX: usize = 256;
-/// Bytes of keys, and of the versions inlined with them, after which a step or a chunk ends.
+/// Bytes of keys, and of the versions inlined with them, after which a page or a chunk ends.
 const KEYS_BYTES_MAX: usize = 1 << 20;
 
 /// Consecutive revisions that the hub matches together.
-pub(super) struct Chunk {
+pub(super) struct RevisionChunk {
     pub(super) revisions: Vec<(Revision, Vec<KeyChange>)>,
 }
 
-impl Chunk {
+impl RevisionChunk {
     /// Reads revisions from `from` on: at least one, if it exists.
     pub(super) fn read(view: &View, from: Revision) -> Result<Self> {
         let mut revisions = Vec::new();
@@ -55,16 +55,16 @@ impl Chunk {
     }
 }
 
-/// The result of a step.
+/// A page of events.
 pub(super) struct ScanResult {
     pub(super) events: VecDeque<WatchEvent>,
     /// The revision up to which `events` are complete.
     pub(super) through: Revision,
 }
 
-/// What a step reads.
+/// Which page to read.
 #[derive(Clone, Copy)]
-pub(super) struct Step {
+pub(super) struct PageRequest {
     pub(super) from: Revision,
     /// Included.
     pub(super) upto: Revision,
@@ -73,9 +73,9 @@ pub(super) struct Step {
     pub(super) walked_max: u64,
 }
 
-impl Step {
-    /// Returns `walked_max` for the next step, if this one has read `through` a revision. A long
-    /// replay takes many steps, and must spend only a small part of each on reading its keys again.
+impl PageRequest {
+    /// Returns `walked_max` for the next page, if this one has read `through` a revision. A long
+    /// replay takes many pages, and must spend only a small part of each on reading its keys again.
     pub(super) fn next_walked_max(self, through: Revision) -> u64 {
         if through >= self.upto {
             return WALKED_MAX;
@@ -85,15 +85,17 @@ impl Step {
     }
 }
 
-/// Reads the first changes in `range`. Those of the revision `step.from` must be stored.
-pub(super) fn step(view: &View, range: &KeyRange, step: Step) -> Result<ScanResult> {
-    let Step { from, upto, with_previous, .. } = step;
+/// Reads the first changes in `range`. Those of the revision `request.from` must be stored.
+pub(super) fn page(view: &View, range: &KeyRange, request: PageRequest) -> Result<ScanResult> {
+    let PageRequest { from, upto, with_previous, .. } = request;
     let last = upto.min(view.revision());
     let mut events = VecDeque::new();
     let mut event_bytes = 0;
     let mut scanned_bytes = 0;
 
-    for (scanned, found) in candidates(view, range, Step { upto: last, ..step })?.enumerate() {
+    for (scanned, found) in
+        candidates(view, range, PageRequest { upto: last, ..request })?.enumerate()
+    {
         let (revision, mut changes) = found?;
         if revision > last {
             break;
@@ -132,14 +134,14 @@ pub(super) fn step(view: &View, range: &KeyRange, step: Step) -> Result<ScanResu
 /// Revisions with all their changes, in order.
 type Revisions<'a> = Box<dyn Iterator<Item = Result<(Revision, Vec<KeyChange>)>> + 'a>;
 
-/// Returns the revisions from `step.from` on that may have changed `range`.
+/// Returns the revisions from `request.from` on that may have changed `range`.
 ///
 /// Many watchers resume at once after a restart, and few of their keys have changed. The histories
 /// of those keys are cheaper to follow than a scan of all revisions.
-fn candidates<'a>(view: &'a View, range: &KeyRange, step: Step) -> Result<Revisions<'a>> {
-    let before = Revision(step.from.0 - 1);
-    let Some(keys) = changed_keys(view, range, before, step)? else {
-        return Ok(Box::new(view.changes(step.from)?));
+fn candidates<'a>(view: &'a View, range: &KeyRange, request: PageRequest) -> Result<Revisions<'a>> {
+    let before = Revision(request.from.0 - 1);
+    let Some(keys) = changed_keys(view, range, before, request)? else {
+        return Ok(Box::new(view.changes(request.from)?));
     };
 
     let mut upcoming = Upcoming { view, by_revision: BTreeMap::new() };
@@ -153,9 +155,9 @@ fn changed_keys(
     view: &View,
     range: &KeyRange,
     after: Revision,
-    step: Step,
+    request: PageRequest,
 ) -> Result<Option<Vec<Bytes>>> {
-    let revisions = step.upto.0.saturating_sub(after.0);
+    let revisions = request.upto.0.saturating_sub(after.0);
     let changed_max = (revisions / LOOKUP_REVISIONS).min(LOOKUP_KEYS_MAX);
     if changed_max == 0 || after < view.swept_revision() {
         return Ok(None);
@@ -168,7 +170,7 @@ fn changed_keys(
 
     // Reading a key takes about as long as scanning a revision, and is wasted if the range turns
     // out to be too large.
-    for _ in 0..=step.walked_max.min(revisions / 4) {
+    for _ in 0..=request.walked_max.min(revisions / 4) {
         let Some((key, has_changed)) = walk.next_changed()? else { return Ok(Some(changed)) };
         bytes += key.len();
         if has_changed {
@@ -222,7 +224,8 @@ pub(super) fn decode(
     let mut versions = Vec::new();
     let mut needed = 0;
     for change @ KeyChange { kind, key, .. } in changes {
-        let stored = if *kind == Kind::Put { Some(view.stored_by(key, revision)?) } else { None };
+        let stored =
+            if *kind == VersionKind::Put { Some(view.stored_by(key, revision)?) } else { None };
         let previous = if with_previous { view.superseded_by(change)? } else { None };
 
         let values = stored.iter().chain(&previous).map(|version| version.value.size());
@@ -249,7 +252,7 @@ pub(super) fn decode(
 
 /// Reads a key-value into memory of its own, because a row shares a chunk with many others and
 /// would keep it alive. A separate value has its own memory already.
-fn copy(view: &View, key: &[u8], version: &Version) -> Result<KeyValue> {
+fn copy(view: &View, key: &[u8], version: &VersionRow) -> Result<KeyValue> {
     let Value::Inline(value) = &version.value else {
         return view.key_value(Bytes::copy_from_slice(key), version);
     };

@@ -5,7 +5,7 @@
 //! revisions from `covered_from` on.
 
 use super::{WatchChange, WatchEvent};
-use crate::machine::rows::Header;
+use crate::machine::rows::RevisionHeader;
 use crate::types::{KeyRange, Revision};
 use std::collections::VecDeque;
 
@@ -18,7 +18,7 @@ const RECENT_REVISIONS_MAX: usize = 8192;
 pub(super) struct DecodedRevision {
     pub(super) revision: Revision,
     pub(super) changes: Vec<WatchChange>,
-    pub(super) header: Header,
+    pub(super) header: RevisionHeader,
     /// The memory it takes, roughly.
     pub(super) bytes: usize,
 }
@@ -44,13 +44,13 @@ impl DecodedRevision {
 
 /// The ring buffer, oldest revision first.
 #[derive(Default)]
-pub(super) struct Recent {
+pub(super) struct RecentRevisions {
     revisions: VecDeque<DecodedRevision>,
     bytes: usize,
     covered_from: Revision,
 }
 
-impl Recent {
+impl RecentRevisions {
     /// Creates an empty ring that covers the revisions from `covered_from` on.
     pub(super) fn starting_at(covered_from: Revision) -> Self {
         Self { covered_from, ..Self::default() }
@@ -102,16 +102,16 @@ mod tests {
         let revision = Revision(revision);
         let key = Bytes::from_static(b"k");
         let changes = vec![WatchChange::Delete { key, revision, previous: None }];
-        DecodedRevision { revision, changes, header: Header::default(), bytes }
+        DecodedRevision { revision, changes, header: RevisionHeader::default(), bytes }
     }
 
-    fn held(recent: &Recent) -> Vec<u64> {
+    fn held(recent: &RecentRevisions) -> Vec<u64> {
         recent.since(Revision(0)).map(|decoded| decoded.revision.0).collect()
     }
 
     #[test]
     fn drops_the_oldest_and_reports_what_it_covers() {
-        let mut recent = Recent::starting_at(Revision(5));
+        let mut recent = RecentRevisions::starting_at(Revision(5));
         for revision in [6, 8, 9] {
             recent.push(decoded(revision, RECENT_BYTES_MAX / 2));
         }
@@ -131,14 +131,14 @@ mod tests {
 
     #[test]
     fn append_leaves_no_gap() {
-        let mut recent = Recent::starting_at(Revision(1));
+        let mut recent = RecentRevisions::starting_at(Revision(1));
         recent.push(decoded(2, 1));
-        let mut following = Recent::starting_at(Revision(4));
+        let mut following = RecentRevisions::starting_at(Revision(4));
         following.push(decoded(7, 1));
         recent.append(following, Revision(4));
         assert_eq!(held(&recent), [2, 7]);
 
-        let mut following = Recent::starting_at(Revision(8));
+        let mut following = RecentRevisions::starting_at(Revision(8));
         following.push(decoded(8, RECENT_BYTES_MAX));
         following.push(decoded(9, 1));
         recent.append(following, Revision(8));

@@ -1,7 +1,6 @@
 //! A feed's entry in the hub: its position, and its waker.
 //!
-//! The hub *matches* a revision by looking its keys up among the watched ranges, and *marks* it as
-//! unread in the slot of each feed that it finds.
+//! When a revision changes a watched key, the hub marks it as unread in the feed's slot.
 
 use crate::types::Revision;
 use std::task::Waker;
@@ -38,7 +37,7 @@ impl Slot {
     }
 
     /// Records that the feed has to read `first` to `last`; returns its waker, if it waits.
-    pub(super) fn mark(&mut self, first: Revision, last: Revision) -> Option<Waker> {
+    pub(super) fn mark_unread(&mut self, first: Revision, last: Revision) -> Option<Waker> {
         if last < self.next {
             return None;
         }

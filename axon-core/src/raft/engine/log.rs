@@ -27,7 +27,7 @@ use crate::mvcc::StateReader;
 use crate::runtime::{self, codec, lock};
 use crate::sizes::Sizes;
 use crate::status::WritePhase;
-use crate::storage::{Completion, LogRecord, LogStore, PurgeMark};
+use crate::storage::{Completion, LogRecord, LogStore, PurgePoint};
 use crate::types::LogIndex;
 use bytes::Bytes;
 use openraft::EntryPayload;
@@ -99,7 +99,7 @@ impl Log {
     ) -> Result<Self, StorageError> {
         let opened = store.opened();
         let mut purged =
-            opened.purged.as_ref().map(|mark| decode_log_id(&mark.mark)).transpose()?;
+            opened.purged.as_ref().map(|point| decode_log_id(&point.log_id)).transpose()?;
 
         let checkpoint = state.checkpoint_position();
         let size = match LogSize::of(&*store, LogIndex(0)) {
@@ -108,8 +108,8 @@ impl Log {
                 tracing::warn!(%damage, "dropped the damaged log before the last checkpoint");
 
                 purged = purged.max(Some(decode_log_id(&checkpoint.log_id)?));
-                let mark = PurgeMark { upto: checkpoint.index, mark: checkpoint.log_id };
-                store.purge(mark, Box::new(drop));
+                let point = PurgePoint { upto: checkpoint.index, log_id: checkpoint.log_id };
+                store.purge(point, Box::new(drop));
                 size
             }
             size => size?,
@@ -397,7 +397,7 @@ impl LogTail {
     /// Forgets the entries up to and including `upto`.
     fn purge(&mut self, upto: LogId) {
         let purged = self.purged.map_or(0, |purged| purged.index);
-        assert!(upto.index >= purged, "the purge mark goes back from {purged} to {upto}");
+        assert!(upto.index >= purged, "the purge point goes back from {purged} to {upto}");
 
         while let Some(oldest) = self.cache.front()
             && oldest.index() <= upto.index
@@ -595,8 +595,8 @@ impl RaftLogStorage<TypeConfig> for Log {
         self.publish_durable(&tail);
         drop(tail);
 
-        let mark = PurgeMark { upto: LogIndex(log_id.index), mark: encode_log_id(&log_id) };
-        self.shared.store.purge(mark, self.track(drop));
+        let point = PurgePoint { upto: LogIndex(log_id.index), log_id: encode_log_id(&log_id) };
+        self.shared.store.purge(point, self.track(drop));
         Ok(())
     }
 }

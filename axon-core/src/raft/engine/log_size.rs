@@ -1,6 +1,6 @@
 //! The size of the log by index, which turns a limit in bytes into an index to purge up to.
 //!
-//! Entries are counted in *chunks* of about a mebibyte, so a large log needs little memory here. A
+//! Entries are counted in chunks of about a mebibyte, so a large log needs little memory here. A
 //! chunk counts in full until all its entries are removed.
 
 use crate::error::StorageError;
@@ -8,7 +8,7 @@ use crate::storage::LogStore;
 use crate::types::LogIndex;
 use std::collections::VecDeque;
 
-/// The size at which a [`Chunk`] is complete.
+/// The size at which an [`EntryChunk`] is complete.
 const CHUNK_BYTES: u64 = 1 << 20;
 /// How much of the log is measured with one call, for which a store may have to read it.
 const BATCH_BYTES: usize = 1 << 20;
@@ -17,11 +17,11 @@ const BATCH_BYTES: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct LogSize {
     /// Oldest first.
-    chunks: VecDeque<Chunk>,
+    chunks: VecDeque<EntryChunk>,
 }
 
 /// Consecutive entries whose sizes are counted together.
-struct Chunk {
+struct EntryChunk {
     first_index: u64,
     last_index: u64,
     bytes: u64,
@@ -53,7 +53,7 @@ impl LogSize {
                 chunk.last_index = index;
                 chunk.bytes += bytes;
             }
-            _ => self.chunks.push_back(Chunk { first_index: index, last_index: index, bytes }),
+            _ => self.chunks.push_back(EntryChunk { first_index: index, last_index: index, bytes }),
         }
     }
 

@@ -29,7 +29,7 @@ use crate::mvcc::salvage::{self, Damage};
 use crate::mvcc::{State, StateEntry, StateReader, Summary, View};
 use crate::runtime;
 use crate::sizes::Sizes;
-use crate::storage::{LogRecord, LogStore, PurgeMark, Space, StateStore, Storage};
+use crate::storage::{LogRecord, LogStore, PurgePoint, StateStore, Storage, Table};
 use crate::types::{ClusterId, LogIndex, Member, NodeId, Revision};
 use openraft::{EntryPayload, Membership};
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,7 +124,7 @@ pub(crate) fn unapplied(
 ) -> Result<Range<u64>, StorageError> {
     let opened = log.opened();
     let next = applied.map_or(0, |applied| applied.index + 1);
-    let first = opened.purged.as_ref().map_or(0, |mark| mark.upto.0 + 1);
+    let first = opened.purged.as_ref().map_or(0, |point| point.upto.0 + 1);
     if next < first {
         return Err(mismatch(format!(
             "entries are missing: the state ends before entry {next}, but the log begins with \
@@ -320,7 +320,7 @@ pub(crate) fn start_new_cluster(
         let members = StoredMembership::new(Some(applied), members);
         summary.position = encode_position(&applied, &members);
 
-        let keys = summary.totals.rows[Space::Kv.index()];
+        let keys = summary.totals.rows[Table::Kv.index()];
         Ok((NewCluster { node_id, revision: metadata.revision, keys }, applied))
     })?;
 
@@ -336,8 +336,8 @@ fn initialize_log(log: &dyn LogStore, applied: LogId, id: NodeId) -> Result<(), 
     let vote_done = done.clone();
     log.save_vote(vote, Box::new(move |result| drop(vote_done.send(result))));
 
-    let mark = PurgeMark { upto: LogIndex(applied.index), mark: encode_log_id(&applied) };
-    log.purge(mark, Box::new(move |result| drop(done.send(result))));
+    let point = PurgePoint { upto: LogIndex(applied.index), log_id: encode_log_id(&applied) };
+    log.purge(point, Box::new(move |result| drop(done.send(result))));
 
     // Wait for both: the vote and the purge.
     let closed = || mismatch("the new log was closed before the first write completed");

@@ -83,7 +83,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::raft::engine::entry::log_id;
-    use crate::raft::peers::message::{Reply, Request, encode_heartbeat};
+    use crate::raft::peers::message::{PeerReply, PeerRequest, encode_heartbeat};
     use crate::raft::replica::StopMode;
     use crate::raft::replica::change::tests::start_alone;
     use crate::runtime::codec;
@@ -123,13 +123,14 @@ mod tests {
         };
 
         for message in [
-            Request::Vote(VoteRequest::new(vote, Some(log_id(u64::MAX, u64::MAX))).into()).encode(),
-            Request::PreVote(VoteRequest::new(vote, None).into()).encode(),
-            Request::TransferLeader(TransferLeaderRequest::new(vote, 1, None).into()).encode(),
+            PeerRequest::Vote(VoteRequest::new(vote, Some(log_id(u64::MAX, u64::MAX))).into())
+                .encode(),
+            PeerRequest::PreVote(VoteRequest::new(vote, None).into()).encode(),
+            PeerRequest::TransferLeader(TransferLeaderRequest::new(vote, 1, None).into()).encode(),
             encode_heartbeat(&append, true),
         ] {
-            let reply: Reply = codec::decode(&replica.handle(&peer, message).await).unwrap();
-            assert!(matches!(reply, Reply::Refused { .. }), "{reply:?}");
+            let reply: PeerReply = codec::decode(&replica.handle(&peer, message).await).unwrap();
+            assert!(matches!(reply, PeerReply::Refused { .. }), "{reply:?}");
         }
 
         assert!(replica.is_leader());

@@ -14,15 +14,14 @@
 //!   costs a second, not the cluster.
 //! * Heartbeats, votes, blank entries and changes of membership are never held back.
 //!
-//! *Housekeeping* is what the leader writes of its own accord, such as compaction and the expiry of
-//! leases. Each of its commands is a *step*.
+//! The leader's housekeeping, such as compaction and lease expiry, has a separate budget.
 
 use crate::machine::commands::{LoggedCommand, SpaceUse, packed};
 use crate::raft::engine::types::{Entry, TypeConfig};
 use crate::runtime::{self, codec, lock};
 use crate::sizes::Sizes;
 use crate::storage::disk::DiskSpace;
-use crate::storage::space::{Headroom, SpaceLevel};
+use crate::storage::space::{DiskPressure, Headroom};
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
@@ -77,16 +76,16 @@ pub(crate) enum Verdict {
 }
 
 /// What may still enter the log until the next tick.
-struct Budget {
+struct AppendBudget {
     /// The sum of the cost limits of proposed commands. The last one may exceed it.
     cost_limit: u64,
-    /// The steps of housekeeping. They are counted apart, so that clients cannot starve them.
-    steps: u64,
+    /// The housekeeping batches. They are counted apart, so that clients cannot starve them.
+    batches: u64,
 }
 
-impl Default for Budget {
+impl Default for AppendBudget {
     fn default() -> Self {
-        Self { cost_limit: u64::MAX, steps: u64::MAX }
+        Self { cost_limit: u64::MAX, batches: u64::MAX }
     }
 }
 
@@ -94,7 +93,7 @@ impl Default for Budget {
 #[derive(Default)]
 pub(crate) struct DiskGuard {
     policy: watch::Sender<WritePolicy>,
-    budget: Mutex<Budget>,
+    budget: Mutex<AppendBudget>,
     /// The highest commit index that a leader has reported, even if this replica lacks the entry.
     committed: AtomicU64,
     /// Disk I/O is stalled.
@@ -115,8 +114,8 @@ impl DiskGuard {
     /// Sets the policy and the budget for one tick.
     pub(crate) fn set_policy(&self, policy: WritePolicy) {
         let cost_limit = policy.majority.room / ROOM_DIVISOR;
-        let steps = cost_limit.div_ceil(Sizes::current().step_cost);
-        *lock(&self.budget) = Budget { cost_limit, steps };
+        let batches = cost_limit.div_ceil(Sizes::current().batch_cost);
+        *lock(&self.budget) = AppendBudget { cost_limit, batches };
         self.policy.send_replace(policy);
     }
 
@@ -191,7 +190,9 @@ impl DiskGuard {
             _ if cost_limit > majority.capacity => Verdict::Rejected,
             SpaceUse::Takes if rejects_writes => Verdict::Rejected,
             // The last space is for commands that store nothing.
-            SpaceUse::FreesAndTakes if majority.level == SpaceLevel::Critical => Verdict::Rejected,
+            SpaceUse::FreesAndTakes if majority.level == DiskPressure::Critical => {
+                Verdict::Rejected
+            }
             SpaceUse::Frees | SpaceUse::FreesAndTakes if charge_if_it_fits() => Verdict::Admitted,
             // The budget of this tick is used up, or space is short for now.
             _ => Verdict::Deferred,
@@ -207,15 +208,15 @@ impl DiskGuard {
         has_budget
     }
 
-    /// Reports whether the leader may write another step of housekeeping in this tick.
-    pub(crate) fn allows_step(&self) -> bool {
-        lock(&self.budget).steps > 0
+    /// Reports whether the leader may write another housekeeping batch in this tick.
+    pub(crate) fn allows_housekeeping(&self) -> bool {
+        lock(&self.budget).batches > 0
     }
 
-    /// Charges a step of housekeeping.
-    pub(crate) fn charge_step(&self) {
-        let steps = &mut lock(&self.budget).steps;
-        *steps = steps.saturating_sub(1);
+    /// Charges a housekeeping batch.
+    pub(crate) fn charge_housekeeping(&self) {
+        let batches = &mut lock(&self.budget).batches;
+        *batches = batches.saturating_sub(1);
     }
 }
 
@@ -303,7 +304,7 @@ mod tests {
 
     #[test]
     fn a_command_passes_by_what_it_does_and_by_what_its_checkpoint_may_need() {
-        use crate::storage::space::SpaceLevel::{Critical, Low, Tight};
+        use crate::storage::space::DiskPressure::{Critical, High, Moderate};
         use Verdict::{Admitted, Deferred, Rejected};
 
         let put = Command::from(Put { key: "k".into(), value: "v".into() });
@@ -313,11 +314,11 @@ mod tests {
         let settle = Command::from(SettleNode { id: NodeId(3) });
 
         for (level, rejects_writes, cost_limit, expected) in [
-            (Tight, false, 400, [Admitted, Admitted, Admitted, Admitted]),
-            (Tight, false, 401, [Deferred, Deferred, Deferred, Admitted]),
-            (Tight, false, 1_001, [Rejected, Rejected, Rejected, Admitted]),
-            (Low, false, 400, [Deferred, Admitted, Admitted, Admitted]),
-            (Low, true, 400, [Rejected, Admitted, Admitted, Admitted]),
+            (Moderate, false, 400, [Admitted, Admitted, Admitted, Admitted]),
+            (Moderate, false, 401, [Deferred, Deferred, Deferred, Admitted]),
+            (Moderate, false, 1_001, [Rejected, Rejected, Rejected, Admitted]),
+            (High, false, 400, [Deferred, Admitted, Admitted, Admitted]),
+            (High, true, 400, [Rejected, Admitted, Admitted, Admitted]),
             (Critical, true, 400, [Rejected, Rejected, Admitted, Admitted]),
         ] {
             let majority = Headroom { level, capacity: 1_000, room: 400, shortfall: 0 };
@@ -343,9 +344,9 @@ mod tests {
             let verdicts = [(); 3].map(|()| disk_guard.admit(&delete));
             assert_eq!(verdicts, [Verdict::Admitted, Verdict::Admitted, Verdict::Deferred]);
 
-            assert!(disk_guard.allows_step());
-            disk_guard.charge_step();
-            assert!(!disk_guard.allows_step());
+            assert!(disk_guard.allows_housekeeping());
+            disk_guard.charge_housekeeping();
+            assert!(!disk_guard.allows_housekeeping());
         }
     }
 }

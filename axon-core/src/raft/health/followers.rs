@@ -4,7 +4,8 @@
 //! entry reaches it, for instance behind a link that drops large packets.
 //!
 //! * A follower is **stalled** if it lacks entries, and has made no progress for longer than its
-//!   next step can take. A leader whose majority is stalled has no quorum (`election.rs`).
+//!   next append or snapshot chunk can take. A leader whose majority is stalled has no quorum
+//!   (`election.rs`).
 //! * It is **behind** if it lacks entries that are older than [`BEHIND_AFTER`], whether or not it
 //!   is catching up. Then it cannot stand in for another voter.
 
@@ -27,27 +28,28 @@ pub(crate) struct Followers {
 #[derive(Default)]
 struct Term {
     number: u64,
-    followers: BTreeMap<NodeId, Progress>,
+    followers: BTreeMap<NodeId, FollowerProgress>,
 }
 
 /// What the leader knows about a follower at one moment.
 #[derive(Clone, Copy)]
-pub(crate) struct Sample {
+pub(crate) struct FollowerSample {
     pub(crate) id: NodeId,
     /// The last entry that it has acknowledged.
     pub(crate) matched: u64,
     /// The bytes of snapshots that it has received since its start.
     pub(crate) snapshot_bytes: u64,
     /// How long it may take to receive and sync its next append.
-    pub(crate) step_time: Duration,
+    pub(crate) progress_timeout: Duration,
 }
 
-struct Progress {
-    last: Sample,
+struct FollowerProgress {
+    last: FollowerSample,
     /// When the follower last made progress, or had the whole log.
     moved_at: Instant,
-    /// The longest `step_time` since then. A follower forgets a slow sync soon after it has ended.
-    step_time: Duration,
+    /// The longest `progress_timeout` since then. A follower forgets a slow sync soon after it has
+    /// ended.
+    progress_timeout: Duration,
     is_stalled: bool,
     /// The end of the leader's log at `target_at`. It is set anew when the follower gets there.
     target: u64,
@@ -58,7 +60,7 @@ struct Progress {
 impl Followers {
     /// Records how far the followers are, while the log of the leader of `term` ends at
     /// `last_index`.
-    pub(crate) fn update(&self, term: u64, last_index: u64, samples: &[Sample]) {
+    pub(crate) fn update(&self, term: u64, last_index: u64, samples: &[FollowerSample]) {
         let mut known = lock(&self.term);
         if known.number != term {
             *known = Term { number: term, followers: BTreeMap::new() };
@@ -67,7 +69,7 @@ impl Followers {
 
         for sample in samples {
             let progress = known.followers.entry(sample.id);
-            progress.or_insert_with(|| Progress::new(*sample)).update(*sample, last_index);
+            progress.or_insert_with(|| FollowerProgress::new(*sample)).update(*sample, last_index);
         }
     }
 
@@ -90,12 +92,12 @@ impl Followers {
     }
 }
 
-impl Progress {
-    fn new(first: Sample) -> Self {
+impl FollowerProgress {
+    fn new(first: FollowerSample) -> Self {
         Self {
             last: first,
             moved_at: runtime::now(),
-            step_time: first.step_time,
+            progress_timeout: first.progress_timeout,
             is_stalled: false,
             target: 0,
             target_at: runtime::now(),
@@ -103,19 +105,19 @@ impl Progress {
         }
     }
 
-    fn update(&mut self, sample: Sample, last_index: u64) {
+    fn update(&mut self, sample: FollowerSample, last_index: u64) {
         let has_moved = sample.matched != self.last.matched
             || sample.snapshot_bytes != self.last.snapshot_bytes;
         self.last = sample;
-        self.step_time = self.step_time.max(sample.step_time);
+        self.progress_timeout = self.progress_timeout.max(sample.progress_timeout);
 
         if has_moved || sample.matched >= last_index {
             self.moved_at = runtime::now();
-            self.step_time = sample.step_time;
+            self.progress_timeout = sample.progress_timeout;
             self.is_stalled = false;
-        } else if self.moved_at.elapsed() > self.step_time {
-            // Only progress clears this. Otherwise a larger retry, which has a longer `step_time`,
-            // would make the follower look healthy again.
+        } else if self.moved_at.elapsed() > self.progress_timeout {
+            // Only progress clears this. Otherwise a larger retry, which has a longer
+            // `progress_timeout`, would make the follower look healthy again.
             self.is_stalled = true;
         }
 
@@ -141,8 +143,12 @@ mod tests {
         let id = NodeId(2);
 
         // Each row lasts for its seconds. The follower gains entries or bytes in each of them.
-        let mut sample =
-            Sample { id, matched: 0, snapshot_bytes: 0, step_time: Duration::from_secs(2) };
+        let mut sample = FollowerSample {
+            id,
+            matched: 0,
+            snapshot_bytes: 0,
+            progress_timeout: Duration::from_secs(2),
+        };
         for (seconds, entries, bytes, expected) in [
             (2, 0, 0, "following"),
             (2, 0, 0, "stalled"),

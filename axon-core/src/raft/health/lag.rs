@@ -1,13 +1,13 @@
 //! The leader's last heartbeat, and whether this replica keeps up with the leader.
 //!
-//! A replica that keeps up is *current*. Guarantees:
+//! Guarantees:
 //!
 //! * Only a recent heartbeat that was received since the start counts: the log on disk says nothing
 //!   about the present.
 //! * A leader's commit index counts once the leader has committed an entry of its own term. Until
 //!   then it may be too low (Raft paper, section 5.4.2).
-//! * A replica becomes current when it applies committed entries within [`CURRENT_WITHIN`], and
-//!   stays current until that takes longer than [`BEHIND_AFTER`]. So it does not flap under load.
+//! * A replica is caught up when it applies committed entries within [`CAUGHT_UP_WITHIN`], and
+//!   stays so until that takes longer than [`BEHIND_AFTER`]. So it does not flap under load.
 
 use crate::raft::engine::types::TypeConfig;
 use crate::runtime::{self, lock};
@@ -17,9 +17,9 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How quickly a replica that catches up must apply what is committed to become current.
-const CURRENT_WITHIN: Duration = Duration::from_millis(250);
-/// How long a current replica may take to apply what is committed.
+/// How quickly a replica must apply what is committed to count as caught up.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_millis(250);
+/// How long a caught-up replica may take to apply what is committed.
 const BEHIND_AFTER: Duration = Duration::from_secs(2);
 /// A replica that did not measure its lag for this long was suspended. What it knew is out of date,
 /// unless it is the only voter.
@@ -29,7 +29,7 @@ const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Lag {
     heartbeat: Mutex<Option<Heartbeat>>,
-    progress: Mutex<Progress>,
+    progress: Mutex<ApplyRate>,
 }
 
 /// What a leader reported in a heartbeat.
@@ -43,15 +43,15 @@ struct Heartbeat {
 
 /// How quickly this replica applies what is committed.
 #[derive(Debug, Default)]
-struct Progress {
+struct ApplyRate {
     measured: Option<Instant>,
-    target: Option<Target>,
-    is_current: bool,
+    target: Option<PendingCommit>,
+    is_caught_up: bool,
 }
 
 /// A commit index that is not applied yet. The time until it is applied is the lag.
 #[derive(Debug, Clone, Copy)]
-struct Target {
+struct PendingCommit {
     index: u64,
     since: Instant,
 }
@@ -87,15 +87,15 @@ impl Lag {
         lock(&self.heartbeat).filter(valid)?.committed
     }
 
-    /// Reports whether the replica was current when its lag was last measured, a moment ago.
-    pub(crate) fn is_current(&self, leads_alone: bool) -> bool {
+    /// Reports whether the replica was caught up when its lag was last measured, a moment ago.
+    pub(crate) fn is_caught_up(&self, leads_alone: bool) -> bool {
         let progress = lock(&self.progress);
         let is_recent = |measured: Instant| leads_alone || measured.elapsed() <= SUSPENDED_AFTER;
-        progress.is_current && progress.measured.is_some_and(is_recent)
+        progress.is_caught_up && progress.measured.is_some_and(is_recent)
     }
 
     /// Measures the lag, and must be called at each tick. Returns why a replica that has applied
-    /// `applied` is behind `committed`, or `None` if it is current.
+    /// `applied` is behind `committed`, or `None` if it is caught up.
     pub(crate) fn measure(
         &self,
         committed: Option<u64>,
@@ -123,9 +123,9 @@ impl Lag {
     }
 }
 
-impl Progress {
+impl ApplyRate {
     /// Records the commit index, if known, and the applied index. Returns whether the replica is
-    /// current.
+    /// caught up.
     fn update(&mut self, committed: Option<u64>, applied: u64) -> bool {
         let now = runtime::now();
         let before = self.measured.replace(now);
@@ -135,20 +135,20 @@ impl Progress {
             Some(committed) if !was_suspended => self.measure(committed, applied, now),
             _ => {
                 self.target = None;
-                self.is_current = false;
+                self.is_caught_up = false;
             }
         }
-        self.is_current
+        self.is_caught_up
     }
 
     fn measure(&mut self, committed: u64, applied: u64, now: Instant) {
         if applied >= committed {
             self.target = None;
-            self.is_current = true;
+            self.is_caught_up = true;
             return;
         }
 
-        let target = *self.target.get_or_insert(Target { index: committed, since: now });
+        let target = *self.target.get_or_insert(PendingCommit { index: committed, since: now });
         let has_reached_target = applied >= target.index;
         if has_reached_target {
             self.target = None;
@@ -157,9 +157,9 @@ impl Progress {
         // Between the two thresholds, the replica stays as it is.
         let lag = now - target.since;
         if lag > BEHIND_AFTER {
-            self.is_current = false;
-        } else if has_reached_target && lag <= CURRENT_WITHIN {
-            self.is_current = true;
+            self.is_caught_up = false;
+        } else if has_reached_target && lag <= CAUGHT_UP_WITHIN {
+            self.is_caught_up = true;
         }
     }
 }
@@ -175,8 +175,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_replica_is_current_once_it_applies_recent_commits() {
-        let mut progress = Progress::default();
+    async fn a_replica_is_caught_up_once_it_applies_recent_commits() {
+        let mut progress = ApplyRate::default();
         assert!(!progress.update(None, 14), "no leader is known yet");
         assert!(!progress.update(Some(414), 14));
         for applied in 15..80 {
@@ -194,7 +194,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_short_lag_is_allowed_and_a_long_one_is_not() {
-        let mut progress = Progress::default();
+        let mut progress = ApplyRate::default();
         assert!(progress.update(Some(10), 10));
         for _ in 0..40 {
             assert!(progress.update(Some(20), 10));
@@ -208,7 +208,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_suspended_replica_needs_a_new_heartbeat() {
-        let mut progress = Progress::default();
+        let mut progress = ApplyRate::default();
         assert!(progress.update(Some(10), 10));
         after(1_001).await;
         assert!(!progress.update(Some(10), 10));

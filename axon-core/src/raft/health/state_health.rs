@@ -47,12 +47,12 @@ impl StateHealth {
         Ok(())
     }
 
-    /// Records that the whole base as of `index` was read and is intact.
+    /// Records that the whole checkpoint as of `index` was read and is intact.
     pub(crate) fn record_scrub(&self, index: LogIndex) {
         *lock(&self.scrubbed) = Some((index, runtime::now()));
     }
 
-    /// Returns the log index of the last scrubbed base, and when that scrub ended.
+    /// Returns the log index of the last scrubbed checkpoint, and when that scrub ended.
     pub(crate) fn last_scrub(&self) -> Option<(LogIndex, Instant)> {
         *lock(&self.scrubbed)
     }

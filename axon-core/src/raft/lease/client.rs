@@ -5,8 +5,8 @@
 //! is sent again, since keeping a lease alive twice is harmless.
 
 use crate::error::{Error, ErrorOutcome};
-use crate::raft::leader::{Leader, LeaderClient};
-use crate::raft::peers::message::{LeaseQuery, LeaseTimes, Reply, Request};
+use crate::raft::leader::{LeaderClient, LeaderTracker};
+use crate::raft::peers::message::{LeaseQuery, LeaseTimes, PeerReply, PeerRequest};
 use crate::raft::peers::timing::Overlap;
 use crate::runtime;
 use std::sync::Arc;
@@ -151,15 +151,15 @@ async fn ask_leader(
     queries: Vec<LeaseQuery>,
 ) -> Option<Answers> {
     let leader = leader_client.leader()?;
-    let Leader::At(id, address) = &leader else {
+    let LeaderTracker::At(id, address) = &leader else {
         return ask_lessor(leader_client, lessor, queries).await;
     };
 
-    let request = Request::Leases(queries);
+    let request = PeerRequest::Leases(queries);
     tokio::select! {
         biased;
         reply = leader_client.peers.ask(*id, address, &request, ANSWER_DEADLINE) => match reply {
-            Ok(Reply::Leases(answers)) => Some(answers),
+            Ok(PeerReply::Leases(answers)) => Some(answers),
             _ => None,
         },
         () = leader_client.wait_until_replaced(&leader) => None,

@@ -4,7 +4,7 @@
 //! priority queue. When that entry comes up, the lease either expires or is queued again at its new
 //! deadline. All times are milliseconds of the [`LeaseClock`], which starts at 0 with each lessor.
 //!
-//! A *checkpoint* here is not that of the state. It writes the remaining times of leases to the
+//! As in etcd, a lease checkpoint writes the remaining times of leases to the
 //! log, so that the next leader does not give them their full time again.
 
 use crate::machine::leases::LeaseRow;
@@ -36,7 +36,7 @@ pub(crate) struct LeaseClock {
 
 impl LeaseClock {
     /// The most by which the clock advances between two reads.
-    const STEP_MAX: Duration = Duration::from_secs(1);
+    const ADVANCE_MAX: Duration = Duration::from_secs(1);
     /// How often the clock must be read to keep time.
     pub(crate) const READ_INTERVAL: Duration = Duration::from_millis(900);
 
@@ -48,11 +48,11 @@ impl LeaseClock {
         self.passed += time;
     }
 
-    /// Advances the clock by the time since the last read, but by at most [`Self::STEP_MAX`].
+    /// Advances the clock by the time since the last read, but by at most [`Self::ADVANCE_MAX`].
     /// Returns the milliseconds since the start.
     pub(crate) fn now(&mut self) -> u64 {
         let now = runtime::now();
-        self.passed += now.duration_since(self.last_read).min(Self::STEP_MAX);
+        self.passed += now.duration_since(self.last_read).min(Self::ADVANCE_MAX);
         self.last_read = now;
         self.passed.as_millis() as u64
     }
@@ -214,7 +214,8 @@ impl LeaseDeadlines {
     /// Returns up to `count` expired leases of one owner. The caller must make progress on the
     /// first one at least. Leases that still exist afterwards are returned again.
     ///
-    /// Removing a lease may take long. So the owners take turns, and so do the leases of each.
+    /// Removing a lease may take long. So the owners are served round-robin, and so are the leases
+    /// of each.
     pub(crate) fn next_expired(&mut self, now: u64, count: usize) -> Vec<LeaseId> {
         self.collect_expired(now);
 
@@ -226,7 +227,7 @@ impl LeaseDeadlines {
             let leases: Vec<_> = queued.filter(is_expired).take(count).collect();
             let Some((first, others)) = leases.split_first() else { continue };
 
-            // The first lease has had its turn and goes to the back. The others keep their places.
+            // The first lease was served and goes to the back. The others keep their positions.
             for lease in others.iter().rev() {
                 queue.push_front(*lease);
             }
@@ -259,7 +260,7 @@ impl LeaseDeadlines {
         }
     }
 
-    /// Takes the expired leases of the owner whose turn it is.
+    /// Takes the expired leases of the next owner in round-robin order.
     fn take_next_owner(&mut self) -> Option<(Owner, VecDeque<LeaseId>)> {
         let mut later = self.expired.range((Bound::Excluded(self.last_owner), Bound::Unbounded));
         let (&owner, _) = later.next().or_else(|| self.expired.first_key_value())?;
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn the_owners_of_expired_leases_take_turns() {
+    fn the_owners_of_expired_leases_are_served_round_robin() {
         let mut leases = LeaseDeadlines::default();
         for id in 1..=1_000 {
             leases.update(LeaseId(id), Some(lease(1_000, 1_000)), 0);
@@ -350,13 +351,13 @@ mod tests {
         let other = LeaseId(2_000);
         leases.update(other, Some(LeaseRow { owner: "other".into(), ..lease(1_001, 1_001) }), 0);
 
-        let turns = [(); 2].map(|()| leases.next_expired(1_001, 9));
-        assert!(turns.contains(&vec![other]), "{turns:?}");
+        let rounds = [(); 2].map(|()| leases.next_expired(1_001, 9));
+        assert!(rounds.contains(&vec![other]), "{rounds:?}");
         assert_eq!(leases.next_due(), Some(0));
     }
 
     #[test]
-    fn a_checkpoint_takes_steps_and_skips_what_is_kept_alive_in_between() {
+    fn a_checkpoint_runs_in_batches_and_skips_what_is_kept_alive_in_between() {
         let mut leases = LeaseDeadlines::default();
         let long = 10 * CHECKPOINT_MILLIS;
         leases.update(A, Some(lease(long, long)), 0);

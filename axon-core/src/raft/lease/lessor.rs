@@ -10,7 +10,7 @@
 //! * A decision to end a lease is written in the term in which it was made, or never.
 //!
 //! **A lease does end**, however often leaders change. For leases that are not kept alive, the
-//! lessor *checkpoints* the remaining time in the log: each time the age of the term has doubled,
+//! lessor checkpoints the remaining time in the log: each time the age of the term has doubled,
 //! and later every few minutes. Before such a lease is kept alive again, the log gets its full
 //! time.
 //!
@@ -18,7 +18,7 @@
 //!
 //! * Time is measured by [`LeaseClock`], which stands still while the process is suspended.
 //! * No lease ends during a migration. Afterwards a new lessor starts.
-//! * Many leases that end together are removed in steps, with other writes in between.
+//! * Many leases that end together are removed in batches, with other writes in between.
 
 use super::client::LeaseCall;
 use super::deadlines::{LeaseClock, LeaseDeadlines};
@@ -30,7 +30,7 @@ use crate::raft::leader::{CONFIRM_DEADLINE, LeaderClient};
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::raft::ticker::Ticks;
 use crate::runtime;
-use crate::storage::{self, Space};
+use crate::storage::{self, Table};
 use crate::types::LeaseId;
 use std::convert::Infallible;
 use std::ops::{Bound, Range};
@@ -219,14 +219,14 @@ impl<'a> Lessor<'a> {
     /// Reports whether leases may be expired and checkpointed now. The leader's own writes have a
     /// budget for each tick, which shrinks as the disks fill (`health/disk_guard.rs`).
     fn may_write(&self) -> bool {
-        !self.is_paused && self.leader_client.disk_guard.allows_step()
+        !self.is_paused && self.leader_client.disk_guard.allows_housekeeping()
     }
 
     /// Ends some of the leases whose time is up, and charges the write to the budget of this tick.
     async fn expire_some(&mut self) -> Result<(), TermEnded> {
         let leases = self.deadlines.next_expired(self.clock.now(), EXPIRED_PER_COMMAND);
         if !leases.is_empty() {
-            self.leader_client.disk_guard.charge_step();
+            self.leader_client.disk_guard.charge_housekeeping();
             self.write(ExpireLeases { leases }).await?;
         }
         Ok(())
@@ -381,7 +381,7 @@ fn read_leases(view: &View) -> storage::Result<LeaseDeadlines> {
 
     // The rows of leases share their table with those of sessions.
     let Range { start, end } = leases::rows_after(None);
-    for row in view.rows(Space::System, Bound::Included(&start), Bound::Excluded(&end))? {
+    for row in view.rows(Table::System, Bound::Included(&start), Bound::Excluded(&end))? {
         let (key, row) = row?;
         let Some(lease) = leases::lease_of(&key) else { continue };
         deadlines.inherit(lease, LeaseRow::decode(&row)?);

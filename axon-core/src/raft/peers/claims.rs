@@ -11,7 +11,7 @@
 //! Otherwise it continues: the remains of an abandoned cluster must not stop its successor. For the
 //! same reason, a cluster that an operator has restored or recovered ignores claims.
 
-use super::message::{Claim, Request};
+use super::message::{Claim, PeerRequest};
 use super::{Myself, Peers};
 use crate::error::Error;
 use crate::status::Quorum;
@@ -32,7 +32,8 @@ impl Peers {
 
         // Before its first pings have ended, a replica reports the quorum of a single voter.
         let quorum = voters > 1 && alive >= needed;
-        let request = Request::Claim(Claim { cluster_id: self.myself.cluster_id, name, quorum });
+        let request =
+            PeerRequest::Claim(Claim { cluster_id: self.myself.cluster_id, name, quorum });
 
         // An undelivered claim is sent again at the next ping.
         self.notify(address, &request).await;

@@ -23,7 +23,7 @@ pub(crate) struct LeaderContact {
     pre_vote: Mutex<Option<PreVote>>,
     /// When this replica was last a leader whose entries did not arrive.
     stall: Mutex<Option<Instant>>,
-    elections: Mutex<VecDeque<Election>>,
+    elections: Mutex<VecDeque<RaftElection>>,
 }
 
 /// A pre-vote that this replica has granted.
@@ -35,7 +35,7 @@ pub(crate) struct PreVote {
 
 /// An election in which this replica was a candidate or was asked for its vote.
 #[derive(Debug)]
-struct Election {
+struct RaftElection {
     term: u64,
     begun: Instant,
 }
@@ -111,7 +111,7 @@ impl LeaderContact {
         if elections.len() == ELECTIONS_MAX {
             elections.pop_front();
         }
-        elections.push_back(Election { term, begun: runtime::now() });
+        elections.push_back(RaftElection { term, begun: runtime::now() });
     }
 
     /// Counts the elections that began after `then`; all for `None`.

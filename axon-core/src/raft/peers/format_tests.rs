@@ -10,7 +10,7 @@ use crate::raft::engine::types::{Entry, Proposal, Vote};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::status::{DiskState, Finding, MemberReport, Severity, WritePhase};
-use crate::storage::space::{Headroom, SpaceLevel};
+use crate::storage::space::{DiskPressure, Headroom};
 use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
@@ -61,42 +61,42 @@ fn report() -> MemberReport {
     }
 }
 
-fn requests() -> Vec<Request> {
+fn requests() -> Vec<PeerRequest> {
     let vote = Vote::new(2, 1);
     let last = Some(log_id(3, 4));
-    let join = JoinRequest { nonce: 5, member: member(), former_id: None };
+    let join = PeerJoinRequest { nonce: 5, member: member(), former_id: None };
     vec![
-        Request::Vote(VoteRequest::new(vote, last).into()),
-        Request::PreVote(VoteRequest::new(vote, last).into()),
-        Request::TransferLeader(TransferLeaderRequest::new(vote, ID.0, last).into()),
-        Request::ReadIndex,
-        Request::Ping,
-        Request::Join(join.clone()),
-        Request::Announce(Announcement { id: ID, nonce: 5, member: member() }),
-        Request::Promote(ID),
-        Request::Remove(ID),
-        Request::Transfer(Some(ID)),
-        Request::Gossip { from: "p".into(), message: "m".into() },
-        Request::RecordedHash(LogIndex(4)),
-        Request::Claim(Claim { cluster_id: ClusterId(6), name: "n".into(), quorum: true }),
-        Request::Identify,
-        Request::Replace(join),
-        Request::Leases(vec![LeaseQuery { lease: LeaseId(8), renew: true }]),
-        Request::Host("h".into()),
-        Request::FinishUpgrade,
-        Request::Introduce("p".into()),
-        Request::Release(ID),
+        PeerRequest::Vote(VoteRequest::new(vote, last).into()),
+        PeerRequest::PreVote(VoteRequest::new(vote, last).into()),
+        PeerRequest::TransferLeader(TransferLeaderRequest::new(vote, ID.0, last).into()),
+        PeerRequest::ReadIndex,
+        PeerRequest::Ping,
+        PeerRequest::Join(join.clone()),
+        PeerRequest::Announce(Announcement { id: ID, nonce: 5, member: member() }),
+        PeerRequest::Promote(ID),
+        PeerRequest::Remove(ID),
+        PeerRequest::Transfer(Some(ID)),
+        PeerRequest::Gossip { from: "p".into(), message: "m".into() },
+        PeerRequest::RecordedHash(LogIndex(4)),
+        PeerRequest::Claim(Claim { cluster_id: ClusterId(6), name: "n".into(), quorum: true }),
+        PeerRequest::Identify,
+        PeerRequest::Replace(join),
+        PeerRequest::Leases(vec![LeaseQuery { lease: LeaseId(8), renew: true }]),
+        PeerRequest::Host("h".into()),
+        PeerRequest::FinishUpgrade,
+        PeerRequest::Introduce("p".into()),
+        PeerRequest::Release(ID),
     ]
 }
 
-fn replies() -> Vec<Reply> {
+fn replies() -> Vec<PeerReply> {
     let text = || "t".to_owned();
     vec![
-        Reply::Vote(VoteResponse::new(Vote::new(2, 1), Some(log_id(3, 4)), true).into()),
-        Reply::Appended("a".into()),
-        Reply::Transferred(Ok(())),
-        Reply::ReadIndex(4),
-        Reply::Pong(Box::new(Pong {
+        PeerReply::Vote(VoteResponse::new(Vote::new(2, 1), Some(log_id(3, 4)), true).into()),
+        PeerReply::Appended("a".into()),
+        PeerReply::Transferred(Ok(())),
+        PeerReply::ReadIndex(4),
+        PeerReply::Pong(Box::new(Pong {
             id: ID,
             boot: 2,
             cluster_version: 1,
@@ -108,7 +108,7 @@ fn replies() -> Vec<Reply> {
             is_listed: false,
             prefers_follower: true,
             is_damaged: true,
-            disk: Headroom { level: SpaceLevel::Tight, capacity: 9, room: 7, shortfall: 5 },
+            disk: Headroom { level: DiskPressure::Moderate, capacity: 9, room: 7, shortfall: 5 },
             state_bytes: 3,
             state_disk_bytes: 4,
             sync_p99_micros: 5,
@@ -119,27 +119,27 @@ fn replies() -> Vec<Reply> {
             rolled_back: vec![ID],
             health: report(),
         })),
-        Reply::Joined { cluster_id: ClusterId(6), id: ID },
-        Reply::Done,
-        Reply::Leader(ID),
-        Reply::NotLeader(Some((ID, text()))),
-        Reply::Removed,
-        Reply::Refused { reason: text() },
-        Reply::Unavailable(text()),
-        Reply::Unsupported(text()),
-        Reply::WouldLoseQuorum { reason: text(), alive: 1, needed: 2, voters: 3 },
-        Reply::Elsewhere { leader: Some(text()), members: vec!["m".into()] },
-        Reply::RecordedHash(RecordedHash::Hash(9)),
-        Reply::NoCluster { nonce: 5, creator: Some(text()) },
-        Reply::Identity { id: ID, peer_address: text() },
-        Reply::Duplicate(text()),
-        Reply::Leases(vec![Some(LeaseTimes {
+        PeerReply::Joined { cluster_id: ClusterId(6), id: ID },
+        PeerReply::Done,
+        PeerReply::Leader(ID),
+        PeerReply::NotLeader(Some((ID, text()))),
+        PeerReply::Removed,
+        PeerReply::Refused { reason: text() },
+        PeerReply::Unavailable(text()),
+        PeerReply::Unsupported(text()),
+        PeerReply::WouldLoseQuorum { reason: text(), alive: 1, needed: 2, voters: 3 },
+        PeerReply::Elsewhere { leader: Some(text()), members: vec!["m".into()] },
+        PeerReply::RecordedHash(RecordedHash::Hash(9)),
+        PeerReply::NoCluster { nonce: 5, creator: Some(text()) },
+        PeerReply::Identity { id: ID, peer_address: text() },
+        PeerReply::Duplicate(text()),
+        PeerReply::Leases(vec![Some(LeaseTimes {
             ttl_millis: 9,
             remaining_millis: 8,
             is_paused: true,
         })]),
-        Reply::Host("h".into()),
-        Reply::Forgotten(text()),
+        PeerReply::Host("h".into()),
+        PeerReply::Forgotten(text()),
     ]
 }
 
@@ -165,7 +165,7 @@ fn append() -> AppendEntriesRequest<crate::raft::engine::types::TypeConfig> {
 fn messages_keep_their_encoding() {
     let commands = [Bytes::from("c")];
     let heartbeat = AppendEntriesRequest { entries: Vec::new(), ..append() };
-    let mut control: Vec<_> = requests().iter().map(Request::encode).collect();
+    let mut control: Vec<_> = requests().iter().map(PeerRequest::encode).collect();
     control.extend([true, false].map(|has_quorum| encode_heartbeat(&heartbeat, has_quorum)));
     let traces = [vec![], vec![(0, Trace::new("t").unwrap())]];
     control.extend(traces.map(|traces| encode_forward(commands.iter(), &traces)));
@@ -197,7 +197,7 @@ fn messages_keep_their_encoding() {
 
     check("control", control, |frame| Control::decode(frame).is_ok());
     check("reply", replies().iter().map(codec::encode).collect(), |frame| {
-        codec::decode::<Reply>(&frame).is_ok()
+        codec::decode::<PeerReply>(&frame).is_ok()
     });
     check("proposed", vec![codec::encode(&proposed)], |frame| {
         codec::decode::<BatchReply>(&frame).is_ok()

@@ -1,7 +1,7 @@
 //! What the process that hosts a replica contributes: responses to other hosts, and facts for the
 //! replica's findings. Requests between hosts share the control lane, and are opaque to Axon.
 
-use super::message::Reply;
+use super::message::PeerReply;
 use crate::runtime::lock;
 use bytes::Bytes;
 use std::sync::{Arc, Mutex};
@@ -11,7 +11,7 @@ type Respond = dyn Fn(&[u8]) -> Result<Bytes, String> + Send + Sync;
 
 /// What the host has set. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct Host(Arc<Mutex<HostState>>);
+pub(crate) struct HostSettings(Arc<Mutex<HostState>>);
 
 #[derive(Default)]
 struct HostState {
@@ -20,18 +20,20 @@ struct HostState {
     certificate_expiry: Option<Duration>,
 }
 
-impl Host {
+impl HostSettings {
     pub(crate) fn set_responder(&self, respond: Arc<Respond>) {
         lock(&self.0).respond = Some(respond);
     }
 
-    pub(crate) fn reply(&self, request: &[u8]) -> Reply {
+    pub(crate) fn reply(&self, request: &[u8]) -> PeerReply {
         let Some(respond) = lock(&self.0).respond.clone() else {
-            return Reply::Unavailable("its process serves no requests of other members".into());
+            return PeerReply::Unavailable(
+                "its process serves no requests of other members".into(),
+            );
         };
         match respond(request) {
-            Ok(response) => Reply::Host(response),
-            Err(reason) => Reply::Unavailable(reason),
+            Ok(response) => PeerReply::Host(response),
+            Err(reason) => PeerReply::Unavailable(reason),
         }
     }
 

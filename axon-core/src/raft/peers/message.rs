@@ -2,9 +2,9 @@
 //!
 //! A control request is one frame: a tag byte, then the body. The two frequent kinds, forwarded
 //! commands and heartbeats, have a hand-written body that is sliced instead of copied. It consists
-//! of *parts*, each prefixed with its length. The other kinds use the codec.
+//! of length-prefixed parts. The other kinds use the codec.
 //!
-//! The reply to an unknown tag or a newer encoding is [`Reply::Unsupported`], so that a newer
+//! The reply to an unknown tag or a newer encoding is [`PeerReply::Unsupported`], so that a newer
 //! replica never breaks an older one.
 
 use super::votes::{RequestVote, TimeoutNow, VoteReply};
@@ -44,7 +44,7 @@ const TAG_HEARTBEAT_WITHOUT_QUORUM: u8 = 4;
 
 /// A request over the control lane. Append only.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Request {
+pub(crate) enum PeerRequest {
     Vote(RequestVote),
     PreVote(RequestVote),
     TransferLeader(TimeoutNow),
@@ -53,7 +53,7 @@ pub(crate) enum Request {
     /// Checks that the peer is alive; returns a [`Pong`].
     Ping,
     /// A joining node asks for an id.
-    Join(JoinRequest),
+    Join(PeerJoinRequest),
     /// A member reports its identity and address. A joining node thereby confirms that its identity
     /// is on disk.
     Announce(Announcement),
@@ -75,7 +75,7 @@ pub(crate) enum Request {
     /// Asks which replica runs at this address.
     Identify,
     /// Like [`Join`](Self::Join), but replaces a silent member of the same name at any address.
-    Replace(JoinRequest),
+    Replace(PeerJoinRequest),
     /// Asks the leader for the remaining time of leases, and keeps some of them alive.
     Leases(Vec<LeaseQuery>),
     /// A request of the host for the peer's host.
@@ -117,7 +117,7 @@ pub(crate) struct Claim {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct JoinRequest {
+pub(crate) struct PeerJoinRequest {
     pub(crate) nonce: u128,
     pub(crate) member: Member,
     /// The id that the node had, if it rejoins.
@@ -132,9 +132,9 @@ pub(crate) struct Announcement {
     pub(crate) member: Member,
 }
 
-/// The reply to a [`Request`]. Append only.
+/// The reply to a [`PeerRequest`]. Append only.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Reply {
+pub(crate) enum PeerReply {
     Vote(VoteReply),
     /// The result of a heartbeat, encoded as on the replication lane.
     Appended(Bytes),
@@ -274,7 +274,7 @@ pub(crate) type BatchTraces = Vec<(usize, Trace)>;
 
 /// A decoded control frame.
 pub(crate) enum Control {
-    Request(Box<Request>),
+    Request(Box<PeerRequest>),
     Forward {
         commands: Vec<Bytes>,
         traces: BatchTraces,
@@ -286,7 +286,7 @@ pub(crate) enum Control {
     },
 }
 
-impl Request {
+impl PeerRequest {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = vec![TAG_REQUEST, codec::VERSION];
         codec::encode_into(self, &mut out);

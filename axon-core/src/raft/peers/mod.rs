@@ -1,12 +1,12 @@
 //! The connections to the other members, and which of them are alive.
 //!
-//! Traffic is divided into *lanes*: control for requests and heartbeats, replication for appends,
+//! Traffic is divided into lanes: control for requests and heartbeats, replication for appends,
 //! and one for snapshots. Each peer has one multiplexed client on the control lane, which is
 //! created on first use and replaced when the peer's address changes. The other lanes have
 //! dedicated channels.
 //!
-//! Pings ([`ping`]) tell whether a peer is alive and how far away it is. The last reply of a peer
-//! is its *report*, which also describes its log, its disk and its health.
+//! Pings ([`ping`]) tell whether a peer is alive and how far away it is. Each reply also reports on
+//! the peer's log, disk and health.
 
 mod addresses;
 pub(crate) mod claims;
@@ -30,10 +30,10 @@ pub(crate) use ping::watch_each_other;
 
 use crate::config::Config;
 use crate::error::{RefusalCode, TransportError};
-use crate::raft::peers::message::{Reply, Request};
+use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::runtime::{self, lock};
 use crate::status::Quorum;
-use crate::transport::rpc::{self, Client, Hello};
+use crate::transport::rpc::{self, Hello, RpcClient};
 use crate::transport::{Channel, Lane, Transport};
 use crate::types::{ClusterId, Member, NodeId};
 use addresses::PeerAddresses;
@@ -87,7 +87,7 @@ pub(crate) struct Peers {
     /// Where else members may be found: what the configured addresses have last resolved to.
     seeds: Mutex<Vec<String>>,
     /// Clients by address, for addresses of no member.
-    other_clients: Mutex<BTreeMap<String, Arc<Client>>>,
+    other_clients: Mutex<BTreeMap<String, Arc<RpcClient>>>,
     quorum: watch::Sender<Quorum>,
     timing: Timing,
     contact: LeaderContact,
@@ -197,7 +197,7 @@ impl Peers {
     }
 
     /// Returns the control client of `id` at `address`, or at its newer address from gossip.
-    pub(crate) fn client(&self, id: NodeId, address: &str) -> Arc<Client> {
+    pub(crate) fn client(&self, id: NodeId, address: &str) -> Arc<RpcClient> {
         let address = self.resolve(id, address);
         let mut table = lock(&self.table);
         if let Some(peer) = table.get(&id).filter(|peer| peer.address == address) {
@@ -212,7 +212,7 @@ impl Peers {
     /// Returns a control client for `address`: that of the member there, or else one that accepts
     /// any replica of this cluster.
     #[cfg_attr(not(feature = "discovery"), allow(dead_code, reason = "only gossip calls it"))]
-    pub(crate) fn client_at(&self, address: &str) -> Arc<Client> {
+    pub(crate) fn client_at(&self, address: &str) -> Arc<RpcClient> {
         let member = lock(&self.addresses).member_at(address);
         if let Some(id) = member {
             return self.client(id, address);
@@ -231,9 +231,9 @@ impl Peers {
         clients.entry(address.to_owned()).or_insert_with(make).clone()
     }
 
-    fn new_client(&self, address: &str, expected: Option<NodeId>) -> Arc<Client> {
+    fn new_client(&self, address: &str, expected: Option<NodeId>) -> Arc<RpcClient> {
         let hello = self.myself.hello(Lane::Control);
-        Arc::new(Client::new(self.transport.clone(), address, hello, expected))
+        Arc::new(RpcClient::new(self.transport.clone(), address, hello, expected))
     }
 
     /// Opens a channel on `lane` to `id` at `address`, or at its newer address from gossip.
@@ -262,7 +262,7 @@ impl Peers {
     }
 
     /// Sends `request` to the node at `address`, whichever cluster it belongs to. Ignores errors.
-    pub(crate) async fn notify(&self, address: &str, request: &Request) {
+    pub(crate) async fn notify(&self, address: &str, request: &PeerRequest) {
         let hello = self.myself.anonymous_hello();
         let _ = ask_address(&self.transport, address, hello, request, rpc::DIAL_TIMEOUT).await;
     }
@@ -272,9 +272,9 @@ impl Peers {
         &self,
         id: NodeId,
         address: &str,
-        request: &Request,
+        request: &PeerRequest,
         timeout: Duration,
-    ) -> Result<Reply, TransportError> {
+    ) -> Result<PeerReply, TransportError> {
         let client = self.client(id, address);
         let reply = client.request(request.encode(), self.deadline_for(id, timeout)).await?;
         rpc::decode(&reply)
@@ -422,9 +422,9 @@ pub(crate) async fn ask_address(
     transport: &Arc<dyn Transport>,
     address: &str,
     hello: Hello,
-    request: &Request,
+    request: &PeerRequest,
     timeout: Duration,
-) -> Result<Reply, TransportError> {
-    let client = Client::new(transport.clone(), address, hello, None);
+) -> Result<PeerReply, TransportError> {
+    let client = RpcClient::new(transport.clone(), address, hello, None);
     rpc::decode(&client.request(request.encode(), timeout).await?)
 }

@@ -5,13 +5,13 @@
 //! wait behind a batch.
 
 use super::Peers;
-use super::message::{self, Reply, Request};
+use super::message::{self, PeerReply, PeerRequest};
 use crate::error::TransportError;
 use crate::raft::engine::plausible::check_term;
 use crate::raft::engine::snapshot::{self, SnapshotCounters};
 use crate::raft::engine::types::{TypeConfig, Vote};
 use crate::runtime::{self, Backoff};
-use crate::transport::{Channel, Lane, rpc, with_step_deadline};
+use crate::transport::{Channel, Lane, rpc, with_io_deadline};
 use crate::types::{Member, NodeId};
 use futures_util::{FutureExt, SinkExt, Stream, StreamExt, stream};
 use openraft::alias::SnapshotOf;
@@ -132,7 +132,7 @@ impl PeerConnection {
         self.peers.dial(self.id, &self.address(), lane).await.map_err(rpc_error)
     }
 
-    async fn ask(&self, request: &Request, deadline: Duration) -> Result<Reply> {
+    async fn ask(&self, request: &PeerRequest, deadline: Duration) -> Result<PeerReply> {
         self.peers.ask(self.id, &self.address(), request, deadline).await.map_err(rpc_error)
     }
 
@@ -149,7 +149,7 @@ impl PeerConnection {
         let reply = client.request(frame, deadline).await.map_err(rpc_error)?;
 
         match rpc::decode(&reply).map_err(rpc_error)? {
-            Reply::Appended(bytes) => self.process_result(request.vote.leader_id.term, &bytes),
+            PeerReply::Appended(bytes) => self.process_result(request.vote.leader_id.term, &bytes),
             other => Err(unexpected(&other)),
         }
     }
@@ -217,7 +217,7 @@ fn malformed(reason: String) -> RPCError<TypeConfig> {
     rpc_error(TransportError::Malformed { reason })
 }
 
-fn unexpected(reply: &Reply) -> RPCError<TypeConfig> {
+fn unexpected(reply: &PeerReply) -> RPCError<TypeConfig> {
     NetworkError::from_string(format!("unexpected reply: {reply:?}")).into()
 }
 
@@ -342,7 +342,7 @@ where
         }
         self.unacknowledged.push_back(frame.len());
 
-        let sent = with_step_deadline(channel.sink.send(frame)).await.flatten();
+        let sent = with_io_deadline(channel.sink.send(frame)).await.flatten();
         if let Err(error @ TransportError::FrameTooLarge { .. }) = &sent {
             // Unlike other errors, this one is permanent, and openraft retries silently.
             tracing::error!(follower = %self.connection.id, %error, "cannot replicate the log");
@@ -386,9 +386,9 @@ impl NetVote<TypeConfig> for PeerConnection {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>> {
         let vote = rpc.vote;
-        let request = &Request::Vote(rpc.into());
+        let request = &PeerRequest::Vote(rpc.into());
         match self.ask(request, SYNC_DEADLINE).await? {
-            Reply::Vote(reply) => {
+            PeerReply::Vote(reply) => {
                 let response = VoteResponse::from(reply);
                 check_term(vote.leader_id.term, &response.vote).map_err(malformed)?;
                 self.check_not_rolled_back()?;
@@ -405,10 +405,10 @@ impl NetTransferLeader<TypeConfig> for PeerConnection {
         request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>> {
-        match self.ask(&Request::TransferLeader(request.into()), SYNC_DEADLINE).await? {
-            Reply::Transferred(Ok(())) => Ok(Ok(())),
+        match self.ask(&PeerRequest::TransferLeader(request.into()), SYNC_DEADLINE).await? {
+            PeerReply::Transferred(Ok(())) => Ok(Ok(())),
             // openraft only logs a rejection, as it does any other error.
-            Reply::Transferred(Err(reason)) => Err(NetworkError::from_string(reason).into()),
+            PeerReply::Transferred(Err(reason)) => Err(NetworkError::from_string(reason).into()),
             other => Err(unexpected(&other)),
         }
     }

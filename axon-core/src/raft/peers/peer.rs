@@ -5,7 +5,7 @@ use super::timing::RoundTrips;
 use crate::error::TransportError;
 use crate::runtime;
 use crate::transport::Lane;
-use crate::transport::rpc::Client;
+use crate::transport::rpc::RpcClient;
 use crate::types::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl PeerReport {
 /// A peer at one address.
 pub(super) struct Peer {
     pub(super) address: String,
-    pub(super) client: Arc<Client>,
+    pub(super) client: Arc<RpcClient>,
     pub(super) report: Option<PeerReport>,
     pub(super) round_trips: RoundTrips,
     /// The size of the oldest append that it has not acknowledged.
@@ -62,18 +62,18 @@ pub(super) struct Peer {
     /// When it first answered after each restart.
     restarts: VecDeque<Instant>,
     /// The last failure on each lane, until the peer is reached on that lane.
-    failures: BTreeMap<Lane, Failure>,
+    failures: BTreeMap<Lane, PeerFailure>,
     /// The last failure that was logged, with the time of the log line.
-    logged: Option<Failure>,
+    logged: Option<PeerFailure>,
 }
 
-struct Failure {
+struct PeerFailure {
     error: TransportError,
     at: Instant,
 }
 
 impl Peer {
-    pub(super) fn new(address: String, client: Arc<Client>) -> Self {
+    pub(super) fn new(address: String, client: Arc<RpcClient>) -> Self {
         Self {
             address,
             client,
@@ -135,7 +135,7 @@ impl Peer {
     pub(super) fn record(&mut self, lane: Lane, error: Option<&TransportError>) {
         match error {
             Some(error) => {
-                self.failures.insert(lane, Failure { error: error.clone(), at: runtime::now() })
+                self.failures.insert(lane, PeerFailure { error: error.clone(), at: runtime::now() })
             }
             None => self.failures.remove(&lane),
         };
@@ -167,6 +167,6 @@ impl Peer {
         } else {
             tracing::warn!(id = id.0, "a member is unreachable: {error}");
         }
-        self.logged = Some(Failure { error, at: runtime::now() });
+        self.logged = Some(PeerFailure { error, at: runtime::now() });
     }
 }

@@ -1,12 +1,12 @@
 //! Pings the members, and derives from their replies whether there is a quorum.
 //!
 //! At each tick, a voter pings all members. A learner pings the voters, and one of the other
-//! learners in turn, so that its traffic does not grow with the cluster.
+//! learners round-robin, so that its traffic does not grow with the cluster.
 //!
 //! A lost quorum is reported only after [`QUORUM_GRACE`], so that a restart or an election does not
 //! count as one.
 
-use super::message::{Pong, Reply, Request};
+use super::message::{PeerReply, PeerRequest, Pong};
 use super::{PeerReport, Peers};
 use crate::error::{RefusalCode, TransportError};
 use crate::raft::engine::members::MemberEntry;
@@ -103,15 +103,15 @@ impl Peers {
         let voters: Vec<_> =
             members.iter().filter(|entry| entry.is_voter).map(|entry| entry.id).collect();
         let others = members.iter().filter(|entry| entry.id != self.myself.id);
-        let (always, in_turn): (Vec<_>, Vec<_>) =
+        let (always, rotating): (Vec<_>, Vec<_>) =
             others.partition(|entry| watch_each_other(&voters, self.myself.id, entry.id));
 
         for entry in always {
             self.start_ping(entry.id, &entry.member, TICK);
         }
-        if !in_turn.is_empty() {
-            let entry = in_turn[round % in_turn.len()];
-            self.start_ping(entry.id, &entry.member, TICK * in_turn.len() as u32);
+        if !rotating.is_empty() {
+            let entry = rotating[round % rotating.len()];
+            self.start_ping(entry.id, &entry.member, TICK * rotating.len() as u32);
         }
     }
 
@@ -172,7 +172,7 @@ impl Peers {
 
         // A ping that waits for a dial takes several round trips, so it does not measure one.
         let was_connected = self.client(id, &address).is_connected();
-        let reply = self.ask(id, &address, &Request::Ping, alive_within).await;
+        let reply = self.ask(id, &address, &PeerRequest::Ping, alive_within).await;
 
         // The peer may have moved or left meanwhile.
         let mut table = lock(&self.table);
@@ -181,7 +181,7 @@ impl Peers {
         peer.log_failure(id);
 
         match reply {
-            Ok(Reply::Pong(pong)) if pong.id == id => {
+            Ok(PeerReply::Pong(pong)) if pong.id == id => {
                 self.detect_rollbacks(&pong, durable_index);
 
                 let clock_offset_millis = clock_offset_millis(&pong, sent_millis);

@@ -1,4 +1,4 @@
-//! The *seeds*: where a replica looks for its cluster if the members that it knows do not answer.
+//! Seed addresses, at which a replica looks for its cluster if no known member answers.
 //!
 //! A configured address may be a DNS name of all processes of a service. So a replica finds its
 //! cluster even if all members were replaced or have moved while it was down.

@@ -4,10 +4,10 @@ use super::Replica;
 use crate::error::{Error, ErrorOutcome, TransportError};
 use crate::raft::engine::types::{ChangeMembers, TypeConfig, without_log};
 use crate::raft::leader::halted;
-use crate::raft::peers::message::{Reply, Request};
+use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::status::events::EventKind;
 use crate::transport::Lane;
-use crate::transport::rpc::{self, Client};
+use crate::transport::rpc::{self, RpcClient};
 use crate::types::{LogIndex, NodeId};
 use openraft::RaftMetrics;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -30,12 +30,15 @@ const LIVENESS_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) async fn change_membership(
     replica: &Replica,
     change: ChangeMembers,
-) -> Result<(), Reply> {
+) -> Result<(), PeerReply> {
     commit_change(replica, change, FormerVoters::Leave).await
 }
 
 /// Like [`change_membership`], for new `voters`. The former voters stay members.
-pub(crate) async fn reassign_votes(replica: &Replica, voters: BTreeSet<u64>) -> Result<(), Reply> {
+pub(crate) async fn reassign_votes(
+    replica: &Replica,
+    voters: BTreeSet<u64>,
+) -> Result<(), PeerReply> {
     commit_change(replica, ChangeMembers::ReplaceAllVoters(voters), FormerVoters::Stay).await
 }
 
@@ -49,7 +52,7 @@ async fn commit_change(
     replica: &Replica,
     change: ChangeMembers,
     former_voters: FormerVoters,
-) -> Result<(), Reply> {
+) -> Result<(), PeerReply> {
     let keep_as_learner = former_voters == FormerVoters::Stay;
     match without_log(replica.raft.change_membership(change, keep_as_learner)).await {
         Ok(changed) => {
@@ -57,10 +60,10 @@ async fn commit_change(
             Ok(())
         }
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
-            Err(Reply::Unavailable(error.to_string()))
+            Err(PeerReply::Unavailable(error.to_string()))
         }
         Err(RaftError::APIError(_)) => Err(replica.not_leader()),
-        Err(RaftError::Fatal(fatal)) => Err(Reply::Unavailable(fatal.to_string())),
+        Err(RaftError::Fatal(fatal)) => Err(PeerReply::Unavailable(fatal.to_string())),
     }
 }
 
@@ -170,12 +173,12 @@ impl Replica {
         &self,
         id: Option<NodeId>,
         address: &str,
-        request: &Request,
-    ) -> Option<Reply> {
+        request: &PeerRequest,
+    ) -> Option<PeerReply> {
         let myself = self.peers.myself();
         let client = match id {
             Some(id) => self.peers.client(id, address),
-            None => Arc::new(Client::new(
+            None => Arc::new(RpcClient::new(
                 self.transport.clone(),
                 address,
                 myself.hello(Lane::Control),
@@ -207,7 +210,7 @@ pub(in crate::raft) mod tests {
     use crate::config::Config;
     use crate::raft::peers::Myself;
     use crate::raft::replica::StopMode;
-    use crate::raft::{Parts, start};
+    use crate::raft::{ReplicaParts, start};
     use crate::storage::StorageEngine;
     use crate::storage::builtin::MemoryEngine;
     use crate::transport::memory::MemNetwork;
@@ -254,9 +257,9 @@ pub(in crate::raft) mod tests {
     pub(in crate::raft) async fn start_alone() -> Arc<Replica> {
         let storage = MemoryEngine::new();
         storage.create(Path::new(""), 1).unwrap();
-        let parts = Parts {
+        let parts = ReplicaParts {
             initial_settings: crate::settings::Settings::default(),
-            host: crate::raft::peers::host::Host::default(),
+            host: crate::raft::peers::host::HostSettings::default(),
             own_entry: member("one"),
             myself: Myself {
                 cluster_id: ClusterId(1),

@@ -14,7 +14,7 @@
 
 use super::Replica;
 use crate::error::Error;
-use crate::raft::peers::message::{Reply, Request};
+use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::raft::peers::{Myself, ask_address};
 use crate::status::events::{Event, EventKind};
 use crate::transport::{Lane, Transport};
@@ -50,9 +50,11 @@ async fn runs_elsewhere(
     }
 
     let hello = myself.hello(Lane::Control);
-    let reply = ask_address(transport, registered, hello, &Request::Identify, ANSWER_DEADLINE);
+    let reply = ask_address(transport, registered, hello, &PeerRequest::Identify, ANSWER_DEADLINE);
     match reply.await {
-        Ok(Reply::Identity { id: found, peer_address }) => found == id && peer_address != announced,
+        Ok(PeerReply::Identity { id: found, peer_address }) => {
+            found == id && peer_address != announced
+        }
         _ => false,
     }
 }
@@ -70,9 +72,9 @@ fn halted(myself: &Myself, other: &str) -> Error {
 impl Replica {
     /// Returns the identity of this replica to the node `sender`. A replica that has halted
     /// withholds it, since it no longer takes part in Raft.
-    pub(super) fn identify(&self, sender: Option<NodeId>) -> Reply {
+    pub(super) fn identify(&self, sender: Option<NodeId>) -> PeerReply {
         if self.fault().is_some() {
-            return Reply::Unavailable("this replica has halted".into());
+            return PeerReply::Unavailable("this replica has halted".into());
         }
 
         let Myself { id, name, peer_address, .. } = self.peers.myself();
@@ -83,7 +85,7 @@ impl Replica {
             );
             self.events.record(EventKind::DuplicateIdentity, text);
         }
-        Reply::Identity { id: *id, peer_address: peer_address.clone() }
+        PeerReply::Identity { id: *id, peer_address: peer_address.clone() }
     }
 
     /// Reports whether the member `known` still runs at its old address, while a process with the

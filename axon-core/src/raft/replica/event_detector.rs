@@ -1,8 +1,9 @@
 //! Turns changes of the Raft status and of the peers into events.
 //!
 //! A task observes the replica at each tick, compares the result with the previous one, and records
-//! the differences in [`Events`](crate::status::events::Events). Events that need an explanation,
-//! such as a leadership transfer or a snapshot, are recorded where they are caused. Guarantees:
+//! the differences in [`EventBuffer`](crate::status::events::EventBuffer). Events that need an
+//! explanation, such as a leadership transfer or a snapshot, are recorded where they are caused.
+//! Guarantees:
 //!
 //! * The state at the start of the replica produces no events.
 //! * Every election is detected, however short, by the vote that it leaves behind.
@@ -13,7 +14,7 @@
 
 use super::Replica;
 use crate::raft::engine::types::StoredMembership;
-use crate::raft::leader::Leadership;
+use crate::raft::leader::LeaderTerm;
 use crate::runtime;
 use crate::status::Quorum;
 use crate::status::events::{Event, EventKind};
@@ -43,12 +44,12 @@ struct MemberSet {
 
 /// The state of the replica and its peers at one moment.
 #[derive(Debug, Clone)]
-struct Observation {
+struct ReplicaSample {
     at: Instant,
     myself: u64,
     /// The last term in which this replica voted for itself.
     campaigned: Option<u64>,
-    leader: Option<Leadership>,
+    leader: Option<LeaderTerm>,
     quorum: Quorum,
     /// The committed membership; `None` while a change of it is in progress.
     membership: Option<MemberSet>,
@@ -62,7 +63,7 @@ struct Observation {
     purged: Option<u64>,
 }
 
-impl Observation {
+impl ReplicaSample {
     fn leader_id(&self) -> Option<u64> {
         self.leader.map(|leader| leader.id.0)
     }
@@ -70,7 +71,7 @@ impl Observation {
 
 #[derive(Debug)]
 struct EventDetector {
-    last: Observation,
+    last: ReplicaSample,
     /// Members that have not answered yet, with the time at which they were first observed.
     awaited: BTreeMap<u64, Instant>,
     /// Members that were reported as unreachable.
@@ -90,7 +91,7 @@ pub(crate) fn run(replica: Arc<Replica>) -> impl Future<Output = ()> {
 async fn detect(replica: Arc<Replica>, mut event_detector: EventDetector) {
     let mut ticks = replica.ticks();
     loop {
-        if replica.is_current() {
+        if replica.is_caught_up() {
             ticks.next().await;
         } else {
             tokio::time::sleep(CATCH_UP_INTERVAL).await;
@@ -133,7 +134,7 @@ fn log_silent_members(replica: &Replica) {
     );
 }
 
-fn observe(replica: &Replica) -> Observation {
+fn observe(replica: &Replica) -> ReplicaSample {
     let peers = &replica.peers;
     let metrics = replica.raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -148,7 +149,7 @@ fn observe(replica: &Replica) -> Observation {
     let mut quorum = peers.quorum();
     quorum.lost &= replica.has_joined();
 
-    Observation {
+    ReplicaSample {
         at: runtime::now(),
         myself: metrics.id,
         campaigned: (vote.voted_for == metrics.id).then_some(vote.term),
@@ -171,7 +172,7 @@ fn member_set(stored: &StoredMembership) -> Option<MemberSet> {
 }
 
 impl EventDetector {
-    fn new(first: Observation) -> Self {
+    fn new(first: ReplicaSample) -> Self {
         let mut event_detector = Self {
             last: first,
             awaited: BTreeMap::new(),
@@ -187,7 +188,7 @@ impl EventDetector {
     }
 
     /// Returns the events between the last observation and `now`.
-    fn compare(&mut self, mut now: Observation) -> Vec<Event> {
+    fn compare(&mut self, mut now: ReplicaSample) -> Vec<Event> {
         let mut events = Vec::new();
         self.detect_elections(&now, &mut events);
         self.detect_quorum_change(&now, &mut events);
@@ -206,20 +207,20 @@ impl EventDetector {
     }
 
     /// Looks `id` up in any membership that is known.
-    fn member<'a>(&'a self, now: &'a Observation, id: u64) -> Option<&'a Member> {
+    fn member<'a>(&'a self, now: &'a ReplicaSample, id: u64) -> Option<&'a Member> {
         let memberships = [&now.membership, &self.last.membership, &now.latest_membership];
         memberships.into_iter().flatten().find_map(|membership| membership.members.get(&id))
     }
 
     /// Describes `id` by its name, if that is known.
-    fn name(&self, now: &Observation, id: u64) -> String {
+    fn name(&self, now: &ReplicaSample, id: u64) -> String {
         match self.member(now, id) {
             Some(member) => name_and_id(id, member),
             None => format!("id {id}"),
         }
     }
 
-    fn detect_elections(&self, now: &Observation, events: &mut Vec<Event>) {
+    fn detect_elections(&self, now: &ReplicaSample, events: &mut Vec<Event>) {
         if let Some(term) = now.campaigned
             && Some(term) > self.last.campaigned
         {
@@ -230,20 +231,20 @@ impl EventDetector {
         if now.leader == self.last.leader {
             return;
         }
-        if let Some(Leadership { id, term }) = self.last.leader
+        if let Some(LeaderTerm { id, term }) = self.last.leader
             && id.0 == now.myself
         {
             let text = format!("this replica is no longer the leader; it led in term {term}");
             events.push(Event::new(EventKind::LeadershipLost, text).in_term(term));
         }
-        if let Some(Leadership { id, term }) = now.leader {
+        if let Some(LeaderTerm { id, term }) = now.leader {
             let text = format!("{} became leader in term {term}", self.name(now, id.0));
             let leader = self.member(now, id.0);
             events.push(Event::new(EventKind::LeaderElected, text).about(leader).in_term(term));
         }
     }
 
-    fn detect_quorum_change(&self, now: &Observation, events: &mut Vec<Event>) {
+    fn detect_quorum_change(&self, now: &ReplicaSample, events: &mut Vec<Event>) {
         let Quorum { alive, needed, voters, lost } = now.quorum;
         if lost == self.last.quorum.lost {
             return;
@@ -254,7 +255,7 @@ impl EventDetector {
         events.push(Event::new(kind, text));
     }
 
-    fn detect_membership_changes(&self, now: &Observation, events: &mut Vec<Event>) {
+    fn detect_membership_changes(&self, now: &ReplicaSample, events: &mut Vec<Event>) {
         let is_leader = now.leader_id() == Some(now.myself);
         let (Some(before), Some(after)) = (&self.last.membership, &now.membership) else { return };
 
@@ -264,7 +265,7 @@ impl EventDetector {
         }
     }
 
-    fn detect_reachability_changes(&mut self, now: &Observation, events: &mut Vec<Event>) {
+    fn detect_reachability_changes(&mut self, now: &ReplicaSample, events: &mut Vec<Event>) {
         let none = MemberSet::default();
         let MemberSet { members, voters } = now.membership.as_ref().unwrap_or(&none);
         self.awaited.retain(|id, _| voters.contains(id));
@@ -289,7 +290,7 @@ impl EventDetector {
     }
 
     /// Starts or ends the wait for the first answer of `id`.
-    fn update_awaited(&mut self, now: &Observation, id: u64) {
+    fn update_awaited(&mut self, now: &ReplicaSample, id: u64) {
         if now.answered.contains_key(&id) {
             self.awaited.remove(&id);
         } else {
@@ -298,7 +299,7 @@ impl EventDetector {
     }
 
     /// Reports whether `id` is alive, or has not had the time to answer yet.
-    fn counts_as_alive(&self, now: &Observation, id: u64) -> bool {
+    fn counts_as_alive(&self, now: &ReplicaSample, id: u64) -> bool {
         if let Some(alive) = now.answered.get(&id) {
             return *alive;
         }
@@ -308,7 +309,7 @@ impl EventDetector {
         now.at - since < FIRST_REPLY_WITHIN && !self.unreachable.contains(&id)
     }
 
-    fn detect_clock_skew(&mut self, now: &Observation, events: &mut Vec<Event>) {
+    fn detect_clock_skew(&mut self, now: &ReplicaSample, events: &mut Vec<Event>) {
         for (&id, offset) in &now.clock_offsets {
             let millis = offset.unsigned_abs();
             if millis >= CLOCK_SKEW_MILLIS && self.skewed.insert(id) {
@@ -324,7 +325,7 @@ impl EventDetector {
         }
     }
 
-    fn detect_purge(&mut self, now: &mut Observation, events: &mut Vec<Event>) {
+    fn detect_purge(&mut self, now: &mut ReplicaSample, events: &mut Vec<Event>) {
         if now.purged <= self.last.purged {
             return;
         }
@@ -412,12 +413,12 @@ mod tests {
         MemberSet { members: members.collect(), voters: voters.iter().copied().collect() }
     }
 
-    fn leader_in_term(id: u64, term: u64) -> Leadership {
-        Leadership { id: NodeId(id), term }
+    fn leader_in_term(id: u64, term: u64) -> LeaderTerm {
+        LeaderTerm { id: NodeId(id), term }
     }
 
-    fn start() -> Observation {
-        Observation {
+    fn start() -> ReplicaSample {
+        ReplicaSample {
             at: runtime::now(),
             myself: 1,
             campaigned: Some(4),
@@ -444,7 +445,7 @@ mod tests {
         assert_eq!(texts(event_detector.compare(start())), [""; 0]);
 
         let led =
-            Observation { campaigned: Some(5), leader: Some(leader_in_term(1, 5)), ..start() };
+            ReplicaSample { campaigned: Some(5), leader: Some(leader_in_term(1, 5)), ..start() };
         let elected = [
             "election_started: this replica started an election in term 5",
             "leader_elected: a (id 1) became leader in term 5",
@@ -454,7 +455,8 @@ mod tests {
         assert_eq!(texts(events), elected);
         assert_eq!(texts(event_detector.compare(led)), [""; 0]);
 
-        let lost = Observation { campaigned: None, leader: Some(leader_in_term(2, 6)), ..start() };
+        let lost =
+            ReplicaSample { campaigned: None, leader: Some(leader_in_term(2, 6)), ..start() };
         let deposed = [
             "leadership_lost: this replica is no longer the leader; it led in term 5",
             "leader_elected: b (id 2) became leader in term 6",
@@ -465,29 +467,29 @@ mod tests {
     #[test]
     fn the_first_leader_is_named_before_a_membership_is_committed() {
         let new =
-            Observation { membership: None, latest_membership: start().membership, ..start() };
+            ReplicaSample { membership: None, latest_membership: start().membership, ..start() };
         let mut event_detector = EventDetector::new(new.clone());
 
         let events =
-            event_detector.compare(Observation { leader: Some(leader_in_term(1, 4)), ..new });
+            event_detector.compare(ReplicaSample { leader: Some(leader_in_term(1, 4)), ..new });
         assert_eq!(texts(events), ["leader_elected: a (id 1) became leader in term 4"]);
     }
 
     #[test]
     fn a_member_is_unreachable_after_it_answered_or_had_time_to() {
         let mut event_detector = EventDetector::new(start());
-        let silent = Observation { answered: BTreeMap::from([(2, false)]), ..start() };
+        let silent = ReplicaSample { answered: BTreeMap::from([(2, false)]), ..start() };
         let gone = ["node_unreachable: b (id 2) is unreachable"];
         assert_eq!(texts(event_detector.compare(silent.clone())), gone);
         assert_eq!(texts(event_detector.compare(silent.clone())), [""; 0]);
 
-        let later = Observation { at: start().at + FIRST_REPLY_WITHIN, ..silent };
+        let later = ReplicaSample { at: start().at + FIRST_REPLY_WITHIN, ..silent };
         assert_eq!(
             texts(event_detector.compare(later)),
             ["node_unreachable: c (id 3) is unreachable"]
         );
 
-        let back = Observation { answered: BTreeMap::from([(2, true), (3, true)]), ..start() };
+        let back = ReplicaSample { answered: BTreeMap::from([(2, true), (3, true)]), ..start() };
         let back = texts(event_detector.compare(back));
         assert_eq!(
             back,
@@ -500,7 +502,7 @@ mod tests {
         let mut event_detector = EventDetector::new(start());
         let mut offset = |millis| {
             let clock_offsets = BTreeMap::from([(2, millis)]);
-            texts(event_detector.compare(Observation { clock_offsets, ..start() }))
+            texts(event_detector.compare(ReplicaSample { clock_offsets, ..start() }))
         };
         assert_eq!(offset(1_500), [""; 0]);
         assert_eq!(
@@ -526,26 +528,28 @@ mod tests {
         ];
 
         let mut leader =
-            EventDetector::new(Observation { leader: Some(leader_in_term(1, 5)), ..start() });
+            EventDetector::new(ReplicaSample { leader: Some(leader_in_term(1, 5)), ..start() });
         let mut follower =
-            EventDetector::new(Observation { leader: Some(leader_in_term(2, 5)), ..start() });
+            EventDetector::new(ReplicaSample { leader: Some(leader_in_term(2, 5)), ..start() });
         let mut last = start();
         for (membership, expected) in steps {
-            let now = Observation { membership: Some(membership), ..start() };
+            let now = ReplicaSample { membership: Some(membership), ..start() };
             let in_progress =
-                Observation { membership: None, leader: Some(leader_in_term(1, 5)), ..start() };
+                ReplicaSample { membership: None, leader: Some(leader_in_term(1, 5)), ..start() };
             assert_eq!(texts(leader.compare(in_progress)), [""; 0]);
-            last = Observation { leader: Some(leader_in_term(1, 5)), ..now.clone() };
+            last = ReplicaSample { leader: Some(leader_in_term(1, 5)), ..now.clone() };
             assert_eq!(texts(leader.compare(last.clone())), [expected]);
             assert_eq!(
-                texts(follower.compare(Observation { leader: Some(leader_in_term(2, 5)), ..now })),
+                texts(
+                    follower.compare(ReplicaSample { leader: Some(leader_in_term(2, 5)), ..now })
+                ),
                 [""; 0]
             );
         }
 
         let mut moved = last.membership.clone().unwrap();
         moved.members.insert(4, member("b", "n9"));
-        let moved = Observation { membership: Some(moved), ..last };
+        let moved = ReplicaSample { membership: Some(moved), ..last };
         assert_eq!(texts(leader.compare(moved)), [r#"moved: b (id 4) moved from "n4" to "n9""#]);
     }
 
@@ -553,14 +557,14 @@ mod tests {
     fn a_lost_quorum_has_the_numbers_and_purges_are_recorded_once_a_minute() {
         let mut event_detector = EventDetector::new(start());
         let lost = Quorum { alive: 1, needed: 2, voters: 3, lost: true };
-        let gone = texts(event_detector.compare(Observation { quorum: lost, ..start() }));
+        let gone = texts(event_detector.compare(ReplicaSample { quorum: lost, ..start() }));
         assert_eq!(gone, ["quorum_lost: 1 of 3 voters are reachable, 2 are needed"]);
         let back = texts(event_detector.compare(start()));
         assert_eq!(back, ["quorum_back: 2 of 3 voters are reachable, 2 are needed"]);
 
         let purged = |index, after| {
             let answered = BTreeMap::from([(2, true), (3, true)]);
-            Observation { purged: Some(index), at: start().at + after, answered, ..start() }
+            ReplicaSample { purged: Some(index), at: start().at + after, answered, ..start() }
         };
         let first = texts(event_detector.compare(purged(20, Duration::ZERO)));
         assert_eq!(first, ["purged: the log was purged up to entry 20"]);

@@ -16,7 +16,7 @@ use crate::machine::wall_clock::JUMP_MILLIS_MIN;
 use crate::raft::peers::PeerReport;
 use crate::raft::ticker::Ticks;
 use crate::runtime;
-use crate::storage::space::SpaceLevel;
+use crate::storage::space::DiskPressure;
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,7 +118,7 @@ async fn delete_backlog(replica: &Replica) -> Result<(), Error> {
     let resumed_millis = replica.expiry_clock().now_millis();
 
     // On full disks, expiry may have to wait for the very writes that are held up here.
-    let has_space = || replica.disk_guard().policy().majority.level < SpaceLevel::Tight;
+    let has_space = || replica.disk_guard().policy().majority.level < DiskPressure::Moderate;
     while next_due_millis(replica).is_some_and(|due| due <= resumed_millis) && has_space() {
         expire_some(replica).await?;
     }
@@ -126,7 +126,7 @@ async fn delete_backlog(replica: &Replica) -> Result<(), Error> {
 }
 
 async fn expire_some(replica: &Replica) -> Result<(), Error> {
-    replica.leader_client.write_step(ExpireKeys.into()).await
+    replica.leader_client.write_housekeeping(ExpireKeys.into()).await
 }
 
 /// Returns a lower bound for the next deadline; `None` if no key can expire.

@@ -16,11 +16,11 @@ use crate::raft::election;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::{TypeConfig, without_log};
 use crate::raft::health::disk_guard::HoldBypass;
-use crate::raft::peers::message::{self, Control, Reply, Request};
+use crate::raft::peers::message::{self, Control, PeerReply, PeerRequest};
 use crate::runtime::{self, codec};
 use crate::transport::rpc::{self, Handler, Hello, Refusal};
 use crate::transport::unauthenticated::Unauthenticated;
-use crate::transport::{Channel, FrameStream, Lane, with_step_deadline};
+use crate::transport::{Channel, FrameStream, Lane, with_io_deadline};
 use crate::types::NodeId;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -139,8 +139,8 @@ async fn append_entries(
     let mut results = std::pin::pin!(replica.raft.stream_append(appends));
     while let Some(result) = without_log(results.next()).await {
         let Ok(result) = result else { break };
-        tracing::trace!(target: "axon_steps", "append acknowledged");
-        with_step_deadline(sink.send(message::encode_appended(&result))).await??;
+        tracing::trace!(target: "axon_phases", "append acknowledged");
+        with_io_deadline(sink.send(message::encode_appended(&result))).await??;
 
         if result.is_err() {
             // The leader continues on a new channel, from the last entry that both logs have.
@@ -187,7 +187,7 @@ impl Handler for Replica {
     async fn handle(&self, peer: &Hello, body: Bytes) -> Bytes {
         let message = match Control::decode(body) {
             Ok(message) => message,
-            Err(reason) => return codec::encode(&Reply::Unsupported(reason)),
+            Err(reason) => return codec::encode(&PeerReply::Unsupported(reason)),
         };
         if let Err(refusal) = self.authorize(peer, &message) {
             return codec::encode(&refusal);
@@ -213,13 +213,13 @@ impl Handler for Replica {
     }
 }
 
-fn implausible(peer: &Hello, reason: String) -> Reply {
+fn implausible(peer: &Hello, reason: String) -> PeerReply {
     tracing::warn!("rejected a message from {}: {reason}", peer.name);
-    Reply::Refused { reason }
+    PeerReply::Refused { reason }
 }
 
-fn halted(fatal: impl std::fmt::Display) -> Reply {
-    Reply::Unavailable(format!("this replica has halted: {fatal}"))
+fn halted(fatal: impl std::fmt::Display) -> PeerReply {
+    PeerReply::Unavailable(format!("this replica has halted: {fatal}"))
 }
 
 impl Replica {
@@ -230,33 +230,33 @@ impl Replica {
 
     /// Decides whether `peer` may send `message`.
     #[allow(clippy::result_large_err, reason = "the error is the reply")]
-    fn authorize(&self, peer: &Hello, message: &Control) -> Result<(), Reply> {
+    fn authorize(&self, peer: &Hello, message: &Control) -> Result<(), PeerReply> {
         let request = if let Control::Request(request) = message { Some(&**request) } else { None };
         match request {
             // Even a removed member may announce itself. It halts on the reply, so that must come
             // from the leader, which alone is certain.
-            Some(Request::Announce(own)) if peer.node_id == Some(own.id) => Ok(()),
-            _ if self.removed_id(peer).is_some() => Err(Reply::Removed),
-            Some(Request::Announce(_)) => {
-                Err(Reply::Unsupported("a member may only announce itself".into()))
+            Some(PeerRequest::Announce(own)) if peer.node_id == Some(own.id) => Ok(()),
+            _ if self.removed_id(peer).is_some() => Err(PeerReply::Removed),
+            Some(PeerRequest::Announce(_)) => {
+                Err(PeerReply::Unsupported("a member may only announce itself".into()))
             }
-            Some(Request::Join(_) | Request::Replace(_) | Request::Claim(_)) => Ok(()),
+            Some(PeerRequest::Join(_) | PeerRequest::Replace(_) | PeerRequest::Claim(_)) => Ok(()),
             _ if peer.node_id.is_some() => Ok(()),
-            _ => Err(Reply::Unsupported("a joining node may only send join requests".into())),
+            _ => Err(PeerReply::Unsupported("a joining node may only send join requests".into())),
         }
     }
 
     /// Refuses a join request with the certificate for `id`, unless that certificate is unused. A
     /// member that has lost its log must not get its id again, and the certificate is valid for no
     /// other id.
-    async fn refuse_certified_join(&self, id: NodeId, nonce: u128) -> Option<Reply> {
+    async fn refuse_certified_join(&self, id: NodeId, nonce: u128) -> Option<PeerReply> {
         // A read barrier, so that this replica knows of every id that was assigned or used.
         if let Err(error) = self.linearize(self.deadline(READ_INDEX_DEADLINE)).await {
-            return Some(Reply::Unavailable(error.to_string()));
+            return Some(PeerReply::Unavailable(error.to_string()));
         }
 
         let is_unused = self.reader.is_joining_with(id, nonce) && self.member(id).is_none();
-        if is_unused { None } else { Some(Reply::Removed) }
+        if is_unused { None } else { Some(PeerReply::Removed) }
     }
 
     /// Checks that `leader` may send this append.
@@ -270,12 +270,12 @@ impl Replica {
     }
 
     /// Checks that `peer` may send the vote in `request`, if there is one.
-    fn check_vote(&self, peer: &Hello, request: &Request) -> Result<(), String> {
+    fn check_vote(&self, peer: &Hello, request: &PeerRequest) -> Result<(), String> {
         let (vote, last_log_id) = match request {
-            Request::Vote(request) | Request::PreVote(request) => {
+            PeerRequest::Vote(request) | PeerRequest::PreVote(request) => {
                 (request.vote, request.last_log_id)
             }
-            Request::TransferLeader(request) => (request.vote, request.last_log_id),
+            PeerRequest::TransferLeader(request) => (request.vote, request.last_log_id),
             _ => return Ok(()),
         };
         self.plausibility().check(peer.node_id, &vote.into(), &last_log_id.map(Into::into))
@@ -288,21 +288,22 @@ impl Replica {
         }
     }
 
-    async fn heartbeat(&self, append: AppendEntriesRequest<TypeConfig>) -> Reply {
+    async fn heartbeat(&self, append: AppendEntriesRequest<TypeConfig>) -> PeerReply {
         self.leader_client.disk_guard.record_heartbeat(&append);
         self.leader_client.lag.record_heartbeat(&append);
 
         // A Raft core whose disk is stalled never answers, and requests must not pile up.
         let appended = without_log(self.raft.append_entries(append));
         match tokio::time::timeout(HEARTBEAT_DEADLINE, appended).await {
-            Ok(Ok(result)) => Reply::Appended(message::encode_appended(&result)),
-            Ok(Err(_)) => Reply::Unavailable("this replica has halted".into()),
-            Err(_) => Reply::Unavailable("disk I/O is stalled".into()),
+            Ok(Ok(result)) => PeerReply::Appended(message::encode_appended(&result)),
+            Ok(Err(_)) => PeerReply::Unavailable("this replica has halted".into()),
+            Err(_) => PeerReply::Unavailable("disk I/O is stalled".into()),
         }
     }
 
-    async fn reply(&self, peer: &Hello, request: Request) -> Reply {
-        if let (Request::Join(join) | Request::Replace(join), Some(id)) = (&request, peer.certified)
+    async fn reply(&self, peer: &Hello, request: PeerRequest) -> PeerReply {
+        if let (PeerRequest::Join(join) | PeerRequest::Replace(join), Some(id)) =
+            (&request, peer.certified)
             && let Some(refusal) = Box::pin(self.refuse_certified_join(id, join.nonce)).await
         {
             return refusal;
@@ -313,72 +314,76 @@ impl Replica {
         }
 
         match request {
-            Request::Vote(request) => {
+            PeerRequest::Vote(request) => {
                 match election::vote(&self.leader_client, request.into()).await {
-                    Ok(response) => Reply::Vote(response.into()),
+                    Ok(response) => PeerReply::Vote(response.into()),
                     Err(error) => halted(error),
                 }
             }
-            Request::PreVote(request) => {
-                Reply::Vote(election::pre_vote(&self.leader_client, &request.into()).into())
+            PeerRequest::PreVote(request) => {
+                PeerReply::Vote(election::pre_vote(&self.leader_client, &request.into()).into())
             }
-            Request::TransferLeader(request) => {
+            PeerRequest::TransferLeader(request) => {
                 match without_log(self.raft.handle_transfer_leader(request.into())).await {
-                    Ok(result) => Reply::Transferred(result.map_err(|error| error.to_string())),
+                    Ok(result) => PeerReply::Transferred(result.map_err(|error| error.to_string())),
                     Err(fatal) => halted(fatal),
                 }
             }
-            Request::ReadIndex if self.is_leader() => {
+            PeerRequest::ReadIndex if self.is_leader() => {
                 match self.read_index.index(self.deadline(READ_INDEX_DEADLINE)).await {
-                    Ok(index) => Reply::ReadIndex(index.0),
-                    Err(error) => Reply::Unavailable(error.to_string()),
+                    Ok(index) => PeerReply::ReadIndex(index.0),
+                    Err(error) => PeerReply::Unavailable(error.to_string()),
                 }
             }
-            Request::ReadIndex => self.not_leader(),
-            Request::Leases(queries) => match self.lease_client.answer(queries).await {
-                Some(answers) => Reply::Leases(answers),
+            PeerRequest::ReadIndex => self.not_leader(),
+            PeerRequest::Leases(queries) => match self.lease_client.answer(queries).await {
+                Some(answers) => PeerReply::Leases(answers),
                 None => self.not_leader(),
             },
-            Request::Host(request) => self.host.reply(&request),
-            Request::Ping => Reply::Pong(Box::new(self.pong())),
-            Request::RecordedHash(index) => Reply::RecordedHash(self.state_hash_at(index).await),
-            Request::Join(_) | Request::Replace(_) => self.answer_join_request(request).await,
-            Request::Identify => self.identify(peer.node_id),
-            Request::Introduce(_) => Reply::Done,
-            Request::Claim(claim) => {
+            PeerRequest::Host(request) => self.host.reply(&request),
+            PeerRequest::Ping => PeerReply::Pong(Box::new(self.pong())),
+            PeerRequest::RecordedHash(index) => {
+                PeerReply::RecordedHash(self.state_hash_at(index).await)
+            }
+            PeerRequest::Join(_) | PeerRequest::Replace(_) => {
+                self.answer_join_request(request).await
+            }
+            PeerRequest::Identify => self.identify(peer.node_id),
+            PeerRequest::Introduce(_) => PeerReply::Done,
+            PeerRequest::Claim(claim) => {
                 self.claims.send_replace(Some((claim, peer.name.clone())));
-                Reply::Done
+                PeerReply::Done
             }
-            Request::Gossip { from, message } => {
+            PeerRequest::Gossip { from, message } => {
                 self.gossip.forward(from, message);
-                Reply::Done
+                PeerReply::Done
             }
-            Request::Announce(_)
-            | Request::Promote(_)
-            | Request::Remove(_)
-            | Request::Release(_)
-            | Request::FinishUpgrade
-            | Request::Transfer(_) => self.submit_change(request).await,
+            PeerRequest::Announce(_)
+            | PeerRequest::Promote(_)
+            | PeerRequest::Remove(_)
+            | PeerRequest::Release(_)
+            | PeerRequest::FinishUpgrade
+            | PeerRequest::Transfer(_) => self.submit_change(request).await,
         }
     }
 
     /// Returns the reply of a replica that is not the leader.
-    pub(crate) fn not_leader(&self) -> Reply {
+    pub(crate) fn not_leader(&self) -> PeerReply {
         // A leader without an address has no network yet, so it cannot be dialled.
         let leader = self.leader().filter(|leader| !leader.member.peer_address.is_empty());
-        Reply::NotLeader(
+        PeerReply::NotLeader(
             leader.map(|MemberEntry { id, member, .. }| (id, self.peers.address_of(id, &member))),
         )
     }
 
     /// Returns the reply to a join request. The leader assigns an id. Any other member returns the
     /// addresses of the rest, since the joining node may know only this one.
-    pub(crate) async fn answer_join_request(&self, request: Request) -> Reply {
-        if let Request::Join(join) | Request::Replace(join) = &request {
+    pub(crate) async fn answer_join_request(&self, request: PeerRequest) -> PeerReply {
+        if let PeerRequest::Join(join) | PeerRequest::Replace(join) = &request {
             self.join_requests.record(&join.member);
         }
         match self.submit_change(request).await {
-            Reply::NotLeader(leader) => Reply::Elsewhere {
+            PeerReply::NotLeader(leader) => PeerReply::Elsewhere {
                 leader: leader.map(|(_, address)| address),
                 members: self.other_addresses(),
             },

@@ -19,7 +19,7 @@ mod start;
 mod status;
 mod upgrade;
 
-pub(crate) use start::{Parts, start};
+pub(crate) use start::{ReplicaParts, start};
 
 use super::engine::apply::Raft;
 use super::engine::clock::ClusterClock;
@@ -35,9 +35,9 @@ use super::lease::client::LeaseClient;
 use super::peers::Peers;
 use super::peers::claims::{self, Claims};
 use super::peers::gossip_link::GossipLink;
-use super::peers::host::Host;
+use super::peers::host::HostSettings;
 use super::peers::join_requests::JoinRequests;
-use super::peers::message::{Reply, Request};
+use super::peers::message::{PeerReply, PeerRequest};
 use super::proposer::{Admitted, Proposer};
 use super::read_index::ReadIndex;
 use super::ticker::Ticks;
@@ -51,10 +51,10 @@ use crate::runtime::trace::Trace;
 use crate::runtime::{self, lock};
 use crate::settings::Settings;
 use crate::sizes::Sizes;
-use crate::status::events::Events;
-use crate::status::{Counters, DiskStatus, Finding, Metrics, RaftState};
+use crate::status::events::EventBuffer;
+use crate::status::{DiskStatus, Finding, Metrics, RaftState, ReplicaCounters};
 use crate::storage::disk::DiskSpace;
-use crate::storage::{LogMetrics, LogStore, Space, StateStore, Storage};
+use crate::storage::{LogMetrics, LogStore, StateStore, Storage, Table};
 use crate::transport::Transport;
 use crate::types::{LogIndex, Member, NodeId};
 use openraft::errors::{InitializeError, RaftError};
@@ -84,10 +84,10 @@ const COMMANDS_DEADLINE: Duration = Duration::from_millis(250);
 
 /// A queued change of membership or leadership.
 pub(crate) struct MembershipChange {
-    pub(crate) request: Request,
+    pub(crate) request: PeerRequest,
     /// Why leadership is transferred, unless an operator requested it.
     pub(crate) why: Option<String>,
-    pub(crate) reply: oneshot::Sender<Reply>,
+    pub(crate) reply: oneshot::Sender<PeerReply>,
 }
 
 /// A running replica.
@@ -109,8 +109,8 @@ pub(crate) struct Replica {
     gossip: GossipLink,
     /// Claims of other clusters that this replica is their member.
     claims: Claims,
-    host: Host,
-    events: Arc<Events>,
+    host: HostSettings,
+    events: Arc<EventBuffer>,
     state_health: StateHealth,
     archiving: archiving::Archiving,
     /// What `tasks/findings.rs` has last found.
@@ -168,11 +168,11 @@ impl Replica {
         &self.gossip
     }
 
-    pub(crate) fn events(&self) -> &Events {
+    pub(crate) fn events(&self) -> &EventBuffer {
         &self.events
     }
 
-    pub(crate) fn counters(&self) -> &Counters {
+    pub(crate) fn counters(&self) -> &ReplicaCounters {
         &self.leader_client.counters
     }
 
@@ -197,8 +197,8 @@ impl Replica {
     }
 
     /// Reports whether this replica follows a leader closely, or leads.
-    pub(crate) fn is_current(&self) -> bool {
-        self.leader_client.lag.is_current(self.peers.contact().leads_alone())
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.leader_client.lag.is_caught_up(self.peers.contact().leads_alone())
     }
 
     /// Returns how long a request to the voters may take, if it may take `base` on a fast network.
@@ -206,7 +206,7 @@ impl Replica {
         self.peers.timing().deadline(base)
     }
 
-    pub(crate) fn host(&self) -> &Host {
+    pub(crate) fn host(&self) -> &HostSettings {
         &self.host
     }
 
@@ -292,10 +292,13 @@ impl Replica {
         result.map_err(|error| self.unless_repairing(error))
     }
 
-    /// Writes a step of [housekeeping](super::health::disk_guard), if this replica is the leader.
-    /// The step must be safe to apply twice.
-    pub(crate) async fn write_step(&self, step: impl Into<Command>) -> Result<(), Error> {
-        self.leader_client.write_step(step.into()).await
+    /// Writes a [housekeeping](super::health::disk_guard) command, if this replica is the leader.
+    /// The command must be safe to apply twice.
+    pub(crate) async fn write_housekeeping(
+        &self,
+        command: impl Into<Command>,
+    ) -> Result<(), Error> {
+        self.leader_client.write_housekeeping(command.into()).await
     }
 
     /// Returns once this replica has applied every write that was acknowledged before the call.
@@ -381,14 +384,14 @@ impl Replica {
     }
 
     /// Queues a change of membership and waits for the reply.
-    pub(crate) async fn submit_change(&self, request: Request) -> Reply {
+    pub(crate) async fn submit_change(&self, request: PeerRequest) -> PeerReply {
         // Wait for a learner outside of the queue, so that other changes do not wait with it.
-        if let Request::Promote(id) = request
+        if let PeerRequest::Promote(id) = request
             && let Some(learner) = self.member(id).filter(|entry| !entry.is_voter)
             && self.is_leader()
             && !self.has_caught_up(id).await
         {
-            return Reply::Unavailable(format!("{} is catching up", learner.member.name));
+            return PeerReply::Unavailable(format!("{} is catching up", learner.member.name));
         }
         self.queue_change(request, None).await
     }
@@ -400,7 +403,7 @@ impl Replica {
             id != self.id() && self.peers.report(id).is_none_or(|report| report.is_alive())
         };
         if self.is_leader() && self.voters().into_iter().any(can_lead) {
-            let transfer = self.queue_change(Request::Transfer(None), Some(why.into()));
+            let transfer = self.queue_change(PeerRequest::Transfer(None), Some(why.into()));
             let _ = tokio::time::timeout(self.deadline(STEP_DOWN_DEADLINE), transfer).await;
         }
     }
@@ -415,12 +418,12 @@ impl Replica {
         let _ = tokio::time::timeout(self.deadline(COMMANDS_DEADLINE), self.proposer.idle()).await;
     }
 
-    async fn queue_change(&self, request: Request, why: Option<String>) -> Reply {
+    async fn queue_change(&self, request: PeerRequest, why: Option<String>) -> PeerReply {
         let (reply, received) = oneshot::channel();
         if self.changes.try_send(MembershipChange { request, why, reply }).is_err() {
-            return Reply::Unavailable("too many membership changes are queued".into());
+            return PeerReply::Unavailable("too many membership changes are queued".into());
         }
-        received.await.unwrap_or_else(|_| Reply::Unavailable("this replica is stopping".into()))
+        received.await.unwrap_or_else(|_| PeerReply::Unavailable("this replica is stopping".into()))
     }
 
     pub(crate) fn metrics(&self) -> RaftMetrics<TypeConfig> {
@@ -494,7 +497,7 @@ impl Replica {
         let view = self.reader.view();
         metrics.state_row_bytes = view.totals().all_bytes();
         metrics.cluster_version = self.reader.cluster_version();
-        metrics.keys = view.totals().rows[Space::Kv.index()];
+        metrics.keys = view.totals().rows[Table::Kv.index()];
         metrics.expiring_keys = view.metadata().expiring_keys;
         metrics.leases = view.metadata().leases;
         metrics.history_bytes = view.history_bytes();

@@ -1,14 +1,14 @@
 //! Purges the log. This module alone decides how much of the log stays.
 //!
 //! * A purge never goes beyond the last checkpoint.
-//! * Normally the *retention* stays: the last `log_retention_bytes` of the log. So does what the
+//! * Normally the last `log_retention_bytes` of the log are retained. So is what the
 //!   archive still needs, up to its backlog limit, and what a live follower needs, up to the size
 //!   of the state more.
-//! * When disk space is scarce, only entries that somebody needs stay, and at most a checkpoint's
+//! * Under disk pressure, only entries that somebody needs stay, and at most a checkpoint's
 //!   worth. An archive that makes progress keeps its full backlog limit. Writes may then have to
 //!   wait for an upload, but entries that are purged before it could never be restored.
 //! * If applied entries are damaged, none of them stays. Members get a snapshot instead, and the
-//!   archive a new base.
+//!   archive a new base backup.
 //!
 //! openraft would postpone a purge for any replication stream that lags, so such a stream is ended
 //! (`peers/network.rs`).
@@ -17,7 +17,7 @@ use super::Replica;
 use crate::raft::engine::types::{TypeConfig, without_log};
 use crate::raft::ticker::TICK;
 use crate::runtime;
-use crate::storage::space::SpaceLevel;
+use crate::storage::space::DiskPressure;
 use openraft::errors::Fatal;
 use openraft::rt::WatchReceiver;
 use std::sync::Arc;
@@ -28,8 +28,8 @@ use std::time::Duration;
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 /// An archive that has not advanced for this many of its intervals makes no progress.
 const ARCHIVE_INTERVALS: u32 = 3;
-/// How much log is spared for members on a scarce disk, however low the retention is. Without any,
-/// a member that has just installed a snapshot would need another one.
+/// How much log is spared for members under disk pressure, however low the retention is. Without
+/// any, a member that has just installed a snapshot would need another one.
 const SPARED_BYTES_MIN: u64 = 1 << 20;
 
 /// Purges the log until the replica stops.
@@ -39,8 +39,8 @@ pub(super) async fn run(replica: Arc<Replica>) {
     let mut archive_advanced = runtime::now();
 
     loop {
-        let is_scarce = replica.disk_guard().policy().own.level >= SpaceLevel::Scarce;
-        ticks.after(if is_scarce { TICK } else { PURGE_INTERVAL }).await;
+        let is_under_pressure = replica.disk_guard().policy().own.level >= DiskPressure::Mild;
+        ticks.after(if is_under_pressure { TICK } else { PURGE_INTERVAL }).await;
 
         // The archive makes progress as long as the first entry that it needs keeps changing.
         let needed = replica.archiving.state().needed;
@@ -56,10 +56,10 @@ pub(super) async fn run(replica: Arc<Replica>) {
             let _ =
                 tokio::time::timeout(PURGE_INTERVAL, replica.checkpointer.checkpoint_now()).await;
             u64::MAX
-        } else if is_scarce && is_archiving {
-            spare_archive(&replica, purgeable_on_scarce_disk(&replica))
-        } else if is_scarce {
-            purgeable_on_scarce_disk(&replica)
+        } else if is_under_pressure && is_archiving {
+            spare_archive(&replica, purgeable_under_pressure(&replica))
+        } else if is_under_pressure {
+            purgeable_under_pressure(&replica)
         } else {
             let beyond_retention = replica.log.purgeable(replica.config.log_retention_bytes);
             spare_archive(&replica, spare_followers(&replica, beyond_retention))
@@ -101,7 +101,7 @@ async fn purge(replica: &Replica, upto: u64) -> Result<(), Fatal<TypeConfig>> {
 ///
 /// A follower spares the members, too: it may be the next leader, and on a full disk they have no
 /// space for a snapshot.
-fn purgeable_on_scarce_disk(replica: &Replica) -> u64 {
+fn purgeable_under_pressure(replica: &Replica) -> u64 {
     let applied = |id| replica.report(id).map_or(0, |report| report.pong.applied_index);
     let members = replica.member_ids().into_iter().map(applied);
     let archived = replica.archiving.state().needed.map(|needed| needed.0.saturating_sub(1));

@@ -7,8 +7,8 @@ use crate::raft::engine::snapshot::{SnapshotData, SnapshotHeader, SnapshotReply,
 use crate::raft::engine::types::{LogId, TypeConfig, Vote};
 use crate::raft::replica::Replica;
 use crate::runtime::{self, Pace, Pacer, codec, lock};
-use crate::storage::space::{Headroom, SpaceLevel};
-use crate::transport::{Channel, with_step_deadline};
+use crate::storage::space::{DiskPressure, Headroom};
+use crate::transport::{Channel, with_io_deadline};
 use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
@@ -44,10 +44,10 @@ pub(crate) async fn receive(
             SnapshotReply::Failed(error.to_string())
         }
     };
-    with_step_deadline(channel.sink.send(codec::encode(&reply))).await??;
+    with_io_deadline(channel.sink.send(codec::encode(&reply))).await??;
 
     // Closing a connection with unread chunks resets it, which could discard the reply.
-    with_step_deadline(async { while let Some(Ok(_)) = channel.stream.next().await {} }).await
+    with_io_deadline(async { while let Some(Ok(_)) = channel.stream.next().await {} }).await
 }
 
 async fn receive_and_install(
@@ -75,14 +75,14 @@ async fn receive_and_install(
     }
     check_consistent(replica, last)?;
 
-    let permit = with_step_deadline(replica.incoming_snapshots.begin(vote)).await?;
+    let permit = with_io_deadline(replica.incoming_snapshots.begin(vote)).await?;
     let permit = permit.ok_or_else(|| failed("a newer leader is already sending a snapshot"))?;
 
     // The previous transfer has now released its disk space, or installed this very snapshot.
     if committed(replica) >= last {
         return install(SnapshotData::Covered).await;
     }
-    let attempt = Attempt::begin(replica, header.bytes)?;
+    let attempt = FitAttempt::begin(replica, header.bytes)?;
     let (snapshot, bytes) = load(replica, id, channel, &header, attempt, permit).await?;
 
     // More may have been committed during the transfer.
@@ -99,7 +99,7 @@ async fn load(
     id: &TransferId,
     channel: &mut Channel,
     header: &SnapshotHeader,
-    attempt: Attempt,
+    attempt: FitAttempt,
     permit: ReceivePermit,
 ) -> Result<(SnapshotData, u64), TransportError> {
     // The permit moves to each blocking thread along with the sink. So it stays taken while that
@@ -154,14 +154,14 @@ async fn load(
 /// An attempt to fit a snapshot on the disk. Until it is installed, a snapshot takes space in
 /// addition to the state.
 #[derive(Clone, Copy)]
-struct Attempt {
+struct FitAttempt {
     /// The bytes of the snapshot's rows. Its files may take more.
     bytes: u64,
     /// The free space beyond `bytes`, before the first chunk.
     spare_bytes: u64,
 }
 
-impl Attempt {
+impl FitAttempt {
     /// Fails unless the disk may have space for a snapshot of `bytes`.
     fn begin(replica: &Replica, bytes: u64) -> Result<Self, TransportError> {
         // The last measurement may still include the files of an interrupted transfer.
@@ -217,7 +217,7 @@ fn free_bytes(replica: &Replica) -> u64 {
 /// The last snapshot for which the disk had no space.
 #[derive(Clone, Copy)]
 pub(super) struct RefusedSnapshot {
-    attempt: Attempt,
+    attempt: FitAttempt,
     /// When its transfer was aborted; `None` if it was refused beforehand.
     aborted_at: Option<Instant>,
     /// The last entry that the replica had applied then.
@@ -238,7 +238,7 @@ impl Replica {
         let Some(bytes) = self.refused_snapshot_bytes() else { return own };
 
         let shortfall = bytes.saturating_sub(free_bytes(self));
-        Headroom { level: own.level.max(SpaceLevel::Low), capacity: 0, room: 0, shortfall }
+        Headroom { level: own.level.max(DiskPressure::High), capacity: 0, room: 0, shortfall }
     }
 }
 
@@ -262,7 +262,7 @@ fn check_consistent(replica: &Replica, last: Option<LogId>) -> Result<(), Transp
 /// Tells the leader where to start. If the channel is broken, the next read from it fails.
 async fn request_chunks(channel: &mut Channel, sink: &mut SnapshotSink) {
     let request = codec::encode(&SnapshotReply::Continue(sink.rewind()));
-    let _ = with_step_deadline(channel.sink.send(request)).await;
+    let _ = with_io_deadline(channel.sink.send(request)).await;
 }
 
 /// Returns the next chunk for `sink`. Replaces `channel` when the leader reconnects, which it may
@@ -279,7 +279,7 @@ async fn next_chunk(
             frame = next_frame(channel) => {
                 let Err(error) = frame else { return frame };
                 tracing::info!(%error, "the snapshot transfer was interrupted");
-                with_step_deadline(reconnections.recv()).await?.ok_or(error)?
+                with_io_deadline(reconnections.recv()).await?.ok_or(error)?
             }
         };
         request_chunks(channel, sink).await;
@@ -287,6 +287,6 @@ async fn next_chunk(
 }
 
 async fn next_frame(channel: &mut Channel) -> Result<Bytes, TransportError> {
-    let frame = with_step_deadline(channel.stream.next()).await?;
+    let frame = with_io_deadline(channel.stream.next()).await?;
     frame.ok_or_else(|| failed("the leader closed the channel"))?
 }

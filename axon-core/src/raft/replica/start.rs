@@ -19,7 +19,7 @@ use crate::raft::lease::client::{LeaseCall, LeaseClient};
 use crate::raft::lease::lessor;
 use crate::raft::peers::claims::Claims;
 use crate::raft::peers::gossip_link::GossipLink;
-use crate::raft::peers::host::Host;
+use crate::raft::peers::host::HostSettings;
 use crate::raft::peers::join_requests::JoinRequests;
 use crate::raft::peers::network::{NetworkFactory, SYNC_DEADLINE};
 use crate::raft::peers::{Myself, Peers};
@@ -28,7 +28,7 @@ use crate::raft::read_index::ReadIndex;
 use crate::raft::ticker::ticker;
 use crate::runtime;
 use crate::settings::Settings;
-use crate::status::events::Events;
+use crate::status::events::EventBuffer;
 use crate::storage::Storage;
 use crate::transport::Transport;
 use crate::types::{LogIndex, Member};
@@ -45,7 +45,7 @@ const CHANGES_MAX: usize = 256;
 const ROUND_TRIPS_MAX: Duration = Duration::from_secs(10);
 
 /// The inputs of a starting replica.
-pub(crate) struct Parts {
+pub(crate) struct ReplicaParts {
     pub(crate) myself: Myself,
     /// The entry that the replica should have in the membership.
     pub(crate) own_entry: Member,
@@ -54,13 +54,13 @@ pub(crate) struct Parts {
     pub(crate) config: Arc<Config>,
     /// The settings of the cluster, if this replica creates it.
     pub(crate) initial_settings: Settings,
-    pub(crate) host: Host,
+    pub(crate) host: HostSettings,
 }
 
 /// Starts a replica from its storage. Also returns the queue of changes of membership, which
 /// `tasks/membership.rs` serves.
 pub(crate) async fn start(
-    parts: Parts,
+    parts: ReplicaParts,
 ) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
     // The log publishes how far it is durable, and checkpoints wait for that.
     let (durable, durable_receiver) = watch::channel(LogIndex(0));
@@ -84,23 +84,23 @@ pub(crate) async fn start(
 }
 
 /// A running Raft core, and the parts that it shares with the rest of the replica.
-struct Core {
+struct RaftCore {
     raft: Raft,
     log: Log,
     peers: Arc<Peers>,
     clock: Arc<ClusterClock>,
-    events: Arc<Events>,
+    events: Arc<EventBuffer>,
     snapshots: Arc<SnapshotCounters>,
     unsettled_revocation: Option<LogId>,
 }
 
 /// Opens the log, and starts openraft on it.
 async fn start_core(
-    parts: &Parts,
+    parts: &ReplicaParts,
     state: State,
     durable: watch::Sender<LogIndex>,
-) -> Result<Core, Error> {
-    let Parts { myself, storage, transport, config, .. } = parts;
+) -> Result<RaftCore, Error> {
+    let ReplicaParts { myself, storage, transport, config, .. } = parts;
     let reader = state.reader();
 
     let open_log = {
@@ -120,7 +120,7 @@ async fn start_core(
     let unsettled_revocation = runtime::blocking(find_revocation).await?;
 
     let clock = Arc::new(ClusterClock::new(reader.metadata().clock.millis()));
-    let events = Arc::new(Events::default());
+    let events = Arc::new(EventBuffer::default());
     let snapshots = Arc::new(SnapshotCounters::new(events.clone()));
     let applier = Applier::new(state, Some(log.clone()), clock.clone(), snapshots.clone())?;
 
@@ -135,20 +135,21 @@ async fn start_core(
     let raft = Raft::new(myself.id.0, raft_config, network, log.clone(), applier)
         .await
         .map_err(|error| halted(error.fatal().expect("tokio accepts the sizes of the channels")))?;
-    Ok(Core { raft, log, peers, clock, events, snapshots, unsettled_revocation })
+    Ok(RaftCore { raft, log, peers, clock, events, snapshots, unsettled_revocation })
 }
 
 /// Starts the Raft core and the tasks around it.
 async fn assemble(
-    parts: Parts,
+    parts: ReplicaParts,
     state: State,
     durable: watch::Sender<LogIndex>,
 ) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
     let reader = state.reader();
     let checkpointer = state.checkpointer();
-    let Core { raft, log, peers, clock, events, snapshots, unsettled_revocation } =
+    let RaftCore { raft, log, peers, clock, events, snapshots, unsettled_revocation } =
         Box::pin(start_core(&parts, state, durable)).await?;
-    let Parts { myself, own_entry, storage, transport, config, initial_settings, host } = parts;
+    let ReplicaParts { myself, own_entry, storage, transport, config, initial_settings, host } =
+        parts;
     let starts_alone = election::is_only_voter(&raft, myself.id).await?;
     let archiving = Archiving::new(initial_settings.archive_expected);
 

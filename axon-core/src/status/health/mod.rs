@@ -23,7 +23,7 @@ mod view;
 pub use finding::{Finding, FindingKind, Severity};
 pub(crate) use verdict::kinds as cluster_kinds;
 pub use view::{
-    Change, ClusterView, DiskState, Majority, MajorityChange, MemberReport, MemberView,
+    ClusterView, DiskState, Majority, MajorityChange, MemberChange, MemberReport, MemberView,
 };
 
 use crate::types::NodeId;

@@ -88,16 +88,16 @@ fn the_verdict_follows_from_the_reports() {
 fn the_same_function_judges_a_change() {
     let [first, second, fourth] = [1, 2, 4].map(NodeId);
     for (description, change, expected) in [
-        ("Lvv", Change::Stop(second), HealthState::Degraded),
-        ("Lvv", Change::Stop(first), HealthState::NoLeader),
-        ("Lvf", Change::Stop(second), HealthState::ReadOnly),
-        ("Lvb", Change::Stop(first), HealthState::ReadOnly),
-        ("Lvx", Change::Stop(second), HealthState::NoQuorum),
-        ("Lxv", Change::Start(second), HealthState::Healthy),
-        ("Lvx", Change::Remove(second), HealthState::NoQuorum),
-        ("Lvvx", Change::Remove(fourth), HealthState::Healthy),
-        ("Lvxl", Change::Promote(fourth), HealthState::Degraded),
-        ("Lvxy", Change::Promote(fourth), HealthState::NoQuorum),
+        ("Lvv", MemberChange::Stop(second), HealthState::Degraded),
+        ("Lvv", MemberChange::Stop(first), HealthState::NoLeader),
+        ("Lvf", MemberChange::Stop(second), HealthState::ReadOnly),
+        ("Lvb", MemberChange::Stop(first), HealthState::ReadOnly),
+        ("Lvx", MemberChange::Stop(second), HealthState::NoQuorum),
+        ("Lxv", MemberChange::Start(second), HealthState::Healthy),
+        ("Lvx", MemberChange::Remove(second), HealthState::NoQuorum),
+        ("Lvvx", MemberChange::Remove(fourth), HealthState::Healthy),
+        ("Lvxl", MemberChange::Promote(fourth), HealthState::Degraded),
+        ("Lvxy", MemberChange::Promote(fourth), HealthState::NoQuorum),
     ] {
         let state = cluster(description).after(change).health().state;
         assert_eq!(state, expected, "{description} {change:?}");
@@ -107,7 +107,7 @@ fn the_same_function_judges_a_change() {
 #[test]
 fn a_voter_is_needed_if_only_it_connects_a_majority() {
     let view = cluster("Lvvvv 2>4 2>5 3>4 3>5");
-    let available = |id| view.majority_change(Change::Remove(NodeId(id))).after.available;
+    let available = |id| view.majority_change(MemberChange::Remove(NodeId(id))).after.available;
     assert_eq!([available(1), available(2)], [2, 4]);
 }
 

@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 const REDUNDANT_VOTERS: usize = 3;
 
 /// What the checks look at.
-struct Facts<'a> {
+struct ClusterFacts<'a> {
     view: &'a ClusterView,
     voters: VoterCount,
     leader: Option<NodeId>,
@@ -21,12 +21,12 @@ struct Facts<'a> {
 }
 
 /// Returns the text of a finding, if there is one.
-enum Check {
-    Cluster(fn(&Facts<'_>) -> Option<String>),
-    EachMember(fn(&Facts<'_>, &MemberView) -> Option<String>),
+enum ClusterCheck {
+    Cluster(fn(&ClusterFacts<'_>) -> Option<String>),
+    EachMember(fn(&ClusterFacts<'_>, &MemberView) -> Option<String>),
 }
 
-const RULES: &[(FindingKind, Check)] = &[
+const RULES: &[(FindingKind, ClusterCheck)] = &[
     (
         FindingKind {
             name: HealthState::NoQuorum.as_str(),
@@ -36,7 +36,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "start the voters that are down, or repair the network; if they are lost, see \
                      `axon-server recover --help`",
         },
-        Check::Cluster(no_quorum),
+        ClusterCheck::Cluster(no_quorum),
     ),
     (
         FindingKind {
@@ -47,7 +47,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "the log of each node says what it waits for; if all data directories were \
                      lost, run `axon-server restore` on one node",
         },
-        Check::Cluster(not_joined),
+        ClusterCheck::Cluster(not_joined),
     ),
     (
         FindingKind {
@@ -58,7 +58,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "an election takes a second; if this lasts, check the network between the \
                      voters, and read their logs",
         },
-        Check::Cluster(no_leader),
+        ClusterCheck::Cluster(no_leader),
     ),
     (
         FindingKind {
@@ -70,7 +70,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "follow the other findings, which name the cause; with full disks or a full \
                      quota, deletes still work",
         },
-        Check::Cluster(read_only),
+        ClusterCheck::Cluster(read_only),
     ),
     (
         FindingKind {
@@ -81,7 +81,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "stop no voter; repair or replace those that do not work, or add one with \
                      `axon member invite`",
         },
-        Check::Cluster(no_fault_tolerance),
+        ClusterCheck::Cluster(no_fault_tolerance),
     ),
     (
         FindingKind {
@@ -92,7 +92,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "add two members with `axon member invite`, or, if there are standbys, run \
                      `axon config set voters 3`",
         },
-        Check::Cluster(single_voter),
+        ClusterCheck::Cluster(single_voter),
     ),
     (
         FindingKind {
@@ -104,7 +104,7 @@ const RULES: &[(FindingKind, Check)] = &[
                      start an empty node with its settings, with `replace`, and with `join` unless \
                      it has `members`",
         },
-        Check::EachMember(member_unreachable),
+        ClusterCheck::EachMember(member_unreachable),
     ),
     (
         FindingKind {
@@ -115,7 +115,7 @@ const RULES: &[(FindingKind, Check)] = &[
                       connection that is already open.",
             remedy: "check the routes, the firewall and the MTU between them",
         },
-        Check::Cluster(partial_partition),
+        ClusterCheck::Cluster(partial_partition),
     ),
     (
         FindingKind {
@@ -126,7 +126,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "send its clients to other nodes, and restart no other voter until NAME is \
                      ready",
         },
-        Check::EachMember(member_not_ready),
+        ClusterCheck::EachMember(member_not_ready),
     ),
     (
         FindingKind {
@@ -137,7 +137,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "enlarge the disk of NAME, free space on it, or delete keys; `axon du` shows \
                      what the store holds",
         },
-        Check::EachMember(disk_full),
+        ClusterCheck::EachMember(disk_full),
     ),
     (
         FindingKind {
@@ -147,7 +147,7 @@ const RULES: &[(FindingKind, Check)] = &[
             meaning: "A write of a member does not become durable.",
             remedy: "read the log of NAME, and check its disk, its free inodes and its kernel log",
         },
-        Check::EachMember(disk_stalled),
+        ClusterCheck::EachMember(disk_stalled),
     ),
     (
         FindingKind {
@@ -159,7 +159,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "take a local backup from NAME (`axon backup save --local`) before you stop it; \
                      then replace it, or restore that backup if no other member has its files",
         },
-        Check::EachMember(directory_deleted),
+        ClusterCheck::EachMember(directory_deleted),
     ),
     (
         FindingKind {
@@ -170,7 +170,7 @@ const RULES: &[(FindingKind, Check)] = &[
                       renew certificates or invite a node.",
             remedy: "restart one member with the cluster's secret in place of its invitation",
         },
-        Check::Cluster(secret_missing),
+        ClusterCheck::Cluster(secret_missing),
     ),
     (
         FindingKind {
@@ -180,7 +180,7 @@ const RULES: &[(FindingKind, Check)] = &[
             meaning: "The members run different versions of Axon.",
             remedy: "upgrade the others, one at a time; then see `axon upgrade status`",
         },
-        Check::Cluster(mixed_versions),
+        ClusterCheck::Cluster(mixed_versions),
     ),
 ];
 
@@ -193,7 +193,7 @@ impl ClusterView {
     /// Returns the health of the cluster. It depends on nothing but this view.
     #[must_use]
     pub fn health(&self) -> Health {
-        let facts = Facts::of(self);
+        let facts = ClusterFacts::of(self);
         let findings = facts.findings();
 
         let needs_attention = findings.iter().any(|finding| finding.severity > Info);
@@ -215,7 +215,7 @@ impl ClusterView {
     }
 }
 
-impl<'a> Facts<'a> {
+impl<'a> ClusterFacts<'a> {
     fn of(view: &'a ClusterView) -> Self {
         let voters = view.count_voters();
         let has_quorum = voters.online >= voters.needed;
@@ -239,10 +239,10 @@ impl<'a> Facts<'a> {
         let mut findings = Vec::new();
         for (kind, check) in RULES {
             match check {
-                Check::Cluster(check) => {
+                ClusterCheck::Cluster(check) => {
                     findings.extend(check(self).map(|text| kind.finding(None, text)));
                 }
-                Check::EachMember(check) => {
+                ClusterCheck::EachMember(check) => {
                     for member in &self.view.members {
                         let text = check(self, member);
                         findings.extend(text.map(|text| kind.finding(Some(&member.name), text)));
@@ -307,7 +307,7 @@ fn is_split(view: &ClusterView) -> bool {
     view.reports().any(|(_, report)| report.is_split)
 }
 
-fn no_quorum(facts: &Facts<'_>) -> Option<String> {
+fn no_quorum(facts: &ClusterFacts<'_>) -> Option<String> {
     let VoterCount { total, online, needed, .. } = facts.voters;
     if facts.outage != Some(HealthState::NoQuorum) || total == 0 {
         return None;
@@ -315,15 +315,15 @@ fn no_quorum(facts: &Facts<'_>) -> Option<String> {
     Some(format!("no quorum: {online} of {total} voters are reachable, {needed} needed"))
 }
 
-fn not_joined(facts: &Facts<'_>) -> Option<String> {
+fn not_joined(facts: &ClusterFacts<'_>) -> Option<String> {
     (facts.voters.total == 0).then(|| "this node has not joined a cluster yet".into())
 }
 
-fn no_leader(facts: &Facts<'_>) -> Option<String> {
+fn no_leader(facts: &ClusterFacts<'_>) -> Option<String> {
     (facts.outage == Some(HealthState::NoLeader)).then(|| "no leader is elected".into())
 }
 
-fn read_only(facts: &Facts<'_>) -> Option<String> {
+fn read_only(facts: &ClusterFacts<'_>) -> Option<String> {
     if facts.outage != Some(HealthState::ReadOnly) {
         return None;
     }
@@ -339,7 +339,7 @@ fn read_only(facts: &Facts<'_>) -> Option<String> {
     Some(format!("{working} of {total} voters can write, {needed} needed; {failed} cannot"))
 }
 
-fn no_fault_tolerance(facts: &Facts<'_>) -> Option<String> {
+fn no_fault_tolerance(facts: &ClusterFacts<'_>) -> Option<String> {
     let VoterCount { total, working, needed, .. } = facts.voters;
 
     // `single_voter` and the outages cover these cases.
@@ -358,11 +358,11 @@ fn no_fault_tolerance(facts: &Facts<'_>) -> Option<String> {
     Some(format!("no further voter may fail: {cause}"))
 }
 
-fn single_voter(facts: &Facts<'_>) -> Option<String> {
+fn single_voter(facts: &ClusterFacts<'_>) -> Option<String> {
     (facts.voters.total == 1).then(|| "the cluster has one voter, and stops with it".into())
 }
 
-fn member_unreachable(facts: &Facts<'_>, member: &MemberView) -> Option<String> {
+fn member_unreachable(facts: &ClusterFacts<'_>, member: &MemberView) -> Option<String> {
     if member.is_standby || facts.view.is_online(member.id) {
         return None;
     }
@@ -374,7 +374,7 @@ fn member_unreachable(facts: &Facts<'_>, member: &MemberView) -> Option<String> 
     })
 }
 
-fn partial_partition(facts: &Facts<'_>) -> Option<String> {
+fn partial_partition(facts: &ClusterFacts<'_>) -> Option<String> {
     let view = facts.view;
     let online: Vec<_> = view.members.iter().filter(|member| view.is_online(member.id)).collect();
 
@@ -395,7 +395,7 @@ fn partial_partition(facts: &Facts<'_>) -> Option<String> {
     (!cuts.is_empty()).then(|| cuts.join("; "))
 }
 
-fn member_not_ready(facts: &Facts<'_>, member: &MemberView) -> Option<String> {
+fn member_not_ready(facts: &ClusterFacts<'_>, member: &MemberView) -> Option<String> {
     let reason = member.report.as_ref()?.unready.as_ref()?;
 
     // In these cases another finding names the cause.
@@ -405,22 +405,22 @@ fn member_not_ready(facts: &Facts<'_>, member: &MemberView) -> Option<String> {
     Some(format!("{} is not ready: {reason}", member.name))
 }
 
-fn disk_full(_: &Facts<'_>, member: &MemberView) -> Option<String> {
+fn disk_full(_: &ClusterFacts<'_>, member: &MemberView) -> Option<String> {
     let is_full = member.report.as_ref()?.disk == DiskState::Full;
     is_full.then(|| format!("{} has too little disk space for writes", member.name))
 }
 
-fn disk_stalled(_: &Facts<'_>, member: &MemberView) -> Option<String> {
+fn disk_stalled(_: &ClusterFacts<'_>, member: &MemberView) -> Option<String> {
     let is_stalled = member.report.as_ref()?.disk == DiskState::Stalled;
     is_stalled.then(|| format!("disk I/O is stalled on {}", member.name))
 }
 
-fn directory_deleted(_: &Facts<'_>, member: &MemberView) -> Option<String> {
+fn directory_deleted(_: &ClusterFacts<'_>, member: &MemberView) -> Option<String> {
     let is_deleted = member.report.as_ref()?.disk == DiskState::Deleted;
     is_deleted.then(|| format!("the data directory of {} was deleted", member.name))
 }
 
-fn secret_missing(facts: &Facts<'_>) -> Option<String> {
+fn secret_missing(facts: &ClusterFacts<'_>) -> Option<String> {
     let all_are_invited = facts.view.reports().all(|(member, _)| member.is_invited);
     if facts.leader.is_none() || !all_are_invited {
         return None;
@@ -428,7 +428,7 @@ fn secret_missing(facts: &Facts<'_>) -> Option<String> {
     Some("no running member has the cluster's secret, so certificates are not renewed".into())
 }
 
-fn mixed_versions(facts: &Facts<'_>) -> Option<String> {
+fn mixed_versions(facts: &ClusterFacts<'_>) -> Option<String> {
     let (_, first) = facts.view.reports().next()?;
     if facts.view.reports().all(|(_, report)| report.version == first.version) {
         return None;

@@ -79,7 +79,7 @@ pub enum DiskState {
 /// Something that may happen to a member. See [`ClusterView::after`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Change {
+pub enum MemberChange {
     /// It stops, or fails.
     Stop(NodeId),
     /// It starts, reaches all others, and catches up.
@@ -101,7 +101,7 @@ pub struct Majority {
     pub needed: usize,
 }
 
-/// The effect of a [`Change`] on the majority.
+/// The effect of a [`MemberChange`] on the majority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MajorityChange {
     /// As it is.
@@ -118,10 +118,10 @@ impl ClusterView {
     /// reach. Otherwise all that are online do: removing or replacing a full voter may be the only
     /// way to a majority that works.
     #[must_use]
-    pub fn majority_change(&self, change: Change) -> MajorityChange {
+    pub fn majority_change(&self, change: MemberChange) -> MajorityChange {
         let takes_working_voter = matches!(
             change,
-            Change::Stop(id) | Change::Remove(id) if self.is_voter(id) && self.is_working(id)
+            MemberChange::Stop(id) | MemberChange::Remove(id) if self.is_voter(id) && self.is_working(id)
         );
 
         let majority = |view: &Self| {
@@ -144,17 +144,17 @@ impl ClusterView {
     /// Returns the view as it would be after `change`, so that its [health](Self::health) answers
     /// questions such as "and without this member?".
     #[must_use]
-    pub fn after(&self, change: Change) -> Self {
+    pub fn after(&self, change: MemberChange) -> Self {
         let mut view = self.clone();
         match change {
-            Change::Stop(id) => view.stop(id),
-            Change::Start(id) => view.start(id),
-            Change::Promote(id) => {
+            MemberChange::Stop(id) => view.stop(id),
+            MemberChange::Start(id) => view.start(id),
+            MemberChange::Promote(id) => {
                 for voters in &mut view.configs {
                     voters.insert(id);
                 }
             }
-            Change::Remove(id) => {
+            MemberChange::Remove(id) => {
                 view.stop(id);
                 view.members.retain(|member| member.id != id);
                 for voters in &mut view.configs {

@@ -168,7 +168,7 @@ impl DataDir {
                               supported; nothing was changed: use that build, or an empty directory";
                 return Err(StorageError::mismatch(path, reason));
             }
-            if Envelope::parse(&bytes).is_ok_and(|file| file.format < FORMAT) {
+            if FileEnvelope::parse(&bytes).is_ok_and(|file| file.format < FORMAT) {
                 return Err(StorageError::OlderFormat { path: path.display().to_string() });
             }
         }
@@ -450,14 +450,14 @@ fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// The layout of each file: these fields, and a checksum of all of them.
-struct Envelope<'a> {
+struct FileEnvelope<'a> {
     magic: [u8; 8],
     format: u32,
     /// The encoded value.
     body: &'a [u8],
 }
 
-impl<'a> Envelope<'a> {
+impl<'a> FileEnvelope<'a> {
     fn parse(bytes: &'a [u8]) -> Result<Self, &'static str> {
         let truncated = "file is truncated";
         let (checked, checksum) = bytes.split_last_chunk().ok_or(truncated)?;
@@ -483,7 +483,7 @@ where
         supported: FORMAT,
     };
 
-    let file = Envelope::parse(bytes).map_err(corrupt)?;
+    let file = FileEnvelope::parse(bytes).map_err(corrupt)?;
     if file.magic != magic {
         return Err(corrupt("wrong magic number"));
     }

@@ -6,7 +6,7 @@
 use crate::error::StorageError;
 use crate::runtime::{self, WorkerQueue, lock};
 use crate::storage::wal::LogBounds;
-use crate::storage::{Completion, LogMetrics, LogRecord, LogState, LogStore, PurgeMark, Result};
+use crate::storage::{Completion, LogMetrics, LogRecord, LogState, LogStore, PurgePoint, Result};
 use crate::types::LogIndex;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -25,7 +25,7 @@ opaque_debug!(MemLog);
 type PendingCompletion = (Completion, Result<()>);
 
 struct MemLogState {
-    /// Consecutive; the first one follows the purge mark, if there is one.
+    /// Consecutive; the first one follows the purge point, if there is one.
     records: VecDeque<LogRecord>,
     bounds: LogBounds,
     metrics: LogMetrics,
@@ -129,10 +129,10 @@ impl LogStore for MemLog {
         });
     }
 
-    fn purge(&self, mark: PurgeMark, done: Completion) {
+    fn purge(&self, point: PurgePoint, done: Completion) {
         self.change(done, |inner| {
-            inner.bounds.purge(mark.upto.0);
-            let purged = inner.records.partition_point(|record| record.index <= mark.upto);
+            inner.bounds.purge(point.upto.0);
+            let purged = inner.records.partition_point(|record| record.index <= point.upto);
             inner.records.drain(..purged);
             Ok(())
         });

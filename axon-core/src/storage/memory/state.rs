@@ -1,12 +1,12 @@
 //! A [`StateStore`] in memory.
 //!
-//! Each space is an ordered map of chunks of sorted rows. A commit copies the map of chunks and the
+//! Each table is an ordered map of chunks of sorted rows. A commit copies the map of chunks and the
 //! chunks that it changes, and shares the others with open views. So it copies little more than the
 //! changed rows and 1/200 of all others.
 
 use crate::runtime::lock;
 use crate::storage::{
-    Direction, Replacement, Result, Row, RowChange, Rows, Space, StateStore, StateView, is_inverted,
+    Direction, Replacement, Result, Row, RowChange, Rows, StateStore, StateView, Table, is_inverted,
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -19,14 +19,14 @@ const CHUNK_ROWS_MAX: usize = 256;
 /// Sorted rows, which views share until a commit changes them.
 type Chunk = Arc<Vec<Row>>;
 
-/// The rows of one space.
+/// The rows of one table.
 #[derive(Clone, Default)]
-struct SpaceMap {
+struct TableMap {
     /// The chunks by the lowest key that each ever had. No chunk is empty.
     chunks: BTreeMap<Bytes, Chunk>,
 }
 
-impl SpaceMap {
+impl TableMap {
     /// Returns the only chunk that may have `key`, with the key that it is filed under.
     fn chunk_of(&self, key: &[u8]) -> Option<(&Bytes, &Chunk)> {
         self.chunks.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()
@@ -91,11 +91,11 @@ impl SpaceMap {
     }
 }
 
-type Spaces = [SpaceMap; Space::ALL.len()];
+type Tables = [TableMap; Table::ALL.len()];
 
 /// A [`StateStore`] in memory. Clones share it.
 #[derive(Clone, Default)]
-pub struct MemState(Arc<Mutex<Arc<Spaces>>>);
+pub struct MemState(Arc<Mutex<Arc<Tables>>>);
 
 opaque_debug!(MemState);
 
@@ -106,12 +106,12 @@ impl MemState {
         Self::default()
     }
 
-    fn current(&self) -> Arc<Spaces> {
+    fn current(&self) -> Arc<Tables> {
         lock(&self.0).clone()
     }
 
-    fn publish(&self, spaces: Spaces) {
-        *lock(&self.0) = Arc::new(spaces);
+    fn publish(&self, tables: Tables) {
+        *lock(&self.0) = Arc::new(tables);
     }
 }
 
@@ -121,16 +121,16 @@ impl StateStore for MemState {
     }
 
     fn commit(&self, changes: &mut dyn Iterator<Item = RowChange>) -> Result<()> {
-        let mut spaces = (*self.current()).clone();
-        for RowChange { space, key, value } in changes {
-            spaces[space.index()].set(&key, value.as_ref());
+        let mut tables = (*self.current()).clone();
+        for RowChange { table, key, value } in changes {
+            tables[table.index()].set(&key, value.as_ref());
         }
-        self.publish(spaces);
+        self.publish(tables);
         Ok(())
     }
 
     fn replace(&self) -> Result<Box<dyn Replacement>> {
-        Ok(Box::new(MemReplacement { store: self.clone(), spaces: Spaces::default() }))
+        Ok(Box::new(MemReplacement { store: self.clone(), tables: Tables::default() }))
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -138,16 +138,16 @@ impl StateStore for MemState {
     }
 }
 
-struct MemView(Arc<Spaces>);
+struct MemView(Arc<Tables>);
 
 impl StateView for MemView {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
-        Ok(self.0[space.index()].get(key))
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
+        Ok(self.0[table.index()].get(key))
     }
 
     fn scan(
         &self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
         direction: Direction,
@@ -156,7 +156,7 @@ impl StateView for MemView {
             return Ok(Box::new(std::iter::empty()));
         }
 
-        let rows = self.0[space.index()].scan(start, end);
+        let rows = self.0[table.index()].scan(start, end);
         Ok(if direction == Direction::Reverse {
             Box::new(rows.rev().map(Ok))
         } else {
@@ -167,19 +167,19 @@ impl StateView for MemView {
 
 struct MemReplacement {
     store: MemState,
-    spaces: Spaces,
+    tables: Tables,
 }
 
 impl Replacement for MemReplacement {
-    fn put(&mut self, space: Space, key: &[u8], value: &[u8]) -> Result<()> {
+    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<()> {
         let key = Bytes::copy_from_slice(key);
         let value = Bytes::copy_from_slice(value);
-        self.spaces[space.index()].set(&key, Some(&value));
+        self.tables[table.index()].set(&key, Some(&value));
         Ok(())
     }
 
     fn finish(self: Box<Self>) -> Result<()> {
-        self.store.publish(self.spaces);
+        self.store.publish(self.tables);
         Ok(())
     }
 }

@@ -21,12 +21,12 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 const BUFFER_BYTES: usize = 4 << 20;
 
 /// redb's access to a [`DiskFile`].
-pub(super) struct Backend {
+pub(super) struct RedbBackend {
     file: Arc<dyn DiskFile>,
     /// Locked while the file or the buffer is changed.
     writer: Mutex<PacedFile>,
     /// Never locked during I/O: reads must not wait for a write.
-    buffer: Mutex<WriteBuffer>,
+    buffer: Mutex<PendingWrites>,
     /// A hash of the last write to each page since the last sync. Locked after `writer`.
     last_writes: Mutex<HashMap<u64, u128>>,
     closed: Closed,
@@ -34,13 +34,13 @@ pub(super) struct Backend {
 
 /// Writes that the file does not have yet. They do not overlap.
 #[derive(Default)]
-struct WriteBuffer {
+struct PendingWrites {
     /// The range in `bytes` of each write, by its offset in the file.
     writes: BTreeMap<u64, Range<usize>>,
     bytes: Vec<u8>,
 }
 
-impl WriteBuffer {
+impl PendingWrites {
     fn push(&mut self, offset: u64, data: &[u8]) {
         // The first write allocates the whole buffer, so that later ones never move it.
         let start = self.bytes.len();
@@ -79,7 +79,7 @@ impl WriteBuffer {
     }
 }
 
-impl Backend {
+impl RedbBackend {
     /// Once `closed` is set, the file is not changed any more. That matters because redb writes
     /// once more when the database is dropped, which is only after its last view.
     pub(super) fn new(file: Arc<dyn DiskFile>, closed: Closed) -> Self {
@@ -123,20 +123,20 @@ impl Backend {
             from = start + run.len() as u64;
         }
 
-        let WriteBuffer { writes, bytes } = &mut *lock(&self.buffer);
+        let PendingWrites { writes, bytes } = &mut *lock(&self.buffer);
         writes.clear();
         bytes.clear();
         Ok(())
     }
 }
 
-impl fmt::Debug for Backend {
+impl fmt::Debug for RedbBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Backend")
+        f.write_str("RedbBackend")
     }
 }
 
-impl StorageBackend for Backend {
+impl StorageBackend for RedbBackend {
     /// The buffer does not affect the length: redb sets the length before it writes.
     fn len(&self) -> io::Result<u64> {
         self.file.len()
@@ -205,16 +205,18 @@ mod tests {
     const PAGE: usize = 4 << 10;
     const PATH: &str = "/data/state";
 
-    fn open(pages: usize) -> (FaultyDisk, Backend) {
+    fn open(pages: usize) -> (FaultyDisk, RedbBackend) {
         let disk = FaultyDisk::new();
         disk.create_dir(Path::new("/data")).unwrap();
-        let backend =
-            Backend::new(disk.open(Path::new(PATH), IfMissing::Create).unwrap(), Closed::default());
+        let backend = RedbBackend::new(
+            disk.open(Path::new(PATH), IfMissing::Create).unwrap(),
+            Closed::default(),
+        );
         backend.set_len((pages * PAGE) as u64).unwrap();
         (disk, backend)
     }
 
-    fn write_page(backend: &Backend, page: usize) {
+    fn write_page(backend: &RedbBackend, page: usize) {
         backend.write((page * PAGE) as u64, &[page as u8; PAGE]).unwrap();
     }
 

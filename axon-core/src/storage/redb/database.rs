@@ -2,12 +2,12 @@
 //!
 //! A panic of redb, which damaged pages can cause, becomes [`StorageError::Corrupt`].
 
-use super::backend::Backend;
+use super::backend::RedbBackend;
 use super::paced::Closed;
 use crate::error::StorageError;
 use crate::storage::disk::DiskFile;
 use crate::storage::merge::{Layer, Merge};
-use crate::storage::{Direction, Result, RowChange, Rows, Space, StateView, is_inverted};
+use crate::storage::{Direction, Result, RowChange, Rows, StateView, Table, is_inverted};
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use std::io;
@@ -22,30 +22,30 @@ const FORMAT: u32 = 2;
 const ABOUT: TableDefinition<'static, &str, u32> = TableDefinition::new("about");
 const FORMAT_KEY: &str = "format";
 
-type Table = TableDefinition<'static, &'static [u8], &'static [u8]>;
+type Definition = TableDefinition<'static, &'static [u8], &'static [u8]>;
 type OpenTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
-const fn table(space: Space) -> Table {
-    TableDefinition::new(match space {
-        Space::Kv => "kv",
-        Space::History => "history",
-        Space::Changes => "changes",
-        Space::System => "system",
-        Space::Meta => "meta",
-        Space::Values => "value_index",
+const fn applied_table(table: Table) -> Definition {
+    TableDefinition::new(match table {
+        Table::Kv => "kv",
+        Table::History => "history",
+        Table::Changes => "changes",
+        Table::System => "system",
+        Table::Meta => "meta",
+        Table::Values => "value_index",
     })
 }
 
-/// Returns the table with the [deferred](super::deferred) changes of `space`. It exists only while
-/// there are any. A row is stored with one more byte, and a removal as an empty row.
-const fn deferred_table(space: Space) -> Table {
-    TableDefinition::new(match space {
-        Space::Kv => "deferred_kv",
-        Space::History => "deferred_history",
-        Space::Changes => "deferred_changes",
-        Space::System => "deferred_system",
-        Space::Meta => "deferred_meta",
-        Space::Values => "deferred_value_index",
+/// Returns the redb table with the [deferred](super::deferred) changes of `table`. It exists only
+/// while there are any. A row is stored with one more byte, and a removal as an empty row.
+const fn deferred_table(table: Table) -> Definition {
+    TableDefinition::new(match table {
+        Table::Kv => "deferred_kv",
+        Table::History => "deferred_history",
+        Table::Changes => "deferred_changes",
+        Table::System => "deferred_system",
+        Table::Meta => "deferred_meta",
+        Table::Values => "deferred_value_index",
     })
 }
 
@@ -58,21 +58,21 @@ fn decode_deferred(stored: &Bytes) -> Option<Bytes> {
 }
 
 /// Holds a value of redb, and catches a panic while that value is dropped.
-struct Guarded<T>(Option<T>);
+struct PanicGuard<T>(Option<T>);
 
-impl<T> Guarded<T> {
+impl<T> PanicGuard<T> {
     fn new(value: T) -> Self {
         Self(Some(value))
     }
 }
 
-impl<T> DerefMut for Guarded<T> {
+impl<T> DerefMut for PanicGuard<T> {
     fn deref_mut(&mut self) -> &mut T {
         self.0.as_mut().expect("the value is taken only on drop")
     }
 }
 
-impl<T> Deref for Guarded<T> {
+impl<T> Deref for PanicGuard<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -80,7 +80,7 @@ impl<T> Deref for Guarded<T> {
     }
 }
 
-impl<T> Drop for Guarded<T> {
+impl<T> Drop for PanicGuard<T> {
     fn drop(&mut self) {
         let value = self.0.take();
         if catch_unwind(AssertUnwindSafe(|| drop(value))).is_err() {
@@ -132,7 +132,7 @@ pub(super) enum QuickRepair {
 
 /// An open redb file.
 pub(super) struct Database {
-    redb: Guarded<redb::Database>,
+    redb: PanicGuard<redb::Database>,
     pub file: Arc<dyn DiskFile>,
     pub path: PathBuf,
     /// Whether opening had to read the whole file. Quick repair should prevent that.
@@ -151,8 +151,8 @@ impl Database {
         guarded(&database.path, || {
             let transaction = database.redb.begin_write()?;
             transaction.open_table(ABOUT)?.insert(FORMAT_KEY, FORMAT)?;
-            for space in Space::ALL {
-                transaction.open_table(table(space))?;
+            for table in Table::ALL {
+                transaction.open_table(applied_table(table))?;
             }
             Ok(transaction.commit()?)
         })?;
@@ -189,11 +189,11 @@ impl Database {
             Ok(redb::Database::builder()
                 .set_cache_size(cache_bytes)
                 .set_repair_callback(move |_| on_repair.store(true, Ordering::Relaxed))
-                .create_with_backend(Backend::new(file.clone(), closed))?)
+                .create_with_backend(RedbBackend::new(file.clone(), closed))?)
         })?;
 
         let was_repaired = repaired.load(Ordering::Relaxed);
-        Ok(Self { redb: Guarded::new(redb), file, path, was_repaired })
+        Ok(Self { redb: PanicGuard::new(redb), file, path, was_repaired })
     }
 
     fn check_format(&self) -> Result<()> {
@@ -218,14 +218,14 @@ impl Database {
     pub(super) fn commit<T>(
         &self,
         quick_repair: QuickRepair,
-        write: impl FnOnce(&Transaction) -> Result<T>,
+        write: impl FnOnce(&RedbTransaction) -> Result<T>,
     ) -> Result<T> {
         // The outer result has the errors and panics of redb, and the inner one is that of `write`.
         guarded(&self.path, || {
             let mut redb = self.redb.begin_write()?;
             redb.set_quick_repair(quick_repair == QuickRepair::Prepare);
 
-            let written = write(&Transaction { redb: &redb, path: &self.path });
+            let written = write(&RedbTransaction { redb: &redb, path: &self.path });
             if written.is_ok() {
                 redb.commit()?;
             }
@@ -235,15 +235,15 @@ impl Database {
 }
 
 /// The changes of a commit so far.
-pub(super) struct Transaction<'a> {
+pub(super) struct RedbTransaction<'a> {
     redb: &'a WriteTransaction,
     path: &'a Path,
 }
 
-impl Transaction<'_> {
+impl RedbTransaction<'_> {
     /// Applies changes in their order. That is fastest if they are sorted.
     pub(super) fn apply(&self, mut changes: impl Iterator<Item = RowChange>) -> Result<()> {
-        guarded(self.path, || apply(self.redb, table, &mut changes))
+        guarded(self.path, || apply(self.redb, applied_table, &mut changes))
     }
 
     /// Stores `changes` as [deferred](super::deferred) ones.
@@ -258,7 +258,7 @@ impl Transaction<'_> {
         let mut removals = changes.iter().map(|change| RowChange { value: None, ..change.clone() });
         guarded(self.path, || {
             apply(self.redb, deferred_table, &mut removals)?;
-            for table in Space::ALL.map(deferred_table) {
+            for table in Table::ALL.map(deferred_table) {
                 let is_empty = self.redb.open_table(table)?.first()?.is_none();
                 if is_empty {
                     self.redb.delete_table(table)?;
@@ -272,32 +272,32 @@ impl Transaction<'_> {
 /// Applies `changes` in rounds: first those among the rows of a table, then those after its end.
 fn apply(
     transaction: &WriteTransaction,
-    table_of: fn(Space) -> Table,
+    table_of: fn(Table) -> Definition,
     changes: &mut dyn Iterator<Item = RowChange>,
 ) -> std::result::Result<(), redb::Error> {
     let mut changes = changes.peekable();
-    while let Some(space) = changes.peek().map(|change| change.space) {
-        let mut table = transaction.open_table(table_of(space))?;
-        let mut last_key = table.last()?.map(|(key, _)| Bytes::copy_from_slice(key.value()));
+    while let Some(table) = changes.peek().map(|change| change.table) {
+        let mut opened = transaction.open_table(table_of(table))?;
+        let mut last_key = opened.last()?.map(|(key, _)| Bytes::copy_from_slice(key.value()));
         let is_after = |change: &RowChange, last_key: &Option<Bytes>| {
             last_key.as_ref().is_none_or(|last_key| change.key > last_key)
         };
 
         // Changes up to the last row need a search each.
         while let Some(RowChange { key, value, .. }) =
-            changes.next_if(|change| change.space == space && !is_after(change, &last_key))
+            changes.next_if(|change| change.table == table && !is_after(change, &last_key))
         {
             match value {
-                Some(row) => table.insert(key.as_ref(), row.as_ref())?,
-                None => table.remove(key.as_ref())?,
+                Some(row) => opened.insert(key.as_ref(), row.as_ref())?,
+                None => opened.remove(key.as_ref())?,
             };
         }
 
         // Rows after the last one, such as those of new revisions, go through a cursor at the end:
         // they need no search and fill their pages. There is nothing to remove there.
-        let mut cursor = table.upper_bound_mut(Bound::<&[u8]>::Unbounded)?;
+        let mut cursor = opened.upper_bound_mut(Bound::<&[u8]>::Unbounded)?;
         while let Some(RowChange { key, value, .. }) =
-            changes.next_if(|change| change.space == space && is_after(change, &last_key))
+            changes.next_if(|change| change.table == table && is_after(change, &last_key))
         {
             if let Some(row) = value {
                 cursor.insert_before(key.as_ref(), row.as_ref())?;
@@ -309,14 +309,14 @@ fn apply(
     Ok(())
 }
 
-/// The tables after a commit. The table of [`Space::Values`] has only the index of the values.
+/// The tables after a commit. The redb table of [`Table::Values`] has only the index of the values.
 pub(crate) struct Tables {
-    /// Indexed by [`Space::index`]. Dropped before the database that they read.
-    by_space: Guarded<Vec<SpaceTables>>,
+    /// Indexed by [`Table::index`]. Dropped before the database that they read.
+    by_table: PanicGuard<Vec<OpenTables>>,
     pub(super) database: Arc<Database>,
 }
 
-struct SpaceTables {
+struct OpenTables {
     applied: OpenTable,
     deferred: Option<OpenTable>,
 }
@@ -324,49 +324,49 @@ struct SpaceTables {
 impl Tables {
     /// Opens the tables of the last commit.
     pub(super) fn open(database: Arc<Database>) -> Result<Self> {
-        let by_space = guarded(&database.path, || {
+        let by_table = guarded(&database.path, || {
             let transaction = database.redb.begin_read()?;
-            let mut tables = Vec::with_capacity(Space::ALL.len());
-            for space in Space::ALL {
-                let applied = transaction.open_table(table(space))?;
-                let deferred = match transaction.open_table(deferred_table(space)) {
+            let mut tables = Vec::with_capacity(Table::ALL.len());
+            for table in Table::ALL {
+                let applied = transaction.open_table(applied_table(table))?;
+                let deferred = match transaction.open_table(deferred_table(table)) {
                     Err(redb::TableError::TableDoesNotExist(_)) => None,
                     opened => Some(opened?),
                 };
-                tables.push(SpaceTables { applied, deferred });
+                tables.push(OpenTables { applied, deferred });
             }
             Ok(tables)
         })?;
-        Ok(Self { by_space: Guarded::new(by_space), database })
+        Ok(Self { by_table: PanicGuard::new(by_table), database })
     }
 
     pub(super) fn has_deferred(&self) -> bool {
-        self.by_space.iter().any(|tables| tables.deferred.is_some())
+        self.by_table.iter().any(|tables| tables.deferred.is_some())
     }
 
     /// Reads the rows between two bounds without their deferred changes.
     pub(super) fn scan_applied(
         &self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
         direction: Direction,
     ) -> Result<Rows<'_>> {
-        self.scan_table(&self.by_space[space.index()].applied, start, end, direction)
+        self.scan_table(&self.by_table[table.index()].applied, start, end, direction)
     }
 
     /// Reads the deferred changes between two bounds.
     pub(super) fn scan_deferred(
         &self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
         direction: Direction,
     ) -> Result<Layer<'_>> {
-        let Some(table) = &self.by_space[space.index()].deferred else {
+        let Some(deferred) = &self.by_table[table.index()].deferred else {
             return Ok(Box::new(std::iter::empty()));
         };
-        let rows = self.scan_table(table, start, end, direction)?;
+        let rows = self.scan_table(deferred, start, end, direction)?;
         Ok(Box::new(rows.map(|row| row.map(|(key, stored)| (key, decode_deferred(&stored))))))
     }
 
@@ -391,7 +391,7 @@ impl Tables {
         let range = guarded(path, || Ok(table.range::<&[u8]>((start, end))?))?;
 
         // `None` after the last row or the first error.
-        let mut range = Some(Guarded::new(range));
+        let mut range = Some(PanicGuard::new(range));
         Ok(Box::new(std::iter::from_fn(move || {
             let rows = range.as_deref_mut()?;
             let row = guarded(path, || {
@@ -409,8 +409,8 @@ impl Tables {
 }
 
 impl StateView for Tables {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
-        let SpaceTables { applied, deferred } = &self.by_space[space.index()];
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
+        let OpenTables { applied, deferred } = &self.by_table[table.index()];
         if let Some(deferred) = deferred
             && let Some(stored) = self.get_from(deferred, key)?
         {
@@ -421,18 +421,18 @@ impl StateView for Tables {
 
     fn scan(
         &self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
         direction: Direction,
     ) -> Result<Rows<'_>> {
-        let applied = self.scan_applied(space, start, end, direction)?;
-        if self.by_space[space.index()].deferred.is_none() {
+        let applied = self.scan_applied(table, start, end, direction)?;
+        if self.by_table[table.index()].deferred.is_none() {
             return Ok(applied);
         }
 
         let applied = Box::new(applied.map(|row| row.map(|(key, row)| (key, Some(row)))));
-        let deferred = self.scan_deferred(space, start, end, direction)?;
+        let deferred = self.scan_deferred(table, start, end, direction)?;
         Ok(Box::new(Merge::new(vec![deferred, applied], direction).present()))
     }
 }
@@ -453,7 +453,7 @@ mod tests {
     }
 
     fn row(key: &'static str) -> impl Iterator<Item = RowChange> {
-        std::iter::once(RowChange { space: Space::Kv, key: key.into(), value: Some("v".into()) })
+        std::iter::once(RowChange { table: Table::Kv, key: key.into(), value: Some("v".into()) })
     }
 
     #[test]

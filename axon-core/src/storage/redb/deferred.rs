@@ -4,18 +4,18 @@
 //! few thousand scattered rows takes a hundred times their size, just when space is shortest.
 //!
 //! A commit therefore copies pages only within a [`PageBudget`]. Its remaining changes are
-//! *deferred*: stored side by side in a second table for each space, which reads consult first.
-//! [`merge_step`] then moves them to their places, and each step reuses the pages of earlier ones.
-//! Compare the change buffer of `InnoDB`.
+//! deferred: stored side by side in separate redb tables, which reads consult first.
+//! [`merge_batch`] then moves them to their places, and each batch reuses the pages of earlier
+//! ones. Compare the change buffer of `InnoDB`.
 
-use super::database::{Tables, Transaction};
-use crate::storage::{Direction, Result, RowChange, Space};
+use super::database::{RedbTransaction, Tables};
+use crate::storage::{Direction, Result, RowChange, Table};
 use bytes::Bytes;
 use std::ops::Bound;
 
 /// A commit may use the free space divided by this for copies of pages.
 const FREE_DIVISOR: u64 = 8;
-/// Bytes that are copied for a *run* of adjacent rows: their page, and one above it.
+/// Bytes that are copied for a run of adjacent rows: their page, and one above it.
 const RUN_BYTES: u64 = 2 * 4096;
 
 /// The pages that one commit may still copy.
@@ -26,7 +26,7 @@ pub(super) struct PageBudget<'a> {
     /// Finding out whether two rows are adjacent takes a read. So each row counts as a run of its
     /// own until only this much is left.
     careful_bytes: u64,
-    previous: Option<(Space, Bytes)>,
+    previous: Option<(Table, Bytes)>,
 }
 
 impl<'a> PageBudget<'a> {
@@ -40,7 +40,7 @@ impl<'a> PageBudget<'a> {
     /// Applies the first `changes` as far as the budget allows, and defers the others.
     pub(super) fn write(
         &mut self,
-        transaction: &Transaction<'_>,
+        transaction: &RedbTransaction<'_>,
         changes: &mut dyn Iterator<Item = RowChange>,
     ) -> Result<()> {
         let mut changes = changes.peekable();
@@ -67,26 +67,29 @@ impl<'a> PageBudget<'a> {
 
     /// Reports whether there is no row between the change of the previous call and `change`.
     fn continues_run(&mut self, change: &RowChange) -> bool {
-        let previous = self.previous.replace((change.space, change.key.clone()));
-        let Some((space, key)) = previous else { return false };
+        let previous = self.previous.replace((change.table, change.key.clone()));
+        let Some((table, key)) = previous else { return false };
 
         let start = Bound::Excluded(&key[..]);
         let end = Bound::Excluded(&change.key[..]);
-        let between = self.tables.scan_applied(space, start, end, Direction::Forward);
-        space == change.space && between.is_ok_and(|mut rows| rows.next().is_none())
+        let between = self.tables.scan_applied(table, start, end, Direction::Forward);
+        table == change.table && between.is_ok_and(|mut rows| rows.next().is_none())
     }
 }
 
 /// Applies the first deferred changes, as many as `budget` allows. What reads return stays the same.
-pub(super) fn merge_step(transaction: &Transaction<'_>, mut budget: PageBudget<'_>) -> Result<()> {
+pub(super) fn merge_batch(
+    transaction: &RedbTransaction<'_>,
+    mut budget: PageBudget<'_>,
+) -> Result<()> {
     let tables = budget.tables;
     let mut merged = Vec::new();
 
-    for space in Space::ALL {
+    for table in Table::ALL {
         let all = Bound::Unbounded;
-        for found in tables.scan_deferred(space, all, all, Direction::Forward)? {
+        for found in tables.scan_deferred(table, all, all, Direction::Forward)? {
             let (key, value) = found?;
-            let change = RowChange { space, key, value };
+            let change = RowChange { table, key, value };
             if !budget.charge(&change) {
                 break;
             }

@@ -3,18 +3,18 @@
 //! The new state is written to `state.redb.new` and to value files of its own, synced and renamed.
 //! A crash leaves the old state or the new one, and the next open removes the files of the other.
 //!
-//! The rename is what makes the replacement atomic, so the rows can be committed in small steps.
+//! The rename is what makes the replacement atomic, so the rows can be committed in small batches.
 //! One large transaction would not do: redb computes checksums at the commit, and would read and
 //! write every page a second time. With 10 GB that takes longer than the leader waits for a
 //! snapshot to be installed.
 
 use super::database::{Database, QuickRepair};
-use super::values::{Appender, Manifest};
-use super::{Directory, FILE_NAME, NEW_FILE_NAME, Shared};
+use super::values::{Appender, ValuesManifest};
+use super::{Directory, FILE_NAME, NEW_FILE_NAME, RedbShared};
 use crate::error::StorageError;
 use crate::runtime;
 use crate::storage::disk::IfMissing;
-use crate::storage::{Replacement, Result, RowChange, Space, disk};
+use crate::storage::{Replacement, Result, RowChange, Table, disk};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -23,14 +23,14 @@ use std::sync::atomic::AtomicBool;
 const LOAD_BYTES: usize = 1 << 20;
 
 /// The tables of a new state while they are written.
-pub(super) struct Load {
+pub(super) struct BulkLoad {
     database: Database,
     /// The changes for the next commit, and their size.
     changes: Vec<RowChange>,
     bytes: usize,
 }
 
-impl Load {
+impl BulkLoad {
     pub(super) fn begin(directory: &Directory, cache_bytes: usize) -> Result<Self> {
         remove_leftover(directory)?;
 
@@ -78,7 +78,7 @@ impl Load {
     }
 
     /// Replaces the current state by this one.
-    pub(super) fn install(self, shared: &Shared) -> Result<()> {
+    pub(super) fn install(self, shared: &RedbShared) -> Result<()> {
         self.finish(&shared.directory)?;
 
         // The old state is gone, so opening the new one must not give up. Views of the old state
@@ -94,8 +94,8 @@ impl Load {
 pub(super) fn create_empty(directory: &Directory) -> Result<()> {
     directory.values.create()?;
 
-    let mut load = Load::begin(directory, directory.cache_bytes)?;
-    load.change(Manifest::default().row())?;
+    let mut load = BulkLoad::begin(directory, directory.cache_bytes)?;
+    load.change(ValuesManifest::default().row())?;
     load.finish(directory)
 }
 
@@ -110,26 +110,26 @@ pub(super) fn remove_leftover(directory: &Directory) -> Result<()> {
 
 /// A [`Replacement`] of a state in redb. If it is dropped unfinished, it removes its files.
 pub(super) struct RedbReplacement {
-    shared: Arc<Shared>,
+    shared: Arc<RedbShared>,
     /// `None` once the replacement is finished.
-    writers: Option<(Load, Appender)>,
+    writers: Option<(BulkLoad, Appender)>,
 }
 
 impl RedbReplacement {
-    pub(super) fn begin(shared: Arc<Shared>) -> Result<Self> {
+    pub(super) fn begin(shared: Arc<RedbShared>) -> Result<Self> {
         let directory = &shared.directory;
-        let load = Load::begin(directory, directory.cache_bytes)?;
-        let appender = Appender::new(directory.values.clone(), Manifest::default());
+        let load = BulkLoad::begin(directory, directory.cache_bytes)?;
+        let appender = Appender::new(directory.values.clone(), ValuesManifest::default());
         Ok(Self { shared, writers: Some((load, appender)) })
     }
 }
 
 impl Replacement for RedbReplacement {
-    fn put(&mut self, space: Space, key: &[u8], value: &[u8]) -> Result<()> {
+    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<()> {
         let (load, appender) = self.writers.as_mut().expect("finishing consumes a replacement");
 
         // A large value goes into a value file. The tables get only the rows that locate it.
-        if space == Space::Values {
+        if table == Table::Values {
             appender.append(key, value)?;
             for row in appender.take_index_rows() {
                 load.change(row)?;
@@ -138,7 +138,7 @@ impl Replacement for RedbReplacement {
         }
 
         let key = Bytes::copy_from_slice(key);
-        load.change(RowChange { space, key, value: Some(Bytes::copy_from_slice(value)) })
+        load.change(RowChange { table, key, value: Some(Bytes::copy_from_slice(value)) })
     }
 
     fn finish(mut self: Box<Self>) -> Result<()> {

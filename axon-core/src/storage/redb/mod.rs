@@ -1,4 +1,4 @@
-//! A [`StateStore`] on a [`Disk`]: a table for each space in `state.redb`, and large values in
+//! A [`StateStore`] on a [`Disk`]: the tables in `state.redb`, and large values in
 //! `values/`.
 //!
 //! * The commit of redb is the only commit point. Values are synced before it, and only the value
@@ -22,7 +22,7 @@ pub use values::VALUES_NAME;
 
 use super::disk::{Disk, IfMissing};
 use super::{
-    Direction, Reclaim, Replacement, Result, RowChange, Rows, Space, StateStore, StateView,
+    Direction, Reclaim, Replacement, Result, RowChange, Rows, StateStore, StateView, Table,
 };
 use crate::error::StorageError;
 use crate::runtime::lock;
@@ -36,14 +36,14 @@ use shrink::{FreePages, Shrinker};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use values::{Edit, Manifest, RecentBlocks, Tolerance, ValueDirectory, Values};
+use values::{RecentBlocks, Tolerance, ValueDirectory, ValueLog, ValuesEdit, ValuesManifest};
 
 /// The file's name in the data directory.
 pub const FILE_NAME: &str = "state.redb";
 pub(super) const NEW_FILE_NAME: &str = "state.redb.new";
 
-/// The most steps of moving values in one call of `reclaim`. The next checkpoint waits for them.
-const MOVE_STEPS_MAX: u64 = 8;
+/// The most batches of values to move in one call of `reclaim`. The next checkpoint waits for them.
+const MOVE_BATCHES_MAX: u64 = 8;
 /// Bytes that must be free on the disk for the commit, besides the values that are moved.
 const COMMIT_BYTES: u64 = 4 << 20;
 
@@ -77,20 +77,20 @@ impl Directory {
         }
 
         let tables = Tables::open(Arc::new(database))?;
-        let manifest = Manifest::open(&tables, &self.values)?;
+        let manifest = ValuesManifest::open(&tables, &self.values)?;
         manifest.remove_uncommitted(&self.values)?;
         Ok(RedbView::new(tables, manifest))
     }
 }
 
 /// What a state shares with its replacement.
-struct Shared {
+struct RedbShared {
     directory: Directory,
     /// The view of the last commit.
     current: Mutex<Arc<RedbView>>,
 }
 
-impl Shared {
+impl RedbShared {
     fn current(&self) -> Arc<RedbView> {
         lock(&self.current).clone()
     }
@@ -105,7 +105,7 @@ impl Shared {
 
 /// A [`StateStore`] in redb and value files.
 pub struct RedbState {
-    shared: Arc<Shared>,
+    shared: Arc<RedbShared>,
     /// Locked during a commit, and to start a new file.
     shrinker: Mutex<Shrinker>,
     free_pages: Mutex<FreePages>,
@@ -132,18 +132,18 @@ impl RedbState {
         remove_leftover(&directory)?;
 
         let current = Mutex::new(Arc::new(directory.open()?));
-        let shared = Arc::new(Shared { directory, current });
+        let shared = Arc::new(RedbShared { directory, current });
         Ok(Self { shared, shrinker: Mutex::default(), free_pages: Mutex::default() })
     }
 
-    /// Commits `changes` in one transaction. Those of [`Space::Values`], which come last, are
+    /// Commits `changes` in one transaction. Those of [`Table::Values`], which come last, are
     /// passed to `edit_values`, and the edit that it returns is committed in their place. If
     /// `shrinker` is copying the file, the copy gets the same changes.
     fn write(
         &self,
         shrinker: &mut Shrinker,
         changes: &mut dyn Iterator<Item = RowChange>,
-        edit_values: impl FnOnce(&mut dyn Iterator<Item = RowChange>) -> Result<Edit>,
+        edit_values: impl FnOnce(&mut dyn Iterator<Item = RowChange>) -> Result<ValuesEdit>,
     ) -> Result<()> {
         let before = self.shared.current();
         let database = before.tables.database.clone();
@@ -151,10 +151,10 @@ impl RedbState {
         let mut changes = changes.peekable();
 
         let manifest = database.commit(QuickRepair::Prepare, |transaction| {
-            let rows = std::iter::from_fn(|| changes.next_if(|next| next.space != Space::Values));
+            let rows = std::iter::from_fn(|| changes.next_if(|next| next.table != Table::Values));
             budget.write(transaction, &mut rows.inspect(|change| shrinker.mirror(change)))?;
 
-            let Edit { manifest, index } = edit_values(&mut changes)?;
+            let ValuesEdit { manifest, index } = edit_values(&mut changes)?;
             budget.write(
                 transaction,
                 &mut index.into_iter().inspect(|change| shrinker.mirror(change)),
@@ -169,7 +169,7 @@ impl RedbState {
     /// Moves values out of the files with the most garbage, and deletes the files that are then
     /// empty. Returns `true` if there may be more to move.
     ///
-    /// Each iteration commits one step out of one file, the *victim*.
+    /// Each iteration moves one batch out of the victim file, and commits it.
     fn collect_values(&self, tolerance: Tolerance) -> Result<bool> {
         let shrinker = &mut *lock(&self.shrinker);
         let directory = &self.shared.directory.values;
@@ -188,7 +188,7 @@ impl RedbState {
             // does not fit now may fit then, so after a deletion this asks to be called again.
             let chosen = must_finish.or_else(|| view.manifest.victim(room, tolerance));
             let Some(position) = chosen else { return Ok(has_deleted) };
-            if must_finish.is_none() && moved_bytes >= MOVE_STEPS_MAX * step_bytes {
+            if must_finish.is_none() && moved_bytes >= MOVE_BATCHES_MAX * step_bytes {
                 return Ok(true);
             }
 
@@ -212,10 +212,10 @@ impl RedbState {
                 has_deleted = true;
             }
 
-            // A half-emptied file takes more space than before. If space is scarce, finish the file
+            // A half-emptied file takes more space than before. If space is short, finish the file
             // now, before writes take the room that its rest needs.
-            let is_space_scarce = must_finish.is_some() || room / 2 < victim.live_bytes;
-            must_finish = if is_space_scarce { remainder } else { None };
+            let is_space_short = must_finish.is_some() || room / 2 < victim.live_bytes;
+            must_finish = if is_space_short { remainder } else { None };
         }
     }
 }
@@ -242,7 +242,7 @@ impl StateStore for RedbState {
 
         let budget = PageBudget::new(tables, free_bytes);
         let database = tables.database.clone();
-        database.commit(QuickRepair::Prepare, |step| deferred::merge_step(step, budget))?;
+        database.commit(QuickRepair::Prepare, |txn| deferred::merge_batch(txn, budget))?;
 
         self.shared.publish(RedbView::new(Tables::open(database)?, manifest.clone()));
         Ok(true)
@@ -256,7 +256,7 @@ impl StateStore for RedbState {
 
         let file_min =
             if is_urgent { shrink::URGENT_FILE_BYTES_MIN } else { shrink::FILE_BYTES_MIN };
-        let is_shrinking = self.shrink(live_bytes, file_min, shrink::STEP_BYTES)?;
+        let is_shrinking = self.shrink(live_bytes, file_min, shrink::BATCH_BYTES)?;
 
         let allocated_bytes = self.allocated_bytes();
         lock(&self.free_pages).update(&self.shared.current(), allocated_bytes, live_bytes);
@@ -294,39 +294,39 @@ impl StateStore for RedbState {
 /// The state after a commit.
 struct RedbView {
     tables: Tables,
-    manifest: Manifest,
+    manifest: ValuesManifest,
     recent_blocks: RecentBlocks,
 }
 
 impl RedbView {
-    fn new(tables: Tables, manifest: Manifest) -> Self {
+    fn new(tables: Tables, manifest: ValuesManifest) -> Self {
         Self { tables, manifest, recent_blocks: RecentBlocks::default() }
     }
 
-    fn values(&self) -> Values<'_> {
+    fn values(&self) -> ValueLog<'_> {
         let Self { tables, manifest, recent_blocks } = self;
-        Values { tables, manifest, recent_blocks }
+        ValueLog { tables, manifest, recent_blocks }
     }
 }
 
 impl StateView for RedbView {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
-        match space {
-            Space::Values => self.values().get(key),
-            _ => self.tables.get(space, key),
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
+        match table {
+            Table::Values => self.values().get(key),
+            _ => self.tables.get(table, key),
         }
     }
 
     fn scan(
         &self,
-        space: Space,
+        table: Table,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
         direction: Direction,
     ) -> Result<Rows<'_>> {
-        match space {
-            Space::Values => self.values().scan(start, end, direction),
-            _ => self.tables.scan(space, start, end, direction),
+        match table {
+            Table::Values => self.values().scan(start, end, direction),
+            _ => self.tables.scan(table, start, end, direction),
         }
     }
 }

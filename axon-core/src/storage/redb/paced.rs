@@ -1,4 +1,4 @@
-//! Writes to a file of the state: paced, synced in steps, and retried on a full disk.
+//! Writes to a file of the state: paced, synced incrementally, and retried on a full disk.
 
 use crate::runtime;
 use crate::storage::disk::{self, DiskFile};
@@ -61,7 +61,7 @@ impl PacedFile {
         self.closed.check()?;
         self.write_with_retries(offset, data)?;
 
-        // Sync in steps, so that no sync of the log waits behind a whole checkpoint.
+        // Sync incrementally, so that no sync of the log waits behind a whole checkpoint.
         self.unsynced += data.len() as u64;
         if self.unsynced >= runtime::pace().sync_bytes() {
             self.sync()?;

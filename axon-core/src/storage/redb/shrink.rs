@@ -5,7 +5,7 @@
 //! own compaction requires that there are no readers, and after a crash during it the whole file
 //! must be read.)
 //!
-//! * The copy is made in steps of up to [`STEP_BYTES`], each after a commit, so that checkpoints
+//! * The copy is made in batches of up to [`BATCH_BYTES`], each after a commit, so that checkpoints
 //!   hardly wait.
 //! * A commit also changes the rows that are already copied.
 //! * The copy has the index of the values, and shares their files.
@@ -13,16 +13,16 @@
 //! * The copy has the same file name as a snapshot that is being received. So a snapshot aborts
 //!   it, and no copy starts during one.
 
-use super::load::{Load, remove_leftover};
+use super::load::{BulkLoad, remove_leftover};
 use super::{COMMIT_BYTES, NEW_FILE_NAME, RedbState, RedbView};
 use crate::error::StorageError;
 use crate::runtime::{self, lock};
-use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};
+use crate::storage::{Result, RowChange, StateStore, StateView, Table, all_rows};
 use bytes::Bytes;
 use std::sync::{Arc, Weak};
 
-/// Bytes of rows copied in a step.
-pub(super) const STEP_BYTES: u64 = 32 << 20;
+/// Bytes of rows copied in a batch.
+pub(super) const BATCH_BYTES: u64 = 32 << 20;
 /// A file below this size is left alone.
 pub(super) const FILE_BYTES_MIN: u64 = 64 << 20;
 /// The same while disk space is short.
@@ -51,8 +51,8 @@ impl Shrinker {
     pub(super) fn mirror(&mut self, change: &RowChange) {
         let Some(copy) = &mut self.copying else { return };
 
-        let row = (&change.space, &change.key);
-        let is_copied = copy.upto.as_ref().is_some_and(|(space, key)| row <= (space, key));
+        let row = (&change.table, &change.key);
+        let is_copied = copy.upto.as_ref().is_some_and(|(table, key)| row <= (table, key));
         if is_copied && copy.failed.is_none() {
             copy.failed = copy.load.change(change.clone()).err();
         }
@@ -144,45 +144,45 @@ impl FreePages {
 
 /// An unfinished copy of the file.
 struct FileCopy {
-    load: Load,
+    load: BulkLoad,
     /// The last row that was copied.
-    upto: Option<(Space, Bytes)>,
-    /// The error of mirroring a commit. It must not fail that commit, so the next step reports it.
+    upto: Option<(Table, Bytes)>,
+    /// The error of mirroring a commit. It must not fail that commit, so the next batch reports it.
     failed: Option<StorageError>,
 }
 
-/// How far a copy is after a step.
+/// How far a copy is after a batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Progress {
+enum CopyProgress {
     Unfinished,
     Finished,
 }
 
 impl FileCopy {
     /// Copies the next rows, until they reach `bytes_max`.
-    fn step(&mut self, view: &dyn StateView, bytes_max: u64) -> Result<Progress> {
+    fn copy_batch(&mut self, view: &dyn StateView, bytes_max: u64) -> Result<CopyProgress> {
         if let Some(error) = self.failed.take() {
             return Err(error);
         }
 
         let mut bytes = 0;
         for row in all_rows(view, self.upto.clone()) {
-            let (space, (key, value)) = row?;
+            let (table, (key, value)) = row?;
             runtime::throttle();
 
             bytes += (key.len() + value.len()) as u64;
-            self.load.change(RowChange { space, key: key.clone(), value: Some(value) })?;
-            self.upto = Some((space, key));
+            self.load.change(RowChange { table, key: key.clone(), value: Some(value) })?;
+            self.upto = Some((table, key));
             if bytes >= bytes_max {
-                return Ok(Progress::Unfinished);
+                return Ok(CopyProgress::Unfinished);
             }
         }
-        Ok(Progress::Finished)
+        Ok(CopyProgress::Finished)
     }
 }
 
 impl RedbState {
-    /// Makes the next step of a copy, and returns `true` if the copy is unfinished. Starts a copy
+    /// Copies the next batch, and returns `true` if the copy is unfinished. Starts a copy
     /// only if the file has at least `file_min` bytes, and there is enough free space.
     pub(super) fn shrink(&self, live_bytes: u64, file_min: u64, step_bytes: u64) -> Result<bool> {
         let mut shrinker = lock(&self.shrinker);
@@ -194,15 +194,15 @@ impl RedbState {
             }
             shrinker.live_bytes = live_bytes;
 
-            match Load::begin(&self.shared.directory, CACHE_BYTES) {
+            match BulkLoad::begin(&self.shared.directory, CACHE_BYTES) {
                 Ok(load) => FileCopy { load, upto: None, failed: None },
                 Err(error) => return self.abandon_copy(&error),
             }
         };
 
-        match copy.step(&self.shared.current().tables, step_bytes) {
-            Ok(Progress::Finished) => {}
-            Ok(Progress::Unfinished) => {
+        match copy.copy_batch(&self.shared.current().tables, step_bytes) {
+            Ok(CopyProgress::Finished) => {}
+            Ok(CopyProgress::Unfinished) => {
                 shrinker.copying = Some(copy);
                 return Ok(true);
             }
@@ -270,7 +270,7 @@ mod tests {
     use std::ops::Bound;
     use std::path::Path;
 
-    type Model = BTreeMap<(Space, Bytes), Bytes>;
+    type Model = BTreeMap<(Table, Bytes), Bytes>;
 
     fn open(directory: &Path) -> RedbState {
         RedbState::open(Arc::new(RealDisk), directory, 1 << 20).unwrap()
@@ -280,7 +280,7 @@ mod tests {
         RedbState::create(Arc::new(RealDisk), directory, 1 << 20).unwrap()
     }
 
-    /// Sets the rows of `numbers` in some spaces to values of `len` bytes, or removes them.
+    /// Sets the rows of `numbers` in some tables to values of `len` bytes, or removes them.
     fn commit(
         store: &RedbState,
         model: &mut Model,
@@ -289,17 +289,17 @@ mod tests {
     ) {
         let mut changes = BTreeMap::new();
         for number in numbers {
-            for space in [Space::Kv, Space::Changes, Space::Meta] {
+            for table in [Table::Kv, Table::Changes, Table::Meta] {
                 let key = Bytes::copy_from_slice(&number.to_be_bytes());
-                changes.insert((space, key), len.map(|len| Bytes::from(vec![number as u8; len])));
+                changes.insert((table, key), len.map(|len| Bytes::from(vec![number as u8; len])));
             }
         }
 
         // Each commit also replaces the last value.
-        let last_value = model.keys().next_back().filter(|(space, _)| *space == Space::Values);
+        let last_value = model.keys().next_back().filter(|(table, _)| *table == Table::Values);
         let id = last_value.map_or(0, |(_, key)| key.clone().get_u64() + 1);
         changes.extend(last_value.map(|place| (place.clone(), None)));
-        changes.insert((Space::Values, id.to_be_bytes().to_vec().into()), Some("value".into()));
+        changes.insert((Table::Values, id.to_be_bytes().to_vec().into()), Some("value".into()));
 
         for (place, value) in &changes {
             match value {
@@ -308,16 +308,16 @@ mod tests {
             };
         }
         let changes = changes.into_iter();
-        let mut changes = changes.map(|((space, key), value)| RowChange { space, key, value });
+        let mut changes = changes.map(|((table, key), value)| RowChange { table, key, value });
         store.commit(&mut changes).unwrap();
     }
 
     fn rows(store: &RedbState) -> Model {
         let view = store.view().unwrap();
-        let rows = Space::ALL.into_iter().flat_map(|space| {
+        let rows = Table::ALL.into_iter().flat_map(|table| {
             let rows =
-                view.scan(space, Bound::Unbounded, Bound::Unbounded, Direction::Forward).unwrap();
-            rows.map(move |row| row.map(|(key, value)| ((space, key), value)).unwrap())
+                view.scan(table, Bound::Unbounded, Bound::Unbounded, Direction::Forward).unwrap();
+            rows.map(move |row| row.map(|(key, value)| ((table, key), value)).unwrap())
                 .collect::<Vec<_>>()
         });
         rows.collect()
@@ -337,19 +337,19 @@ mod tests {
         #[test]
         fn commits_continue_during_a_copy_and_no_row_is_lost(
             commits in prop::collection::vec((0..200_u16, 1..60_u16, prop::option::of(0..900_usize)), 0..20),
-            step in 5_000..60_000_u64,
+            batch_bytes in 5_000..60_000_u64,
         ) {
             let directory = tempfile::tempdir().unwrap();
             let mut model = Model::new();
             let store = mostly_empty(directory.path(), &mut model);
 
             for (first, count, len) in commits {
-                store.shrink(1, 1, step).unwrap();
+                store.shrink(1, 1, batch_bytes).unwrap();
                 commit(&store, &mut model, first..first + count, len);
             }
-            store.shrink(1, 1, step).unwrap();
+            store.shrink(1, 1, batch_bytes).unwrap();
             while lock(&store.shrinker).copying.is_some() {
-                store.shrink(1, 1, step).unwrap();
+                store.shrink(1, 1, batch_bytes).unwrap();
             }
 
             prop_assert!(lock(&store.shrinker).last_bytes > 0, "it was copied");
@@ -424,21 +424,21 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut model = Model::new();
         let store = mostly_empty(directory.path(), &mut model);
-        let step = |store: &RedbState, bytes| _ = store.shrink(1, 1, bytes).unwrap();
+        let copy_batch = |store: &RedbState, bytes| _ = store.shrink(1, 1, bytes).unwrap();
 
-        step(&store, 1);
+        copy_batch(&store, 1);
         assert!(directory.path().join(NEW_FILE_NAME).exists());
         drop(store);
         let store = open(directory.path());
         assert!(rows(&store) == model && !directory.path().join(NEW_FILE_NAME).exists());
 
-        step(&store, 1);
+        copy_batch(&store, 1);
         let mut snapshot = store.replace().unwrap();
-        step(&store, u64::MAX);
+        copy_batch(&store, u64::MAX);
         commit(&store, &mut model, 0..10, Some(1));
         assert!(rows(&store) == model, "nothing is copied while a snapshot is received");
 
-        snapshot.put(Space::Kv, b"k", b"v").unwrap();
+        snapshot.put(Table::Kv, b"k", b"v").unwrap();
         snapshot.finish().unwrap();
         assert_eq!(rows(&store).len(), 1);
         let file = std::fs::File::open(directory.path().join(FILE_NAME)).unwrap();

@@ -39,7 +39,7 @@ fn values(view: &dyn StateView) -> Model {
 }
 
 /// Overwrites keys at random. Most of them are hot, and a few are never written again.
-struct Workload {
+struct SkewedWorkload {
     rng: Rng,
     model: Model,
     /// The id of the value of each hot key.
@@ -47,7 +47,7 @@ struct Workload {
     next_id: u64,
 }
 
-impl Workload {
+impl SkewedWorkload {
     /// Also makes value files small.
     fn new(seed: u64) -> Self {
         simulation::set_shrink(SHRINK_MAX);
@@ -76,7 +76,7 @@ impl Workload {
             };
         }
         store.commit(&mut changes.into_iter().map(|(id, value)| RowChange {
-            space: Space::Values,
+            table: Table::Values,
             key: id.to_be_bytes().to_vec().into(),
             value,
         }))?;
@@ -88,7 +88,7 @@ impl Workload {
 #[test]
 fn overwritten_values_leave_little_garbage_in_few_files_and_stay_in_old_views() {
     let (disk, store) = created();
-    let mut workload = Workload::new(1);
+    let mut workload = SkewedWorkload::new(1);
     workload.step(&store).unwrap();
     let old_view = store.view().unwrap();
     let old_values = workload.model.clone();
@@ -117,7 +117,7 @@ fn with_garbage() -> (FaultyDisk, RedbState) {
     let (disk, store) = created();
     let change = |id: u64, value: Option<Bytes>| {
         let key = id.to_be_bytes().to_vec().into();
-        RowChange { space: Space::Values, key, value }
+        RowChange { table: Table::Values, key, value }
     };
 
     let value = Bytes::from(vec![7; 1_000]);
@@ -131,7 +131,7 @@ fn with_garbage() -> (FaultyDisk, RedbState) {
 }
 
 #[test]
-fn reclaiming_copies_a_large_file_in_bounded_steps() {
+fn reclaiming_copies_a_large_file_in_bounded_batches() {
     let (_disk, store) = with_garbage();
     let expected = values(&*store.view().unwrap());
 
@@ -160,7 +160,7 @@ fn with_little_space_reclaiming_finishes_a_file_that_fits_and_asks_to_be_called_
     let (disk, store) = with_garbage();
     let before = store.disk_bytes();
 
-    // The emptiest file does not fit, and each of those that do takes more steps than a call
+    // The emptiest file does not fit, and each of those that do takes more batches than a call
     // usually makes.
     disk.leave_free(COMMIT_BYTES + 195_000, 1 << 40);
     assert!(store.reclaim(Reclaim::default()).unwrap());
@@ -171,7 +171,7 @@ fn with_little_space_reclaiming_finishes_a_file_that_fits_and_asks_to_be_called_
 fn reclaiming_is_repeated_after_it_has_deleted_a_file() {
     simulation::set_shrink(SHRINK_MAX);
     let (_disk, store) = created();
-    let change = |value| RowChange { space: Space::Values, key: vec![0; 8].into(), value };
+    let change = |value| RowChange { table: Table::Values, key: vec![0; 8].into(), value };
     store.commit(&mut [change(Some(vec![7; 9_000].into()))].into_iter()).unwrap();
     store.commit(&mut [change(None)].into_iter()).unwrap();
 
@@ -186,7 +186,7 @@ fn an_unfinished_append_returns_its_space() {
     let (disk, store) = created();
     let change = |id: u8| {
         let key = vec![0, 0, 0, 0, 0, 0, 0, id].into();
-        RowChange { space: Space::Values, key, value: Some(vec![id; 100_000].into()) }
+        RowChange { table: Table::Values, key, value: Some(vec![id; 100_000].into()) }
     };
     store.commit(&mut [change(1)].into_iter()).unwrap();
 
@@ -202,7 +202,7 @@ fn an_unfinished_append_returns_its_space() {
 fn opening_returns_the_space_of_an_append_that_a_crash_has_interrupted() {
     let (disk, store) = created();
     let change =
-        RowChange { space: Space::Values, key: vec![0; 8].into(), value: Some("v".into()) };
+        RowChange { table: Table::Values, key: vec![0; 8].into(), value: Some("v".into()) };
     store.commit(&mut [change].into_iter()).unwrap();
     drop(store);
 
@@ -226,7 +226,7 @@ fn a_copy_whose_file_cannot_be_created_is_postponed() {
 fn closing_ends_a_commit_that_waits_for_a_file_descriptor() {
     let (disk, store) = created();
     let change =
-        RowChange { space: Space::Values, key: vec![0; 8].into(), value: Some("v".into()) };
+        RowChange { table: Table::Values, key: vec![0; 8].into(), value: Some("v".into()) };
     disk.exhaust_descriptors(true);
 
     let store = Arc::new(store);
@@ -249,7 +249,7 @@ fn closing_ends_a_commit_that_waits_for_a_file_descriptor() {
 fn a_power_cut_at_any_write_leaves_the_values_of_a_commit_and_no_other_file() {
     for cut in 0..120 {
         let (disk, store) = created();
-        let mut workload = Workload::new(cut % 3);
+        let mut workload = SkewedWorkload::new(cut % 3);
         for _ in 0..6 {
             workload.step(&store).unwrap();
         }
@@ -271,7 +271,7 @@ fn a_power_cut_at_any_write_leaves_the_values_of_a_commit_and_no_other_file() {
 #[test]
 fn a_missing_or_truncated_value_file_is_detected_before_any_file_is_deleted() {
     let (disk, store) = created();
-    let mut workload = Workload::new(1);
+    let mut workload = SkewedWorkload::new(1);
     for _ in 0..4 {
         workload.step(&store).unwrap();
     }
@@ -288,10 +288,10 @@ fn a_missing_or_truncated_value_file_is_detected_before_any_file_is_deleted() {
 #[test]
 fn a_replacement_deletes_its_own_files_or_those_of_the_old_state() {
     let (disk, store) = created();
-    let mut workload = Workload::new(1);
+    let mut workload = SkewedWorkload::new(1);
     let load = || {
         let mut replacement = store.replace().unwrap();
-        replacement.put(Space::Values, &7_u64.to_be_bytes(), b"new").unwrap();
+        replacement.put(Table::Values, &7_u64.to_be_bytes(), b"new").unwrap();
         replacement
     };
 
@@ -311,7 +311,7 @@ fn finishing_a_replacement_does_not_write_it_again() {
     let (disk, store) = created();
     let mut replacement = store.replace().unwrap();
     for key in 0..20_000_u32 {
-        replacement.put(Space::Kv, &key.to_be_bytes(), &[7; 900]).unwrap();
+        replacement.put(Table::Kv, &key.to_be_bytes(), &[7; 900]).unwrap();
     }
 
     let loading = disk.operations();
@@ -324,7 +324,7 @@ fn finishing_a_replacement_does_not_write_it_again() {
 fn a_replacement_waits_for_a_free_file_descriptor() {
     let (disk, store) = created();
     let mut replacement = store.replace().unwrap();
-    replacement.put(Space::Kv, b"new", b"state").unwrap();
+    replacement.put(Table::Kv, b"new", b"state").unwrap();
 
     disk.exhaust_descriptors(true);
     std::thread::scope(|scope| {
@@ -334,14 +334,14 @@ fn a_replacement_waits_for_a_free_file_descriptor() {
         disk.exhaust_descriptors(false);
         finished.join().unwrap().unwrap();
     });
-    assert_eq!(store.view().unwrap().get(Space::Kv, b"new").unwrap().unwrap(), "state");
+    assert_eq!(store.view().unwrap().get(Table::Kv, b"new").unwrap().unwrap(), "state");
 }
 
 #[test]
-fn scattered_changes_need_little_space_and_survive_a_crash_after_any_step() {
+fn scattered_changes_need_little_space_and_survive_a_crash_after_any_batch() {
     let (mut disk, mut store) = created();
     let change = |number: u32, value: Option<Bytes>| RowChange {
-        space: Space::Kv,
+        table: Table::Kv,
         key: number.to_be_bytes().to_vec().into(),
         value,
     };
@@ -359,22 +359,22 @@ fn scattered_changes_need_little_space_and_survive_a_crash_after_any_step() {
 
     let rows = (0..8_000).filter_map(|number| Some((change(number, None).key, new(number)?)));
     let expected: Vec<_> = rows.rev().collect();
-    let mut steps = 0;
+    let mut batches = 0;
     loop {
         let view = store.view().unwrap();
-        let found = view.scan(Space::Kv, Bound::Unbounded, Bound::Unbounded, Direction::Reverse);
-        assert!(found.unwrap().map(Result::unwrap).eq(expected.iter().cloned()), "step {steps}");
+        let found = view.scan(Table::Kv, Bound::Unbounded, Bound::Unbounded, Direction::Reverse);
+        assert!(found.unwrap().map(Result::unwrap).eq(expected.iter().cloned()), "batch {batches}");
         for number in 7_990..8_000_u32 {
-            assert_eq!(view.get(Space::Kv, &number.to_be_bytes()).unwrap(), new(number));
+            assert_eq!(view.get(Table::Kv, &number.to_be_bytes()).unwrap(), new(number));
         }
 
-        disk = disk.crash(steps);
+        disk = disk.crash(batches);
         disk.leave_free(8 * COMMIT_BYTES, 1 << 30);
         store = open(&disk).unwrap();
         if !store.merge_deferred().unwrap() {
             break;
         }
-        steps += 1;
+        batches += 1;
     }
-    assert!(steps > 1, "{steps} steps");
+    assert!(batches > 1, "{batches} batches");
 }

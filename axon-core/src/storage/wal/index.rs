@@ -2,7 +2,7 @@
 //!
 //! Recovery and the writer build it with the same methods. It contains only durable changes.
 //!
-//! * The entries have no gaps, from the *purge mark* (the last purged index) to the last one. Only
+//! * The entries have no gaps, from the purge point to the last one. Only
 //!   damage may have cost the oldest ones.
 //! * Segments are removed oldest first, once all their entries are purged; the newest one stays.
 //! * While a segment is in the index, its file is not recycled.
@@ -38,7 +38,7 @@ impl LogBounds {
 
     /// Removes the entries after `last`; all of them if it is `None`.
     pub(crate) fn truncate_after(&mut self, last: Option<u64>) {
-        // A truncation never reaches below the purge mark.
+        // A truncation never reaches below the purge point.
         let lowest = self.purged.map(|purged| purged.saturating_add(1));
         self.next = match (last, self.next) {
             (Some(last), Some(next)) => Some(next.min(last.saturating_add(1))).max(lowest),
@@ -70,7 +70,7 @@ impl EntryLocation {
 }
 
 /// Consecutive entries of one segment.
-pub(super) struct Run {
+pub(super) struct EntryRun {
     pub segment: Arc<Segment>,
     /// The log index of the first location.
     pub first: u64,
@@ -81,13 +81,13 @@ pub(super) struct Run {
 #[derive(Default)]
 pub(super) struct EntryIndex {
     /// All segments, with their entries.
-    pub segments: VecDeque<Run>,
+    pub segments: VecDeque<EntryRun>,
     pub bounds: LogBounds,
-    /// Why entries may be missing between the purge mark and the first one.
+    /// Why entries may be missing between the purge point and the first one.
     damage: Option<StorageError>,
 }
 
-impl Run {
+impl EntryRun {
     /// Returns the index after its last entry.
     fn end(&self) -> u64 {
         self.first.saturating_add(self.locations.len() as u64)
@@ -105,7 +105,7 @@ impl EntryIndex {
     pub(super) fn add_segment(&mut self, segment: Arc<Segment>) {
         let follows = self.segments.back().is_none_or(|newest| newest.segment.id + 1 == segment.id);
         assert!(follows, "segment ids are not consecutive");
-        self.segments.push_back(Run { segment, first: 0, locations: Vec::new() });
+        self.segments.push_back(EntryRun { segment, first: 0, locations: Vec::new() });
     }
 
     /// Adds an entry to the newest segment. Fails if its index is not the next one.
@@ -134,7 +134,7 @@ impl EntryIndex {
     pub(super) fn purge(&mut self, upto: u64) {
         self.bounds.purge(upto);
 
-        // The purge mark may be beyond the last entry. The next entry then does not continue the
+        // The purge point may be beyond the last entry. The next entry then does not continue the
         // newest run, and would get the wrong position in it unless the run starts anew.
         if self.last().is_none() {
             for run in &mut self.segments {
@@ -163,12 +163,12 @@ impl EntryIndex {
     /// Removes the oldest segments whose entries are all purged, and returns them.
     pub(super) fn drop_purged(&mut self) -> Vec<Arc<Segment>> {
         // Otherwise recovery would take the removed segments for lost ones, and fail.
-        if !self.starts_at_purge_mark() {
+        if !self.starts_at_purge_point() {
             return Vec::new();
         }
 
         let purged = self.bounds.purged;
-        let is_purged = |oldest: &mut Run| oldest.live(purged).is_empty();
+        let is_purged = |oldest: &mut EntryRun| oldest.live(purged).is_empty();
         let mut dropped = Vec::new();
         while self.segments.len() > 1
             && let Some(oldest) = self.segments.pop_front_if(is_purged)
@@ -176,12 +176,12 @@ impl EntryIndex {
             dropped.push(oldest.segment);
         }
 
-        assert!(self.starts_at_purge_mark(), "a dropped segment has live entries");
+        assert!(self.starts_at_purge_point(), "a dropped segment has live entries");
         dropped
     }
 
-    /// Reports whether there is a purge mark, and the index has every entry after it.
-    pub(super) fn starts_at_purge_mark(&self) -> bool {
+    /// Reports whether there is a purge point, and the index has every entry after it.
+    pub(super) fn starts_at_purge_point(&self) -> bool {
         let Some(purged) = self.bounds.purged else { return false };
 
         let first = purged.saturating_add(1);
@@ -189,7 +189,7 @@ impl EntryIndex {
             Some(next) if next > first => {
                 self.first() == Some(first) && self.last() == Some(next - 1)
             }
-            // No entry follows the mark.
+            // No entry follows the purge point.
             _ => true,
         }
     }
@@ -208,7 +208,7 @@ impl EntryIndex {
 
     /// Returns the locations of the entries of `range`: the first one, and as many more as fit into
     /// `bytes_max`.
-    pub(super) fn locate(&self, range: &Range<u64>, bytes_max: usize) -> Vec<Run> {
+    pub(super) fn locate(&self, range: &Range<u64>, bytes_max: usize) -> Vec<EntryRun> {
         let mut runs = Vec::new();
         let mut bytes = 0;
 
@@ -233,7 +233,7 @@ impl EntryIndex {
 
             if fitting > 0 {
                 let locations = wanted[..fitting].to_vec();
-                runs.push(Run { segment: Arc::clone(&run.segment), first, locations });
+                runs.push(EntryRun { segment: Arc::clone(&run.segment), first, locations });
             }
             if fitting < wanted.len() {
                 break;
@@ -243,7 +243,7 @@ impl EntryIndex {
     }
 
     /// Reports whether the index still has every segment of `runs`.
-    pub(super) fn has_segments_of(&self, runs: &[Run]) -> bool {
+    pub(super) fn has_segments_of(&self, runs: &[EntryRun]) -> bool {
         let has_segment = |id| self.segments.iter().any(|run| run.segment.id == id);
         runs.iter().all(|run| has_segment(run.segment.id))
     }

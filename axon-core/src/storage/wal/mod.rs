@@ -1,7 +1,7 @@
 //! The write-ahead log: a [`LogStore`] in segment files, with group commit. All calls that wait are
-//! written as one group, with one write and one sync. A group begins with a *mark*, a record that
-//! says how far the log was durable before it. A mark may also stand alone, after the last group.
-//! (The *purge mark* is something else: the position up to which entries are purged.)
+//! written as one group, with one write and one sync. A group begins with a sync marker, which
+//! says how far the log was durable before it. A sync marker may also stand alone, after the last
+//! group.
 //!
 //! * `record`: the encoding of records and groups;
 //! * `segment`: a file of the log, which gets its whole length before it is used;
@@ -43,14 +43,14 @@ pub(crate) use self::recovery::OnDamage;
 use self::counters::LogCounters;
 use self::index::EntryIndex;
 use self::pool::{SegmentJob, SegmentPool};
-use self::queue::Queue;
+use self::queue::WriteQueue;
 use self::recovery::{RecoveredLog, TornGroup};
 use self::segment::{FileName, Fill, Segment, SegmentPlan};
-use self::writer::{Completions, GROUP_BYTES_MAX, LogWrite, WriteRequest, Writer};
+use self::writer::{Completions, GROUP_BYTES_MAX, LogWrite, WalRequest, WalWriter};
 use crate::error::StorageError;
 use crate::runtime::{self, WorkerQueue, lock, read_lock, write_lock};
 use crate::storage::disk::Disk;
-use crate::storage::{Completion, LogMetrics, LogRecord, LogState, LogStore, PurgeMark, Result};
+use crate::storage::{Completion, LogMetrics, LogRecord, LogState, LogStore, PurgePoint, Result};
 use crate::types::LogIndex;
 use bytes::Bytes;
 use std::io;
@@ -124,11 +124,11 @@ opaque_debug!(Wal);
 
 /// The data that callers and the writer share.
 struct WalShared {
-    queue: Mutex<Queue>,
+    queue: Mutex<WriteQueue>,
     /// Locked while completions are called, so that they keep their order.
     completing: Mutex<()>,
     /// `None` once the log is closed.
-    writer: Mutex<Option<Writer>>,
+    writer: Mutex<Option<WalWriter>>,
     common: Arc<Common>,
 }
 
@@ -216,7 +216,8 @@ impl Wal {
         let jobs = start_pool(&common, &end.segment);
 
         let opened = replay.state;
-        let mut writer = Writer::new(common.clone(), jobs, end.segment, end.offset, opened.clone());
+        let mut writer =
+            WalWriter::new(common.clone(), jobs, end.segment, end.offset, opened.clone());
         if let Err(error) = writer.rewrite_last_group(&replay.last_group) {
             common.pool.stop();
             return Err(error);
@@ -227,7 +228,7 @@ impl Wal {
     /// Queues `change` for the writer. If the log is closed, fails it at once.
     fn submit(&self, change: LogWrite, done: Option<Completion>) {
         let WalShared { queue, common, .. } = &*self.shared;
-        let rejected = lock(queue).add(WriteRequest { change, done });
+        let rejected = lock(queue).add(WalRequest { change, done });
         if !rejected.is_empty() {
             let error = common.latch(closed(&common.pool.directory));
             Completions::of(rejected, Err(error)).call();
@@ -254,7 +255,7 @@ fn start_pool(common: &Arc<Common>, current: &Segment) -> WorkerQueue<SegmentJob
 }
 
 /// Starts the worker that runs `writer` whenever the queue has requests.
-fn start_writer(common: Arc<Common>, writer: Writer) -> Arc<WalShared> {
+fn start_writer(common: Arc<Common>, writer: WalWriter) -> Arc<WalShared> {
     let shared = Arc::new(WalShared {
         queue: Mutex::default(),
         completing: Mutex::default(),
@@ -291,8 +292,8 @@ impl LogStore for Wal {
         self.submit(LogWrite::Truncate(last), Some(done));
     }
 
-    fn purge(&self, mark: PurgeMark, done: Completion) {
-        self.submit(LogWrite::Purge(mark), Some(done));
+    fn purge(&self, point: PurgePoint, done: Completion) {
+        self.submit(LogWrite::Purge(point), Some(done));
     }
 
     fn read(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<LogRecord>> {
@@ -346,14 +347,14 @@ impl WalShared {
 
         let requests = lock(&self.queue).take(GROUP_BYTES_MAX);
         if requests.is_empty() {
-            writer.write_idle_mark();
+            writer.write_idle_marker();
             return None;
         }
         Some(writer.process(requests))
     }
 
     /// Locks the writer. If a thread has panicked with that lock, the log fails.
-    fn lock_writer(&self) -> MutexGuard<'_, Option<Writer>> {
+    fn lock_writer(&self) -> MutexGuard<'_, Option<WalWriter>> {
         self.writer.lock().unwrap_or_else(|poisoned| {
             // Half a group may be staged, and must not reach the disk.
             let reason = "the log writer panicked";

@@ -1,23 +1,23 @@
 //! The calls that wait for the writer of the log, in their order.
 //!
-//! A *deferred* request is one that nobody waits for: it saves the committed position. It does not
+//! Saving the committed position is deferred, because nobody waits for it. Such a request does not
 //! wake the writer, and is written with the next other request.
 
-use super::writer::WriteRequest;
+use super::writer::WalRequest;
 use crate::runtime::WorkerQueue;
 use std::collections::VecDeque;
 
 /// The waiting calls. A new queue is closed.
 #[derive(Default)]
-pub(super) struct Queue {
-    requests: VecDeque<WriteRequest>,
+pub(super) struct WriteQueue {
+    requests: VecDeque<WalRequest>,
     /// Wakes the writer. `None` while the queue is closed.
     wake: Option<WorkerQueue<()>>,
     /// The writer was woken, and has not read the queue since.
     woken: bool,
 }
 
-impl Queue {
+impl WriteQueue {
     /// Starts to accept requests.
     pub(super) fn open(&mut self, wake: WorkerQueue<()>) {
         self.wake = Some(wake);
@@ -25,12 +25,12 @@ impl Queue {
 
     /// Adds `request` and wakes the writer. Returns the requests that will never be written,
     /// because the queue is closed or the writer has ended.
-    pub(super) fn add(&mut self, request: WriteRequest) -> Vec<WriteRequest> {
+    pub(super) fn add(&mut self, request: WalRequest) -> Vec<WalRequest> {
         let Some(wake) = &self.wake else { return vec![request] };
 
         // A deferred request replaces one right before it: only the latest position is needed.
         let is_deferred = request.is_deferred();
-        if is_deferred && self.requests.back().is_some_and(WriteRequest::is_deferred) {
+        if is_deferred && self.requests.back().is_some_and(WalRequest::is_deferred) {
             self.requests.pop_back();
         }
         self.requests.push_back(request);
@@ -46,7 +46,7 @@ impl Queue {
 
     /// Takes the requests of the next group: the first one, and as many more as fit into
     /// `bytes_max`.
-    pub(super) fn take(&mut self, bytes_max: usize) -> Vec<WriteRequest> {
+    pub(super) fn take(&mut self, bytes_max: usize) -> Vec<WalRequest> {
         self.woken = false;
 
         let mut count = 0;
@@ -62,7 +62,7 @@ impl Queue {
     }
 
     /// Rejects all later requests, and returns those that wait.
-    pub(super) fn close(&mut self) -> Vec<WriteRequest> {
+    pub(super) fn close(&mut self) -> Vec<WalRequest> {
         self.wake = None;
         std::mem::take(&mut self.requests).into()
     }

@@ -5,8 +5,8 @@
 //! segment's id, do not match, and the index no longer has that segment: the read starts again. If
 //! the index still has the segment, the file is corrupt, and the read fails.
 
-use super::index::{EntryLocation, Run};
-use super::record::{self, Record};
+use super::index::{EntryLocation, EntryRun};
+use super::record::{self, WalRecord};
 use super::segment::Segment;
 use super::{Common, read_lock};
 use crate::error::StorageError;
@@ -57,7 +57,7 @@ pub(super) fn sizes(
 }
 
 /// Reads the entries of `run` into `records`, in chunks of up to [`READ_BYTES_MAX`].
-fn read_run(run: &Run, records: &mut Vec<LogRecord>) -> Result<()> {
+fn read_run(run: &EntryRun, records: &mut Vec<LogRecord>) -> Result<()> {
     let mut index = run.first;
     let mut unread = run.locations.as_slice();
 
@@ -94,7 +94,7 @@ fn read_chunk(
         let corrupt = |reason| segment.corrupt(u64::from(location.offset), reason);
 
         match record::decode(encoded, segment.seed).map(|decoded| decoded.record) {
-            Ok(Record::Entry { index: found, payload }) if found == index => {
+            Ok(WalRecord::Entry { index: found, payload }) if found == index => {
                 let payload = bytes.slice_ref(payload);
                 records.push(LogRecord { index: LogIndex(index), payload });
             }

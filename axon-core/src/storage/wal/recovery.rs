@@ -3,32 +3,32 @@
 //! It changes nothing on disk. It returns the files to remove, and the caller removes them once
 //! the whole log is verified.
 //!
-//! A *group* is the records of one write and one sync. It begins with a *mark*, a record that says
-//! how far the log was durable before it. A *lone mark*, without records, may follow the last group
-//! to prove that it was synced. The *purge mark* is unrelated: the last index that is purged.
+//! The log uses group commit. Each write group begins with a sync marker, which says
+//! how far the log was durable before it. A sync marker without records may follow the last group
+//! to prove that it was synced.
 //!
 //! **Torn or corrupt?** A power failure can tear only the last group, because everything before it
-//! was synced. So the log ends where no valid group follows, unless a mark anywhere after that
-//! position proves that more was durable: then the log is corrupt. (A valid record after an invalid
-//! one proves nothing, because any parts of an unsynced group may survive.) A change in the very
-//! last group before a power failure is not detected, because nothing was written after it.
+//! was synced. So the log ends where no valid group follows, unless a sync marker anywhere after
+//! that position proves that more was durable: then the log is corrupt. (A valid record after an
+//! invalid one proves nothing, because any parts of an unsynced group may survive.) A change in the
+//! very last group before a power failure is not detected, because nothing was written after it.
 //!
-//! **After corruption**, reading continues at the position that this mark names. All entries before
-//! it are lost, which is harmless if the state has them. But the vote must not be lost.
+//! **After corruption**, reading continues at the position that this sync marker names. All entries
+//! before it are lost, which is harmless if the state has them. But the vote must not be lost.
 //!
 //! * A group is recovered completely or not at all.
 //! * Each group names the end of the previous one and the next entry's index. This detects missing
 //!   segments and groups, and excludes the remains of an earlier torn tail.
-//! * If a segment with entries after the purge mark is missing, opening fails.
+//! * If a segment with entries after the purge point is missing, opening fails.
 
 use super::FilePosition;
 use super::index::{EntryIndex, EntryLocation};
 use super::pool::{PoolFiles, Spare};
-use super::record::{self, Damage, DamageAt, Decoded, DecodedGroup, Record};
+use super::record::{self, DamageAt, Decoded, DecodedGroup, RecordError, WalRecord};
 use super::segment::{FIRST_GROUP_OFFSET, FileName, Segment};
 use crate::error::StorageError;
 use crate::storage::disk::{Disk, IfMissing};
-use crate::storage::{LogState, PurgeMark, Result};
+use crate::storage::{LogState, PurgePoint, Result};
 use crate::types::LogIndex;
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ pub(crate) enum OnDamage {
 /// A recovered log.
 pub(super) struct RecoveredLog {
     /// Its content.
-    pub replay: Replay,
+    pub replay: WalReplay,
     /// Its end, where it continues.
     pub end: LogEnd,
     /// Files for the segment pool.
@@ -68,7 +68,7 @@ pub(super) fn recover(
 
     // Segments of one size share a buffer: faulting in a new one takes longer than the read.
     let mut bytes = Vec::new();
-    let mut replay = Replay { on_damage, ..Replay::default() };
+    let mut replay = WalReplay { on_damage, ..WalReplay::default() };
     for id in chain {
         let segment = Segment::load(disk, directory, log_id, id, &mut bytes)?;
         replay.read_segment(segment, &bytes)?;
@@ -160,14 +160,16 @@ impl LogEnd {
         FilePosition { segment: self.segment.id, offset: self.offset }
     }
 
-    /// Reports whether `bytes` have an intact mark at `offset` whose durable position is this end.
-    /// Such a mark began the next write, so if its records cannot be decoded, that write is torn.
-    fn is_named_by_mark(&self, bytes: &[u8], offset: usize, seed: u32) -> bool {
-        record::decode_mark(bytes, offset, seed).is_some_and(|mark| mark.durable == self.position())
+    /// Reports whether `bytes` have an intact sync marker at `offset` whose durable position is
+    /// this end. Such a sync marker began the next write, so if its records cannot be decoded, that
+    /// write is torn.
+    fn is_named_by_marker(&self, bytes: &[u8], offset: usize, seed: u32) -> bool {
+        record::decode_marker(bytes, offset, seed)
+            .is_some_and(|marker| marker.durable == self.position())
     }
 }
 
-/// A group at the end of the log whose mark is intact, but whose records are not.
+/// A group at the end of the log whose sync marker is intact, but whose records are not.
 pub(super) struct TornGroup {
     pub file: PathBuf,
     pub offset: u64,
@@ -175,7 +177,7 @@ pub(super) struct TornGroup {
 
 /// The content of the segments so far.
 #[derive(Default)]
-pub(super) struct Replay {
+pub(super) struct WalReplay {
     /// The locations of the entries.
     pub index: EntryIndex,
     pub state: LogState,
@@ -191,7 +193,7 @@ pub(super) struct Replay {
     lost_vote: Option<StorageError>,
 }
 
-impl Replay {
+impl WalReplay {
     /// Reads the next segment, whose file has the content `bytes`.
     fn read_segment(&mut self, segment: Segment, bytes: &[u8]) -> Result<()> {
         // Only the first segment that a log ever had, number 1, has no predecessor to begin with.
@@ -244,12 +246,13 @@ impl Replay {
         };
 
         let is_end_final = !self.unused.is_empty();
-        let is_lone_mark = group.records.is_empty();
-        Ok(!is_end_final && !is_lone_mark && group.mark.durable == end.position())
+        let is_lone_marker = group.records.is_empty();
+        Ok(!is_end_final && !is_lone_marker && group.marker.durable == end.position())
     }
 
-    /// Looks for a mark in `segment` which proves that the log was durable beyond `end`. If there is
-    /// one, skips the damage in between, and returns the offset of the next group in `segment`.
+    /// Looks for a sync marker in `segment` which proves that the log was durable beyond `end`. If
+    /// there is one, skips the damage in between, and returns the offset of the next group in
+    /// `segment`.
     fn skip_damage(&mut self, end: &LogEnd, segment: &Segment, bytes: &[u8]) -> Option<u64> {
         if self.on_damage == OnDamage::Stop {
             return None;
@@ -259,18 +262,18 @@ impl Replay {
         };
 
         // All the rest is searched: a damaged group may hide where the next one starts, and a lone
-        // mark is written at the next sector, not right after its group.
+        // sync marker is written at the next sector, not right after its group.
         let from = offset_of(end.position()) as usize;
-        let mark =
-            record::marks(bytes, from, segment.seed).find(|mark| mark.durable > end.position())?;
+        let marker = record::markers(bytes, from, segment.seed)
+            .find(|marker| marker.durable > end.position())?;
 
         let damage = end.segment.corrupt(end.offset, "synced data is damaged");
-        if mark.vote != record::vote_checksum(self.state.vote.as_deref()) {
+        if marker.vote != record::vote_checksum(self.state.vote.as_deref()) {
             self.lost_vote = Some(damage.clone());
         }
-        self.index.skip_damage(mark.next, damage);
+        self.index.skip_damage(marker.next, damage);
         self.torn = None;
-        Some(offset_of(mark.durable))
+        Some(offset_of(marker.durable))
     }
 
     /// Adds a segment after the `end` of the log.
@@ -279,7 +282,7 @@ impl Replay {
 
         // The last write may have been the first group of the segment right after the end.
         let is_right_after_end = self.unused.is_empty();
-        if is_right_after_end && end.is_named_by_mark(bytes, start, segment.seed) {
+        if is_right_after_end && end.is_named_by_marker(bytes, start, segment.seed) {
             self.torn = Some(TornGroup { file: segment.path.clone(), offset: FIRST_GROUP_OFFSET });
         }
 
@@ -300,7 +303,7 @@ impl Replay {
         loop {
             let offset = end.offset;
             let Some(group) = decode_group(segment, bytes, offset as usize)? else {
-                if end.is_named_by_mark(bytes, offset as usize, segment.seed) {
+                if end.is_named_by_marker(bytes, offset as usize, segment.seed) {
                     self.torn = Some(TornGroup { file: segment.path.clone(), offset });
                 }
                 return Ok(end);
@@ -308,20 +311,21 @@ impl Replay {
 
             // A group must follow the previous one. For the first, `continues_in` has checked that.
             let is_first = offset == FIRST_GROUP_OFFSET;
-            if !is_first && group.mark.durable != end.position() {
+            if !is_first && group.marker.durable != end.position() {
                 return Ok(end);
             }
 
-            // The entries of purged segments are gone, so only the mark knows the next index.
+            // The entries of purged segments are gone, so only the sync marker knows the next
+            // index.
             if is_first && lacks_predecessor {
-                self.index.bounds.next = group.mark.next;
+                self.index.bounds.next = group.marker.next;
             }
-            if group.mark.next != self.index.bounds.next {
+            if group.marker.next != self.index.bounds.next {
                 return Err(segment.corrupt(offset, "log indexes are not contiguous"));
             }
 
-            // A lone mark only proves that the last group was synced. The log ends here, and the
-            // next group overwrites the mark.
+            // A sync marker without records only proves that the last group was synced. The log
+            // ends here, and the next group overwrites the sync marker.
             if group.records.is_empty() {
                 return Ok(end);
             }
@@ -337,33 +341,33 @@ impl Replay {
     /// Applies the record at offset `at` of `segment` to the index and the state.
     fn apply(&mut self, segment: &Segment, at: usize, decoded: &Decoded<'_>) -> Result<()> {
         match decoded.record {
-            Record::Entry { index, .. } => {
+            WalRecord::Entry { index, .. } => {
                 let location = EntryLocation { offset: at as u32, bytes: decoded.bytes as u32 };
                 let appended = self.index.append(index, location);
                 appended.map_err(|reason| segment.corrupt(at as u64, &reason))?;
             }
-            Record::Vote(vote) => {
+            WalRecord::Vote(vote) => {
                 self.state.vote = Some(Bytes::copy_from_slice(vote));
                 self.lost_vote = None;
             }
-            Record::Committed(committed) => {
+            WalRecord::Committed(committed) => {
                 self.state.committed = Some(Bytes::copy_from_slice(committed));
             }
-            Record::Truncate(last) => self.index.truncate_after(last),
-            Record::Purge { upto, mark } => {
+            WalRecord::Truncate(last) => self.index.truncate_after(last),
+            WalRecord::Purge { upto, log_id } => {
                 self.index.purge(upto);
-                let mark = Bytes::copy_from_slice(mark);
-                self.state.purged = Some(PurgeMark { upto: LogIndex(upto), mark });
+                let log_id = Bytes::copy_from_slice(log_id);
+                self.state.purged = Some(PurgePoint { upto: LogIndex(upto), log_id });
             }
-            Record::Mark(_) => unreachable!("a group holds no marks"),
+            WalRecord::SyncMarker(_) => unreachable!("a group holds no sync markers"),
         }
         Ok(())
     }
 
-    /// Checks that the entries start after the purge mark, or at the start of the log.
+    /// Checks that the entries start after the purge point, or at the start of the log.
     fn check_first_entry(&self, newest: &Segment) -> Result<()> {
         let oldest = self.index.segments.front().map_or(newest, |run| &*run.segment);
-        if oldest.id != 1 && !self.index.starts_at_purge_mark() {
+        if oldest.id != 1 && !self.index.starts_at_purge_point() {
             return Err(oldest.corrupt(0, "the previous segment is missing"));
         }
         Ok(())
@@ -378,8 +382,8 @@ fn decode_group<'a>(
 ) -> Result<Option<DecodedGroup<'a>>> {
     match record::decode_group(bytes, offset, segment.seed) {
         Ok(group) => Ok(Some(group)),
-        Err(DamageAt { damage: Damage::Broken(_), .. }) => Ok(None),
-        Err(DamageAt { offset: at, damage: Damage::Newer(found) }) => {
+        Err(DamageAt { damage: RecordError::Broken(_), .. }) => Ok(None),
+        Err(DamageAt { offset: at, damage: RecordError::Newer(found) }) => {
             Err(StorageError::NewerFormat {
                 path: format!("{} (record at offset {at})", segment.path.display()),
                 found: u32::from(found),

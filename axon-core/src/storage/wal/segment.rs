@@ -2,8 +2,7 @@
 //!
 //! The whole length of a segment is written before it is used: with zeros, or by the earlier
 //! segment whose file it recycles. A sync in such a file takes half as long as in a file that
-//! grows. If the *groups* (the records of one write and one sync) are large, a segment is only
-//! allocated.
+//! grows. If the write groups are large, a segment is only allocated.
 //!
 //! * A file is named `<id>.wal` only when its header and its whole length are durable, and these
 //!   never change. So a short file or a wrong header is damage, not a torn write.
@@ -140,9 +139,9 @@ impl Segment {
         Ok(Self { id, path, file, capacity, seed })
     }
 
-    /// Reports whether a mark fits at `offset`.
-    pub(super) fn fits_mark(&self, offset: u64) -> bool {
-        offset + record::MARK_BYTES as u64 <= self.capacity
+    /// Reports whether a sync marker fits at `offset`.
+    pub(super) fn fits_marker(&self, offset: u64) -> bool {
+        offset + record::MARKER_BYTES as u64 <= self.capacity
     }
 
     /// Returns the error for damage at `offset`.
@@ -228,7 +227,7 @@ fn check_head(path: &Path, bytes: &[u8], log_id: u128, id: u64) -> Result<u64> {
         // The records prove themselves, so the header is not needed. But a file that was wiped must
         // not pass for an unused segment.
         let has_remains = head.starts_with(&MAGIC) || head[16..32] == log_id.to_le_bytes();
-        let has_groups = || record::marks(bytes, 0, record::seed(log_id, id)).next().is_some();
+        let has_groups = || record::markers(bytes, 0, record::seed(log_id, id)).next().is_some();
         if bytes.len() as u64 > FIRST_GROUP_OFFSET && (has_remains || has_groups()) {
             return Ok(bytes.len() as u64);
         }

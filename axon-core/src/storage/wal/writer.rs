@@ -1,29 +1,29 @@
 //! The writer of the log: combines requests into groups, and writes each group with one write and
 //! one sync.
 //!
-//! A group begins with a *mark*, a record that says how far the log was durable before it. While no
-//! group follows, a mark without records says the same. That lets recovery tell damage to the last
-//! group from a torn write. The *purge mark* is unrelated: the last index that is purged.
+//! A group begins with a sync marker, which says how far the log was durable before it. While no
+//! group follows, a sync marker without records says the same. That lets recovery tell damage to
+//! the last group from a torn write.
 //!
 //! The writer is synchronous. Its caller (a worker thread, a simulated one, or `close`) holds its
 //! lock.
 //!
 //! * At most one group is not durable at any time.
 //! * The index is updated after the sync of a group.
-//! * A segment starts with the purge mark, the vote and the committed position, so that older
+//! * A segment starts with the purge point, the vote and the committed position, so that older
 //!   segments are not needed for them.
-//! * After the last group of a segment there is always space for a mark in the next sector.
+//! * After the last group of a segment there is always space for a sync marker in the next sector.
 //! * After a failure, nothing is written any more.
 
 use super::index::{EntryLocation, LogBounds};
 use super::pool::SegmentJob;
-use super::record::{self, Group, MARK_BYTES, Placement, Record};
+use super::record::{self, GroupBuilder, MARKER_BYTES, RecordLocation, WalRecord};
 use super::segment::{FIRST_GROUP_OFFSET, Fill, Segment};
 use super::{Common, FilePosition, read_lock, whole_sectors, write_lock};
 use crate::error::StorageError;
 use crate::runtime::{self, WorkerQueue};
 use crate::storage::disk;
-use crate::storage::{Completion, LogRecord, LogState, PurgeMark, Result};
+use crate::storage::{Completion, LogRecord, LogState, PurgePoint, Result};
 use crate::types::LogIndex;
 use bytes::Bytes;
 use std::io;
@@ -37,13 +37,13 @@ const LARGE_GROUP_BYTES: u64 = 64 << 10;
 const BLOCK_BYTES: u64 = 4 << 10;
 
 /// A call that waits for the writer.
-pub(super) struct WriteRequest {
+pub(super) struct WalRequest {
     pub change: LogWrite,
     /// `None` if nobody waits for it.
     pub done: Option<Completion>,
 }
 
-impl WriteRequest {
+impl WalRequest {
     /// Reports whether nobody waits for it, as for a committed position. Such a request does not
     /// wake the writer, and is written with the next other one.
     pub(super) fn is_deferred(&self) -> bool {
@@ -60,7 +60,7 @@ pub(super) struct Completions {
 
 impl Completions {
     /// Ends `requests` without writing them.
-    pub(super) fn of(requests: Vec<WriteRequest>, result: Result<()>) -> Self {
+    pub(super) fn of(requests: Vec<WalRequest>, result: Result<()>) -> Self {
         let waiting = requests.into_iter().filter_map(|request| request.done).collect();
         Self { waiting, result }
     }
@@ -78,7 +78,7 @@ pub(super) enum LogWrite {
     Vote(Bytes),
     Committed(Bytes),
     Truncate(Option<LogIndex>),
-    Purge(PurgeMark),
+    Purge(PurgePoint),
 }
 
 impl LogWrite {
@@ -88,17 +88,17 @@ impl LogWrite {
             Self::Append(records) => records.iter().map(|record| entry(record).file_bytes()).sum(),
             Self::Vote(bytes) | Self::Committed(bytes) => bytes.len(),
             Self::Truncate(_) => 8,
-            Self::Purge(mark) => mark.mark.len(),
+            Self::Purge(point) => point.log_id.len(),
         }
     }
 }
 
-fn entry(record: &LogRecord) -> Record<'_> {
-    Record::Entry { index: record.index.0, payload: &record.payload }
+fn entry(record: &LogRecord) -> WalRecord<'_> {
+    WalRecord::Entry { index: record.index.0, payload: &record.payload }
 }
 
-fn purge(mark: &PurgeMark) -> Record<'_> {
-    Record::Purge { upto: mark.upto.0, mark: &mark.mark }
+fn purge(point: &PurgePoint) -> WalRecord<'_> {
+    WalRecord::Purge { upto: point.upto.0, log_id: &point.log_id }
 }
 
 /// An update of the index, once the group is durable.
@@ -109,7 +109,7 @@ enum IndexUpdate {
 }
 
 /// The writer of the log.
-pub(super) struct Writer {
+pub(super) struct WalWriter {
     common: Arc<Common>,
     jobs: WorkerQueue<SegmentJob>,
     segment: Arc<Segment>,
@@ -120,21 +120,21 @@ pub(super) struct Writer {
     durable: FilePosition,
     /// The bounds including the staged group. Those of the index follow after its sync.
     bounds: LogBounds,
-    /// The vote, the purge mark and the committed position.
+    /// The vote, the purge point and the committed position.
     state: LogState,
     /// The committed position must be written with the next group.
     committed_pending: bool,
-    /// A mark after the last group confirms that the group is durable.
+    /// A sync marker after the last group confirms that the group is durable.
     marked: bool,
     /// A moving average of the size of groups.
     average_group_bytes: u64,
     /// The group that is being staged.
-    group: Group,
+    group: GroupBuilder,
     /// What the staged group changes in the index.
     updates: Vec<IndexUpdate>,
 }
 
-impl Writer {
+impl WalWriter {
     /// Creates a writer that continues at `offset` of `segment`.
     pub(super) fn new(
         common: Arc<Common>,
@@ -155,13 +155,13 @@ impl Writer {
             committed_pending: false,
             marked: false,
             average_group_bytes: 0,
-            group: Group::default(),
+            group: GroupBuilder::default(),
             updates: Vec::new(),
         }
     }
 
     /// Makes `requests` durable. The caller calls their completions.
-    pub(super) fn process(&mut self, mut requests: Vec<WriteRequest>) -> Completions {
+    pub(super) fn process(&mut self, mut requests: Vec<WalRequest>) -> Completions {
         // Taken first, so that they survive an error or a panic below.
         let waiting = requests.iter_mut().filter_map(|request| request.done.take()).collect();
 
@@ -174,7 +174,7 @@ impl Writer {
         Completions { waiting, result }
     }
 
-    fn write_requests(&mut self, requests: Vec<WriteRequest>) -> Result<()> {
+    fn write_requests(&mut self, requests: Vec<WalRequest>) -> Result<()> {
         self.common.failure()?;
         assert!(self.group.is_empty(), "the previous group is not durable");
 
@@ -184,19 +184,20 @@ impl Writer {
         self.flush()
     }
 
-    /// Writes a mark that confirms that the last group is durable, while no request waits. Does not
-    /// sync: the mark reaches the disk with the next group's sync, or when the system writes it
-    /// back.
-    pub(super) fn write_idle_mark(&mut self) {
+    /// Writes a sync marker that confirms that the last group is durable, while no request waits.
+    /// Does not sync: the sync marker reaches the disk with the next group's sync, or when the
+    /// system writes it back.
+    pub(super) fn write_idle_marker(&mut self) {
         if self.marked || self.common.failure().is_err() {
             return;
         }
-        if let Err(error) = self.write_mark() {
+        if let Err(error) = self.write_marker() {
             self.common.latch(error);
         }
     }
 
-    /// Makes the last recovered group durable and writes a mark, before anything relies on it.
+    /// Makes the last recovered group durable and writes a sync marker, before anything relies on
+    /// it.
     ///
     /// After the process was killed, the group may be in the page cache and not on the disk. A sync
     /// alone is not enough: if the group's own sync had failed, the system considers its pages
@@ -207,15 +208,16 @@ impl Writer {
         self.finish()
     }
 
-    /// Makes everything durable, and writes marks that confirm it.
+    /// Makes everything durable, and writes sync markers that confirm it.
     pub(super) fn finish(&mut self) -> Result<()> {
         self.common.failure()?;
         self.stage_committed()?;
         self.flush()?;
 
-        // The second mark survives if the disk loses the whole block with the end of the group.
-        self.write_mark()?;
-        self.write_mark_at(self.offset.next_multiple_of(BLOCK_BYTES))?;
+        // The second sync marker survives if the disk loses the whole block with the end of the
+        // group.
+        self.write_marker()?;
+        self.write_marker_at(self.offset.next_multiple_of(BLOCK_BYTES))?;
         self.sync()
     }
 
@@ -233,7 +235,7 @@ impl Writer {
                 }
             }
             LogWrite::Vote(vote) => {
-                self.stage_record(&Record::Vote(&vote))?;
+                self.stage_record(&WalRecord::Vote(&vote))?;
                 self.state.vote = Some(vote);
             }
             LogWrite::Committed(committed) => {
@@ -242,17 +244,17 @@ impl Writer {
             }
             LogWrite::Truncate(last) => {
                 let last = last.map(|last| last.0);
-                self.stage_record(&Record::Truncate(last))?;
+                self.stage_record(&WalRecord::Truncate(last))?;
                 self.bounds.truncate_after(last);
                 self.updates.push(IndexUpdate::Truncate(last));
             }
-            // Everything up to this mark is purged already.
-            LogWrite::Purge(mark) if self.bounds.purged >= Some(mark.upto.0) => {}
-            LogWrite::Purge(mark) => {
-                self.stage_record(&purge(&mark))?;
-                self.bounds.purge(mark.upto.0);
-                self.updates.push(IndexUpdate::Purge(mark.upto.0));
-                self.state.purged = Some(mark);
+            // Everything up to this point is purged already.
+            LogWrite::Purge(point) if self.bounds.purged >= Some(point.upto.0) => {}
+            LogWrite::Purge(point) => {
+                self.stage_record(&purge(&point))?;
+                self.bounds.purge(point.upto.0);
+                self.updates.push(IndexUpdate::Purge(point.upto.0));
+                self.state.purged = Some(point);
             }
         }
         Ok(())
@@ -263,12 +265,12 @@ impl Writer {
         if self.committed_pending
             && let Some(committed) = self.state.committed.clone()
         {
-            self.stage_record(&Record::Committed(&committed))?;
+            self.stage_record(&WalRecord::Committed(&committed))?;
             self.committed_pending = false;
 
             // With these copies, the vote survives damage to the old group that has stored it.
             if let Some(vote) = self.state.vote.clone() {
-                self.stage_record(&Record::Vote(&vote))?;
+                self.stage_record(&WalRecord::Vote(&vote))?;
             }
         }
         Ok(())
@@ -276,7 +278,8 @@ impl Writer {
 
     fn stage_entry(&mut self, record: &LogRecord) -> Result<()> {
         // The bounds advance only after staging, which may flush the group or begin another one.
-        // Otherwise the mark of the new group would name the index after this entry as its first.
+        // Otherwise the sync marker of the new group would name the index after this entry as its
+        // first.
         let placement = self.stage_record(&entry(record))?;
         let index = record.index.0;
         self.bounds.append(index).map_err(|reason| self.invalid_call(reason))?;
@@ -292,7 +295,7 @@ impl Writer {
 
     /// Adds a record to the group. First writes the group if it is full, and starts the next
     /// segment if the current one is full.
-    fn stage_record(&mut self, record: &Record<'_>) -> Result<Placement> {
+    fn stage_record(&mut self, record: &WalRecord<'_>) -> Result<RecordLocation> {
         let bytes = record.file_bytes();
         if bytes > record::PAYLOAD_BYTES_MAX {
             return Err(self.invalid_call(format!("a record of {bytes} bytes is too large")));
@@ -316,11 +319,11 @@ impl Writer {
         Ok(self.group.push(record))
     }
 
-    /// Reports whether the segment has space for `bytes` more, and for a mark after them.
+    /// Reports whether the segment has space for `bytes` more, and for a sync marker after them.
     fn fits(&self, bytes: usize) -> bool {
-        // A group that has yet to begin needs space for its own mark.
-        let group_bytes = self.group.len().max(MARK_BYTES) + bytes;
-        self.segment.fits_mark(whole_sectors(self.offset + group_bytes as u64))
+        // A group that has yet to begin needs space for its own sync marker.
+        let group_bytes = self.group.len().max(MARKER_BYTES) + bytes;
+        self.segment.fits_marker(whole_sectors(self.offset + group_bytes as u64))
     }
 
     fn invalid_call(&self, reason: String) -> StorageError {
@@ -335,13 +338,13 @@ impl Writer {
         let LogState { purged, vote, committed, .. } = self.state.clone();
         let repeated = [
             purged.as_ref().map(purge),
-            vote.as_deref().map(Record::Vote),
-            committed.as_deref().map(Record::Committed),
+            vote.as_deref().map(WalRecord::Vote),
+            committed.as_deref().map(WalRecord::Committed),
         ];
 
-        let repeated_bytes: usize = repeated.iter().flatten().map(Record::file_bytes).sum();
-        let group_bytes = (MARK_BYTES + repeated_bytes + bytes) as u64;
-        let needed = whole_sectors(FIRST_GROUP_OFFSET + group_bytes) + MARK_BYTES as u64;
+        let repeated_bytes: usize = repeated.iter().flatten().map(WalRecord::file_bytes).sum();
+        let group_bytes = (MARKER_BYTES + repeated_bytes + bytes) as u64;
+        let needed = whole_sectors(FIRST_GROUP_OFFSET + group_bytes) + MARKER_BYTES as u64;
         let next = Arc::new(self.common.pool.take_after(&self.segment, needed, self.fill())?);
 
         self.offset = FIRST_GROUP_OFFSET;
@@ -371,13 +374,13 @@ impl Writer {
         let written = self.group.len() as u64;
         assert!(self.durable <= self.position(), "a group overwrites durable data");
         let end = whole_sectors(self.offset + written);
-        assert!(self.segment.fits_mark(end), "a group leaves no space for a mark");
+        assert!(self.segment.fits_marker(end), "a group leaves no space for a sync marker");
 
-        tracing::trace!(target: "axon_steps", bytes = written, "log write begins");
+        tracing::trace!(target: "axon_phases", bytes = written, "log write begins");
         self.group.finish(self.durable);
         self.write(self.group.bytes(), self.offset)?;
         self.sync()?;
-        tracing::trace!(target: "axon_steps", "log synced");
+        tracing::trace!(target: "axon_phases", "log synced");
 
         self.offset += written;
         self.durable = self.position();
@@ -431,19 +434,19 @@ impl Writer {
         entries
     }
 
-    /// Writes a mark into the next sector. Even if the last sector of the last group is damaged,
-    /// the mark proves that there was a group.
-    fn write_mark(&mut self) -> Result<()> {
-        self.write_mark_at(whole_sectors(self.offset))?;
+    /// Writes a sync marker into the next sector. Even if the last sector of the last group is
+    /// damaged, the sync marker proves that there was a group.
+    fn write_marker(&mut self) -> Result<()> {
+        self.write_marker_at(whole_sectors(self.offset))?;
         self.marked = true;
         Ok(())
     }
 
-    /// Writes a mark without records at `offset`, if the segment has space for it there.
-    fn write_mark_at(&mut self, offset: u64) -> Result<()> {
-        assert!(self.group.is_empty(), "a mark discards unwritten records");
-        assert!(offset >= self.offset, "a mark overwrites a group");
-        if !self.segment.fits_mark(offset) {
+    /// Writes a sync marker without records at `offset`, if the segment has space for it there.
+    fn write_marker_at(&mut self, offset: u64) -> Result<()> {
+        assert!(self.group.is_empty(), "a sync marker discards unwritten records");
+        assert!(offset >= self.offset, "a sync marker overwrites a group");
+        if !self.segment.fits_marker(offset) {
             return Ok(());
         }
 

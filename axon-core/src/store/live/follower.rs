@@ -27,13 +27,13 @@ const BACKOFF: Backoff = Backoff { min: Duration::from_millis(50), max: Duration
 const CHUNK_MAX: usize = 64;
 
 /// Watches `range`, and applies its changes to `view`.
-pub(super) struct Follower<T, K, C> {
+pub(super) struct LiveUpdater<T, K, C> {
     pub(super) typed: Typed<T, K, C>,
     pub(super) range: KeyRange,
     pub(super) view: Arc<LiveState<T, K>>,
 }
 
-impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
+impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
     /// Fills the view, and spawns the task that keeps it up to date.
     pub(super) async fn start(self: Arc<Self>) -> Result<JoinHandle<()>, Error> {
         let store = self.typed.store.clone();
@@ -182,7 +182,7 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
         let key = catch_decoder_panic(&stored_key, || self.typed.key_of(&stored_key));
 
         let value = match stored {
-            Some(key_value) if !key_value.is_place() => {
+            Some(key_value) if !key_value.is_lock_key() => {
                 let value =
                     catch_decoder_panic(&stored_key, || Typed::<T, K, C>::value_of(key_value));
                 match &key {

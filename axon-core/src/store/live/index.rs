@@ -27,17 +27,17 @@ struct IndexState<I, T, K> {
 }
 
 struct IndexContent<I, T, K> {
-    groups: SharedMap<I, Group<T, K>>,
+    groups: SharedMap<I, IndexGroup<T, K>>,
     /// The group of each key. Deriving it from the old value again might give another result.
     group_of: BTreeMap<K, I>,
 }
 
 /// The content of an [`Index`] at one revision. Like [`Entries`](super::Entries), it never changes,
 /// and shares its memory with the index.
-pub struct IndexEntries<I, T, K = String>(SharedMap<I, Group<T, K>>);
+pub struct IndexEntries<I, T, K = String>(SharedMap<I, IndexGroup<T, K>>);
 
 /// The entries that have the same index key.
-enum Group<T, K> {
+enum IndexGroup<T, K> {
     /// The usual case in a unique index, which needs no map of its own.
     One(K, Arc<T>),
     Many(SharedMap<K, Arc<T>>),
@@ -103,7 +103,7 @@ impl<I: Ord, T, K: Key> Index<I, T, K> {
     where
         I: Borrow<Q>,
     {
-        copied(self.entries().0.get(index_key).into_iter().flat_map(Group::iter))
+        copied(self.entries().0.get(index_key).into_iter().flat_map(IndexGroup::iter))
     }
 
     /// Returns the keys and values whose index keys are in `range`, ordered by index key.
@@ -149,7 +149,7 @@ impl<I, T, K> fmt::Debug for IndexEntries<I, T, K> {
     }
 }
 
-impl<T, K: Key> Group<T, K> {
+impl<T, K: Key> IndexGroup<T, K> {
     fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &Arc<T>)> {
         let one = if let Self::One(key, value) = self { Some((key, value)) } else { None };
         let many = if let Self::Many(map) = self { Some(map) } else { None };
@@ -249,7 +249,7 @@ impl<I: Ord + Clone, T, K: Key> IndexContent<I, T, K> {
             self.group_of.insert(key.clone(), index_key.clone());
             let group = match self.groups.get(&index_key) {
                 Some(group) => group.with(key, value),
-                None => Group::One(key, value),
+                None => IndexGroup::One(key, value),
             };
             self.groups.insert_mut(index_key, group);
         }

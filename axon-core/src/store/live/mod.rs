@@ -21,7 +21,7 @@ use crate::runtime::{AbortOnDrop, lock, read_lock, write_lock};
 use crate::types::{KeyRange, Revision};
 use bytes::Bytes;
 use entries::{SharedMap, copied};
-use follower::Follower;
+use follower::LiveUpdater;
 use futures_util::stream::{self, BoxStream};
 use index::Derived;
 use std::borrow::Borrow;
@@ -130,7 +130,7 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
             progress: watch::Sender::default(),
         });
 
-        let follower = Arc::new(Follower { typed, range, view: view.clone() });
+        let follower = Arc::new(LiveUpdater { typed, range, view: view.clone() });
         let following = store.runtime().run(follower.start()).await?;
         Ok(Self { view, following: Arc::new(AbortOnDrop::new(following)), store })
     }

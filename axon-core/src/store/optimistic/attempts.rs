@@ -4,8 +4,8 @@
 //!    that key. So a hot key has one contender for each replica or client, however many tasks write
 //!    it. Transactions that only read the key cannot invalidate each other, and do not queue.
 //! 2. If the conflicts continue, the competing writer is in another process, or is not a
-//!    transaction. The transaction then announces a [`KeyTurn`] in the log, and every replica holds
-//!    back other writes of those keys for a moment.
+//!    transaction. The transaction then announces an [`AdvisoryLock`] in the log, and every replica
+//!    holds back other writes of those keys for a moment.
 //!
 //! Both only save work. Whether a commit is applied depends on its reads alone.
 
@@ -14,7 +14,7 @@ use crate::runtime::{self, KeyedGuard, KeyedMutex};
 use crate::store::{
     Deadline, ReadConsistency, Snapshot, Store, Write, WriteRequest, WriteResult, unexpected,
 };
-use crate::txn::{self, Commit, KeyTurn, Read};
+use crate::txn::{self, AdvisoryLock, Commit, Read};
 use crate::types::{KeyRange, Revision};
 use bytes::Bytes;
 use std::ops::Bound;
@@ -24,14 +24,14 @@ use tokio::time::Instant;
 /// How long a transaction waits in a queue that does not advance. The task at its head may not be
 /// polled at all.
 const QUEUE_STALL_MAX: Duration = Duration::from_secs(1);
-/// The length of a turn, in attempts. Writes that are in flight when it begins may still make the
-/// first attempt conflict.
-const TURN_ATTEMPTS: u32 = 4;
-/// The shortest turn.
-const TURN_MIN: Duration = Duration::from_millis(100);
-/// How long a transaction conflicts before it takes a turn, which costs two more writes.
-const TURN_AFTER: Duration = Duration::from_millis(50);
-/// A commit that takes longer than this, and than its closure, has probably waited for a turn.
+/// How long an advisory lock is held, in attempts. Writes that are in flight when it is granted may
+/// still make the first attempt conflict.
+const LOCK_ATTEMPTS: u32 = 4;
+/// The shortest duration of an advisory lock.
+const LOCK_TIME_MIN: Duration = Duration::from_millis(100);
+/// How long a transaction conflicts before it takes a lock, which costs two more writes.
+const LOCK_AFTER: Duration = Duration::from_millis(50);
+/// A commit that takes longer than this, and than its closure, has probably waited for a lock.
 const COMMIT_TIME: Duration = Duration::from_millis(100);
 
 /// The queues of this process's transactions, one for each key that is contended now.
@@ -75,10 +75,10 @@ pub(super) struct Attempts<'a> {
     has_queued: bool,
     /// Keeps the other transactions in that queue waiting.
     queue_guard: Option<KeyedGuard<Bytes>>,
-    /// The turn that was announced last. Dropping the attempts ends it.
-    turn: Option<KeyTurn>,
-    /// Cleared when a turn is denied for lack of a permission.
-    may_take_turns: bool,
+    /// The advisory lock that was announced last. Dropping the attempts releases it.
+    lock: Option<AdvisoryLock>,
+    /// Cleared when a lock is denied for lack of a permission.
+    may_lock: bool,
 }
 
 /// The conflicts that a transaction has had so far.
@@ -104,8 +104,8 @@ impl<'a> Attempts<'a> {
             conflicts: None,
             has_queued: false,
             queue_guard: None,
-            turn: None,
-            may_take_turns: true,
+            lock: None,
+            may_lock: true,
         }
     }
 
@@ -130,12 +130,12 @@ impl<'a> Attempts<'a> {
 
         let reads = commit.reads.clone();
         let store = self.store_until_deadline()?;
-        let turn = self.turn.as_ref().map(|turn| turn.id);
-        let step = 0;
-        let request = WriteRequest { turn, ..store.request(Write::Commit(commit), step) };
+        let lock_id = self.lock.as_ref().map(|lock| lock.id);
+        let batch_index = 0;
+        let request = WriteRequest { lock_id, ..store.request(Write::Commit(commit), batch_index) };
         let sent = store.send(request).await;
 
-        // Estimate how long an attempt takes, without the time spent waiting for others' turns:
+        // Estimate how long an attempt takes, without the time spent waiting for others' locks:
         // count no more of the commit's time than a commit takes without such a wait.
         let commit_time_max = closure_time.max(COMMIT_TIME);
         let attempt_time = self.begun.elapsed().min(closure_time + commit_time_max);
@@ -151,7 +151,7 @@ impl<'a> Attempts<'a> {
                     self.wait_in_queue(stale, attempt_time).await?;
                 } else {
                     let rewritten = rewritten_ranges(&reads, &written);
-                    self.take_turn_or_back_off(stale, rewritten, attempt_time).await?;
+                    self.lock_or_back_off(stale, rewritten, attempt_time).await?;
                 }
             }
             Ok(other) => return Err(unexpected(&other)),
@@ -197,19 +197,19 @@ impl<'a> Attempts<'a> {
     }
 
     /// Handles a conflict that queueing cannot solve. Once conflicts have lasted for
-    /// [`TURN_AFTER`], takes a turn on the `stale` read and the `rewritten` ranges. Until then, or
+    /// [`LOCK_AFTER`], takes a lock on the `stale` read and the `rewritten` ranges. Until then, or
     /// if that fails, backs off.
-    async fn take_turn_or_back_off(
+    async fn lock_or_back_off(
         &mut self,
         stale: &Read,
         rewritten: Vec<KeyRange>,
         attempt_time: Duration,
     ) -> Result<(), Error> {
         let contended_for = self.record_conflict(stale);
-        if contended_for >= TURN_AFTER {
+        if contended_for >= LOCK_AFTER {
             let mut ranges = rewritten;
             ranges.push(stale.range());
-            if self.take_turn(ranges, attempt_time).await {
+            if self.take_lock(ranges, attempt_time).await {
                 return self.check_time_for(attempt_time);
             }
         }
@@ -217,42 +217,43 @@ impl<'a> Attempts<'a> {
         self.pause(runtime::jitter(attempt_time), attempt_time).await
     }
 
-    /// Announces a turn on `ranges`, and waits for it to begin. Returns whether that has succeeded.
-    async fn take_turn(&mut self, ranges: Vec<KeyRange>, attempt_time: Duration) -> bool {
+    /// Announces a lock on `ranges`, and waits until it is granted. Returns whether that has
+    /// succeeded.
+    async fn take_lock(&mut self, ranges: Vec<KeyRange>, attempt_time: Duration) -> bool {
         let Ok(store) = self.store_until_deadline() else { return false };
-        if !self.may_take_turns {
+        if !self.may_lock {
             return false;
         }
 
-        let turn = self.next_turn(ranges, attempt_time);
-        let taken = store.for_inner_calls().write(Write::Turn(turn)).await;
+        let lock = self.next_lock(ranges, attempt_time);
+        let taken = store.for_inner_calls().write(Write::AdvisoryLock(lock)).await;
         let is_denied = taken.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied);
-        self.may_take_turns = !is_denied;
+        self.may_lock = !is_denied;
         taken.is_ok()
     }
 
-    /// Adds `ranges` to this transaction's turn, sets its length, and returns it.
+    /// Adds `ranges` to this transaction's lock, sets its duration, and returns it.
     ///
-    /// A turn has few ranges. The last of `ranges` has the highest priority, and the ranges of the
-    /// previous turn have the lowest.
-    fn next_turn(&mut self, ranges: Vec<KeyRange>, attempt_time: Duration) -> KeyTurn {
-        let turn = self.turn.get_or_insert_with(|| KeyTurn {
+    /// A lock has few ranges. The last of `ranges` has the highest priority, and the ranges of the
+    /// previous lock have the lowest.
+    fn next_lock(&mut self, ranges: Vec<KeyRange>, attempt_time: Duration) -> AdvisoryLock {
+        let lock = self.lock.get_or_insert_with(|| AdvisoryLock {
             id: runtime::random_u128() as u64,
             ranges: Vec::new(),
             millis: 0,
         });
         for range in ranges {
-            turn.ranges.retain(|known| *known != range);
-            turn.ranges.insert(0, range);
+            lock.ranges.retain(|known| *known != range);
+            lock.ranges.insert(0, range);
         }
-        turn.ranges.truncate(KeyTurn::RANGES_MAX);
+        lock.ranges.truncate(AdvisoryLock::RANGES_MAX);
 
-        // A turn keeps its position among the others if it has the same ranges in the same order.
-        turn.ranges.sort_by_key(start_of);
+        // A lock keeps its position among the others if it has the same ranges in the same order.
+        lock.ranges.sort_by_key(start_of);
 
-        let length = (TURN_ATTEMPTS * attempt_time).clamp(TURN_MIN, KeyTurn::TIME_MAX);
-        turn.millis = length.as_millis() as u64;
-        turn.clone()
+        let length = (LOCK_ATTEMPTS * attempt_time).clamp(LOCK_TIME_MIN, AdvisoryLock::TIME_MAX);
+        lock.millis = length.as_millis() as u64;
+        lock.clone()
     }
 
     /// Returns a linearizable handle whose timeout is the time that is left.
@@ -281,19 +282,19 @@ impl<'a> Attempts<'a> {
 
 impl Drop for Attempts<'_> {
     fn drop(&mut self) {
-        let Some(KeyTurn { id, .. }) = self.turn else { return };
+        let Some(AdvisoryLock { id, .. }) = self.lock else { return };
 
-        // Announcing the turn without ranges ends it. If that fails, it expires by itself.
+        // Announcing the lock without ranges releases it. If that fails, it expires by itself.
         let store = self.store.for_inner_calls();
-        let end = Write::Turn(KeyTurn { id, ranges: Vec::new(), millis: 0 });
+        let end = Write::AdvisoryLock(AdvisoryLock { id, ranges: Vec::new(), millis: 0 });
         drop(self.store.runtime().spawn(async move { drop(store.write(end).await) }));
     }
 }
 
-/// Returns the ranges that a transaction has both read and written, as many as fit into a turn.
+/// Returns the ranges that a transaction has both read and written, as many as fit into a lock.
 fn rewritten_ranges(reads: &[Read], written: &[KeyRange]) -> Vec<KeyRange> {
     let rewritten = reads.iter().filter(|read| is_written(read, written));
-    rewritten.take(KeyTurn::RANGES_MAX).map(Read::range).collect()
+    rewritten.take(AdvisoryLock::RANGES_MAX).map(Read::range).collect()
 }
 
 /// Reports whether `read` overlaps any of the `written` ranges.

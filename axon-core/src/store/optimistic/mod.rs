@@ -3,7 +3,8 @@
 //! * An attempt reads one snapshot (`transaction.rs`) and buffers its writes (`write_buffer.rs`).
 //!   One [`Commit`](crate::txn::Commit) then validates the reads and applies the writes, so
 //!   transactions are serializable.
-//! * Transactions that conflict take turns, so that none starves (`attempts.rs`).
+//! * Transactions that conflict queue up and take advisory locks, so that none starves
+//!   (`attempts.rs`).
 //! * Under an idempotency key, the closure's result is stored with the commit, and each attempt
 //!   looks for it first. Running the closure again would not do: at a new snapshot it sees its own
 //!   writes, its first snapshot may be compacted before the key expires, and it need not be
@@ -16,7 +17,7 @@ mod transaction;
 mod write_buffer;
 
 pub(crate) use attempts::Contention;
-pub(super) use transaction::Selection;
+pub(super) use transaction::RangeSelection;
 pub use transaction::{PendingPut, Transaction};
 
 use super::{Codec, Json, Snapshot, Store, StoredCommit};
@@ -58,9 +59,9 @@ impl Store {
     /// store. If it returns `Err`, nothing is written, and the error is returned. Reads are
     /// linearizable, whatever the consistency of this handle.
     ///
-    /// After repeated conflicts the transaction takes a turn: other writes of the keys in conflict
-    /// wait for its next attempt, each for 2 s at most. That needs the permission to write those
-    /// keys.
+    /// After repeated conflicts the transaction takes an advisory lock: other writes of the keys in
+    /// conflict wait for its next attempt, each for 2 s at most. That needs the permission to write
+    /// those keys.
     ///
     /// Under an [idempotency key](Self::with_idempotency_key) the result is stored as JSON, which
     /// is why `T` must be serializable. A repeated call returns it without running `body`: closures

@@ -22,13 +22,13 @@ const RANGE_BYTES_MAX: usize = 64 << 20;
 /// has no revision yet: its `mod_revision` is 0, and so is the `create_revision` of a new key.
 #[derive(Debug)]
 pub struct Transaction {
-    attempt: Arc<Attempt>,
+    attempt: Arc<TxnAttempt>,
     /// What [`untracked`](Self::untracked) returns; `None` in that handle itself.
     untracked: Option<Box<Self>>,
 }
 
 #[derive(Debug)]
-struct Attempt {
+struct TxnAttempt {
     snapshot: Snapshot,
     reads: Mutex<Reads>,
     writes: Mutex<WriteBuffer>,
@@ -46,15 +46,15 @@ struct Reads {
 }
 
 /// Which keys a read of a range returns.
-pub(in crate::store) struct Selection {
+pub(in crate::store) struct RangeSelection {
     pub(in crate::store) range: KeyRange,
     pub(in crate::store) reverse: bool,
     pub(in crate::store) limit: usize,
     /// Whether to include the keys of locks and elections.
-    pub(in crate::store) with_places: bool,
+    pub(in crate::store) with_lock_keys: bool,
 }
 
-/// The result of scanning the snapshot for a [`Selection`].
+/// The result of scanning the snapshot for a [`RangeSelection`].
 struct Scanned {
     /// The part of the selection's range that was scanned.
     range: KeyRange,
@@ -67,7 +67,7 @@ struct Scanned {
 impl Transaction {
     pub(super) fn new(snapshot: Snapshot) -> Self {
         let attempt =
-            Arc::new(Attempt { snapshot, reads: Mutex::default(), writes: Mutex::default() });
+            Arc::new(TxnAttempt { snapshot, reads: Mutex::default(), writes: Mutex::default() });
         let untracked = Self { attempt: attempt.clone(), untracked: None };
         Self { attempt, untracked: Some(Box::new(untracked)) }
     }
@@ -131,7 +131,8 @@ impl Transaction {
         range: impl Into<KeyRange>,
         limit: usize,
     ) -> Result<Vec<KeyValue>, Error> {
-        let selection = Selection { range: range.into(), reverse: false, limit, with_places: true };
+        let selection =
+            RangeSelection { range: range.into(), reverse: false, limit, with_lock_keys: true };
         self.select(selection).await
     }
 
@@ -182,7 +183,7 @@ impl Transaction {
     /// Reads a range as it would be after the buffered writes, and adds it to the read set.
     pub(in crate::store) async fn select(
         &self,
-        selection: Selection,
+        selection: RangeSelection,
     ) -> Result<Vec<KeyValue>, Error> {
         if selection.limit == 0 || selection.range.is_empty() {
             return Ok(Vec::new());
@@ -214,7 +215,11 @@ impl Transaction {
     }
 
     /// Reads the snapshot until it has enough keys for `selection`, or the range ends.
-    async fn scan(&self, selection: &Selection, writes: &WriteBuffer) -> Result<Scanned, Error> {
+    async fn scan(
+        &self,
+        selection: &RangeSelection,
+        writes: &WriteBuffer,
+    ) -> Result<Scanned, Error> {
         let mut range = selection.range.clone();
         let mut query = self.snapshot().range(range.clone());
         if selection.reverse {
@@ -277,9 +282,9 @@ impl Transaction {
     }
 }
 
-impl Selection {
+impl RangeSelection {
     fn includes(&self, item: &KeyValue) -> bool {
-        self.with_places || !item.is_place()
+        self.with_lock_keys || !item.is_lock_key()
     }
 }
 

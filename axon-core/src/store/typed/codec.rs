@@ -85,7 +85,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[derive(Serialize, Deserialize)]
-    enum Shape {
+    enum TestShape {
         Point(Option<f32>, u8),
         Circle { radius: Option<f64> },
     }
@@ -99,8 +99,8 @@ mod tests {
         let rejected = [
             Json::encode(&f64::NAN),
             Json::encode(&vec![Some(f64::INFINITY)]),
-            Json::encode(&BTreeMap::from([(1, Shape::Point(Some(f32::NAN), 0))])),
-            Json::encode(&Shape::Circle { radius: Some(f64::NEG_INFINITY) }),
+            Json::encode(&BTreeMap::from([(1, TestShape::Point(Some(f32::NAN), 0))])),
+            Json::encode(&TestShape::Circle { radius: Some(f64::NEG_INFINITY) }),
             Json::encode(&Some(None::<u8>)),
             Json::encode(&Some(())),
             Json::encode(&Some(Wrapper(None))),

@@ -119,7 +119,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     ///
     /// # Errors
     /// As [`Store::put`]; [`Error::Value`] if the value cannot be encoded, or if the key would be
-    /// [a place of a lock](KeyValue::is_place), because its last segment is the id of its lease.
+    /// [a lock key](KeyValue::is_lock_key), because its last segment is the id of its lease.
     pub fn put(&self, key: impl AsKey<K>, value: &T) -> PutRequest {
         let store = self.store.clone();
         let key = self.stored_key(key);

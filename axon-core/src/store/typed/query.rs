@@ -138,12 +138,12 @@ impl<T: 'static, K: Key, C: Codec<T>, S> TypedQuery<T, K, C, S> {
         loop {
             let Page { items, next, revision } =
                 query.clone().limit(limit - stored.len()).page().await?;
-            let has_places = items.iter().any(KeyValue::is_place);
-            stored.extend(items.into_iter().filter(|item| !item.is_place()));
+            let has_lock_keys = items.iter().any(KeyValue::is_lock_key);
+            stored.extend(items.into_iter().filter(|item| !item.is_lock_key()));
 
             match next {
-                // Read on, so that the omitted places do not make the page shorter.
-                Some(next) if has_places => query = query.cursor(next),
+                // Read on, so that the omitted lock keys do not make the page shorter.
+                Some(next) if has_lock_keys => query = query.cursor(next),
                 next => return Ok(Page { items: self.typed.entries(&stored)?, next, revision }),
             }
         }
@@ -158,7 +158,7 @@ impl<T: 'static, K: Key, C: Codec<T>, S> TypedQuery<T, K, C, S> {
     /// As [`Query::stream`].
     pub async fn stream(self) -> Result<BoxStream<'static, Result<KeyValue<T, K>, Error>>, Error> {
         let stored = self.untyped().stream().await?;
-        let data = stored.try_filter(|item| future::ready(!item.is_place()));
+        let data = stored.try_filter(|item| future::ready(!item.is_lock_key()));
 
         let typed = self.typed;
         let entries = data.map(move |item| typed.entry_of(&item?));

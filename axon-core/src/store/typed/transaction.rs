@@ -3,7 +3,7 @@
 use super::{Codec, Json, Typed, TypedQuery};
 use crate::error::Error;
 use crate::key::{AsKey, Key};
-use crate::store::optimistic::Selection;
+use crate::store::optimistic::RangeSelection;
 use crate::store::{PendingPut, Transaction};
 use crate::types::KeyValue;
 
@@ -58,7 +58,8 @@ impl Transaction {
         let Some(range) = rest else { return Ok(Vec::new()) };
 
         let limit = limit.unwrap_or(usize::MAX);
-        let stored = self.select(Selection { range, reverse, limit, with_places: false }).await?;
+        let stored =
+            self.select(RangeSelection { range, reverse, limit, with_lock_keys: false }).await?;
         typed.entries(&stored)
     }
 }

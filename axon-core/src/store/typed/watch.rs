@@ -81,7 +81,7 @@ impl<T: 'static, K: Key, C: Codec<T>> TypedWatch<T, K, C> {
     {
         let Self { typed, watch } = self;
         let events = watch.start().await?.try_filter_map(move |event| {
-            let decoded = without_places(event).map(|event| typed.event_of(event));
+            let decoded = without_lock_keys(event).map(|event| typed.event_of(event));
             std::future::ready(Ok(decoded))
         });
         Ok(events.boxed())
@@ -89,12 +89,14 @@ impl<T: 'static, K: Key, C: Codec<T>> TypedWatch<T, K, C> {
 }
 
 /// Removes the changes of locks and elections; `None` if a batch has no others.
-fn without_places(mut event: WatchEvent) -> Option<WatchEvent> {
+fn without_lock_keys(mut event: WatchEvent) -> Option<WatchEvent> {
     let WatchEvent::Batch { changes, .. } = &mut event else { return Some(event) };
 
     changes.retain(|change| match change {
-        WatchChange::Put { key_value, .. } => !key_value.is_place(),
-        WatchChange::Delete { previous, .. } => !previous.as_ref().is_some_and(KeyValue::is_place),
+        WatchChange::Put { key_value, .. } => !key_value.is_lock_key(),
+        WatchChange::Delete { previous, .. } => {
+            !previous.as_ref().is_some_and(KeyValue::is_lock_key)
+        }
     });
     if changes.is_empty() { None } else { Some(event) }
 }

@@ -1,9 +1,9 @@
 //! The findings that compare the membership with the settings.
 
-use super::Facts;
+use super::ReplicaFacts;
 use crate::config::{Origin, Promotion};
 
-pub(super) fn differs(facts: &Facts<'_>) -> Option<String> {
+pub(super) fn differs(facts: &ReplicaFacts<'_>) -> Option<String> {
     let members = facts.replica.members();
     let mut differences = Vec::new();
 
@@ -25,7 +25,7 @@ pub(super) fn differs(facts: &Facts<'_>) -> Option<String> {
     (!differences.is_empty()).then(|| differences.join("; "))
 }
 
-pub(super) fn too_few_voters(facts: &Facts<'_>) -> Option<String> {
+pub(super) fn too_few_voters(facts: &ReplicaFacts<'_>) -> Option<String> {
     let count = facts.replica.voter_count();
     let wanted = facts.replica.voters_wanted();
 

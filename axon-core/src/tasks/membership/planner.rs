@@ -6,10 +6,10 @@
 //! * The number of voters falls only if it exceeds the setting. A voter without a successor stays a
 //!   voter, so a cluster that stops as a whole starts again.
 //! * No promotion or swap lowers the number of failures that the cluster tolerates.
-//! * A working voter loses its vote only for a strictly better [`Placement`]. So a stable set of
-//!   processes soon causes no more changes.
+//! * A working voter loses its vote only for a strictly better [`PlacementScore`]. So a stable set
+//!   of processes soon causes no more changes.
 
-use crate::status::{Change, ClusterView};
+use crate::status::{ClusterView, MemberChange};
 use crate::types::{Member, NodeId, Promotion};
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const GONE_MAX: usize = 16;
 
 /// The state of a member, as this replica sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Condition {
+pub(super) enum MemberState {
     /// It helps to commit writes, or could.
     Working,
     /// It answers, but its disk fails or it does not keep up.
@@ -41,7 +41,7 @@ pub(super) enum Condition {
 pub(super) struct Observed {
     pub(super) id: NodeId,
     pub(super) member: Member,
-    pub(super) condition: Condition,
+    pub(super) condition: MemberState,
     /// How long it has been in that condition.
     pub(super) duration: Duration,
     /// Whether its last report said that it is shutting down.
@@ -54,7 +54,7 @@ pub(super) struct Observed {
 
 impl Observed {
     fn is_reliable(&self) -> bool {
-        self.condition == Condition::Working && !self.is_stopping
+        self.condition == MemberState::Working && !self.is_stopping
     }
 
     /// Reports whether only an operator can give it a vote. It then keeps that until it fails.
@@ -69,7 +69,7 @@ impl Observed {
 
 /// A change of the membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum PlanStep {
     /// A standby becomes a voter, in place of a dead member with its name if there is one.
     Promote(NodeId),
     /// A voter and a standby trade roles in one change.
@@ -82,14 +82,14 @@ pub(super) enum Step {
 
 /// A step, and a sentence that explains it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Plan {
-    pub(super) step: Step,
+pub(super) struct MembershipPlan {
+    pub(super) step: PlanStep,
     pub(super) text: String,
 }
 
 /// How well a set of voters is placed. Lower is better, and the first field weighs most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Placement {
+struct PlacementScore {
     /// Pairs of voters that share a zone.
     shared_zones: usize,
     /// Voters outside of the list of members. A scale-down stops these first.
@@ -110,7 +110,7 @@ pub(super) struct Planner {
 
 impl Planner {
     /// Returns the most urgent change, if one is needed and possible.
-    pub(super) fn next(&self) -> Option<Plan> {
+    pub(super) fn next(&self) -> Option<MembershipPlan> {
         let majority = self.view.majority();
         if majority.available < majority.needed {
             return None;
@@ -127,41 +127,41 @@ impl Planner {
     /// Reports whether the stopping `voter` should wait for a standby that may soon take its vote.
     pub(super) fn expects_successor(&self, voter: NodeId) -> bool {
         let may_recover = |standby: &Observed| {
-            standby.condition != Condition::Gone || standby.duration < PAUSE_MAX
+            standby.condition != MemberState::Gone || standby.duration < PAUSE_MAX
         };
         let hands_over = self.voters().any(|other| other.id == voter && !other.is_appointed());
         hands_over && self.standbys().any(may_recover)
     }
 
     /// A voter that has lost its files returns with its name and a new id.
-    fn replace_namesake(&self) -> Option<Plan> {
+    fn replace_namesake(&self) -> Option<MembershipPlan> {
         let replaces_voter =
             |standby: &&Observed| self.namesakes(standby).any(|other| self.votes(other));
         let Observed { id, member, .. } = self.successors().find(replaces_voter)?;
 
         let text = format!("promoting {}: it replaces the voter with its name", member.name);
-        Some(Plan { step: Step::Promote(*id), text })
+        Some(MembershipPlan { step: PlanStep::Promote(*id), text })
     }
 
-    fn demote_surplus(&self) -> Option<Plan> {
+    fn demote_surplus(&self) -> Option<MembershipPlan> {
         let count = self.voters().count();
         if count <= self.voters_wanted {
             return None;
         }
 
         let Observed { id, member, .. } = self.voters().min_by_key(|voter| {
-            let works = voter.condition == Condition::Working;
+            let works = voter.condition == MemberState::Working;
             let placement = self.placement(Some(voter), None);
             (works, !voter.is_stopping, placement, voter.id == self.leader, Reverse(voter.id))
         })?;
 
         let wanted = self.voters_wanted;
         let text = format!("demoting {}: there are {count} voters, not {wanted}", member.name);
-        Some(Plan { step: Step::Demote(*id), text })
+        Some(MembershipPlan { step: PlanStep::Demote(*id), text })
     }
 
     /// Moves the vote of a voter that stops or has failed.
-    fn relieve_voter(&self) -> Option<Plan> {
+    fn relieve_voter(&self) -> Option<MembershipPlan> {
         // The leader comes last, because it needs a reliable voter to take over leadership.
         let mut voters: Vec<_> = self.voters().collect();
         voters.sort_by_key(|voter| voter.id == self.leader);
@@ -169,10 +169,10 @@ impl Planner {
         for voter in voters {
             let hands_over = voter.is_stopping && !voter.is_appointed();
             let reason = match voter.condition {
-                Condition::Gone if hands_over => "has shut down",
-                Condition::Gone if voter.is_settled() => "is unreachable",
+                MemberState::Gone if hands_over => "has shut down",
+                MemberState::Gone if voter.is_settled() => "is unreachable",
                 _ if hands_over => "is shutting down",
-                Condition::Impaired if voter.is_settled() => "cannot write",
+                MemberState::Impaired if voter.is_settled() => "cannot write",
                 _ => continue,
             };
             if let Some(standby) = self.best_successor(Some(voter)) {
@@ -182,7 +182,7 @@ impl Planner {
         None
     }
 
-    fn fill_vacancy(&self) -> Option<Plan> {
+    fn fill_vacancy(&self) -> Option<MembershipPlan> {
         let count = self.voters().count();
         let wanted = self.voters_wanted;
         if count >= wanted {
@@ -191,10 +191,10 @@ impl Planner {
 
         let Observed { id, member, .. } = self.best_successor(None)?;
         let text = format!("promoting {}: the cluster has {count} of {wanted} voters", member.name);
-        Some(Plan { step: Step::Promote(*id), text })
+        Some(MembershipPlan { step: PlanStep::Promote(*id), text })
     }
 
-    fn improve_placement(&self) -> Option<Plan> {
+    fn improve_placement(&self) -> Option<MembershipPlan> {
         if !self.voters().all(Observed::is_reliable) {
             return None;
         }
@@ -218,9 +218,9 @@ impl Planner {
         Some(self.swap(voter, standby, reason))
     }
 
-    fn forget_member(&self) -> Option<Plan> {
+    fn forget_member(&self) -> Option<MembershipPlan> {
         let learners = self.members.iter().filter(|observed| !self.votes(observed));
-        let gone: Vec<_> = learners.filter(|other| other.condition == Condition::Gone).collect();
+        let gone: Vec<_> = learners.filter(|other| other.condition == MemberState::Gone).collect();
 
         for observed in &gone {
             let Observed { id, member, duration, .. } = observed;
@@ -243,13 +243,13 @@ impl Planner {
             };
 
             let text = format!("removing {} (id {id}): {reason}", member.name);
-            return Some(Plan { step: Step::Forget(*id), text });
+            return Some(MembershipPlan { step: PlanStep::Forget(*id), text });
         }
         None
     }
 
     /// Returns the plan that moves the vote of `voter` to `standby`.
-    fn swap(&self, voter: &Observed, standby: &Observed, reason: &str) -> Plan {
+    fn swap(&self, voter: &Observed, standby: &Observed, reason: &str) -> MembershipPlan {
         let text = format!(
             "moving the vote of {} to {}: {reason}",
             voter.member.name, standby.member.name
@@ -259,16 +259,16 @@ impl Planner {
         // first, and the leader is then demoted as a surplus.
         let can_lead = |other: &Observed| other.id != voter.id && other.is_reliable();
         if voter.id == self.leader && !self.voters().any(can_lead) {
-            return Plan { step: Step::Promote(standby.id), text };
+            return MembershipPlan { step: PlanStep::Promote(standby.id), text };
         }
-        Plan { step: Step::Swap { voter: voter.id, standby: standby.id }, text }
+        MembershipPlan { step: PlanStep::Swap { voter: voter.id, standby: standby.id }, text }
     }
 
     /// Returns the standby that should take the vote of `voter`, or else an additional vote.
     fn best_successor(&self, voter: Option<&Observed>) -> Option<&Observed> {
         // A voter that keeps running is not worth trading for a standby that may be flapping.
         let is_urgent =
-            voter.is_none_or(|voter| voter.is_stopping || voter.condition == Condition::Gone);
+            voter.is_none_or(|voter| voter.is_stopping || voter.condition == MemberState::Gone);
 
         let mut ranked: Vec<_> =
             self.successors().filter(|standby| is_urgent || standby.is_settled()).collect();
@@ -279,18 +279,18 @@ impl Planner {
     /// Reports whether the cluster tolerates as many failures with `standby` in place of `voter`.
     /// It does not if the standby is cut off from other voters.
     fn keeps_tolerance(&self, voter: Option<&Observed>, standby: &Observed) -> bool {
-        let promoted = self.view.after(Change::Promote(standby.id));
+        let promoted = self.view.after(MemberChange::Promote(standby.id));
         let changed = match voter {
             // Any successor is better than none.
             Some(voter) if voter.is_stopping => return true,
-            Some(voter) => promoted.after(Change::Remove(voter.id)),
+            Some(voter) => promoted.after(MemberChange::Remove(voter.id)),
             None => promoted,
         };
         changed.failures_tolerated() >= self.view.failures_tolerated()
     }
 
     /// Returns the placement of the voters after one is `removed` and one is `added`.
-    fn placement(&self, removed: Option<&Observed>, added: Option<&Observed>) -> Placement {
+    fn placement(&self, removed: Option<&Observed>, added: Option<&Observed>) -> PlacementScore {
         let stays = |voter: &&Observed| removed.is_none_or(|removed| removed.id != voter.id);
         let voters: Vec<_> = self.voters().filter(stays).chain(added).collect();
 
@@ -299,7 +299,10 @@ impl Planner {
             let earlier = voters[..position].iter();
             shared_zones += earlier.filter(|other| other.member.zone == voter.member.zone).count();
         }
-        Placement { shared_zones, unlisted: voters.iter().filter(|voter| !voter.is_listed).count() }
+        PlacementScore {
+            shared_zones,
+            unlisted: voters.iter().filter(|voter| !voter.is_listed).count(),
+        }
     }
 
     fn votes(&self, observed: &Observed) -> bool {
@@ -321,7 +324,8 @@ impl Planner {
     /// Returns the standbys that can take a vote now.
     fn successors(&self) -> impl Iterator<Item = &Observed> {
         self.standbys().filter(|standby| {
-            let owns_name = self.namesakes(standby).all(|other| other.condition == Condition::Gone);
+            let owns_name =
+                self.namesakes(standby).all(|other| other.condition == MemberState::Gone);
             standby.is_reliable() && standby.is_replicating && owns_name
         })
     }
@@ -398,9 +402,9 @@ mod tests {
             id: NodeId(id),
             member,
             condition: match () {
-                () if has("gone") => Condition::Gone,
-                () if has("behind") => Condition::Impaired,
-                () => Condition::Working,
+                () if has("gone") => MemberState::Gone,
+                () if has("behind") => MemberState::Impaired,
+                () => MemberState::Working,
             },
             duration: Duration::from_secs(if has("briefly") { 1 } else { 3_600 }),
             is_stopping: has("stops"),
@@ -424,8 +428,8 @@ mod tests {
             let report = MemberReport { unreachable, ..MemberReport::default() };
             view.members.push(MemberView {
                 id: observed.id,
-                report: (observed.condition != Condition::Gone).then_some(report),
-                is_behind: observed.condition == Condition::Impaired,
+                report: (observed.condition != MemberState::Gone).then_some(report),
+                is_behind: observed.condition == MemberState::Impaired,
                 ..MemberView::default()
             });
             members.push(observed);
@@ -441,10 +445,10 @@ mod tests {
 
             let step = match plan.map(|plan| plan.step) {
                 None => "nothing".to_owned(),
-                Some(Step::Promote(id)) => format!("promote {id}"),
-                Some(Step::Swap { voter, standby }) => format!("swap {voter} {standby}"),
-                Some(Step::Demote(id)) => format!("demote {id}"),
-                Some(Step::Forget(id)) => format!("forget {id}"),
+                Some(PlanStep::Promote(id)) => format!("promote {id}"),
+                Some(PlanStep::Swap { voter, standby }) => format!("swap {voter} {standby}"),
+                Some(PlanStep::Demote(id)) => format!("demote {id}"),
+                Some(PlanStep::Forget(id)) => format!("forget {id}"),
             };
             assert_eq!(step, columns[2], "{case}");
         }
@@ -462,7 +466,9 @@ mod tests {
 
     #[test]
     fn forgets_standbys_early_if_too_many_are_gone() {
-        for (gone, expected) in [(GONE_MAX, None), (GONE_MAX + 1, Some(Step::Forget(NodeId(2))))] {
+        for (gone, expected) in
+            [(GONE_MAX, None), (GONE_MAX + 1, Some(PlanStep::Forget(NodeId(2))))]
+        {
             let mut planner = planner(1, &format!("V{}", " S,gone".repeat(gone)));
             planner.remove_after = Some(Duration::MAX);
             assert_eq!(planner.next().map(|plan| plan.step), expected);

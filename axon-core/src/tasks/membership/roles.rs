@@ -5,17 +5,17 @@
 //! suspension, every other member would look dead.
 //!
 //! Reports are up to a tick old, so a member is pinged again before it gets a vote. A replica that
-//! shuts down says so in its reports, and then waits for its turn in the leader's queue
-//! ([`Roles::release`]). So it either gets no vote, or learns of it before it stops.
+//! shuts down says so in its reports, and then waits in the leader's queue
+//! ([`RoleTracker::release`]). So it either gets no vote, or learns of it before it stops.
 
-use super::planner::{Condition, Observed, Plan, Planner, Step};
+use super::planner::{MemberState, MembershipPlan, Observed, PlanStep, Planner};
 use super::probe::{Until, probe};
 use super::{
     Decided, check_promotable, check_quorum_without, delete_nonce, promote, transfer, unavailable,
 };
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::ChangeMembers;
-use crate::raft::peers::message::Reply;
+use crate::raft::peers::message::PeerReply;
 use crate::raft::replica::Replica;
 use crate::raft::replica::change::{change_membership, reassign_votes};
 use crate::runtime;
@@ -32,27 +32,27 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const PASSED_OVER_FOR: Duration = Duration::from_secs(1);
 
 /// What a replica remembers about the members.
-pub(super) struct Roles {
+pub(super) struct RoleTracker {
     remove_after: Option<Duration>,
-    records: BTreeMap<NodeId, Record>,
+    records: BTreeMap<NodeId, MemberRecord>,
     observed_at: Instant,
 }
 
-struct Record {
-    condition: Condition,
+struct MemberRecord {
+    condition: MemberState,
     /// How long the member has been in that condition.
     duration: Duration,
     /// When the member was last unable to take a vote.
     passed_over_at: Option<Instant>,
 }
 
-impl Roles {
+impl RoleTracker {
     pub(super) fn new(remove_after: Option<Duration>) -> Self {
         Self { remove_after, records: BTreeMap::new(), observed_at: runtime::now() }
     }
 
     /// Observes the members, and makes the next change if this replica is the leader.
-    pub(super) async fn tick(&mut self, replica: &Replica) -> Result<(), Reply> {
+    pub(super) async fn tick(&mut self, replica: &Replica) -> Result<(), PeerReply> {
         if replica.is_leader() && replica.can_reassign_votes() {
             if let Some(plan) = self.planner(replica).next() {
                 self.carry_out(replica, plan).await?;
@@ -86,7 +86,7 @@ impl Roles {
             tracing::info!("id {id} stays a voter while it is down: no standby takes its vote");
             break;
         }
-        Ok(Reply::Done)
+        Ok(PeerReply::Done)
     }
 
     /// Updates the records, and returns the view that they are based on.
@@ -99,11 +99,11 @@ impl Roles {
 
         for id in view.members.iter().map(|member| member.id) {
             let condition = if view.is_working(id) {
-                Condition::Working
+                MemberState::Working
             } else if view.is_online(id) {
-                Condition::Impaired
+                MemberState::Impaired
             } else {
-                Condition::Gone
+                MemberState::Gone
             };
 
             match self.records.get_mut(&id).filter(|record| record.condition == condition) {
@@ -111,7 +111,8 @@ impl Roles {
                 Some(_) => {}
                 None => {
                     let duration = Duration::ZERO;
-                    self.records.insert(id, Record { condition, duration, passed_over_at: None });
+                    self.records
+                        .insert(id, MemberRecord { condition, duration, passed_over_at: None });
                 }
             }
         }
@@ -152,16 +153,20 @@ impl Roles {
     }
 
     /// Checks `plan` against fresh reports, and makes the change.
-    async fn carry_out(&mut self, replica: &Replica, plan: Plan) -> Result<(), Reply> {
-        let Plan { step, text } = plan;
+    async fn carry_out(
+        &mut self,
+        replica: &Replica,
+        plan: MembershipPlan,
+    ) -> Result<(), PeerReply> {
+        let MembershipPlan { step, text } = plan;
         let mut voters: BTreeSet<u64> = replica.voters().into_iter().map(|id| id.0).collect();
 
         match step {
-            Step::Promote(standby) => {
+            PlanStep::Promote(standby) => {
                 self.confirm_successor(replica, standby).await?;
                 promote(replica, standby).await?;
             }
-            Step::Swap { voter, standby } => {
+            PlanStep::Swap { voter, standby } => {
                 self.confirm_successor(replica, standby).await?;
                 step_aside(replica, voter).await?;
                 delete_nonce(replica, standby).await?;
@@ -170,13 +175,13 @@ impl Roles {
                 voters.insert(standby.0);
                 reassign_votes(replica, voters).await?;
             }
-            Step::Demote(voter) => {
+            PlanStep::Demote(voter) => {
                 voters.remove(&voter.0);
                 check_quorum_without(replica, voter, "the demoted voter", &voters).await?;
                 step_aside(replica, voter).await?;
                 reassign_votes(replica, voters).await?;
             }
-            Step::Forget(id) => {
+            PlanStep::Forget(id) => {
                 // It may have returned since the last tick, and already count as ready.
                 replica.peers().ping_member(id).await;
                 if replica.peers().is_alive(id) {
@@ -193,7 +198,11 @@ impl Roles {
     }
 
     /// Fails unless `standby` can take a vote at this moment.
-    async fn confirm_successor(&mut self, replica: &Replica, standby: NodeId) -> Result<(), Reply> {
+    async fn confirm_successor(
+        &mut self,
+        replica: &Replica,
+        standby: NodeId,
+    ) -> Result<(), PeerReply> {
         if replica.has_caught_up(standby).await && check_promotable(replica, standby).await.is_ok()
         {
             return Ok(());
@@ -207,7 +216,7 @@ impl Roles {
 }
 
 /// If `voter`, which is to lose its vote, is this leader, leaves the change to another leader.
-async fn step_aside(replica: &Replica, voter: NodeId) -> Result<(), Reply> {
+async fn step_aside(replica: &Replica, voter: NodeId) -> Result<(), PeerReply> {
     if voter != replica.id() {
         return Ok(());
     }

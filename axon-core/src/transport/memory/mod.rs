@@ -44,7 +44,7 @@ pub enum Cut {
 
 /// What a [`Cut`] affects.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Scope {
+pub enum CutScope {
     /// Every channel.
     #[default]
     All,
@@ -58,12 +58,12 @@ pub enum Scope {
 
 /// An end of a channel.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Side {
+enum ChannelSide {
     Dialer,
     Acceptor,
 }
 
-impl Side {
+impl ChannelSide {
     fn opposite(self) -> Self {
         match self {
             Self::Dialer => Self::Acceptor,
@@ -78,7 +78,7 @@ pub struct Faults {
     /// Whether and how it is cut.
     pub cut: Option<Cut>,
     /// What is cut.
-    pub scope: Scope,
+    pub scope: CutScope,
     /// Holds frames until it is `false` again; dialling still works.
     pub hold: bool,
     /// The shortest delay of a frame.
@@ -91,18 +91,18 @@ pub struct Faults {
 
 impl Faults {
     /// Returns the faults that affect one channel of the link, whose sending side is `sender`.
-    fn of_channel(self, lane: Lane, sender: Side) -> Self {
+    fn of_channel(self, lane: Lane, sender: ChannelSide) -> Self {
         let is_affected = match self.scope {
-            Scope::All | Scope::FramesAbove(_) => true,
-            Scope::DialledBySender => sender == Side::Dialer,
-            Scope::Lane(affected) => affected == lane,
+            CutScope::All | CutScope::FramesAbove(_) => true,
+            CutScope::DialledBySender => sender == ChannelSide::Dialer,
+            CutScope::Lane(affected) => affected == lane,
         };
         if is_affected { self } else { Self { cut: None, ..self } }
     }
 
     /// Returns the cut that affects every frame of a channel.
     fn whole_cut(&self) -> Option<Cut> {
-        if matches!(self.scope, Scope::FramesAbove(_)) { None } else { self.cut }
+        if matches!(self.scope, CutScope::FramesAbove(_)) { None } else { self.cut }
     }
 
     /// Reports whether nothing arrives, without an error.
@@ -112,7 +112,8 @@ impl Faults {
 
     /// Reports whether `frame` is too large to pass.
     fn stops(&self, frame: &[u8]) -> bool {
-        self.cut.is_some() && matches!(self.scope, Scope::FramesAbove(bytes) if frame.len() > bytes)
+        self.cut.is_some()
+            && matches!(self.scope, CutScope::FramesAbove(bytes) if frame.len() > bytes)
     }
 
     fn draw_delay(&self, rng: &mut SmallRng) -> Duration {
@@ -165,8 +166,8 @@ impl NetworkState {
     /// Returns the faults of a channel that `from` dials: those on the way there, and back.
     fn channel_faults(&self, from: &str, to: &str, lane: Lane) -> [Faults; 2] {
         [
-            self.faults(from, to).of_channel(lane, Side::Dialer),
-            self.faults(to, from).of_channel(lane, Side::Acceptor),
+            self.faults(from, to).of_channel(lane, ChannelSide::Dialer),
+            self.faults(to, from).of_channel(lane, ChannelSide::Acceptor),
         ]
     }
 
@@ -178,10 +179,13 @@ impl NetworkState {
         for OpenChannel { dialer, acceptor, lane, wire } in &self.channels {
             let Some(wire) = wire.upgrade() else { continue };
             if dialer == from && acceptor == to {
-                wire.set_faults(Side::Dialer, faults.of_channel(*lane, Side::Dialer));
+                wire.set_faults(ChannelSide::Dialer, faults.of_channel(*lane, ChannelSide::Dialer));
             }
             if acceptor == from && dialer == to {
-                wire.set_faults(Side::Acceptor, faults.of_channel(*lane, Side::Acceptor));
+                wire.set_faults(
+                    ChannelSide::Acceptor,
+                    faults.of_channel(*lane, ChannelSide::Acceptor),
+                );
             }
         }
     }
@@ -300,7 +304,7 @@ impl MemNetwork {
             lane,
             wire: Arc::downgrade(&wire),
         });
-        (Wire::end(&wire, Side::Dialer), Wire::end(&wire, Side::Acceptor))
+        (Wire::end(&wire, ChannelSide::Dialer), Wire::end(&wire, ChannelSide::Acceptor))
     }
 }
 

@@ -1,9 +1,8 @@
 //! A channel in memory: a queue of frames for each direction, each frame with its due time.
 //!
-//! The *dialer* is the end that has opened the channel, the *acceptor* the other. A direction is
-//! *silent* while a fault holds back its frames without an error.
+//! An injected fault can silently hold back the frames of either direction.
 
-use super::{Cut, Faults, Side};
+use super::{ChannelSide, Cut, Faults};
 use crate::error::TransportError;
 use crate::runtime::{self, lock};
 use crate::transport::{Channel, SinkPoll, check_length};
@@ -27,21 +26,21 @@ const BROKEN: &str = "connection reset by the network";
 
 /// Both directions of a channel.
 pub(super) struct Wire {
-    from_dialer: Mutex<Direction>,
-    from_acceptor: Mutex<Direction>,
+    from_dialer: Mutex<Pipe>,
+    from_acceptor: Mutex<Pipe>,
 }
 
 impl Wire {
     /// Creates a channel with the faults on the way from the dialer, and on the way back.
     pub(super) fn new(there: Faults, back: Faults) -> Self {
         Self {
-            from_dialer: Mutex::new(Direction::new(there, back)),
-            from_acceptor: Mutex::new(Direction::new(back, there)),
+            from_dialer: Mutex::new(Pipe::new(there, back)),
+            from_acceptor: Mutex::new(Pipe::new(back, there)),
         }
     }
 
     /// Returns the end of the channel that belongs to `side`.
-    pub(super) fn end(wire: &Arc<Self>, side: Side) -> Channel {
+    pub(super) fn end(wire: &Arc<Self>, side: ChannelSide) -> Channel {
         let sink = MemSink { wire: wire.clone(), side, fed: Vec::new(), fed_cost: 0 };
         let reader = MemReader { wire: wire.clone(), sender: side.opposite() };
         let stream = stream::try_unfold(reader, MemReader::next);
@@ -49,15 +48,15 @@ impl Wire {
     }
 
     /// Locks the direction in which `sender` writes.
-    fn direction(&self, sender: Side) -> MutexGuard<'_, Direction> {
+    fn direction(&self, sender: ChannelSide) -> MutexGuard<'_, Pipe> {
         match sender {
-            Side::Dialer => lock(&self.from_dialer),
-            Side::Acceptor => lock(&self.from_acceptor),
+            ChannelSide::Dialer => lock(&self.from_dialer),
+            ChannelSide::Acceptor => lock(&self.from_acceptor),
         }
     }
 
     /// Sets the faults of the direction in which `sender` writes.
-    pub(super) fn set_faults(&self, sender: Side, faults: Faults) {
+    pub(super) fn set_faults(&self, sender: ChannelSide, faults: Faults) {
         {
             let mut direction = self.direction(sender);
             direction.faults = faults;
@@ -76,7 +75,7 @@ impl Wire {
 
     /// Breaks both directions, and discards their frames.
     fn reset(&self) {
-        for sender in [Side::Dialer, Side::Acceptor] {
+        for sender in [ChannelSide::Dialer, ChannelSide::Acceptor] {
             let mut direction = self.direction(sender);
             direction.broken = true;
             direction.queue.clear();
@@ -86,7 +85,7 @@ impl Wire {
 }
 
 /// One direction of a channel.
-struct Direction {
+struct Pipe {
     /// Frames with their due times, which never decrease.
     queue: VecDeque<(Instant, Bytes)>,
     /// The size of the queue, with [`FRAME_COST`] for each frame.
@@ -118,7 +117,7 @@ enum ReadResult {
     Broken,
 }
 
-impl Direction {
+impl Pipe {
     fn new(faults: Faults, opposite: Faults) -> Self {
         Self {
             queue: VecDeque::new(),
@@ -221,7 +220,7 @@ impl Direction {
 /// The sending half of an end.
 struct MemSink {
     wire: Arc<Wire>,
-    side: Side,
+    side: ChannelSide,
     /// The frames that were fed, but not flushed yet.
     fed: Vec<Bytes>,
     fed_cost: usize,
@@ -292,7 +291,7 @@ impl Drop for MemSink {
 struct MemReader {
     wire: Arc<Wire>,
     /// The side whose frames it reads.
-    sender: Side,
+    sender: ChannelSide,
 }
 
 impl MemReader {

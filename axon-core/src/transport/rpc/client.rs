@@ -40,11 +40,11 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sends requests to one address on one lane. Dropping it closes its connection.
-pub struct Client {
+pub struct RpcClient {
     shared: Arc<ClientShared>,
 }
 
-opaque_debug!(Client);
+opaque_debug!(RpcClient);
 
 struct ClientShared {
     transport: Arc<dyn Transport>,
@@ -58,7 +58,7 @@ struct ClientShared {
 
 #[derive(Default)]
 struct ClientState {
-    connection: Option<Connection>,
+    connection: Option<RpcConnection>,
     /// The handshake of the peer at the last dial.
     peer: Option<Hello>,
     /// The number of the next request.
@@ -97,7 +97,7 @@ impl ClientState {
 }
 
 /// A connection. Dropping it ends its task, whose waiting requests then fail.
-struct Connection {
+struct RpcConnection {
     queue: mpsc::UnboundedSender<QueuedRequest>,
     /// Whether the peer has answered the dial.
     open: bool,
@@ -116,7 +116,7 @@ type Responder = oneshot::Sender<Result<Bytes, TransportError>>;
 /// The written requests without a response, by number.
 type WrittenRequests = Mutex<BTreeMap<u64, Responder>>;
 
-impl Client {
+impl RpcClient {
     /// Creates a client that dials `address` when there is a request to send, and begins the
     /// handshake with `hello`. `expected` is the replica that must answer; `None` accepts any.
     pub fn new(
@@ -201,7 +201,7 @@ impl Client {
     }
 
     /// Spawns the task of a new connection. Fails during a backoff.
-    fn start_connection(&self, state: &mut ClientState) -> Result<Connection, TransportError> {
+    fn start_connection(&self, state: &mut ClientState) -> Result<RpcConnection, TransportError> {
         if let Some(backoff) = &state.backoff
             && runtime::now() < backoff.until
         {
@@ -211,7 +211,7 @@ impl Client {
         state.failures = state.failures.saturating_add(1);
         let (queue, requests) = mpsc::unbounded_channel();
         let task = runtime::spawn(self.shared.clone().run(requests));
-        Ok(Connection { queue, open: false, _task: AbortOnDrop::new(task) })
+        Ok(RpcConnection { queue, open: false, _task: AbortOnDrop::new(task) })
     }
 
     /// Returns the error of a request that has timed out. Closes the connection if it seems dead.
@@ -241,7 +241,7 @@ impl Client {
     }
 }
 
-impl Drop for Client {
+impl Drop for RpcClient {
     fn drop(&mut self) {
         lock(&self.shared.state).connection = None;
     }

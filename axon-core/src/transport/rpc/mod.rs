@@ -2,8 +2,8 @@
 //!
 //! * [`dial`] and [`accept`] exchange a [`Hello`] before anything else. Members of other clusters,
 //!   removed replicas and other protocol versions are rejected with a reason.
-//! * [`Client`] sends requests to one address on one lane: one connection, opened on demand, with
-//!   many requests in flight. Its errors distinguish "not sent" from "possibly sent".
+//! * [`RpcClient`] sends requests to one address on one lane: one connection, opened on demand,
+//!   with many requests in flight. Its errors distinguish "not sent" from "possibly sent".
 //! * [`serve`] handles requests concurrently and in any order, up to a limit.
 //!
 //! On the wire, the first frame in each direction is the handshake: the protocol version in
@@ -18,7 +18,7 @@ mod client;
 mod hello;
 mod server;
 
-pub use client::Client;
+pub use client::RpcClient;
 #[cfg(feature = "testing")]
 pub use hello::PROTOCOL;
 pub(crate) use hello::decode;

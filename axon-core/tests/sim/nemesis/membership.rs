@@ -19,7 +19,7 @@ const REPLICAS_MAX: usize = 8;
 const REPLICAS_MIN: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum MembershipChange {
+enum MembershipOp {
     Promote,
     Remove,
 }
@@ -46,7 +46,7 @@ impl Nemesis {
         self.start(number).await;
 
         if promotion == Promotion::Manual {
-            self.change_membership(MembershipChange::Promote, number);
+            self.change_membership(MembershipOp::Promote, number);
         }
         true
     }
@@ -62,7 +62,7 @@ impl Nemesis {
 
         let Some(number) = choose(&mut self.rng, members) else { return false };
         self.note_fault(&format!("n{number} is removed"));
-        self.change_membership(MembershipChange::Remove, number);
+        self.change_membership(MembershipOp::Remove, number);
         true
     }
 
@@ -82,7 +82,7 @@ impl Nemesis {
 
         let lost = self.sim.replicas_where(|replica| replica.retired && !replica.removal_requested);
         for number in lost {
-            self.change_membership(MembershipChange::Remove, number);
+            self.change_membership(MembershipOp::Remove, number);
         }
     }
 
@@ -101,9 +101,9 @@ impl Nemesis {
     }
 
     /// Asks a running replica to apply `change` to replica `number`, if the id of that is known.
-    fn change_membership(&mut self, change: MembershipChange, number: u64) {
+    fn change_membership(&mut self, change: MembershipOp, number: u64) {
         let Some(id) = self.sim.id_of(number) else { return };
-        if change == MembershipChange::Remove {
+        if change == MembershipOp::Remove {
             self.sim.with_replica(number, |replica| replica.removal_requested = true);
         }
 
@@ -112,14 +112,14 @@ impl Nemesis {
         let cluster = instance.cluster.clone();
         let request = async move {
             match change {
-                MembershipChange::Promote => cluster.promote(id).await,
-                MembershipChange::Remove => cluster.remove(id).await,
+                MembershipOp::Promote => cluster.promote(id).await,
+                MembershipOp::Remove => cluster.remove(id).await,
             }
         };
 
         let verb = match change {
-            MembershipChange::Promote => "promotes",
-            MembershipChange::Remove => "removes",
+            MembershipOp::Promote => "promotes",
+            MembershipOp::Remove => "removes",
         };
         self.spawn_change(instance, format!("n{via} {verb} n{number} (id {id})"), request);
     }

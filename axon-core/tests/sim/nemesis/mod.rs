@@ -13,7 +13,7 @@ pub mod network;
 use crate::invariants::Voted;
 use crate::plan::FaultKind;
 use crate::random::{choose, millis_between, one_of};
-use crate::simulation::{Instance, Replica, Simulation};
+use crate::simulation::{Instance, SimReplica, Simulation};
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::Cut;
@@ -138,7 +138,7 @@ impl Nemesis {
 
     /// Returns a running replica that is not paused. One time in three, it prefers the leader.
     fn choose_target(&mut self) -> Option<u64> {
-        let active = self.sim.replicas_where(Replica::is_active);
+        let active = self.sim.replicas_where(SimReplica::is_active);
         let leader = self.sim.leader().filter(|leader| active.contains(leader));
         if leader.is_some() && self.rng.once_in(3) {
             return leader;

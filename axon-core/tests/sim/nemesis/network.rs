@@ -6,7 +6,7 @@ use super::Nemesis;
 use crate::random::{choose, millis_between, one_of};
 use crate::simulation::{Cuts, Link};
 use axon_core::internals::Rng;
-use axon_core::internals::transport::memory::{Cut, Faults, Scope};
+use axon_core::internals::transport::memory::{Cut, CutScope, Faults};
 use axon_core::transport::Lane;
 use std::collections::BTreeSet;
 
@@ -14,14 +14,14 @@ use std::collections::BTreeSet;
 pub const FRAME_BYTES_MAX: usize = 1_400;
 
 /// Returns which channels or frames of a link a cut affects.
-pub fn random_scope(rng: &mut Rng) -> Scope {
+pub fn random_scope(rng: &mut Rng) -> CutScope {
     match rng.below(8) {
-        0 => Scope::All,
-        1 | 2 => Scope::DialledBySender,
-        3 | 4 => Scope::FramesAbove(FRAME_BYTES_MAX),
-        5 => Scope::Lane(Lane::Control),
-        6 => Scope::Lane(Lane::Replication),
-        _ => Scope::Lane(Lane::Snapshot),
+        0 => CutScope::All,
+        1 | 2 => CutScope::DialledBySender,
+        3 | 4 => CutScope::FramesAbove(FRAME_BYTES_MAX),
+        5 => CutScope::Lane(Lane::Control),
+        6 => CutScope::Lane(Lane::Replication),
+        _ => CutScope::Lane(Lane::Snapshot),
     }
 }
 
@@ -41,7 +41,7 @@ impl Nemesis {
         for &from in &replicas {
             for &to in &replicas {
                 if group.contains(&from) != group.contains(&to) {
-                    cuts.insert((from, to), (cut, Scope::All));
+                    cuts.insert((from, to), (cut, CutScope::All));
                 }
             }
         }
@@ -57,8 +57,8 @@ impl Nemesis {
         let mut cuts = Cuts::new();
         for other in self.sim.unretired() {
             if other != isolated {
-                cuts.insert((isolated, other), (cut, Scope::All));
-                cuts.insert((other, isolated), (cut, Scope::All));
+                cuts.insert((isolated, other), (cut, CutScope::All));
+                cuts.insert((other, isolated), (cut, CutScope::All));
             }
         }
 
@@ -79,7 +79,7 @@ impl Nemesis {
             1 => replicas.iter().map(|other| (target, *other)).collect(),
             _ => replicas.iter().map(|other| (*other, target)).collect(),
         };
-        let scope = if self.rng.once_in(2) { Scope::All } else { random_scope(&mut self.rng) };
+        let scope = if self.rng.once_in(2) { CutScope::All } else { random_scope(&mut self.rng) };
 
         self.note_fault(&format!("cut in one direction ({scope:?}): {links:?}"));
         self.sim.cut_links(links.into_iter().map(|link| (link, (Cut::Stall, scope))).collect());

@@ -24,7 +24,7 @@ const DEADLINE: Duration = Duration::from_mins(3);
 pub type Samples = BTreeMap<Revision, Vec<KeyValue>>;
 
 /// All keys and values of one revision.
-struct Sample {
+struct RevisionSample {
     revision: Revision,
     contents: Vec<KeyValue>,
 }
@@ -53,14 +53,14 @@ pub async fn sample(sim: Arc<Simulation>, mut rng: Rng) -> Samples {
 
 /// Reads an earlier revision if the history still has it, and otherwise the current one. An earlier
 /// revision may be in the middle of a log entry, where a restore must be able to stop too.
-async fn read(store: Store, revisions_back: u64) -> Result<Sample, Error> {
+async fn read(store: Store, revisions_back: u64) -> Result<RevisionSample, Error> {
     let store = store.with_consistency(ReadConsistency::Local);
     let current = store.snapshot().await?;
     let earlier = Revision(current.revision().0.saturating_sub(revisions_back).max(1));
     let snapshot = store.snapshot_at(earlier).await.unwrap_or(current);
 
     let contents = snapshot.prefix("").stream().await?.try_collect().await?;
-    Ok(Sample { revision: snapshot.revision(), contents })
+    Ok(RevisionSample { revision: snapshot.revision(), contents })
 }
 
 /// Restores the last revision and some of the `samples`, and compares their contents. Returns the

@@ -21,21 +21,21 @@ pub struct Banker {
 }
 
 /// Why a transaction did not commit.
-enum Abort {
+enum AbortReason {
     /// The transfer would exceed the overdraft.
     Overdrawn,
     /// The store has returned an error, so the transaction is retried.
     Store,
 }
 
-impl From<Error> for Abort {
+impl From<Error> for AbortReason {
     fn from(_: Error) -> Self {
         Self::Store
     }
 }
 
 /// What one transaction has read.
-struct Audit {
+struct BalanceAudit {
     /// The sum of all balances.
     total: i64,
     /// The count in the ledger of one client.
@@ -77,7 +77,8 @@ impl Banker {
     /// Checks that no money was created or lost, and that `ledger` has counted `transfers`.
     async fn check_books(&mut self, ledger: &str, transfers: i64) {
         let attempt = |store| audit(store, ledger.to_owned());
-        let Some(Audit { total, recorded }) = self.sim.retry(&mut self.rng, attempt).await else {
+        let Some(BalanceAudit { total, recorded }) = self.sim.retry(&mut self.rng, attempt).await
+        else {
             return;
         };
 
@@ -97,7 +98,7 @@ async fn transfer(
     ledger: String,
     from: String,
     to: String,
-) -> Result<Option<i64>, Abort> {
+) -> Result<Option<i64>, AbortReason> {
     let accounts = store.typed::<i64>("account/");
     let counts = store.typed::<i64>("");
 
@@ -106,7 +107,7 @@ async fn transfer(
         for (name, amount) in [(&from, -1), (&to, 1)] {
             match accounts.get(name).await?.unwrap_or(0) + amount {
                 0 => accounts.delete(name),
-                ..OVERDRAFT => return Err(Abort::Overdrawn),
+                ..OVERDRAFT => return Err(AbortReason::Overdrawn),
                 balance => drop(accounts.put(name, &balance)?),
             }
         }
@@ -116,13 +117,13 @@ async fn transfer(
     };
 
     match store.with_idempotency_key(id)?.transact(body).await {
-        Err(Abort::Overdrawn) => Ok(None),
+        Err(AbortReason::Overdrawn) => Ok(None),
         result => result,
     }
 }
 
 /// Reads all accounts and `ledger` in one transaction.
-async fn audit(store: Store, ledger: String) -> Result<Audit, Abort> {
+async fn audit(store: Store, ledger: String) -> Result<BalanceAudit, AbortReason> {
     let accounts = store.typed::<i64>("account/");
     let counts = store.typed::<i64>("");
 
@@ -130,9 +131,9 @@ async fn audit(store: Store, ledger: String) -> Result<Audit, Abort> {
         let all = tx.read(accounts.range(..)).await?;
         let total: i64 = all.iter().map(|account| account.value).sum();
         let recorded = tx.typed(&counts).get(&ledger).await?.unwrap_or(0);
-        Ok::<_, Abort>((total, recorded))
+        Ok::<_, AbortReason>((total, recorded))
     };
 
     let (total, recorded) = store.transact(body).await?;
-    Ok(Audit { total, recorded })
+    Ok(BalanceAudit { total, recorded })
 }

@@ -39,7 +39,7 @@ type Keys = BTreeMap<Bytes, Bytes>;
 
 /// The keys of a client at a revision.
 #[derive(Clone)]
-struct Observed {
+struct ObservedKeys {
     revision: Revision,
     keys: Keys,
 }
@@ -53,7 +53,7 @@ enum WriteOutcome {
     OverQuota,
 }
 
-pub struct BulkWriter {
+pub struct BulkClient {
     sim: Arc<Simulation>,
     rng: Rng,
     user: String,
@@ -65,14 +65,14 @@ pub struct BulkWriter {
     applied: u64,
     /// The model: what the store must have below `prefix`.
     keys: Keys,
-    last_check: Option<Observed>,
+    last_check: Option<ObservedKeys>,
     /// The most keys that its quota allows, once it has one.
     keys_max: Option<u64>,
     /// Whether the quota is known to have counted the keys that are older than it.
     is_counted: bool,
 }
 
-impl BulkWriter {
+impl BulkClient {
     pub fn new(sim: Arc<Simulation>, number: u64, rng: Rng) -> Self {
         Self {
             sim,
@@ -95,7 +95,7 @@ impl BulkWriter {
             let group = format!("{}{}/", self.prefix, self.rng.below(GROUPS));
 
             match self.rng.below(12) {
-                0 => self.delete_in_steps(round, group).await,
+                0 => self.delete_in_batches(round, group).await,
                 1 => self.commit(vec![Op::delete_range(KeyRange::prefix(group))]).await,
                 2 => self.commit(vec![Op::delete_range(KeyRange::prefix(&self.prefix))]).await,
                 3 => self.commit(self.each_key_of(&group, keep_value)).await,
@@ -285,7 +285,7 @@ impl BulkWriter {
         }
     }
 
-    async fn delete_in_steps(&mut self, round: u64, group: String) {
+    async fn delete_in_batches(&mut self, round: u64, group: String) {
         // An attempt of a transaction that was rejected as too costly may still be in flight. Once
         // these keys are gone it could be cheap enough to pass, and the model would miss it. So
         // first raise the fence, with an empty transaction.
@@ -295,7 +295,7 @@ impl BulkWriter {
         let delete = |store: Store| {
             let store = store.as_user(&*self.user).with_idempotency_key(round.to_string());
             let range = range.clone();
-            async move { store?.delete_range_in_steps(range).await }
+            async move { store?.delete_range_in_batches(range).await }
         };
 
         self.sim.retry(&mut self.rng, delete).await;
@@ -346,7 +346,7 @@ impl BulkWriter {
                 address: None,
                 idempotency_key: None,
                 id: Some(RequestId { session, sequence: 1, lowest_unacknowledged: 1 }),
-                turn: None,
+                lock_id: None,
                 timeout: cluster.request_timeout(),
             };
             async move { cluster.write(request, Authorization::TRUSTED).await }
@@ -380,7 +380,7 @@ impl BulkWriter {
     }
 
     /// Checks a read at the revision of `before`, and that a watch leads from there to `now`.
-    async fn check_history(&mut self, before: &Observed, now: &Observed) {
+    async fn check_history(&mut self, before: &ObservedKeys, now: &ObservedKeys) {
         let read = |store: Store| {
             let prefix = self.prefix.clone();
             let revision = before.revision;
@@ -447,13 +447,13 @@ fn unless_compacted<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
 }
 
 /// Reads the keys below `prefix`, and checks that a count agrees.
-async fn observe(snapshot: Snapshot, prefix: String) -> Result<Observed, Error> {
+async fn observe(snapshot: Snapshot, prefix: String) -> Result<ObservedKeys, Error> {
     let found = snapshot.prefix(&prefix).stream().await?;
     let keys: Keys = found.map_ok(|found| (found.key, found.value)).try_collect().await?;
 
     let counted = snapshot.prefix(&prefix).count().await?;
     assert_eq!(counted.count, keys.len() as u64, "the count of {prefix} is wrong");
-    Ok(Observed { revision: snapshot.revision(), keys })
+    Ok(ObservedKeys { revision: snapshot.revision(), keys })
 }
 
 /// Applies the events of a watch to the keys of `start`, up to `end`. Returns `None` after a
@@ -461,10 +461,10 @@ async fn observe(snapshot: Snapshot, prefix: String) -> Result<Observed, Error> 
 async fn replay(
     store: Store,
     prefix: String,
-    start: Observed,
+    start: ObservedKeys,
     end: Revision,
 ) -> Result<Option<Keys>, Error> {
-    let Observed { mut revision, mut keys } = start;
+    let ObservedKeys { mut revision, mut keys } = start;
     let watch = store.prefix(prefix).watch().from(revision.next()).with_previous();
     let mut events = watch.progress_interval(PROGRESS_INTERVAL).start().await?;
 

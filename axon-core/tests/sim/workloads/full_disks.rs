@@ -109,7 +109,7 @@ impl DiskFiller {
                     Err(error) => return Err(error),
                 }
             }
-            store.delete_range_in_steps(KeyRange::prefix(PREFIX)).await.map(drop)
+            store.delete_range_in_batches(KeyRange::prefix(PREFIX)).await.map(drop)
         };
         self.sim.retry(&mut self.rng, empty).await;
     }

@@ -12,7 +12,8 @@ use axon_core::internals::Rng;
 use axon_core::internals::sizes::Sizes;
 use axon_core::{Compare, Error, Expect, KeyRange, Op, Relation, Revision, Store};
 use axon_testkit::history::{
-    Action, Answer, Condition, Found, Known, Operand, Outcome, Pair, Span, TxnStep,
+    ClientAction, ClientOutcome, ClientResponse, FoundKey, KeyCondition, KeyInterval, KnownFields,
+    Operand, RangeItem, TxnStep,
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -37,7 +38,7 @@ pub fn key(number: u64) -> Bytes {
     format!("{PREFIX}{number}").into()
 }
 
-pub struct Client {
+pub struct KvClient {
     sim: Arc<Simulation>,
     recorder: Recorder,
     number: u64,
@@ -49,7 +50,7 @@ pub struct Client {
     sequence: u64,
 }
 
-impl Client {
+impl KvClient {
     pub fn new(
         sim: Arc<Simulation>,
         recorder: Recorder,
@@ -93,7 +94,7 @@ impl Client {
         let Some(instance) = self.sim.random_instance(&mut self.rng) else { return };
         let action = self.random_action();
 
-        let is_write = !matches!(action, Action::Get { .. } | Action::Range { .. });
+        let is_write = !matches!(action, ClientAction::Get { .. } | ClientAction::Range { .. });
         if is_write && self.rng.once_in(4) {
             return self.execute_idempotently(instance, action).await;
         }
@@ -106,14 +107,14 @@ impl Client {
 
     /// Sends a write under one idempotency key until it is acknowledged, and sometimes again after
     /// that.
-    async fn execute_idempotently(&mut self, mut instance: Instance, action: Action) {
+    async fn execute_idempotently(&mut self, mut instance: Instance, action: ClientAction) {
         let sequence = self.next_sequence();
         let id = format!("c{}-{sequence}", self.number);
 
         for _ in 0..ATTEMPTS_MAX {
             let outcome = self.execute(&instance, Some(&id), action.clone()).await;
             let repeats_anyway = self.rng.once_in(3);
-            if matches!(outcome, Outcome::Ok(_)) && !repeats_anyway {
+            if matches!(outcome, ClientOutcome::Ok(_)) && !repeats_anyway {
                 self.read_back(instance.number, &action).await;
                 return;
             }
@@ -124,19 +125,19 @@ impl Client {
     }
 
     /// Reads a written key, on another replica if there is one.
-    async fn read_back(&mut self, wrote_on: u64, action: &Action) {
+    async fn read_back(&mut self, wrote_on: u64, action: &ClientAction) {
         let key = match action {
-            Action::Put { key, .. } | Action::Delete { key } => key,
-            Action::PutIf { when, .. } | Action::DeleteIf { when } => &when.key,
-            Action::Txn { when, then, .. } => {
+            ClientAction::Put { key, .. } | ClientAction::Delete { key } => key,
+            ClientAction::PutIf { when, .. } | ClientAction::DeleteIf { when } => &when.key,
+            ClientAction::Txn { when, then, .. } => {
                 then.first().map_or_else(|| &when[0].key, |step| step.key())
             }
-            Action::Get { .. } | Action::Range { .. } => return,
+            ClientAction::Get { .. } | ClientAction::Range { .. } => return,
         };
         let key = key.clone();
 
         if let Some(other) = self.instance_other_than(wrote_on) {
-            self.execute(&other, None, Action::Get { key }).await;
+            self.execute(&other, None, ClientAction::Get { key }).await;
         }
     }
 
@@ -150,12 +151,17 @@ impl Client {
     }
 
     /// Sends a request once and reports whether it succeeded.
-    pub async fn succeeds(&mut self, instance: &Instance, action: Action) -> bool {
-        matches!(self.execute(instance, None, action).await, Outcome::Ok(_))
+    pub async fn succeeds(&mut self, instance: &Instance, action: ClientAction) -> bool {
+        matches!(self.execute(instance, None, action).await, ClientOutcome::Ok(_))
     }
 
     /// Sends a request once, under the idempotency key `id` if there is one, and records it.
-    async fn execute(&mut self, instance: &Instance, id: Option<&str>, action: Action) -> Outcome {
+    async fn execute(
+        &mut self,
+        instance: &Instance,
+        id: Option<&str>,
+        action: ClientAction,
+    ) -> ClientOutcome {
         let operation = self.recorder.begin(self.number, id, action.clone());
 
         let store = instance.cluster.store();
@@ -168,11 +174,11 @@ impl Client {
         let response = instance.run(deadline, async move { perform(&store, request).await }).await;
 
         let (outcome, details) = match response {
-            None => (Outcome::Unknown, "no answer".to_owned()),
-            Some(Ok(answer)) => (Outcome::Ok(answer), "done".to_owned()),
-            Some(Err(error)) => (Outcome::from(&error), error.to_string()),
+            None => (ClientOutcome::Unknown, "no answer".to_owned()),
+            Some(Ok(answer)) => (ClientOutcome::Ok(answer), "done".to_owned()),
+            Some(Err(error)) => (ClientOutcome::from(&error), error.to_string()),
         };
-        if let Outcome::Ok(answer) = &outcome {
+        if let ClientOutcome::Ok(answer) = &outcome {
             self.acknowledged.fetch_add(1, Ordering::Relaxed);
             self.remember_revisions(&action, answer);
         }
@@ -191,11 +197,13 @@ impl Client {
     }
 
     /// Remembers the revisions of the keys that a read has returned, for later conditions.
-    fn remember_revisions(&mut self, action: &Action, answer: &Answer) {
+    fn remember_revisions(&mut self, action: &ClientAction, answer: &ClientResponse) {
         match (action, answer) {
-            (Action::Get { key }, Answer::Got(Found::Present(known))) => self.remember(key, known),
-            (_, Answer::Range { pairs, .. }) => {
-                for Pair { key, known } in pairs {
+            (ClientAction::Get { key }, ClientResponse::Got(FoundKey::Present(known))) => {
+                self.remember(key, known);
+            }
+            (_, ClientResponse::Range { pairs, .. }) => {
+                for RangeItem { key, known } in pairs {
                     self.remember(key, known);
                 }
             }
@@ -203,7 +211,7 @@ impl Client {
         }
     }
 
-    fn remember(&mut self, key: &Bytes, known: &Known) {
+    fn remember(&mut self, key: &Bytes, known: &KnownFields) {
         if let Some(revision) = known.mod_revision {
             self.mod_revisions.insert(key.clone(), revision);
         }
@@ -211,7 +219,7 @@ impl Client {
 }
 
 /// Generating requests.
-impl Client {
+impl KvClient {
     fn random_key(&mut self) -> Bytes {
         key(self.rng.below(self.sim.plan.keys))
     }
@@ -229,39 +237,41 @@ impl Client {
         value.into()
     }
 
-    fn random_condition(&mut self) -> Condition {
+    fn random_condition(&mut self) -> KeyCondition {
         let key = self.random_key();
         match self.rng.below(5) {
-            0 => Condition::absent(key),
-            1 => Condition::present(key),
+            0 => KeyCondition::absent(key),
+            1 => KeyCondition::present(key),
             _ => {
                 let revision = self.mod_revisions.get(&key).copied().unwrap_or(Revision(1));
-                Condition::mod_revision(key, revision)
+                KeyCondition::mod_revision(key, revision)
             }
         }
     }
 
-    fn random_action(&mut self) -> Action {
-        let span = || Span::from(KeyRange::prefix(PREFIX));
+    fn random_action(&mut self) -> ClientAction {
+        let span = || KeyInterval::from(KeyRange::prefix(PREFIX));
         match self.rng.below(20) {
-            0..=5 => Action::Put { key: self.random_key(), value: self.random_value() },
-            6..=8 => Action::Get { key: self.random_key() },
-            9 => Action::Delete { key: self.random_key() },
-            10..=12 => Action::PutIf { when: self.random_condition(), value: self.random_value() },
-            13 => Action::DeleteIf { when: self.random_condition() },
+            0..=5 => ClientAction::Put { key: self.random_key(), value: self.random_value() },
+            6..=8 => ClientAction::Get { key: self.random_key() },
+            9 => ClientAction::Delete { key: self.random_key() },
+            10..=12 => {
+                ClientAction::PutIf { when: self.random_condition(), value: self.random_value() }
+            }
+            13 => ClientAction::DeleteIf { when: self.random_condition() },
             14..=16 => self.random_transaction(),
             17 => {
                 // A recent revision, which may have been compacted.
                 let newest = self.mod_revisions.values().max().map_or(0, |revision| revision.0);
                 let at = newest.saturating_sub(self.rng.below(40)).max(1);
-                Action::Range { span: span(), at: Some(Revision(at)) }
+                ClientAction::Range { span: span(), at: Some(Revision(at)) }
             }
-            _ => Action::Range { span: span(), at: None },
+            _ => ClientAction::Range { span: span(), at: None },
         }
     }
 
     /// Returns a transaction on two keys. Each branch changes a key at most once.
-    fn random_transaction(&mut self) -> Action {
+    fn random_transaction(&mut self) -> ClientAction {
         let keys = self.sim.plan.keys;
         let number = self.rng.below(keys);
         let distance = 1 + self.rng.below(3);
@@ -273,7 +283,7 @@ impl Client {
         // A transaction that only reads does not go through the log.
         if self.rng.once_in(4) {
             let then = vec![TxnStep::get(first), TxnStep::get(second)];
-            return Action::Txn { when, or_else: then.clone(), then };
+            return ClientAction::Txn { when, or_else: then.clone(), then };
         }
 
         let mut then = vec![TxnStep::put(first.clone(), self.random_value())];
@@ -291,65 +301,65 @@ impl Client {
         } else {
             vec![TxnStep::put(second, self.random_value())]
         };
-        Action::Txn { when, then, or_else }
+        ClientAction::Txn { when, then, or_else }
     }
 }
 
 /// Describes an action briefly, for the trace.
-fn describe_action(action: &Action) -> String {
+fn describe_action(action: &ClientAction) -> String {
     let show = |bytes: &Bytes| String::from_utf8_lossy(&bytes[..bytes.len().min(16)]).into_owned();
     match action {
-        Action::Get { key } => format!("get {}", show(key)),
-        Action::Put { key, value } => format!("put {}={}", show(key), show(value)),
-        Action::Delete { key } => format!("delete {}", show(key)),
-        Action::PutIf { when, value } => format!("swap {}={}", show(&when.key), show(value)),
-        Action::DeleteIf { when } => format!("delete {} if", show(&when.key)),
-        Action::Txn { then, .. } => format!("txn {}", show(then[0].key())),
-        Action::Range { at, .. } => format!("range at {at:?}"),
+        ClientAction::Get { key } => format!("get {}", show(key)),
+        ClientAction::Put { key, value } => format!("put {}={}", show(key), show(value)),
+        ClientAction::Delete { key } => format!("delete {}", show(key)),
+        ClientAction::PutIf { when, value } => format!("swap {}={}", show(&when.key), show(value)),
+        ClientAction::DeleteIf { when } => format!("delete {} if", show(&when.key)),
+        ClientAction::Txn { then, .. } => format!("txn {}", show(then[0].key())),
+        ClientAction::Range { at, .. } => format!("range at {at:?}"),
     }
 }
 
-fn describe_outcome(outcome: &Outcome) -> &'static str {
+fn describe_outcome(outcome: &ClientOutcome) -> &'static str {
     match outcome {
-        Outcome::Ok(_) => "ok",
-        Outcome::Failed => "failed",
-        Outcome::Unknown => "unknown",
+        ClientOutcome::Ok(_) => "ok",
+        ClientOutcome::Failed => "failed",
+        ClientOutcome::Unknown => "unknown",
     }
 }
 
 /// Translates an action of the checker into a call of `store`, and the result back.
-async fn perform(store: &Store, action: Action) -> Result<Answer, Error> {
+async fn perform(store: &Store, action: ClientAction) -> Result<ClientResponse, Error> {
     Ok(match action {
-        Action::Get { key } => store.get(key).await?.into(),
-        Action::Put { key, value } => store.put(key, value).await?.into(),
-        Action::Delete { key } => store.delete(key).await?.into(),
-        Action::PutIf { when, value } => {
+        ClientAction::Get { key } => store.get(key).await?.into(),
+        ClientAction::Put { key, value } => store.put(key, value).await?.into(),
+        ClientAction::Delete { key } => store.delete(key).await?.into(),
+        ClientAction::PutIf { when, value } => {
             let key = when.key.clone();
             store.put_if(key, to_expect(&when), value).await?.into()
         }
-        Action::DeleteIf { when } => {
+        ClientAction::DeleteIf { when } => {
             let key = when.key.clone();
             store.delete_if(key, to_expect(&when)).await?.into()
         }
-        Action::Txn { when, then, or_else } => {
+        ClientAction::Txn { when, then, or_else } => {
             let txn = store.txn().when(when.into_iter().map(to_compare));
             let txn = txn.then(then.into_iter().map(to_op)).or_else(or_else.into_iter().map(to_op));
             txn.commit().await?.into()
         }
-        Action::Range { at, .. } => {
+        ClientAction::Range { at, .. } => {
             let query = store.prefix(PREFIX).limit(1_000);
             let query = match at {
                 None => query,
                 Some(at) => query.at(at),
             };
             let page = query.page().await?;
-            let pairs = page.items.into_iter().map(Pair::from).collect();
-            Answer::Range { revision: Some(page.revision), pairs }
+            let pairs = page.items.into_iter().map(RangeItem::from).collect();
+            ClientResponse::Range { revision: Some(page.revision), pairs }
         }
     })
 }
 
-fn to_expect(when: &Condition) -> Expect {
+fn to_expect(when: &KeyCondition) -> Expect {
     match (&when.operand, when.relation) {
         (Operand::Version(0), Relation::Equal) => Expect::Absent,
         (Operand::Version(_), _) => Expect::Present,
@@ -360,8 +370,8 @@ fn to_expect(when: &Condition) -> Expect {
     }
 }
 
-fn to_compare(when: Condition) -> Compare {
-    let Condition { key, operand, relation } = when;
+fn to_compare(when: KeyCondition) -> Compare {
+    let KeyCondition { key, operand, relation } = when;
     match operand {
         Operand::Version(version) => Compare::version(key, relation, version),
         Operand::CreateRevision(revision) => Compare::create_revision(key, relation, revision),

@@ -33,7 +33,7 @@ const CLOCK_ERROR: Duration = Duration::from_secs(1);
 pub type AcceptedWrites = Arc<Mutex<BTreeMap<Revision, Revision>>>;
 
 /// A client that holds a lease or the lock in each round.
-pub struct Lessee {
+pub struct SimLeaseClient {
     pub sim: Arc<Simulation>,
     pub number: u64,
     pub rng: Rng,
@@ -41,7 +41,7 @@ pub struct Lessee {
     pub accepted: AcceptedWrites,
 }
 
-impl Lessee {
+impl SimLeaseClient {
     pub async fn run(mut self) {
         let mut round = 0;
         while !self.sim.is_ending() {

@@ -7,7 +7,7 @@ use crate::simulation::{Instance, Simulation};
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::{Error, KeyRange, Revision, Store};
-use axon_testkit::history::{Start, WatchId, WatchMessage};
+use axon_testkit::history::{RecordedStart, WatchId, WatchMessage};
 use futures_util::StreamExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,34 +25,34 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The current watch and how far it has delivered.
 #[derive(Debug, Clone, Copy)]
-struct Position {
+struct WatchPosition {
     watch: WatchId,
     /// `None` until the first event that determines it.
     delivered_to: Option<Revision>,
 }
 
-pub struct Watcher {
+pub struct WatchClient {
     pub sim: Arc<Simulation>,
     pub recorder: Recorder,
     pub number: u64,
     pub rng: Rng,
-    pub progress: Arc<Progress>,
+    pub progress: Arc<WatcherProgress>,
 }
 
 /// The progress of a watcher, for others to wait on.
 #[derive(Default)]
-pub struct Progress {
-    position: Mutex<Option<Position>>,
+pub struct WatcherProgress {
+    position: Mutex<Option<WatchPosition>>,
     /// The revision at which the watcher stops; 0 until it is known.
     final_revision: AtomicU64,
 }
 
-impl Progress {
-    fn position(&self) -> Option<Position> {
+impl WatcherProgress {
+    fn position(&self) -> Option<WatchPosition> {
         *self.position.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn set(&self, position: Option<Position>) {
+    fn set(&self, position: Option<WatchPosition>) {
         *self.position.lock().unwrap_or_else(PoisonError::into_inner) = position;
     }
 
@@ -75,7 +75,7 @@ impl Progress {
 
 type Events = mpsc::UnboundedReceiver<Result<WatchMessage, Error>>;
 
-impl Watcher {
+impl WatchClient {
     pub async fn run(mut self) {
         let range = if self.rng.once_in(2) {
             KeyRange::prefix(kv::PREFIX)
@@ -102,9 +102,9 @@ impl Watcher {
     async fn start_watch(&mut self, instance: &Instance, range: &KeyRange) -> Option<Events> {
         let previous = self.progress.position();
         let start = match previous.and_then(|position| position.delivered_to) {
-            Some(delivered_to) => Start::From(delivered_to.next()),
-            None if self.rng.once_in(2) => Start::State,
-            None => Start::Now(self.sim.trace.moment()),
+            Some(delivered_to) => RecordedStart::From(delivered_to.next()),
+            None if self.rng.once_in(2) => RecordedStart::State,
+            None => RecordedStart::Now(self.sim.trace.moment()),
         };
 
         // Some watches are read slowly, so that they fall behind.
@@ -137,13 +137,18 @@ impl Watcher {
     }
 
     /// Records a watch that has started, and makes it the current one.
-    fn record_start(&self, previous: Option<Position>, range: &KeyRange, start: Start) {
-        let position = if let (Some(previous), Start::From(from)) = (previous, start) {
-            Position { watch: self.recorder.resume(previous.watch, from), ..previous }
+    fn record_start(
+        &self,
+        previous: Option<WatchPosition>,
+        range: &KeyRange,
+        start: RecordedStart,
+    ) {
+        let position = if let (Some(previous), RecordedStart::From(from)) = (previous, start) {
+            WatchPosition { watch: self.recorder.resume(previous.watch, from), ..previous }
         } else {
             let may_lag = self.sim.plan.history_is_short;
             let watch = self.recorder.watch(range.clone().into(), start, may_lag);
-            Position { watch, delivered_to: None }
+            WatchPosition { watch, delivered_to: None }
         };
         self.progress.set(Some(position));
     }
@@ -159,7 +164,9 @@ impl Watcher {
     /// Records events until the watch ends or falls silent. Never returns once the final revision
     /// is delivered.
     async fn follow(&mut self, instance: &Instance, mut events: Events) {
-        let Some(Position { watch, mut delivered_to }) = self.progress.position() else { return };
+        let Some(WatchPosition { watch, mut delivered_to }) = self.progress.position() else {
+            return;
+        };
 
         let reason = loop {
             let message = match timeout(SILENCE_MAX, events.recv()).await {
@@ -177,7 +184,7 @@ impl Watcher {
                 | WatchMessage::Progress(revision)
                 | WatchMessage::Resync { to: revision, .. } => delivered_to.max(Some(*revision)),
             };
-            self.progress.set(Some(Position { watch, delivered_to }));
+            self.progress.set(Some(WatchPosition { watch, delivered_to }));
             self.recorder.deliver(watch, message);
 
             let final_revision = self.progress.final_revision.load(Ordering::Relaxed);
@@ -214,16 +221,16 @@ fn describe(message: &WatchMessage) -> String {
 async fn forward_events(
     store: Store,
     range: KeyRange,
-    start: Start,
+    start: RecordedStart,
     delay_millis: u64,
     started: oneshot::Sender<Result<(), Error>>,
     events: mpsc::UnboundedSender<Result<WatchMessage, Error>>,
 ) {
     let watch = store.range(range).watch().progress_interval(PROGRESS_INTERVAL).with_previous();
     let watch = match start {
-        Start::From(from) => watch.from(from),
-        Start::State => watch.with_initial_state(),
-        Start::Now(_) => watch,
+        RecordedStart::From(from) => watch.from(from),
+        RecordedStart::State => watch.with_initial_state(),
+        RecordedStart::Now(_) => watch,
     };
 
     let mut watcher = match watch.start().await {

@@ -6,7 +6,7 @@ use super::*;
 async fn wrong_clusters_and_removed_replicas_are_rejected_with_a_code() {
     let (a, b) = (tcp().await, tcp().await);
     let address = b.local_address();
-    let server = Server::start(b, 64);
+    let server = TestRpcServer::start(b, 64);
     let rejected_peers = [
         (Hello { cluster_id: Some(ClusterId(8)), ..hello(1) }, RefusalCode::WrongCluster),
         (hello(66), RefusalCode::Removed),
@@ -68,8 +68,8 @@ async fn an_older_dialer_rejects_a_newer_acceptor() {
 
 #[tokio::test(start_paused = true)]
 async fn a_different_replica_at_the_address_gets_no_requests() {
-    let Connected { a, server, .. } = connect_in_memory(64);
-    let client = Client::new(a, "b", hello(1), Some(NodeId(3)));
+    let RpcPair { a, server, .. } = connect_in_memory(64);
+    let client = RpcClient::new(a, "b", hello(1), Some(NodeId(3)));
     let error = client.request(body("e"), DEADLINE).await.unwrap_err();
     assert!(matches!(&error, TransportError::Unreachable { .. }), "{error}");
     assert!(error.to_string().contains("got id 2, expected id 3"), "{error}");

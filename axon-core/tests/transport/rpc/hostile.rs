@@ -17,7 +17,7 @@ enum Attack {
 async fn survives(attack: Attack) {
     let (a, b) = (tcp().await, tcp().await);
     let address = b.local_address();
-    let server = Server::start(b, 16);
+    let server = TestRpcServer::start(b, 16);
     // The server may close the connection before everything is sent.
     let closed = async {
         match attack {

@@ -6,7 +6,7 @@ mod hostile;
 use async_trait::async_trait;
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
 use axon_core::internals::transport::rpc::{
-    self, BODY_BYTES_MAX, Client, Handler, Hello, PROTOCOL, Refusal,
+    self, BODY_BYTES_MAX, Handler, Hello, PROTOCOL, Refusal, RpcClient,
 };
 use axon_core::internals::transport::tcp::TcpTransport;
 use axon_core::transport::{Lane, RefusalCode, Transport, TransportError};
@@ -61,13 +61,13 @@ impl Handler for ScriptedHandler {
 }
 
 /// Accepts peers of its cluster and serves up to `in_flight_max` requests concurrently.
-struct Server {
+struct TestRpcServer {
     handler: Arc<ScriptedHandler>,
     accepted: Arc<AtomicUsize>,
     accepting: JoinHandle<()>,
 }
 
-impl Server {
+impl TestRpcServer {
     fn start(transport: Arc<dyn Transport>, in_flight_max: usize) -> Self {
         let (handler, accepted) =
             (Arc::new(ScriptedHandler::default()), Arc::new(AtomicUsize::new(0)));
@@ -105,25 +105,25 @@ fn decide(peer: &Hello) -> Result<Hello, Refusal> {
     Ok(hello(2))
 }
 
-fn client_with(transport: &Arc<dyn Transport>, address: &str, hello: Hello) -> Client {
-    Client::new(transport.clone(), address, hello, None)
+fn client_with(transport: &Arc<dyn Transport>, address: &str, hello: Hello) -> RpcClient {
+    RpcClient::new(transport.clone(), address, hello, None)
 }
 
 /// A client, a server and their network.
-struct Connected {
+struct RpcPair {
     network: MemNetwork,
     a: Arc<dyn Transport>,
-    server: Server,
-    client: Client,
+    server: TestRpcServer,
+    client: RpcClient,
 }
 
 /// Connects a client `a` and a server `b` in memory.
-fn connect_in_memory(in_flight_max: usize) -> Connected {
+fn connect_in_memory(in_flight_max: usize) -> RpcPair {
     let network = MemNetwork::new();
     let a: Arc<dyn Transport> = Arc::new(network.transport("a"));
-    let server = Server::start(Arc::new(network.transport("b")), in_flight_max);
+    let server = TestRpcServer::start(Arc::new(network.transport("b")), in_flight_max);
     let client = client_with(&a, "b", hello(1));
-    Connected { network, a, server, client }
+    RpcPair { network, a, server, client }
 }
 
 async fn tcp() -> Arc<dyn Transport> {
@@ -139,7 +139,7 @@ fn body(text: impl Into<String>) -> Bytes {
 async fn many_requests_share_one_connection_over_tcp() {
     let (a, b) = (tcp().await, tcp().await);
     let address = b.local_address();
-    let server = Server::start(b, 64);
+    let server = TestRpcServer::start(b, 64);
     let client = client_with(&a, &address, hello(1));
     let ask = async |number: usize| {
         let text = format!("{number:0>width$}", width = 1 + number * 37 % 20_000);
@@ -156,7 +156,7 @@ async fn many_requests_share_one_connection_over_tcp() {
 async fn bodies_of_every_size_come_back_over_tcp() {
     let (a, b) = (tcp().await, tcp().await);
     let address = b.local_address();
-    let _server = Server::start(b, 4);
+    let _server = TestRpcServer::start(b, 4);
     let client = client_with(&a, &address, hello(1));
     for size in [0, 1, 8, 9, 4096, 8184, 8192, 40_000, BODY_BYTES_MAX - 1] {
         let sent: Bytes = std::iter::once(b'e').chain((0..size).map(|n| n as u8)).collect();
@@ -172,7 +172,7 @@ async fn bodies_of_every_size_come_back_over_tcp() {
 
 #[tokio::test(start_paused = true)]
 async fn requests_start_in_order_and_can_be_answered_out_of_order() {
-    let Connected { server, client, .. } = connect_in_memory(64);
+    let RpcPair { server, client, .. } = connect_in_memory(64);
     let mut gated = Box::pin(client.request(body("gslow"), DEADLINE));
     assert!(gated.as_mut().now_or_never().is_none());
     let requests: Vec<_> =
@@ -191,7 +191,7 @@ async fn requests_start_in_order_and_can_be_answered_out_of_order() {
 
 #[tokio::test(start_paused = true)]
 async fn the_server_limits_concurrent_requests() {
-    let Connected { server, client, .. } = connect_in_memory(8);
+    let RpcPair { server, client, .. } = connect_in_memory(8);
     let requests = join_all((0..100).map(|n| client.request(body(format!("g{n}")), DEADLINE)));
     let handler = &server.handler;
     let opening = async {
@@ -213,7 +213,7 @@ async fn the_server_limits_concurrent_requests() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_ends_at_its_own_deadline() {
-    let Connected { client, server, .. } = connect_in_memory(64);
+    let RpcPair { client, server, .. } = connect_in_memory(64);
     let begun = Instant::now();
     let (long, short) = (Duration::from_millis(900), Duration::from_millis(100));
     let late = async |timeout: Duration| {
@@ -235,7 +235,7 @@ async fn a_request_ends_at_its_own_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn an_answer_after_the_deadline_is_ignored() {
-    let Connected { client, server, .. } = connect_in_memory(64);
+    let RpcPair { client, server, .. } = connect_in_memory(64);
     let late = client.request(body("glate"), SHORT_TIMEOUT).await;
     assert!(matches!(late, Err(TransportError::Timeout { .. })));
     server.handler.gate.notify_one();
@@ -244,7 +244,7 @@ async fn an_answer_after_the_deadline_is_ignored() {
 
 #[tokio::test(start_paused = true)]
 async fn a_broken_connection_fails_waiting_requests_and_the_next_one_reconnects() {
-    let Connected { network, client, server, .. } = connect_in_memory(64);
+    let RpcPair { network, client, server, .. } = connect_in_memory(64);
     client.request(body("e"), DEADLINE).await.unwrap();
     let mut waiting: Vec<_> =
         (0..10).map(|_| Box::pin(client.request(body("n"), DEADLINE))).collect();
@@ -272,7 +272,7 @@ async fn a_broken_connection_fails_waiting_requests_and_the_next_one_reconnects(
 
 #[tokio::test(start_paused = true)]
 async fn after_a_failed_dial_requests_fail_immediately_until_the_back_off_ends() {
-    let Connected { network, client, .. } = connect_in_memory(64);
+    let RpcPair { network, client, .. } = connect_in_memory(64);
     network.cut("a", "b", Some(Cut::Break));
     let ask = async || client.request(body("e"), DEADLINE).await.unwrap_err();
     assert!(matches!(ask().await, TransportError::Unreachable { .. }));
@@ -286,7 +286,7 @@ async fn after_a_failed_dial_requests_fail_immediately_until_the_back_off_ends()
 
 #[tokio::test(start_paused = true)]
 async fn the_back_off_grows_to_200_ms() {
-    let Connected { network, client, .. } = connect_in_memory(64);
+    let RpcPair { network, client, .. } = connect_in_memory(64);
     network.cut("a", "b", Some(Cut::Break));
     for round in 0..20 {
         client.request(body("e"), DEADLINE).await.unwrap_err();
@@ -304,7 +304,7 @@ async fn the_back_off_grows_to_200_ms() {
 
 #[tokio::test(start_paused = true)]
 async fn unsent_requests_are_distinguished_from_possibly_sent_ones() {
-    let Connected { network, client, .. } = connect_in_memory(64);
+    let RpcPair { network, client, .. } = connect_in_memory(64);
     network.cut("a", "b", Some(Cut::Stall));
     // The dial gets no answer and outlasts the request.
     let unsent = client.request(body("e"), SHORT_TIMEOUT).await.unwrap_err();
@@ -318,7 +318,7 @@ async fn unsent_requests_are_distinguished_from_possibly_sent_ones() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_connection_is_closed_and_reestablished() {
-    let Connected { network, client, server, .. } = connect_in_memory(64);
+    let RpcPair { network, client, server, .. } = connect_in_memory(64);
     client.request(body("e"), DEADLINE).await.unwrap();
     network.isolate("b", Some(Cut::Stall));
     let begun = Instant::now();
@@ -338,7 +338,7 @@ async fn a_silent_connection_is_closed_and_reestablished() {
 
 #[tokio::test(start_paused = true)]
 async fn idle_connections_are_closed_at_both_ends() {
-    let Connected { client, server, network, a } = connect_in_memory(64);
+    let RpcPair { client, server, network, a } = connect_in_memory(64);
     client.request(body("e"), DEADLINE).await.unwrap();
     tokio::time::sleep(Duration::from_secs(31)).await;
     assert!(!client.is_connected());
@@ -354,7 +354,7 @@ async fn idle_connections_are_closed_at_both_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn dropping_a_client_closes_its_connection_and_ends_its_requests() {
-    let Connected { client, server, .. } = connect_in_memory(64);
+    let RpcPair { client, server, .. } = connect_in_memory(64);
     let mut waiting = Box::pin(client.request(body("g"), DEADLINE));
     assert!(waiting.as_mut().now_or_never().is_none());
     until("the request runs", async || {
@@ -372,7 +372,7 @@ async fn dropping_a_client_closes_its_connection_and_ends_its_requests() {
 
 #[tokio::test(start_paused = true)]
 async fn requests_over_the_client_limit_wait_and_time_out_unsent() {
-    let Connected { a, server, .. } = connect_in_memory(64);
+    let RpcPair { a, server, .. } = connect_in_memory(64);
     let client = client_with(&a, "b", hello(1));
     // Each counts as 1,024 requests.
     let large = Bytes::from(vec![b'g'; (16 << 20) - 1]);
@@ -392,7 +392,7 @@ async fn requests_over_the_client_limit_wait_and_time_out_unsent() {
 async fn a_client_reconnects_to_a_restarted_server() {
     let (a, b) = (tcp().await, tcp().await);
     let address = b.local_address();
-    let server = Server::start(b, 64);
+    let server = TestRpcServer::start(b, 64);
     let client = client_with(&a, &address, hello(1));
     client.request(body("e"), DEADLINE).await.unwrap();
     server.stop().await;
@@ -400,7 +400,7 @@ async fn a_client_reconnects_to_a_restarted_server() {
     let lost = matches!(failed, TransportError::Closed { .. } | TransportError::Unreachable { .. });
     assert!(lost, "{failed}");
     let b: Arc<dyn Transport> = Arc::new(TcpTransport::bind(&address, None).await.unwrap());
-    let _server = Server::start(b, 64);
+    let _server = TestRpcServer::start(b, 64);
     let again = async {
         while client.request(body("e"), DEADLINE).await.is_err() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -411,7 +411,7 @@ async fn a_client_reconnects_to_a_restarted_server() {
 
 #[tokio::test(start_paused = true)]
 async fn on_lossy_links_every_request_ends_and_gets_its_own_answer() {
-    let Connected { network, client, server, .. } = connect_in_memory(16);
+    let RpcPair { network, client, server, .. } = connect_in_memory(16);
     let delay_max = Duration::from_millis(8);
     network.set_all_faults(Faults { delay_max, break_probability: 0.02, ..Faults::default() });
     let (answered, slots) = (AtomicUsize::new(0), Semaphore::new(20));
@@ -444,7 +444,7 @@ async fn on_lossy_links_every_request_ends_and_gets_its_own_answer() {
 fn a_simulation_of_clients_and_servers_replays_exactly() {
     let run = |seed: u64| {
         axon_testkit::simulate(seed, async {
-            let Connected { network, client, server: _server, .. } = connect_in_memory(16);
+            let RpcPair { network, client, server: _server, .. } = connect_in_memory(16);
             let delay_max = Duration::from_millis(20);
             let faults = Faults { delay_max, break_probability: 0.01, ..Faults::default() };
             network.set_all_faults(faults);

@@ -1,7 +1,7 @@
 //! Reads the end of a log, and follows it as it grows, across rotations.
 //!
 //! A log consists of several files, which each rotation renames. The launcher is the only one that
-//! rotates, and counts its rotations. So a [`Position`] stays valid as long as its file exists.
+//! rotates, and counts its rotations. So a [`LogCursor`] stays valid as long as its file exists.
 //!
 //! * A follower gets every line once and in order, or the number of dropped lines.
 //! * A line is returned once it is complete. An overlong line is truncated.
@@ -9,7 +9,7 @@
 //!
 //! All functions read files, and may block.
 
-use super::line::{Line, LineFilter};
+use super::line::{LineFilter, ParsedLine};
 use super::{FileEnd, OLD_FILES_MAX, file_length, read_at, read_end, strip_controls};
 use axon_dashboard::files::rotated_path;
 use axon_dashboard::wire::millis;
@@ -37,7 +37,7 @@ const CAUGHT_UP_BYTES: u64 = 64 << 10;
 
 /// The log of a node, for its rotation and its readers.
 #[derive(Debug)]
-pub struct Log {
+pub struct NodeLog {
     pub path: PathBuf,
     /// The generation of the current file, which increases with each rotation. It starts at the
     /// current time, so that the positions of an earlier launcher are invalid.
@@ -48,25 +48,25 @@ pub struct Log {
 
 /// A position in a log, as text `generation-offset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Position {
+pub struct LogCursor {
     generation: u64,
     offset: u64,
 }
 
-impl Position {
+impl LogCursor {
     /// Returns the start of the next newer file.
     fn next_file(self) -> Self {
         Self { generation: self.generation + 1, offset: 0 }
     }
 }
 
-impl fmt::Display for Position {
+impl fmt::Display for LogCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.generation, self.offset)
     }
 }
 
-impl FromStr for Position {
+impl FromStr for LogCursor {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -79,24 +79,24 @@ impl FromStr for Position {
 
 /// The last lines of a log.
 #[derive(Debug)]
-pub struct Tail {
-    pub lines: Vec<Line>,
+pub struct LastLines {
+    pub lines: Vec<ParsedLine>,
     /// The position after the last complete line of the log.
-    pub end: Position,
+    pub end: LogCursor,
 }
 
 /// The result of a read.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Batch {
+pub struct LineBatch {
     /// The lines that the filter accepts.
-    pub lines: Vec<Line>,
+    pub lines: Vec<ParsedLine>,
     /// How many lines were dropped before them.
     pub dropped: u64,
     /// Whether an unknown number of lines was dropped.
     pub lost: bool,
 }
 
-impl Log {
+impl NodeLog {
     /// Names the log at `path`, which need not exist yet.
     pub fn new(path: PathBuf) -> Self {
         Self { path, generation: RwLock::new(millis(SystemTime::now())) }
@@ -112,12 +112,12 @@ impl Log {
     }
 
     /// Returns up to `count` of the last lines that `filter` accepts.
-    pub fn last(&self, count: usize, filter: &mut LineFilter) -> io::Result<Tail> {
+    pub fn last(&self, count: usize, filter: &mut LineFilter) -> io::Result<LastLines> {
         let generation = self.generation.read();
         let current = read_end(&self.path, END_BYTES)?;
         let complete = &current.bytes[..complete_length(&current.bytes).unwrap_or(0)];
         let end =
-            Position { generation: *generation, offset: current.start + complete.len() as u64 };
+            LogCursor { generation: *generation, offset: current.start + complete.len() as u64 };
 
         // If the current file is short, the search begins in the previous one.
         let mut searched = if current.start == 0 {
@@ -131,30 +131,30 @@ impl Log {
         // Unless the read began at the start of a file, its first line may be incomplete.
         let skipped = if searched.start > 0 { first_line_length(&searched.bytes) } else { 0 };
         let lines = split(&searched.bytes[skipped..]).map(parse);
-        let mut lines: Vec<Line> = lines.filter(|line| filter.accepts(line)).collect();
+        let mut lines: Vec<ParsedLine> = lines.filter(|line| filter.accepts(line)).collect();
 
         lines.drain(..lines.len().saturating_sub(count));
-        Ok(Tail { lines, end })
+        Ok(LastLines { lines, end })
     }
 
     /// Reads up to `count` lines that `filter` accepts, and moves `at` past them.
     pub fn read(
         &self,
-        at: &mut Position,
+        at: &mut LogCursor,
         count: usize,
         filter: &mut LineFilter,
-    ) -> io::Result<Batch> {
+    ) -> io::Result<LineBatch> {
         let generation = self.generation.read();
         let current = *generation;
 
         // If the file of the position is gone, the follower continues at the end of the log.
         let age = current.checked_sub(at.generation);
         if age.is_none_or(|age| age > u64::from(OLD_FILES_MAX)) {
-            *at = Position { generation: current, offset: file_length(&self.path) };
-            return Ok(Batch { lost: true, ..Batch::default() });
+            *at = LogCursor { generation: current, offset: file_length(&self.path) };
+            return Ok(LineBatch { lost: true, ..LineBatch::default() });
         }
 
-        let mut batch = Batch { dropped: self.catch_up(at, current)?, ..Batch::default() };
+        let mut batch = LineBatch { dropped: self.catch_up(at, current)?, ..LineBatch::default() };
         loop {
             let path = self.file(at.generation, current);
             let length = file_length(&path);
@@ -195,7 +195,7 @@ impl Log {
 
     /// Moves `at` close to the end of the log if it is too far behind. Returns the number of lines
     /// that this drops.
-    fn catch_up(&self, at: &mut Position, current: u64) -> io::Result<u64> {
+    fn catch_up(&self, at: &mut LogCursor, current: u64) -> io::Result<u64> {
         let length = |generation| file_length(&self.file(generation, current));
         let total: u64 = (at.generation..=current).map(length).sum();
         if total.saturating_sub(at.offset) <= BEHIND_BYTES_MAX {
@@ -221,7 +221,7 @@ impl Log {
     }
 
     /// Counts the newlines between `from` and the offset `to` in the same file.
-    fn count_lines(&self, from: Position, current: u64, to: u64) -> io::Result<u64> {
+    fn count_lines(&self, from: LogCursor, current: u64, to: u64) -> io::Result<u64> {
         let path = self.file(from.generation, current);
         let mut offset = from.offset;
         let mut lines = 0;
@@ -263,14 +263,14 @@ fn split(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     bytes.split_inclusive(|byte| *byte == b'\n')
 }
 
-fn parse(raw: &[u8]) -> Line {
+fn parse(raw: &[u8]) -> ParsedLine {
     let is_overlong = raw.len() > LINE_BYTES_MAX;
     let text = String::from_utf8_lossy(&raw[..raw.len().min(LINE_BYTES_MAX)]);
     let mut text = strip_controls(text.trim_end_matches('\n'));
     if is_overlong {
         text.push('…');
     }
-    Line::parse(text)
+    ParsedLine::parse(text)
 }
 
 #[cfg(test)]
@@ -282,30 +282,31 @@ mod tests {
     use std::fs::File;
     use std::io::Write;
 
-    struct TestLog {
+    struct TempLog {
         _directory: tempfile::TempDir,
-        log: Log,
+        log: NodeLog,
         writer: File,
     }
 
-    fn test_log() -> TestLog {
+    fn test_log() -> TempLog {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("node1.log");
         let writer = open(&path).unwrap();
-        TestLog { _directory: directory, log: Log::new(path), writer }
+        TempLog { _directory: directory, log: NodeLog::new(path), writer }
     }
 
-    impl TestLog {
+    impl TempLog {
         fn write(&mut self, text: &str) {
             self.writer.write_all(text.as_bytes()).unwrap();
         }
 
-        fn last(&self, count: usize) -> (Vec<String>, Position) {
-            let Tail { lines, end } = self.log.last(count, &mut LineFilter::default()).unwrap();
+        fn last(&self, count: usize) -> (Vec<String>, LogCursor) {
+            let LastLines { lines, end } =
+                self.log.last(count, &mut LineFilter::default()).unwrap();
             (lines.into_iter().map(|line| line.text).collect(), end)
         }
 
-        fn next(&self, at: &mut Position) -> Vec<String> {
+        fn next(&self, at: &mut LogCursor) -> Vec<String> {
             let batch = self.log.read(at, 200, &mut LineFilter::default()).unwrap();
             assert_eq!((batch.dropped, batch.lost), (0, false));
             batch.lines.into_iter().map(|line| line.text).collect()
@@ -332,7 +333,7 @@ mod tests {
         // Nothing to rotate: nothing changes.
         site.log.rotate(1_000).unwrap();
         site.write("nine\n");
-        let again: Position = at.to_string().parse().unwrap();
+        let again: LogCursor = at.to_string().parse().unwrap();
         assert_eq!(site.next(&mut at), ["nine"]);
         assert_eq!(site.next(&mut { again }), ["nine"], "a position can be used again");
         assert_eq!(site.last(9).0, ["seven", "eight", "nine"], "of the previous file and this one");
@@ -365,9 +366,9 @@ mod tests {
         site.write("new\n");
         assert_eq!(site.next(&mut at), ["new"]);
 
-        let mut foreign: Position = "17-0".parse().unwrap();
+        let mut foreign: LogCursor = "17-0".parse().unwrap();
         assert!(site.log.read(&mut foreign, 1, &mut LineFilter::default()).unwrap().lost);
-        assert!("17".parse::<Position>().is_err());
+        assert!("17".parse::<LogCursor>().is_err());
     }
 
     #[test]
@@ -421,7 +422,7 @@ mod tests {
         let last = site.log.last(2, &mut filter()).unwrap().lines;
         assert_eq!(last[0].text, "2026-01-01T00:00:00Z WARN line 80");
 
-        let mut at: Position = site.last(0).1;
+        let mut at: LogCursor = site.last(0).1;
         at.offset = 0;
         let batch = site.log.read(&mut at, 4, &mut filter()).unwrap();
         assert_eq!(batch.lines.len(), 4);

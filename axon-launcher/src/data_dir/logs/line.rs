@@ -18,7 +18,7 @@ pub enum Level {
 
 /// A parsed log line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Line {
+pub struct ParsedLine {
     /// The timestamp of the line, if any, in milliseconds since 1970.
     pub time: Option<u64>,
     pub level: Option<Level>,
@@ -26,17 +26,17 @@ pub struct Line {
     pub text: String,
 }
 
-impl Line {
+impl ParsedLine {
     pub fn parse(text: String) -> Self {
         let header = if text.starts_with('{') { parse_json(&text) } else { parse_text(&text) };
-        let Header { time, level } = header.unwrap_or_default();
+        let LineHeader { time, level } = header.unwrap_or_default();
         Self { time, level, text }
     }
 }
 
 /// The time and the level of a line, as far as it has them.
 #[derive(Default)]
-struct Header {
+struct LineHeader {
     time: Option<u64>,
     level: Option<Level>,
 }
@@ -63,7 +63,7 @@ impl LineFilter {
     }
 
     /// Returns whether the filter selects a line. Must be called for all lines, in order.
-    pub fn accepts(&mut self, line: &Line) -> bool {
+    pub fn accepts(&mut self, line: &ParsedLine) -> bool {
         let is_continuation = line.level.is_none() && line.time.is_none();
         let is_in_range = if is_continuation {
             self.was_in_range.unwrap_or(true)
@@ -76,7 +76,7 @@ impl LineFilter {
     }
 
     /// Returns whether the level and the time of `line` are selected, as far as it has them.
-    fn is_in_range(&self, line: &Line) -> bool {
+    fn is_in_range(&self, line: &ParsedLine) -> bool {
         let period = self.since.unwrap_or(0)..=self.until.unwrap_or(u64::MAX);
         let level_min = self.level.unwrap_or(Level::Trace);
         let is_severe_enough = line.level.is_none_or(|level| level >= level_min);
@@ -84,21 +84,21 @@ impl LineFilter {
     }
 }
 
-fn parse_text(text: &str) -> Option<Header> {
+fn parse_text(text: &str) -> Option<LineHeader> {
     let mut words = text.split_ascii_whitespace();
     let time = millis(words.next()?)?;
-    Some(Header { time: Some(time), level: words.next().and_then(level) })
+    Some(LineHeader { time: Some(time), level: words.next().and_then(level) })
 }
 
-fn parse_json(text: &str) -> Option<Header> {
+fn parse_json(text: &str) -> Option<LineHeader> {
     #[derive(Deserialize)]
-    struct Object {
+    struct JsonLine {
         timestamp: Option<String>,
         level: Option<String>,
     }
 
-    let object: Object = serde_json::from_str(text).ok()?;
-    Some(Header {
+    let object: JsonLine = serde_json::from_str(text).ok()?;
+    Some(LineHeader {
         time: object.timestamp.as_deref().and_then(millis),
         level: object.level.as_deref().and_then(level),
     })
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     fn parsed(text: &str) -> (Option<u64>, Option<Level>) {
-        let line = Line::parse(text.to_owned());
+        let line = ParsedLine::parse(text.to_owned());
         (line.time, line.level)
     }
 
@@ -162,7 +162,7 @@ mod tests {
         ];
         let accepted: Vec<_> = lines
             .into_iter()
-            .filter(|text| filter.accepts(&Line::parse((*text).to_owned())))
+            .filter(|text| filter.accepts(&ParsedLine::parse((*text).to_owned())))
             .collect();
         assert_eq!(accepted, ["start", lines[3], "  of b"]);
 
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!(
             lines
                 .into_iter()
-                .filter(|text| filter.accepts(&Line::parse((*text).to_owned())))
+                .filter(|text| filter.accepts(&ParsedLine::parse((*text).to_owned())))
                 .count(),
             2
         );

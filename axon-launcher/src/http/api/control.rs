@@ -9,7 +9,7 @@ use crate::actions::{Actions, IfBusy, NewMembership, Started};
 use crate::data_dir::manifest::{Decommission, Desired, NodeName};
 use crate::error::ControlError;
 use axon_dashboard::Overview;
-use axon_dashboard::plan::Action;
+use axon_dashboard::plan::NodeAction;
 use axon_dashboard::wire::Exit;
 use axon_server::dashboard::request::{Actor, Id, body};
 use axon_server::wire::problem::Problem;
@@ -29,9 +29,9 @@ pub fn routes(actions: Actions) -> Router {
     Router::new()
         .route("/api/control/nodes", get(nodes))
         .route("/api/control/add", post(add))
-        .route("/api/control/start/{id}", act(Action::Start))
-        .route("/api/control/stop/{id}", act(Action::Stop))
-        .route("/api/control/delete/{id}", act(Action::Decommission))
+        .route("/api/control/start/{id}", act(NodeAction::Start))
+        .route("/api/control/stop/{id}", act(NodeAction::Stop))
+        .route("/api/control/delete/{id}", act(NodeAction::Decommission))
         .with_state(actions)
 }
 
@@ -112,7 +112,7 @@ async fn nodes(State(actions): State<Actions>) -> Response {
 }
 
 #[derive(Deserialize)]
-struct Add {
+struct AddNodeBody {
     node_id: NodeName,
 }
 
@@ -122,7 +122,7 @@ async fn add(
     received: Result<Bytes, BytesRejection>,
 ) -> Reply {
     let expected = r#"{"node_id":"NAME"}"#;
-    let Add { node_id: name } = body(received, expected)?;
+    let AddNodeBody { node_id: name } = body(received, expected)?;
     let id = name.to_string();
 
     let starter = actions.clone();
@@ -131,7 +131,7 @@ async fn add(
 }
 
 /// Returns the route that runs `action` on the node in its path.
-fn act(action: Action) -> MethodRouter<Actions> {
+fn act(action: NodeAction) -> MethodRouter<Actions> {
     post(
         async move |State(actions): State<Actions>, Id(name): Id<NodeName>, Actor(actor): Actor| {
             let id = name.to_string();
@@ -160,8 +160,8 @@ async fn respond(
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::auth::guard::Access;
-    use crate::data_dir::DataDir;
+    use crate::auth::guard::AccessPolicy;
+    use crate::data_dir::LauncherDir;
     use crate::http::api::router;
     use crate::launcher::Launcher;
     use axon_dashboard::ui::Ui;
@@ -174,9 +174,15 @@ mod tests {
     /// A cluster that does not exist yet, with a server program that fails immediately.
     fn app() -> (tempfile::TempDir, Router) {
         let directory = tempfile::tempdir().unwrap();
-        let data = DataDir::open(&directory.path().join("axon-data")).unwrap();
-        let launcher =
-            Launcher::open(data, "/bin/false".into(), 26_100, 2, &Access::Loopback, Vec::new());
+        let data = LauncherDir::open(&directory.path().join("axon-data")).unwrap();
+        let launcher = Launcher::open(
+            data,
+            "/bin/false".into(),
+            26_100,
+            2,
+            &AccessPolicy::Loopback,
+            Vec::new(),
+        );
         let app = router(&launcher.unwrap(), Ui::BuiltIn);
         (directory, app)
     }

@@ -2,10 +2,10 @@
 //! written.
 
 use crate::actions::Actions;
-use crate::data_dir::logs::follow::{Batch, Position, Tail};
-use crate::data_dir::logs::line::{self, Level, Line, LineFilter};
+use crate::data_dir::logs::follow::{LastLines, LineBatch, LogCursor};
+use crate::data_dir::logs::line::{self, Level, LineFilter, ParsedLine};
 use crate::data_dir::manifest::NodeName;
-use crate::supervisor::node::Location;
+use crate::supervisor::node::NodeLocation;
 use axon_dashboard::wire::millis;
 use axon_server::dashboard::request::Id;
 use axon_server::dashboard::{accepts_lines, as_lines, sse};
@@ -96,7 +96,7 @@ async fn logs(
         return follow(actions, location, query).await;
     }
 
-    let Tail { lines, .. } = read_tail(&location, query.count, &mut query.filter).await?;
+    let LastLines { lines, .. } = read_tail(&location, query.count, &mut query.filter).await?;
     if accepts_lines(&headers) {
         return Ok(as_lines(&lines));
     }
@@ -106,10 +106,10 @@ async fn logs(
 
 /// Reads the last `count` lines that `filter` accepts, on a blocking thread.
 async fn read_tail(
-    location: &Arc<Location>,
+    location: &Arc<NodeLocation>,
     count: usize,
     filter: &mut LineFilter,
-) -> Result<Tail, Problem> {
+) -> Result<LastLines, Problem> {
     // The filter has state, so it moves to the thread and back.
     let location = Arc::clone(location);
     let mut moved = std::mem::take(filter);
@@ -125,19 +125,19 @@ async fn read_tail(
 /// Responds with a stream of server-sent events, whose ids are positions in the log.
 async fn follow(
     actions: Actions,
-    location: Arc<Location>,
+    location: Arc<NodeLocation>,
     LogQuery { count, mut filter, from, .. }: LogQuery,
 ) -> Result<Response, Problem> {
     let permit = FOLLOWERS
         .try_acquire()
         .map_err(|_| Problem::overloaded("too many log streams; close one first"))?;
 
-    let Tail { lines, end } = match from.as_deref() {
+    let LastLines { lines, end } = match from.as_deref() {
         None => read_tail(&location, count, &mut filter).await?,
         // Reading no lines still finds the end of the last complete one.
         Some("end") => read_tail(&location, 0, &mut filter).await?,
         Some(position) => {
-            Tail { lines: Vec::new(), end: position.parse().map_err(Problem::bad_request)? }
+            LastLines { lines: Vec::new(), end: position.parse().map_err(Problem::bad_request)? }
         }
     };
 
@@ -147,7 +147,7 @@ async fn follow(
         initial.push(last.id(end.to_string()));
     }
 
-    let follower = Follower { actions, location, filter, at: end, _permit: permit };
+    let follower = LogStream { actions, location, filter, at: end, _permit: permit };
     let later = stream::unfold(follower, |mut follower| async move {
         let events = follower.next().await?;
         Some((stream::iter(events), follower))
@@ -155,20 +155,20 @@ async fn follow(
     Ok(sse::respond(stream::iter(initial).chain(later.flatten())))
 }
 
-fn lines_event(lines: &[Line]) -> Event {
+fn lines_event(lines: &[ParsedLine]) -> Event {
     Event::default().event("lines").data(json!({ "lines": lines }).to_string())
 }
 
 /// The state of one stream.
-struct Follower {
+struct LogStream {
     actions: Actions,
-    location: Arc<Location>,
+    location: Arc<NodeLocation>,
     filter: LineFilter,
-    at: Position,
+    at: LogCursor,
     _permit: SemaphorePermit<'static>,
 }
 
-impl Follower {
+impl LogStream {
     /// Waits for new lines. Returns `None` once the node is deleted, the launcher stops, or the log
     /// cannot be read.
     async fn next(&mut self) -> Option<Vec<Event>> {
@@ -199,7 +199,7 @@ impl Follower {
     }
 
     /// Reads the next lines on a blocking thread; `None` if that fails.
-    async fn read(&mut self) -> Option<Batch> {
+    async fn read(&mut self) -> Option<LineBatch> {
         let location = Arc::clone(&self.location);
         let mut at = self.at;
         let mut filter = self.filter.clone();
@@ -219,7 +219,7 @@ impl Follower {
     }
 
     /// Returns the messages for `batch`: the gap before its lines, if any, and the lines.
-    fn events(&self, batch: &Batch) -> Vec<Event> {
+    fn events(&self, batch: &LineBatch) -> Vec<Event> {
         let mut events = Vec::new();
         if batch.lost || batch.dropped > 0 {
             let dropped = if batch.lost { None } else { Some(batch.dropped) };

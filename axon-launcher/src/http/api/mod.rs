@@ -9,7 +9,7 @@ mod proxy;
 use crate::auth::guard;
 use crate::error::ControlError;
 use crate::launcher::Launcher;
-use axon_dashboard::ui::{Host, Ui};
+use axon_dashboard::ui::{Ui, UiHost};
 use axon_server::dashboard::{self, request::BODY_BYTES_MAX};
 use axon_server::wire::problem::{Code, Problem};
 use axum::extract::{DefaultBodyLimit, Request, State};
@@ -52,7 +52,7 @@ async fn page(State(ui): State<Arc<Ui>>, request: Request) -> Result<Response, P
     }
 
     let name = path.strip_prefix('/').unwrap_or(path);
-    ui.serve(Host::Launcher, name, request.headers()).ok_or_else(dashboard::no_such_file)
+    ui.serve(UiHost::Launcher, name, request.headers()).ok_or_else(dashboard::no_such_file)
 }
 
 /// Runs `work` to its end, also when the client disconnects.

@@ -7,7 +7,7 @@ use super::detached;
 use crate::actions::{Actions, IfBusy, NewMembership, Started};
 use crate::data_dir::manifest::NodeName;
 use crate::error::ControlError;
-use axon_dashboard::plan::Action;
+use axon_dashboard::plan::NodeAction;
 use axon_dashboard::wire::Progress;
 use axon_server::dashboard::request::{Actor, Id, body};
 use axon_server::params::Params;
@@ -70,7 +70,7 @@ async fn act(
     Actor(actor): Actor,
     received: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Problem> {
-    let action: Action = serde_json::from_value(action.into())
+    let action: NodeAction = serde_json::from_value(action.into())
         .map_err(|error| Problem::new(Code::NotFound, error.to_string()))?;
     let Flags { dry_run, wait } = Flags::parse(query.as_deref())?;
     check_empty(received)?;

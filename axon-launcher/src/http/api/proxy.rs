@@ -11,7 +11,7 @@
 
 use crate::auth::guard::client_address;
 use crate::data_dir::manifest::NodeName;
-use crate::supervisor::client::{Client, ForwardError};
+use crate::supervisor::client::{ClientIdentity, ForwardError};
 use crate::supervisor::node::NodeHandle;
 use crate::supervisor::{Nodes, Supervisor};
 use axon_core::wire::CLUSTER_ID;
@@ -54,7 +54,7 @@ pub fn routes(supervisor: Supervisor) -> Router {
 
 async fn respond(
     State(supervisor): State<Supervisor>,
-    Extension(client): Extension<Client>,
+    Extension(client): Extension<ClientIdentity>,
     request: Request,
 ) -> Response {
     let is_stream = routes_at(request.uri().path()).iter().any(|route| route.waits);
@@ -69,7 +69,7 @@ async fn respond(
 
 async fn forward(
     supervisor: Supervisor,
-    client: Client,
+    client: ClientIdentity,
     request: Request,
 ) -> Result<Response, Problem> {
     let address = client_address(&request);

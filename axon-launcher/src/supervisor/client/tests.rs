@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
-use axon_server::Token;
+use axon_server::BearerToken;
 use axum::Router;
 use axum::http::HeaderMap;
 use axum::routing::any;
@@ -14,7 +14,7 @@ const SOON: Duration = Duration::from_secs(10);
 
 fn client() -> NodeClient {
     let text = "0123456789abcdef";
-    NodeClient::new(AccessToken::new(Token::new(text).unwrap(), text.to_owned()))
+    NodeClient::new(AccessToken::new(BearerToken::new(text).unwrap(), text.to_owned()))
 }
 
 async fn serve(app: Router) -> u16 {
@@ -38,9 +38,9 @@ async fn every_request_carries_the_token_of_its_sender_and_its_own_path() {
     let client = client();
 
     for (sender, shown) in [
-        (Client::Owner, "Bearer 0123456789abcdef"),
-        (Client::User(HeaderValue::from_static("Bearer x")), "Bearer x"),
-        (Client::Anonymous, ""),
+        (ClientIdentity::Owner, "Bearer 0123456789abcdef"),
+        (ClientIdentity::User(HeaderValue::from_static("Bearer x")), "Bearer x"),
+        (ClientIdentity::Anonymous, ""),
     ] {
         let response = client.forward(port, &sender, None, request(Body::empty())).await.unwrap();
         let body = response.into_body().collect().await.unwrap().to_bytes();
@@ -61,8 +61,10 @@ async fn bodies_are_streamed_both_ways() {
     });
 
     let client = client();
-    let response =
-        client.forward(port, &Client::Owner, None, request(Body::from_stream(sent))).await.unwrap();
+    let response = client
+        .forward(port, &ClientIdentity::Owner, None, request(Body::from_stream(sent)))
+        .await
+        .unwrap();
     let mut body = response.into_body();
     for part in ["one", "two"] {
         parts.send(part.into()).await.unwrap();
@@ -89,8 +91,10 @@ async fn dropping_the_answer_closes_the_connection() {
     let server = serve(Router::new().route("/v1/kv/a", any(endless.clone()))).await;
     drop(endless);
 
-    let response =
-        client().forward(server, &Client::Owner, None, request(Body::empty())).await.unwrap();
+    let response = client()
+        .forward(server, &ClientIdentity::Owner, None, request(Body::empty()))
+        .await
+        .unwrap();
     let mut body = response.into_body();
     assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "x");
 
@@ -109,7 +113,9 @@ async fn dropping_the_answer_closes_the_connection() {
 #[tokio::test]
 async fn without_a_listener_the_request_is_not_sent() {
     let port = axon_testkit::ports::address().port();
-    let fault =
-        client().forward(port, &Client::Owner, None, request(Body::from("x"))).await.unwrap_err();
+    let fault = client()
+        .forward(port, &ClientIdentity::Owner, None, request(Body::from("x")))
+        .await
+        .unwrap_err();
     assert!(matches!(fault, ForwardError::Unreachable(_)), "{fault:?}");
 }

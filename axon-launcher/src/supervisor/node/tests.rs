@@ -49,8 +49,13 @@ async fn adopting(directory: &Path, name: Option<&'static str>) -> (Process, Nod
     let replica = directory.join("data");
     let log = directory.join("node.log");
     let process = left_over(&replica, &log).await;
-    let location =
-        Location { name: "node1".parse().unwrap(), cluster, api_port, replica, log: Log::new(log) };
+    let location = NodeLocation {
+        name: "node1".parse().unwrap(),
+        cluster,
+        api_port,
+        replica,
+        log: NodeLog::new(log),
+    };
 
     let events = Arc::new(EventLog::open(&directory.join("events")).unwrap());
     let make_launch: MakeLaunch = Box::new(|| Err(io::ErrorKind::Unsupported.into()));
@@ -72,7 +77,7 @@ async fn an_adopted_process_that_answers_as_itself_or_not_at_all_is_stopped() {
         node.stop().await;
         let exit = tokio::time::timeout(SOON, process.exited()).await.unwrap();
         assert_eq!(exit, ExitReason::Signal(15), "{name:?}");
-        assert!(node.until(SOON, |view| view.phase == Phase::Stopped).await);
+        assert!(node.until(SOON, |view| view.phase == ProcessPhase::Stopped).await);
     }
 }
 
@@ -85,7 +90,7 @@ async fn an_adopted_process_is_not_signalled_if_another_node_answers() {
     node.close().await;
 
     let view = node.view();
-    assert_eq!((view.phase, view.pid), (Phase::Stopped, None));
+    assert_eq!((view.phase, view.pid), (ProcessPhase::Stopped, None));
     let error = view.error.unwrap();
     assert!(
         error.contains("another node, \"node7\" responds on port") && error.contains("left alone"),

@@ -4,7 +4,7 @@ use super::request::{Actor, Id, body};
 use crate::api::rest::params::Params;
 use crate::wire::problem::{Code, Problem};
 use axon_core::config::validate_name;
-use axon_dashboard::plan::{Action, ClusterPhase, decide};
+use axon_dashboard::plan::{ClusterPhase, NodeAction, decide};
 use axon_dashboard::wire::{AlertSettings, Cluster, DryRun, Incident, MetricsPage, Node, millis};
 use axon_dashboard::{Delivery, Monitor};
 use axum::extract::RawQuery;
@@ -40,7 +40,7 @@ pub(crate) async fn plan(
     RawQuery(query): RawQuery,
 ) -> Answer<DryRun> {
     let mut params = Params::parse(query.as_deref())?;
-    let actions = [Action::Promote, Action::Transfer, Action::Decommission];
+    let actions = [NodeAction::Promote, NodeAction::Transfer, NodeAction::Decommission];
     let action = params.choice("action", &actions.map(|action| (action.as_str(), action)))?;
     let action = action.ok_or_else(|| Problem::bad_request("the parameter `action` is missing"))?;
     params.finish()?;

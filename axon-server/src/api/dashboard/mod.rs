@@ -20,7 +20,7 @@ use crate::service::{Call, Question};
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use axon_dashboard::Monitor;
-use axon_dashboard::ui::{Host, Ui};
+use axon_dashboard::ui::{Ui, UiHost};
 use axum::body::Body;
 use axum::extract::NestedPath;
 use axum::handler::Handler;
@@ -122,7 +122,7 @@ pub(super) async fn redirect(call: Arc<Call>, request: Request<RequestBody>) -> 
 pub(super) async fn page(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
     monitor_of(&call)?;
     let name = call.route.parameters(request.uri().path()).next().unwrap_or_default();
-    let host = if nested_path(&request).is_empty() { Host::Node } else { Host::Service };
+    let host = if nested_path(&request).is_empty() { UiHost::Node } else { UiHost::Service };
     Ui::BuiltIn.serve(host, name, request.headers()).ok_or_else(no_such_file)
 }
 

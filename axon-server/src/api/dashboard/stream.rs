@@ -1,18 +1,18 @@
 //! `GET /api/v1/stream`: the cluster as it changes, as server-sent events.
 //!
 //! The monitor keeps its latest messages, numbered, in a ring buffer. The id of a message is its
-//! number and the *epoch* of the ring, which changes when the monitor restarts.
+//! number and the epoch of the ring, which changes when the monitor restarts.
 //!
-//! The first message is a `snapshot`, unless the reader resumes with `Last-Event-ID`. A reader
-//! holds only the number of its last message. If it is so slow that the ring has dropped the next
-//! one, it gets another snapshot. The response ends after `bye`.
+//! The first message is a `snapshot`, unless the subscriber resumes with `Last-Event-ID`. A
+//! subscriber holds only the number of its last message. If it is so slow that the ring has dropped
+//! the next one, it gets another snapshot. The response ends after `bye`.
 
 use super::handlers::SharedMonitor;
 use super::request::Actor;
 use super::sse;
 use crate::wire::problem::Problem;
 use axon_dashboard::Monitor;
-use axon_dashboard::ring::Message;
+use axon_dashboard::ring::StreamMessage;
 use axum::Extension;
 use axum::http::HeaderMap;
 use axum::response::Response;
@@ -26,7 +26,7 @@ pub(crate) async fn follow(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let permit = monitor
-        .admit_reader(user)
+        .admit_subscriber(user)
         .ok_or_else(|| Problem::overloaded("too many streams; close one first"))?;
 
     // Before the monitor's first update there is no snapshot, and the stream would end at once.
@@ -57,7 +57,7 @@ fn parse_id(epoch: u64, id: &str) -> Option<u64> {
 
 /// Waits for the messages after number `after`. A snapshot replaces those that were dropped.
 /// Returns `None` after the last message.
-async fn next(monitor: &Monitor, after: Option<u64>) -> Option<Vec<Arc<Message>>> {
+async fn next(monitor: &Monitor, after: Option<u64>) -> Option<Vec<Arc<StreamMessage>>> {
     let Some(after) = after else { return snapshot(monitor) };
 
     let ring = &monitor.ring;
@@ -67,7 +67,7 @@ async fn next(monitor: &Monitor, after: Option<u64>) -> Option<Vec<Arc<Message>>
             return Some(messages);
         }
 
-        // The reader may have received the last message in an earlier connection.
+        // The subscriber may have received the last message in an earlier connection.
         if ring.is_closed() {
             return None;
         }
@@ -76,9 +76,9 @@ async fn next(monitor: &Monitor, after: Option<u64>) -> Option<Vec<Arc<Message>>
 }
 
 /// Returns the whole state as one message; `None` before the monitor's first update.
-fn snapshot(monitor: &Monitor) -> Option<Vec<Arc<Message>>> {
+fn snapshot(monitor: &Monitor) -> Option<Vec<Arc<StreamMessage>>> {
     let snapshot = monitor.snapshot()?;
     let data = serde_json::to_string(&snapshot).expect("API types serialize to JSON");
-    let message = Message { seq: snapshot.seq, event: "snapshot", data };
+    let message = StreamMessage { seq: snapshot.seq, event: "snapshot", data };
     Some(vec![Arc::new(message)])
 }

@@ -11,7 +11,7 @@ use super::messages::{
     WatchRequest,
 };
 use super::proto::Record;
-use super::status::Status;
+use super::status::GrpcStatus;
 use super::txn::{self, ENTRIES_MAX};
 use axon_core::KeyRange;
 use axon_core::access::Permission::{self, Read, Write};
@@ -24,12 +24,12 @@ pub(crate) trait Needs: Record {
 
     /// Checks that it is valid. As in etcd, an invalid request is reported as such even if the
     /// caller also lacks a permission.
-    fn validate(&self) -> Result<(), Status> {
+    fn validate(&self) -> Result<(), GrpcStatus> {
         Ok(())
     }
 
     /// Rejects an encoded message that would take too much memory once it is decoded.
-    fn check_encoded(_message: &[u8]) -> Result<(), Status> {
+    fn check_encoded(_message: &[u8]) -> Result<(), GrpcStatus> {
         Ok(())
     }
 }
@@ -59,7 +59,7 @@ fn to_change(keys: KeyRange, returns_previous: bool) -> Vec<Permission> {
 }
 
 impl Needs for RangeRequest {
-    fn validate(&self) -> Result<(), Status> {
+    fn validate(&self) -> Result<(), GrpcStatus> {
         self.check()
     }
 
@@ -69,7 +69,7 @@ impl Needs for RangeRequest {
 }
 
 impl Needs for PutRequest {
-    fn validate(&self) -> Result<(), Status> {
+    fn validate(&self) -> Result<(), GrpcStatus> {
         self.check()
     }
 
@@ -85,7 +85,7 @@ impl Needs for DeleteRangeRequest {
 }
 
 impl Needs for TxnRequest {
-    fn validate(&self) -> Result<(), Status> {
+    fn validate(&self) -> Result<(), GrpcStatus> {
         txn::plan(self).map(drop)
     }
 
@@ -104,15 +104,15 @@ impl Needs for TxnRequest {
         needed
     }
 
-    fn check_encoded(message: &[u8]) -> Result<(), Status> {
+    fn check_encoded(message: &[u8]) -> Result<(), GrpcStatus> {
         // An entry has at least two bytes, so a short message cannot have too many.
         if message.len() <= 2 * ENTRIES_MAX {
             return Ok(());
         }
 
-        let outline = Outline::decode(message).map_err(Status::malformed)?;
+        let outline = Outline::decode(message).map_err(GrpcStatus::malformed)?;
         if outline.entries() > ENTRIES_MAX {
-            return Err(Status::TOO_MANY_OPERATIONS);
+            return Err(GrpcStatus::TOO_MANY_OPERATIONS);
         }
         Ok(())
     }

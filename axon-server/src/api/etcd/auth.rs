@@ -11,7 +11,7 @@ use super::messages::{
     RevokePermissionRequest, RevokeRoleRequest, RoleAddRequest, RoleRequest, RoleResponse,
     RolesResponse, UserAddRequest, UserRequest, UsersResponse,
 };
-use super::status::{Status, failed_precondition, invalid_argument};
+use super::status::{GrpcStatus, failed_precondition, invalid_argument};
 use crate::service::Call;
 use crate::wire::problem;
 use axon_core::access::Permission::{self, Admin, Monitor, Operator, Read, Write};
@@ -29,10 +29,10 @@ pub(crate) const ROOT: &str = "root";
 const NO_AUDIT_OBJECT: &str = "";
 
 /// The result of a call that changes something, and returns only a header.
-type Done = Result<HeaderResponse, Status>;
+type Done = Result<HeaderResponse, GrpcStatus>;
 
 /// Reports whether permissions are enforced.
-pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<AuthStatusResponse, Status> {
+pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<AuthStatusResponse, GrpcStatus> {
     Ok(AuthStatusResponse {
         header: local_header(&call).await,
         enabled: latest_access(&call).await?.is_enforced(),
@@ -45,19 +45,19 @@ pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<AuthStatusRespon
 pub(crate) async fn authenticate(
     call: Arc<Call>,
     request: AuthenticateRequest,
-) -> Result<AuthenticateResponse, Status> {
+) -> Result<AuthenticateResponse, GrpcStatus> {
     if !latest_access(&call).await?.is_enforced() {
-        return Err(Status::AUTH_NOT_ENABLED);
+        return Err(GrpcStatus::AUTH_NOT_ENABLED);
     }
 
-    let session = match call.sign_in(request.name, request.password).await {
-        Ok(session) => session,
+    let issued = match call.sign_in(request.name, request.password).await {
+        Ok(issued) => issued,
         Err(problem) if problem.code() == problem::Code::Unauthorized => {
-            return Err(Status::AUTH_FAILED);
+            return Err(GrpcStatus::AUTH_FAILED);
         }
         Err(problem) => return Err(problem.into()),
     };
-    Ok(AuthenticateResponse { header: local_header(&call).await, token: session.token })
+    Ok(AuthenticateResponse { header: local_header(&call).await, token: issued.token })
 }
 
 /// Enforces permissions. Any administrator will do; the errors name `root`, as those of etcd do.
@@ -82,7 +82,7 @@ pub(crate) async fn disable(call: Arc<Call>, _: Empty) -> Done {
 pub(crate) async fn add_user(call: Arc<Call>, request: UserAddRequest) -> Done {
     let UserAddRequest { name, password, options } = request;
     if name.is_empty() {
-        return Err(Status::NO_USER);
+        return Err(GrpcStatus::NO_USER);
     }
 
     let password = match options {
@@ -93,7 +93,10 @@ pub(crate) async fn add_user(call: Arc<Call>, request: UserAddRequest) -> Done {
 }
 
 /// Returns the roles of a user, to that user or an administrator.
-pub(crate) async fn user(call: Arc<Call>, request: UserRequest) -> Result<RolesResponse, Status> {
+pub(crate) async fn user(
+    call: Arc<Call>,
+    request: UserRequest,
+) -> Result<RolesResponse, GrpcStatus> {
     let access = latest_access(&call).await?;
     if !call.caller.is(&request.name) {
         call.authorize(&[Admin]).await?;
@@ -104,7 +107,7 @@ pub(crate) async fn user(call: Arc<Call>, request: UserRequest) -> Result<RolesR
     Ok(RolesResponse { header: local_header(&call).await, roles })
 }
 
-pub(crate) async fn users(call: Arc<Call>, _: Empty) -> Result<UsersResponse, Status> {
+pub(crate) async fn users(call: Arc<Call>, _: Empty) -> Result<UsersResponse, GrpcStatus> {
     let users = latest_access(&call).await?.users.keys().cloned().collect();
     Ok(UsersResponse { header: local_header(&call).await, users })
 }
@@ -129,7 +132,7 @@ pub(crate) async fn grant_role(call: Arc<Call>, request: GrantRoleRequest) -> Do
     // etcd grants this role even if it was never added.
     if role == ROOT {
         match add_role(call.clone(), RoleAddRequest { name: role.clone() }).await {
-            Err(status) if status != Status::from(Rejection::RoleExists) => return Err(status),
+            Err(status) if status != GrpcStatus::from(Rejection::RoleExists) => return Err(status),
             _ => {}
         }
     }
@@ -157,7 +160,10 @@ pub(crate) fn root_permissions() -> Vec<Permission> {
 }
 
 /// Returns a role's permissions for keys, to a user with that role or an administrator.
-pub(crate) async fn role(call: Arc<Call>, request: RoleRequest) -> Result<RoleResponse, Status> {
+pub(crate) async fn role(
+    call: Arc<Call>,
+    request: RoleRequest,
+) -> Result<RoleResponse, GrpcStatus> {
     let access = latest_access(&call).await?;
     let caller = call.user().and_then(|name| access.users.get(name));
     if !caller.is_some_and(|user| user.roles.contains(&request.role)) {
@@ -169,7 +175,7 @@ pub(crate) async fn role(call: Arc<Call>, request: RoleRequest) -> Result<RoleRe
     Ok(RoleResponse { header: local_header(&call).await, perm })
 }
 
-pub(crate) async fn roles(call: Arc<Call>, _: Empty) -> Result<RolesResponse, Status> {
+pub(crate) async fn roles(call: Arc<Call>, _: Empty) -> Result<RolesResponse, GrpcStatus> {
     let roles = latest_access(&call).await?.roles.keys().cloned().collect();
     Ok(RolesResponse { header: local_header(&call).await, roles })
 }
@@ -244,13 +250,13 @@ fn key_and_range_end(keys: &KeyRange) -> (Bytes, Bytes) {
 }
 
 /// Reads the users and roles, linearizably.
-async fn latest_access(call: &Call) -> Result<Arc<Access>, Status> {
+async fn latest_access(call: &Call) -> Result<Arc<Access>, GrpcStatus> {
     call.read_barrier().await?;
     call.recheck_permissions()?;
     Ok(call.cluster.access()?)
 }
 
-async fn hash_password(call: &Call, password: String) -> Result<String, Status> {
+async fn hash_password(call: &Call, password: String) -> Result<String, GrpcStatus> {
     let length_min = call.options.password_length_min.get();
     call.passwords.hash(password, length_min).await.map_err(|reason| invalid_argument(&reason))
 }

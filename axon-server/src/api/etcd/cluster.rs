@@ -2,7 +2,7 @@
 
 use super::convert::local_header;
 use super::messages::{Member, MemberListRequest, MemberRequest, MembersResponse};
-use super::status::{Code, Status};
+use super::status::{GrpcCode, GrpcStatus};
 use crate::service::Call;
 use axon_core::NodeId;
 use axon_core::status::MemberStatus;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub(crate) async fn list(
     call: Arc<Call>,
     request: MemberListRequest,
-) -> Result<MembersResponse, Status> {
+) -> Result<MembersResponse, GrpcStatus> {
     if request.linearizable {
         call.read_barrier().await?;
     }
@@ -24,7 +24,7 @@ pub(crate) async fn list(
 pub(crate) async fn remove(
     call: Arc<Call>,
     request: MemberRequest,
-) -> Result<MembersResponse, Status> {
+) -> Result<MembersResponse, GrpcStatus> {
     call.set_audit_object(request.id.to_string());
 
     // Listed before the removal, which stops this replica if it is the one that is removed.
@@ -39,13 +39,13 @@ pub(crate) async fn remove(
 pub(crate) async fn promote(
     call: Arc<Call>,
     request: MemberRequest,
-) -> Result<MembersResponse, Status> {
+) -> Result<MembersResponse, GrpcStatus> {
     call.set_audit_object(request.id.to_string());
 
     let id = NodeId(request.id);
     if call.cluster.status()?.voters.contains(&id) {
         let error = "etcdserver: can only promote a learner member";
-        return Err(Status::new(Code::FailedPrecondition, error));
+        return Err(GrpcStatus::new(GrpcCode::FailedPrecondition, error));
     }
 
     call.cluster.promote(id).await?;
@@ -53,12 +53,12 @@ pub(crate) async fn promote(
 }
 
 /// The error of calls that add or change members.
-pub(crate) fn joins_by_itself() -> Status {
+pub(crate) fn joins_by_itself() -> GrpcStatus {
     let error = "etcdserver: members are not added through this API: start the node with `axon-server run --join`";
-    Status::new(Code::Unimplemented, error)
+    GrpcStatus::new(GrpcCode::Unimplemented, error)
 }
 
-async fn members(call: &Call) -> Result<MembersResponse, Status> {
+async fn members(call: &Call) -> Result<MembersResponse, GrpcStatus> {
     // Such a client is in a network of `--plaintext-clients`, and may be unable to use TLS.
     let is_plaintext = !call.is_encrypted && !call.address.to_canonical().is_loopback();
 

@@ -9,7 +9,7 @@ use super::messages::{
     ProclaimRequest, ResignRequest,
 };
 use super::requests::Requests;
-use super::status::{Code, Status};
+use super::status::{GrpcCode, GrpcStatus};
 use crate::service::Call;
 use axon_core::{Error, KeyValue, Revision};
 use futures_util::stream::BoxStream;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 pub(crate) async fn campaign(
     call: Arc<Call>,
     request: CampaignRequest,
-) -> Result<CampaignResponse, Status> {
+) -> Result<CampaignResponse, GrpcStatus> {
     let CampaignRequest { name, lease, value } = request;
     let lease = lease_or_new(&call, lease).await?;
     let election = call.store.election(name.clone()).reentrant(&lease);
@@ -39,7 +39,7 @@ pub(crate) async fn campaign(
 pub(crate) async fn proclaim(
     call: Arc<Call>,
     request: ProclaimRequest,
-) -> Result<HeaderResponse, Status> {
+) -> Result<HeaderResponse, GrpcStatus> {
     let (leader, token) = candidate(request.leader)?;
     let changed = call.store.election(leader.name).proclaim(token, request.value).await?;
     Ok(HeaderResponse { header: header(&call, changed) })
@@ -49,7 +49,7 @@ pub(crate) async fn proclaim(
 pub(crate) async fn resign(
     call: Arc<Call>,
     request: ResignRequest,
-) -> Result<HeaderResponse, Status> {
+) -> Result<HeaderResponse, GrpcStatus> {
     let (leader, token) = candidate(request.leader)?;
     match call.store.election(leader.name).withdraw(token).await {
         Ok(()) | Err(Error::NotHeld { .. }) => {}
@@ -59,8 +59,8 @@ pub(crate) async fn resign(
 }
 
 /// Returns the candidate that a request names, and its fencing token.
-fn candidate(leader: Option<LeaderKey>) -> Result<(LeaderKey, Revision), Status> {
-    let missing = || Status::new(Code::Unknown, r#""leader" field must be provided"#);
+fn candidate(leader: Option<LeaderKey>) -> Result<(LeaderKey, Revision), GrpcStatus> {
+    let missing = || GrpcStatus::new(GrpcCode::Unknown, r#""leader" field must be provided"#);
     let leader = leader.ok_or_else(missing)?;
 
     // An invalid token becomes 0, which no candidate has.
@@ -72,10 +72,10 @@ fn candidate(leader: Option<LeaderKey>) -> Result<(LeaderKey, Revision), Status>
 pub(crate) async fn leader(
     call: Arc<Call>,
     request: LeaderRequest,
-) -> Result<LeaderResponse, Status> {
+) -> Result<LeaderResponse, GrpcStatus> {
     call.reserve_page().await?;
     let leader = call.store.election(request.name).leader().await?;
-    let leader = leader.ok_or_else(|| Status::new(Code::Unknown, "election: no leader"))?;
+    let leader = leader.ok_or_else(|| GrpcStatus::new(GrpcCode::Unknown, "election: no leader"))?;
     Ok(respond(&call, leader).await)
 }
 
@@ -87,21 +87,22 @@ async fn respond(call: &Call, leader: KeyValue) -> LeaderResponse {
 pub(crate) fn observe(
     call: Arc<Call>,
     requests: Requests,
-) -> impl Stream<Item = Result<LeaderResponse, Status>> + Send + 'static {
-    let responses = |observer: Observer| stream::try_unfold(observer, Observer::next_response);
-    stream::once(Observer::start(call, requests)).map_ok(responses).try_flatten()
+) -> impl Stream<Item = Result<LeaderResponse, GrpcStatus>> + Send + 'static {
+    let responses =
+        |observer: ObserveCall| stream::try_unfold(observer, ObserveCall::next_response);
+    stream::once(ObserveCall::start(call, requests)).map_ok(responses).try_flatten()
 }
 
 /// A running call of [`observe`].
-struct Observer {
+struct ObserveCall {
     call: Arc<Call>,
     /// Keeps the request charged to its client.
     _requests: Requests,
     leaders: BoxStream<'static, Result<Option<KeyValue>, Error>>,
 }
 
-impl Observer {
-    async fn start(call: Arc<Call>, mut requests: Requests) -> Result<Self, Status> {
+impl ObserveCall {
+    async fn start(call: Arc<Call>, mut requests: Requests) -> Result<Self, GrpcStatus> {
         let request: LeaderRequest = requests.only().await?;
         call.authorize(&request.needed()).await?;
 
@@ -109,7 +110,7 @@ impl Observer {
         Ok(Self { call, _requests: requests, leaders })
     }
 
-    async fn next_response(mut self) -> Result<Option<(LeaderResponse, Self)>, Status> {
+    async fn next_response(mut self) -> Result<Option<(LeaderResponse, Self)>, GrpcStatus> {
         while let Some(leader) = self.leaders.try_next().await? {
             // etcd has no message for a time without a leader.
             if let Some(leader) = leader {

@@ -1,7 +1,7 @@
 //! Encodes responses and errors, for gRPC and for the JSON gateway.
 
 use super::proto::Record;
-use super::status::Status;
+use super::status::GrpcStatus;
 use crate::service::{Call, Failed};
 use crate::wire;
 use axum::body::Body;
@@ -33,7 +33,7 @@ pub(super) enum Format {
     Json,
 }
 
-/// The result of a unary call: a message, or a [`Reply`](super::reply::Reply).
+/// The result of a unary call: a message, or a [`GrpcReply`](super::reply::GrpcReply).
 pub(crate) trait Respond {
     fn respond(self, call: Arc<Call>) -> Response<Body>;
 }
@@ -104,7 +104,7 @@ impl Format {
     }
 
     /// Responds with a stream of one message, which ends with an error.
-    pub(super) fn fail_after(self, message: &impl Record, status: &Status) -> Response<Body> {
+    pub(super) fn fail_after(self, message: &impl Record, status: &GrpcStatus) -> Response<Body> {
         let mut data = Vec::new();
         self.write_item(message, &mut data);
 
@@ -115,11 +115,11 @@ impl Format {
 
     /// Returns the frame that ends a stream, with the error `status` if it has failed. A stream in
     /// JSON needs none if it has succeeded.
-    pub(super) fn last_frame(self, status: Option<&Status>) -> Option<Frame<Bytes>> {
+    pub(super) fn last_frame(self, status: Option<&GrpcStatus>) -> Option<Frame<Bytes>> {
         match (self, status) {
             (Self::Grpc, status) => Some(Frame::trailers(trailers(status))),
             (Self::Json, None) => None,
-            (Self::Json, Some(Status { code, message })) => {
+            (Self::Json, Some(GrpcStatus { code, message })) => {
                 let http_code = code.http_status().as_u16();
                 let error =
                     json!({"grpc_code": *code as u8, "http_code": http_code, "message": message});
@@ -132,7 +132,7 @@ impl Format {
     }
 
     /// Responds with an error and no message. In gRPC the status is then in the headers.
-    pub(super) fn fail(self, status: &Status) -> Response<Body> {
+    pub(super) fn fail(self, status: &GrpcStatus) -> Response<Body> {
         match self {
             Self::Grpc => {
                 let mut response = self.response(Body::empty());
@@ -141,7 +141,7 @@ impl Format {
                 response
             }
             Self::Json => {
-                let Status { code, message } = status;
+                let GrpcStatus { code, message } = status;
                 // Clients look for the text under either name.
                 let document = json!({"error": message, "message": message, "code": *code as u8});
                 let mut response = self.response(Body::from(wire::encode(&document)));
@@ -159,7 +159,7 @@ fn put_prefix(bytes: usize, out: &mut Vec<u8>) {
 }
 
 /// Returns the trailers of a gRPC response with the error `status`, or of a successful one.
-fn trailers(status: Option<&Status>) -> HeaderMap {
+fn trailers(status: Option<&GrpcStatus>) -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(2);
     let code = status.map_or(HeaderValue::from_static("0"), |status| (status.code as u16).into());
     trailers.insert(STATUS, code);

@@ -2,7 +2,7 @@
 
 use super::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 use super::requests::Requests;
-use super::status::{Code, Status};
+use super::status::{GrpcCode, GrpcStatus};
 use crate::service::Call;
 use futures_util::{Stream, stream};
 use std::sync::Arc;
@@ -16,10 +16,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn check(
     call: Arc<Call>,
     request: HealthCheckRequest,
-) -> Result<HealthCheckResponse, Status> {
+) -> Result<HealthCheckResponse, GrpcStatus> {
     // The empty name stands for the server as a whole.
     if !request.service.is_empty() {
-        return Err(Status::new(Code::NotFound, "unknown service"));
+        return Err(GrpcStatus::new(GrpcCode::NotFound, "unknown service"));
     }
     Ok(health(&call))
 }
@@ -28,7 +28,7 @@ pub(crate) async fn check(
 pub(crate) fn watch(
     call: Arc<Call>,
     requests: Requests,
-) -> impl Stream<Item = Result<HealthCheckResponse, Status>> + Send + 'static {
+) -> impl Stream<Item = Result<HealthCheckResponse, GrpcStatus>> + Send + 'static {
     let watch = HealthWatch { call, requests, is_known_service: false, reported: None };
     stream::try_unfold(watch, HealthWatch::next_response)
 }
@@ -45,7 +45,7 @@ struct HealthWatch {
 
 impl HealthWatch {
     /// Waits until the health differs from what was last reported.
-    async fn next_response(mut self) -> Result<Option<(HealthCheckResponse, Self)>, Status> {
+    async fn next_response(mut self) -> Result<Option<(HealthCheckResponse, Self)>, GrpcStatus> {
         if self.reported.is_none() {
             let request: HealthCheckRequest = self.requests.only().await?;
             self.is_known_service = request.service.is_empty();

@@ -5,14 +5,14 @@ use super::format::Format;
 use super::messages::{
     CompactionRequest, DeleteRangeRequest, HeaderResponse, PutRequest, PutResponse, RequestOp,
 };
-use super::reply::Reply;
-use super::status::Status;
+use super::reply::GrpcReply;
+use super::status::GrpcStatus;
 use super::txn;
 use crate::service::Call;
 use std::sync::Arc;
 
 /// Stores a value.
-pub(crate) async fn put(call: Arc<Call>, request: PutRequest) -> Result<Reply, Status> {
+pub(crate) async fn put(call: Arc<Call>, request: PutRequest) -> Result<GrpcReply, GrpcStatus> {
     request.check()?;
 
     // A put that depends on the previous key-value is a transaction.
@@ -29,20 +29,20 @@ pub(crate) async fn put(call: Arc<Call>, request: PutRequest) -> Result<Reply, S
     };
 
     let response = PutResponse { header: header(&call, written.revision), prev_kv: None };
-    Ok(Reply::of(Format::of(&call), &response))
+    Ok(GrpcReply::of(Format::of(&call), &response))
 }
 
 impl PutRequest {
     /// Rejects what etcd rejects, with its errors.
-    pub(super) fn check(&self) -> Result<(), Status> {
+    pub(super) fn check(&self) -> Result<(), GrpcStatus> {
         if self.key.is_empty() {
-            return Err(Status::EMPTY_KEY);
+            return Err(GrpcStatus::EMPTY_KEY);
         }
         if self.ignore_value && !self.value.is_empty() {
-            return Err(Status::VALUE_PROVIDED);
+            return Err(GrpcStatus::VALUE_PROVIDED);
         }
         if self.ignore_lease && self.lease != 0 {
-            return Err(Status::LEASE_PROVIDED);
+            return Err(GrpcStatus::LEASE_PROVIDED);
         }
         Ok(())
     }
@@ -52,7 +52,7 @@ impl PutRequest {
 pub(crate) async fn delete_range(
     call: Arc<Call>,
     request: DeleteRangeRequest,
-) -> Result<Reply, Status> {
+) -> Result<GrpcReply, GrpcStatus> {
     let op = RequestOp { request_delete_range: Some(request), ..RequestOp::default() };
     txn::single(&call, op).await
 }
@@ -61,10 +61,10 @@ pub(crate) async fn delete_range(
 pub(crate) async fn compact(
     call: Arc<Call>,
     request: CompactionRequest,
-) -> Result<HeaderResponse, Status> {
+) -> Result<HeaderResponse, GrpcStatus> {
     call.set_audit_object(request.revision.to_string());
 
-    let revision = convert::requested_revision(request.revision).ok_or(Status::COMPACTED)?;
+    let revision = convert::requested_revision(request.revision).ok_or(GrpcStatus::COMPACTED)?;
     call.store.compact(revision).await?;
     Ok(HeaderResponse { header: convert::latest_header(&call).await })
 }

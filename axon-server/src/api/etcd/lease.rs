@@ -7,7 +7,7 @@ use super::messages::{
     LeaseTimeToLiveResponse,
 };
 use super::requests::Requests;
-use super::status::Status;
+use super::status::GrpcStatus;
 use crate::service::{Call, Class};
 use crate::wire::problem;
 use axon_core::limits::{LEASE_LIMIT_MAX, PAGE_BYTES_MAX};
@@ -26,7 +26,7 @@ const BATCH_MAX: usize = 256;
 pub(crate) async fn grant(
     call: Arc<Call>,
     request: LeaseGrantRequest,
-) -> Result<LeaseGrantResponse, Status> {
+) -> Result<LeaseGrantResponse, GrpcStatus> {
     let seconds = u64::try_from(request.ttl).unwrap_or(0).max(TTL_SECONDS_MIN);
     let id = convert::lease(request.id);
     let id = call.store.leases().grant(id, Duration::from_secs(seconds)).await?;
@@ -39,8 +39,8 @@ pub(crate) async fn grant(
 pub(crate) async fn revoke(
     call: Arc<Call>,
     request: LeaseRequest,
-) -> Result<HeaderResponse, Status> {
-    let id = convert::lease(request.id).ok_or(Status::LEASE_NOT_FOUND)?;
+) -> Result<HeaderResponse, GrpcStatus> {
+    let id = convert::lease(request.id).ok_or(GrpcStatus::LEASE_NOT_FOUND)?;
     call.authorize_revoke(id).await?;
 
     let revoked = call.store.leases().revoke(id).await?;
@@ -52,19 +52,19 @@ pub(crate) async fn revoke(
 pub(crate) fn keep_alive(
     call: Arc<Call>,
     requests: Requests,
-) -> impl Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send + 'static {
+) -> impl Stream<Item = Result<LeaseKeepAliveResponse, GrpcStatus>> + Send + 'static {
     // Each item is the stream of the responses to one batch of requests.
     let batches = stream::try_unfold((call, requests), async |(call, mut requests)| {
         let Some(ids) = next_batch(&mut requests).await? else { return Ok(None) };
         let responses = keep_all_alive(&call, ids).await?;
-        let responses = stream::iter(responses.map(Ok::<_, Status>));
-        Ok::<_, Status>(Some((responses, (call, requests))))
+        let responses = stream::iter(responses.map(Ok::<_, GrpcStatus>));
+        Ok::<_, GrpcStatus>(Some((responses, (call, requests))))
     });
     batches.try_flatten()
 }
 
 /// Waits for a request. Returns its lease, and those of the requests that have arrived after it.
-async fn next_batch(requests: &mut Requests) -> Result<Option<Vec<LeaseId>>, Status> {
+async fn next_batch(requests: &mut Requests) -> Result<Option<Vec<LeaseId>>, GrpcStatus> {
     let Some(LeaseRequest { id }) = requests.next().await? else { return Ok(None) };
     let mut ids = vec![LeaseId(id.cast_unsigned())];
 
@@ -80,7 +80,7 @@ async fn next_batch(requests: &mut Requests) -> Result<Option<Vec<LeaseId>>, Sta
 async fn keep_all_alive(
     call: &Arc<Call>,
     ids: Vec<LeaseId>,
-) -> Result<impl Iterator<Item = LeaseKeepAliveResponse> + use<>, Status> {
+) -> Result<impl Iterator<Item = LeaseKeepAliveResponse> + use<>, GrpcStatus> {
     // The caller may have lost a permission since the stream was opened, and this replica may not
     // know yet.
     call.catch_up_access(Class::Write).await?;
@@ -106,7 +106,7 @@ async fn keep_all_alive(
 pub(crate) async fn time_to_live(
     call: Arc<Call>,
     request: LeaseTimeToLiveRequest,
-) -> Result<LeaseTimeToLiveResponse, Status> {
+) -> Result<LeaseTimeToLiveResponse, GrpcStatus> {
     let id = request.id;
     let found = find(&call, id).await?;
     let header = latest_header(&call).await;
@@ -138,7 +138,7 @@ async fn find(call: &Call, id: i64) -> Result<Option<axon_core::LeaseStatus>, Er
 }
 
 /// Reads all keys of `lease`, and checks that the caller may read them.
-async fn all_keys(call: &Call, lease: LeaseId) -> Result<Vec<Bytes>, Status> {
+async fn all_keys(call: &Call, lease: LeaseId) -> Result<Vec<Bytes>, GrpcStatus> {
     // `reserve` gives up the old reservation while it waits, so no budget would cover the keys
     // meanwhile. If they outgrow the reservation, they are therefore dropped and read again.
     let mut reserved_bytes = PAGE_BYTES_MAX;
@@ -156,7 +156,7 @@ async fn keys_within(
     call: &Call,
     lease: LeaseId,
     bytes_max: usize,
-) -> Result<Option<Vec<Bytes>>, Status> {
+) -> Result<Option<Vec<Bytes>>, GrpcStatus> {
     let leases = call.store.leases();
     let mut keys = Vec::<Bytes>::new();
     let mut bytes = 0;
@@ -176,7 +176,7 @@ async fn keys_within(
 }
 
 /// Lists the leases.
-pub(crate) async fn leases(call: Arc<Call>, _: Empty) -> Result<LeaseLeasesResponse, Status> {
+pub(crate) async fn leases(call: Arc<Call>, _: Empty) -> Result<LeaseLeasesResponse, GrpcStatus> {
     call.reserve_page().await?;
 
     let all = call.store.leases();

@@ -1,8 +1,8 @@
-//! Selects the key-values that a range request asks for, in bounded steps and bounded memory.
+//! Selects the key-values that a range request asks for, in bounded chunks and bounded memory.
 //! Everything here blocks on the disk.
 //!
-//! A *pass* reads the range once, page by page. A *step* is the work of one call of
-//! [`Listing::step`], after which the thread is free for other requests.
+//! Each call of [`Listing::next_chunk`] reads a few pages, after which the thread is free for other
+//! requests.
 //!
 //! A listing in the order of keys takes one pass over the range. Any other order takes a pass for
 //! every [`SORT_BYTES_MAX`] of the result: each pass keeps the first entries that come after those
@@ -20,8 +20,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-/// How much a step reads, roughly.
-const STEP_BYTES: usize = 256 << 10;
+/// How much is read for a chunk, roughly.
+const CHUNK_BYTES: usize = 256 << 10;
 /// The memory of a key-value besides its key and its value.
 const ENTRY_BYTES: usize = 128;
 /// The memory for sorting.
@@ -34,31 +34,31 @@ fn memory(key_value: &KeyValue) -> usize {
 
 /// The store as a read sees it.
 #[derive(Clone)]
-pub(super) struct Source {
+pub(super) struct ReadSource {
     pub(super) snapshot: LocalSnapshot,
     /// Set for a read in the middle of a transaction. Then `snapshot` is the store before it.
-    pub(super) changed: Option<Changed>,
+    pub(super) changed: Option<TxnChanges>,
 }
 
 /// What a transaction has changed before one of its reads.
 #[derive(Clone)]
-pub(super) struct Changed {
+pub(super) struct TxnChanges {
     pub(super) ranges: Vec<KeyRange>,
     /// The store after the transaction, from which the keys in `ranges` are read.
     pub(super) after: LocalSnapshot,
 }
 
-impl From<LocalSnapshot> for Source {
+impl From<LocalSnapshot> for ReadSource {
     fn from(snapshot: LocalSnapshot) -> Self {
         Self { snapshot, changed: None }
     }
 }
 
-impl Source {
+impl ReadSource {
     /// Reads the first key-values of `range`.
     fn page(&self, range: &KeyRange, options: PageOptions) -> Result<RangePage, Error> {
         let before = self.snapshot.page(range, options)?;
-        let Some(Changed { ranges, after }) = &self.changed else { return Ok(before) };
+        let Some(TxnChanges { ranges, after }) = &self.changed else { return Ok(before) };
         let after = after.page(range, options)?;
 
         // In the middle of a transaction, the keys that it has changed so far come from the store
@@ -95,8 +95,8 @@ fn key_of(bound: &Bound<Bytes>) -> Option<Bytes> {
 
 /// A range request that is being answered. A clone continues on its own, with the same result.
 #[derive(Clone)]
-pub(super) struct Listing {
-    source: Source,
+pub(super) struct RangeListing {
+    source: ReadSource,
     request: RangeRequest,
     /// The part of the range that this pass has not read yet.
     rest: KeyRange,
@@ -117,8 +117,8 @@ pub(super) struct Listing {
     pub(super) is_done: bool,
 }
 
-impl Listing {
-    pub(super) fn new(source: Source, request: RangeRequest) -> Self {
+impl RangeListing {
+    pub(super) fn new(source: ReadSource, request: RangeRequest) -> Self {
         let is_sorted = request.sort_target != SortTarget::KEY && !request.count_only;
         Self {
             source,
@@ -141,11 +141,11 @@ impl Listing {
     }
 
     /// Returns the next key-values. There may be none although the listing is not done.
-    pub(super) fn step(&mut self) -> Result<Vec<KeyValue>, Error> {
+    pub(super) fn next_chunk(&mut self) -> Result<Vec<KeyValue>, Error> {
         let mut found = Vec::new();
         let mut bytes = 0;
 
-        while !self.is_done && bytes < STEP_BYTES {
+        while !self.is_done && bytes < CHUNK_BYTES {
             bytes += match &self.sorter {
                 Some(sorter) if sorter.is_complete => self.take_sorted(&mut found)?,
                 // The limit is reached, and only the count is left. A counter reads one snapshot.
@@ -167,7 +167,7 @@ impl Listing {
             None => self.source.snapshot.counter(&self.request.range())?,
         };
 
-        self.count = counter.step()?;
+        self.count = counter.advance()?;
         if self.count.is_none() {
             self.counter = Some(counter);
         } else if let Some(last_key) = &self.last_key
@@ -175,7 +175,7 @@ impl Listing {
         {
             counter.record_page(self.request.items_max() as u64, last_key);
         }
-        Ok(STEP_BYTES / 4)
+        Ok(CHUNK_BYTES / 4)
     }
 
     /// Continues the pass. Returns the bytes that it has read.
@@ -211,7 +211,7 @@ impl Listing {
         }
 
         // Even an empty page may have read many keys that don't exist at this revision.
-        Ok(bytes.max(STEP_BYTES / 4))
+        Ok(bytes.max(CHUNK_BYTES / 4))
     }
 
     /// Returns how the pass reads its next page.
@@ -275,7 +275,7 @@ impl Listing {
 
 /// The position of a key-value in an order other than that of keys.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Entry {
+struct SortEntry {
     rank: Rank,
     /// Decides between equal ranks.
     key: Bytes,
@@ -295,7 +295,7 @@ enum SortKey {
     Value(Bytes),
 }
 
-impl Entry {
+impl SortEntry {
     /// Returns about how much memory it takes, in bytes.
     fn memory(&self) -> usize {
         let (Rank::Ascending(sort_key) | Rank::Descending(Reverse(sort_key))) = &self.rank;
@@ -310,13 +310,13 @@ impl Entry {
 /// The first entries of a pass.
 #[derive(Clone, Default)]
 struct Sorter {
-    entries: BTreeSet<Entry>,
+    entries: BTreeSet<SortEntry>,
     /// The memory of `entries`.
     bytes: usize,
     /// The last entry that was returned.
-    last: Option<Entry>,
+    last: Option<SortEntry>,
     /// The first entry that did not fit.
-    cutoff: Option<Entry>,
+    cutoff: Option<SortEntry>,
     /// Whether the pass has read the whole range.
     is_complete: bool,
 }
@@ -324,7 +324,7 @@ struct Sorter {
 impl Sorter {
     /// Adds `entry` if it belongs to this pass. Keeps the first entries that fit into memory, and
     /// at most one more than `left`: that one tells whether the limit leaves something out.
-    fn add(&mut self, entry: Entry, left: usize) {
+    fn add(&mut self, entry: SortEntry, left: usize) {
         let was_returned = self.last.as_ref().is_some_and(|last| entry <= *last);
         let is_cut_off = self.cutoff.as_ref().is_some_and(|cutoff| entry >= *cutoff);
         if was_returned || is_cut_off {
@@ -339,7 +339,7 @@ impl Sorter {
             && (self.bytes > SORT_BYTES_MAX || self.entries.len() - 1 > left)
         {
             self.cutoff = self.entries.pop_last();
-            self.bytes -= self.cutoff.as_ref().map_or(0, Entry::memory);
+            self.bytes -= self.cutoff.as_ref().map_or(0, SortEntry::memory);
         }
     }
 
@@ -408,7 +408,7 @@ impl RangeRequest {
     }
 
     /// Returns the position of `key_value` in the requested order.
-    fn sort_entry(&self, key_value: KeyValue) -> Entry {
+    fn sort_entry(&self, key_value: KeyValue) -> SortEntry {
         let sort_key = match self.sort_target {
             SortTarget::VERSION => SortKey::Number(key_value.version),
             SortTarget::CREATE => SortKey::Number(key_value.create_revision),
@@ -419,6 +419,6 @@ impl RangeRequest {
             SortOrder::DESCEND => Rank::Descending(Reverse(sort_key)),
             _ => Rank::Ascending(sort_key),
         };
-        Entry { rank, key: key_value.key }
+        SortEntry { rank, key: key_value.key }
     }
 }

@@ -7,7 +7,7 @@ use super::messages::{
     StatusResponse,
 };
 use super::requests::Requests;
-use super::status::{Code, Status};
+use super::status::{GrpcCode, GrpcStatus};
 use crate::net::stream_permits::StreamPermit;
 use crate::service::Call;
 use crate::wire::ETCD_VERSION;
@@ -21,7 +21,7 @@ use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
 /// Returns the status of this server.
-pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<StatusResponse, Status> {
+pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<StatusResponse, GrpcStatus> {
     let status = call.cluster.status()?;
     let metrics = call.cluster.metrics();
 
@@ -54,9 +54,15 @@ pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<StatusResponse, 
 
 /// Lists the alarms of this server. There is one while its disk is low on space, or the quota of the
 /// store is full. That alarm ends by itself, so deactivating it does nothing.
-pub(crate) async fn alarm(call: Arc<Call>, request: AlarmRequest) -> Result<AlarmResponse, Status> {
+pub(crate) async fn alarm(
+    call: Arc<Call>,
+    request: AlarmRequest,
+) -> Result<AlarmResponse, GrpcStatus> {
     if request.action == AlarmAction::ACTIVATE {
-        return Err(Status::new(Code::Unimplemented, "etcdserver: alarms cannot be activated"));
+        return Err(GrpcStatus::new(
+            GrpcCode::Unimplemented,
+            "etcdserver: alarms cannot be activated",
+        ));
     }
 
     let status = call.cluster.status()?;
@@ -71,12 +77,12 @@ pub(crate) async fn alarm(call: Arc<Call>, request: AlarmRequest) -> Result<Alar
 }
 
 /// Does nothing: free space is returned in the background.
-pub(crate) async fn defragment(call: Arc<Call>, _: Empty) -> Result<HeaderResponse, Status> {
+pub(crate) async fn defragment(call: Arc<Call>, _: Empty) -> Result<HeaderResponse, GrpcStatus> {
     Ok(HeaderResponse { header: local_header(&call).await })
 }
 
 /// Returns the hash of the whole state.
-pub(crate) async fn hash(call: Arc<Call>, _: Empty) -> Result<HashResponse, Status> {
+pub(crate) async fn hash(call: Arc<Call>, _: Empty) -> Result<HashResponse, GrpcStatus> {
     let status = call.cluster.status()?;
     Ok(HashResponse { header: header(&call, status.revision), hash: status.state_hash as u32 })
 }
@@ -85,7 +91,7 @@ pub(crate) async fn hash(call: Arc<Call>, _: Empty) -> Result<HashResponse, Stat
 pub(crate) async fn hash_kv(
     call: Arc<Call>,
     request: HashKvRequest,
-) -> Result<HashKvResponse, Status> {
+) -> Result<HashKvResponse, GrpcStatus> {
     // It reads the whole store, as a backup does.
     let _permit = call.backups.acquire(call.client())?;
 
@@ -130,10 +136,10 @@ async fn hash_of(call: &Call, snapshot: LocalSnapshot) -> Result<u32, Error> {
 pub(crate) async fn move_leader(
     call: Arc<Call>,
     request: MoveLeaderRequest,
-) -> Result<HeaderResponse, Status> {
+) -> Result<HeaderResponse, GrpcStatus> {
     call.set_audit_object(request.target_id.to_string());
     match call.cluster.transfer_leadership(Some(NodeId(request.target_id))).await {
-        Err(Error::UnknownMember { .. }) => Err(Status::BAD_TRANSFEREE),
+        Err(Error::UnknownMember { .. }) => Err(GrpcStatus::BAD_TRANSFEREE),
         Err(error) => Err(error.into()),
         Ok(_) => Ok(HeaderResponse { header: local_header(&call).await }),
     }
@@ -144,7 +150,7 @@ pub(crate) async fn move_leader(
 pub(crate) fn snapshot(
     call: Arc<Call>,
     requests: Requests,
-) -> impl Stream<Item = Result<SnapshotResponse, Status>> + Send + 'static {
+) -> impl Stream<Item = Result<SnapshotResponse, GrpcStatus>> + Send + 'static {
     let responses =
         |sender: SnapshotSender| stream::try_unfold(sender, SnapshotSender::next_response);
     stream::once(SnapshotSender::start(call, requests)).map_ok(responses).try_flatten()
@@ -162,7 +168,7 @@ struct SnapshotSender {
 }
 
 impl SnapshotSender {
-    async fn start(call: Arc<Call>, mut requests: Requests) -> Result<Self, Status> {
+    async fn start(call: Arc<Call>, mut requests: Requests) -> Result<Self, GrpcStatus> {
         requests.only::<Empty>().await?;
 
         let permit = call.backups.acquire(call.client())?;
@@ -170,7 +176,7 @@ impl SnapshotSender {
         Ok(Self { call, backup, permit, digest: Sha256::new(), sent_bytes: 0, is_done: false })
     }
 
-    async fn next_response(mut self) -> Result<Option<(SnapshotResponse, Self)>, Status> {
+    async fn next_response(mut self) -> Result<Option<(SnapshotResponse, Self)>, GrpcStatus> {
         if self.is_done {
             return Ok(None);
         }

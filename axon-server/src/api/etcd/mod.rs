@@ -39,7 +39,7 @@ use crate::wire::problem::Problem;
 use axum::body::Body;
 use axum::http::Response;
 use format::Format;
-use status::{Code, Status};
+use status::{GrpcCode, GrpcStatus};
 
 pub(super) const API: Api = Api { has_grpc: true, refuse };
 
@@ -57,5 +57,5 @@ pub(super) fn unknown(call: &Call, path: &str) -> Response<Body> {
     let (service, method) = path.rsplit_once('/').unwrap_or((path, ""));
 
     let error = format!("unknown method {method} for service {service}");
-    Format::of(call).fail(&Status::new(Code::Unimplemented, error))
+    Format::of(call).fail(&GrpcStatus::new(GrpcCode::Unimplemented, error))
 }

@@ -2,10 +2,10 @@
 
 use super::convert::{self, header};
 use super::format::Format;
-use super::listing::{Listing, Source};
+use super::listing::{RangeListing, ReadSource};
 use super::messages::{RangeRequest, RangeResponse, ResponseHeader, SortOrder, SortTarget};
-use super::reply::{Field, Lister, Reply};
-use super::status::Status;
+use super::reply::{GrpcReply, Lister, MessageField};
+use super::status::GrpcStatus;
 use crate::service::Call;
 use axon_core::serve::LocalSnapshot;
 use axon_core::{KeyValue, Revision};
@@ -13,7 +13,7 @@ use prost::Message;
 use std::sync::Arc;
 
 /// Reads a key or a range.
-pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<Reply, Status> {
+pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<GrpcReply, GrpcStatus> {
     request.check()?;
 
     // A single key needs no listing, unless its value is too large to send without waiting.
@@ -23,7 +23,7 @@ pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<Repl
 
         let response = request.respond(found, header(&call, newest));
         if call.try_reserve(response.encoded_len()) {
-            return Ok(Reply::of(Format::of(&call), &response));
+            return Ok(GrpcReply::of(Format::of(&call), &response));
         }
     }
 
@@ -31,7 +31,7 @@ pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<Repl
     Box::pin(list_range(&call, &request)).await
 }
 
-async fn list_range(call: &Call, request: &RangeRequest) -> Result<Reply, Status> {
+async fn list_range(call: &Call, request: &RangeRequest) -> Result<GrpcReply, GrpcStatus> {
     call.cluster.check_bound_len(request.bound_bytes())?;
 
     // The snapshot may have to wait for the leader, so it is taken before any memory is held.
@@ -51,7 +51,10 @@ pub(super) struct RangeSnapshot {
 }
 
 /// Takes the snapshot that `request` reads.
-pub(super) async fn snapshot(call: &Call, request: &RangeRequest) -> Result<RangeSnapshot, Status> {
+pub(super) async fn snapshot(
+    call: &Call,
+    request: &RangeRequest,
+) -> Result<RangeSnapshot, GrpcStatus> {
     // A serializable read is local, but first waits briefly for the revisions that this server has
     // already reported, so that a client sees its own writes.
     let mut snapshot = if request.serializable {
@@ -72,14 +75,14 @@ pub(super) async fn snapshot(call: &Call, request: &RangeRequest) -> Result<Rang
 
 impl RangeRequest {
     /// Rejects what etcd rejects, with its errors.
-    pub(super) fn check(&self) -> Result<(), Status> {
+    pub(super) fn check(&self) -> Result<(), GrpcStatus> {
         if self.key.is_empty() {
-            return Err(Status::EMPTY_KEY);
+            return Err(GrpcStatus::EMPTY_KEY);
         }
 
         let is_known_sort = (0..=SortOrder::DESCEND).contains(&self.sort_order)
             && (0..=SortTarget::VALUE).contains(&self.sort_target);
-        if is_known_sort { Ok(()) } else { Err(Status::INVALID_SORT) }
+        if is_known_sort { Ok(()) } else { Err(GrpcStatus::INVALID_SORT) }
     }
 
     /// Returns the length of its longer bound.
@@ -106,13 +109,13 @@ impl RangeRequest {
     pub(super) async fn list(
         &self,
         lister: &mut Lister<'_>,
-        source: Source,
+        source: ReadSource,
         header: Option<ResponseHeader>,
-    ) -> Result<Reply, Status> {
-        let respond = |done: &Listing, kvs| {
+    ) -> Result<GrpcReply, GrpcStatus> {
+        let respond = |done: &RangeListing, kvs| {
             let count = done.count.unwrap_or_default().cast_signed();
             RangeResponse { header, kvs, more: done.more && !self.count_only, count }
         };
-        lister.list(Listing::new(source, self.clone()), Field::KVS, respond).await
+        lister.list(RangeListing::new(source, self.clone()), MessageField::KVS, respond).await
     }
 }

@@ -5,13 +5,13 @@
 
 use super::access::Needs;
 use super::convert::header;
-use super::listing::Listing;
+use super::listing::RangeListing;
 use super::messages::{
     KeyValue, RangeRequest, RangeResponse, RangeStreamResponse, SortOrder, SortTarget,
 };
 use super::range::{RangeSnapshot, snapshot};
 use super::requests::Requests;
-use super::status::{Code, Status};
+use super::status::{GrpcCode, GrpcStatus};
 use crate::service::Call;
 use axon_core::Revision;
 use futures_util::{Stream, TryStreamExt, stream};
@@ -21,15 +21,15 @@ use std::sync::Arc;
 pub(crate) fn range(
     call: Arc<Call>,
     requests: Requests,
-) -> impl Stream<Item = Result<RangeStreamResponse, Status>> + Send + 'static {
-    let parts = |download: Download| stream::try_unfold(download, Download::next_part);
-    stream::once(Download::start(call, requests)).map_ok(parts).try_flatten()
+) -> impl Stream<Item = Result<RangeStreamResponse, GrpcStatus>> + Send + 'static {
+    let parts = |download: RangeDownload| stream::try_unfold(download, RangeDownload::next_part);
+    stream::once(RangeDownload::start(call, requests)).map_ok(parts).try_flatten()
 }
 
 /// A range that is sent in parts.
-struct Download {
+struct RangeDownload {
     call: Arc<Call>,
-    listing: Listing,
+    listing: RangeListing,
     /// The revision of the store at the start.
     newest: Revision,
     count_only: bool,
@@ -38,8 +38,8 @@ struct Download {
     has_permit: bool,
 }
 
-impl Download {
-    async fn start(call: Arc<Call>, mut requests: Requests) -> Result<Self, Status> {
+impl RangeDownload {
+    async fn start(call: Arc<Call>, mut requests: Requests) -> Result<Self, GrpcStatus> {
         let request: RangeRequest = requests.only().await?;
         request.check()?;
 
@@ -48,11 +48,11 @@ impl Download {
             request.sort_target == SortTarget::KEY && request.sort_order == SortOrder::ASCEND;
         if request.sort_order != SortOrder::NONE && !is_by_key {
             let error = "RangeStream does not support custom sort orders";
-            return Err(Status::new(Code::Unimplemented, error));
+            return Err(GrpcStatus::new(GrpcCode::Unimplemented, error));
         }
         if request.has_filter() {
             let error = "RangeStream does not support revision filters";
-            return Err(Status::new(Code::Unimplemented, error));
+            return Err(GrpcStatus::new(GrpcCode::Unimplemented, error));
         }
 
         call.cluster.check_bound_len(request.bound_bytes())?;
@@ -60,11 +60,11 @@ impl Download {
 
         let RangeSnapshot { snapshot, newest } = snapshot(&call, &request).await?;
         let count_only = request.count_only;
-        let listing = Listing::new(snapshot.into(), request);
+        let listing = RangeListing::new(snapshot.into(), request);
         Ok(Self { call, listing, newest, count_only, has_permit: false })
     }
 
-    async fn next_part(mut self) -> Result<Option<(RangeStreamResponse, Self)>, Status> {
+    async fn next_part(mut self) -> Result<Option<(RangeStreamResponse, Self)>, GrpcStatus> {
         if self.listing.is_done {
             return Ok(None);
         }
@@ -92,14 +92,14 @@ impl Download {
     }
 
     /// Returns the next key-values, and the listing after them. `self.listing` stays where it is.
-    async fn read(&self) -> Result<(Listing, Vec<KeyValue>), Status> {
+    async fn read(&self) -> Result<(RangeListing, Vec<KeyValue>), GrpcStatus> {
         self.call.reserve_page().await?;
 
         let mut listing = self.listing.clone();
         let mut kvs = Vec::new();
         while kvs.is_empty() && !listing.is_done {
-            let step = move || listing.step().map(|found| (listing, found));
-            (listing, kvs) = self.call.cluster.continue_scan(step).await?;
+            let read = move || listing.next_chunk().map(|found| (listing, found));
+            (listing, kvs) = self.call.cluster.continue_scan(read).await?;
         }
         Ok((listing, kvs))
     }

@@ -9,10 +9,10 @@
 //! * After an error the stream is reset, so the client notices that the response is incomplete.
 
 use super::format::{Format, Respond};
-use super::listing::Listing;
+use super::listing::RangeListing;
 use super::messages::KeyValue;
 use super::proto::Record;
-use super::status::{Code, Status};
+use super::status::{GrpcCode, GrpcStatus};
 use crate::net::Permit;
 use crate::service::Call;
 use crate::wire;
@@ -30,23 +30,23 @@ use std::convert::identity;
 use std::sync::Arc;
 
 /// The most memory for the ranges of a response that is built at once. The rest of the page that
-/// the call has reserved is for the step that exceeds this.
+/// the call has reserved is for the chunk that exceeds this.
 const INLINE_BYTES_MAX: usize = PAGE_BYTES_MAX / 4 * 3;
 /// The size after which a chunk is sent.
 const CHUNK_BYTES: usize = 256 << 10;
 /// The largest message of gRPC.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// A field that holds messages, and that a [`Reply`] encodes by hand.
+/// A field that holds messages, and that a [`GrpcReply`] encodes by hand.
 #[derive(Clone, Copy)]
-pub(super) struct Field {
+pub(super) struct MessageField {
     /// Below 16, so that it takes one byte.
     tag: u8,
     /// The name in JSON.
     name: &'static str,
 }
 
-impl Field {
+impl MessageField {
     /// `RangeResponse::kvs`.
     pub(super) const KVS: Self = Self { tag: 2, name: "kvs" };
     /// `DeleteRangeResponse::prev_kvs`.
@@ -72,7 +72,7 @@ impl Field {
 #[derive(Clone, Copy)]
 struct ItemEncoder {
     format: Format,
-    field: Field,
+    field: MessageField,
     /// Whether an item was encoded, so that the next one needs a comma in JSON.
     has_begun: bool,
 }
@@ -95,38 +95,38 @@ impl ItemEncoder {
 }
 
 /// An encoded message, except for its large ranges.
-pub(crate) struct Reply {
+pub(crate) struct GrpcReply {
     format: Format,
-    parts: VecDeque<Part>,
+    parts: VecDeque<ReplyPart>,
     /// The length of all parts in protocol buffers. JSON does not need it.
     bytes: usize,
 }
 
-enum Part {
+enum ReplyPart {
     Encoded(Vec<u8>),
     /// The items of a repeated field, which are read while they are sent.
     KeyValues {
         encoder: ItemEncoder,
-        listing: Box<Listing>,
+        listing: Box<RangeListing>,
     },
 }
 
-impl Reply {
+impl GrpcReply {
     /// Encodes `message` completely.
     pub(super) fn of(format: Format, message: &impl Record) -> Self {
         let encoded = match format {
             Format::Grpc => message.encode_to_vec(),
             Format::Json => wire::encode(message).into(),
         };
-        Self { format, bytes: encoded.len(), parts: [Part::Encoded(encoded)].into() }
+        Self { format, bytes: encoded.len(), parts: [ReplyPart::Encoded(encoded)].into() }
     }
 
     /// Returns a message that has this one in `field`, and nothing else.
-    pub(super) fn wrapped(mut self, field: Field) -> Self {
+    pub(super) fn wrapped(mut self, field: MessageField) -> Self {
         match self.format {
             Format::Grpc => self.delimit(field),
             Format::Json => {
-                self.parts.push_front(Part::Encoded(format!(r#"{{"{}":"#, field.name).into()));
+                self.parts.push_front(ReplyPart::Encoded(format!(r#"{{"{}":"#, field.name).into()));
                 self.push("}");
             }
         }
@@ -134,7 +134,7 @@ impl Reply {
     }
 
     /// Adds the repeated `field`, which the message does not have yet.
-    pub(super) fn with_repeated(mut self, field: Field, items: Vec<Self>) -> Self {
+    pub(super) fn with_repeated(mut self, field: MessageField, items: Vec<Self>) -> Self {
         if items.is_empty() {
             return self;
         }
@@ -157,7 +157,7 @@ impl Reply {
 
     /// Like [`with_repeated`](Self::with_repeated), for the items in `part`, which take `bytes` in
     /// protocol buffers.
-    fn with_items(mut self, field: Field, part: Part, bytes: usize) -> Self {
+    fn with_items(mut self, field: MessageField, part: ReplyPart, bytes: usize) -> Self {
         if bytes == 0 {
             return self;
         }
@@ -174,39 +174,39 @@ impl Reply {
     }
 
     /// Prepends the tag of `field` and the length, in protocol buffers.
-    fn delimit(&mut self, field: Field) {
+    fn delimit(&mut self, field: MessageField) {
         let mut head = Vec::new();
         field.begin(self.bytes, &mut head);
         self.bytes += head.len();
-        self.parts.push_front(Part::Encoded(head));
+        self.parts.push_front(ReplyPart::Encoded(head));
     }
 
     /// Removes the closing brace of the JSON object, and opens the list `field`. The object has at
     /// least a header, so a comma comes first.
-    fn open_list(&mut self, field: Field) {
-        if let Some(Part::Encoded(object)) = self.parts.back_mut() {
+    fn open_list(&mut self, field: MessageField) {
+        if let Some(ReplyPart::Encoded(object)) = self.parts.back_mut() {
             object.pop();
         }
         self.push(&format!(r#","{}":["#, field.name));
     }
 
     fn push(&mut self, text: &str) {
-        self.parts.push_back(Part::Encoded(text.into()));
+        self.parts.push_back(ReplyPart::Encoded(text.into()));
     }
 
     /// Moves the encoded parts at its front into `chunk`.
     fn take_encoded(&mut self, chunk: &mut Vec<u8>) {
-        while let Some(Part::Encoded(encoded)) = self.parts.front() {
+        while let Some(ReplyPart::Encoded(encoded)) = self.parts.front() {
             chunk.extend_from_slice(encoded);
             self.parts.pop_front();
         }
     }
 
-    /// Moves one step of the range at its front into `chunk`, and the encoded parts that follow the
-    /// range if that was its last step. Blocks on the disk.
-    fn take_step(&mut self, chunk: &mut Vec<u8>) -> Result<(), Error> {
-        if let Some(Part::KeyValues { encoder, listing }) = self.parts.front_mut() {
-            encoder.append(listing.step()?, chunk);
+    /// Moves the next key-values of the range at its front into `chunk`, and the encoded parts that
+    /// follow the range if those were its last. Blocks on the disk.
+    fn fill_chunk(&mut self, chunk: &mut Vec<u8>) -> Result<(), Error> {
+        if let Some(ReplyPart::KeyValues { encoder, listing }) = self.parts.front_mut() {
+            encoder.append(listing.next_chunk()?, chunk);
             if listing.is_done {
                 self.parts.pop_front();
             }
@@ -219,8 +219,8 @@ impl Reply {
     /// Returns the size of the parts that are in memory.
     fn encoded_bytes(&self) -> usize {
         let sizes = self.parts.iter().map(|part| match part {
-            Part::Encoded(encoded) => encoded.len(),
-            Part::KeyValues { .. } => 0,
+            ReplyPart::Encoded(encoded) => encoded.len(),
+            ReplyPart::KeyValues { .. } => 0,
         });
         sizes.sum()
     }
@@ -228,14 +228,14 @@ impl Reply {
     /// Continues `chunk` until it is full, or the message is complete.
     async fn fill(mut self, call: &Call, mut chunk: Vec<u8>) -> Result<(Self, Vec<u8>), Error> {
         while chunk.len() < CHUNK_BYTES && !self.parts.is_empty() {
-            let step = move || self.take_step(&mut chunk).map(|()| (self, chunk));
-            (self, chunk) = call.cluster.continue_scan(step).await?;
+            let read = move || self.fill_chunk(&mut chunk).map(|()| (self, chunk));
+            (self, chunk) = call.cluster.continue_scan(read).await?;
         }
         Ok((self, chunk))
     }
 }
 
-impl Respond for Reply {
+impl Respond for GrpcReply {
     fn respond(mut self, call: Arc<Call>) -> Response<Body> {
         let format = self.format;
         let encoded_bytes = self.encoded_bytes();
@@ -250,24 +250,24 @@ impl Respond for Reply {
         let mut memory = call.response_permit();
         memory.force(encoded_bytes);
 
-        let download = Download { reply: self, chunk: first, call, _memory: memory };
-        let chunks = stream::try_unfold(download, Download::next_frame);
+        let download = ChunkedReply { reply: self, chunk: first, call, _memory: memory };
+        let chunks = stream::try_unfold(download, ChunkedReply::next_frame);
         let frames = chunks.chain(stream::iter(format.last_frame(None).map(Ok)));
         format.response(Body::new(StreamBody::new(frames)))
     }
 }
 
 /// A reply that is being sent in chunks.
-struct Download {
+struct ChunkedReply {
     /// What is not in a chunk yet.
-    reply: Reply,
+    reply: GrpcReply,
     /// The start of the next chunk. Empty after the first one.
     chunk: Vec<u8>,
     call: Arc<Call>,
     _memory: Permit,
 }
 
-impl Download {
+impl ChunkedReply {
     async fn next_frame(self) -> Result<Option<(Frame<Bytes>, Self)>, Error> {
         let (reply, chunk) = self.reply.fill(&self.call, self.chunk).await?;
         if chunk.is_empty() {
@@ -286,7 +286,7 @@ pub(super) struct Lister<'a> {
     held_bytes: usize,
     /// The length of its large ranges so far.
     streamed_bytes: usize,
-    /// Whether it has read its first step.
+    /// Whether it has read its first chunk.
     has_begun: bool,
 }
 
@@ -299,21 +299,21 @@ impl<'a> Lister<'a> {
     /// Returns a reply that has the result of `listing` in `field`.
     ///
     /// `message` builds the message from the finished listing and its key-values. It gets none if
-    /// these took several steps, because they are then encoded step by step.
+    /// these took several chunks, because they are then encoded chunk by chunk.
     pub(super) async fn list<M: Record>(
         &mut self,
-        mut listing: Listing,
-        field: Field,
-        message: impl FnOnce(&Listing, Vec<KeyValue>) -> M,
-    ) -> Result<Reply, Status> {
+        mut listing: RangeListing,
+        field: MessageField,
+        message: impl FnOnce(&RangeListing, Vec<KeyValue>) -> M,
+    ) -> Result<GrpcReply, GrpcStatus> {
         let format = Format::of(self.call);
 
         // `listing` stays at the start, for the case that the range is read again.
-        let (mut progress, found) = self.step(listing.clone(), identity).await?;
+        let (mut progress, found) = self.read_chunk(listing.clone(), identity).await?;
         let mut measured_bytes = field_bytes(&found);
         let room = INLINE_BYTES_MAX.saturating_sub(self.held_bytes);
         if progress.is_done && measured_bytes <= room {
-            let reply = Reply::of(format, &message(&progress, found));
+            let reply = GrpcReply::of(format, &message(&progress, found));
             self.held_bytes += reply.bytes;
             return Ok(reply);
         }
@@ -326,8 +326,8 @@ impl<'a> Lister<'a> {
         while items.len() <= room {
             if progress.is_done {
                 self.held_bytes += items.len();
-                let reply = Reply::of(format, &message(&progress, Vec::new()));
-                return Ok(reply.with_items(field, Part::Encoded(items), measured_bytes));
+                let reply = GrpcReply::of(format, &message(&progress, Vec::new()));
+                return Ok(reply.with_items(field, ReplyPart::Encoded(items), measured_bytes));
             }
 
             let append = move |found: Vec<KeyValue>| {
@@ -335,7 +335,8 @@ impl<'a> Lister<'a> {
                 encoder.append(found, &mut items);
                 (encoder, items, bytes)
             };
-            (progress, (encoder, items, measured_bytes)) = self.step(progress, append).await?;
+            (progress, (encoder, items, measured_bytes)) =
+                self.read_chunk(progress, append).await?;
         }
 
         // No budget covers the key-values or a sorter while the download waits for its permit, so
@@ -352,21 +353,21 @@ impl<'a> Lister<'a> {
         // The second reading need not count again.
         listing.count = done.count;
         let encoder = ItemEncoder { has_begun: false, ..encoder };
-        let part = Part::KeyValues { encoder, listing: Box::new(listing) };
-        Ok(Reply::of(format, &message(&done, Vec::new())).with_items(field, part, bytes))
+        let part = ReplyPart::KeyValues { encoder, listing: Box::new(listing) };
+        Ok(GrpcReply::of(format, &message(&done, Vec::new())).with_items(field, part, bytes))
     }
 
     /// Runs `listing` to its end, and adds the [length](field_bytes) of its remaining key-values to
     /// `bytes`.
     async fn measure(
         &mut self,
-        mut listing: Listing,
+        mut listing: RangeListing,
         mut bytes: usize,
-    ) -> Result<(Listing, usize), Status> {
+    ) -> Result<(RangeListing, usize), GrpcStatus> {
         loop {
             if self.held_bytes + self.streamed_bytes + bytes > MESSAGE_BYTES_MAX {
                 let error = "etcdserver: the response is larger than 2 GiB: set a limit";
-                return Err(Status::new(Code::ResourceExhausted, error));
+                return Err(GrpcStatus::new(GrpcCode::ResourceExhausted, error));
             }
             if listing.is_done {
                 self.streamed_bytes += bytes;
@@ -374,26 +375,26 @@ impl<'a> Lister<'a> {
             }
 
             let step_bytes;
-            (listing, step_bytes) = self.step(listing, |found| field_bytes(&found)).await?;
+            (listing, step_bytes) = self.read_chunk(listing, |found| field_bytes(&found)).await?;
             self.call.record_download(step_bytes)?;
             bytes += step_bytes;
         }
     }
 
-    /// Runs a step of `listing`, and passes its key-values to `consume` on the same thread. The
-    /// first step of a response does not queue behind long ranges.
-    async fn step<T: Send + 'static>(
+    /// Reads a chunk of `listing`, and passes its key-values to `consume` on the same thread. The
+    /// first chunk of a response does not queue behind long ranges.
+    async fn read_chunk<T: Send + 'static>(
         &mut self,
-        mut listing: Listing,
+        mut listing: RangeListing,
         consume: impl FnOnce(Vec<KeyValue>) -> T + Send + 'static,
-    ) -> Result<(Listing, T), Error> {
-        let step = move || listing.step().map(|found| (listing, consume(found)));
+    ) -> Result<(RangeListing, T), Error> {
+        let read = move || listing.next_chunk().map(|found| (listing, consume(found)));
         if self.has_begun {
-            return self.call.cluster.continue_scan(step).await;
+            return self.call.cluster.continue_scan(read).await;
         }
 
         self.has_begun = true;
-        self.call.cluster.scan(step).await
+        self.call.cluster.scan(read).await
     }
 }
 

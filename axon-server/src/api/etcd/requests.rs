@@ -3,7 +3,7 @@
 use super::access::Needs;
 use super::format::{Format, PREFIX_BYTES};
 use super::proto::{Record, from_json};
-use super::status::{Code, Status};
+use super::status::{GrpcCode, GrpcStatus};
 use crate::net::{Permit, RequestBody, receive};
 use crate::service::Call;
 use crate::wire;
@@ -45,12 +45,12 @@ impl Requests {
     }
 
     /// Waits for the next message; `None` at the end. Cancel safe.
-    pub(super) async fn next<Q: Needs>(&mut self) -> Result<Option<Q>, Status> {
+    pub(super) async fn next<Q: Needs>(&mut self) -> Result<Option<Q>, GrpcStatus> {
         loop {
             if let Some(message) = self.take_message()? {
                 Q::check_encoded(&message)?;
                 // Copies the fields: a small value must not keep the whole buffer.
-                return Q::decode(&message[..]).map(Some).map_err(Status::malformed);
+                return Q::decode(&message[..]).map(Some).map_err(GrpcStatus::malformed);
             }
 
             // Shrink the permit to the buffer: the caller is done with the previous message.
@@ -64,18 +64,18 @@ impl Requests {
     }
 
     /// Reads the message of a request that has only one. An empty body is the default message.
-    pub(super) async fn only<Q: Needs>(&mut self) -> Result<Q, Status> {
+    pub(super) async fn only<Q: Needs>(&mut self) -> Result<Q, GrpcStatus> {
         let call = self.call.clone();
         let reading = async {
             let message = self.next().await?;
 
             // Whatever follows the message is discarded.
             while let Some(frame) = self.body.frame().await {
-                frame.map_err(|_| Status::CANCELED)?;
+                frame.map_err(|_| GrpcStatus::CANCELED)?;
             }
             if self.format == Format::Json && !self.buffer.is_empty() {
                 let error = "trailing characters after the message";
-                return Err(Status::new(Code::InvalidArgument, error));
+                return Err(GrpcStatus::new(GrpcCode::InvalidArgument, error));
             }
             Ok(message.unwrap_or_default())
         };
@@ -83,7 +83,7 @@ impl Requests {
     }
 
     /// Reads the whole body of a request in JSON into the buffer.
-    pub(super) async fn receive_all(&mut self) -> Result<(), Status> {
+    pub(super) async fn receive_all(&mut self) -> Result<(), GrpcStatus> {
         let call = self.call.clone();
         let reading = async {
             while let Some(frame) = self.body.frame().await {
@@ -100,8 +100,8 @@ impl Requests {
     }
 
     /// Charges a frame of the body, and appends it to the buffer.
-    fn add(&mut self, frame: io::Result<Frame<Bytes>>) -> Result<(), Status> {
-        let frame = frame.map_err(|_| Status::CANCELED)?;
+    fn add(&mut self, frame: io::Result<Frame<Bytes>>) -> Result<(), GrpcStatus> {
+        let frame = frame.map_err(|_| GrpcStatus::CANCELED)?;
         if let Some(data) = frame.data_ref() {
             receive::charge(&mut self.permit, self.buffer.len() + data.len())?;
             self.call.count_received(data.len());
@@ -116,7 +116,7 @@ impl Requests {
     }
 
     /// Rejects a body in JSON that has grown too large.
-    fn check_json_size(&self) -> Result<(), Status> {
+    fn check_json_size(&self) -> Result<(), GrpcStatus> {
         // Allow half as much again as in gRPC: base64 alone takes a third more.
         let limit = self.call.body_limit(self.message_limit() / 2 * 3);
         if self.buffer.len() > limit {
@@ -127,7 +127,7 @@ impl Requests {
 
     /// Takes the next gRPC message from the buffer, if it is complete. Messages in JSON have no
     /// framing, and are [taken](Self::take_json) when the body has ended.
-    fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
+    fn take_message(&mut self) -> Result<Option<Bytes>, GrpcStatus> {
         if self.format == Format::Json {
             self.check_json_size()?;
             return Ok(None);
@@ -141,7 +141,7 @@ impl Requests {
         // The prefix suffices to reject a message, before it has arrived.
         if is_compressed && !self.is_gzip {
             let error = "grpc: compressed messages must use gzip";
-            return Err(Status::new(Code::Unimplemented, error));
+            return Err(GrpcStatus::new(GrpcCode::Unimplemented, error));
         }
         let limit = self.call.body_limit(self.message_limit());
         if bytes > limit {
@@ -163,10 +163,10 @@ impl Requests {
     }
 
     /// Decompresses a message that may have up to `limit` bytes afterwards, and charges it.
-    fn decompress(&mut self, compressed: &[u8], limit: usize) -> Result<Bytes, Status> {
+    fn decompress(&mut self, compressed: &[u8], limit: usize) -> Result<Bytes, GrpcStatus> {
         let mut message = Vec::new();
         let read = GzDecoder::new(compressed).take(limit as u64 + 1).read_to_end(&mut message);
-        read.map_err(Status::malformed)?;
+        read.map_err(GrpcStatus::malformed)?;
         if message.len() > limit {
             return Err(too_large(message.len(), limit));
         }
@@ -177,9 +177,9 @@ impl Requests {
 
     /// Takes the next message of a body that has ended. In gRPC, whatever is left in the buffer
     /// then is a truncated message.
-    fn take_json<Q: Record>(&mut self) -> Result<Q, Status> {
+    fn take_json<Q: Record>(&mut self) -> Result<Q, GrpcStatus> {
         if self.format == Format::Grpc {
-            return Err(Status::new(Code::Internal, "grpc: unexpected EOF in message"));
+            return Err(GrpcStatus::new(GrpcCode::Internal, "grpc: unexpected EOF in message"));
         }
 
         // A body may have several messages. If the next is malformed, the parser below says why.
@@ -196,11 +196,11 @@ impl Requests {
         }
 
         wire::check_complexity(&text)?;
-        from_json(&text).map_err(|error| Status::new(Code::InvalidArgument, error))
+        from_json(&text).map_err(|error| GrpcStatus::new(GrpcCode::InvalidArgument, error))
     }
 }
 
-fn too_large(bytes: usize, limit: usize) -> Status {
+fn too_large(bytes: usize, limit: usize) -> GrpcStatus {
     let error = format!("grpc: received message larger than max ({bytes} vs. {limit})");
-    Status::new(Code::ResourceExhausted, error)
+    GrpcStatus::new(GrpcCode::ResourceExhausted, error)
 }

@@ -10,7 +10,7 @@ use super::access::Needs;
 use super::format::{Format, Respond};
 use super::proto::Record;
 use super::requests::Requests;
-use super::status::{Code, Status};
+use super::status::{GrpcCode, GrpcStatus};
 use crate::net::RequestBody;
 use crate::service::Call;
 use crate::wire::problem::{self, Problem};
@@ -49,14 +49,14 @@ fn requires_leader(request: &Request<RequestBody>) -> bool {
 }
 
 /// Answers one message with one message.
-pub(crate) async fn unary<Q: Needs, A: Respond, F: Future<Output = Result<A, Status>>>(
+pub(crate) async fn unary<Q: Needs, A: Respond, F: Future<Output = Result<A, GrpcStatus>>>(
     call: Arc<Call>,
     request: Request<RequestBody>,
     handle: impl FnOnce(Arc<Call>, Q) -> F,
 ) -> Response<Body> {
     let format = Format::of(&call);
     if requires_leader(&request) && !has_leader(&call) {
-        return format.fail(&Status::NO_LEADER);
+        return format.fail(&GrpcStatus::NO_LEADER);
     }
 
     // Holds the request's share of the memory until it is answered.
@@ -79,13 +79,15 @@ pub(crate) async fn unary<Q: Needs, A: Respond, F: Future<Output = Result<A, Sta
 }
 
 /// The status that ends a stream early.
-struct Ended(Status);
+struct Ended(GrpcStatus);
 
 /// Converts the reason for which [`Call::guard_stream`] ends a stream.
 impl From<Problem> for Ended {
     fn from(problem: Problem) -> Self {
         match problem.code() {
-            problem::Code::Unauthorized | problem::Code::Forbidden => Self(Status::ACCESS_CHANGED),
+            problem::Code::Unauthorized | problem::Code::Forbidden => {
+                Self(GrpcStatus::ACCESS_CHANGED)
+            }
             _ => Self(problem.into()),
         }
     }
@@ -99,7 +101,7 @@ pub(crate) async fn stream<A, S>(
 ) -> Response<Body>
 where
     A: Record + 'static,
-    S: Stream<Item = Result<A, Status>> + Send + 'static,
+    S: Stream<Item = Result<A, GrpcStatus>> + Send + 'static,
 {
     let format = Format::of(&call);
     let requires_leader = requires_leader(&request);
@@ -127,10 +129,10 @@ where
 ///
 /// When the leader is lost, the replica may end the stream before [`leader_lost`] does. A client
 /// that requires a leader gets the same error either way.
-fn end_status(call: &Call, status: Status, requires_leader: bool) -> Ended {
-    let is_unavailable = status.code == Code::Unavailable;
+fn end_status(call: &Call, status: GrpcStatus, requires_leader: bool) -> Ended {
+    let is_unavailable = status.code == GrpcCode::Unavailable;
     let is_leaderless = requires_leader && is_unavailable && !has_leader(call);
-    Ended(if is_leaderless { Status::NO_LEADER } else { status })
+    Ended(if is_leaderless { GrpcStatus::NO_LEADER } else { status })
 }
 
 /// Completes when a stream must end for lack of a leader: never, unless it `requires_leader`.
@@ -143,9 +145,9 @@ async fn leader_lost(call: Arc<Call>, requires_leader: bool) {
 
 /// Encodes `messages` into pieces of a good size for a frame.
 fn encode<A: Record + 'static>(
-    messages: impl Stream<Item = Result<A, Status>>,
+    messages: impl Stream<Item = Result<A, GrpcStatus>>,
     call: Arc<Call>,
-) -> impl Stream<Item = Result<Bytes, Status>> {
+) -> impl Stream<Item = Result<Bytes, GrpcStatus>> {
     let messages = Box::pin(messages.peekable());
     let data = stream::unfold((messages, call), |(mut messages, call)| async move {
         let data = next_data(messages.as_mut(), &call).await?;
@@ -153,7 +155,7 @@ fn encode<A: Record + 'static>(
     });
 
     // Split large pieces. An error passes through as it is.
-    data.map_ok(|data| stream::iter(parts(data).map(Ok::<_, Status>))).try_flatten()
+    data.map_ok(|data| stream::iter(parts(data).map(Ok::<_, GrpcStatus>))).try_flatten()
 }
 
 /// Returns a frame for each piece of `data`, and then the frame with the status. The stream ends
@@ -168,7 +170,7 @@ fn frames(
         let (mut data, mut no_leader) = running?;
         let next = tokio::select! {
             biased;
-            () = &mut no_leader => Some(Err(Ended(Status::NO_LEADER))),
+            () = &mut no_leader => Some(Err(Ended(GrpcStatus::NO_LEADER))),
             next = data.next() => next,
         };
 
@@ -185,7 +187,7 @@ fn frames(
 pub(crate) fn refuse(
     call: Arc<Call>,
     _: Request<RequestBody>,
-    status: fn() -> Status,
+    status: fn() -> GrpcStatus,
 ) -> Ready<Response<Body>> {
     ready(Format::of(&call).fail(&status()))
 }
@@ -193,9 +195,9 @@ pub(crate) fn refuse(
 /// Waits for a message, and encodes it together with those that are ready after it: each frame
 /// costs more than a small message.
 async fn next_data<A: Record + 'static>(
-    mut messages: Pin<&mut stream::Peekable<impl Stream<Item = Result<A, Status>>>>,
+    mut messages: Pin<&mut stream::Peekable<impl Stream<Item = Result<A, GrpcStatus>>>>,
     call: &Call,
-) -> Option<Result<Bytes, Status>> {
+) -> Option<Result<Bytes, GrpcStatus>> {
     let format = Format::of(call);
     let first = match messages.next().await? {
         Ok(first) => first,

@@ -9,7 +9,7 @@ use std::fmt::{self, Display};
 
 /// A status code of gRPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Code {
+pub(super) enum GrpcCode {
     Cancelled = 1,
     Unknown = 2,
     InvalidArgument = 3,
@@ -25,7 +25,7 @@ pub(super) enum Code {
     Unauthenticated = 16,
 }
 
-impl Code {
+impl GrpcCode {
     /// Returns the status of a response of the JSON gateway.
     pub(super) const fn http_status(self) -> StatusCode {
         match self {
@@ -46,68 +46,71 @@ impl Code {
 
 /// Why a call failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Status {
-    pub(super) code: Code,
+pub(crate) struct GrpcStatus {
+    pub(super) code: GrpcCode,
     pub(super) message: Cow<'static, str>,
 }
 
-impl Status {
+impl GrpcStatus {
     pub(super) const EMPTY_KEY: Self =
-        Self::known(Code::InvalidArgument, "etcdserver: key is not provided");
+        Self::known(GrpcCode::InvalidArgument, "etcdserver: key is not provided");
     pub(super) const KEY_NOT_FOUND: Self =
-        Self::known(Code::InvalidArgument, "etcdserver: key not found");
+        Self::known(GrpcCode::InvalidArgument, "etcdserver: key not found");
     pub(super) const VALUE_PROVIDED: Self =
-        Self::known(Code::InvalidArgument, "etcdserver: value is provided");
+        Self::known(GrpcCode::InvalidArgument, "etcdserver: value is provided");
     pub(super) const LEASE_PROVIDED: Self =
-        Self::known(Code::InvalidArgument, "etcdserver: lease is provided");
+        Self::known(GrpcCode::InvalidArgument, "etcdserver: lease is provided");
     pub(super) const INVALID_SORT: Self =
-        Self::known(Code::InvalidArgument, "etcdserver: invalid sort option");
+        Self::known(GrpcCode::InvalidArgument, "etcdserver: invalid sort option");
     pub(super) const TOO_MANY_OPERATIONS: Self =
-        Self::known(Code::InvalidArgument, "etcdserver: too many operations in txn request");
+        Self::known(GrpcCode::InvalidArgument, "etcdserver: too many operations in txn request");
     pub(super) const TOO_LARGE: Self =
-        Self::known(Code::InvalidArgument, "etcdserver: request is too large");
+        Self::known(GrpcCode::InvalidArgument, "etcdserver: request is too large");
     pub(super) const TOO_MANY_REQUESTS: Self =
-        Self::known(Code::ResourceExhausted, "etcdserver: too many requests");
+        Self::known(GrpcCode::ResourceExhausted, "etcdserver: too many requests");
     pub(super) const COMPACTED: Self =
-        Self::known(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted");
+        Self::known(GrpcCode::OutOfRange, "etcdserver: mvcc: required revision has been compacted");
     pub(super) const LEASE_NOT_FOUND: Self =
-        Self::known(Code::NotFound, "etcdserver: requested lease not found");
+        Self::known(GrpcCode::NotFound, "etcdserver: requested lease not found");
     pub(super) const LEASE_TOO_LONG: Self =
-        Self::known(Code::OutOfRange, "etcdserver: too large lease TTL");
+        Self::known(GrpcCode::OutOfRange, "etcdserver: too large lease TTL");
     pub(super) const BAD_TRANSFEREE: Self =
-        Self::known(Code::FailedPrecondition, "etcdserver: bad leader transferee");
+        Self::known(GrpcCode::FailedPrecondition, "etcdserver: bad leader transferee");
     pub(super) const AUTH_NOT_ENABLED: Self =
-        Self::known(Code::FailedPrecondition, "etcdserver: authentication is not enabled");
+        Self::known(GrpcCode::FailedPrecondition, "etcdserver: authentication is not enabled");
     pub(super) const AUTH_FAILED: Self = Self::known(
-        Code::InvalidArgument,
+        GrpcCode::InvalidArgument,
         "etcdserver: authentication failed, invalid user ID or password",
     );
     /// The call has no token. With `BAD_TOKEN` instead, a client without a user would repeat the
     /// call 100 times.
     pub(super) const NO_USER: Self =
-        Self::known(Code::InvalidArgument, "etcdserver: user name is empty");
+        Self::known(GrpcCode::InvalidArgument, "etcdserver: user name is empty");
     /// The token is invalid. A client library then authenticates again.
     pub(super) const BAD_TOKEN: Self =
-        Self::known(Code::Unauthenticated, "etcdserver: invalid auth token");
+        Self::known(GrpcCode::Unauthenticated, "etcdserver: invalid auth token");
     const PERMISSION_DENIED: Self =
-        Self::known(Code::PermissionDenied, "etcdserver: permission denied");
-    pub(super) const CANCELED: Self = Self::known(Code::Cancelled, "etcdserver: request canceled");
-    pub(super) const NO_LEADER: Self = Self::known(Code::Unavailable, "etcdserver: no leader");
+        Self::known(GrpcCode::PermissionDenied, "etcdserver: permission denied");
+    pub(super) const CANCELED: Self =
+        Self::known(GrpcCode::Cancelled, "etcdserver: request canceled");
+    pub(super) const NO_LEADER: Self = Self::known(GrpcCode::Unavailable, "etcdserver: no leader");
     /// Ends a stream whose caller has lost a permission. Clients open a stream again only if it
     /// ends as unavailable, and then they learn what is still allowed.
-    pub(super) const ACCESS_CHANGED: Self =
-        Self::known(Code::Unavailable, "etcdserver: the credentials or permissions have changed");
-    const TIMED_OUT: Self = Self::known(Code::Unavailable, "etcdserver: request timed out");
+    pub(super) const ACCESS_CHANGED: Self = Self::known(
+        GrpcCode::Unavailable,
+        "etcdserver: the credentials or permissions have changed",
+    );
+    const TIMED_OUT: Self = Self::known(GrpcCode::Unavailable, "etcdserver: request timed out");
     const NO_SPACE: Self =
-        Self::known(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");
-    const STOPPED: Self = Self::known(Code::Unavailable, "etcdserver: server stopped");
+        Self::known(GrpcCode::ResourceExhausted, "etcdserver: mvcc: database space exceeded");
+    const STOPPED: Self = Self::known(GrpcCode::Unavailable, "etcdserver: server stopped");
 
-    const fn known(code: Code, message: &'static str) -> Self {
+    const fn known(code: GrpcCode, message: &'static str) -> Self {
         Self { code, message: Cow::Borrowed(message) }
     }
 
     pub(super) fn malformed(error: impl Display) -> Self {
-        Self::new(Code::Internal, format!("grpc: error unmarshalling request: {error}"))
+        Self::new(GrpcCode::Internal, format!("grpc: error unmarshalling request: {error}"))
     }
 
     /// Returns this error for a write that was applied at `revision`. The code becomes `Unknown`:
@@ -117,30 +120,30 @@ impl Status {
         let error = format!(
             "etcdserver: the write was applied at revision {revision}, but its result is lost: {cause}"
         );
-        Self::new(Code::Unknown, error)
+        Self::new(GrpcCode::Unknown, error)
     }
 
-    pub(super) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
+    pub(super) fn new(code: GrpcCode, message: impl Into<Cow<'static, str>>) -> Self {
         Self { code, message: message.into() }
     }
 }
 
 /// As Go's gRPC library writes it, which etcd gives as the reason for a cancelled watch.
-impl Display for Status {
+impl Display for GrpcStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "rpc error: code = {:?} desc = {}", self.code, self.message)
     }
 }
 
-pub(super) fn failed_precondition(text: &str) -> Status {
-    Status::new(Code::FailedPrecondition, format!("etcdserver: {text}"))
+pub(super) fn failed_precondition(text: &str) -> GrpcStatus {
+    GrpcStatus::new(GrpcCode::FailedPrecondition, format!("etcdserver: {text}"))
 }
 
-pub(super) fn invalid_argument(text: &str) -> Status {
-    Status::new(Code::InvalidArgument, format!("etcdserver: {text}"))
+pub(super) fn invalid_argument(text: &str) -> GrpcStatus {
+    GrpcStatus::new(GrpcCode::InvalidArgument, format!("etcdserver: {text}"))
 }
 
-impl From<Rejection> for Status {
+impl From<Rejection> for GrpcStatus {
     fn from(rejection: Rejection) -> Self {
         match rejection {
             Rejection::TooLarge { .. } => Self::TOO_LARGE,
@@ -165,10 +168,10 @@ impl From<Rejection> for Status {
             _ => {
                 let code = match rejection.kind() {
                     ErrorKind::Denied => return Self::PERMISSION_DENIED,
-                    ErrorKind::Unavailable => Code::Unavailable,
-                    ErrorKind::NotFound => Code::NotFound,
-                    ErrorKind::Conflict => Code::FailedPrecondition,
-                    _ => Code::InvalidArgument,
+                    ErrorKind::Unavailable => GrpcCode::Unavailable,
+                    ErrorKind::NotFound => GrpcCode::NotFound,
+                    ErrorKind::Conflict => GrpcCode::FailedPrecondition,
+                    _ => GrpcCode::InvalidArgument,
                 };
                 Self::new(code, format!("etcdserver: {rejection}"))
             }
@@ -176,31 +179,31 @@ impl From<Rejection> for Status {
     }
 }
 
-impl From<Error> for Status {
+impl From<Error> for GrpcStatus {
     fn from(error: Error) -> Self {
         match error {
             Error::EmptyKey => Self::EMPTY_KEY,
             Error::Rejected(rejection) => rejection.into(),
             Error::InvalidRequest { .. } => {
-                Self::new(Code::InvalidArgument, format!("etcdserver: {error}"))
+                Self::new(GrpcCode::InvalidArgument, format!("etcdserver: {error}"))
             }
             Error::Compacted { .. } => Self::COMPACTED,
             Error::FutureRevision { .. } => Self::new(
-                Code::OutOfRange,
+                GrpcCode::OutOfRange,
                 "etcdserver: mvcc: required revision is a future revision",
             ),
             Error::InvalidTtl => Self::LEASE_TOO_LONG,
-            Error::NotHeld { .. } => Self::new(Code::Unknown, "election: not leader"),
+            Error::NotHeld { .. } => Self::new(GrpcCode::Unknown, "election: not leader"),
             Error::UnknownMember { .. } => {
-                Self::new(Code::NotFound, "etcdserver: member not found")
+                Self::new(GrpcCode::NotFound, "etcdserver: member not found")
             }
             Error::WouldLoseQuorum { .. } => Self::new(
-                Code::FailedPrecondition,
+                GrpcCode::FailedPrecondition,
                 "etcdserver: re-configuration failed due to not enough started members",
             ),
             Error::NoLeader { outcome: ErrorOutcome::NotApplied } => Self::NO_LEADER,
             Error::NoLeader { .. } => Self::new(
-                Code::Unavailable,
+                GrpcCode::Unavailable,
                 "etcdserver: request timed out, possibly due to previous leader failure",
             ),
             Error::NoQuorum { .. } | Error::Timeout { .. } => Self::TIMED_OUT,
@@ -210,14 +213,14 @@ impl From<Error> for Status {
             Error::Forbidden { .. } => Self::PERMISSION_DENIED,
             Error::ShutDown | Error::Halted { .. } | Error::Removed { .. } => Self::STOPPED,
             Error::Conflict { .. } | Error::NotReady { .. } | Error::UpgradeNeeded { .. } => {
-                Self::new(Code::Unavailable, format!("etcdserver: {error}"))
+                Self::new(GrpcCode::Unavailable, format!("etcdserver: {error}"))
             }
-            other => Self::new(Code::Unknown, format!("etcdserver: {other}")),
+            other => Self::new(GrpcCode::Unknown, format!("etcdserver: {other}")),
         }
     }
 }
 
-impl From<Problem> for Status {
+impl From<Problem> for GrpcStatus {
     fn from(problem: Problem) -> Self {
         if let Some(error) = problem.cause() {
             return error.clone().into();
@@ -228,22 +231,22 @@ impl From<Problem> for Status {
             problem::Code::Unauthorized => match problem.subcode() {
                 Some(subcode::CREDENTIALS_REQUIRED) => return Self::NO_USER,
                 // Signing in again would not help.
-                Some(subcode::CERTIFICATE_REQUIRED) => Code::PermissionDenied,
+                Some(subcode::CERTIFICATE_REQUIRED) => GrpcCode::PermissionDenied,
                 _ => return Self::BAD_TOKEN,
             },
             problem::Code::Forbidden => return Self::PERMISSION_DENIED,
             problem::Code::Overloaded => return Self::TOO_MANY_REQUESTS,
             problem::Code::TooLarge => return Self::TOO_LARGE,
-            problem::Code::RequestTimeout => Code::DeadlineExceeded,
-            problem::Code::Internal => Code::Internal,
-            code if code.status().is_server_error() => Code::Unavailable,
-            _ => Code::InvalidArgument,
+            problem::Code::RequestTimeout => GrpcCode::DeadlineExceeded,
+            problem::Code::Internal => GrpcCode::Internal,
+            code if code.status().is_server_error() => GrpcCode::Unavailable,
+            _ => GrpcCode::InvalidArgument,
         };
         Self::new(code, format!("etcdserver: {}", problem.message()))
     }
 }
 
 /// The error for a response that does not match its request: a bug.
-pub(super) fn mismatched() -> Status {
+pub(super) fn mismatched() -> GrpcStatus {
     Error::Halted { cause: "the response does not match the request".into() }.into()
 }

@@ -2,7 +2,7 @@
 //!
 //! Core's transactions return only single keys. So a request takes three steps:
 //!
-//! 1. A [`Plan`] converts it to a transaction of core, without its reads of ranges.
+//! 1. A [`TxnPlan`] converts it to a transaction of core, without its reads of ranges.
 //! 2. Core applies that transaction.
 //! 3. A [`Responder`] reads the ranges, and the previous values of deleted ranges, from the
 //!    history. It sees a key as it is after the transaction if an operation before the read has
@@ -12,13 +12,13 @@
 
 use super::convert::{self, header};
 use super::format::Format;
-use super::listing::{Changed, Listing, Source};
+use super::listing::{RangeListing, ReadSource, TxnChanges};
 use super::messages::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
 };
-use super::reply::{Field, Lister, Reply};
-use super::status::{Code, Status, mismatched};
+use super::reply::{GrpcReply, Lister, MessageField};
+use super::status::{GrpcCode, GrpcStatus, mismatched};
 use crate::net::{Permit, receive};
 use crate::service::Call;
 use axon_core::limits::PAGE_BYTES_MAX;
@@ -39,8 +39,8 @@ const ENTRY_BYTES: usize = 1 << 10;
 type Results = vec::IntoIter<OpResult>;
 
 /// Applies a transaction.
-pub(crate) async fn txn(call: Arc<Call>, request: TxnRequest) -> Result<Reply, Status> {
-    let Committed { mut responder, succeeded, results } = commit(&call, &request).await?;
+pub(crate) async fn txn(call: Arc<Call>, request: TxnRequest) -> Result<GrpcReply, GrpcStatus> {
+    let AppliedTxn { mut responder, succeeded, results } = commit(&call, &request).await?;
 
     let header = header(&call, responder.after);
     let reply = responder.branch(&request, header, succeeded, results).await;
@@ -48,9 +48,9 @@ pub(crate) async fn txn(call: Arc<Call>, request: TxnRequest) -> Result<Reply, S
 }
 
 /// Applies one operation as a transaction, and returns the response of that operation alone.
-pub(super) async fn single(call: &Call, op: RequestOp) -> Result<Reply, Status> {
+pub(super) async fn single(call: &Call, op: RequestOp) -> Result<GrpcReply, GrpcStatus> {
     let request = TxnRequest { success: vec![op], ..TxnRequest::default() };
-    let Committed { mut responder, mut results, .. } = commit(call, &request).await?;
+    let AppliedTxn { mut responder, mut results, .. } = commit(call, &request).await?;
 
     responder.full_header = header(call, responder.after);
     match responder.op(&request.success[0], &mut results).await {
@@ -60,7 +60,7 @@ pub(super) async fn single(call: &Call, op: RequestOp) -> Result<Reply, Status> 
 }
 
 /// A transaction that core has applied.
-struct Committed<'a> {
+struct AppliedTxn<'a> {
     responder: Responder<'a>,
     /// Whether the compares held.
     succeeded: bool,
@@ -69,7 +69,7 @@ struct Committed<'a> {
 }
 
 /// Applies `request`, and takes the snapshots that its response needs.
-async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<Committed<'a>, Status> {
+async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<AppliedTxn<'a>, GrpcStatus> {
     let (txn, plan) = plan(request)?;
     call.cluster.check_bound_len(plan.bound_bytes)?;
 
@@ -126,17 +126,17 @@ async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<Committed<'a
         responder.memory.force(responder.memory.amount() + value_bytes);
         call.reserve_page().await.map_err(|problem| responder.failed(problem.into()))?;
     }
-    Ok(Committed { responder, succeeded: done.succeeded, results: done.results.into_iter() })
+    Ok(AppliedTxn { responder, succeeded: done.succeeded, results: done.results.into_iter() })
 }
 
 /// Checks `request`, and converts it.
-pub(super) fn plan(request: &TxnRequest) -> Result<(Txn, Plan), Status> {
+pub(super) fn plan(request: &TxnRequest) -> Result<(Txn, TxnPlan), GrpcStatus> {
     request.check(OPERATIONS_MAX)?;
 
-    let mut plan = Plan::default();
+    let mut plan = TxnPlan::default();
     let txn = plan.txn(request)?;
     if plan.entries > ENTRIES_MAX {
-        return Err(Status::TOO_MANY_OPERATIONS);
+        return Err(GrpcStatus::TOO_MANY_OPERATIONS);
     }
 
     txn.check()?;
@@ -168,11 +168,11 @@ fn count_changes(results: &[OpResult]) -> usize {
 impl TxnRequest {
     /// Rejects what etcd rejects, with its errors. A nested transaction may have only as many
     /// operations as this one leaves of `operations_max`.
-    fn check(&self, operations_max: usize) -> Result<(), Status> {
+    fn check(&self, operations_max: usize) -> Result<(), GrpcStatus> {
         let operations = self.compare.len().max(self.success.len()).max(self.failure.len());
-        let left = operations_max.checked_sub(operations).ok_or(Status::TOO_MANY_OPERATIONS)?;
+        let left = operations_max.checked_sub(operations).ok_or(GrpcStatus::TOO_MANY_OPERATIONS)?;
         if self.compare.iter().any(|compare| compare.key.is_empty()) {
-            return Err(Status::EMPTY_KEY);
+            return Err(GrpcStatus::EMPTY_KEY);
         }
 
         for op in self.success.iter().chain(&self.failure) {
@@ -181,12 +181,12 @@ impl TxnRequest {
                 RequestOp { request_put: Some(put), .. } => put.check()?,
                 RequestOp { request_delete_range: Some(delete), .. } => {
                     if delete.key.is_empty() {
-                        return Err(Status::EMPTY_KEY);
+                        return Err(GrpcStatus::EMPTY_KEY);
                     }
                 }
                 RequestOp { request_txn: Some(inner), .. } => inner.check(left)?,
                 // etcd's error for an empty operation.
-                _ => return Err(Status::KEY_NOT_FOUND),
+                _ => return Err(GrpcStatus::KEY_NOT_FOUND),
             }
         }
         Ok(())
@@ -202,7 +202,7 @@ impl RangeRequest {
 
 /// Converts a request to a transaction of core, and notes what must be read besides.
 #[derive(Default)]
-pub(super) struct Plan {
+pub(super) struct TxnPlan {
     /// The revisions that ranges ask for.
     revisions: BTreeSet<Revision>,
     /// Whether the response has ranges, which are read from the history.
@@ -213,8 +213,8 @@ pub(super) struct Plan {
     entries: usize,
 }
 
-impl Plan {
-    fn txn(&mut self, request: &TxnRequest) -> Result<Txn, Status> {
+impl TxnPlan {
+    fn txn(&mut self, request: &TxnRequest) -> Result<Txn, GrpcStatus> {
         self.entries += request.compare.len() + request.success.len() + request.failure.len();
 
         let when = request.compare.iter().map(convert_compare).collect::<Result<_, _>>()?;
@@ -224,7 +224,7 @@ impl Plan {
     }
 
     /// Converts the operations of a branch. [`Responder::op`] takes their results in this order.
-    fn branch(&mut self, requests: &[RequestOp]) -> Result<Vec<Op>, Status> {
+    fn branch(&mut self, requests: &[RequestOp]) -> Result<Vec<Op>, GrpcStatus> {
         let mut ops = Vec::new();
         for request in requests {
             if let Some(range) = &request.request_range {
@@ -285,13 +285,18 @@ const NEVER: (u64, Relation) = (0, Relation::Less);
 /// A number and a relation that hold for every key's number.
 const ALWAYS: (u64, Relation) = (u64::MAX, Relation::NotEqual);
 
-fn convert_compare(compare: &Compare) -> Result<axon_core::Compare, Status> {
+fn convert_compare(compare: &Compare) -> Result<axon_core::Compare, GrpcStatus> {
     let relation = match compare.result {
         CompareResult::EQUAL => Relation::Equal,
         CompareResult::GREATER => Relation::Greater,
         CompareResult::LESS => Relation::Less,
         CompareResult::NOT_EQUAL => Relation::NotEqual,
-        _ => return Err(Status::new(Code::InvalidArgument, "etcdserver: unknown compare result")),
+        _ => {
+            return Err(GrpcStatus::new(
+                GrpcCode::InvalidArgument,
+                "etcdserver: unknown compare result",
+            ));
+        }
     };
 
     let (target, relation) = match compare.target {
@@ -309,7 +314,12 @@ fn convert_compare(compare: &Compare) -> Result<axon_core::Compare, Status> {
         }
         CompareTarget::VALUE => (Target::Value(compare.value.clone()), relation),
         CompareTarget::LEASE => (Target::Lease(convert::lease(compare.lease)), relation),
-        _ => return Err(Status::new(Code::InvalidArgument, "etcdserver: unknown compare target")),
+        _ => {
+            return Err(GrpcStatus::new(
+                GrpcCode::InvalidArgument,
+                "etcdserver: unknown compare target",
+            ));
+        }
     };
 
     let key = compare.key.clone();
@@ -357,7 +367,7 @@ struct Responder<'a> {
 
 impl Responder<'_> {
     /// Returns the error for a response that cannot be built.
-    fn failed(&self, status: Status) -> Status {
+    fn failed(&self, status: GrpcStatus) -> GrpcStatus {
         if self.before == self.after { status } else { status.after_write(self.after) }
     }
 
@@ -368,7 +378,7 @@ impl Responder<'_> {
         header: Option<ResponseHeader>,
         succeeded: bool,
         mut results: Results,
-    ) -> Result<Reply, Status> {
+    ) -> Result<GrpcReply, GrpcStatus> {
         let ops = if succeeded { &request.success } else { &request.failure };
         let mut responses = Vec::new();
         for op in ops {
@@ -377,7 +387,7 @@ impl Responder<'_> {
         }
 
         let response = TxnResponse { header, succeeded, responses: Vec::new() };
-        Ok(Reply::of(self.format, &response).with_repeated(Field::RESPONSES, responses))
+        Ok(GrpcReply::of(self.format, &response).with_repeated(MessageField::RESPONSES, responses))
     }
 
     /// Returns the response to an operation, and its field in `ResponseOp`.
@@ -385,20 +395,20 @@ impl Responder<'_> {
         &mut self,
         request: &RequestOp,
         results: &mut Results,
-    ) -> Result<(Field, Reply), Status> {
+    ) -> Result<(MessageField, GrpcReply), GrpcStatus> {
         if let Some(range) = &request.request_range {
-            Ok((Field::RESPONSE_RANGE, self.range(range, results).await?))
+            Ok((MessageField::RESPONSE_RANGE, self.range(range, results).await?))
         } else if let Some(put) = &request.request_put {
-            Ok((Field::RESPONSE_PUT, self.put(put, results)?))
+            Ok((MessageField::RESPONSE_PUT, self.put(put, results)?))
         } else if let Some(delete) = &request.request_delete_range {
-            Ok((Field::RESPONSE_DELETE_RANGE, self.delete(delete, results).await?))
+            Ok((MessageField::RESPONSE_DELETE_RANGE, self.delete(delete, results).await?))
         } else if let Some(inner) = &request.request_txn
             && let Some(OpResult::Txn { succeeded, results }) = results.next()
         {
             // A nested transaction has an empty header.
             let header = Some(ResponseHeader::default());
             let branch = Box::pin(self.branch(inner, header, succeeded, results.into_iter()));
-            Ok((Field::RESPONSE_TXN, branch.await?))
+            Ok((MessageField::RESPONSE_TXN, branch.await?))
         } else {
             Err(mismatched())
         }
@@ -408,10 +418,10 @@ impl Responder<'_> {
         &mut self,
         request: &RangeRequest,
         results: &mut Results,
-    ) -> Result<Reply, Status> {
+    ) -> Result<GrpcReply, GrpcStatus> {
         let header = self.header();
         if request.is_get() {
-            return Ok(Reply::of(self.format, &request.respond(take_found(results)?, header)));
+            return Ok(GrpcReply::of(self.format, &request.respond(take_found(results)?, header)));
         }
 
         let source = match convert::requested_revision(request.revision) {
@@ -421,20 +431,24 @@ impl Responder<'_> {
         Box::pin(request.list(&mut self.lister, source, header)).await
     }
 
-    fn put(&mut self, request: &PutRequest, results: &mut Results) -> Result<Reply, Status> {
+    fn put(
+        &mut self,
+        request: &PutRequest,
+        results: &mut Results,
+    ) -> Result<GrpcReply, GrpcStatus> {
         let previous = if request.prev_kv { take_found(results)? } else { None };
         let Some(OpResult::Put { .. }) = results.next() else { return Err(mismatched()) };
         self.record(KeyRange::key(request.key.clone()));
 
         let prev_kv = previous.map(convert::key_value);
-        Ok(Reply::of(self.format, &PutResponse { header: self.header(), prev_kv }))
+        Ok(GrpcReply::of(self.format, &PutResponse { header: self.header(), prev_kv }))
     }
 
     async fn delete(
         &mut self,
         request: &DeleteRangeRequest,
         results: &mut Results,
-    ) -> Result<Reply, Status> {
+    ) -> Result<GrpcReply, GrpcStatus> {
         let DeleteRangeRequest { key, range_end, prev_kv } = request.clone();
         let is_single_key = range_end.is_empty();
 
@@ -456,12 +470,13 @@ impl Responder<'_> {
         let response = |prev_kvs| DeleteRangeResponse { header, deleted, prev_kvs };
         let Some(source) = source else {
             let prev_kvs = previous.into_iter().map(convert::key_value).collect();
-            return Ok(Reply::of(self.format, &response(prev_kvs)));
+            return Ok(GrpcReply::of(self.format, &response(prev_kvs)));
         };
 
         let listing =
-            Listing::new(source, RangeRequest { key, range_end, ..RangeRequest::default() });
-        Box::pin(self.lister.list(listing, Field::PREV_KVS, |_, found| response(found))).await
+            RangeListing::new(source, RangeRequest { key, range_end, ..RangeRequest::default() });
+        Box::pin(self.lister.list(listing, MessageField::PREV_KVS, |_, found| response(found)))
+            .await
     }
 
     /// Records the change of an operation.
@@ -482,7 +497,7 @@ impl Responder<'_> {
     }
 
     /// Returns the store as the operations so far have left it.
-    fn current(&self) -> Result<Source, Status> {
+    fn current(&self) -> Result<ReadSource, GrpcStatus> {
         if self.changes_left == 0 {
             return Ok(self.snapshot(self.after)?.into());
         }
@@ -490,18 +505,19 @@ impl Responder<'_> {
             return Ok(self.snapshot(self.before)?.into());
         }
 
-        let changed = Changed { ranges: self.changed.clone(), after: self.snapshot(self.after)? };
-        Ok(Source { snapshot: self.snapshot(self.before)?, changed: Some(changed) })
+        let changed =
+            TxnChanges { ranges: self.changed.clone(), after: self.snapshot(self.after)? };
+        Ok(ReadSource { snapshot: self.snapshot(self.before)?, changed: Some(changed) })
     }
 
     /// Returns one of the snapshots that [`commit`] has taken.
-    fn snapshot(&self, revision: Revision) -> Result<LocalSnapshot, Status> {
+    fn snapshot(&self, revision: Revision) -> Result<LocalSnapshot, GrpcStatus> {
         Ok(self.snapshots.get(&revision).ok_or_else(mismatched)?.clone()?)
     }
 }
 
 /// Takes the result of a read of one key.
-fn take_found(results: &mut Results) -> Result<Option<KeyValue>, Status> {
+fn take_found(results: &mut Results) -> Result<Option<KeyValue>, GrpcStatus> {
     match results.next() {
         Some(OpResult::Get(found)) => Ok(found),
         _ => Err(mismatched()),

@@ -49,8 +49,8 @@ pub(crate) async fn users(call: Arc<Call>, _: Request) -> Answer {
 /// Creates or changes a user.
 ///
 /// The first user must have a password and a role with the permission `admin`. From then on, every
-/// request needs a token, except health checks, signing in and joining. Changing the password ends
-/// the sessions of the user.
+/// request needs a token, except health checks, signing in and joining. Changing the password
+/// revokes the login tokens of the user.
 #[utoipa::path(
     put, path = "/v1/users/{name}", tag = "access", operation_id = "put_user",
     params(
@@ -246,14 +246,14 @@ pub(crate) async fn login(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&call.sign_in(request.user, request.password).await?))
 }
 
-/// Ends the session of this request. A named token stays valid, because other programs may share
-/// it.
+/// Revokes the login token of this request. A named token stays valid, because other programs may
+/// share it.
 #[utoipa::path(
     post, path = "/v1/logout", tag = "access", operation_id = "logout",
-    responses((status = 200, description = "The session has ended.", body = Success), EditProblems),
+    responses((status = 200, description = "The login token is revoked.", body = Success), EditProblems),
 )]
 pub(crate) async fn logout(call: Arc<Call>, _: Request) -> Answer {
-    match call.caller.session() {
+    match call.caller.login_token() {
         Some(token) => apply(&call, Edit::Revoke(token)).await,
         None => Ok(json(&Success::PLAIN)),
     }
@@ -283,11 +283,11 @@ pub(crate) async fn me(call: Arc<Call>, _: Request) -> Answer {
 
 /// Changes the caller's own password.
 ///
-/// This ends all sessions of the user, and begins a new one. Named tokens stay valid.
+/// This revokes all login tokens of the user, and returns a new one. Named tokens stay valid.
 #[utoipa::path(
     put, path = "/v1/me/password", tag = "access", operation_id = "change_password",
     request_body = PasswordRequest,
-    responses((status = 200, description = "The token of the new session.", body = NewToken), LoginProblems),
+    responses((status = 200, description = "The new login token.", body = NewToken), LoginProblems),
 )]
 pub(crate) async fn change_password(call: Arc<Call>, request: Request) -> Answer {
     let expected = r#"{"current_password":"...","password":"..."}"#;

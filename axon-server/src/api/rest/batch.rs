@@ -12,9 +12,9 @@
 
 use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
 use super::{Answer, NDJSON, Request, SMALL_VALUE_BYTES_MAX, conditions, json, txn, typed};
-use crate::net::{Client, Permit, receive};
+use crate::net::{ClientId, Permit, receive};
 use crate::service::{BatchedCall, Call, Class};
-use crate::wire::batch::{self, Action, CALLS_MAX, NewSession, Reply};
+use crate::wire::batch::{self, BatchAction, CALLS_MAX, NewSession, Reply};
 use crate::wire::kv::Envelope;
 use crate::wire::problem::Problem;
 use crate::wire::text::Text;
@@ -70,8 +70,8 @@ pub(crate) async fn open_session(call: Arc<Call>, _: Request) -> Answer {
     let number = rand::random();
     let id = session_id(&call, number);
     let address = match call.client() {
-        Client::User(_) => None,
-        Client::Address(network) => Some(*network),
+        ClientId::User(_) => None,
+        ClientId::Address(network) => Some(*network),
     };
 
     call.cluster.open_session(id, call.caller.author(), address).await?;
@@ -96,7 +96,7 @@ fn session_id(call: &Call, number: u64) -> SessionId {
     request_body(content = batch::CallRequest, content_type = "application/x-ndjson",
         example = json!({"op": {"put": {"key": "a", "value": "1"}}, "timeout_ms": 2000})),
     responses(
-        (status = 200, description = "A line for each call.", body = batch::Answer<'_>, content_type = "application/x-ndjson"),
+        (status = 200, description = "A line for each call.", body = batch::BatchAnswer<'_>, content_type = "application/x-ndjson"),
         BatchProblems,
     ),
 )]
@@ -110,10 +110,10 @@ pub(crate) async fn batch(call: Arc<Call>, request: Request) -> Answer {
     receive::charge(&mut memory, lines.iter().copied().map(call_bytes).sum())?;
     call.begin_batch();
 
-    let batch = Arc::new(Batch::new(call, memory));
+    let batch = Arc::new(BatchContext::new(call, memory));
     let running = FuturesUnordered::new();
     for (index, line) in lines.into_iter().enumerate() {
-        running.push(batch.clone().answer(index, batch::Call::parse(line), line.len()));
+        running.push(batch.clone().answer(index, batch::BatchCall::parse(line), line.len()));
     }
     drop(received);
 
@@ -184,14 +184,14 @@ fn in_task<T: Send + 'static>(
 }
 
 /// The encoded result of a call.
-struct Line {
+struct ResultLine {
     bytes: Vec<u8>,
     status: StatusCode,
     /// The permit of a line that is larger than [`CALL_BYTES`].
     memory: Option<Permit>,
 }
 
-impl Line {
+impl ResultLine {
     fn new(index: usize, result: Reply) -> Self {
         let status = match &result {
             Reply::Error(problem) | Reply::Rejected(problem) => problem.status.try_into().ok(),
@@ -199,7 +199,7 @@ impl Line {
         };
 
         let mut bytes = Vec::with_capacity(512);
-        wire::append(&mut bytes, &batch::Answer { index, result });
+        wire::append(&mut bytes, &batch::BatchAnswer { index, result });
         bytes.push(b'\n');
         Self { bytes, status: status.unwrap_or(StatusCode::OK), memory: None }
     }
@@ -229,7 +229,7 @@ impl Line {
 /// Returns one frame with all small `lines`, and one for each large line.
 ///
 /// A large line stays charged until its frame is taken. From then on, the frame is charged.
-fn frames(lines: Vec<Line>) -> impl Iterator<Item = Bytes> {
+fn frames(lines: Vec<ResultLine>) -> impl Iterator<Item = Bytes> {
     let (large, small): (Vec<_>, Vec<_>) =
         lines.into_iter().partition(|line| line.memory.is_some());
 
@@ -239,7 +239,7 @@ fn frames(lines: Vec<Line>) -> impl Iterator<Item = Bytes> {
 }
 
 /// What the calls of one request share.
-struct Batch {
+struct BatchContext {
     call: Arc<Call>,
     begun: Instant,
     /// The snapshot of all linearizable reads. It is taken when the first one needs it.
@@ -249,7 +249,7 @@ struct Batch {
     _memory: Permit,
 }
 
-impl Batch {
+impl BatchContext {
     fn new(call: Arc<Call>, memory: Permit) -> Self {
         let latest = {
             let call = call.clone();
@@ -263,9 +263,9 @@ impl Batch {
     async fn answer(
         self: Arc<Self>,
         index: usize,
-        parsed: Result<batch::Call, String>,
+        parsed: Result<batch::BatchCall, String>,
         received_bytes: usize,
-    ) -> Line {
+    ) -> ResultLine {
         let class = parsed.as_ref().map_or(Class::Read, |parsed| class_of(&parsed.action));
         let needed = parsed.as_ref().map(|parsed| needed(&parsed.action)).unwrap_or_default();
 
@@ -273,8 +273,8 @@ impl Batch {
             Ok(parsed) => self.run(index, parsed, class, &needed).await,
             Err(reason) => Err(Problem::bad_request(format!("the call is malformed: {reason}"))),
         };
-        let line =
-            line.unwrap_or_else(|problem| Line::new(index, Reply::Error(problem.to_document())));
+        let line = line
+            .unwrap_or_else(|problem| ResultLine::new(index, Reply::Error(problem.to_document())));
 
         self.call.count_batched(BatchedCall {
             class,
@@ -291,11 +291,12 @@ impl Batch {
     async fn run(
         self: &Arc<Self>,
         index: usize,
-        parsed: batch::Call,
+        parsed: batch::BatchCall,
         class: Class,
         needed: &[Permission],
-    ) -> Result<Line, Problem> {
-        let batch::Call { action, timeout, consistency, at, id, idempotency_key, turn } = parsed;
+    ) -> Result<ResultLine, Problem> {
+        let batch::BatchCall { action, timeout, consistency, at, id, idempotency_key, lock_id } =
+            parsed;
         let call = &self.call;
 
         let timeout = match timeout {
@@ -307,7 +308,7 @@ impl Batch {
         {
             return Err(Problem::bad_request("an idempotency key must have 1 to 128 bytes"));
         }
-        if let Action::Write(write) = &action {
+        if let BatchAction::Write(write) = &action {
             write.check_counts()?;
         }
 
@@ -317,32 +318,32 @@ impl Batch {
         call.authorize(needed).await?;
 
         let line = match action {
-            Action::Write(write) => {
+            BatchAction::Write(write) => {
                 // The client names its session by a number, which the cluster does not know.
                 let id = id.map(|id| RequestId { session: session_id(call, id.session.0), ..id });
                 let (user, address) = match call.client() {
-                    Client::User(name) => (Some(name.clone()), None),
-                    Client::Address(network) => (None, Some(*network)),
+                    ClientId::User(name) => (Some(name.clone()), None),
+                    ClientId::Address(network) => (None, Some(*network)),
                 };
                 let request =
-                    WriteRequest { write, user, address, idempotency_key, id, turn, timeout };
+                    WriteRequest { write, user, address, idempotency_key, id, lock_id, timeout };
                 return Box::pin(self.write(index, request, needed)).await;
             }
-            Action::Lease(id) => Box::pin(self.lease(index, id, timeout)).await?,
-            Action::KeepAlive(id) => Box::pin(self.keep_alive(index, id, timeout)).await?,
-            Action::Get(key) => {
+            BatchAction::Lease(id) => Box::pin(self.lease(index, id, timeout)).await?,
+            BatchAction::KeepAlive(id) => Box::pin(self.keep_alive(index, id, timeout)).await?,
+            BatchAction::Get(key) => {
                 let snapshot = self.snapshot(consistency, at, timeout).await?;
                 self.get(index, snapshot, key).await?
             }
-            Action::Places(name) => {
+            BatchAction::LockKeys(name) => {
                 let snapshot = self.snapshot(consistency, None, timeout).await?;
-                Box::pin(self.places(index, snapshot, name)).await?
+                Box::pin(self.lock_keys(index, snapshot, name)).await?
             }
-            Action::Snapshot => {
+            BatchAction::Snapshot => {
                 let revision = self.snapshot(consistency, at, timeout).await?.revision().0;
-                Line::new(index, Reply::Snapshot { revision })
+                ResultLine::new(index, Reply::Snapshot { revision })
             }
-            Action::Committed => {
+            BatchAction::Committed => {
                 let missing = || Problem::bad_request("`committed` needs `idempotency`");
                 let key = idempotency_key.ok_or_else(missing)?.key;
                 let snapshot = self.snapshot(consistency, at, timeout).await?;
@@ -383,7 +384,7 @@ impl Batch {
         index: usize,
         snapshot: LocalSnapshot,
         key: Bytes,
-    ) -> Result<Line, Problem> {
+    ) -> Result<ResultLine, Problem> {
         self.call.store.check_key(&key)?;
         let revision = snapshot.revision();
 
@@ -410,8 +411,9 @@ impl Batch {
 
         // The value is large, or the batch has read too much. Read it again with a reservation.
         let memory = self.call.reserve_part(PAGE_BYTES_MAX).await?;
-        let read =
-            move || snapshot.get(&key).map(|found| Line::of_get(index, found.as_ref(), revision));
+        let read = move || {
+            snapshot.get(&key).map(|found| ResultLine::of_get(index, found.as_ref(), revision))
+        };
         Ok(Box::pin(self.call.cluster.scan(read)).await?.charged(memory))
     }
 
@@ -422,14 +424,14 @@ impl Batch {
         index: usize,
         found: Option<&KeyValue>,
         revision: Revision,
-    ) -> Option<Line> {
+    ) -> Option<ResultLine> {
         let bytes = found.map_or(0, |found| found.value.len());
         let bytes_before = self.unreserved_bytes.fetch_add(bytes, Ordering::Relaxed);
 
         if bytes_before >= UNRESERVED_BYTES_MAX || bytes > SMALL_VALUE_BYTES_MAX {
             return None;
         }
-        Some(Line::of_get(index, found, revision))
+        Some(ResultLine::of_get(index, found, revision))
     }
 
     /// Looks up the commit that has used the caller's idempotency `key`, and returns its revision
@@ -439,40 +441,48 @@ impl Batch {
         index: usize,
         snapshot: LocalSnapshot,
         key: Bytes,
-    ) -> Result<Line, Problem> {
+    ) -> Result<ResultLine, Problem> {
         let user = self.call.caller.name().cloned();
         let read = move || snapshot.committed(user.as_deref(), &key);
         let found = self.call.cluster.lookup(read).await?;
 
         let stored_result = Text::new(found.as_ref().map_or(&[], |commit| &commit.stored_result));
         let revision = found.as_ref().map(|commit| commit.revision.0);
-        Ok(Line::new(
+        Ok(ResultLine::new(
             index,
             Reply::Committed { revision, encoding: stored_result.encoding(), stored_result },
         ))
     }
 
     /// Reads the queue of the lock or the election `name`.
-    async fn places(
+    async fn lock_keys(
         &self,
         index: usize,
         snapshot: LocalSnapshot,
         name: Bytes,
-    ) -> Result<Line, Problem> {
+    ) -> Result<ResultLine, Problem> {
         let memory = self.call.reserve_part(PAGE_BYTES_MAX).await?;
 
         let read = move || {
-            let page = snapshot.places(&name)?;
+            let page = snapshot.lock_keys(&name)?;
             let items = page.items.iter().map(Envelope::new).collect();
-            Ok::<_, Error>(Line::new(index, Reply::Places { items, revision: page.revision.0 }))
+            Ok::<_, Error>(ResultLine::new(
+                index,
+                Reply::LockKeys { items, revision: page.revision.0 },
+            ))
         };
         Ok(self.call.cluster.scan(read).await?.charged(memory))
     }
 
     /// Returns the times of a lease.
-    async fn lease(&self, index: usize, id: LeaseId, timeout: Duration) -> Result<Line, Problem> {
+    async fn lease(
+        &self,
+        index: usize,
+        id: LeaseId,
+        timeout: Duration,
+    ) -> Result<ResultLine, Problem> {
         let leases = self.call.store.with_timeout(timeout).leases();
-        Ok(Line::of_lease(index, &leases.get(id).await?))
+        Ok(ResultLine::of_lease(index, &leases.get(id).await?))
     }
 
     /// Renews a lease, and returns its times.
@@ -481,11 +491,11 @@ impl Batch {
         index: usize,
         id: LeaseId,
         timeout: Duration,
-    ) -> Result<Line, Problem> {
+    ) -> Result<ResultLine, Problem> {
         self.call.authorize_lease(id).await?;
 
         let leases = self.call.store.with_timeout(timeout).leases();
-        Ok(Line::of_lease(index, &leases.keep_alive(id).await?))
+        Ok(ResultLine::of_lease(index, &leases.keep_alive(id).await?))
     }
 
     /// Applies a write that was authorized for the permissions `needed`.
@@ -494,7 +504,7 @@ impl Batch {
         index: usize,
         mut request: WriteRequest,
         needed: &[Permission],
-    ) -> Result<Line, Problem> {
+    ) -> Result<ResultLine, Problem> {
         let call = &self.call;
         if let Write::RevokeLease(lease) = request.write {
             call.authorize_revoke(lease).await?;
@@ -526,7 +536,7 @@ impl Batch {
         let result: WriteResult = written.map_err(|error| call.audit_refusal(error.into()))?;
         let reply = Reply::of(&result, |error| Problem::from(error.clone()).to_document());
 
-        let line = Line::new(index, reply);
+        let line = ResultLine::new(index, reply);
         Ok(match memory {
             Some(memory) => line.charged(memory),
             None => line,
@@ -535,21 +545,22 @@ impl Batch {
 }
 
 /// Returns how a call is authorized and counted. A keepalive is a write.
-fn class_of(action: &Action) -> Class {
+fn class_of(action: &BatchAction) -> Class {
     match action {
-        Action::Write(_) | Action::KeepAlive(_) => Class::Write,
+        BatchAction::Write(_) | BatchAction::KeepAlive(_) => Class::Write,
         _ => Class::Read,
     }
 }
 
 /// Returns the permissions for the keys of a call.
-fn needed(action: &Action) -> Vec<Permission> {
+fn needed(action: &BatchAction) -> Vec<Permission> {
     match action {
-        Action::Get(key) => vec![Permission::Read(KeyRange::key(key))],
-        Action::Places(name) => vec![Permission::read_queue(name)],
-        Action::Write(write) => write.needed_permissions(),
-        Action::Snapshot | Action::Committed | Action::Lease(_) | Action::KeepAlive(_) => {
-            Vec::new()
-        }
+        BatchAction::Get(key) => vec![Permission::Read(KeyRange::key(key))],
+        BatchAction::LockKeys(name) => vec![Permission::read_queue(name)],
+        BatchAction::Write(write) => write.needed_permissions(),
+        BatchAction::Snapshot
+        | BatchAction::Committed
+        | BatchAction::Lease(_)
+        | BatchAction::KeepAlive(_) => Vec::new(),
     }
 }

@@ -126,8 +126,8 @@ impl<E: Encoder> Chunks<E> {
         }
         call.start_download(first.len()).await?;
 
-        let download = Download { chunks: Some(self), call: call.clone() };
-        let rest = stream::try_unfold(download, Download::next_frame);
+        let download = ChunkedBody { chunks: Some(self), call: call.clone() };
+        let rest = stream::try_unfold(download, ChunkedBody::next_frame);
 
         let frames = stream::iter([Ok(Frame::data(Bytes::from(first)))]).chain(rest);
         Ok(Response::new(Body::new(StreamBody::new(frames))))
@@ -135,13 +135,13 @@ impl<E: Encoder> Chunks<E> {
 }
 
 /// The part of a response that follows its first chunk.
-struct Download<E> {
+struct ChunkedBody<E> {
     /// `None` after the trailers.
     chunks: Option<Chunks<E>>,
     call: Arc<Call>,
 }
 
-impl<E: Encoder> Download<E> {
+impl<E: Encoder> ChunkedBody<E> {
     /// Returns the next chunk, or after the last one the trailers, if the format has any.
     async fn next_frame(mut self) -> Result<Option<(Frame<Bytes>, Self)>, Error> {
         let Some(chunks) = self.chunks.take() else { return Ok(None) };

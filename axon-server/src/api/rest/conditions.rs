@@ -45,7 +45,7 @@ struct Tag {
 
 /// How entity tags are compared (RFC 9110, 8.8.3.2).
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Comparison {
+enum EtagComparison {
     /// A weak tag never matches.
     Strong,
     Weak,
@@ -73,13 +73,13 @@ impl Tags {
 
     /// Reports whether they match a key that was last changed by `current`. An absent key matches
     /// nothing.
-    fn match_key(&self, current: Option<Revision>, comparison: Comparison) -> bool {
+    fn match_key(&self, current: Option<Revision>, comparison: EtagComparison) -> bool {
         let Some(current) = current else { return false };
         let Self::Listed(tags) = self else { return true };
 
         let digits = current.to_string();
         let mut comparable =
-            tags.iter().filter(|tag| comparison == Comparison::Weak || !tag.is_weak);
+            tags.iter().filter(|tag| comparison == EtagComparison::Weak || !tag.is_weak);
         comparable.any(|tag| tag.opaque == digits.as_bytes())
     }
 }
@@ -146,12 +146,12 @@ pub(crate) fn evaluate(
     current: Option<Revision>,
 ) -> Result<ReadDecision, Problem> {
     let expected = Tags::parse(headers, &IF_MATCH)?;
-    if expected.is_some_and(|tags| !tags.match_key(current, Comparison::Strong)) {
+    if expected.is_some_and(|tags| !tags.match_key(current, EtagComparison::Strong)) {
         return Ok(ReadDecision::Failed);
     }
 
     let known = Tags::parse(headers, &IF_NONE_MATCH)?;
-    if known.is_some_and(|tags| tags.match_key(current, Comparison::Weak)) {
+    if known.is_some_and(|tags| tags.match_key(current, EtagComparison::Weak)) {
         return Ok(ReadDecision::NotModified);
     }
     Ok(ReadDecision::Met)

@@ -51,9 +51,9 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     let candidates = election.candidates().await?;
     call.recheck_permissions()?;
 
-    let mut places = candidates.iter().map(lease::Place::of_election);
-    let leader = places.next();
-    Ok(json(&lease::Election { leader, candidates: Some(places.collect()) }))
+    let mut entries = candidates.iter().map(lease::QueueEntry::of_election);
+    let leader = entries.next();
+    Ok(json(&lease::Election { leader, candidates: Some(entries.collect()) }))
 }
 
 /// Streams the leaders of `election` as server-sent events.
@@ -76,7 +76,7 @@ fn observe(call: Arc<Call>, election: &Election) -> Response<Body> {
 
 /// Encodes a leader as a server-sent event.
 fn leader_event(leader: Option<&KeyValue>) -> Vec<u8> {
-    let leader = leader.map(lease::Place::of_election);
+    let leader = leader.map(lease::QueueEntry::of_election);
 
     let mut event = b"event: leader\ndata: ".to_vec();
     wire::append(&mut event, &lease::Election { leader, candidates: None });
@@ -96,7 +96,7 @@ fn error_event(problem: &Problem) -> Vec<u8> {
     post, path = "/v1/elections/{*name}", tag = "coordination", operation_id = "campaign",
     params(
         ("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
-        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key share one lease and one place in the queue, until that lease ends. 1 to 128 printable ASCII characters."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key share one lease and one lock key, until that lease ends. 1 to 128 printable ASCII characters."),
     ),
     request_body(content = lease::CampaignRequest, example = json!({"value": "10.0.0.7:80", "ttl": 10, "wait": 5})),
     responses((status = 200, description = "The client is the leader.", body = lease::Acquired), CampaignProblems),

@@ -56,12 +56,12 @@ pub(crate) async fn history(call: Arc<Call>, request: Request) -> Answer {
     let revision = snapshot.revision();
     let applied_index = snapshot.applied_index();
 
-    // A step has as many versions as fit into a page if their values are as large as possible. So a
-    // response exceeds the size of a page by at most another page.
+    // A chunk has as many versions as fit into a page if their values are as large as possible. So
+    // a response exceeds the size of a page by at most another page.
     let value_bytes_max = call.cluster.highest_limits().value_bytes_max.max(1);
-    let step = (PAGE_BYTES_MAX / value_bytes_max).clamp(1, limit);
+    let chunk_len = (PAGE_BYTES_MAX / value_bytes_max).clamp(1, limit);
 
-    let read = move || read_versions(&snapshot, &key, before, limit, step);
+    let read = move || read_versions(&snapshot, &key, before, limit, chunk_len);
     let response = json_document(call.cluster.scan(read).await?);
     Ok(freshness.add_headers(revision, applied_index, response))
 }
@@ -117,21 +117,21 @@ pub(crate) async fn compact(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&wire::Success::PLAIN))
 }
 
-/// Reads up to `limit` versions of `key`, `step` at a time, until they have the size of a page.
-/// Returns the encoded response. Blocks on the disk.
+/// Reads up to `limit` versions of `key`, `chunk_len` at a time, until they have the size of a
+/// page. Returns the encoded response. Blocks on the disk.
 fn read_versions(
     snapshot: &LocalSnapshot,
     key: &Bytes,
     before: Option<Revision>,
     limit: usize,
-    step: usize,
+    chunk_len: usize,
 ) -> Result<Bytes, Error> {
     let mut below = before;
     let mut versions: Vec<KeyVersion> = Vec::new();
     let mut bytes = 0;
 
     while versions.len() < limit && bytes < PAGE_BYTES_MAX {
-        let read = snapshot.history(key, below, step.min(limit - versions.len()))?;
+        let read = snapshot.history(key, below, chunk_len.min(limit - versions.len()))?;
         let Some(last) = read.last() else {
             below = None;
             break;

@@ -6,7 +6,7 @@ use super::params::Params;
 use super::range::RangeParams;
 use super::{Answer, Request, conditions, json, txn, with_revision};
 use crate::service::Call;
-use crate::wire::import::{Action, Imported, Line};
+use crate::wire::import::{ImportAction, ImportLine, Imported};
 use crate::wire::json::parse_object;
 use crate::wire::kv::millis;
 use crate::wire::problem::{Code, Problem};
@@ -27,7 +27,7 @@ problems! {
 
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
-struct Query {
+struct ImportQuery {
     /// Only checks the lines, and returns what would be written. Does not check quotas.
     #[param(required = false)]
     dry_run: bool,
@@ -39,7 +39,7 @@ struct Query {
     first_line: u64,
 }
 
-impl Query {
+impl ImportQuery {
     fn parse(request: &Request) -> Result<Self, Problem> {
         let mut params = Params::parse(request.uri().query())?;
         let dry_run = params.flag("dry_run")?;
@@ -63,10 +63,10 @@ impl Query {
     post, path = "/v1/import", tag = "data", operation_id = "import_keys",
     params(
         RangeParams,
-        Query,
+        ImportQuery,
         ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
     ),
-    request_body(content = Line, content_type = "application/x-ndjson",
+    request_body(content = ImportLine, content_type = "application/x-ndjson",
         description = "A JSON object on each line.", example = json!({"key": "app/color", "value": "blue"})),
     responses(
         (status = 200, description = "The keys that were written, or would be.", body = Imported<'_>,
@@ -75,11 +75,11 @@ impl Query {
     ),
 )]
 pub(crate) async fn import(call: Arc<Call>, request: Request) -> Answer {
-    let query = Query::parse(&request)?;
+    let query = ImportQuery::parse(&request)?;
     let store = conditions::idempotent(&call.store, request.headers())?;
 
     let received = call.receive(request.into_body(), txn::body_limit(&call)).await?;
-    let Entries { values, skipped } = Entries::parse(&call, received.bytes(), &query)?;
+    let ImportEntries { values, skipped } = ImportEntries::parse(&call, received.bytes(), &query)?;
     call.authorize(&needed_permissions(&values)).await?;
 
     call.reserve_page().await?;
@@ -109,7 +109,7 @@ pub(crate) async fn import(call: Arc<Call>, request: Request) -> Answer {
 
 /// What the lines of a body say.
 #[derive(Default)]
-struct Entries {
+struct ImportEntries {
     /// The values to store, by key.
     values: BTreeMap<Bytes, NewValue>,
     /// The number of lines that are left out because they have a lease, or have expired.
@@ -122,8 +122,8 @@ struct NewValue {
     expiry: Expiry,
 }
 
-impl Entries {
-    fn parse(call: &Call, body: &[u8], query: &Query) -> Result<Self, Problem> {
+impl ImportEntries {
+    fn parse(call: &Call, body: &[u8], query: &ImportQuery) -> Result<Self, Problem> {
         let mut entries = Self::default();
 
         for (index, line) in body.split_inclusive(|byte| *byte == b'\n').enumerate() {
@@ -168,7 +168,7 @@ impl Entries {
     }
 }
 
-fn parse_line(line: &[u8]) -> Result<Line, String> {
+fn parse_line(line: &[u8]) -> Result<ImportLine, String> {
     // Each line is parsed alone, so serde's own line number is always 1.
     parse_object(line).map_err(|error| error.replace("line 1 ", ""))
 }
@@ -188,7 +188,7 @@ async fn plan(
     call: &Call,
     snapshot: LocalSnapshot,
     values: &BTreeMap<Bytes, NewValue>,
-) -> Result<Vec<(Bytes, Action)>, Error> {
+) -> Result<Vec<(Bytes, ImportAction)>, Error> {
     let values = values.clone();
     call.cluster.scan(move || compare(&snapshot, values)).await
 }
@@ -197,18 +197,18 @@ async fn plan(
 fn compare(
     snapshot: &LocalSnapshot,
     values: BTreeMap<Bytes, NewValue>,
-) -> Result<Vec<(Bytes, Action)>, Error> {
+) -> Result<Vec<(Bytes, ImportAction)>, Error> {
     let mut actions = Vec::new();
 
     for (key, NewValue { value, .. }) in values {
         // Only a value of the same size is read, so a request reads no more than it has sent.
         let stored = snapshot.value_sizes(&KeyRange::key(&key))?.next().transpose()?;
         let action = match stored {
-            None => Action::Create,
-            Some((_, size)) if size != value.len() => Action::Overwrite,
+            None => ImportAction::Create,
+            Some((_, size)) if size != value.len() => ImportAction::Overwrite,
             Some(_) => match snapshot.get(&key)? {
-                Some(stored) if stored.value == value => Action::Unchanged,
-                _ => Action::Overwrite,
+                Some(stored) if stored.value == value => ImportAction::Unchanged,
+                _ => ImportAction::Overwrite,
             },
         };
         actions.push((key, action));

@@ -1,6 +1,4 @@
 //! Locks with a fencing token.
-//!
-//! A place in the queue of a lock or an election is a key below its name.
 
 use super::conditions;
 use super::leases::BODY_BYTES_MAX;
@@ -33,11 +31,11 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     call.authorize(&[Permission::read_queue(&name)]).await?;
 
     call.reserve_page().await?;
-    let places = call.store.lock_queue(name).await?;
+    let entries = call.store.lock_queue(name).await?;
 
-    let mut places = places.iter().map(lease::Place::of_lock);
-    let holder = places.next();
-    Ok(json(&lease::Lock { holder, queue: places.collect() }))
+    let mut entries = entries.iter().map(lease::QueueEntry::of_lock);
+    let holder = entries.next();
+    Ok(json(&lease::Lock { holder, queue: entries.collect() }))
 }
 
 /// Acquires a lock, or waits for it in a fair queue.
@@ -48,7 +46,7 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     post, path = "/v1/locks/{*name}", tag = "coordination", operation_id = "acquire_lock",
     params(
         ("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
-        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key share one lease and one place in the queue, until that lease ends. 1 to 128 printable ASCII characters."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key share one lease and one lock key, until that lease ends. 1 to 128 printable ASCII characters."),
     ),
     request_body(content = lease::LockRequest, example = json!({"ttl": 10, "wait": 5})),
     responses(

@@ -4,7 +4,7 @@ use super::openapi::responses::{BODY, QUORUM, WRITE, problems};
 use super::txn::body_limit;
 use super::{Answer, Request, json, receive_json};
 use crate::service::Call;
-use crate::wire::migration::{Begin, Changes, Finish, Leases, MigrationStatus};
+use crate::wire::migration::{Begin, Changes, Finish, MigratedLeases, MigrationStatus};
 use crate::wire::{self, Success};
 use axon_core::migration::Step;
 use serde::de::DeserializeOwned;
@@ -38,7 +38,7 @@ pub(crate) async fn status(call: Arc<Call>, _: Request) -> Answer {
 /// and `migrating`, and no lease expires.
 #[utoipa::path(
     post, path = "/v1/migration/begin", tag = "migration", operation_id = "begin_migration",
-    request_body(content = Begin, example = json!({"source": {"id": "cdf818194e3a8c32", "base": 70}, "revision": 1})),
+    request_body(content = Begin, example = json!({"source": {"id": "cdf818194e3a8c32", "start_revision": 70}, "revision": 1})),
     responses((status = 200, description = "The cluster follows the source.", body = Success), StepProblems),
 )]
 pub(crate) async fn begin(call: Arc<Call>, request: Request) -> Answer {
@@ -60,11 +60,11 @@ pub(crate) async fn changes(call: Arc<Call>, request: Request) -> Answer {
 /// Creates and removes leases of the source.
 #[utoipa::path(
     post, path = "/v1/migration/leases", tag = "migration", operation_id = "migrate_leases",
-    request_body(content = Leases, example = json!({"granted": {"2a": 60_000}, "ended": []})),
+    request_body(content = MigratedLeases, example = json!({"granted": {"2a": 60_000}, "ended": []})),
     responses((status = 200, description = "The leases are updated.", body = Success), StepProblems),
 )]
 pub(crate) async fn leases(call: Arc<Call>, request: Request) -> Answer {
-    apply::<Leases>(&call, request).await
+    apply::<MigratedLeases>(&call, request).await
 }
 
 /// Adds the users and roles of the source, and lets the cluster take writes.

@@ -194,11 +194,11 @@ impl ListParams {
     }
 
     /// Returns how much of each value the response contains.
-    fn values(&self) -> kv::Values {
+    fn values(&self) -> kv::ValueMode {
         match self.preview {
-            Some(bytes) => kv::Values::Preview(bytes),
-            None if self.keys_only => kv::Values::Omitted,
-            None => kv::Values::Full,
+            Some(bytes) => kv::ValueMode::Preview(bytes),
+            None if self.keys_only => kv::ValueMode::Omitted,
+            None => kv::ValueMode::Full,
         }
     }
 
@@ -314,12 +314,12 @@ async fn ndjson(call: &Arc<Call>, params: ListParams) -> Answer {
 
 /// Encodes key-values as lines.
 struct NdJson {
-    values: kv::Values,
+    values: kv::ValueMode,
 }
 
 impl Encoder for NdJson {
     fn keys_only(&self) -> bool {
-        self.values == kv::Values::Omitted
+        self.values == kv::ValueMode::Omitted
     }
 
     fn append(&mut self, key_value: &KeyValue, chunk: &mut Vec<u8>) {
@@ -338,13 +338,13 @@ enum Confirm {
 /// Deletes the keys of a range.
 ///
 /// They are deleted atomically, under one revision. A range with more than about 40,000 short keys
-/// may be rejected, unless `in_steps` is set. The size of the values hardly matters.
+/// may be rejected, unless `in_batches` is set. The size of the values hardly matters.
 #[utoipa::path(
     delete, path = "/v1/kv", tag = "data", operation_id = "delete_range",
     params(
         RangeParams,
         ("confirm" = inline(Option<Confirm>), Query, description = "Must be `all` to delete every key."),
-        ("in_steps" = Option<bool>, Query, description = "Deletes any number of keys, up to 1,000 under each revision. Not atomic: after an error, some may be deleted."),
+        ("in_batches" = Option<bool>, Query, description = "Deletes any number of keys, up to 1,000 under each revision. Not atomic: after an error, some may be deleted."),
         ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
     ),
     responses(
@@ -357,7 +357,7 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
     let mut params = Params::parse(request.uri().query())?;
     let keys = RangeParams::take(&mut params)?;
     let confirm = params.choice("confirm", &[("all", Confirm::All)])?;
-    let in_steps = params.flag("in_steps")?;
+    let in_batches = params.flag("in_batches")?;
     params.finish()?;
 
     let store = conditions::idempotent(&call.store, request.headers())?;
@@ -365,8 +365,8 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
     check_confirmation(&range, confirm)?;
     call.authorize_write(range.clone()).await?;
 
-    let deleted = if in_steps {
-        store.delete_range_in_steps(range).await?
+    let deleted = if in_batches {
+        store.delete_range_in_batches(range).await?
     } else {
         store.delete_range(range).await?
     };

@@ -6,7 +6,7 @@ use super::params::{Params, invalid};
 use super::{Answer, Request, json, receive_json};
 use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
-use crate::wire::settings::{QuotaRequest, Quotas, Settings, SettingsChange};
+use crate::wire::settings::{ClusterSettings, QuotaRequest, Quotas, SettingsChange};
 use crate::wire::{self, Success};
 use axon_core::KeyRange;
 use axon_core::access::{Permission, Precondition};
@@ -26,19 +26,19 @@ problems! {
 /// Returns the settings of the cluster. Without a quorum, returns those that this node knows.
 #[utoipa::path(
     get, path = "/v1/settings", tag = "cluster",
-    responses((status = 200, description = "The settings.", body = Settings), ReadProblems),
+    responses((status = 200, description = "The settings.", body = ClusterSettings), ReadProblems),
 )]
 pub(crate) async fn settings(call: Arc<Call>, _: Request) -> Answer {
     // Catches up if that is possible.
     let _ = call.read_barrier().await;
-    Ok(json(&Settings::from(call.cluster.settings()?)))
+    Ok(json(&ClusterSettings::from(call.cluster.settings()?)))
 }
 
 /// Changes settings of the cluster, all or none.
 #[utoipa::path(
     patch, path = "/v1/settings", tag = "cluster", operation_id = "change_settings",
     request_body(content = SettingsChange, example = json!({"name": "staging"})),
-    responses((status = 200, description = "All settings, after the change.", body = Settings), ChangeProblems),
+    responses((status = 200, description = "All settings, after the change.", body = ClusterSettings), ChangeProblems),
 )]
 pub(crate) async fn change(call: Arc<Call>, request: Request) -> Answer {
     let expected = r#"{"history_age_seconds":3600}"#;
@@ -47,7 +47,7 @@ pub(crate) async fn change(call: Arc<Call>, request: Request) -> Answer {
     call.set_audit_object(describe(&change));
 
     call.change_settings(change.changes()).await?;
-    Ok(json(&Settings::from(call.cluster.settings()?)))
+    Ok(json(&ClusterSettings::from(call.cluster.settings()?)))
 }
 
 /// Lists the quotas with their usage. Without a quorum, returns what this node knows.

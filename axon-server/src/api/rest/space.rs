@@ -6,7 +6,7 @@ use super::{Answer, Request, json};
 use crate::service::Call;
 use crate::wire::problem::Code;
 use crate::wire::text::Text;
-use crate::wire::usage::{Folder, Space};
+use crate::wire::usage::{FolderSpace, Space};
 use axon_core::serve::LocalSnapshot;
 use axon_core::{Error, KeyRange};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
@@ -78,9 +78,9 @@ struct FolderSum {
 }
 
 impl FolderSum {
-    fn document(&self) -> Folder<'_> {
+    fn document(&self) -> FolderSpace<'_> {
         let prefix = Text::new(&self.prefix);
-        Folder { key_encoding: prefix.encoding(), prefix, keys: self.keys, bytes: self.bytes }
+        FolderSpace { key_encoding: prefix.encoding(), prefix, keys: self.keys, bytes: self.bytes }
     }
 }
 

@@ -61,8 +61,8 @@ pub(super) fn body_limit(call: &Call) -> usize {
     wire::batch::BODY_BYTES_MAX.min(call.options.client_memory_bytes / 16)
 }
 
-fn malformed(fault: txn::Fault) -> Problem {
+fn malformed(fault: txn::TxnJsonError) -> Problem {
     let code = if fault.in_compare { Code::BadCompare } else { Code::BadRequest };
-    Problem::new(code, format!("the transaction is malformed at {}: {}", fault.place, fault.reason))
-        .detail("at", fault.place)
+    Problem::new(code, format!("the transaction is malformed at {}: {}", fault.path, fault.reason))
+        .detail("at", fault.path)
 }

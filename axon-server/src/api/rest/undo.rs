@@ -26,7 +26,7 @@ problems! {
 // The query, which selects the changes to undo.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
-struct Selection {
+struct UndoQuery {
     /// Selects the changes of this revision. Either this or `since` is required.
     #[param(value_type = Option<u64>)]
     revision: Option<Revision>,
@@ -51,7 +51,7 @@ struct Selection {
     limit: usize,
 }
 
-impl Selection {
+impl UndoQuery {
     fn parse(request: &Request) -> Result<Self, Problem> {
         let mut params = Params::parse(request.uri().query())?;
         let revision = params.revision("revision")?;
@@ -104,11 +104,11 @@ impl Selection {
 /// Returns what an undo would restore, and which keys it would skip. Changes nothing.
 #[utoipa::path(
     get, path = "/v1/undo", tag = "data", operation_id = "plan_undo",
-    params(RangeParams, Selection),
+    params(RangeParams, UndoQuery),
     responses((status = 200, description = "The plan.", body = wire::undo::Undo<'_>), PlanProblems),
 )]
 pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
-    let selection = Selection::parse(&request)?;
+    let selection = UndoQuery::parse(&request)?;
     call.authorize_read(selection.keys.clone()).await?;
 
     let limit = selection.limit;
@@ -124,7 +124,7 @@ pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
 /// request to restore the rest.
 #[utoipa::path(
     post, path = "/v1/undo", tag = "data", operation_id = "undo",
-    params(RangeParams, Selection),
+    params(RangeParams, UndoQuery),
     responses(
         (status = 200, description = "The keys that were restored, and those that were skipped.", body = wire::undo::Undo<'_>,
             headers(("X-Axon-Revision" = u64, description = "The revision of the store after the undo."))),
@@ -132,7 +132,7 @@ pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
     ),
 )]
 pub(crate) async fn apply(call: Arc<Call>, request: Request) -> Answer {
-    let selection = Selection::parse(&request)?;
+    let selection = UndoQuery::parse(&request)?;
     let selected = selection.describe();
     call.set_audit_object(&selected);
     call.authorize(&[Read(selection.keys.clone()), Write(selection.keys.clone())]).await?;
@@ -154,7 +154,7 @@ pub(crate) async fn apply(call: Arc<Call>, request: Request) -> Answer {
     Ok(with_revision(done.revision, json(&wire::undo::Undo::new(&done, limit))))
 }
 
-async fn make_plan(call: &Call, selection: Selection) -> Result<UndoPlan, Problem> {
+async fn make_plan(call: &Call, selection: UndoQuery) -> Result<UndoPlan, Problem> {
     let undo = selection.undo()?;
     call.reserve(UNDO_BYTES_MAX).await?;
     let plan = call.store.undo(undo).await?;

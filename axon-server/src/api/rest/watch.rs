@@ -96,7 +96,7 @@ problems! {
     ),
 )]
 pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
-    let format = Format::accepted_by(request.headers());
+    let format = StreamFormat::accepted_by(request.headers());
     let params = WatchParams::parse(request.uri().query(), last_event_id(request.headers())?)?;
     call.authorize_read(params.range.clone()).await?;
 
@@ -118,7 +118,7 @@ pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
     let watcher = watch.start().await?.map_err(Problem::from);
     let revision = call.local_snapshot().await?.revision();
 
-    let mut feed = Feed::new(call.clone().guard_stream(watcher), format);
+    let mut feed = EncodedFeed::new(call.clone().guard_stream(watcher), format);
     feed.cache = call.change_cache.clone();
     feed.is_initial_state = params.initial;
     feed.names_users = params.user;
@@ -130,12 +130,12 @@ pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Format {
+enum StreamFormat {
     ServerSentEvents,
     NdJson,
 }
 
-impl Format {
+impl StreamFormat {
     fn accepted_by(headers: &HeaderMap) -> Self {
         if conditions::accepts(headers, NDJSON, EVENT_STREAM) {
             Self::NdJson
@@ -247,9 +247,9 @@ impl WatchParams {
 
 /// The events of a watch, encoded in chunks.
 #[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
-struct Feed<S> {
+struct EncodedFeed<S> {
     events: S,
-    format: Format,
+    format: StreamFormat,
     cache: ChangeCache,
     /// Whether the events still belong to the initial state, which has no ids.
     is_initial_state: bool,
@@ -273,11 +273,11 @@ struct OpenEvent {
     needs_comma: bool,
 }
 
-impl<S> Feed<S>
+impl<S> EncodedFeed<S>
 where
     S: Stream<Item = Result<WatchEvent, Problem>> + Unpin,
 {
-    fn new(events: S, format: Format) -> Self {
+    fn new(events: S, format: StreamFormat) -> Self {
         Self {
             events,
             format,
@@ -313,7 +313,7 @@ where
                     biased;
                     event = self.events.next() => event,
                     // NDJSON has no comments: its progress events keep it alive.
-                    () = sleep(KEEP_ALIVE), if self.format == Format::ServerSentEvents => {
+                    () = sleep(KEEP_ALIVE), if self.format == StreamFormat::ServerSentEvents => {
                         return KEEP_ALIVE_COMMENT.to_vec();
                     }
                 }
@@ -409,9 +409,11 @@ where
         self.write_head("error", None, chunk);
         match self.format {
             // The head and the tail write the braces of the document.
-            Format::ServerSentEvents => chunk.extend_from_slice(&document[1..document.len() - 1]),
+            StreamFormat::ServerSentEvents => {
+                chunk.extend_from_slice(&document[1..document.len() - 1]);
+            }
             // Nested, because a problem has its own `type`.
-            Format::NdJson => {
+            StreamFormat::NdJson => {
                 chunk.extend_from_slice(br#""problem":"#);
                 chunk.extend_from_slice(&document);
             }
@@ -424,11 +426,11 @@ where
     /// Starts an event and the JSON object that is its data.
     fn write_head(&self, name: &str, id: Option<Revision>, chunk: &mut Vec<u8>) {
         match (self.format, id) {
-            (Format::NdJson, _) => append(chunk, format_args!(r#"{{"type":"{name}","#)),
-            (Format::ServerSentEvents, None) => {
+            (StreamFormat::NdJson, _) => append(chunk, format_args!(r#"{{"type":"{name}","#)),
+            (StreamFormat::ServerSentEvents, None) => {
                 append(chunk, format_args!("event: {name}\ndata: {{"));
             }
-            (Format::ServerSentEvents, Some(id)) => {
+            (StreamFormat::ServerSentEvents, Some(id)) => {
                 append(chunk, format_args!("event: {name}\nid: {id}\ndata: {{"));
             }
         }
@@ -437,8 +439,8 @@ where
     /// Ends the JSON object and its event.
     fn write_tail(&self, chunk: &mut Vec<u8>) {
         chunk.extend_from_slice(match self.format {
-            Format::ServerSentEvents => b"}\n\n",
-            Format::NdJson => b"}\n",
+            StreamFormat::ServerSentEvents => b"}\n\n",
+            StreamFormat::NdJson => b"}\n",
         });
     }
 }

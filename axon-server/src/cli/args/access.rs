@@ -4,7 +4,7 @@
 //! of the machine can see. Errors contain a remedy, but never the content of a file.
 
 use super::ArgsError;
-use crate::auth::guard::Token;
+use crate::auth::guard::BearerToken;
 use crate::auth::read_private;
 use axon_core::config::Secret;
 use std::ffi::OsString;
@@ -39,7 +39,7 @@ pub fn token(
     file: Option<&Path>,
     name: &str,
     variable: Option<OsString>,
-) -> Result<Option<(Token, String)>, ArgsError> {
+) -> Result<Option<(BearerToken, String)>, ArgsError> {
     let usage = |line: String| Err(ArgsError::Usage(line));
     let (source, text) = match (file, variable) {
         (None, None) => return Ok(None),
@@ -47,7 +47,7 @@ pub fn token(
             return usage(format!("--token-file and {name} are both set: use only one of them"));
         }
         (Some(file), None) => {
-            let bytes = read_private(file, Token::BYTES_MIN, Token::BYTES_MAX)
+            let bytes = read_private(file, BearerToken::BYTES_MIN, BearerToken::BYTES_MAX)
                 .map_err(|error| ArgsError::Usage(format!("--token-file: {error}")))?;
             ("--token-file", String::from_utf8(bytes).unwrap_or_default())
         }
@@ -58,19 +58,19 @@ pub fn token(
     let (first, second) = text.split_once('\n').unwrap_or((&text, &text));
     let first = first.strip_suffix('\r').unwrap_or(first);
 
-    let (Some(token), Some(other)) = (Token::new(first), Token::new(second)) else {
+    let (Some(token), Some(other)) = (BearerToken::new(first), BearerToken::new(second)) else {
         return usage(format!(
             "{source}: a token must have {} to {} printable ASCII characters, without spaces: \
              generate one with openssl rand -hex 32",
-            Token::BYTES_MIN,
-            Token::BYTES_MAX
+            BearerToken::BYTES_MIN,
+            BearerToken::BYTES_MAX
         ));
     };
     Ok(Some((token.or(&other), first.to_owned())))
 }
 
 /// Reads the token from `file`.
-pub(crate) fn token_in_file(file: &Path) -> Result<Token, ArgsError> {
+pub(crate) fn token_in_file(file: &Path) -> Result<BearerToken, ArgsError> {
     let read = token(Some(file), TOKEN_VARIABLE, None)?;
     let (token, _text) = read.expect("a file has a token, or is an error");
     Ok(token)

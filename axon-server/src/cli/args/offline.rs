@@ -3,11 +3,11 @@
 //! They do not read a settings file. The flags that they share with `run` can also come from the
 //! environment.
 
-use super::values::Values;
+use super::values::ArgValues;
 use super::{ArgsError, Environment, args_error, missing, named_args, read_named};
 use crate::cli::archive;
 use axon_core::ClusterId;
-use axon_core::archive::{Archive, Key, RestorePoint, Selection, Users};
+use axon_core::archive::{Archive, Key, RestorePoint, RestoredUsers, Selection};
 use axon_core::backup::RestoreOptions;
 use clap::{ArgMatches, Args, Command as Parser, FromArgMatches};
 use std::ffi::OsStr;
@@ -51,7 +51,7 @@ Exit codes:
 
 /// The options of `restore`.
 #[derive(Debug, Clone)]
-pub struct Restore {
+pub struct RestoreCommand {
     /// The name of the new replica.
     pub name: String,
     /// Its data directory.
@@ -79,7 +79,7 @@ pub enum RestoreSource {
         /// The cluster and the moment.
         selection: Selection,
         /// Which users to restore, if they have changed since.
-        users: Option<Users>,
+        users: Option<RestoredUsers>,
     },
 }
 
@@ -104,13 +104,13 @@ struct RestoreArgs {
     #[arg(long, value_name = "WHEN", value_parser = ["then", "latest"])]
     users: Option<String>,
 
-    /// Drop all tokens and sessions, so that none that was revoked since is valid again
+    /// Drop all named and login tokens, so that none that was revoked since is valid again
     #[arg(long)]
     drop_tokens: bool,
 }
 
 impl RestoreArgs {
-    fn source(self, values: &Values) -> Result<RestoreSource, String> {
+    fn source(self, values: &ArgValues) -> Result<RestoreSource, String> {
         // Any flag that only makes sense for an archive selects it, unless a file is named.
         let mentions_archive = values.archive.is_some()
             || self.at.is_some()
@@ -125,7 +125,9 @@ impl RestoreArgs {
         let archive = values.archive()?.ok_or("--archive is missing")?;
         let at = self.at.ok_or("--at is missing: pass latest, a revision or a time")?;
         let selection = Selection { cluster_id: self.from_cluster, at };
-        let users = self.users.map(|when| if when == "then" { Users::Then } else { Users::Latest });
+        let users = self
+            .users
+            .map(|when| if when == "then" { RestoredUsers::Then } else { RestoredUsers::Latest });
         Ok(RestoreSource::Archive { archive, selection, users })
     }
 }
@@ -154,7 +156,7 @@ pub struct Recover {
 const RESTORE_FLAGS: &[&str] =
     &["name", "data-dir", "cluster-id", "archive", "archive-key-file", "archive-plaintext"];
 
-impl Restore {
+impl RestoreCommand {
     pub(super) fn parser() -> Parser {
         RestoreArgs::augment_args(Parser::new("restore"))
             .about("Create a new cluster from an archive or a backup")

@@ -1,9 +1,9 @@
 //! The validated settings: those of the program, and those for core and for the API.
 
 use super::syntax::{format_duration, format_size};
-use super::values::{LogFormat, Values};
+use super::values::{ArgValues, LogFormat};
 use super::{ArgsError, access, missing};
-use crate::auth::credentials::{Credentials, canonical_host};
+use crate::auth::credentials::{NodeCredentials, canonical_host};
 use crate::auth::invitation::{Invitation, VALID_FOR_MAX};
 use crate::cli::watched_file::WatchedFile;
 use crate::net::tls::{Certificates, ClientCa, Tls, TlsVersion};
@@ -25,7 +25,7 @@ const CONNECTION_BYTES: usize = 48 << 10;
 
 /// The settings of the program.
 #[derive(Debug, Clone)]
-pub struct Settings {
+pub struct ServerSettings {
     /// The listen address of the API.
     pub listen: HostPort,
     /// The listen address for other replicas.
@@ -44,7 +44,7 @@ pub struct Settings {
     /// The invitation to redeem, if the node has neither credentials nor the cluster's secret.
     invitation: Option<Invitation>,
     /// The key and the certificates of an invited node.
-    pub(crate) credentials: Option<Credentials>,
+    pub(crate) credentials: Option<NodeCredentials>,
     /// The files that may change while the node runs.
     pub(crate) files: Files,
     /// The settings of the replica, without the address of its API.
@@ -64,7 +64,7 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    fn of(values: &Values) -> Self {
+    fn of(values: &ArgValues) -> Self {
         let watched = |path: &Option<PathBuf>| path.clone().map(WatchedFile::new);
         Self {
             secret: watched(&values.secret_file),
@@ -86,7 +86,7 @@ impl Files {
 }
 
 /// Returns the address on which the replica listens for its peers.
-fn peer_listen(values: &Values) -> Result<HostPort, ArgsError> {
+fn peer_listen(values: &ArgValues) -> Result<HostPort, ArgsError> {
     let address = values.peer_listen.clone().or_else(|| values.listen.next_port());
     address.ok_or_else(|| {
         ArgsError::Usage("the peer port cannot be derived from --listen: set --peer-listen".into())
@@ -106,18 +106,18 @@ fn api_address(listen: &HostPort, advertise: Option<&Advertise>) -> HostPort {
 struct PeerIdentity {
     secret: Option<Secret>,
     /// The credentials that `secret` is made of, if the node was invited.
-    credentials: Option<Credentials>,
+    credentials: Option<NodeCredentials>,
 }
 
 impl PeerIdentity {
     /// Reads the cluster's secret, or else the credentials in the data directory, if there are any.
-    fn load(values: &Values) -> Result<Self, ArgsError> {
+    fn load(values: &ArgValues) -> Result<Self, ArgsError> {
         if let Some(file) = &values.secret_file {
             return Ok(Self { secret: Some(access::given_secret(file)?), credentials: None });
         }
 
         let Some(directory) = &values.config.data_dir else { return Ok(Self::default()) };
-        let Some(credentials) = Credentials::load(directory).map_err(ArgsError::Usage)? else {
+        let Some(credentials) = NodeCredentials::load(directory).map_err(ArgsError::Usage)? else {
             return Ok(Self::default());
         };
         let secret = credentials.secret().map_err(ArgsError::Usage)?;
@@ -126,7 +126,7 @@ impl PeerIdentity {
 }
 
 /// Rejects settings that would silently have no effect without a CA for client certificates.
-fn check_client_ca(values: &Values) -> Result<(), String> {
+fn check_client_ca(values: &ArgValues) -> Result<(), String> {
     for flag in ["tls-client-auth", "tls-client-crl"] {
         if values.tls_client_ca.is_none() && values.given.contains(flag) {
             return Err(format!("--{flag} needs --tls-client-ca"));
@@ -136,7 +136,7 @@ fn check_client_ca(values: &Values) -> Result<(), String> {
 }
 
 /// Returns how a replica that is run gets into its cluster.
-fn origin(values: &Values) -> Origin {
+fn origin(values: &ArgValues) -> Origin {
     let addresses = |list: &[HostPort]| list.iter().map(HostPort::to_string).collect();
     if let Some(invitation) = &values.join_token {
         Origin::Join(vec![invitation.peer.to_string()])
@@ -150,7 +150,7 @@ fn origin(values: &Values) -> Origin {
 }
 
 /// Returns the address that peers are told, if it is not the listen address.
-fn peer_advertise(values: &Values, peer_listen: &HostPort) -> Option<HostPort> {
+fn peer_advertise(values: &ArgValues, peer_listen: &HostPort) -> Option<HostPort> {
     if let Some(address) = &values.peer_advertise {
         return Some(address.clone());
     }
@@ -162,7 +162,7 @@ fn peer_advertise(values: &Values, peer_listen: &HostPort) -> Option<HostPort> {
 }
 
 /// Returns the settings of the replica, without its origin, its secret and the address of its API.
-fn replica_config(values: &Values, peer_listen: &HostPort) -> Result<Config, ArgsError> {
+fn replica_config(values: &ArgValues, peer_listen: &HostPort) -> Result<Config, ArgsError> {
     let mut config = values.config.clone();
     config.name = values.name.clone().ok_or_else(|| missing("name"))?;
     if config.data_dir.is_none() {
@@ -183,7 +183,7 @@ fn replica_config(values: &Values, peer_listen: &HostPort) -> Result<Config, Arg
 }
 
 /// Returns the options of the server, without its tokens and certificates.
-fn server_options(values: &Values, config: &Config) -> Options {
+fn server_options(values: &ArgValues, config: &Config) -> Options {
     let mut options = Options { name: config.name.clone(), ..values.options.clone() };
     let advertised = api_address(&values.listen, values.advertise.as_ref());
     options.public_hosts.insert(0, advertised.host);
@@ -203,9 +203,9 @@ fn server_options(values: &Values, config: &Config) -> Options {
     options
 }
 
-impl Settings {
+impl ServerSettings {
     /// Returns the settings of `init`, which reads no secrets, tokens or certificates.
-    pub(super) fn for_init(values: &Values) -> Result<Self, ArgsError> {
+    pub(super) fn for_init(values: &ArgValues) -> Result<Self, ArgsError> {
         let mut settings = Self::new(values, peer_listen(values)?, Files::of(values))?;
         settings.config.origin = Origin::Init(values.cluster_id);
 
@@ -215,7 +215,7 @@ impl Settings {
 
     /// Returns the settings of `run`. `token_variable` is the value of `AXON_TOKEN`.
     pub(super) fn for_run(
-        values: &Values,
+        values: &ArgValues,
         token_variable: Option<OsString>,
     ) -> Result<Self, ArgsError> {
         let peer_listen = peer_listen(values)?;
@@ -253,7 +253,7 @@ impl Settings {
     }
 
     /// Returns the settings that `init` and `run` have in common.
-    fn new(values: &Values, peer_listen: HostPort, files: Files) -> Result<Self, ArgsError> {
+    fn new(values: &ArgValues, peer_listen: HostPort, files: Files) -> Result<Self, ArgsError> {
         let config = replica_config(values, &peer_listen)?;
         Ok(Self {
             listen: values.listen.clone(),
@@ -315,7 +315,7 @@ impl Settings {
 
     /// Makes an invitation through the member with these options.
     pub(super) fn invitation(
-        values: &Values,
+        values: &ArgValues,
         host: Option<&String>,
         valid_for: Duration,
     ) -> Result<Invitation, ArgsError> {
@@ -354,7 +354,7 @@ impl Settings {
         if let Some(directory) = &self.config.data_dir {
             Cluster::check_data_dir(directory).map_err(|error| error.to_string())?;
         }
-        self.in_data_dir(Credentials::create_file)?;
+        self.in_data_dir(NodeCredentials::create_file)?;
 
         let host = api_address(&self.listen, self.advertise.as_ref()).host;
         let credentials = invitation.accept(host).await?;
@@ -363,7 +363,10 @@ impl Settings {
     }
 
     /// Stores new credentials, and returns what the replica authenticates with from now on.
-    pub(crate) fn set_credentials(&mut self, credentials: Credentials) -> Result<Secret, String> {
+    pub(crate) fn set_credentials(
+        &mut self,
+        credentials: NodeCredentials,
+    ) -> Result<Secret, String> {
         let secret = credentials.secret()?;
         self.in_data_dir(|directory| credentials.store(directory))?;
         self.credentials = Some(credentials);

@@ -2,7 +2,7 @@
 //! settings file.
 
 use super::syntax::Syntax;
-use super::values::Values;
+use super::values::ArgValues;
 use clap::{Arg, ArgMatches, value_parser};
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -13,7 +13,7 @@ use toml::{Spanned, Value};
 pub(super) type Environment<'a> = &'a BTreeMap<OsString, OsString>;
 
 /// Parses the text of a setting, and stores it in its field.
-type Assign = dyn Fn(&mut Values, &OsStr) -> Result<(), String> + Send + Sync;
+type Assign = dyn Fn(&mut ArgValues, &OsStr) -> Result<(), String> + Send + Sync;
 
 /// An entry of the [table](super::table).
 pub(super) struct Setting {
@@ -36,12 +36,12 @@ impl Setting {
         flag: &'static str,
         help: &'static [&'static str],
         Syntax { arg, parse, show }: Syntax<T>,
-        field: fn(&mut Values) -> &mut T,
+        field: fn(&mut ArgValues) -> &mut T,
     ) -> Self {
         Self {
             flag,
             help,
-            default: show(field(&mut Values::default())),
+            default: show(field(&mut ArgValues::default())),
             is_common: false,
             may_be_empty: true,
             arg: arg.id(flag).long(flag).help_heading(group).value_parser(value_parser!(OsString)),
@@ -141,10 +141,10 @@ pub(super) fn read(
     settings: &[&Setting],
     flags: &ArgMatches,
     environment: Environment<'_>,
-) -> Result<Values, String> {
+) -> Result<ArgValues, String> {
     // The flags and the environment are applied twice: first to learn the name of the file, and
     // then to override its content.
-    let mut values = Values::default();
+    let mut values = ArgValues::default();
     apply_overrides(&mut values, settings, flags, environment)?;
     let Some(path) = &values.settings_file else { return Ok(values) };
 
@@ -155,7 +155,7 @@ pub(super) fn read(
 
 /// Applies the variable of each setting to `values`, and then its flag.
 fn apply_overrides(
-    values: &mut Values,
+    values: &mut ArgValues,
     settings: &[&Setting],
     flags: &ArgMatches,
     environment: Environment<'_>,
@@ -181,14 +181,14 @@ fn apply_overrides(
     Ok(())
 }
 
-fn read_file(settings: &[&Setting], path: &Path) -> Result<Values, String> {
+fn read_file(settings: &[&Setting], path: &Path) -> Result<ArgValues, String> {
     let invalid = |error: String| format!("invalid settings file {}: {error}", path.display());
     let text = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
     parse_file(settings, &text).map_err(invalid)
 }
 
 /// Parses the content of a settings file.
-pub(super) fn parse_file(settings: &[&Setting], text: &str) -> Result<Values, String> {
+pub(super) fn parse_file(settings: &[&Setting], text: &str) -> Result<ArgValues, String> {
     let error_at = |offset: usize, error: &str| {
         let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         format!("line {line}: {}", error.replace('\n', " "))
@@ -196,7 +196,7 @@ pub(super) fn parse_file(settings: &[&Setting], text: &str) -> Result<Values, St
     let table: BTreeMap<Spanned<String>, Value> = toml::from_str(text)
         .map_err(|error| error_at(error.span().map_or(0, |span| span.start), error.message()))?;
 
-    let mut values = Values::default();
+    let mut values = ArgValues::default();
     for (name, value) in &table {
         let offset = name.span().start;
         let name = name.get_ref();
@@ -207,7 +207,7 @@ pub(super) fn parse_file(settings: &[&Setting], text: &str) -> Result<Values, St
 
 /// Applies one key of a settings file to `values`.
 fn assign_key(
-    values: &mut Values,
+    values: &mut ArgValues,
     settings: &[&Setting],
     name: &str,
     value: &Value,

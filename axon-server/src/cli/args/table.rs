@@ -1,14 +1,14 @@
 //! Every setting of a node, declared once.
 //!
 //! An entry has the help, the flag, the [syntax](super::syntax) of the value, and the field of
-//! [`Values`] that gets it. The environment variable and the key in the settings file are derived
-//! from the flag, so the three cannot disagree. The default is that of the field, so a setting of
-//! `axon-core` needs only its entry here.
+//! [`ArgValues`] that gets it. The environment variable and the key in the settings file are
+//! derived from the flag, so the three cannot disagree. The default is that of the field, so a
+//! setting of `axon-core` needs only its entry here.
 //!
 //! `common()` lists a setting in `axon-server --help`, with the first line of its help, which
 //! must therefore be a complete summary. A `hidden()` setting is for the launcher or for tests.
 //!
-//! [`Values`]: super::values::Values
+//! [`ArgValues`]: super::values::ArgValues
 
 use super::sources::Setting;
 use super::syntax::{
@@ -233,8 +233,8 @@ settings! {
         /// Interval between uploads of the log. If all nodes are lost, so are the writes of this
         /// time and of one upload.
         "archive-interval": duration() => config.archive_interval;
-        /// Interval between snapshots of the whole state, and between test restores.
-        "archive-base-interval": duration() => config.archive_base_interval;
+        /// Interval between base backups, and between test restores.
+        "archive-base-backup-interval": duration() => config.archive_base_backup_interval;
         /// How far the archive reaches back at least. Use the same on every node.
         "archive-retention": duration() => config.archive_retention;
         /// Size of the Raft log retained on disk until it is archived, unless disk space is short.

@@ -5,7 +5,7 @@
 mod reference;
 
 use super::*;
-use crate::Token;
+use crate::BearerToken;
 use axon_core::config::{History, Origin, RuntimeChoice, Secret};
 use proptest::prelude::*;
 use std::fs;
@@ -17,15 +17,15 @@ use std::time::Duration;
 /// A valid secret and a valid token.
 const RANDOM: &str = "86a3f7d0c1e95b24d1e0937ab5c2f846";
 
-fn parse_with(flags: &[&str], environment: &[(&str, &str)]) -> Result<Command, ArgsError> {
+fn parse_with(flags: &[&str], environment: &[(&str, &str)]) -> Result<ServerCommand, ArgsError> {
     let variables = environment.iter().map(|(name, value)| (name.into(), value.into()));
     parse([&["axon-server"], flags].concat(), &variables.collect())
 }
 
-fn run(flags: &[&str]) -> Settings {
+fn run(flags: &[&str]) -> ServerSettings {
     let flags = [&["--name", "n1", "--data-dir", "/d"], flags].concat();
     match parse_with(&flags, &[]) {
-        Ok(Command::Run(settings)) => settings,
+        Ok(ServerCommand::Run(settings)) => settings,
         other => panic!("{other:?}"),
     }
 }
@@ -52,7 +52,7 @@ fn run_is_the_default_command() {
     assert_eq!(config.runtime, RuntimeChoice::Callers);
 
     let explicit = parse_with(&["run", "--name", "n1", "--data-dir", "/d"], &[]);
-    assert!(matches!(explicit, Ok(Command::Run(_))));
+    assert!(matches!(explicit, Ok(ServerCommand::Run(_))));
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn flags_override_the_environment_which_overrides_the_file() {
     let environment =
         [("AXON_NAME", "env"), ("AXON_LISTEN", "127.0.0.1:2000"), ("AXON_DATA_DIR", "/env")];
     let given = parse_with(&["--config", path, "--name", "flag"], &environment);
-    let Ok(Command::Run(settings)) = given else { panic!("{given:?}") };
+    let Ok(ServerCommand::Run(settings)) = given else { panic!("{given:?}") };
     assert_eq!(settings.options.name, "flag");
     assert_eq!(settings.listen.port, 2000);
     assert_eq!(settings.options.connections_max.get(), 7);
@@ -86,7 +86,7 @@ fn the_environment_can_name_the_file_and_has_lists_with_commas() {
     let path = file.path().to_str().unwrap();
     let environment = [("AXON_CONFIG", path), ("AXON_JOIN", "a:1,b:2"), ("AXON_LOG", "")];
     let given = parse_with(&[], &environment);
-    let Ok(Command::Run(settings)) = given else { panic!("{given:?}") };
+    let Ok(ServerCommand::Run(settings)) = given else { panic!("{given:?}") };
     assert_eq!(settings.config(1).origin, Origin::Join(vec!["a:1".into(), "b:2".into()]));
     assert_eq!(settings.log, "info", "an empty variable is ignored");
 }
@@ -98,7 +98,7 @@ fn the_list_of_members_need_not_include_the_replica() {
         |members: &'static str| parse_with(&[&run[..], &["--members", members]].concat(), &[]);
 
     let given = listed("127.0.0.1:2001,b:2001");
-    let Ok(Command::Run(settings)) = given else { panic!("{given:?}") };
+    let Ok(ServerCommand::Run(settings)) = given else { panic!("{given:?}") };
     let members = vec!["127.0.0.1:2001".into(), "b:2001".into()];
     assert_eq!(settings.config(2000).origin, Origin::Members(members));
 
@@ -112,13 +112,13 @@ fn only_init_accepts_a_cluster_id() {
         &["init", "--name", "n1", "--data-dir", "/d", "--cluster-id", id, "--join", "a:1"],
         &[],
     );
-    let Ok(Command::Init(settings)) = given else { panic!("{given:?}") };
+    let Ok(ServerCommand::Init(settings)) = given else { panic!("{given:?}") };
     assert_eq!(settings.config(9000).origin, Origin::Init(Some(id.parse().unwrap())));
     assert!(line(&["--cluster-id", id], &[]).contains("option of `init`"));
 
     let from_environment = [("AXON_CLUSTER_ID", id), ("AXON_NAME", "n1"), ("AXON_DATA_DIR", "/d")];
     let given = parse_with(&["run"], &from_environment);
-    let Ok(Command::Run(settings)) = given else { panic!("{given:?}") };
+    let Ok(ServerCommand::Run(settings)) = given else { panic!("{given:?}") };
     assert_eq!(settings.config(9000).origin, Origin::Resume);
 }
 
@@ -137,7 +137,7 @@ fn history_has_limits_or_is_disabled() {
     writeln!(file, "history_age = \"1h\"\nname = \"n1\"\ndata_dir = \"/d\"").unwrap();
     let path = file.path().to_str().unwrap();
     let given = |environment: &[(&str, &str)]| match parse_with(&["--config", path], environment) {
-        Ok(Command::Run(settings)) => settings.config(9000).history,
+        Ok(ServerCommand::Run(settings)) => settings.config(9000).history,
         other => panic!("{other:?}"),
     };
     assert_eq!(given(&[]), keep(1024 * mib, hour));
@@ -151,7 +151,7 @@ fn disk_limits_come_from_any_source() {
         &[&["--name", "n1", "--data-dir", "/d"], flags].concat(),
         environment,
     ) {
-        Ok(Command::Run(settings)) => {
+        Ok(ServerCommand::Run(settings)) => {
             let config = settings.config(9000);
             (config.disk_low_bytes, config.sync_p99_max)
         }
@@ -177,7 +177,7 @@ fn integrity_checks_are_configurable() {
         &[&["--name", "n1", "--data-dir", "/d"], flags].concat(),
         environment,
     ) {
-        Ok(Command::Run(settings)) => {
+        Ok(ServerCommand::Run(settings)) => {
             let config = settings.config(9000);
             let scrub = (config.scrub_interval, config.scrub_bytes_per_second);
             (config.compare_revisions, config.scrub_bytes_max, scrub)
@@ -232,20 +232,20 @@ fn a_secret_and_a_token_from_files_allow_other_machines() {
         let flags = ["--secret-file", secret, "--token-file", token, "--listen", "10.0.0.1:9000"];
         let settings = run(&flags);
         assert_eq!(settings.config(9000).secret, wanted, "{content:?}");
-        assert_eq!(settings.options.token, Token::new(long), "{content:?}");
+        assert_eq!(settings.options.token, BearerToken::new(long), "{content:?}");
         assert!(!format!("{settings:?}").contains(long), "{settings:?}");
 
         let text = format!("name = \"n1\"\ndata_dir = \"/d\"\ntoken_file = {token:?}\n");
         let toml = file(&text, 0o644);
         let environment = [("AXON_SECRET_FILE", secret)];
         let given = parse_with(&["--config", toml.path().to_str().unwrap()], &environment);
-        let Ok(Command::Run(settings)) = given else { panic!("{given:?}") };
+        let Ok(ServerCommand::Run(settings)) = given else { panic!("{given:?}") };
         assert_eq!(settings.config(9000).secret, wanted);
-        assert_eq!(settings.options.token, Token::new(long));
+        assert_eq!(settings.options.token, BearerToken::new(long));
 
         // `init` ignores both, so the files may be missing.
         let elsewhere = ["init", "--name", "n1", "--data-dir", "/d", "--secret-file", "/nowhere"];
-        assert!(matches!(parse_with(&elsewhere, &[]), Ok(Command::Init(_))));
+        assert!(matches!(parse_with(&elsewhere, &[]), Ok(ServerCommand::Init(_))));
     }
 
     let two_lines = format!("{long}\n{}\n", long.to_uppercase());
@@ -261,8 +261,8 @@ fn the_token_can_come_from_the_environment_but_not_from_a_flag_or_the_config_fil
     let here = [("AXON_NAME", "n1"), ("AXON_DATA_DIR", "/d"), secret];
     let token = ("AXON_TOKEN", "0123456789abcdef");
     let given = parse_with(&["--listen", "127.0.0.1:9000"], &[&here[..], &[token]].concat());
-    let Ok(Command::Run(settings)) = given else { panic!("{given:?}") };
-    assert_eq!(settings.options.token, Token::new(token.1));
+    let Ok(ServerCommand::Run(settings)) = given else { panic!("{given:?}") };
+    assert_eq!(settings.options.token, BearerToken::new(token.1));
 
     for wrong in ["short", "with a space in it", "ünicode-and-long-enough"] {
         let rejected = line(&[], &[&here[..], &[("AXON_TOKEN", wrong)]].concat());
@@ -395,7 +395,7 @@ fn an_invitation_needs_the_secret_and_addresses_that_others_reach() {
         (&["--listen", "10.0.0.1:7000"][..], "10.0.0.1:7000"),
         (&["--listen", "0.0.0.0:7000", "--advertise", "n1.example"], "n1.example:7000"),
     ] {
-        let Ok(Command::Invite(invitation)) = invite(flags) else { panic!("{flags:?}") };
+        let Ok(ServerCommand::Invite(invitation)) = invite(flags) else { panic!("{flags:?}") };
         assert_eq!(format!("{invitation:?}"), format!("Invitation({address})"));
         assert_eq!(invitation.peer.port, 7001);
     }

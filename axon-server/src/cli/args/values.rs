@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The fields that the entries of the [table](super::table) set.
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag")]
-pub(super) struct Values {
+pub(super) struct ArgValues {
     /// The settings of the library.
     pub(super) config: Config,
     /// The settings of the server.
@@ -50,7 +50,7 @@ pub(super) struct Values {
     pub(super) given: BTreeSet<&'static str>,
 }
 
-impl Values {
+impl ArgValues {
     /// Returns the archive. A key alone is an error: whoever has set it expects backups.
     pub(super) fn archive(&self) -> Result<Option<Archive>, String> {
         match (&self.archive, self.archive_key_file.as_deref(), self.archive_plaintext) {
@@ -61,7 +61,7 @@ impl Values {
     }
 }
 
-impl Default for Values {
+impl Default for ArgValues {
     fn default() -> Self {
         Self {
             config: Config::default(),

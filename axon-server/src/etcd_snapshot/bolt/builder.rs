@@ -3,7 +3,7 @@
 //! Each tree is built bottom up: first its leaves, then one level of branches after the other. No
 //! page is ever changed, so none is free. Only the first key of each page stays in memory.
 
-use super::{BRANCH, ELEMENT_BYTES, Entry, HEADER_BYTES, LEAF, MAGIC, VERSION};
+use super::{BRANCH, BoltEntry, ELEMENT_BYTES, HEADER_BYTES, LEAF, MAGIC, VERSION};
 use bytes::{BufMut, Bytes};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -21,7 +21,7 @@ const NO_FREELIST: u64 = u64::MAX;
 const CHILDREN_MAX: usize = 120;
 
 /// A database that is being written.
-pub(in super::super) struct Builder<'a> {
+pub(in super::super) struct BoltBuilder<'a> {
     file: &'a File,
     next_page: u64,
     /// The root page of each bucket.
@@ -30,18 +30,18 @@ pub(in super::super) struct Builder<'a> {
 
 /// What the values of a leaf are. The number is the flag of its elements.
 #[derive(Clone, Copy)]
-enum Values {
+enum LeafKind {
     Plain = 0,
     Buckets = 1,
 }
 
 /// A page, as its parent refers to it.
-struct Child {
+struct ChildPage {
     first_key: Bytes,
     page: u64,
 }
 
-impl<'a> Builder<'a> {
+impl<'a> BoltBuilder<'a> {
     /// Begins a database in an empty `file`.
     pub(in super::super) const fn new(file: &'a File) -> Self {
         Self { file, next_page: META_PAGES, buckets: BTreeMap::new() }
@@ -51,7 +51,7 @@ impl<'a> Builder<'a> {
     pub(in super::super) fn add_bucket(
         &mut self,
         name: &'static str,
-        entries: impl IntoIterator<Item = io::Result<Entry>>,
+        entries: impl IntoIterator<Item = io::Result<BoltEntry>>,
     ) -> io::Result<()> {
         let mut level = Vec::new();
         let mut leaf = Vec::new();
@@ -62,14 +62,14 @@ impl<'a> Builder<'a> {
 
             // As in bbolt, a leaf has two entries even if they need overflow pages.
             if leaf.len() >= 2 && leaf_bytes + entry_bytes > PAGE_BYTES {
-                level.push(self.write_leaf(&leaf, Values::Plain)?);
+                level.push(self.write_leaf(&leaf, LeafKind::Plain)?);
                 leaf.clear();
                 leaf_bytes = HEADER_BYTES;
             }
             leaf.push(entry);
             leaf_bytes += entry_bytes;
         }
-        level.push(self.write_leaf(&leaf, Values::Plain)?);
+        level.push(self.write_leaf(&leaf, LeafKind::Plain)?);
 
         // The children are spread evenly: bbolt panics at a delete below a branch with only one.
         while level.len() > 1 {
@@ -88,12 +88,12 @@ impl<'a> Builder<'a> {
 
     /// Writes the root and the meta pages. Returns the size of the database.
     pub(in super::super) fn finish(mut self) -> io::Result<u64> {
-        let buckets = self.buckets.iter().map(|(name, root)| Entry {
+        let buckets = self.buckets.iter().map(|(name, root)| BoltEntry {
             key: Bytes::from(*name),
             value: bucket_header(*root).into(),
         });
         let buckets: Vec<_> = buckets.collect();
-        let root = self.write_leaf(&buckets, Values::Buckets)?.page;
+        let root = self.write_leaf(&buckets, LeafKind::Buckets)?.page;
 
         let pages = self.next_page;
         self.next_page = 0;
@@ -114,10 +114,10 @@ impl<'a> Builder<'a> {
         Ok(pages * PAGE_BYTES as u64)
     }
 
-    fn write_leaf(&mut self, entries: &[Entry], values: Values) -> io::Result<Child> {
+    fn write_leaf(&mut self, entries: &[BoltEntry], values: LeafKind) -> io::Result<ChildPage> {
         let mut elements = Vec::new();
         let mut data = Vec::new();
-        for Entry { key, value } in entries {
+        for BoltEntry { key, value } in entries {
             let position = entries.len() * ELEMENT_BYTES - elements.len() + data.len();
             elements.put_u32_le(values as u32);
             elements.put_u32_le(position as u32);
@@ -129,13 +129,13 @@ impl<'a> Builder<'a> {
 
         let page = self.write_page(LEAF, entries.len(), &[elements, data].concat())?;
         let first_key = entries.first().map(|first| first.key.clone()).unwrap_or_default();
-        Ok(Child { first_key, page })
+        Ok(ChildPage { first_key, page })
     }
 
-    fn write_branch(&mut self, children: &[Child]) -> io::Result<Child> {
+    fn write_branch(&mut self, children: &[ChildPage]) -> io::Result<ChildPage> {
         let mut elements = Vec::new();
         let mut data = Vec::new();
-        for Child { first_key, page } in children {
+        for ChildPage { first_key, page } in children {
             let position = children.len() * ELEMENT_BYTES - elements.len() + data.len();
             elements.put_u32_le(position as u32);
             elements.put_u32_le(first_key.len() as u32);
@@ -144,7 +144,7 @@ impl<'a> Builder<'a> {
         }
 
         let page = self.write_page(BRANCH, children.len(), &[elements, data].concat())?;
-        Ok(Child { first_key: children[0].first_key.clone(), page })
+        Ok(ChildPage { first_key: children[0].first_key.clone(), page })
     }
 
     /// Writes the next page with its overflow, and returns its id.

@@ -13,14 +13,14 @@ use tokio::time::Instant;
 
 /// Who gets a share of a budget.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Client {
+pub enum ClientId {
     /// A user, from any address.
     User(Arc<str>),
     /// Everybody else at a [`network`] address.
     Address(IpAddr),
 }
 
-impl Client {
+impl ClientId {
     /// Returns the client at `address`.
     #[must_use]
     pub fn at(address: IpAddr) -> Self {
@@ -28,7 +28,7 @@ impl Client {
     }
 }
 
-impl fmt::Display for Client {
+impl fmt::Display for ClientId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::User(name) => write!(f, "user {name}"),
@@ -92,16 +92,16 @@ impl Closer {
 
 /// A client on one of its connections.
 #[derive(Debug, Clone)]
-pub struct Account {
-    pub(in crate::net) client: Client,
+pub struct BudgetAccount {
+    pub(in crate::net) client: ClientId,
     pub(in crate::net) closer: Arc<Closer>,
 }
 
-/// Identifies a connection by the address of its [`Closer`], which its [`Holding`] keeps alive.
+/// Identifies a connection by the address of its [`Closer`], which its [`Allocation`] keeps alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct ConnectionId(usize);
 
-impl Account {
+impl BudgetAccount {
     fn connection(&self) -> ConnectionId {
         ConnectionId(Arc::as_ptr(&self.closer).addr())
     }
@@ -115,19 +115,19 @@ pub(super) struct Ledger {
     used: usize,
     /// The part of `used` that clients hold beyond `share_max`.
     overdraft: usize,
-    clients: HashMap<Client, Holdings>,
+    clients: HashMap<ClientId, Holdings>,
 }
 
 /// What a client holds, in total and on each connection.
 #[derive(Debug, Default)]
 struct Holdings {
     amount: usize,
-    connections: HashMap<ConnectionId, Holding>,
+    connections: HashMap<ConnectionId, Allocation>,
 }
 
 /// What a client holds on one connection.
 #[derive(Debug)]
-struct Holding {
+struct Allocation {
     amount: usize,
     /// Since when the amount is not zero.
     since: Instant,
@@ -136,7 +136,7 @@ struct Holding {
 
 /// The connection to evict next.
 pub(super) struct Victim {
-    pub(super) account: Account,
+    pub(super) account: BudgetAccount,
     pub(super) since: Instant,
 }
 
@@ -155,16 +155,14 @@ impl Ledger {
         self.used - self.overdraft
     }
 
-    pub(super) fn held_by(&self, client: &Client) -> usize {
+    pub(super) fn held_by(&self, client: &ClientId) -> usize {
         self.clients.get(client).map_or(0, |holdings| holdings.amount)
     }
 
-    pub(super) fn add(&mut self, account: &Account, amount: usize) {
+    pub(super) fn add(&mut self, account: &BudgetAccount, amount: usize) {
         let holdings = self.clients.entry(account.client.clone()).or_default();
-        let holding = holdings.connections.entry(account.connection()).or_insert_with(|| Holding {
-            amount: 0,
-            since: Instant::now(),
-            closer: account.closer.clone(),
+        let holding = holdings.connections.entry(account.connection()).or_insert_with(|| {
+            Allocation { amount: 0, since: Instant::now(), closer: account.closer.clone() }
         });
 
         holding.amount += amount;
@@ -174,7 +172,7 @@ impl Ledger {
     }
 
     /// Releases up to `amount`. An evicted connection has nothing left to release.
-    pub(super) fn release(&mut self, account: &Account, amount: usize) {
+    pub(super) fn release(&mut self, account: &BudgetAccount, amount: usize) {
         let Some(holdings) = self.clients.get_mut(&account.client) else { return };
         let Some(holding) = holdings.connections.get_mut(&account.connection()) else { return };
 
@@ -202,17 +200,17 @@ impl Ledger {
         let (client, _, holding) = candidates
             .max_by_key(|(_, total, holding)| (*total, holding.amount, Reverse(holding.since)))?;
 
-        let account = Account { client: client.clone(), closer: holding.closer.clone() };
+        let account = BudgetAccount { client: client.clone(), closer: holding.closer.clone() };
         Some(Victim { account, since: holding.since })
     }
 
     /// Returns the connections on which a frame has been unread for at least `age`.
-    pub(super) fn stalled(&self, age: Duration) -> Vec<Account> {
+    pub(super) fn stalled(&self, age: Duration) -> Vec<BudgetAccount> {
         let mut stalled = Vec::new();
         for (client, holdings) in &self.clients {
-            for Holding { closer, .. } in holdings.connections.values() {
+            for Allocation { closer, .. } in holdings.connections.values() {
                 if closer.unread_for() >= age {
-                    stalled.push(Account { client: client.clone(), closer: closer.clone() });
+                    stalled.push(BudgetAccount { client: client.clone(), closer: closer.clone() });
                 }
             }
         }

@@ -6,7 +6,7 @@ use std::pin::pin;
 
 /// Returns an empty permit on a new connection of `user`.
 pub(in crate::net) fn permit(budget: &Budget, user: &str) -> Permit {
-    budget.permit(Account { client: Client::User(user.into()), closer: Arc::default() })
+    budget.permit(BudgetAccount { client: ClientId::User(user.into()), closer: Arc::default() })
 }
 
 async fn take(budget: &Budget, user: &str, amount: usize) -> Option<Permit> {

@@ -20,9 +20,9 @@ const BUFFER_BYTES: usize = 16 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
 
 /// A socket that ignores flushes. [`drive`](Self::drive) flushes it.
-pub(super) struct Corked<S>(Mutex<State<S>>);
+pub(super) struct Corked<S>(Mutex<CorkState<S>>);
 
-struct State<S> {
+struct CorkState<S> {
     socket: BufWriter<S>,
     /// The bytes that were read in this poll.
     read_in_poll: usize,
@@ -32,14 +32,14 @@ struct State<S> {
     backlog: Option<usize>,
 }
 
-impl<S> State<S> {
+impl<S> CorkState<S> {
     /// Starts or ends the backlog, by the outcome of a write.
     fn on_write<T>(&mut self, outcome: &Poll<T>) {
         self.backlog = if outcome.is_pending() { self.backlog.or(Some(0)) } else { None };
     }
 }
 
-impl<S: AsyncWrite + Unpin> State<S> {
+impl<S: AsyncWrite + Unpin> CorkState<S> {
     fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let was_empty = self.socket.buffer().is_empty();
         let outcome = Pin::new(&mut self.socket).poll_flush(context);
@@ -56,7 +56,7 @@ impl<S: AsyncWrite + Unpin> State<S> {
 impl<S: AsyncWrite + Unpin> Corked<S> {
     pub(super) fn new(socket: S) -> Self {
         let socket = BufWriter::with_capacity(BUFFER_BYTES, socket);
-        Self(Mutex::new(State { socket, read_in_poll: 0, received: 0, backlog: None }))
+        Self(Mutex::new(CorkState { socket, read_in_poll: 0, received: 0, backlog: None }))
     }
 
     /// Counts a new request. Returns how many have arrived since writes began to block, or 0 if

@@ -25,7 +25,7 @@ pub(crate) use authority::PublicKey;
 pub use client::{client_config, trusting};
 pub use client_ca::ClientCa;
 
-use super::Throttle;
+use super::LogThrottle;
 use crate::wire::Base64;
 use axon_core::config::Secret;
 use rustls::crypto::CryptoProvider;
@@ -100,13 +100,13 @@ pub enum TlsVersion {
 
 /// Encrypts the connections of a server.
 pub struct Tls {
-    current: watch::Sender<Loaded>,
+    current: watch::Sender<TlsState>,
     version_min: TlsVersion,
     /// The protocols that are offered with ALPN, the preferred one first.
     protocols: &'static [&'static [u8]],
     /// The number of failed handshakes, indexed by [`HandshakeFailure`].
     failures: [AtomicU64; HandshakeFailure::ALL.len()],
-    log_throttle: Throttle<HandshakeFailure>,
+    log_throttle: LogThrottle<HandshakeFailure>,
 }
 
 /// Why a handshake failed. The certificate may be that of either end.
@@ -119,11 +119,11 @@ enum HandshakeFailure {
 
 /// Everything that [`Tls::set`] replaces.
 #[derive(Clone)]
-struct Loaded {
+struct TlsState {
     config: ServerConfig,
     verifier: Arc<dyn ClientCertVerifier>,
     has_revocation_list: bool,
-    resolver: Resolver,
+    resolver: CertResolver,
     secret: Option<Secret>,
 }
 
@@ -138,14 +138,14 @@ impl Tls {
         client_ca: Option<ClientCa<'_>>,
         version_min: TlsVersion,
     ) -> Result<Self, String> {
-        let loaded = Loaded::new(certificates, client_ca, version_min)?;
+        let loaded = TlsState::new(certificates, client_ca, version_min)?;
         Ok(Self {
             current: watch::Sender::new(loaded),
             version_min,
             // HTTP/2 comes first: a proxy offers both, and can forward gRPC only over HTTP/2.
             protocols: &[HTTP_2, HTTP_11],
             failures: Default::default(),
-            log_throttle: Throttle::default(),
+            log_throttle: LogThrottle::default(),
         })
     }
 
@@ -164,7 +164,7 @@ impl Tls {
         certificates: &Certificates,
         client_ca: Option<ClientCa<'_>>,
     ) -> Result<(), String> {
-        let loaded = Loaded::new(certificates, client_ca, self.version_min)?;
+        let loaded = TlsState::new(certificates, client_ca, self.version_min)?;
         self.current.send_replace(loaded);
         Ok(())
     }
@@ -212,7 +212,7 @@ impl Tls {
 
         // The certificate names the address that the client has connected to, which rustls does not
         // tell a resolver. So each connection gets its own.
-        let Loaded { mut config, mut resolver, .. } = self.current.borrow().clone();
+        let TlsState { mut config, mut resolver, .. } = self.current.borrow().clone();
         resolver.local_address = Some(local_address);
         config.cert_resolver = Arc::new(resolver);
         config.alpn_protocols = self.protocols.iter().map(|name| name.to_vec()).collect();
@@ -294,7 +294,7 @@ impl fmt::Debug for Tls {
     }
 }
 
-impl Loaded {
+impl TlsState {
     fn new(
         certificates: &Certificates,
         client_ca: Option<ClientCa<'_>>,
@@ -305,7 +305,7 @@ impl Loaded {
             None => WebPkiClientVerifier::no_client_auth(),
         };
         let has_revocation_list = client_ca.is_some_and(|files| files.revocation_lists.is_some());
-        let resolver = Resolver::new(certificates)?;
+        let resolver = CertResolver::new(certificates)?;
 
         let versions: &[_] = match version_min {
             TlsVersion::V1_2 => &[&version::TLS13, &version::TLS12],
@@ -357,7 +357,7 @@ fn unusable(file: &Path, reason: impl fmt::Display) -> String {
 /// Chooses the certificate of a connection: the given one, or a new one from the cluster's
 /// authority.
 #[derive(Clone, Default)]
-struct Resolver {
+struct CertResolver {
     authority: Option<Arc<Authority>>,
     /// The operator's certificate, or that of an invited node.
     given: Option<Arc<CertifiedKey>>,
@@ -367,7 +367,7 @@ struct Resolver {
     local_address: Option<IpAddr>,
 }
 
-impl Resolver {
+impl CertResolver {
     fn new(certificates: &Certificates) -> Result<Self, String> {
         let authority_of = |secret: &Secret| Arc::new(Authority::issuer_of(secret));
 
@@ -395,7 +395,7 @@ impl Resolver {
     }
 }
 
-impl ResolvesServerCert for Resolver {
+impl ResolvesServerCert for CertResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let asked = hello.server_name();
         if let Some(given) = &self.given
@@ -415,9 +415,9 @@ impl ResolvesServerCert for Resolver {
     }
 }
 
-impl fmt::Debug for Resolver {
+impl fmt::Debug for CertResolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Resolver(..)")
+        f.write_str("CertResolver(..)")
     }
 }
 

@@ -1,6 +1,6 @@
 //! The metrics that dashboards and alerts for etcd read, where Axon has the same quantity.
 
-use super::{BOUNDS, Call, Node, Page, register};
+use super::{BOUNDS, Call, Node, ScrapeOutput, register};
 use crate::wire::ETCD_VERSION;
 use axon_core::status::{MeasuredValue, Measurement};
 use axum::http::HeaderMap;
@@ -53,7 +53,7 @@ const CODES: [&str; 17] = [
 /// The code of a call that ends without a status.
 const CANCELED: &str = CODES[1];
 
-impl Page {
+impl ScrapeOutput {
     /// Adds etcd's metrics. Axon's own must be on the page already.
     pub(super) fn etcd(&mut self, node: &Node) {
         for (alias, name) in ALIASES {

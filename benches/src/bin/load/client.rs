@@ -1,9 +1,9 @@
 //! A client of any target. An error is its kind, for counting.
 
 use crate::Check;
-use crate::etcd::Etcd;
-use crate::http::Http;
-use crate::work::{PREFIX, Request};
+use crate::etcd::EtcdClient;
+use crate::http::HttpClient;
+use crate::work::{BenchRequest, PREFIX};
 use axon_core::{Cluster, ReadConsistency, Store};
 use futures_util::TryStreamExt;
 use std::time::Duration;
@@ -12,15 +12,15 @@ use std::time::Duration;
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
 /// A client of one node.
-pub enum Client {
-    Http(Http),
-    Etcd(Etcd),
+pub enum BenchClient {
+    Http(HttpClient),
+    Etcd(EtcdClient),
     Embedded(Box<Embedded>),
 }
 
-impl Client {
+impl BenchClient {
     /// Sends a request and checks the answer. A request that exceeds its deadline may have been applied.
-    pub async fn send(&mut self, request: Request) -> Check {
+    pub async fn send(&mut self, request: BenchRequest) -> Check {
         let answer = async {
             match self {
                 Self::Http(client) => client.send(request).await,
@@ -62,7 +62,7 @@ impl Embedded {
         Self { store, local }
     }
 
-    async fn send(&self, request: Request) -> Check {
+    async fn send(&self, request: BenchRequest) -> Check {
         // A local read never waits. Without this, 64 clients would occupy all threads of the runtime, and its
         // timers would not run.
         tokio::task::coop::consume_budget().await;
@@ -72,18 +72,22 @@ impl Embedded {
             text.chars().take_while(|letter| letter.is_alphanumeric()).collect::<String>()
         };
         match request {
-            Request::Put(key, value) => self.store.put(key, value).await.map(drop).map_err(kind),
-            Request::Get { key, local, value_bytes } => {
+            BenchRequest::Put(key, value) => {
+                self.store.put(key, value).await.map(drop).map_err(kind)
+            }
+            BenchRequest::Get { key, local, value_bytes } => {
                 let store = if local { &self.local } else { &self.store };
                 let found = store.get(key).await.map_err(kind)?;
                 check_value(found.map(|pair| pair.value.len()), value_bytes)
             }
-            Request::List(keys) => {
+            BenchRequest::List(keys) => {
                 let pairs = self.store.prefix(PREFIX).stream().await.map_err(kind)?;
                 let counted = pairs.try_fold(0, async |count, _| Ok(count + 1));
                 check_count(counted.await.map_err(kind)?, keys)
             }
-            Request::Page { .. } | Request::CompareAndPut { .. } => Err("needs gRPC".into()),
+            BenchRequest::Page { .. } | BenchRequest::CompareAndPut { .. } => {
+                Err("needs gRPC".into())
+            }
         }
     }
 }

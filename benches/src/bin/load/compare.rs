@@ -5,9 +5,9 @@
 //! within each pair. All targets get the same requests. The load generator shares the machine with the
 //! servers, so it reports its own CPU time, too.
 
-use crate::report::{Figures, Output, Results};
-use crate::system::{Api, System};
-use crate::work::{Op, Work, name};
+use crate::report::{Figures, OutputArgs, Results};
+use crate::system::{ClientApi, System};
+use crate::work::{BenchOp, RequestSettings, name};
 use crate::{Check, drive, etcd_cluster, seconds, watch};
 use axon_benches::Replicas;
 use axon_testkit::harness::cluster::NODES;
@@ -20,7 +20,7 @@ use std::time::Duration;
 const FILLERS: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Target {
+pub enum CompareTarget {
     /// Three axon-server processes, over HTTP.
     Axon,
     /// The same, over HTTPS
@@ -40,13 +40,13 @@ pub enum Target {
 }
 
 #[derive(Debug, Clone, clap::Args)]
-pub struct Args {
+pub struct CompareArgs {
     /// What to measure; the ratios are those of the first to each other one
     #[arg(long, value_enum, value_delimiter = ',', default_values = ["axon", "etcd", "embedded"])]
-    targets: Vec<Target>,
+    targets: Vec<CompareTarget>,
     /// The requests of the clients
     #[arg(long, value_enum, value_delimiter = ',', default_values = ["put", "get"])]
-    op: Vec<Op>,
+    op: Vec<BenchOp>,
     /// Numbers of clients, each with one request in flight on a connection of its own
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
     clients: Vec<usize>,
@@ -93,12 +93,12 @@ pub struct Args {
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
-pub async fn run(args: &Args) -> Check {
+pub async fn run(args: &CompareArgs) -> Check {
     axon_testkit::harness::proc::raise_open_files();
-    if args.targets.contains(&Target::Etcd) && args.etcd_endpoints.is_empty() {
+    if args.targets.contains(&CompareTarget::Etcd) && args.etcd_endpoints.is_empty() {
         etcd_cluster::print_version()?;
     }
     let measure = args.output.report(true, async |directory, results| {
@@ -117,41 +117,43 @@ pub async fn run(args: &Args) -> Check {
 
 /// Measures all numbers of clients on one cluster.
 async fn series(
-    args: &Args,
+    args: &CompareArgs,
     directory: &Path,
-    op: Op,
+    op: BenchOp,
     pair: usize,
-    target: Target,
+    target: CompareTarget,
     results: &mut Results,
 ) -> Check {
     let connections = args.etcd_connections;
     let system = match target {
-        Target::Axon if !args.axon_endpoints.is_empty() => {
+        CompareTarget::Axon if !args.axon_endpoints.is_empty() => {
             let authorization = args.token.as_ref().map(|token| format!("Bearer {token}"));
-            System::new(Api::Axon { nodes: args.axon_endpoints.clone(), authorization })
+            System::new(ClientApi::Axon { nodes: args.axon_endpoints.clone(), authorization })
         }
-        Target::Axon => System::axon(None, directory, &args.axon_arg).await?,
-        Target::AxonHttps => System::axon_https(directory, &args.axon_arg).await?,
-        Target::AxonGrpc if !args.axon_endpoints.is_empty() => {
-            System::new(Api::Etcd { nodes: args.axon_endpoints.clone(), connections })
+        CompareTarget::Axon => System::axon(None, directory, &args.axon_arg).await?,
+        CompareTarget::AxonHttps => System::axon_https(directory, &args.axon_arg).await?,
+        CompareTarget::AxonGrpc if !args.axon_endpoints.is_empty() => {
+            System::new(ClientApi::Etcd { nodes: args.axon_endpoints.clone(), connections })
         }
-        Target::AxonGrpc => {
+        CompareTarget::AxonGrpc => {
             System::axon(None, directory, &args.axon_arg).await?.over_grpc(connections)
         }
-        Target::AxonClient => {
+        CompareTarget::AxonClient => {
             System::axon(None, directory, &args.axon_arg).await?.over_client().await?
         }
-        Target::Baseline => {
+        CompareTarget::Baseline => {
             let server = args.baseline.as_deref().ok_or("`--baseline` is missing")?;
             System::axon(Some(server), directory, &[]).await?
         }
-        Target::Etcd if !args.etcd_endpoints.is_empty() => {
-            System::new(Api::Etcd { nodes: args.etcd_endpoints.clone(), connections })
+        CompareTarget::Etcd if !args.etcd_endpoints.is_empty() => {
+            System::new(ClientApi::Etcd { nodes: args.etcd_endpoints.clone(), connections })
         }
-        Target::Etcd | Target::EtcdClient => {
+        CompareTarget::Etcd | CompareTarget::EtcdClient => {
             System::etcd(directory, &args.etcd_arg, connections).await?
         }
-        Target::Embedded => System::new(Api::Embedded(Replicas::start(NODES, directory).await)),
+        CompareTarget::Embedded => {
+            System::new(ClientApi::Embedded(Replicas::start(NODES, directory).await))
+        }
     };
     if op == args.op[0] {
         results.add(
@@ -161,8 +163,8 @@ async fn series(
             drive::usage(&system, args.warmup, args.seconds).await?,
         );
     }
-    let work = Work::new(args.keys, args.value_bytes, args.put_percent);
-    if !matches!(op, Op::Put | Op::Watch) {
+    let work = RequestSettings::new(args.keys, args.value_bytes, args.put_percent);
+    if !matches!(op, BenchOp::Put | BenchOp::Watch) {
         for _ in 0..args.versions {
             drive::fill(&system, &work, FILLERS).await?;
         }
@@ -173,8 +175,10 @@ async fn series(
         let first = system.leader().await?.unwrap_or(0) + pair;
         let load = (op, *clients);
         let figures = match op {
-            _ if target == Target::EtcdClient => etcd_client(args, &system, op, *clients).await?,
-            Op::Watch => watch::measure(&system, *clients, first, args.seconds).await?,
+            _ if target == CompareTarget::EtcdClient => {
+                etcd_client(args, &system, op, *clients).await?
+            }
+            BenchOp::Watch => watch::measure(&system, *clients, first, args.seconds).await?,
             _ => drive::measure(&system, &work, load, first, args.warmup, args.seconds).await?,
         };
         results.add(&name(&op), clients, &name(&target), figures);
@@ -184,7 +188,12 @@ async fn series(
 }
 
 /// Runs `tests/etcd/clients/rust/src/bin/throughput.rs`, which is not in the workspace because it needs `protoc`.
-async fn etcd_client(args: &Args, system: &System, op: Op, tasks: usize) -> Check<Figures> {
+async fn etcd_client(
+    args: &CompareArgs,
+    system: &System,
+    op: BenchOp,
+    tasks: usize,
+) -> Check<Figures> {
     let program =
         axon_testkit::harness::profile_directory().join("../etcd-clients/rust/release/throughput");
     let mut command = tokio::process::Command::new(&program);

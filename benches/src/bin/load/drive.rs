@@ -4,15 +4,15 @@
 //! * Throughput counts the requests completed within the measured window.
 //! * Latency includes every request that overlaps the window, also those that end after it. A closed loop
 //!   sends less while it waits, so a stall is seen by as many requests as there are clients.
-//! * With a rate ([`Load::start`]), each client sends at fixed times. If it is still busy then, it sends
-//!   later, and the latency counts from the time when the request was due.
+//! * With a rate ([`RunningLoad::start`]), each client sends at fixed times. If it is still busy
+//!   then, it sends later, and the latency counts from the time when the request was due.
 
 use crate::Check;
-use crate::client::Client;
-use crate::etcd::Etcd;
+use crate::client::BenchClient;
+use crate::etcd::EtcdClient;
 use crate::report::Figures;
 use crate::system::System;
-use crate::work::{Op, Request, Work};
+use crate::work::{BenchOp, BenchRequest, RequestSettings};
 use axon_testkit::harness::WAIT_MAX;
 use axon_testkit::try_until;
 use futures_util::{TryStreamExt, stream};
@@ -47,7 +47,7 @@ const QUANTILES: [(&str, f64); 5] =
 
 /// The results of some clients.
 #[derive(Debug, Clone)]
-pub struct Tally {
+pub struct LoadResults {
     operations: u64,
     /// Latencies in nanoseconds.
     puts: Histogram<u32>,
@@ -55,7 +55,7 @@ pub struct Tally {
     errors: BTreeMap<String, u64>,
 }
 
-impl Default for Tally {
+impl Default for LoadResults {
     fn default() -> Self {
         // From 100 ns to two minutes with three digits: 90 KB each.
         let latency = Histogram::new_with_bounds(100, 120_000_000_000, 3);
@@ -64,7 +64,7 @@ impl Default for Tally {
     }
 }
 
-impl Tally {
+impl LoadResults {
     fn record(&mut self, is_put: bool, latency: Duration) {
         let latencies = if is_put { &mut self.puts } else { &mut self.gets };
         latencies.saturating_record(latency.as_nanos() as u64);
@@ -139,13 +139,13 @@ impl Tally {
 /// Measures `system` under load for `length`, after a warm-up. `first` is the node of the first client.
 pub async fn measure(
     system: &System,
-    work: &Work,
-    (op, clients): (Op, usize),
+    work: &RequestSettings,
+    (op, clients): (BenchOp, usize),
     first: usize,
     warmup: Duration,
     length: Duration,
 ) -> Check<Figures> {
-    let load = Load::start(system.clients(clients, first), work, op, None);
+    let load = RunningLoad::start(system.clients(clients, first), work, op, None);
     tokio::time::sleep(warmup).await;
     let syncs = system.syncs().await?;
     let (elapsed, cpu) = load
@@ -210,26 +210,31 @@ pub async fn settle(system: &System, limit: Duration) -> Check<Duration> {
 }
 
 /// What the clients of a load share.
-struct Shared {
+struct LoadState {
     /// How often the measured window was opened or closed: odd while it is open.
     changes: AtomicU32,
     stopped: AtomicBool,
-    tallies: Vec<Mutex<Tally>>,
+    tallies: Vec<Mutex<LoadResults>>,
 }
 
 /// Running clients.
-pub struct Load {
-    shared: Arc<Shared>,
+pub struct RunningLoad {
+    shared: Arc<LoadState>,
     tasks: JoinSet<()>,
 }
 
-impl Load {
+impl RunningLoad {
     /// Starts the loop of each client. With a `rate`, all together send so many requests a second.
-    pub fn start(clients: Vec<Client>, work: &Work, op: Op, rate: Option<f64>) -> Self {
+    pub fn start(
+        clients: Vec<BenchClient>,
+        work: &RequestSettings,
+        op: BenchOp,
+        rate: Option<f64>,
+    ) -> Self {
         let count = clients.len();
         let tallies = (0..count.min(TALLIES)).map(|_| Mutex::default()).collect();
         let (changes, stopped) = (AtomicU32::new(0), AtomicBool::new(false));
-        let shared = Arc::new(Shared { changes, stopped, tallies });
+        let shared = Arc::new(LoadState { changes, stopped, tallies });
         let mut tasks = JoinSet::new();
         for (number, client) in clients.into_iter().enumerate() {
             let slots = rate.map(|rate| Slots::of(number, count, rate));
@@ -249,12 +254,12 @@ impl Load {
     }
 
     /// Waits for the requests in flight. Returns the results of the measured windows.
-    pub async fn end(mut self) -> Check<Tally> {
+    pub async fn end(mut self) -> Check<LoadResults> {
         self.shared.stopped.store(true, Ordering::Relaxed);
         while let Some(ended) = self.tasks.join_next().await {
             ended.map_err(|error| format!("a client: {error}"))?;
         }
-        let mut sum = Tally::default();
+        let mut sum = LoadResults::default();
         for tally in &self.shared.tallies {
             sum.add(&tally.lock().unwrap_or_else(PoisonError::into_inner));
         }
@@ -263,10 +268,10 @@ impl Load {
 }
 
 async fn send_all(
-    mut client: Client,
-    requests: impl Iterator<Item = Request>,
+    mut client: BenchClient,
+    requests: impl Iterator<Item = BenchRequest>,
     mut slots: Option<Slots>,
-    shared: Arc<Shared>,
+    shared: Arc<LoadState>,
     number: usize,
 ) {
     for request in requests {
@@ -330,7 +335,7 @@ impl Slots {
 
 /// Puts every key, `fillers` at a time, and waits until every node has them all, because local reads on a
 /// node that lags would miss some.
-pub async fn fill(system: &System, work: &Work, fillers: usize) -> Check {
+pub async fn fill(system: &System, work: &RequestSettings, fillers: usize) -> Check {
     let mut tasks = JoinSet::new();
     for (number, mut client) in system.clients(fillers, 0).into_iter().enumerate() {
         let work = work.clone();
@@ -354,11 +359,11 @@ pub async fn fill(system: &System, work: &Work, fillers: usize) -> Check {
 }
 
 /// Puts every key in order, in transactions of many puts.
-pub async fn fill_in_batches(client: &Etcd, work: &Work) -> Check {
+pub async fn fill_in_batches(client: &EtcdClient, work: &RequestSettings) -> Check {
     let batch_keys = (BATCH_BYTES / work.value_bytes.max(1)).clamp(1, BATCH_KEYS);
     let put_batch = async |first: u64| {
         let numbers = (first..work.keys).take(batch_keys);
-        let pairs = numbers.map(|number| (Work::key(number), work.value(number)));
+        let pairs = numbers.map(|number| (RequestSettings::key(number), work.value(number)));
         let put = async || client.put_all(pairs.clone()).await.map(Some);
         try_until("keys are stored", WAIT_MAX, put).await
     };
@@ -368,7 +373,7 @@ pub async fn fill_in_batches(client: &Etcd, work: &Work) -> Check {
 }
 
 /// Repeats a request until it succeeds, at most [`FILL_TRIES`] times.
-async fn retry(client: &mut Client, request: &Request) -> Check {
+async fn retry(client: &mut BenchClient, request: &BenchRequest) -> Check {
     let mut last = String::new();
     for _ in 0..FILL_TRIES {
         match client.send(request.clone()).await {
@@ -388,7 +393,7 @@ mod tests {
 
     #[test]
     fn tallies_add_up() {
-        let (mut sum, mut one) = (Tally::default(), Tally::default());
+        let (mut sum, mut one) = (LoadResults::default(), LoadResults::default());
         one.operations = 2;
         one.record(true, Duration::from_millis(1));
         one.record(false, Duration::from_hours(1));
@@ -404,10 +409,10 @@ mod tests {
 
     #[test]
     fn a_summary_has_all_latencies_and_always_the_failures() {
-        let summary = |tally: &Tally| -> BTreeMap<String, f64> {
+        let summary = |tally: &LoadResults| -> BTreeMap<String, f64> {
             tally.summary(Duration::from_secs(1)).into_iter().collect()
         };
-        let mut tally = Tally::default();
+        let mut tally = LoadResults::default();
         assert_eq!(summary(&tally)["failures"] as u64, 0);
         assert!(summary(&tally)["p99.9 ms"].is_nan());
 

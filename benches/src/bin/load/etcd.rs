@@ -2,9 +2,9 @@
 
 use crate::Check;
 use crate::client::{check_count, check_value};
-use crate::grpc::{Channel, Requests, Responses};
+use crate::grpc::{GrpcChannel, RequestSender, ResponseReceiver};
 use crate::revisions::Revisions;
-use crate::work::{PREFIX, PREFIX_END, Request, Work};
+use crate::work::{BenchRequest, PREFIX, PREFIX_END, RequestSettings};
 use axon_server::etcd::{
     CompactionRequest, Compare, CompareResult, CompareTarget, DeleteRangeRequest,
     LeaseGrantRequest, LeaseRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
@@ -28,14 +28,14 @@ const REVISIONS_PAGE_KEYS: u64 = 10_000;
 
 /// A client of one member.
 #[derive(Clone)]
-pub struct Etcd(pub Channel);
+pub struct EtcdClient(pub GrpcChannel);
 
-impl Etcd {
+impl EtcdClient {
     /// Sends a request.
-    pub async fn send(&self, request: Request) -> Check {
+    pub async fn send(&self, request: BenchRequest) -> Check {
         match request {
-            Request::Put(key, value) => self.put(key, value, 0).await,
-            Request::Get { key, local, value_bytes } => {
+            BenchRequest::Put(key, value) => self.put(key, value, 0).await,
+            BenchRequest::Get { key, local, value_bytes } => {
                 let message = RangeRequest {
                     key: key.into(),
                     serializable: local,
@@ -44,17 +44,17 @@ impl Etcd {
                 let found = self.range(message).await?;
                 check_value(found.kvs.first().map(|pair| pair.value.len()), value_bytes)
             }
-            Request::List(keys) => {
+            BenchRequest::List(keys) => {
                 let (key, range_end) = (PREFIX.into(), PREFIX_END.into());
                 let message = RangeRequest { key, range_end, ..RangeRequest::default() };
                 let found = self.range(message).await?;
                 check_count(found.kvs.len(), keys)
             }
-            Request::Page { first, keys } => {
+            BenchRequest::Page { first, keys } => {
                 let found = self.range(page(first, keys)).await?;
                 check_count(found.kvs.len(), keys)
             }
-            Request::CompareAndPut { number, value, revisions } => {
+            BenchRequest::CompareAndPut { number, value, revisions } => {
                 // Boxed: the futures of puts and gets stay small.
                 Box::pin(self.compare_and_put(number, value, &revisions)).await
             }
@@ -78,7 +78,7 @@ impl Etcd {
 
     /// Updates a key as Kubernetes does: a conflict returns the key, and the update is repeated.
     async fn compare_and_put(&self, number: u64, value: Bytes, revisions: &Revisions) -> Check {
-        let key = Bytes::from(Work::key(number));
+        let key = Bytes::from(RequestSettings::key(number));
         loop {
             let request = update(&key, &value, revisions.of(number));
             let response: TxnResponse = self.0.unary(TXN, request).await?;
@@ -148,8 +148,8 @@ impl Etcd {
 
     /// Deletes the keys with these numbers.
     pub async fn delete(&self, numbers: Range<u64>) -> Check {
-        let key = Work::key(numbers.start).into();
-        let range_end = Work::key(numbers.end).into();
+        let key = RequestSettings::key(numbers.start).into();
+        let range_end = RequestSettings::key(numbers.end).into();
         self.0.unary(DELETE, DeleteRangeRequest { key, range_end, prev_kv: false }).await
     }
 
@@ -159,21 +159,21 @@ impl Etcd {
     }
 
     /// Opens a stream of keepalives, and waits for the answer to the first one.
-    pub async fn keep_alive(&self, id: i64) -> Check<(Requests, Responses)> {
+    pub async fn keep_alive(&self, id: i64) -> Check<(RequestSender, ResponseReceiver)> {
         let (requests, mut responses) = self.0.stream(KEEP_ALIVE, LeaseRequest { id }).await?;
         responses.next::<()>().await?;
         Ok((requests, responses))
     }
 
     /// Watches the keys from `start` to before `end`. Returns once the watch is created.
-    pub async fn watch(&self, start: &'static str, end: &'static str) -> Check<Responses> {
+    pub async fn watch(&self, start: &'static str, end: &'static str) -> Check<ResponseReceiver> {
         let create =
             WatchCreateRequest { key: start.into(), range_end: end.into(), ..Default::default() };
         self.create_watch(create).await
     }
 
     /// Returns the responses of a watch, once it is created.
-    pub async fn create_watch(&self, create: WatchCreateRequest) -> Check<Responses> {
+    pub async fn create_watch(&self, create: WatchCreateRequest) -> Check<ResponseReceiver> {
         let (_, mut responses) = self
             .0
             .stream(WATCH, WatchRequest { create_request: Some(create), ..WatchRequest::default() })
@@ -187,7 +187,7 @@ impl Etcd {
 /// to the end of the prefix, and a server counts all of its keys.
 pub fn page(first: u64, keys: u64) -> RangeRequest {
     RangeRequest {
-        key: Work::key(first).into(),
+        key: RequestSettings::key(first).into(),
         range_end: PREFIX_END.into(),
         limit: keys.cast_signed(),
         ..RangeRequest::default()

@@ -2,7 +2,7 @@
 
 use crate::Check;
 use axon_testkit::harness::cluster::NODES;
-use axon_testkit::harness::http::{Call, Http};
+use axon_testkit::harness::http::{Call, HttpPool};
 use axon_testkit::harness::process::{Process, clear_settings};
 use axon_testkit::harness::{WAIT_MAX, command, profile_directory};
 use axon_testkit::{ensure, ports, try_until};
@@ -50,7 +50,7 @@ impl EtcdCluster {
         let addresses = (0..NODES).map(address).collect();
         let mut cluster = Self { processes: Vec::new(), addresses, args: args.to_vec(), root };
         cluster.processes = (0..NODES).map(|at| cluster.spawn(at, "new")).collect::<Check<_>>()?;
-        let http = Http::default();
+        let http = HttpPool::default();
         try_until("every etcd is healthy", WAIT_MAX, async || {
             for node in &cluster.addresses {
                 let health = http.get_json(*node, "/health").await?;
@@ -93,7 +93,7 @@ impl EtcdCluster {
     /// Removes a running member, and adds a new one with its name and addresses.
     pub async fn replace_member(&self, at: usize) -> Check {
         let status = Call::new(Method::POST, "/v3/maintenance/status");
-        let status = Http::default().send(self.addresses[at], status).await?.try_json()?;
+        let status = HttpPool::default().send(self.addresses[at], status).await?.try_json()?;
         let id = status["header"]["member_id"].as_str().and_then(|id| id.parse::<u64>().ok());
         let (id, other) = (id.ok_or("no member id")?, self.addresses[(at + 1) % NODES]);
         let etcdctl = program("etcdctl")?;

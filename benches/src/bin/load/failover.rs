@@ -1,10 +1,10 @@
 //! `load failover`: how long writes pause after `kill -9` of the leader.
 
 use crate::Check;
-use crate::report::{Output, median};
-use crate::size::Nodes;
-use crate::system::{Api, System, Target};
-use crate::work::{Work, name};
+use crate::report::{OutputArgs, median};
+use crate::size::KillableNodes;
+use crate::system::{ClientApi, EtcdApiTarget, System};
+use crate::work::{RequestSettings, name};
 use axon_testkit::harness::WAIT_MAX;
 use axon_testkit::harness::cluster::NODES;
 use axon_testkit::try_until;
@@ -18,18 +18,18 @@ const PUT_INTERVAL: Duration = Duration::from_millis(10);
 const SETTLING: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct FailoverArgs {
     /// How many leaders of each store are killed
     #[arg(long, default_value_t = 15)]
     kills: usize,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
-pub async fn run(args: &Args) -> Check {
+pub async fn run(args: &FailoverArgs) -> Check {
     let report = args.output.report(true, async |directory, results| {
-        for target in [Target::Axon, Target::Etcd] {
-            let mut nodes = Nodes::start(target, directory).await?;
+        for target in [EtcdApiTarget::Axon, EtcdApiTarget::Etcd] {
+            let mut nodes = KillableNodes::start(target, directory).await?;
             let mut pauses = Vec::new();
             for _ in 0..args.kills {
                 pauses.push(kill_leader(&mut nodes).await?.as_secs_f64() * 1e3);
@@ -46,9 +46,9 @@ pub async fn run(args: &Args) -> Check {
 }
 
 /// Kills the leader and starts it again. Returns the time until a follower acknowledged a put.
-async fn kill_leader(nodes: &mut Nodes) -> Check<Duration> {
-    let system = System::new(Api::Etcd { nodes: nodes.addresses(), connections: None });
-    let work = Work::new(1, 256, 100);
+async fn kill_leader(nodes: &mut KillableNodes) -> Check<Duration> {
+    let system = System::new(ClientApi::Etcd { nodes: nodes.addresses(), connections: None });
+    let work = RequestSettings::new(1, 256, 100);
     for node in 0..NODES {
         let put = async || system.connect(node).send(work.put(0)).await.map(Some);
         try_until("the node takes a put", WAIT_MAX, put).await?;

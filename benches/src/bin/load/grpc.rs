@@ -24,13 +24,13 @@ const SOURCE_ADDRESSES: u8 = 16;
 
 /// A connection, opened by the first call. Clones share it.
 #[derive(Clone)]
-pub struct Channel {
+pub struct GrpcChannel {
     address: SocketAddr,
     authority: Authority,
     connection: Arc<OnceCell<SendRequest<Bytes>>>,
 }
 
-impl Channel {
+impl GrpcChannel {
     pub fn new(address: SocketAddr) -> Self {
         let authority = address.to_string().parse().expect("an address is a valid authority");
         Self { address, authority, connection: Arc::default() }
@@ -44,7 +44,7 @@ impl Channel {
     ) -> Check<A> {
         let (response, mut requests) = self.open(path).await?;
         requests.send_data(encode([message]), true).map_err(broken)?;
-        let mut responses = Responses::new(response).await?;
+        let mut responses = ResponseReceiver::new(response).await?;
         let answer = responses.next().await?;
         responses.end().await?;
         Ok(answer)
@@ -54,7 +54,7 @@ impl Channel {
     pub async fn unary_len(&self, path: PathAndQuery, message: impl Message) -> Check<usize> {
         let (response, mut requests) = self.open(path).await?;
         requests.send_data(encode([message]), true).map_err(broken)?;
-        let (mut responses, mut bytes) = (Responses::new(response).await?, 0);
+        let (mut responses, mut bytes) = (ResponseReceiver::new(response).await?, 0);
         while let Some(data) = responses.data().await? {
             bytes += data.len();
         }
@@ -66,11 +66,11 @@ impl Channel {
         &self,
         path: PathAndQuery,
         first: impl Message,
-    ) -> Check<(Requests, Responses)> {
+    ) -> Check<(RequestSender, ResponseReceiver)> {
         let (response, requests) = self.open(path).await?;
-        let mut requests = Requests(requests);
+        let mut requests = RequestSender(requests);
         requests.send([first])?;
-        Ok((requests, Responses::new(response).await?))
+        Ok((requests, ResponseReceiver::new(response).await?))
     }
 
     async fn open(&self, path: PathAndQuery) -> Check<(ResponseFuture, SendStream<Bytes>)> {
@@ -115,21 +115,21 @@ async fn open_socket(address: SocketAddr) -> io::Result<TcpStream> {
 }
 
 /// The client's half of a stream.
-pub struct Requests(SendStream<Bytes>);
+pub struct RequestSender(SendStream<Bytes>);
 
-impl Requests {
+impl RequestSender {
     pub fn send(&mut self, messages: impl IntoIterator<Item: Message>) -> Check {
         self.0.send_data(encode(messages), false).map_err(broken)
     }
 }
 
 /// The server's half of a stream.
-pub struct Responses {
+pub struct ResponseReceiver {
     body: RecvStream,
     buffer: BytesMut,
 }
 
-impl Responses {
+impl ResponseReceiver {
     async fn new(response: ResponseFuture) -> Check<Self> {
         let (head, body) = response.await.map_err(broken)?.into_parts();
         if head.headers.contains_key("grpc-status") {

@@ -2,7 +2,7 @@
 
 use crate::Check;
 use crate::client::{check_count, check_value};
-use crate::work::{PREFIX, Request};
+use crate::work::{BenchRequest, PREFIX};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 /// A client of one node. It connects with the first request.
-pub struct Http {
+pub struct HttpClient {
     address: SocketAddr,
     host: String,
     /// The `Authorization` header.
@@ -25,7 +25,7 @@ pub struct Http {
     connection: Option<SendRequest<Full<Bytes>>>,
 }
 
-impl Http {
+impl HttpClient {
     pub fn new(address: SocketAddr, authorization: Option<String>) -> Self {
         Self { address, host: address.to_string(), authorization, tls: None, connection: None }
     }
@@ -36,14 +36,14 @@ impl Http {
     }
 
     /// Sends a request.
-    pub async fn send(&mut self, request: Request) -> Check {
+    pub async fn send(&mut self, request: BenchRequest) -> Check {
         match request {
-            Request::Put(key, value) => {
+            BenchRequest::Put(key, value) => {
                 let request = hyper::Request::put(format!("/v1/kv/{key}"));
                 let answer = self.exchange(request, value).await?;
                 if answer.status().is_success() { Ok(()) } else { Err(kind(&answer)) }
             }
-            Request::Get { key, local, value_bytes } => {
+            BenchRequest::Get { key, local, value_bytes } => {
                 let query = if local { "?consistency=local" } else { "" };
                 let request = hyper::Request::get(format!("/v1/kv/{key}{query}"));
                 let answer = self.exchange(request, Bytes::new()).await?;
@@ -53,7 +53,7 @@ impl Http {
                     _ => Err(kind(&answer)),
                 }
             }
-            Request::List(keys) => {
+            BenchRequest::List(keys) => {
                 let request = hyper::Request::get(format!("/v1/kv?prefix={PREFIX}"));
                 let request = request.header(ACCEPT, "application/x-ndjson");
                 let answer = self.exchange(request, Bytes::new()).await?;
@@ -63,7 +63,9 @@ impl Http {
                 let lines = str::from_utf8(answer.body()).map_err(|_| "invalid text")?.lines();
                 check_count(lines.count(), keys)
             }
-            Request::Page { .. } | Request::CompareAndPut { .. } => Err("needs gRPC".into()),
+            BenchRequest::Page { .. } | BenchRequest::CompareAndPut { .. } => {
+                Err("needs gRPC".into())
+            }
         }
     }
 

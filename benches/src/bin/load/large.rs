@@ -1,11 +1,11 @@
 //! `load large`: compares one Axon node that has a very large store with one that has a small one.
 
 use crate::client::check_count;
-use crate::drive::{Load, fill_in_batches, settle};
+use crate::drive::{RunningLoad, fill_in_batches, settle};
 use crate::etcd::page;
-use crate::report::{Figures, Output};
+use crate::report::{Figures, OutputArgs};
 use crate::system::System;
-use crate::work::{Op, Work, name};
+use crate::work::{BenchOp, RequestSettings, name};
 use crate::{Check, seconds};
 use axon_testkit::harness::node::Node;
 use axon_testkit::harness::{binary, command};
@@ -26,7 +26,7 @@ const BREAK_INTERVAL: Duration = Duration::from_secs(10);
 const STEP_MAX: Duration = Duration::from_mins(30);
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct LargeArgs {
     /// Number of keys of the large store. The disk needs room for it twice
     #[arg(long, default_value_t = 20_000_000)]
     keys: u64,
@@ -40,17 +40,17 @@ pub struct Args {
     #[arg(long, value_delimiter = ',')]
     wrapper: Vec<OsString>,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
-pub async fn run(args: &Args) -> Check {
+pub async fn run(args: &LargeArgs) -> Check {
     let report = args.output.report(true, async |parent, results| {
         for (size, keys) in [("large", args.keys), ("small", SMALL_KEYS)] {
             let directory = tempfile::tempdir_in(parent).map_err(|error| error.to_string())?;
-            let work = Work::new(keys, args.value_bytes, 0);
+            let work = RequestSettings::new(keys, args.value_bytes, 0);
             let mut store = FilledNode::start(args, directory.path(), work).await?;
 
-            for op in [Op::Put, Op::Get] {
+            for op in [BenchOp::Put, BenchOp::Get] {
                 results.add("requests", &name(&op), size, store.throughput(op).await?);
             }
             results.add("list", &"500 keys", size, store.pages().await?);
@@ -66,7 +66,7 @@ pub async fn run(args: &Args) -> Check {
 }
 
 /// Describes a node with its data under `root`.
-fn describe(args: &Args, root: &Path, name: &str) -> Check<Node> {
+fn describe(args: &LargeArgs, root: &Path, name: &str) -> Check<Node> {
     let mut node = Node::new(&binary(None, "axon-server")?, root, name, ports::find(1)?);
     node.prefix.clone_from(&args.wrapper);
     Ok(node)
@@ -82,15 +82,15 @@ async fn until_serving(node: &Node) -> Check<System> {
 
 /// A cluster of one node that has all keys of `work`.
 struct FilledNode<'a> {
-    args: &'a Args,
+    args: &'a LargeArgs,
     root: &'a Path,
-    work: Work,
+    work: RequestSettings,
     node: Node,
     system: System,
 }
 
 impl<'a> FilledNode<'a> {
-    async fn start(args: &'a Args, root: &'a Path, work: Work) -> Check<Self> {
+    async fn start(args: &'a LargeArgs, root: &'a Path, work: RequestSettings) -> Check<Self> {
         let mut node = describe(args, root, "node1")?;
         node.init().await?;
         node.start(&[])?;
@@ -104,9 +104,9 @@ impl<'a> FilledNode<'a> {
     }
 
     /// Measures requests of random keys, including the checkpoints that they cause.
-    async fn throughput(&mut self, op: Op) -> Check<Figures> {
+    async fn throughput(&mut self, op: BenchOp) -> Check<Figures> {
         self.work.seed += 1;
-        let load = Load::start(self.system.clients(CLIENTS, 0), &self.work, op, None);
+        let load = RunningLoad::start(self.system.clients(CLIENTS, 0), &self.work, op, None);
         let (elapsed, ()) = load.measure(sleep(self.args.seconds)).await;
         let tally = load.end().await?;
 
@@ -186,7 +186,8 @@ impl<'a> FilledNode<'a> {
 
         self.work.seed += 1;
         let clients = system.clients(CLIENTS, 0);
-        let load = Load::start(clients, &self.work, Op::Put, Some(SCRUB_PUTS_PER_SECOND));
+        let load =
+            RunningLoad::start(clients, &self.work, BenchOp::Put, Some(SCRUB_PUTS_PER_SECOND));
         let bytes_before = system.metric_sum("axon_state_disk_bytes").await?;
 
         let scrubbing = load.measure(timeout(STEP_MAX, async {

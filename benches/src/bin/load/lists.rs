@@ -2,9 +2,9 @@
 
 use crate::Check;
 use crate::drive::SETTLING;
-use crate::etcd::Etcd;
-use crate::report::{Figures, Output};
-use crate::system::{System, Target};
+use crate::etcd::EtcdClient;
+use crate::report::{Figures, OutputArgs};
+use crate::system::{EtcdApiTarget, System};
 use crate::work::{PREFIX, name};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -18,10 +18,10 @@ const WRITERS: usize = 4;
 const INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct ListsArgs {
     /// What to measure. etcd needs several times the size of all lists in memory
     #[arg(long, value_enum, value_delimiter = ',', default_value = "axon,etcd")]
-    targets: Vec<Target>,
+    targets: Vec<EtcdApiTarget>,
     /// Clients that list at once
     #[arg(long, default_value_t = 16)]
     clients: usize,
@@ -29,10 +29,10 @@ pub struct Args {
     #[arg(long, default_value_t = 500)]
     megabytes: usize,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
-pub async fn run(args: &Args) -> Check {
+pub async fn run(args: &ListsArgs) -> Check {
     args.output
         .report(false, async |directory, results| {
             for target in &args.targets {
@@ -44,7 +44,7 @@ pub async fn run(args: &Args) -> Check {
         .await
 }
 
-async fn measure(system: &System, args: &Args) -> Check<Figures> {
+async fn measure(system: &System, args: &ListsArgs) -> Check<Figures> {
     let leader = system.until_leader().await?;
     let writer = system.connect(leader);
 
@@ -95,7 +95,7 @@ async fn measure(system: &System, args: &Args) -> Check<Figures> {
 }
 
 /// Records when each put was due, and when it was acknowledged. One that is late delays those after it, and that counts.
-async fn put_steadily(writer: &Etcd, puts: &mut Vec<(Instant, Option<Instant>)>) {
+async fn put_steadily(writer: &EtcdClient, puts: &mut Vec<(Instant, Option<Instant>)>) {
     let mut ticks = interval(INTERVAL);
     loop {
         let (due, at) = (ticks.tick().await.into_std(), puts.len());

@@ -41,31 +41,31 @@ pub use axon_testkit::harness::Check;
 #[command(args_conflicts_with_subcommands = true)]
 struct Program {
     #[command(subcommand)]
-    command: Option<Command>,
+    command: Option<BenchCommand>,
     #[command(flatten)]
-    args: workloads::Args,
+    args: workloads::WorkloadsArgs,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum BenchCommand {
     /// Compare HTTP, gRPC, the Rust client, embedded replicas and etcd, by the number of clients
-    Clients(Box<compare::Args>),
+    Clients(Box<compare::CompareArgs>),
     /// Measure Axon with more keys, larger values, more connections, watchers or replicas
-    Scale(scale::Args),
+    Scale(scale::ScaleArgs),
     /// Measure puts at a steady rate during checkpoints, compaction, snapshots and restarts
-    Tail(tail::Args),
+    Tail(tail::TailArgs),
     /// Compare the CPU time that Axon and etcd take for single expensive reads
-    Requests(requests::Args),
+    Requests(requests::RequestsArgs),
     /// Compare how long watches of Axon and etcd take to catch up from an old revision
-    Resume(resume::Args),
+    Resume(resume::ResumeArgs),
     /// Measure one Axon node with a very large store: requests, lists, backup, join and scrub
-    Large(large::Args),
+    Large(large::LargeArgs),
     /// Compare Axon and etcd while many clients list a large range
-    Lists(lists::Args),
+    Lists(lists::ListsArgs),
     /// Compare Axon and etcd with a large store: latency, memory, restart, join, backup and restore
-    Size(size::Args),
+    Size(size::SizeArgs),
     /// Compare how long writes pause in Axon and etcd when the leader is killed
-    Failover(failover::Args),
+    Failover(failover::FailoverArgs),
     /// Run a replica until it is killed, for `scale`
     #[command(hide = true)]
     Worker(scale::keys::Worker),
@@ -76,16 +76,16 @@ async fn main() -> ExitCode {
     let Program { command, args } = Program::parse();
     let ended = match &command {
         None => Box::pin(workloads::run(&args)).await,
-        Some(Command::Clients(args)) => compare::run(args).await,
-        Some(Command::Scale(args)) => scale::run(args).await,
-        Some(Command::Tail(args)) => tail::run(args).await,
-        Some(Command::Requests(args)) => requests::run(args).await,
-        Some(Command::Resume(args)) => resume::run(args).await,
-        Some(Command::Large(args)) => large::run(args).await,
-        Some(Command::Lists(args)) => lists::run(args).await,
-        Some(Command::Size(args)) => size::run(args).await,
-        Some(Command::Failover(args)) => failover::run(args).await,
-        Some(Command::Worker(worker)) => worker.run().await,
+        Some(BenchCommand::Clients(args)) => compare::run(args).await,
+        Some(BenchCommand::Scale(args)) => scale::run(args).await,
+        Some(BenchCommand::Tail(args)) => tail::run(args).await,
+        Some(BenchCommand::Requests(args)) => requests::run(args).await,
+        Some(BenchCommand::Resume(args)) => resume::run(args).await,
+        Some(BenchCommand::Large(args)) => large::run(args).await,
+        Some(BenchCommand::Lists(args)) => lists::run(args).await,
+        Some(BenchCommand::Size(args)) => size::run(args).await,
+        Some(BenchCommand::Failover(args)) => failover::run(args).await,
+        Some(BenchCommand::Worker(worker)) => worker.run().await,
     };
     match ended {
         Ok(()) => ExitCode::SUCCESS,

@@ -20,7 +20,7 @@ const SYNCS: usize = 100;
 pub type Figures = Vec<(String, f64)>;
 
 #[derive(Debug, Clone, clap::Args)]
-pub struct Output {
+pub struct OutputArgs {
     /// Where data is stored; by default beside this program
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -32,7 +32,7 @@ pub struct Output {
     plot: Option<PathBuf>,
 }
 
-impl Output {
+impl OutputArgs {
     /// Calls `measure` with the directory for data, until it ends or a signal arrives, and reports its
     /// results. `ratios` adds the ratios of the first series to the others.
     pub async fn report(
@@ -74,7 +74,7 @@ impl Output {
                 "load_average_before": load,
                 "sync_ms": one,
                 "sync_ms_three_at_once": three,
-                "runs": results.0.iter().map(Run::json).collect::<Vec<_>>(),
+                "runs": results.0.iter().map(ResultRow::json).collect::<Vec<_>>(),
             });
             make_parent(path)?;
             std::fs::write(path, format!("{json:#}\n"))
@@ -117,7 +117,7 @@ fn sync_ms(directory: &Path, writers: usize) -> std::io::Result<f64> {
 
 /// A measurement.
 #[derive(Debug)]
-struct Run {
+struct ResultRow {
     /// What the table is about, such as an operation.
     table: String,
     /// The value of a variable, such as the number of clients.
@@ -127,7 +127,7 @@ struct Run {
     figures: Figures,
 }
 
-impl Run {
+impl ResultRow {
     fn json(&self) -> Value {
         let figures: BTreeMap<_, _> = self.figures.iter().cloned().collect();
         let Self { table, at, series, .. } = self;
@@ -136,7 +136,7 @@ impl Run {
 }
 
 #[derive(Debug, Default)]
-pub struct Results(Vec<Run>);
+pub struct Results(Vec<ResultRow>);
 
 impl Results {
     /// Adds a run and prints it.
@@ -147,13 +147,13 @@ impl Results {
             print!("  {} {name}", number(Some(*value)));
         }
         println!();
-        self.0.push(Run { table, at, series, figures });
+        self.0.push(ResultRow { table, at, series, figures });
     }
 
     fn tables(&self) -> Vec<Table<'_>> {
         let mut tables = Vec::new();
         for name in unique(self.0.iter().map(|run| run.table.as_str())) {
-            let runs: Vec<&Run> = self.0.iter().filter(|run| run.table == name).collect();
+            let runs: Vec<&ResultRow> = self.0.iter().filter(|run| run.table == name).collect();
             let figures = runs.iter().flat_map(|run| &run.figures);
             tables.push(Table {
                 name,
@@ -183,14 +183,15 @@ struct Table<'a> {
     places: Vec<&'a str>,
     series: Vec<&'a str>,
     columns: Vec<&'a str>,
-    runs: Vec<&'a Run>,
+    runs: Vec<&'a ResultRow>,
 }
 
 impl Table<'_> {
     /// Returns a figure of each run, NaN if unknown.
     fn values(&self, at: &str, series: &str, name: &str) -> Vec<f64> {
         let runs = self.runs.iter().filter(|run| run.at == at && run.series == series);
-        let figure = |run: &&Run| run.figures.iter().find(|(known, _)| known == name).cloned();
+        let figure =
+            |run: &&ResultRow| run.figures.iter().find(|(known, _)| known == name).cloned();
         runs.map(|run| figure(run).map_or(f64::NAN, |(_, value)| value)).collect()
     }
 

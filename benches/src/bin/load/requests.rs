@@ -6,10 +6,10 @@
 use crate::Check;
 use crate::client::{DEADLINE, check_count};
 use crate::drive::{SETTLING, fill_in_batches, settle};
-use crate::etcd::{Etcd, page};
-use crate::report::{Figures, Output};
-use crate::system::{System, Target};
-use crate::work::{Work, name};
+use crate::etcd::{EtcdClient, page};
+use crate::report::{Figures, OutputArgs};
+use crate::system::{EtcdApiTarget, System};
+use crate::work::{RequestSettings, name};
 use axon_server::etcd::{RangeRequest, SortOrder, SortTarget};
 use clap::ValueEnum;
 use std::time::{Duration, Instant};
@@ -25,25 +25,25 @@ const LIST_VALUE_BYTES: usize = 400;
 const OVERWRITES: usize = 7;
 const DELETED_KEYS: u64 = 60_000;
 /// The keys of one delete, within Axon's limit for a write.
-const DELETE_STEP_KEYS: u64 = 10_000;
+const DELETE_BATCH_KEYS: u64 = 10_000;
 
 /// How long a read is repeated.
 const MEASURED_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct RequestsArgs {
     /// The reads to measure
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Read::value_variants().to_vec())]
-    only: Vec<Read>,
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = ReadKind::value_variants().to_vec())]
+    only: Vec<ReadKind>,
     /// What to measure; the ratios are those of the first to the second
     #[arg(long, value_enum, value_delimiter = ',', default_value = "axon,etcd")]
-    targets: Vec<Target>,
+    targets: Vec<EtcdApiTarget>,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Read {
+enum ReadKind {
     /// A page of 500 values of 4 KiB
     LargePage,
     /// 50,000 keys without their values
@@ -62,7 +62,7 @@ enum Read {
     AfterDeletes,
 }
 
-pub async fn run(args: &Args) -> Check {
+pub async fn run(args: &RequestsArgs) -> Check {
     let report = args.output.report(true, async |directory, results| {
         for read in &args.only {
             for target in &args.targets {
@@ -80,15 +80,15 @@ pub async fn run(args: &Args) -> Check {
 }
 
 /// Repeats a read for [`MEASURED_TIME`], and returns its mean costs.
-async fn measure(system: &System, read: Read) -> Check<Figures> {
+async fn measure(system: &System, read: ReadKind) -> Check<Figures> {
     let client = system.connect(system.until_leader().await?);
     let request = read.prepare(&client).await?;
     settle(system, SETTLING).await?;
 
     // Deleted keys are expensive only until the next checkpoint.
-    if read == Read::AfterDeletes {
-        for first in (0..DELETED_KEYS).step_by(DELETE_STEP_KEYS as usize) {
-            client.delete(first..first + DELETE_STEP_KEYS).await?;
+    if read == ReadKind::AfterDeletes {
+        for first in (0..DELETED_KEYS).step_by(DELETE_BATCH_KEYS as usize) {
+            client.delete(first..first + DELETE_BATCH_KEYS).await?;
         }
     }
 
@@ -118,12 +118,12 @@ async fn measure(system: &System, read: Read) -> Check<Figures> {
     ])
 }
 
-impl Read {
+impl ReadKind {
     /// Writes the keys that this read needs, and returns its request. The limit of the request is
     /// the number of keys to expect.
-    async fn prepare(self, client: &Etcd) -> Check<RangeRequest> {
+    async fn prepare(self, client: &EtcdClient) -> Check<RangeRequest> {
         let fill = async |keys, value_bytes| {
-            fill_in_batches(client, &Work::new(keys, value_bytes, 0)).await
+            fill_in_batches(client, &RequestSettings::new(keys, value_bytes, 0)).await
         };
 
         match self {
@@ -161,7 +161,11 @@ impl Read {
             }
             Self::Txn => {
                 fill(1, SMALL_VALUE_BYTES).await?;
-                Ok(RangeRequest { key: Work::key(0).into(), limit: 1, ..RangeRequest::default() })
+                Ok(RangeRequest {
+                    key: RequestSettings::key(0).into(),
+                    limit: 1,
+                    ..RangeRequest::default()
+                })
             }
             Self::AfterDeletes => {
                 fill(DELETED_KEYS + 1, SMALL_VALUE_BYTES).await?;
@@ -171,7 +175,7 @@ impl Read {
     }
 
     /// Sends the request, and checks that it returns as many keys as its limit.
-    async fn send(self, client: &Etcd, request: &RangeRequest) -> Check {
+    async fn send(self, client: &EtcdClient, request: &RangeRequest) -> Check {
         let found = if self == Self::Txn {
             client.range_in_txn(request.clone()).await?
         } else {

@@ -6,10 +6,10 @@
 use crate::Check;
 use crate::client::DEADLINE;
 use crate::drive::{SETTLING, fill_in_batches, settle};
-use crate::etcd::Etcd;
-use crate::report::{Figures, Output};
-use crate::system::{System, Target};
-use crate::work::{Work, name};
+use crate::etcd::EtcdClient;
+use crate::report::{Figures, OutputArgs};
+use crate::system::{EtcdApiTarget, System};
+use crate::work::{RequestSettings, name};
 use axon_server::etcd::{WatchCreateRequest, WatchResponse};
 use axon_testkit::ensure;
 use futures_util::future::try_join_all;
@@ -29,12 +29,12 @@ const CONNECTIONS: usize = 10;
 const ROUNDS: u32 = 5;
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct ResumeArgs {
     /// What to measure; the ratios are those of the first to the second
     #[arg(long, value_enum, value_delimiter = ',', default_value = "axon,etcd")]
-    targets: Vec<Target>,
+    targets: Vec<EtcdApiTarget>,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
 /// Watches that start at the same revision.
@@ -46,7 +46,7 @@ struct Watches {
     events: u64,
 }
 
-pub async fn run(args: &Args) -> Check {
+pub async fn run(args: &ResumeArgs) -> Check {
     let report = args.output.report(true, async |directory, results| {
         for target in &args.targets {
             let system = target.start(directory).await?;
@@ -62,7 +62,7 @@ pub async fn run(args: &Args) -> Check {
 /// Writes the history, and returns the watches to measure with their names.
 async fn prepare(system: &System) -> Check<[(&'static str, Watches); 2]> {
     let client = system.connect(system.until_leader().await?);
-    let work = Work::new(BUSY_KEYS + WATCHERS * QUIET_KEYS, VALUE_BYTES, 0);
+    let work = RequestSettings::new(BUSY_KEYS + WATCHERS * QUIET_KEYS, VALUE_BYTES, 0);
     fill_in_batches(&client, &work).await?;
     let start_revision = client.revision().await? + 1;
 
@@ -102,10 +102,10 @@ impl Watches {
         ])
     }
 
-    async fn catch_up(&self, client: &Etcd, keys: &Range<u64>) -> Check {
+    async fn catch_up(&self, client: &EtcdClient, keys: &Range<u64>) -> Check {
         let create = WatchCreateRequest {
-            key: Work::key(keys.start).into(),
-            range_end: Work::key(keys.end).into(),
+            key: RequestSettings::key(keys.start).into(),
+            range_end: RequestSettings::key(keys.end).into(),
             start_revision: self.start_revision,
             ..WatchCreateRequest::default()
         };

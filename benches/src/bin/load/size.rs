@@ -1,10 +1,10 @@
 //! `load size`: fills three nodes in the order of the keys, and measures what grows with the store.
 
-use crate::drive::{Load, SETTLING, fill_in_batches};
+use crate::drive::{RunningLoad, SETTLING, fill_in_batches};
 use crate::etcd_cluster::{EtcdCluster, LARGE_QUOTA, program};
-use crate::report::{Figures, Output};
-use crate::system::{Api, System, Target};
-use crate::work::{Op, Work, name};
+use crate::report::{Figures, OutputArgs};
+use crate::system::{ClientApi, EtcdApiTarget, System};
+use crate::work::{BenchOp, RequestSettings, name};
 use crate::{Check, seconds};
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::process::Process;
@@ -20,10 +20,10 @@ const JOIN_MAX: Duration = Duration::from_mins(30);
 const JOIN_PUTS_PER_SECOND: f64 = 10.0;
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct SizeArgs {
     /// What to measure. The disk needs five times the size of the values
     #[arg(long, value_enum, value_delimiter = ',', default_value = "axon,etcd")]
-    targets: Vec<Target>,
+    targets: Vec<EtcdApiTarget>,
     /// Numbers of keys
     #[arg(long, value_delimiter = ',', default_values_t = [1_000_000, 10_000_000])]
     keys: Vec<u64>,
@@ -37,16 +37,16 @@ pub struct Args {
     #[arg(long, default_value = "20", value_parser = seconds)]
     seconds: Duration,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
-pub async fn run(args: &Args) -> Check {
+pub async fn run(args: &SizeArgs) -> Check {
     let report = args.output.report(false, async |directory, results| {
         for keys in &args.keys {
             for target in &args.targets {
                 let (mut nodes, mut figures) =
-                    (Nodes::start(*target, directory).await?, Figures::new());
-                let work = Work::new(*keys, args.value_bytes, 50);
+                    (KillableNodes::start(*target, directory).await?, Figures::new());
+                let work = RequestSettings::new(*keys, args.value_bytes, 50);
                 let outcome = Box::pin(measure(&mut nodes, &work, args, &mut figures)).await;
                 // How far it has come is a result, too.
                 results.add("keys", keys, &name(target), figures);
@@ -64,8 +64,13 @@ async fn timed(name: &str, step: impl Future<Output = Check>) -> Check<(String, 
     Ok((format!("{name} s"), begun.elapsed().as_secs_f64()))
 }
 
-async fn measure(nodes: &mut Nodes, work: &Work, args: &Args, figures: &mut Figures) -> Check {
-    let system = System::new(Api::Etcd { nodes: nodes.addresses(), connections: None });
+async fn measure(
+    nodes: &mut KillableNodes,
+    work: &RequestSettings,
+    args: &SizeArgs,
+    figures: &mut Figures,
+) -> Check {
+    let system = System::new(ClientApi::Etcd { nodes: nodes.addresses(), connections: None });
     let serves = async |at| {
         let get = async || system.connect(at).send(work.get(0, false)).await.map(Some);
         try_until("the node serves a linearizable get", JOIN_MAX, get).await
@@ -78,7 +83,8 @@ async fn measure(nodes: &mut Nodes, work: &Work, args: &Args, figures: &mut Figu
     }
     sleep(SETTLING).await;
 
-    let load = Load::start(system.clients(CLIENTS, 0), work, Op::Mixed, Some(args.rate));
+    let load =
+        RunningLoad::start(system.clients(CLIENTS, 0), work, BenchOp::Mixed, Some(args.rate));
     let (elapsed, ()) = load.measure(sleep(args.seconds)).await;
     figures.extend(load.end().await?.figures(elapsed));
 
@@ -92,13 +98,18 @@ async fn measure(nodes: &mut Nodes, work: &Work, args: &Args, figures: &mut Figu
     nodes.start_node(follower)?;
     figures.push(timed("restart", serves(follower)).await?);
 
-    if let Nodes::Etcd(cluster) = nodes {
+    if let KillableNodes::Etcd(cluster) = nodes {
         cluster.replace_member(follower).await?;
     }
     nodes.destroy(follower)?;
 
     // A new member of etcd 3.7 may not serve until an entry follows its snapshot.
-    let writer = Load::start(system.clients(1, leader), work, Op::Put, Some(JOIN_PUTS_PER_SECOND));
+    let writer = RunningLoad::start(
+        system.clients(1, leader),
+        work,
+        BenchOp::Put,
+        Some(JOIN_PUTS_PER_SECOND),
+    );
     nodes.start_node(follower)?;
     figures.push(timed("join", serves(follower)).await?);
     writer.end().await?;
@@ -112,19 +123,21 @@ async fn measure(nodes: &mut Nodes, work: &Work, args: &Args, figures: &mut Figu
 }
 
 /// Three nodes that can be killed and started.
-pub enum Nodes {
+pub enum KillableNodes {
     Axon(Box<Cluster>),
     Etcd(EtcdCluster),
 }
 
-impl Nodes {
-    pub async fn start(target: Target, parent: &Path) -> Check<Self> {
+impl KillableNodes {
+    pub async fn start(target: EtcdApiTarget, parent: &Path) -> Check<Self> {
         Ok(match target {
-            Target::Axon => {
+            EtcdApiTarget::Axon => {
                 let server = binary(None, "axon-server")?;
                 Self::Axon(Cluster::start(&server, parent, &Setup::default()).await?.into())
             }
-            Target::Etcd => Self::Etcd(EtcdCluster::start(parent, &[LARGE_QUOTA.into()]).await?),
+            EtcdApiTarget::Etcd => {
+                Self::Etcd(EtcdCluster::start(parent, &[LARGE_QUOTA.into()]).await?)
+            }
         })
     }
 

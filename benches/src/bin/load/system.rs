@@ -1,11 +1,11 @@
 //! The cluster under load: its start with the default durability, clients for it, and its resources.
 
 use crate::Check;
-use crate::client::{Client, Embedded};
-use crate::etcd::Etcd;
+use crate::client::{BenchClient, Embedded};
+use crate::etcd::EtcdClient;
 use crate::etcd_cluster::{EtcdCluster, LARGE_QUOTA};
-use crate::grpc::Channel;
-use crate::http::Http;
+use crate::grpc::GrpcChannel;
+use crate::http::HttpClient;
 use axon_benches::Replicas;
 use axon_core::Store;
 use axon_core::config::Secret;
@@ -26,12 +26,12 @@ use tokio_rustls::TlsConnector;
 
 /// A store that is measured through etcd's API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Target {
+pub enum EtcdApiTarget {
     Axon,
     Etcd,
 }
 
-impl Target {
+impl EtcdApiTarget {
     /// Starts three nodes with their data under `parent`.
     pub async fn start(self, parent: &Path) -> Check<System> {
         match self {
@@ -42,7 +42,7 @@ impl Target {
 }
 
 /// How clients reach the nodes.
-pub enum Api {
+pub enum ClientApi {
     Axon {
         nodes: Vec<SocketAddr>,
         /// The `Authorization` header.
@@ -64,23 +64,23 @@ pub enum Api {
 
 /// A running cluster.
 pub struct System {
-    api: Api,
+    api: ClientApi,
     /// The processes with nodes; none if they run elsewhere. Embedded nodes share this process with their
     /// clients, so its CPU time and memory are upper bounds of theirs.
     pids: Vec<u32>,
     /// Ends the processes and removes their data when it is dropped.
     _processes: Option<Box<dyn Any>>,
-    http: http::Http,
+    http: http::HttpPool,
     /// For clients that use HTTPS.
     tls: Option<TlsConnector>,
 }
 
 impl System {
     /// Uses a cluster that runs elsewhere, or in this process.
-    pub fn new(api: Api) -> Self {
-        let embedded = matches!(api, Api::Embedded(_));
+    pub fn new(api: ClientApi) -> Self {
+        let embedded = matches!(api, ClientApi::Embedded(_));
         let pids = embedded.then(std::process::id).into_iter().collect();
-        Self { api, pids, _processes: None, http: http::Http::default(), tls: None }
+        Self { api, pids, _processes: None, http: http::HttpPool::default(), tls: None }
     }
 
     /// Starts three `axon-server` processes with their data under `parent`.
@@ -88,7 +88,7 @@ impl System {
         let setup = Setup { args: args.to_vec(), ..Setup::default() };
         let cluster = Cluster::start(&binary(server, "axon-server")?, parent, &setup).await?;
         let pids = cluster.nodes.iter().filter_map(Node::pid).collect();
-        let api = Api::Axon { nodes: cluster.addresses(), authorization: None };
+        let api = ClientApi::Axon { nodes: cluster.addresses(), authorization: None };
         Ok(Self { pids, _processes: Some(Box::new(cluster)), ..Self::new(api) })
     }
 
@@ -106,7 +106,7 @@ impl System {
     /// Uses etcd's API of the same nodes.
     pub fn over_grpc(self, connections: Option<usize>) -> Self {
         let nodes = self.addresses().to_vec();
-        Self { api: Api::Etcd { nodes, connections }, ..self }
+        Self { api: ClientApi::Etcd { nodes, connections }, ..self }
     }
 
     /// Uses the same nodes through Axon's Rust client.
@@ -114,7 +114,7 @@ impl System {
         let nodes = self.addresses().to_vec();
         let store = Store::connect(nodes.iter().map(ToString::to_string)).await;
         Ok(Self {
-            api: Api::Remote { nodes, store: store.map_err(|error| error.to_string())? },
+            api: ClientApi::Remote { nodes, store: store.map_err(|error| error.to_string())? },
             ..self
         })
     }
@@ -123,69 +123,71 @@ impl System {
     pub async fn etcd(parent: &Path, args: &[String], connections: Option<usize>) -> Check<Self> {
         let cluster = EtcdCluster::start(parent, args).await?;
         let pids = cluster.processes.iter().filter_map(Process::id).collect();
-        let api = Api::Etcd { nodes: cluster.addresses.clone(), connections };
+        let api = ClientApi::Etcd { nodes: cluster.addresses.clone(), connections };
         Ok(Self { pids, _processes: Some(Box::new(cluster)), ..Self::new(api) })
     }
 
     /// Uses etcd's API of a node whose process the caller owns.
     pub fn one_node(address: SocketAddr, process: &Process) -> Self {
-        let api = Api::Etcd { nodes: vec![address], connections: None };
+        let api = ClientApi::Etcd { nodes: vec![address], connections: None };
         Self { pids: process.id().into_iter().collect(), ..Self::new(api) }
     }
 
     /// Returns the addresses of the nodes, unless they are embedded.
     pub fn addresses(&self) -> &[SocketAddr] {
         match &self.api {
-            Api::Axon { nodes, .. } | Api::Etcd { nodes, .. } | Api::Remote { nodes, .. } => nodes,
-            Api::Embedded(_) => &[],
+            ClientApi::Axon { nodes, .. }
+            | ClientApi::Etcd { nodes, .. }
+            | ClientApi::Remote { nodes, .. } => nodes,
+            ClientApi::Embedded(_) => &[],
         }
     }
 
     /// Returns the number of nodes.
     pub fn nodes(&self) -> usize {
         match &self.api {
-            Api::Embedded(replicas) => replicas.stores().len(),
+            ClientApi::Embedded(replicas) => replicas.stores().len(),
             _ => self.addresses().len(),
         }
     }
 
     /// Returns so many clients, spread over the nodes from `first` on.
-    pub fn clients(&self, count: usize, first: usize) -> Vec<Client> {
+    pub fn clients(&self, count: usize, first: usize) -> Vec<BenchClient> {
         let node = |client: usize| (first + client) % self.nodes();
         match &self.api {
-            Api::Axon { nodes, authorization } => (0..count)
+            ClientApi::Axon { nodes, authorization } => (0..count)
                 .map(|client| {
-                    Client::Http(
-                        Http::new(nodes[node(client)], authorization.clone())
+                    BenchClient::Http(
+                        HttpClient::new(nodes[node(client)], authorization.clone())
                             .with_tls(self.tls.clone()),
                     )
                 })
                 .collect(),
-            Api::Etcd { nodes, connections } => {
+            ClientApi::Etcd { nodes, connections } => {
                 let connections = connections.map_or(count, |shared| shared.max(nodes.len()));
-                let channel = |number| Channel::new(nodes[node(number)]);
+                let channel = |number| GrpcChannel::new(nodes[node(number)]);
                 let channels: Vec<_> = (0..connections).map(channel).collect();
                 let channels = channels.iter().cycle().take(count);
-                channels.map(|channel| Client::Etcd(Etcd(channel.clone()))).collect()
+                channels.map(|channel| BenchClient::Etcd(EtcdClient(channel.clone()))).collect()
             }
-            Api::Remote { store, .. } => (0..count)
-                .map(|_| Client::Embedded(Box::new(Embedded::of(store.clone()))))
+            ClientApi::Remote { store, .. } => (0..count)
+                .map(|_| BenchClient::Embedded(Box::new(Embedded::of(store.clone()))))
                 .collect(),
-            Api::Embedded(replicas) => {
+            ClientApi::Embedded(replicas) => {
                 let client = |number| Embedded::new(replicas.cluster(node(number)));
-                (0..count).map(|number| Client::Embedded(Box::new(client(number)))).collect()
+                (0..count).map(|number| BenchClient::Embedded(Box::new(client(number)))).collect()
             }
         }
     }
 
     /// Returns a gRPC client of one node, with a connection of its own.
-    pub fn connect(&self, node: usize) -> Etcd {
-        Etcd(Channel::new(self.addresses()[node]))
+    pub fn connect(&self, node: usize) -> EtcdClient {
+        EtcdClient(GrpcChannel::new(self.addresses()[node]))
     }
 
     async fn metrics(&self, node: SocketAddr) -> Check<Answer> {
         let mut call = Call::new(Method::GET, "/metrics");
-        if let Api::Axon { authorization: Some(authorization), .. } = &self.api {
+        if let ClientApi::Axon { authorization: Some(authorization), .. } = &self.api {
             call = call.header("authorization", authorization);
         }
         let answer = self.http.send(node, call).await?;
@@ -204,7 +206,7 @@ impl System {
 
     /// Returns the leader, if a node reports to be it.
     pub async fn leader(&self) -> Check<Option<usize>> {
-        if let Api::Embedded(replicas) = &self.api {
+        if let ClientApi::Embedded(replicas) = &self.api {
             return Ok(replicas.leader());
         }
         for (at, node) in self.addresses().iter().enumerate() {
@@ -224,7 +226,7 @@ impl System {
 
     /// Returns the syncs of all logs; NaN if a node does not count them.
     pub async fn syncs(&self) -> Check<f64> {
-        if let Api::Embedded(replicas) = &self.api {
+        if let ClientApi::Embedded(replicas) = &self.api {
             return Ok(replicas.logged().0 as f64);
         }
         let mut sum = 0.0;
@@ -274,7 +276,7 @@ impl System {
 
     /// Stops the nodes that were started.
     pub async fn stop(self) {
-        if let Api::Embedded(replicas) = self.api {
+        if let ClientApi::Embedded(replicas) = self.api {
             replicas.shutdown().await;
         }
     }

@@ -1,8 +1,8 @@
 //! The time from the start of a put until every watcher of its prefix has the event, through etcd's API.
 
 use crate::Check;
-use crate::client::Client;
-use crate::grpc::Responses;
+use crate::client::BenchClient;
+use crate::grpc::ResponseReceiver;
 use crate::report::Figures;
 use crate::system::System;
 use axon_server::etcd::WatchResponse;
@@ -20,7 +20,7 @@ pub async fn measure(
     length: Duration,
 ) -> Check<Figures> {
     let clients = system.clients(watchers + 1, first).into_iter().map(|client| match client {
-        Client::Etcd(client) => Ok(client),
+        BenchClient::Etcd(client) => Ok(client),
         _ => Err("watches are compared with `--targets axon-grpc,etcd`"),
     });
     let mut clients = clients.collect::<Result<Vec<_>, _>>()?;
@@ -36,7 +36,7 @@ pub async fn measure(
         let notified = async {
             tokio::try_join!(
                 put,
-                try_join_all(streams.iter_mut().map(Responses::next::<WatchResponse>))
+                try_join_all(streams.iter_mut().map(ResponseReceiver::next::<WatchResponse>))
             )
         };
         let notified = tokio::time::timeout(WAIT_MAX, notified).await;

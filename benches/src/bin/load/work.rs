@@ -20,7 +20,7 @@ pub const PREFIX_END: &str = "key.";
 
 /// An operation to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Op {
+pub enum BenchOp {
     /// Writes of existing and new keys.
     Put,
     /// Linearizable reads.
@@ -36,7 +36,8 @@ pub enum Op {
     /// Linearizable reads of one page from a random key. Needs gRPC.
     #[value(skip)]
     Page,
-    /// Writes on the condition that the key is unchanged. Needs gRPC, and [`Work::revisions`].
+    /// Writes on the condition that the key is unchanged. Needs gRPC, and
+    /// [`RequestSettings::revisions`].
     #[value(skip)]
     CompareAndPut,
 }
@@ -48,7 +49,7 @@ pub fn name(value: &impl ValueEnum) -> String {
 
 /// One request.
 #[derive(Debug, Clone)]
-pub enum Request {
+pub enum BenchRequest {
     Put(String, Bytes),
     /// A read of a value that must have the length `value_bytes`.
     Get {
@@ -71,7 +72,7 @@ pub enum Request {
     },
 }
 
-impl Request {
+impl BenchRequest {
     pub fn is_put(&self) -> bool {
         matches!(self, Self::Put(..) | Self::CompareAndPut { .. })
     }
@@ -79,19 +80,19 @@ impl Request {
 
 /// Settings of the requests.
 #[derive(Debug, Clone)]
-pub struct Work {
+pub struct RequestSettings {
     pub keys: u64,
     pub value_bytes: usize,
-    /// The percentage of puts in [`Op::Mixed`].
+    /// The percentage of puts in [`BenchOp::Mixed`].
     put_percent: u32,
     pool: Bytes,
     /// Selects the random keys. Runs with one seed repeat their keys, and so find them cached.
     pub seed: u32,
-    /// The revisions that [`Op::CompareAndPut`] expects.
+    /// The revisions that [`BenchOp::CompareAndPut`] expects.
     pub revisions: Revisions,
 }
 
-impl Work {
+impl RequestSettings {
     pub fn new(keys: u64, value_bytes: usize, put_percent: u32) -> Self {
         let mut pool = vec![0; POOL_BYTES + value_bytes];
         StdRng::seed_from_u64(1).fill_bytes(&mut pool);
@@ -117,45 +118,51 @@ impl Work {
     }
 
     /// Returns the put that creates key `number` before a measurement.
-    pub fn put(&self, number: u64) -> Request {
-        Request::Put(Self::key(number), self.value(number))
+    pub fn put(&self, number: u64) -> BenchRequest {
+        BenchRequest::Put(Self::key(number), self.value(number))
     }
 
-    pub fn get(&self, number: u64, local: bool) -> Request {
-        Request::Get { key: Self::key(number), local, value_bytes: self.value_bytes }
+    pub fn get(&self, number: u64, local: bool) -> BenchRequest {
+        BenchRequest::Get { key: Self::key(number), local, value_bytes: self.value_bytes }
     }
 
     /// Returns the read of a full page that contains key `number`, if possible as its first.
-    fn page(&self, number: u64) -> Request {
+    fn page(&self, number: u64) -> BenchRequest {
         let keys = (PAGE_BYTES_MAX / self.value_bytes.max(1)).clamp(1, PAGE_KEYS_MAX);
         let keys = self.keys.min(keys as u64);
-        Request::Page { first: number.min(self.keys - keys), keys }
+        BenchRequest::Page { first: number.min(self.keys - keys), keys }
     }
 
-    fn compare_and_put(&self, number: u64, value: Bytes) -> Request {
-        Request::CompareAndPut { number, value, revisions: self.revisions.clone() }
+    fn compare_and_put(&self, number: u64, value: Bytes) -> BenchRequest {
+        BenchRequest::CompareAndPut { number, value, revisions: self.revisions.clone() }
     }
 
     /// Returns an endless sequence of requests, the same for each run of this client.
-    pub fn requests(&self, op: Op, client: usize) -> impl Iterator<Item = Request> + use<> {
+    pub fn requests(
+        &self,
+        op: BenchOp,
+        client: usize,
+    ) -> impl Iterator<Item = BenchRequest> + use<> {
         let work = self.clone();
         let mut rng = StdRng::seed_from_u64((u64::from(self.seed) << 32) + client as u64);
 
         std::iter::repeat_with(move || {
             let key = rng.random_range(0..work.keys);
             let put = match op {
-                Op::Put | Op::Watch => true,
-                Op::Get | Op::LocalGet => false,
+                BenchOp::Put | BenchOp::Watch => true,
+                BenchOp::Get | BenchOp::LocalGet => false,
                 // Filling the store ends with one more key.
-                Op::List => return Request::List(work.keys + 1),
-                Op::Page => return work.page(key),
-                Op::CompareAndPut => return work.compare_and_put(key, work.value(rng.random())),
-                Op::Mixed => rng.random_range(0..100) < work.put_percent,
+                BenchOp::List => return BenchRequest::List(work.keys + 1),
+                BenchOp::Page => return work.page(key),
+                BenchOp::CompareAndPut => {
+                    return work.compare_and_put(key, work.value(rng.random()));
+                }
+                BenchOp::Mixed => rng.random_range(0..100) < work.put_percent,
             };
             if put {
-                return Request::Put(Self::key(key), work.value(rng.random()));
+                return BenchRequest::Put(Self::key(key), work.value(rng.random()));
             }
-            work.get(key, op == Op::LocalGet)
+            work.get(key, op == BenchOp::LocalGet)
         })
     }
 }
@@ -167,13 +174,13 @@ mod tests {
     #[test]
     fn keys_and_values_have_their_lengths() {
         let (mut puts, mut gets) = (0, 0);
-        for request in Work::new(10, 256, 50).requests(Op::Mixed, 0).take(1000) {
+        for request in RequestSettings::new(10, 256, 50).requests(BenchOp::Mixed, 0).take(1000) {
             match request {
-                Request::Put(key, value) => {
+                BenchRequest::Put(key, value) => {
                     assert_eq!((key.len(), value.len()), (16, 256));
                     puts += 1;
                 }
-                Request::Get { key, local, value_bytes } => {
+                BenchRequest::Get { key, local, value_bytes } => {
                     assert_eq!((key.len(), local, value_bytes), (16, false, 256));
                     gets += 1;
                 }
@@ -185,8 +192,10 @@ mod tests {
 
     #[test]
     fn a_page_is_bounded_and_ends_within_the_keys() {
-        let page = |keys, value_bytes, number| match Work::new(keys, value_bytes, 0).page(number) {
-            Request::Page { first, keys } => first..first + keys,
+        let page = |keys, value_bytes, number| match RequestSettings::new(keys, value_bytes, 0)
+            .page(number)
+        {
+            BenchRequest::Page { first, keys } => first..first + keys,
             other => unreachable!("{other:?} is not a page"),
         };
 
@@ -198,7 +207,8 @@ mod tests {
     #[test]
     fn each_client_has_its_own_requests() {
         let requests = |client| {
-            let requests = Work::new(1 << 40, 1, 0).requests(Op::Get, client).take(3);
+            let requests =
+                RequestSettings::new(1 << 40, 1, 0).requests(BenchOp::Get, client).take(3);
             requests.map(|request| format!("{request:?}")).collect::<Vec<_>>()
         };
         assert_eq!(requests(1), requests(1));

@@ -1,7 +1,7 @@
 //! A cluster of `axon-server` processes.
 
-use super::http::{Call, Http, SECRET};
-use super::ledger::Ledger;
+use super::http::{Call, HttpPool, SECRET};
+use super::ledger::PutLedger;
 use super::mount::Mount;
 use super::network::Network;
 use super::node::Node;
@@ -55,7 +55,7 @@ impl Setup {
 
 /// A running cluster. Dropping it kills the processes, then removes disk, network and data.
 pub struct Cluster {
-    pub http: Http,
+    pub http: HttpPool,
     pub nodes: Vec<Node>,
     pub small_disk: Option<Mount>,
     pub disks: Vec<Mount>,
@@ -104,7 +104,7 @@ impl Cluster {
         }
 
         Ok(Self {
-            http: Http::default(),
+            http: HttpPool::default(),
             nodes: Vec::new(),
             small_disk: None,
             disks: Vec::new(),
@@ -309,7 +309,7 @@ impl Cluster {
 
     /// Waits until every node holds all acknowledged puts of `ledger`, and nothing that was never
     /// sent.
-    pub async fn until_complete(&self, ledger: &Ledger) -> Check {
+    pub async fn until_complete(&self, ledger: &PutLedger) -> Check {
         try_until("every node holds every pair", WAIT_MAX, async || {
             for node in &self.nodes {
                 let pairs = self.http.dump(node.address()).await?;

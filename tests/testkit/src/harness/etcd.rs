@@ -9,14 +9,14 @@ use std::process::Command;
 use tokio::net::TcpStream;
 
 /// A cluster of one process of the `etcd` in `PATH`. It is killed when dropped.
-pub struct Etcd {
+pub struct EtcdProcess {
     process: Process,
     pub address: SocketAddr,
     scheme: &'static str,
     directory: tempfile::TempDir,
 }
 
-impl Etcd {
+impl EtcdProcess {
     /// Starts etcd, and waits until it listens.
     pub async fn start() -> Self {
         Self::start_with(&[]).await

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 
 /// The keys and values that were put.
 #[derive(Debug, Default)]
-pub struct Ledger {
+pub struct PutLedger {
     acknowledged: BTreeMap<String, String>,
     unknown: BTreeMap<String, String>,
 }
 
-impl Ledger {
+impl PutLedger {
     /// Adds an acknowledged put.
     pub fn acknowledge(&mut self, key: String, value: String) {
         self.unknown.remove(&key);
@@ -72,8 +72,8 @@ impl Ledger {
 mod tests {
     use super::*;
 
-    fn ledger() -> Ledger {
-        let mut ledger = Ledger::default();
+    fn ledger() -> PutLedger {
+        let mut ledger = PutLedger::default();
         ledger.acknowledge("a".into(), "1".into());
         ledger.add_unknown("b".into(), "2".into());
         ledger

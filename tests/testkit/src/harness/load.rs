@@ -13,13 +13,13 @@ use tokio::task::{JoinError, JoinHandle, JoinSet};
 const IN_FLIGHT_MAX: usize = 512;
 
 /// A task that makes calls at a steady rate, until [`end`](Self::end) is called or a call fails.
-pub struct Load {
+pub struct SteadyLoad {
     stop: Arc<AtomicBool>,
     calls: JoinHandle<Check<u64>>,
     begun: Instant,
 }
 
-impl Load {
+impl SteadyLoad {
     /// Makes `rate` calls a second. `call` receives the call's number and when it is due.
     pub fn start<F, C>(rate: u32, call: F) -> Self
     where

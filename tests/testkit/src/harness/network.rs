@@ -19,7 +19,7 @@ pub struct Network {
 
 /// The link on which `to` receives from `from`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Link {
+pub struct NetworkLink {
     pub from: usize,
     pub to: usize,
 }
@@ -76,7 +76,7 @@ impl Network {
     }
 
     /// Drops all packets on `links`.
-    pub fn cut(&self, links: &[Link]) -> Check {
+    pub fn cut(&self, links: &[NetworkLink]) -> Check {
         self.drop_packets(links, &[])
     }
 
@@ -87,7 +87,7 @@ impl Network {
     }
 
     /// Drops the packets above 1,400 bytes on `links`, as a wrong MTU does.
-    pub fn drop_large_packets(&self, links: &[Link]) -> Check {
+    pub fn drop_large_packets(&self, links: &[NetworkLink]) -> Check {
         self.drop_packets(links, &["-m", "length", "--length", "1401:65535"])
     }
 
@@ -98,12 +98,12 @@ impl Network {
     }
 
     /// Returns the links from one node to another for which `chosen` returns true.
-    pub fn links(&self, chosen: impl Fn(usize, usize) -> bool) -> Vec<Link> {
+    pub fn links(&self, chosen: impl Fn(usize, usize) -> bool) -> Vec<NetworkLink> {
         let mut links = Vec::new();
         for from in 0..self.nodes {
             for to in 0..self.nodes {
                 if from != to && chosen(from, to) {
-                    links.push(Link { from, to });
+                    links.push(NetworkLink { from, to });
                 }
             }
         }
@@ -111,7 +111,7 @@ impl Network {
     }
 
     /// Drops those packets on `links` that satisfy `matches`, which are arguments of `iptables`.
-    fn drop_packets(&self, links: &[Link], matches: &[&str]) -> Check {
+    fn drop_packets(&self, links: &[NetworkLink], matches: &[&str]) -> Check {
         for link in links {
             let from = self.address(link.from).to_string();
             let rule = [&["-A", "INPUT", "-s", &from][..], matches, &["-j", "DROP"]].concat();

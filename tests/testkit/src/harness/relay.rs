@@ -21,14 +21,14 @@ const CHUNKS_MAX: usize = 1_024;
 /// dropped.
 pub struct Relay {
     address: SocketAddr,
-    link: Arc<Mutex<Link>>,
+    link: Arc<Mutex<RelayState>>,
 }
 
 /// The state that all connections of a relay share.
-struct Link {
+struct RelayState {
     round_trip: Duration,
     bytes_per_second: Option<u32>,
-    /// Until when each [`Direction`] is busy with the bytes that were sent before.
+    /// Until when each [`RelayDirection`] is busy with the bytes that were sent before.
     busy_until: [Instant; 2],
     /// New connections go to these addresses in turn.
     targets: Vec<SocketAddr>,
@@ -40,7 +40,7 @@ struct Link {
 }
 
 #[derive(Clone, Copy)]
-enum Direction {
+enum RelayDirection {
     ToServer,
     ToClient,
 }
@@ -53,7 +53,7 @@ struct Transit {
 }
 
 /// Bytes on their way.
-struct Chunk {
+struct DelayedChunk {
     bytes: Vec<u8>,
     arrives: Instant,
 }
@@ -64,7 +64,7 @@ impl Relay {
         let listener = TcpListener::bind(address).map_err(|error| format!("{address}: {error}"))?;
         let address = listener.local_addr().map_err(|error| error.to_string())?;
 
-        let link = Arc::new(Mutex::new(Link {
+        let link = Arc::new(Mutex::new(RelayState {
             round_trip: Duration::ZERO,
             bytes_per_second: None,
             busy_until: [Instant::now(); 2],
@@ -136,7 +136,7 @@ impl Drop for Relay {
     }
 }
 
-impl Link {
+impl RelayState {
     fn next_target(&mut self) -> SocketAddr {
         let target = self.targets[self.connections % self.targets.len()];
         self.connections += 1;
@@ -144,7 +144,7 @@ impl Link {
     }
 
     /// Accounts for `bytes` that are sent now, and returns their timing.
-    fn send(&mut self, direction: Direction, bytes: usize) -> Transit {
+    fn send(&mut self, direction: RelayDirection, bytes: usize) -> Transit {
         self.bytes += bytes;
 
         let sending = match self.bytes_per_second {
@@ -162,7 +162,7 @@ impl Link {
 }
 
 /// Connects `client` to the next target, and forwards both directions until they end.
-fn connect(client: &TcpStream, link: &Mutex<Link>) {
+fn connect(client: &TcpStream, link: &Mutex<RelayState>) {
     let target = link.lock().unwrap().next_target();
 
     // TCP's handshake takes one round trip.
@@ -172,7 +172,7 @@ fn connect(client: &TcpStream, link: &Mutex<Link>) {
 
     // Each direction has two threads, so that the delay of one chunk does not hold up the next.
     let directions =
-        [(Direction::ToServer, client, &server), (Direction::ToClient, &server, client)];
+        [(RelayDirection::ToServer, client, &server), (RelayDirection::ToClient, &server, client)];
     std::thread::scope(|scope| {
         for (direction, from, to) in directions {
             let (sender, in_transit) = mpsc::sync_channel(CHUNKS_MAX);
@@ -186,14 +186,14 @@ fn connect(client: &TcpStream, link: &Mutex<Link>) {
 /// Reads chunks as fast as the bandwidth allows, and puts them in transit.
 fn read_chunks(
     mut from: &TcpStream,
-    direction: Direction,
-    link: &Mutex<Link>,
-    in_transit: &mpsc::SyncSender<Chunk>,
+    direction: RelayDirection,
+    link: &Mutex<RelayState>,
+    in_transit: &mpsc::SyncSender<DelayedChunk>,
 ) {
     let mut buffer = [0; CHUNK_BYTES];
     while let Ok(length @ 1..) = from.read(&mut buffer) {
         let Transit { sent, arrives } = link.lock().unwrap().send(direction, length);
-        if in_transit.send(Chunk { bytes: buffer[..length].to_vec(), arrives }).is_err() {
+        if in_transit.send(DelayedChunk { bytes: buffer[..length].to_vec(), arrives }).is_err() {
             return;
         }
         sleep(sent.saturating_duration_since(Instant::now()));
@@ -201,7 +201,11 @@ fn read_chunks(
 }
 
 /// Writes each chunk when it arrives, and closes the connection after the last one.
-fn deliver_chunks(in_transit: mpsc::Receiver<Chunk>, mut to: &TcpStream, link: &Mutex<Link>) {
+fn deliver_chunks(
+    in_transit: mpsc::Receiver<DelayedChunk>,
+    mut to: &TcpStream,
+    link: &Mutex<RelayState>,
+) {
     let breaks_before = link.lock().unwrap().breaks;
     for chunk in in_transit {
         sleep(chunk.arrives.saturating_duration_since(Instant::now()));

@@ -1,7 +1,7 @@
 //! A steady stream of puts that continues through failures, and records what was acknowledged.
 
-use super::http::Http;
-use super::ledger::Ledger;
+use super::http::HttpPool;
+use super::ledger::PutLedger;
 use super::{Check, WAIT_MAX, v1};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,16 +16,16 @@ const WRITERS: usize = 8;
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Writers that spread their puts over all nodes.
-pub struct Stream {
-    writers: JoinSet<Check<Ledger>>,
+pub struct PutStream {
+    writers: JoinSet<Check<PutLedger>>,
     stop: Arc<AtomicBool>,
     /// The latest start of a put that was acknowledged.
     latest: watch::Receiver<Option<Instant>>,
 }
 
-impl Stream {
+impl PutStream {
     /// Starts to put keys that begin with `prefix`.
-    pub fn start(http: &Http, nodes: &[SocketAddr], prefix: &'static str) -> Self {
+    pub fn start(http: &HttpPool, nodes: &[SocketAddr], prefix: &'static str) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let (sender, latest) = watch::channel(None);
 
@@ -36,7 +36,7 @@ impl Stream {
             let stop = Arc::clone(&stop);
             let sender = sender.clone();
             writers.spawn(async move {
-                let mut ledger = Ledger::default();
+                let mut ledger = PutLedger::default();
                 for number in 0_usize.. {
                     if stop.load(Ordering::Relaxed) {
                         break;
@@ -68,7 +68,7 @@ impl Stream {
     }
 
     /// Stops the writers and adds their puts to `ledger`.
-    pub async fn end(mut self, ledger: &mut Ledger) -> Check {
+    pub async fn end(mut self, ledger: &mut PutLedger) -> Check {
         self.stop.store(true, Ordering::Relaxed);
         while let Some(ended) = self.writers.join_next().await {
             ledger.merge(ended.map_err(|error| format!("a writer panicked: {error}"))??);
@@ -81,7 +81,12 @@ impl Stream {
 ///
 /// A put with the outcome `not_applied` is not entered in the ledger, so the ledger's check fails
 /// if the key appears all the same.
-async fn put(http: &Http, node: SocketAddr, key: String, ledger: &mut Ledger) -> Check<bool> {
+async fn put(
+    http: &HttpPool,
+    node: SocketAddr,
+    key: String,
+    ledger: &mut PutLedger,
+) -> Check<bool> {
     let value = format!("value of {key}");
     match http.send(node, v1::put(&key, value.clone())).await {
         Ok(answer) if v1::is_done(&answer) => {

@@ -1,7 +1,7 @@
 //! Reads and writes over `/v1`.
 
 use super::Check;
-use super::http::{Answer, Call, Http, encoded};
+use super::http::{Answer, Call, HttpPool, encoded};
 use crate::ensure;
 use bytes::Bytes;
 use futures_util::stream::{self, TryStreamExt};
@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 const RETRY_MAX: Duration = Duration::from_mins(1);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The puts in one transaction of [`Http::fill`].
+/// The puts in one transaction of [`HttpPool::fill`].
 const FILL_PUTS: u32 = 128;
-/// The transactions that [`Http::fill`] has in flight.
+/// The transactions that [`HttpPool::fill`] has in flight.
 const FILL_CONCURRENCY: usize = 12;
 
 /// Returns the path of a key.
@@ -58,7 +58,7 @@ pub fn is_done(answer: &Answer) -> bool {
     matches!(answer.status, 200 | 201)
 }
 
-impl Http {
+impl HttpPool {
     /// Returns the revision and the value of a key, if it exists.
     pub async fn read(&self, node: SocketAddr, key: &str) -> Check<Option<(u64, Bytes)>> {
         let answer = self.send(node, Call::new(Method::GET, kv_path(key))).await?;

@@ -11,7 +11,7 @@ use std::ops::Bound;
 
 /// A request of a client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Action {
+pub enum ClientAction {
     /// A linearizable read of `key`.
     Get {
         /// The key.
@@ -36,7 +36,7 @@ pub enum Action {
     /// Stores `value` under the key of `when`, if the condition holds.
     PutIf {
         /// The condition.
-        when: Condition,
+        when: KeyCondition,
         /// The value.
         #[serde(with = "text")]
         value: Bytes,
@@ -44,13 +44,13 @@ pub enum Action {
     /// Removes the key of `when`, if the condition holds.
     DeleteIf {
         /// The condition.
-        when: Condition,
+        when: KeyCondition,
     },
     /// Does `then` if all of `when` holds, otherwise `or_else`. Each branch changes a key at most
     /// once.
     Txn {
         /// The conditions.
-        when: Vec<Condition>,
+        when: Vec<KeyCondition>,
         /// The steps if the conditions hold.
         then: Vec<TxnStep>,
         /// The steps otherwise.
@@ -59,7 +59,7 @@ pub enum Action {
     /// Reads all keys of `span` at one revision.
     Range {
         /// The keys.
-        span: Span,
+        span: KeyInterval,
         /// The past revision to read; `None` for a linearizable read.
         at: Option<Revision>,
     },
@@ -67,7 +67,7 @@ pub enum Action {
 
 /// A condition on one key, like [`Compare`](axon_core::Compare).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Condition {
+pub struct KeyCondition {
     /// The key.
     #[serde(with = "text")]
     pub key: Bytes,
@@ -90,7 +90,7 @@ pub enum Operand {
     Value(#[serde(with = "text")] Bytes),
 }
 
-impl Condition {
+impl KeyCondition {
     /// Holds while `key` is absent.
     pub fn absent(key: impl Into<Bytes>) -> Self {
         Self { key: key.into(), operand: Operand::Version(0), relation: Relation::Equal }
@@ -164,7 +164,7 @@ impl TxnStep {
 
 /// The keys from `from` up to and excluding `to`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Span {
+pub struct KeyInterval {
     /// The first key.
     #[serde(with = "text")]
     pub from: Bytes,
@@ -173,7 +173,7 @@ pub struct Span {
     pub to: Option<Bytes>,
 }
 
-impl Span {
+impl KeyInterval {
     /// Every key.
     #[must_use]
     pub const fn all() -> Self {
@@ -187,7 +187,7 @@ impl Span {
     }
 }
 
-impl From<KeyRange> for Span {
+impl From<KeyRange> for KeyInterval {
     fn from(range: KeyRange) -> Self {
         // The smallest key that is greater than `key`.
         let after = |key: Bytes| [key.as_ref(), &[0]].concat().into();
@@ -208,9 +208,9 @@ impl From<KeyRange> for Span {
 
 /// The outcome of an operation, as far as its client knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome {
+pub enum ClientOutcome {
     /// It was done, with this answer.
-    Ok(Answer),
+    Ok(ClientResponse),
     /// It certainly did not happen, and will not.
     Failed,
     /// It may take effect at any time after its begin, or never.
@@ -220,24 +220,24 @@ pub enum Outcome {
 
 /// An answer to a client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
-    /// To [`Action::Get`].
-    Got(Found),
+pub enum ClientResponse {
+    /// To [`ClientAction::Get`].
+    Got(FoundKey),
     /// To a put, a delete, or a conditional write whose condition held.
     Done {
         /// The store's revision after it.
         revision: Option<Revision>,
         /// The key before the write.
-        before: Found,
+        before: FoundKey,
     },
     /// To a conditional write whose condition did not hold.
     Conflict {
         /// The store's revision at that time.
         revision: Option<Revision>,
         /// The current key.
-        found: Found,
+        found: FoundKey,
     },
-    /// To [`Action::Txn`].
+    /// To [`ClientAction::Txn`].
     Txn {
         /// Whether the conditions held.
         succeeded: bool,
@@ -245,42 +245,42 @@ pub enum Answer {
         revision: Option<Revision>,
         /// One result for each step of the branch that was executed: what was read, or what a
         /// change replaced. Empty if unknown.
-        results: Vec<Found>,
+        results: Vec<FoundKey>,
     },
-    /// To [`Action::Range`].
+    /// To [`ClientAction::Range`].
     Range {
         /// The revision of this state.
         revision: Option<Revision>,
         /// The keys, in any order.
-        pairs: Vec<Pair>,
+        pairs: Vec<RangeItem>,
     },
 }
 
 /// A key of a range that was read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pair {
+pub struct RangeItem {
     /// The key.
     #[serde(with = "text")]
     pub key: Bytes,
     /// What is known of its state.
-    pub known: Known,
+    pub known: KnownFields,
 }
 
 /// The state of a key, as far as it is known.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Found {
+pub enum FoundKey {
     /// Not reported.
     #[default]
     Unknown,
     /// The key does not exist.
     Absent,
     /// The key exists.
-    Present(Known),
+    Present(KnownFields),
 }
 
 /// The known fields of a key that exists.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Known {
+pub struct KnownFields {
     /// Its value.
     #[serde(with = "text::option", default)]
     pub value: Option<Bytes>,
@@ -295,14 +295,14 @@ pub struct Known {
     pub version: Option<u64>,
 }
 
-impl Known {
+impl KnownFields {
     /// Returns the state of a key of which only the value is known.
     pub fn value(value: impl Into<Bytes>) -> Self {
         Self { value: Some(value.into()), ..Self::default() }
     }
 }
 
-impl From<KeyValue> for Known {
+impl From<KeyValue> for KnownFields {
     fn from(pair: KeyValue) -> Self {
         Self {
             value: Some(pair.value),
@@ -313,13 +313,13 @@ impl From<KeyValue> for Known {
     }
 }
 
-impl From<KeyValue> for Pair {
+impl From<KeyValue> for RangeItem {
     fn from(pair: KeyValue) -> Self {
         Self { key: pair.key.clone(), known: pair.into() }
     }
 }
 
-impl From<Option<KeyValue>> for Found {
+impl From<Option<KeyValue>> for FoundKey {
     fn from(found: Option<KeyValue>) -> Self {
         found.map_or(Self::Absent, |pair| Self::Present(pair.into()))
     }

@@ -7,8 +7,8 @@
 //! revision.
 
 use super::compile::Compiled;
-use super::op::{Effect, Key, Observed, Op, OpIndex, Value};
-use super::search::{Search, SearchResult};
+use super::op::{Key, KeyEffect, NormalizedOp, ObservedKey, OpIndex, Value};
+use super::search::{OrderSearch, SearchResult};
 use std::collections::{BTreeMap, HashSet};
 
 /// The result of the check. `states` is the sum over the searches of all groups.
@@ -29,7 +29,7 @@ pub(super) fn check(history: &Compiled, budget: usize) -> ValuesResult {
 
     for group in groups(history) {
         let ops = without_unobserved_puts(history, group);
-        let mut search = Search::new(history, ops.iter().copied(), None);
+        let mut search = OrderSearch::new(history, ops.iter().copied(), None);
         match search.run(budget) {
             SearchResult::Order(_) => {}
             SearchResult::NoOrder(_) => return ValuesResult::Unexplained(ops),
@@ -109,27 +109,27 @@ fn without_unobserved_puts(history: &Compiled, mut ops: Vec<OpIndex>) -> Vec<OpI
         sensitive_keys.extend(op.when.iter().map(|check| check.key));
         for (key, observed) in op.observations() {
             match observed {
-                Observed::Present { value: Some(value), .. } => {
+                ObservedKey::Present { value: Some(value), .. } => {
                     observed_puts.insert((key, value));
                 }
-                Observed::Present { value: None, .. } => {
+                ObservedKey::Present { value: None, .. } => {
                     sensitive_keys.insert(key);
                 }
-                Observed::Unknown | Observed::Absent => {}
+                ObservedKey::Unknown | ObservedKey::Absent => {}
             }
         }
     }
 
-    let may_matter = |op: &Op| {
+    let may_matter = |op: &NormalizedOp| {
         if op.is_answered() || !op.when.is_empty() {
             return true;
         }
         op.then.iter().any(|step| match step.effect {
-            Effect::Put(value) => {
+            KeyEffect::Put(value) => {
                 sensitive_keys.contains(&step.key) || observed_puts.contains(&(step.key, value))
             }
-            Effect::Delete => true,
-            Effect::Get => false,
+            KeyEffect::Delete => true,
+            KeyEffect::Get => false,
         })
     };
     ops.retain(|index| may_matter(history.op(*index)));

@@ -6,10 +6,10 @@ use super::compile::{Compiled, compile};
 use super::evidence::Evidence;
 use super::explain::Explainer;
 use super::log::RevisionLog;
-use super::op::{Op, OpIndex};
+use super::op::{NormalizedOp, OpIndex};
 use super::record::History;
-use super::result::{CheckResult, Finding, Stats, ViolationKind};
-use super::search::{DeadEnd, Placed, Search, SearchResult};
+use super::result::{CheckResult, RawViolation, Stats, ViolationKind};
+use super::search::{DeadEnd, OrderSearch, Placed, SearchResult};
 use super::shrink::shrink;
 use super::watches;
 
@@ -53,7 +53,7 @@ impl Checker {
     /// ([`History::initial`]).
     #[must_use]
     pub fn check(&self, history: &History) -> CheckResult {
-        match Run::new(history, self.budget).and_then(Run::decide) {
+        match CheckRun::new(history, self.budget).and_then(CheckRun::decide) {
             Ok(result) => result,
             Err(finding) => CheckResult::Violation(Box::new(finding.into_violation(history))),
         }
@@ -61,7 +61,7 @@ impl Checker {
 }
 
 /// The check of one history. Its steps return a violation as their error.
-struct Run<'a> {
+struct CheckRun<'a> {
     history: &'a History,
     compiled: Compiled,
     /// The evidence of the operations alone, without that of the watches.
@@ -70,8 +70,8 @@ struct Run<'a> {
     stats: Stats,
 }
 
-impl<'a> Run<'a> {
-    fn new(history: &'a History, budget: usize) -> Result<Self, Finding> {
+impl<'a> CheckRun<'a> {
+    fn new(history: &'a History, budget: usize) -> Result<Self, RawViolation> {
         let compiled = compile(history)?;
         let evidence = Evidence::gather(&compiled);
         let stats = Stats {
@@ -83,9 +83,9 @@ impl<'a> Run<'a> {
         Ok(Self { history, compiled, evidence, budget, stats })
     }
 
-    fn decide(mut self) -> Result<CheckResult, Finding> {
-        let reports_revisions = self.compiled.ops.iter().any(Op::reports_revisions);
-        let compares_revisions = self.compiled.ops.iter().any(Op::compares_revisions);
+    fn decide(mut self) -> Result<CheckResult, RawViolation> {
+        let reports_revisions = self.compiled.ops.iter().any(NormalizedOp::reports_revisions);
+        let compares_revisions = self.compiled.ops.iter().any(NormalizedOp::compares_revisions);
         if !reports_revisions && !compares_revisions {
             return self.decide_by_values();
         }
@@ -112,7 +112,7 @@ impl<'a> Run<'a> {
     fn search_by_revisions(&mut self, budget: usize) -> SearchResult {
         let mut search_with = |evidence: &Evidence| {
             let all_ops = 0..self.compiled.ops.len() as OpIndex;
-            let mut search = Search::new(&self.compiled, all_ops, Some(evidence));
+            let mut search = OrderSearch::new(&self.compiled, all_ops, Some(evidence));
             let result = search.run(budget);
             self.stats.states += search.states;
             result
@@ -135,7 +135,7 @@ impl<'a> Run<'a> {
     }
 
     /// Finishes the check of a history whose operations `order` explains.
-    fn decide_with_order(&self, order: &[Placed]) -> Result<CheckResult, Finding> {
+    fn decide_with_order(&self, order: &[Placed]) -> Result<CheckResult, RawViolation> {
         let log = RevisionLog::replay(&self.compiled, order);
         watches::check(self.history, &self.compiled, Some(&log))?;
 
@@ -143,7 +143,7 @@ impl<'a> Run<'a> {
         Ok(CheckResult::Valid(Stats { happened: unanswered.count(), ..self.stats }))
     }
 
-    fn decide_by_values(mut self) -> Result<CheckResult, Finding> {
+    fn decide_by_values(mut self) -> Result<CheckResult, RawViolation> {
         match by_values::check(&self.compiled, self.budget) {
             ValuesResult::Explained { states } => {
                 self.stats.states += states;
@@ -159,13 +159,13 @@ impl<'a> Run<'a> {
     }
 
     /// Returns the smallest contradiction that a rule of `explain.rs` finds.
-    fn contradiction(&self) -> Option<Finding> {
+    fn contradiction(&self) -> Option<RawViolation> {
         Explainer { history: self.history, compiled: &self.compiled, evidence: &self.evidence }
             .contradiction()
     }
 
     /// Explains why there is no order by revisions, as specifically as possible.
-    fn explain_revisions(self, dead_end: DeadEnd) -> Finding {
+    fn explain_revisions(self, dead_end: DeadEnd) -> RawViolation {
         if let Some(finding) = self.contradiction() {
             return finding;
         }
@@ -182,11 +182,11 @@ impl<'a> Run<'a> {
             "an order explains the values, but none the revisions and versions: the longest ends \
              after revision {revision}, where none of these fits"
         );
-        Finding::new(ViolationKind::Revision, self.compiled.sources(&ops), reason)
+        RawViolation::new(ViolationKind::Revision, self.compiled.sources(&ops), reason)
     }
 
     /// Explains why no order explains the values of `ops`, with as few operations as possible.
-    fn explain_values(mut self, ops: &[OpIndex]) -> Finding {
+    fn explain_values(mut self, ops: &[OpIndex]) -> RawViolation {
         // The rules run first, because shrinking overwrites the end times of operations.
         let contradiction = self.contradiction();
 
@@ -197,7 +197,7 @@ impl<'a> Run<'a> {
             Some(finding) if finding.operations.len() <= sources.len() => finding,
             _ => {
                 let reason = "no order of these operations explains their answers".into();
-                Finding::new(ViolationKind::Order, sources, reason)
+                RawViolation::new(ViolationKind::Order, sources, reason)
             }
         }
     }

@@ -4,11 +4,13 @@
 //! retried request took effect at most once. Operations that certainly failed and reads without an
 //! answer are left out, because they prove nothing.
 
-use super::action::{Action, Answer, Outcome};
+use super::action::{ClientAction, ClientOutcome, ClientResponse};
 use super::interner::Interner;
-use super::op::{Effect, Key, NEVER, Observed, Op, OpIndex, RangeRead, Step, fields_agree};
-use super::record::{History, OpId, Operation};
-use super::result::{Finding, ViolationKind};
+use super::op::{
+    Key, KeyEffect, NEVER, NormalizedOp, ObservedKey, OpIndex, RangeOp, Step, fields_agree,
+};
+use super::record::{History, OpId, RecordedOp};
+use super::result::{RawViolation, ViolationKind};
 use axon_core::Revision;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -17,21 +19,21 @@ use std::collections::BTreeMap;
 #[derive(Debug)]
 pub(super) struct Compiled {
     /// Sorted by begin time.
-    pub ops: Vec<Op>,
+    pub ops: Vec<NormalizedOp>,
     pub interner: Interner,
     /// The store's revision before the history.
     pub initial_revision: u64,
     /// The store's contents before the history.
-    pub initial: Vec<(Key, Observed)>,
+    pub initial: Vec<(Key, ObservedKey)>,
 }
 
 impl Compiled {
-    pub fn op(&self, index: OpIndex) -> &Op {
+    pub fn op(&self, index: OpIndex) -> &NormalizedOp {
         &self.ops[index as usize]
     }
 
     /// Returns all operations with their indexes.
-    pub fn indexed_ops(&self) -> impl Iterator<Item = (OpIndex, &Op)> {
+    pub fn indexed_ops(&self) -> impl Iterator<Item = (OpIndex, &NormalizedOp)> {
         (0..).zip(&self.ops)
     }
 
@@ -49,13 +51,13 @@ impl Compiled {
 ///
 /// # Errors
 /// If an answer does not belong to its request, or differs from another answer under the same id.
-pub(super) fn compile(history: &History) -> Result<Compiled, Finding> {
+pub(super) fn compile(history: &History) -> Result<Compiled, RawViolation> {
     let interner = Interner::of(history);
-    let mut ops: Vec<Op> = Vec::with_capacity(history.operations.len());
+    let mut ops: Vec<NormalizedOp> = Vec::with_capacity(history.operations.len());
     let mut first_attempts: BTreeMap<&str, usize> = BTreeMap::new();
 
     for (index, operation) in history.operations.iter().enumerate() {
-        if operation.outcome == Outcome::Failed {
+        if operation.outcome == ClientOutcome::Failed {
             continue;
         }
         let op = normalize(OpId(index), operation, &interner)?;
@@ -84,9 +86,9 @@ pub(super) fn compile(history: &History) -> Result<Compiled, Finding> {
 
 /// Returns the id under which `operation` happens at most once. A read has none: each attempt may
 /// see another state.
-fn idempotency_id(operation: &Operation) -> Option<&str> {
+fn idempotency_id(operation: &RecordedOp) -> Option<&str> {
     match operation.action {
-        Action::Get { .. } | Action::Range { .. } => None,
+        ClientAction::Get { .. } | ClientAction::Range { .. } => None,
         _ => operation.id.as_deref(),
     }
 }
@@ -96,8 +98,12 @@ fn number(revision: Option<Revision>) -> Option<u64> {
 }
 
 /// Converts one recorded operation.
-fn normalize(id: OpId, operation: &Operation, interner: &Interner) -> Result<Op, Finding> {
-    let mut op = Op {
+fn normalize(
+    id: OpId,
+    operation: &RecordedOp,
+    interner: &Interner,
+) -> Result<NormalizedOp, RawViolation> {
+    let mut op = NormalizedOp {
         sources: vec![id],
         begin: operation.begin,
         end: NEVER,
@@ -111,9 +117,9 @@ fn normalize(id: OpId, operation: &Operation, interner: &Interner) -> Result<Op,
     };
     add_request(&mut op, &operation.action, interner);
 
-    let Outcome::Ok(answer) = &operation.outcome else { return Ok(op) };
+    let ClientOutcome::Ok(answer) = &operation.outcome else { return Ok(op) };
 
-    // Nothing in `Operation` ties the end to the outcome or to the begin. So a missing end is as
+    // Nothing in `RecordedOp` ties the end to the outcome or to the begin. So a missing end is as
     // late as possible, and one before the begin counts as the begin.
     let end = operation.end.unwrap_or(NEVER).max(operation.begin);
     // An answered operation must end before `NEVER`, or it would count as optional.
@@ -121,36 +127,38 @@ fn normalize(id: OpId, operation: &Operation, interner: &Interner) -> Result<Op,
 
     if add_answer(&mut op, &operation.action, answer, interner).is_err() {
         let reason = "the answer does not belong to the request".into();
-        return Err(Finding::new(ViolationKind::Answer, vec![id], reason));
+        return Err(RawViolation::new(ViolationKind::Answer, vec![id], reason));
     }
     Ok(op)
 }
 
-fn add_request(op: &mut Op, action: &Action, interner: &Interner) {
-    let one_step = |key: &Bytes, effect: Effect| vec![Step { key: interner.key(key), effect }];
+fn add_request(op: &mut NormalizedOp, action: &ClientAction, interner: &Interner) {
+    let one_step = |key: &Bytes, effect: KeyEffect| vec![Step { key: interner.key(key), effect }];
 
     match action {
-        Action::Get { key } => op.then = one_step(key, Effect::Get),
-        Action::Put { key, value } => op.then = one_step(key, Effect::Put(interner.value(value))),
-        Action::Delete { key } => op.then = one_step(key, Effect::Delete),
-        Action::PutIf { when, value } => {
-            op.when = vec![interner.check(when)];
-            op.then = one_step(&when.key, Effect::Put(interner.value(value)));
-            op.or_else = one_step(&when.key, Effect::Get);
+        ClientAction::Get { key } => op.then = one_step(key, KeyEffect::Get),
+        ClientAction::Put { key, value } => {
+            op.then = one_step(key, KeyEffect::Put(interner.value(value)));
         }
-        Action::DeleteIf { when } => {
+        ClientAction::Delete { key } => op.then = one_step(key, KeyEffect::Delete),
+        ClientAction::PutIf { when, value } => {
             op.when = vec![interner.check(when)];
-            op.then = one_step(&when.key, Effect::Delete);
-            op.or_else = one_step(&when.key, Effect::Get);
+            op.then = one_step(&when.key, KeyEffect::Put(interner.value(value)));
+            op.or_else = one_step(&when.key, KeyEffect::Get);
         }
-        Action::Txn { when, then, or_else } => {
+        ClientAction::DeleteIf { when } => {
+            op.when = vec![interner.check(when)];
+            op.then = one_step(&when.key, KeyEffect::Delete);
+            op.or_else = one_step(&when.key, KeyEffect::Get);
+        }
+        ClientAction::Txn { when, then, or_else } => {
             op.when = when.iter().map(|condition| interner.check(condition)).collect();
             op.then = then.iter().map(|step| interner.step(step)).collect();
             op.or_else = or_else.iter().map(|step| interner.step(step)).collect();
         }
-        Action::Range { span, at } => {
+        ClientAction::Range { span, at } => {
             let keys = interner.span(span);
-            op.range = Some(RangeRead { keys, at: number(*at), pairs: Vec::new() });
+            op.range = Some(RangeOp { keys, at: number(*at), pairs: Vec::new() });
         }
     }
 }
@@ -159,26 +167,32 @@ fn add_request(op: &mut Op, action: &Action, interner: &Interner) {
 struct Mismatch;
 
 fn add_answer(
-    op: &mut Op,
-    action: &Action,
-    answer: &Answer,
+    op: &mut NormalizedOp,
+    action: &ClientAction,
+    answer: &ClientResponse,
     interner: &Interner,
 ) -> Result<(), Mismatch> {
     match (action, answer) {
-        (Action::Get { .. }, Answer::Got(found)) => op.results = vec![interner.found(found)],
-        (Action::Put { .. } | Action::Delete { .. }, Answer::Done { revision, before }) => {
+        (ClientAction::Get { .. }, ClientResponse::Got(found)) => {
+            op.results = vec![interner.found(found)];
+        }
+        (
+            ClientAction::Put { .. } | ClientAction::Delete { .. },
+            ClientResponse::Done { revision, before },
+        ) => {
             op.revision = number(*revision);
             op.results = vec![interner.found(before)];
         }
         (
-            Action::PutIf { .. } | Action::DeleteIf { .. },
-            Answer::Done { revision, before: found } | Answer::Conflict { revision, found },
+            ClientAction::PutIf { .. } | ClientAction::DeleteIf { .. },
+            ClientResponse::Done { revision, before: found }
+            | ClientResponse::Conflict { revision, found },
         ) => {
-            op.succeeded = Some(matches!(answer, Answer::Done { .. }));
+            op.succeeded = Some(matches!(answer, ClientResponse::Done { .. }));
             op.revision = number(*revision);
             op.results = vec![interner.found(found)];
         }
-        (Action::Txn { .. }, Answer::Txn { succeeded, revision, results }) => {
+        (ClientAction::Txn { .. }, ClientResponse::Txn { succeeded, revision, results }) => {
             op.succeeded = Some(*succeeded);
             op.revision = number(*revision);
             op.results = results.iter().map(|found| interner.found(found)).collect();
@@ -188,7 +202,7 @@ fn add_answer(
                 return Err(Mismatch);
             }
         }
-        (Action::Range { .. }, Answer::Range { revision, pairs }) => {
+        (ClientAction::Range { .. }, ClientResponse::Range { revision, pairs }) => {
             let range = op.range.as_mut().ok_or(Mismatch)?;
             op.revision = number(*revision).or(range.at);
             range.pairs = pairs
@@ -211,13 +225,17 @@ fn add_answer(
 }
 
 /// Checks that two attempts under one id sent the same request, and did not get different answers.
-fn check_same_request(first: &Op, retry: &Op, history: &History) -> Result<(), Finding> {
+fn check_same_request(
+    first: &NormalizedOp,
+    retry: &NormalizedOp,
+    history: &History,
+) -> Result<(), RawViolation> {
     let violation = |kind, reason: &str| {
         let sources = first.sources.iter().chain(&retry.sources).copied().collect();
-        Finding::new(kind, sources, reason.into())
+        RawViolation::new(kind, sources, reason.into())
     };
 
-    let action_of = |op: &Op| &history.operation(op.sources[0]).action;
+    let action_of = |op: &NormalizedOp| &history.operation(op.sources[0]).action;
     if action_of(first) != action_of(retry) {
         return Err(violation(ViolationKind::Answer, "one id was used for two different requests"));
     }
@@ -230,7 +248,7 @@ fn check_same_request(first: &Op, retry: &Op, history: &History) -> Result<(), F
     Ok(())
 }
 
-fn answers_agree(first: &Op, retry: &Op) -> bool {
+fn answers_agree(first: &NormalizedOp, retry: &NormalizedOp) -> bool {
     first.succeeded == retry.succeeded
         && fields_agree(first.revision, retry.revision)
         && first.results.iter().zip(&retry.results).all(|(one, other)| one.agrees(other))
@@ -238,7 +256,7 @@ fn answers_agree(first: &Op, retry: &Op) -> bool {
 
 /// Merges `retry` into `first`. The request took effect after its earliest attempt began, and
 /// before its earliest answer arrived.
-fn merge(first: &mut Op, retry: Op) {
+fn merge(first: &mut NormalizedOp, retry: NormalizedOp) {
     // Even an answer may lack results: a transaction need not report them.
     let lacks_results = !first.is_answered() || first.results.is_empty();
     if lacks_results && retry.is_answered() {

@@ -1,8 +1,8 @@
 //! Converts the results and watch events of a [`Store`](axon_core::Store) to the types of a
 //! history.
 
-use super::action::{Answer, Condition, Found, Known, Operand, Outcome};
-use super::record::{Change, WatchMessage};
+use super::action::{ClientOutcome, ClientResponse, FoundKey, KeyCondition, KnownFields, Operand};
+use super::record::{RecordedChange, WatchMessage};
 use axon_core::internals::mvcc::watch::{WatchChange, WatchEvent};
 use axon_core::{
     Compare, Deleted, Error, ErrorOutcome, KeyValue, OpResult, Revision, Swap, Target, TxnResult,
@@ -10,34 +10,34 @@ use axon_core::{
 };
 
 /// Returns a present key of which at most the revision and the version are known.
-fn present(mod_revision: Option<Revision>, version: Option<u64>) -> Found {
-    Found::Present(Known { mod_revision, version, ..Known::default() })
+fn present(mod_revision: Option<Revision>, version: Option<u64>) -> FoundKey {
+    FoundKey::Present(KnownFields { mod_revision, version, ..KnownFields::default() })
 }
 
-impl From<Option<KeyValue>> for Answer {
+impl From<Option<KeyValue>> for ClientResponse {
     fn from(found: Option<KeyValue>) -> Self {
         Self::Got(found.into())
     }
 }
 
-impl From<Written> for Answer {
+impl From<Written> for ClientResponse {
     fn from(written: Written) -> Self {
         let before = match written.previous {
             Some(previous) => present(Some(previous), None),
-            None => Found::Absent,
+            None => FoundKey::Absent,
         };
         Self::Done { revision: Some(written.revision), before }
     }
 }
 
-impl From<Deleted> for Answer {
+impl From<Deleted> for ClientResponse {
     fn from(deleted: Deleted) -> Self {
-        let before = if deleted.existed { present(None, None) } else { Found::Absent };
+        let before = if deleted.existed { present(None, None) } else { FoundKey::Absent };
         Self::Done { revision: Some(deleted.revision), before }
     }
 }
 
-impl<T: Into<Answer>> From<Swap<T>> for Answer {
+impl<T: Into<ClientResponse>> From<Swap<T>> for ClientResponse {
     fn from(swap: Swap<T>) -> Self {
         match swap {
             Swap::Done(done) => done.into(),
@@ -46,20 +46,20 @@ impl<T: Into<Answer>> From<Swap<T>> for Answer {
     }
 }
 
-impl From<TxnResult> for Answer {
-    /// Results of operations that [`Action::Txn`](super::Action::Txn) does not support become
-    /// unknown.
+impl From<TxnResult> for ClientResponse {
+    /// Results of operations that [`ClientAction::Txn`](super::ClientAction::Txn) does not support
+    /// become unknown.
     fn from(result: TxnResult) -> Self {
         let found = |result| match result {
             OpResult::Get(found) => found.into(),
             OpResult::Put { version, previous } => match previous {
                 Some(previous) => present(Some(previous), version.checked_sub(1)),
-                None => Found::Absent,
+                None => FoundKey::Absent,
             },
             OpResult::Delete { existed: true } => present(None, None),
-            OpResult::Delete { existed: false } => Found::Absent,
+            OpResult::Delete { existed: false } => FoundKey::Absent,
             OpResult::Add { .. } | OpResult::DeleteRange { .. } | OpResult::Txn { .. } => {
-                Found::Unknown
+                FoundKey::Unknown
             }
         };
 
@@ -69,7 +69,7 @@ impl From<TxnResult> for Answer {
     }
 }
 
-impl From<&Error> for Outcome {
+impl From<&Error> for ClientOutcome {
     /// What is known about a write after `error`.
     fn from(error: &Error) -> Self {
         match error.outcome() {
@@ -79,7 +79,7 @@ impl From<&Error> for Outcome {
     }
 }
 
-impl From<Compare> for Condition {
+impl From<Compare> for KeyCondition {
     /// Panics for the targets that [`Operand`] does not support.
     fn from(compare: Compare) -> Self {
         let operand = match compare.target {
@@ -93,12 +93,12 @@ impl From<Compare> for Condition {
     }
 }
 
-impl From<WatchChange> for Change {
+impl From<WatchChange> for RecordedChange {
     /// A missing previous value becomes unknown: the key may have been absent, or its value not
     /// retained.
     fn from(change: WatchChange) -> Self {
         let before = |previous: Option<KeyValue>| {
-            previous.map_or(Found::Unknown, |key_value| Found::Present(key_value.into()))
+            previous.map_or(FoundKey::Unknown, |key_value| FoundKey::Present(key_value.into()))
         };
 
         match change {
@@ -118,7 +118,7 @@ impl From<WatchEvent> for WatchMessage {
     fn from(event: WatchEvent) -> Self {
         match event {
             WatchEvent::Batch { revision, changes, .. } => {
-                let changes = changes.into_iter().map(Change::from).collect();
+                let changes = changes.into_iter().map(RecordedChange::from).collect();
                 Self::Batch { revision, changes }
             }
             WatchEvent::Progress(revision) => Self::Progress(revision),

@@ -10,9 +10,13 @@
 
 use super::compile::Compiled;
 use super::interner::Interner;
-use super::model::{Cell, Precision, Store, edited};
-use super::op::{Compared, Effect, Key, Observed, Op, OpIndex, RangeRead, Step, Value};
-use super::record::{Change, Event, History, Start, Watch, WatchMessage};
+use super::model::{Cell, ModelStore, Precision, edited};
+use super::op::{
+    Compared, Key, KeyEffect, NormalizedOp, ObservedKey, OpIndex, RangeOp, Step, Value,
+};
+use super::record::{
+    History, RecordedChange, RecordedEvent, RecordedStart, RecordedWatch, WatchMessage,
+};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::ops::{Range, RangeInclusive};
@@ -47,7 +51,7 @@ pub(super) struct RevisionFacts {
     /// What each watch delivered of the revision.
     watched: Vec<WatchedSpan>,
     /// The initial states of the watches that started at the revision.
-    pub initial_states: Vec<RangeRead>,
+    pub initial_states: Vec<RangeOp>,
     /// The range reads of the past at the revision.
     pub past_reads: Vec<OpIndex>,
 }
@@ -65,8 +69,8 @@ struct WatchedSpan {
 #[derive(Debug, Clone, Copy)]
 struct WatchedChange {
     key: Key,
-    before: Observed,
-    after: Observed,
+    before: ObservedKey,
+    after: ObservedKey,
 }
 
 /// Proof that a key did not change after revision `from`, up to and including `to`.
@@ -130,7 +134,7 @@ impl Evidence {
         self.facts.entry(revision).or_default()
     }
 
-    fn add_reported_revision(&mut self, index: OpIndex, op: &Op) {
+    fn add_reported_revision(&mut self, index: OpIndex, op: &NormalizedOp) {
         let Some(revision) = op.revision else { return };
         self.last_revision = self.last_revision.max(revision);
 
@@ -144,7 +148,7 @@ impl Evidence {
     }
 
     /// A key that was observed with a `mod_revision` was put by that revision.
-    fn add_observed_puts(&mut self, op: &Op, initial_revision: u64) {
+    fn add_observed_puts(&mut self, op: &NormalizedOp, initial_revision: u64) {
         for (key, observed) in op.observations() {
             if let Some(modified) = observed.modified()
                 && modified > initial_revision
@@ -160,7 +164,12 @@ impl Evidence {
 
     /// Records when the keys that `op` observed existed, and when they did not change: from their
     /// `mod_revision` up to the highest revision that the store had provably reached when `op` ran.
-    fn add_intervals(&mut self, index: OpIndex, op: &Op, real_time_bound: Option<LowerBound>) {
+    fn add_intervals(
+        &mut self,
+        index: OpIndex,
+        op: &NormalizedOp,
+        real_time_bound: Option<LowerBound>,
+    ) {
         // A transaction may have made the revision that it reports, and observed the one before.
         let reported = match op.revision {
             Some(revision) if op.range.is_none() => Some(revision.saturating_sub(1)),
@@ -179,7 +188,7 @@ impl Evidence {
         }
 
         for (key, observed) in op.observations() {
-            let Observed::Present { modified: Some(from), created, .. } = observed else {
+            let ObservedKey::Present { modified: Some(from), created, .. } = observed else {
                 continue;
             };
 
@@ -201,7 +210,7 @@ impl Evidence {
         let mut sole_writers: HashMap<(Key, Value), Option<OpIndex>> = HashMap::new();
         for (index, op) in history.indexed_ops() {
             for step in op.possible_changes() {
-                let Effect::Put(value) = step.effect else { continue };
+                let KeyEffect::Put(value) = step.effect else { continue };
                 let sole_writer = sole_writers.entry((step.key, value)).or_insert(Some(index));
                 if *sole_writer != Some(index) {
                     *sole_writer = None;
@@ -248,9 +257,9 @@ impl Evidence {
 impl Evidence {
     /// Reports whether two operations without an answer do the same, except for values that nobody
     /// can tell apart.
-    pub fn are_interchangeable(&self, one: &Op, other: &Op) -> bool {
+    pub fn are_interchangeable(&self, one: &NormalizedOp, other: &NormalizedOp) -> bool {
         let visible_part = |step: &Step| match step.effect {
-            Effect::Put(value) if !self.is_distinguishable[value as usize] => (step.key, None),
+            KeyEffect::Put(value) if !self.is_distinguishable[value as usize] => (step.key, None),
             effect => (step.key, Some(effect)),
         };
 
@@ -262,9 +271,9 @@ impl Evidence {
     /// Reports whether `op` may have made the revision after that of `store`, by making `edits`.
     pub fn allows_write(
         &self,
-        store: &Store,
+        store: &ModelStore,
         index: OpIndex,
-        op: &Op,
+        op: &NormalizedOp,
         edits: &[(Key, Cell)],
     ) -> bool {
         let revision = store.revision + 1;
@@ -320,14 +329,19 @@ impl RevisionFacts {
     }
 
     /// Reports whether each watch delivered exactly those `edits` of `op` that are in its span.
-    fn watches_delivered(&self, store: &Store, op: &Op, edits: &[(Key, Cell)]) -> bool {
+    fn watches_delivered(
+        &self,
+        store: &ModelStore,
+        op: &NormalizedOp,
+        edits: &[(Key, Cell)],
+    ) -> bool {
         self.watched.iter().all(|span| op.begin <= span.delivered_at && span.shows(store, edits))
     }
 }
 
 impl WatchedSpan {
     /// Reports whether the delivered changes are exactly what `edits` do to these keys of `store`.
-    fn shows(&self, store: &Store, edits: &[(Key, Cell)]) -> bool {
+    fn shows(&self, store: &ModelStore, edits: &[(Key, Cell)]) -> bool {
         let mut edits_in_span = edits.iter().filter(|(key, _)| self.keys.contains(key));
         if edits_in_span.clone().count() != self.changes.len() {
             return false;
@@ -357,8 +371,8 @@ struct WatchReader<'a> {
 }
 
 impl WatchReader<'_> {
-    fn read(mut self, watch: &Watch) {
-        if let Start::From(from) = watch.start {
+    fn read(mut self, watch: &RecordedWatch) {
+        if let RecordedStart::From(from) = watch.start {
             self.next = Some(from.0);
         }
 
@@ -375,7 +389,7 @@ impl WatchReader<'_> {
         }
     }
 
-    fn read_initial_state(&mut self, events: &[Event]) {
+    fn read_initial_state(&mut self, events: &[RecordedEvent]) {
         let mut pairs = Vec::new();
 
         for event in events {
@@ -394,7 +408,7 @@ impl WatchReader<'_> {
         }
     }
 
-    fn read_event(&mut self, event: &Event) {
+    fn read_event(&mut self, event: &RecordedEvent) {
         match &event.message {
             WatchMessage::Batch { revision, changes } => {
                 let changes: Vec<_> = changes.iter().map(|change| self.convert(change)).collect();
@@ -420,7 +434,7 @@ impl WatchReader<'_> {
         }
     }
 
-    fn convert(&self, change: &Change) -> WatchedChange {
+    fn convert(&self, change: &RecordedChange) -> WatchedChange {
         WatchedChange {
             key: self.interner.key(&change.key),
             before: self.interner.found(&change.before),
@@ -428,9 +442,9 @@ impl WatchReader<'_> {
         }
     }
 
-    fn record_initial_state(&mut self, revision: u64, mut pairs: Vec<(Key, Observed)>) {
+    fn record_initial_state(&mut self, revision: u64, mut pairs: Vec<(Key, ObservedKey)>) {
         pairs.sort_by_key(|(key, _)| *key);
-        let state = RangeRead { keys: self.keys.clone(), at: Some(revision), pairs };
+        let state = RangeOp { keys: self.keys.clone(), at: Some(revision), pairs };
 
         let evidence = &mut *self.evidence;
         evidence.facts.entry(revision).or_default().initial_states.push(state);
@@ -462,7 +476,7 @@ fn distinguishable_values(history: &Compiled) -> Vec<bool> {
     let compares_values = checks.any(|check| matches!(check.operand, Compared::Value(_)));
 
     let mut is_distinguishable = vec![compares_values; history.interner.values.len()];
-    for (_, observed) in history.ops.iter().flat_map(Op::observations) {
+    for (_, observed) in history.ops.iter().flat_map(NormalizedOp::observations) {
         if let Some(value) = observed.value() {
             is_distinguishable[value as usize] = true;
         }

@@ -6,12 +6,12 @@
 //! An operation *makes* a revision if it is the write that gets that number. A *witness* is an
 //! operation whose answer proves that the store had reached a revision (see `evidence.rs`).
 
-use super::action::Outcome;
+use super::action::ClientOutcome;
 use super::compile::Compiled;
 use super::evidence::{Evidence, Unchanged};
-use super::op::{Effect, Key, Observed, Op, OpIndex, Value};
+use super::op::{Key, KeyEffect, NormalizedOp, ObservedKey, OpIndex, Value};
 use super::record::{History, OpId};
-use super::result::{Finding, ViolationKind, show_operation};
+use super::result::{RawViolation, ViolationKind, show_operation};
 use super::text::show;
 use std::collections::{BTreeSet, HashMap};
 
@@ -23,15 +23,15 @@ pub(super) struct Explainer<'a> {
 }
 
 /// What the answer of `reader` says about `key`.
-struct Observation {
+struct KeyObservation {
     reader: OpIndex,
     key: Key,
-    observed: Observed,
+    observed: ObservedKey,
 }
 
 /// A revision, and the operation that certainly made it. Ordered by revision.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Write {
+struct KnownWrite {
     revision: u64,
     writer: OpIndex,
 }
@@ -39,7 +39,7 @@ struct Write {
 impl Explainer<'_> {
     /// Returns the contradiction with the fewest operations that a rule finds. Of equally small
     /// ones, that of the first rule.
-    pub fn contradiction(&self) -> Option<Finding> {
+    pub fn contradiction(&self) -> Option<RawViolation> {
         let rules = [
             Self::same_revision,
             Self::never_written,
@@ -56,17 +56,17 @@ impl Explainer<'_> {
     }
 
     /// Finds two writes that report the same revision.
-    fn same_revision(&self) -> Option<Finding> {
+    fn same_revision(&self) -> Option<RawViolation> {
         let writers = self.evidence.duplicate?;
         let reason = "two writes report the same revision";
         Some(self.finding(ViolationKind::Revision, &writers, reason))
     }
 
     /// Finds a value that nobody wrote, or only a write that certainly failed.
-    fn never_written(&self) -> Option<Finding> {
+    fn never_written(&self) -> Option<RawViolation> {
         let writers = self.writers_by_value();
 
-        for Observation { reader, key, observed } in self.observations() {
+        for KeyObservation { reader, key, observed } in self.observations() {
             let Some(value) = observed.value() else { continue };
             if writers.contains_key(&(key, value))
                 || self.initial_states(key).any(|initial| initial.value() == Some(value))
@@ -88,14 +88,14 @@ impl Explainer<'_> {
     }
 
     /// Finds a value that was read before its write began.
-    fn not_yet_written(&self) -> Option<Finding> {
+    fn not_yet_written(&self) -> Option<RawViolation> {
         let writers = self.writers_by_value();
         let finding = |reader: OpIndex, writer: OpIndex| {
             let reason = "a write is visible before it began";
             self.finding(ViolationKind::Invented, &[reader, writer], reason)
         };
 
-        for Observation { reader, key, observed } in self.observations() {
+        for KeyObservation { reader, key, observed } in self.observations() {
             let Some(value) = observed.value() else { continue };
 
             // The write that made the observed revision began too late.
@@ -119,16 +119,16 @@ impl Explainer<'_> {
     }
 
     /// Finds a key whose `mod_revision` was made by a write of something else.
-    fn other_writer(&self) -> Option<Finding> {
-        for Observation { reader, key, observed } in self.observations() {
+    fn other_writer(&self) -> Option<RawViolation> {
+        for KeyObservation { reader, key, observed } in self.observations() {
             let Some(modified) = observed.modified() else { continue };
             let Some(&writer) = self.evidence.writer_of.get(&modified) else { continue };
 
             let wrote_it = self.op(writer).possible_changes().any(|step| match step.effect {
-                Effect::Put(put) => {
+                KeyEffect::Put(put) => {
                     step.key == key && observed.value().is_none_or(|value| value == put)
                 }
-                Effect::Get | Effect::Delete => false,
+                KeyEffect::Get | KeyEffect::Delete => false,
             });
             if !wrote_it {
                 let reason = "the revision of a key was made by a write of something else";
@@ -139,10 +139,10 @@ impl Explainer<'_> {
     }
 
     /// Finds a value that was written once, and appears with two revisions.
-    fn applied_twice(&self) -> Option<Finding> {
+    fn applied_twice(&self) -> Option<RawViolation> {
         let writers = self.writers_by_value();
 
-        for Observation { reader, key, observed } in self.observations() {
+        for KeyObservation { reader, key, observed } in self.observations() {
             let Some(value) = observed.value() else { continue };
             let Some(modified) = observed.modified() else { continue };
             let Some(&[writer]) = writers.get(&(key, value)).map(Vec::as_slice) else { continue };
@@ -158,10 +158,10 @@ impl Explainer<'_> {
 
     /// Finds a revision that no write can have made: nobody reported it, and all writes of its
     /// value reported other revisions.
-    fn made_by_no_write(&self) -> Option<Finding> {
+    fn made_by_no_write(&self) -> Option<RawViolation> {
         let writers = self.writers_by_value();
 
-        for Observation { reader, key, observed } in self.observations() {
+        for KeyObservation { reader, key, observed } in self.observations() {
             let Some(value) = observed.value() else { continue };
             let Some(revision) = observed.modified() else { continue };
 
@@ -181,11 +181,11 @@ impl Explainer<'_> {
     }
 
     /// Finds a write that ended before another one began, and yet has the higher revision.
-    fn out_of_order(&self) -> Option<Finding> {
+    fn out_of_order(&self) -> Option<RawViolation> {
         // Of the writes with lower revisions, the one that began last.
         let mut latest: Option<OpIndex> = None;
 
-        for Write { writer, .. } in self.writes() {
+        for KnownWrite { writer, .. } in self.writes() {
             if let Some(latest) = latest
                 && self.precedes(writer, latest)
             {
@@ -201,8 +201,8 @@ impl Explainer<'_> {
     }
 
     /// Finds a key that appears unchanged between two revisions, despite a write in between.
-    fn missed_change(&self) -> Option<Finding> {
-        let mut writes_by_key: Vec<Vec<Write>> = vec![Vec::new(); self.compiled.key_count()];
+    fn missed_change(&self) -> Option<RawViolation> {
+        let mut writes_by_key: Vec<Vec<KnownWrite>> = vec![Vec::new(); self.compiled.key_count()];
         for write in self.writes() {
             for step in self.op(write.writer).certain_changes() {
                 writes_by_key[step.key as usize].push(write);
@@ -242,16 +242,16 @@ impl Explainer<'_> {
     }
 
     /// Finds a key that is absent after it was stored, although nobody can have deleted it.
-    fn missed_put(&self) -> Option<Finding> {
+    fn missed_put(&self) -> Option<RawViolation> {
         let mut maybe_deleted: BTreeSet<Key> = BTreeSet::new();
         // By key: the put that was acknowledged first.
         let mut first_puts: HashMap<Key, OpIndex> = HashMap::new();
 
         for (index, op) in self.compiled.indexed_ops() {
-            let deletes = op.possible_changes().filter(|step| step.effect == Effect::Delete);
+            let deletes = op.possible_changes().filter(|step| step.effect == KeyEffect::Delete);
             maybe_deleted.extend(deletes.map(|step| step.key));
 
-            for step in op.certain_changes().filter(|step| step.effect != Effect::Delete) {
+            for step in op.certain_changes().filter(|step| step.effect != KeyEffect::Delete) {
                 let first = first_puts.entry(step.key).or_insert(index);
                 if op.end < self.op(*first).end {
                     *first = index;
@@ -259,7 +259,7 @@ impl Explainer<'_> {
             }
         }
 
-        for Observation { reader, key, .. } in self.absences() {
+        for KeyObservation { reader, key, .. } in self.absences() {
             let Some(&put) = first_puts.get(&key) else { continue };
             if !maybe_deleted.contains(&key) && self.precedes(put, reader) {
                 let key = self.show_key(key);
@@ -273,12 +273,12 @@ impl Explainer<'_> {
 
 // What the rules share.
 impl Explainer<'_> {
-    fn op(&self, index: OpIndex) -> &Op {
+    fn op(&self, index: OpIndex) -> &NormalizedOp {
         self.compiled.op(index)
     }
 
-    fn finding(&self, kind: ViolationKind, ops: &[OpIndex], reason: &str) -> Finding {
-        Finding::new(kind, self.compiled.sources(ops), reason.to_owned())
+    fn finding(&self, kind: ViolationKind, ops: &[OpIndex], reason: &str) -> RawViolation {
+        RawViolation::new(kind, self.compiled.sources(ops), reason.to_owned())
     }
 
     fn show_key(&self, key: Key) -> String {
@@ -297,38 +297,38 @@ impl Explainer<'_> {
     }
 
     /// Returns what the history records of `key` before its first operation.
-    fn initial_states(&self, key: Key) -> impl Iterator<Item = Observed> {
+    fn initial_states(&self, key: Key) -> impl Iterator<Item = ObservedKey> {
         let pairs = self.compiled.initial.iter().filter(move |(initial, _)| *initial == key);
         pairs.map(|(_, observed)| *observed)
     }
 
     /// Returns what each answer says about each key.
-    fn observations(&self) -> impl Iterator<Item = Observation> {
+    fn observations(&self) -> impl Iterator<Item = KeyObservation> {
         self.compiled.indexed_ops().flat_map(|(reader, op)| {
-            op.observations().map(move |(key, observed)| Observation { reader, key, observed })
+            op.observations().map(move |(key, observed)| KeyObservation { reader, key, observed })
         })
     }
 
     /// Returns the keys that were reported absent, and then those that a linearizable range read
     /// did not return.
-    fn absences(&self) -> impl Iterator<Item = Observation> {
+    fn absences(&self) -> impl Iterator<Item = KeyObservation> {
         let reported =
-            self.observations().filter(|observation| observation.observed == Observed::Absent);
+            self.observations().filter(|observation| observation.observed == ObservedKey::Absent);
 
         let omitted = self.compiled.indexed_ops().flat_map(|(reader, op)| {
             let range = op.range.iter().filter(|range| range.at.is_none());
             let keys =
                 range.flat_map(|range| range.keys.clone().filter(move |key| range.omits(*key)));
-            keys.map(move |key| Observation { reader, key, observed: Observed::Absent })
+            keys.map(move |key| KeyObservation { reader, key, observed: ObservedKey::Absent })
         });
         reported.chain(omitted)
     }
 
     /// Returns the revisions whose writers are known, in ascending order.
-    fn writes(&self) -> Vec<Write> {
+    fn writes(&self) -> Vec<KnownWrite> {
         let writer_of = self.evidence.writer_of.iter();
-        let mut writes: Vec<Write> =
-            writer_of.map(|(&revision, &writer)| Write { revision, writer }).collect();
+        let mut writes: Vec<KnownWrite> =
+            writer_of.map(|(&revision, &writer)| KnownWrite { revision, writer }).collect();
         writes.sort_unstable();
         writes
     }
@@ -338,7 +338,7 @@ impl Explainer<'_> {
         let mut writers: HashMap<(Key, Value), Vec<OpIndex>> = HashMap::new();
         for (index, op) in self.compiled.indexed_ops() {
             for step in op.possible_changes() {
-                if let Effect::Put(value) = step.effect {
+                if let KeyEffect::Put(value) = step.effect {
                     writers.entry((step.key, value)).or_default().push(index);
                 }
             }
@@ -351,7 +351,7 @@ impl Explainer<'_> {
     fn failed_put(&self, key: &str, value: &str) -> Option<OpId> {
         let put = format!("put {key}={value}");
         let index = self.history.operations.iter().position(|operation| {
-            operation.outcome == Outcome::Failed && show_operation(operation).contains(&put)
+            operation.outcome == ClientOutcome::Failed && show_operation(operation).contains(&put)
         });
         index.map(OpId)
     }

@@ -3,9 +3,12 @@
 //! The numbers are in the order of the bytes that they stand for. So a span of keys is a range of
 //! numbers, and a condition on a value can compare numbers.
 
-use super::action::{Action, Answer, Condition, Found, Known, Operand, Outcome, Span, TxnStep};
-use super::op::{Check, Compared, Effect, Key, Observed, Step, Value};
-use super::record::{Change, History, WatchMessage};
+use super::action::{
+    ClientAction, ClientOutcome, ClientResponse, FoundKey, KeyCondition, KeyInterval, KnownFields,
+    Operand, TxnStep,
+};
+use super::op::{Compared, Key, KeyEffect, ObservedKey, Step, TxnCheck, Value};
+use super::record::{History, RecordedChange, WatchMessage};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -21,7 +24,7 @@ pub(super) struct Interner {
 
 impl Interner {
     pub fn of(history: &History) -> Self {
-        let mut collector = Collector::default();
+        let mut collector = BytesCollector::default();
 
         for pair in &history.initial {
             collector.add_known(&pair.key, &pair.known);
@@ -29,7 +32,7 @@ impl Interner {
 
         for operation in &history.operations {
             collector.add_action(&operation.action);
-            if let Outcome::Ok(answer) = &operation.outcome {
+            if let ClientOutcome::Ok(answer) = &operation.outcome {
                 collector.add_answer(&operation.action, answer);
             }
         }
@@ -41,7 +44,7 @@ impl Interner {
             }
         }
 
-        let Collector { keys, values } = collector;
+        let BytesCollector { keys, values } = collector;
         Self { keys: keys.into_iter().collect(), values: values.into_iter().collect() }
     }
 
@@ -53,7 +56,7 @@ impl Interner {
         self.values.binary_search(value).expect("all values of the history are interned") as Value
     }
 
-    pub fn span(&self, span: &Span) -> Range<Key> {
+    pub fn span(&self, span: &KeyInterval) -> Range<Key> {
         let keys_below = |bound: &Bytes| self.keys.partition_point(|key| key < bound) as Key;
 
         let start = keys_below(&span.from);
@@ -61,16 +64,16 @@ impl Interner {
         start..end
     }
 
-    pub fn found(&self, found: &Found) -> Observed {
+    pub fn found(&self, found: &FoundKey) -> ObservedKey {
         match found {
-            Found::Unknown => Observed::Unknown,
-            Found::Absent => Observed::Absent,
-            Found::Present(known) => self.known(known),
+            FoundKey::Unknown => ObservedKey::Unknown,
+            FoundKey::Absent => ObservedKey::Absent,
+            FoundKey::Present(known) => self.known(known),
         }
     }
 
-    pub fn known(&self, known: &Known) -> Observed {
-        Observed::Present {
+    pub fn known(&self, known: &KnownFields) -> ObservedKey {
+        ObservedKey::Present {
             value: known.value.as_ref().map(|value| self.value(value)),
             modified: known.mod_revision.map(|revision| revision.0),
             created: known.create_revision.map(|revision| revision.0),
@@ -79,25 +82,25 @@ impl Interner {
     }
 
     /// Returns the state in which `change` left its key.
-    pub fn state_after(&self, change: &Change) -> Observed {
-        change.after.as_ref().map_or(Observed::Absent, |known| self.known(known))
+    pub fn state_after(&self, change: &RecordedChange) -> ObservedKey {
+        change.after.as_ref().map_or(ObservedKey::Absent, |known| self.known(known))
     }
 
-    pub fn check(&self, condition: &Condition) -> Check {
+    pub fn check(&self, condition: &KeyCondition) -> TxnCheck {
         let operand = match &condition.operand {
             Operand::Version(version) => Compared::Version(*version),
             Operand::CreateRevision(revision) => Compared::Created(revision.0),
             Operand::ModRevision(revision) => Compared::Modified(revision.0),
             Operand::Value(value) => Compared::Value(self.value(value)),
         };
-        Check { key: self.key(&condition.key), operand, relation: condition.relation }
+        TxnCheck { key: self.key(&condition.key), operand, relation: condition.relation }
     }
 
     pub fn step(&self, step: &TxnStep) -> Step {
         let effect = match step {
-            TxnStep::Get { .. } => Effect::Get,
-            TxnStep::Put { value, .. } => Effect::Put(self.value(value)),
-            TxnStep::Delete { .. } => Effect::Delete,
+            TxnStep::Get { .. } => KeyEffect::Get,
+            TxnStep::Put { value, .. } => KeyEffect::Put(self.value(value)),
+            TxnStep::Delete { .. } => KeyEffect::Delete,
         };
         Step { key: self.key(step.key()), effect }
     }
@@ -105,12 +108,12 @@ impl Interner {
 
 /// Collects the keys and values that occur in a history.
 #[derive(Default)]
-struct Collector {
+struct BytesCollector {
     keys: BTreeSet<Bytes>,
     values: BTreeSet<Bytes>,
 }
 
-impl Collector {
+impl BytesCollector {
     fn add(&mut self, key: &Bytes, value: Option<&Bytes>) {
         if !self.keys.contains(key) {
             self.keys.insert(key.clone());
@@ -118,33 +121,33 @@ impl Collector {
         self.values.extend(value.cloned());
     }
 
-    fn add_known(&mut self, key: &Bytes, known: &Known) {
+    fn add_known(&mut self, key: &Bytes, known: &KnownFields) {
         self.add(key, known.value.as_ref());
     }
 
-    fn add_found(&mut self, found: &Found) {
-        if let Found::Present(known) = found {
+    fn add_found(&mut self, found: &FoundKey) {
+        if let FoundKey::Present(known) = found {
             self.values.extend(known.value.clone());
         }
     }
 
-    fn add_condition(&mut self, condition: &Condition) {
+    fn add_condition(&mut self, condition: &KeyCondition) {
         match &condition.operand {
             Operand::Value(value) => self.add(&condition.key, Some(value)),
             _ => self.add(&condition.key, None),
         }
     }
 
-    fn add_action(&mut self, action: &Action) {
+    fn add_action(&mut self, action: &ClientAction) {
         match action {
-            Action::Get { key } | Action::Delete { key } => self.add(key, None),
-            Action::Put { key, value } => self.add(key, Some(value)),
-            Action::PutIf { when, value } => {
+            ClientAction::Get { key } | ClientAction::Delete { key } => self.add(key, None),
+            ClientAction::Put { key, value } => self.add(key, Some(value)),
+            ClientAction::PutIf { when, value } => {
                 self.add_condition(when);
                 self.add(&when.key, Some(value));
             }
-            Action::DeleteIf { when } => self.add_condition(when),
-            Action::Txn { when, then, or_else } => {
+            ClientAction::DeleteIf { when } => self.add_condition(when),
+            ClientAction::Txn { when, then, or_else } => {
                 for condition in when {
                     self.add_condition(condition);
                 }
@@ -155,23 +158,23 @@ impl Collector {
                     }
                 }
             }
-            Action::Range { .. } => {}
+            ClientAction::Range { .. } => {}
         }
     }
 
-    fn add_answer(&mut self, action: &Action, answer: &Answer) {
+    fn add_answer(&mut self, action: &ClientAction, answer: &ClientResponse) {
         match answer {
-            Answer::Got(found)
-            | Answer::Done { before: found, .. }
-            | Answer::Conflict { found, .. } => self.add_found(found),
-            Answer::Txn { succeeded, results, .. } => {
-                let Action::Txn { then, or_else, .. } = action else { return };
+            ClientResponse::Got(found)
+            | ClientResponse::Done { before: found, .. }
+            | ClientResponse::Conflict { found, .. } => self.add_found(found),
+            ClientResponse::Txn { succeeded, results, .. } => {
+                let ClientAction::Txn { then, or_else, .. } = action else { return };
                 let branch = if *succeeded { then } else { or_else };
                 for found in results.iter().take(branch.len()) {
                     self.add_found(found);
                 }
             }
-            Answer::Range { pairs, .. } => {
+            ClientResponse::Range { pairs, .. } => {
                 for pair in pairs {
                     self.add_known(&pair.key, &pair.known);
                 }
@@ -179,7 +182,7 @@ impl Collector {
         }
     }
 
-    fn add_change(&mut self, change: &Change) {
+    fn add_change(&mut self, change: &RecordedChange) {
         let value_after = change.after.as_ref().and_then(|known| known.value.as_ref());
         self.add(&change.key, value_after);
         self.add_found(&change.before);

@@ -2,13 +2,13 @@
 //! against this log.
 
 use super::compile::Compiled;
-use super::model::{Cell, Edits, Fit, Precision, Store};
+use super::model::{Cell, Edits, Fit, ModelStore, Precision};
 use super::op::{Key, OpIndex};
 use super::search::Placed;
 
 /// A change of a key.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Edit {
+pub(super) struct LoggedEdit {
     pub key: Key,
     pub before: Cell,
     pub after: Cell,
@@ -18,7 +18,7 @@ pub(super) struct Edit {
 #[derive(Debug, Clone)]
 pub(super) struct RevisionEntry {
     pub op: OpIndex,
-    pub edits: Vec<Edit>,
+    pub edits: Vec<LoggedEdit>,
 }
 
 /// Every revision of a history.
@@ -34,7 +34,7 @@ pub(super) struct RevisionLog {
 impl RevisionLog {
     /// Builds the log by applying the operations in `order`.
     pub fn replay(history: &Compiled, order: &[Placed]) -> Self {
-        let mut store = Store::initial(history);
+        let mut store = ModelStore::initial(history);
         let mut log =
             Self { start: store.revision, initial: store.cells.clone(), entries: Vec::new() };
         let mut new_states = Edits::new();
@@ -50,7 +50,7 @@ impl RevisionLog {
             let mut edits = Vec::with_capacity(new_states.len());
             for &(key, after) in &new_states {
                 let before = store.replace(key, after);
-                edits.push(Edit { key, before, after });
+                edits.push(LoggedEdit { key, before, after });
             }
 
             edits.sort_by_key(|edit| edit.key);

@@ -47,19 +47,21 @@
 //! # Example
 //!
 //! ```
-//! use axon_testkit::history::{Action, Answer, Checker, Found, History, Known, ViolationKind};
+//! use axon_testkit::history::{
+//!     Checker, ClientAction, ClientResponse, FoundKey, History, KnownFields, ViolationKind,
+//! };
 //! use axon_core::Revision;
 //!
 //! let mut history = History::new();
-//! let put = history.begin(1, 10, Action::Put { key: "color".into(), value: "red".into() });
-//! let done = Answer::Done { revision: Some(Revision(2)), before: Found::Absent };
+//! let put = history.begin(1, 10, ClientAction::Put { key: "color".into(), value: "red".into() });
+//! let done = ClientResponse::Done { revision: Some(Revision(2)), before: FoundKey::Absent };
 //! history.answer(put, 20, done);
-//! let get = history.begin(2, 30, Action::Get { key: "color".into() });
-//! history.answer(get, 40, Answer::Got(Found::Present(Known::value("red"))));
+//! let get = history.begin(2, 30, ClientAction::Get { key: "color".into() });
+//! history.answer(get, 40, ClientResponse::Got(FoundKey::Present(KnownFields::value("red"))));
 //! assert!(Checker::new().check(&history).violation().is_none());
 //!
-//! let stale = history.begin(2, 50, Action::Get { key: "color".into() });
-//! history.answer(stale, 60, Answer::Got(Found::Absent));
+//! let stale = history.begin(2, 50, ClientAction::Get { key: "color".into() });
+//! history.answer(stale, 60, ClientResponse::Got(FoundKey::Absent));
 //! let result = Checker::new().check(&history);
 //! let violation = result.violation().expect("an acknowledged write is lost");
 //! assert_eq!(violation.kind, ViolationKind::Lost);
@@ -86,9 +88,13 @@ mod tests;
 mod text;
 mod watches;
 
-pub use action::{Action, Answer, Condition, Found, Known, Operand, Outcome, Pair, Span, TxnStep};
+pub use action::{
+    ClientAction, ClientOutcome, ClientResponse, FoundKey, KeyCondition, KeyInterval, KnownFields,
+    Operand, RangeItem, TxnStep,
+};
 pub use check::{BUDGET_DEFAULT, Checker};
 pub use record::{
-    Change, Client, Event, History, OpId, Operation, Start, Time, Watch, WatchId, WatchMessage,
+    Client, History, OpId, RecordedChange, RecordedEvent, RecordedOp, RecordedStart, RecordedWatch,
+    Time, WatchId, WatchMessage,
 };
 pub use result::{CheckResult, Stats, Violation, ViolationKind};

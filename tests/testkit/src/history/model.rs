@@ -2,7 +2,7 @@
 //! recorded answer fits that state.
 
 use super::compile::Compiled;
-use super::op::{Check, Compared, Effect, Key, Observed, Op, RangeRead, Value};
+use super::op::{Compared, Key, KeyEffect, NormalizedOp, ObservedKey, RangeOp, TxnCheck, Value};
 use axon_core::Relation;
 
 /// The value of a key that is absent.
@@ -51,18 +51,20 @@ pub(super) type Edits = Vec<(Key, Cell)>;
 
 /// The state of the store.
 #[derive(Debug, Clone)]
-pub(super) struct Store {
+pub(super) struct ModelStore {
     pub revision: u64,
     /// Indexed by [`Key`].
     pub cells: Vec<Cell>,
 }
 
-impl Store {
+impl ModelStore {
     /// Returns the state before the first operation of `history`.
     pub fn initial(history: &Compiled) -> Self {
         let mut cells = vec![Cell::NONE; history.key_count()];
         for &(key, observed) in &history.initial {
-            if let Observed::Present { value: Some(value), modified, created, version } = observed {
+            if let ObservedKey::Present { value: Some(value), modified, created, version } =
+                observed
+            {
                 cells[key as usize] = Cell {
                     value,
                     version: version.unwrap_or(UNKNOWN),
@@ -84,7 +86,7 @@ impl Store {
     }
 
     /// Reports whether `range` returned exactly the keys that exist now, in their current states.
-    pub fn fits_range(&self, range: &RangeRead, precision: Precision) -> bool {
+    pub fn fits_range(&self, range: &RangeOp, precision: Precision) -> bool {
         let cells = &self.cells[range.keys.start as usize..range.keys.end as usize];
         let present = cells.iter().filter(|cell| cell.is_present()).count();
 
@@ -96,7 +98,13 @@ impl Store {
     ///
     /// If it fits, `edits` holds its changes afterwards. The caller owns that buffer, so that the
     /// search does not allocate one for each attempt.
-    pub fn evaluate(&self, op: &Op, precision: Precision, guess: Guess, edits: &mut Edits) -> Fit {
+    pub fn evaluate(
+        &self,
+        op: &NormalizedOp,
+        precision: Precision,
+        guess: Guess,
+        edits: &mut Edits,
+    ) -> Fit {
         edits.clear();
         match &op.range {
             Some(range) if self.fits_range_read(op, range, precision) => Fit::Yes,
@@ -105,7 +113,7 @@ impl Store {
         }
     }
 
-    fn fits_range_read(&self, op: &Op, range: &RangeRead, precision: Precision) -> bool {
+    fn fits_range_read(&self, op: &NormalizedOp, range: &RangeOp, precision: Precision) -> bool {
         // A read of the past fits as soon as its revision exists. The search checks its contents
         // separately, when that revision is the current one.
         if let Some(at) = range.at {
@@ -115,7 +123,13 @@ impl Store {
         may_report(op, self.revision, precision) && self.fits_range(range, precision)
     }
 
-    fn evaluate_txn(&self, op: &Op, precision: Precision, guess: Guess, edits: &mut Edits) -> Fit {
+    fn evaluate_txn(
+        &self,
+        op: &NormalizedOp,
+        precision: Precision,
+        guess: Guess,
+        edits: &mut Edits,
+    ) -> Fit {
         // A shortcut: a transaction either keeps the revision or increments it, so one that has
         // reported any other revision cannot fit here.
         let next_revision = self.revision + 1;
@@ -147,9 +161,11 @@ impl Store {
             }
 
             match step.effect {
-                Effect::Put(value) => edits.push((step.key, before.after_put(value, put_revision))),
-                Effect::Delete if before.is_present() => edits.push((step.key, Cell::NONE)),
-                Effect::Get | Effect::Delete => {}
+                KeyEffect::Put(value) => {
+                    edits.push((step.key, before.after_put(value, put_revision)));
+                }
+                KeyEffect::Delete if before.is_present() => edits.push((step.key, Cell::NONE)),
+                KeyEffect::Get | KeyEffect::Delete => {}
             }
         }
 
@@ -159,7 +175,7 @@ impl Store {
 }
 
 /// Reports whether the answer of `op` allows the store to be at `revision` after it.
-fn may_report(op: &Op, revision: u64, precision: Precision) -> bool {
+fn may_report(op: &NormalizedOp, revision: u64, precision: Precision) -> bool {
     precision == Precision::Values || op.revision.is_none_or(|reported| reported == revision)
 }
 
@@ -185,15 +201,15 @@ impl Cell {
     }
 
     /// Reports whether `observed` can describe this state.
-    pub fn fits(self, observed: Observed, precision: Precision) -> bool {
+    pub fn fits(self, observed: ObservedKey, precision: Precision) -> bool {
         let field_fits = |reported: Option<u64>, actual: u64| {
             reported.is_none_or(|reported| reported == actual || actual == UNKNOWN)
         };
 
         match observed {
-            Observed::Unknown => true,
-            Observed::Absent => !self.is_present(),
-            Observed::Present { value, modified, created, version } => {
+            ObservedKey::Unknown => true,
+            ObservedKey::Absent => !self.is_present(),
+            ObservedKey::Present { value, modified, created, version } => {
                 let value_fits = self.is_present() && value.is_none_or(|value| value == self.value);
                 if !value_fits || precision == Precision::Values {
                     return value_fits;
@@ -207,7 +223,7 @@ impl Cell {
     }
 
     /// Reports whether `check` holds in this state; `None` if it compares an [`UNKNOWN`] field.
-    fn satisfies(self, check: &Check) -> Option<bool> {
+    fn satisfies(self, check: &TxnCheck) -> Option<bool> {
         let (actual, operand) = match check.operand {
             Compared::Value(value) => {
                 return Some(self.is_present() && check.relation.holds(&self.value, &value));

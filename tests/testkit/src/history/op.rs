@@ -11,7 +11,8 @@ use std::ops::Range;
 pub(super) type Key = u32;
 /// A value, as its index among the sorted values of the history.
 pub(super) type Value = u32;
-/// The index of an [`Op`] in a compiled history. An [`OpId`] refers to the recorded history.
+/// The index of a [`NormalizedOp`] in a compiled history. An [`OpId`] refers to the recorded
+/// history.
 pub(super) type OpIndex = u32;
 
 /// The end time of an operation that has no answer.
@@ -19,14 +20,14 @@ pub(super) const NEVER: u64 = u64::MAX;
 
 /// An operation in normal form: a request, and what its answer reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Op {
+pub(super) struct NormalizedOp {
     /// The recorded operations that it stands for: several if the request was retried.
     pub sources: Vec<OpId>,
     pub begin: u64,
     /// [`NEVER`] if there was no answer, in which case the operation may not have happened.
     pub end: u64,
 
-    pub when: Vec<Check>,
+    pub when: Vec<TxnCheck>,
     pub then: Vec<Step>,
     pub or_else: Vec<Step>,
 
@@ -36,15 +37,15 @@ pub(super) struct Op {
     /// that was read.
     pub revision: Option<u64>,
     /// The state of its key before each step of the executed branch. Empty if not reported.
-    pub results: Vec<Observed>,
+    pub results: Vec<ObservedKey>,
 
     /// Set for a range read, which has no conditions and no steps.
-    pub range: Option<RangeRead>,
+    pub range: Option<RangeOp>,
 }
 
 /// A condition of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Check {
+pub(super) struct TxnCheck {
     pub key: Key,
     pub operand: Compared,
     pub relation: Relation,
@@ -63,12 +64,12 @@ pub(super) enum Compared {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Step {
     pub key: Key,
-    pub effect: Effect,
+    pub effect: KeyEffect,
 }
 
 /// What a step does to its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(super) enum KeyEffect {
     Get,
     Put(Value),
     Delete,
@@ -76,17 +77,17 @@ pub(super) enum Effect {
 
 /// A range read and its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct RangeRead {
+pub(super) struct RangeOp {
     pub keys: Range<Key>,
     /// The past revision that was read; `None` for a linearizable read.
     pub at: Option<u64>,
     /// The keys that were returned, sorted.
-    pub pairs: Vec<(Key, Observed)>,
+    pub pairs: Vec<(Key, ObservedKey)>,
 }
 
 /// What an answer says about the state of a key. A field that was not reported is `None`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Observed {
+pub(super) enum ObservedKey {
     Unknown,
     Absent,
     Present {
@@ -97,7 +98,7 @@ pub(super) enum Observed {
     },
 }
 
-impl Op {
+impl NormalizedOp {
     /// Reports whether the operation was answered, so that every order must contain it.
     pub fn is_answered(&self) -> bool {
         self.end != NEVER
@@ -118,9 +119,9 @@ impl Op {
         let Some(steps) = self.executed_steps() else { return false };
 
         steps.iter().enumerate().all(|(index, step)| match step.effect {
-            Effect::Get => true,
-            Effect::Delete => matches!(self.result(index), Observed::Absent),
-            Effect::Put(_) => false,
+            KeyEffect::Get => true,
+            KeyEffect::Delete => matches!(self.result(index), ObservedKey::Absent),
+            KeyEffect::Put(_) => false,
         })
     }
 
@@ -132,10 +133,10 @@ impl Op {
     /// Reports whether the answer contains a revision or a version.
     pub fn reports_revisions(&self) -> bool {
         let has_revision = |observed| match observed {
-            Observed::Present { modified, created, version, .. } => {
+            ObservedKey::Present { modified, created, version, .. } => {
                 modified.or(created).or(version).is_some()
             }
-            Observed::Unknown | Observed::Absent => false,
+            ObservedKey::Unknown | ObservedKey::Absent => false,
         };
         self.revision.is_some() || self.observations().any(|(_, observed)| has_revision(observed))
     }
@@ -149,8 +150,8 @@ impl Op {
     }
 
     /// Returns what the answer says about the key of the step at `index`.
-    pub fn result(&self, index: usize) -> Observed {
-        self.results.get(index).copied().unwrap_or(Observed::Unknown)
+    pub fn result(&self, index: usize) -> ObservedKey {
+        self.results.get(index).copied().unwrap_or(ObservedKey::Unknown)
     }
 
     /// Returns the branch that the operation takes if it happens, if that is known.
@@ -172,9 +173,9 @@ impl Op {
     pub fn certain_changes(&self) -> impl Iterator<Item = Step> {
         let steps = self.executed_steps().unwrap_or_default();
         let changes = steps.iter().enumerate().filter(move |(index, step)| match step.effect {
-            Effect::Get => false,
-            Effect::Delete => matches!(self.result(*index), Observed::Present { .. }),
-            Effect::Put(_) => true,
+            KeyEffect::Get => false,
+            KeyEffect::Delete => matches!(self.result(*index), ObservedKey::Present { .. }),
+            KeyEffect::Put(_) => true,
         });
         changes.map(|(_, step)| *step)
     }
@@ -185,19 +186,19 @@ impl Op {
             Some(steps) => [steps, &[]],
             None => [&self.then, &self.or_else],
         };
-        branches.into_iter().flatten().copied().filter(|step| step.effect != Effect::Get)
+        branches.into_iter().flatten().copied().filter(|step| step.effect != KeyEffect::Get)
     }
 
     /// Returns every key that the operation reads, compares or changes.
     pub fn keys(&self) -> impl Iterator<Item = Key> {
         let compared = self.when.iter().map(|check| check.key);
-        let in_steps = self.then.iter().chain(&self.or_else).map(|step| step.key);
+        let in_batches = self.then.iter().chain(&self.or_else).map(|step| step.key);
         let in_range = self.range.iter().flat_map(|range| range.keys.clone());
-        compared.chain(in_steps).chain(in_range)
+        compared.chain(in_batches).chain(in_range)
     }
 
     /// Returns what the answer says about each key.
-    pub fn observations(&self) -> impl Iterator<Item = (Key, Observed)> {
+    pub fn observations(&self) -> impl Iterator<Item = (Key, ObservedKey)> {
         let step_keys = self.branch().unwrap_or_default().iter().map(|step| step.key);
         let of_steps = step_keys.zip(self.results.iter().copied());
         let of_range = self.range.iter().flat_map(|range| &range.pairs).copied();
@@ -210,14 +211,14 @@ impl Op {
     }
 }
 
-impl RangeRead {
+impl RangeOp {
     /// Reports whether `key` is in the range, but was not returned.
     pub fn omits(&self, key: Key) -> bool {
         self.keys.contains(&key) && self.pairs.binary_search_by_key(&key, |(key, _)| *key).is_err()
     }
 }
 
-impl Observed {
+impl ObservedKey {
     /// Reports whether both observations can describe the same state.
     pub fn agrees(&self, other: &Self) -> bool {
         match (*self, *other) {

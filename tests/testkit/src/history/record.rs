@@ -4,7 +4,9 @@
 //! begin here before it is sent, and end here after its answer has arrived. All times come from one
 //! monotonic clock, in any unit.
 
-use super::action::{Action, Answer, Found, Known, Outcome, Pair, Span};
+use super::action::{
+    ClientAction, ClientOutcome, ClientResponse, FoundKey, KeyInterval, KnownFields, RangeItem,
+};
 use super::text;
 use axon_core::Revision;
 use bytes::Bytes;
@@ -17,7 +19,7 @@ pub type Time = u64;
 
 /// One operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Operation {
+pub struct RecordedOp {
     /// The client.
     pub client: Client,
     /// The idempotency key, or the session and the request number: requests with the same id happen
@@ -29,9 +31,9 @@ pub struct Operation {
     /// The time at which the answer had arrived; `None` without an answer.
     pub end: Option<Time>,
     /// The request.
-    pub action: Action,
+    pub action: ClientAction,
     /// The outcome.
-    pub outcome: Outcome,
+    pub outcome: ClientOutcome,
 }
 
 /// An operation of a [`History`]: its index, in the order in which operations began.
@@ -46,11 +48,11 @@ pub struct WatchId(pub usize);
 
 /// One watch, from its start to its end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Watch {
+pub struct RecordedWatch {
     /// The watched keys.
-    pub span: Span,
+    pub span: KeyInterval,
     /// Its start.
-    pub start: Start,
+    pub start: RecordedStart,
     /// The watch that it resumes.
     #[serde(default)]
     pub resumes: Option<WatchId>,
@@ -63,19 +65,20 @@ pub struct Watch {
     pub complete_to: Option<Revision>,
     /// The events it delivered, in order.
     #[serde(default)]
-    pub events: Vec<Event>,
+    pub events: Vec<RecordedEvent>,
 }
 
-impl Watch {
+impl RecordedWatch {
     /// Splits the events into those of the initial state, if any, and those that follow it.
-    pub(super) fn split_events(&self) -> (&[Event], &[Event]) {
+    pub(super) fn split_events(&self) -> (&[RecordedEvent], &[RecordedEvent]) {
         // The first progress report ends the initial state.
-        let is_progress = |event: &Event| matches!(event.message, WatchMessage::Progress(_));
+        let is_progress =
+            |event: &RecordedEvent| matches!(event.message, WatchMessage::Progress(_));
         let initial_len = match self.start {
-            Start::State => {
+            RecordedStart::State => {
                 self.events.iter().position(is_progress).map_or(self.events.len(), |last| last + 1)
             }
-            Start::From(_) | Start::Now(_) => 0,
+            RecordedStart::From(_) | RecordedStart::Now(_) => 0,
         };
         self.events.split_at(initial_len)
     }
@@ -83,7 +86,7 @@ impl Watch {
 
 /// The start of a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Start {
+pub enum RecordedStart {
     /// Starts with the changes of this revision.
     From(Revision),
     /// Starts with the current state: batches of one revision, then a [`WatchMessage::Progress`] of
@@ -95,7 +98,7 @@ pub enum Start {
 
 /// What a watch delivered, and when.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Event {
+pub struct RecordedEvent {
     /// The time at which it arrived.
     pub at: Time,
     /// Its content.
@@ -110,7 +113,7 @@ pub enum WatchMessage {
         /// The revision.
         revision: Revision,
         /// The changes.
-        changes: Vec<Change>,
+        changes: Vec<RecordedChange>,
     },
     /// Everything up to and including this revision was delivered.
     Progress(Revision),
@@ -125,15 +128,15 @@ pub enum WatchMessage {
 
 /// A change of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
+pub struct RecordedChange {
     /// The key.
     #[serde(with = "text")]
     pub key: Bytes,
     /// The new state; `None` if the key was removed.
-    pub after: Option<Known>,
+    pub after: Option<KnownFields>,
     /// The previous state.
     #[serde(default)]
-    pub before: Found,
+    pub before: FoundKey,
 }
 
 /// Everything that was recorded, in the order in which it began.
@@ -143,12 +146,12 @@ pub struct History {
     pub revision: Revision,
     /// The contents of the store before the history.
     #[serde(default)]
-    pub initial: Vec<Pair>,
+    pub initial: Vec<RangeItem>,
     /// The operations.
-    pub operations: Vec<Operation>,
+    pub operations: Vec<RecordedOp>,
     /// The watches.
     #[serde(default)]
-    pub watches: Vec<Watch>,
+    pub watches: Vec<RecordedWatch>,
 }
 
 impl Default for History {
@@ -165,20 +168,20 @@ impl History {
         Self { revision, initial: Vec::new(), operations: Vec::new(), watches: Vec::new() }
     }
 
-    pub(super) fn operation(&self, id: OpId) -> &Operation {
+    pub(super) fn operation(&self, id: OpId) -> &RecordedOp {
         &self.operations[id.0]
     }
 
     /// Records that `client` is about to send `action`. The outcome is unknown until the end is
     /// recorded.
-    pub fn begin(&mut self, client: Client, at: Time, action: Action) -> OpId {
-        self.operations.push(Operation {
+    pub fn begin(&mut self, client: Client, at: Time, action: ClientAction) -> OpId {
+        self.operations.push(RecordedOp {
             client,
             id: None,
             begin: at,
             end: None,
             action,
-            outcome: Outcome::Unknown,
+            outcome: ClientOutcome::Unknown,
         });
         OpId(self.operations.len() - 1)
     }
@@ -190,7 +193,7 @@ impl History {
         client: Client,
         id: impl Into<String>,
         at: Time,
-        action: Action,
+        action: ClientAction,
     ) -> OpId {
         let begun = self.begin(client, at, action);
         self.operations[begun.0].id = Some(id.into());
@@ -198,20 +201,20 @@ impl History {
     }
 
     /// Records how `operation` ended.
-    pub fn end(&mut self, operation: OpId, at: Time, outcome: Outcome) {
+    pub fn end(&mut self, operation: OpId, at: Time, outcome: ClientOutcome) {
         let operation = &mut self.operations[operation.0];
         operation.end = Some(at);
         operation.outcome = outcome;
     }
 
     /// Records the answer to `operation`.
-    pub fn answer(&mut self, operation: OpId, at: Time, answer: Answer) {
-        self.end(operation, at, Outcome::Ok(answer));
+    pub fn answer(&mut self, operation: OpId, at: Time, answer: ClientResponse) {
+        self.end(operation, at, ClientOutcome::Ok(answer));
     }
 
     /// Records the start of a watch.
-    pub fn watch(&mut self, span: impl Into<Span>, start: Start) -> WatchId {
-        self.watches.push(Watch {
+    pub fn watch(&mut self, span: impl Into<KeyInterval>, start: RecordedStart) -> WatchId {
+        self.watches.push(RecordedWatch {
             span: span.into(),
             start,
             resumes: None,
@@ -225,7 +228,7 @@ impl History {
     /// Records that `earlier` was lost and resumed by a watch of the same span that starts with
     /// the changes of `from`.
     pub fn resume(&mut self, earlier: WatchId, from: Revision) -> WatchId {
-        let watch = self.watch(self.watches[earlier.0].span.clone(), Start::From(from));
+        let watch = self.watch(self.watches[earlier.0].span.clone(), RecordedStart::From(from));
         self.watches[watch.0].resumes = Some(earlier);
         self.watches[watch.0].may_lag = self.watches[earlier.0].may_lag;
         watch
@@ -233,7 +236,7 @@ impl History {
 
     /// Records that `watch` delivered `message`.
     pub fn deliver(&mut self, watch: WatchId, at: Time, message: WatchMessage) {
-        self.watches[watch.0].events.push(Event { at, message });
+        self.watches[watch.0].events.push(RecordedEvent { at, message });
     }
 
     /// Returns the history as JSON; [`from_json`](Self::from_json) is the inverse.

@@ -1,8 +1,11 @@
 //! The result of a check: valid, undecided, or a violation with the fewest operations that show
 //! it.
 
-use super::action::{Action, Answer, Condition, Found, Known, Outcome, Pair, TxnStep};
-use super::record::{History, OpId, Operation, Watch, WatchId};
+use super::action::{
+    ClientAction, ClientOutcome, ClientResponse, FoundKey, KeyCondition, KnownFields, RangeItem,
+    TxnStep,
+};
+use super::record::{History, OpId, RecordedOp, RecordedWatch, WatchId};
 use super::text::show;
 use axon_core::Revision;
 use std::fmt::{self, Write as _};
@@ -97,14 +100,14 @@ impl fmt::Display for Violation {
 
 /// A violation as the steps of the check return it, before it is formatted.
 #[derive(Debug)]
-pub(super) struct Finding {
+pub(super) struct RawViolation {
     pub kind: ViolationKind,
     pub operations: Vec<OpId>,
     pub watches: Vec<WatchId>,
     pub reason: String,
 }
 
-impl Finding {
+impl RawViolation {
     pub fn new(kind: ViolationKind, operations: Vec<OpId>, reason: String) -> Self {
         Self { kind, operations, watches: Vec::new(), reason }
     }
@@ -131,7 +134,7 @@ impl Finding {
     }
 }
 
-fn show_watch(watch: &Watch) -> String {
+fn show_watch(watch: &RecordedWatch) -> String {
     let from = show(&watch.span.from);
     let to = watch.span.to.as_ref().map_or("the end".to_owned(), |to| show(to));
     let events = watch.events.len();
@@ -139,7 +142,7 @@ fn show_watch(watch: &Watch) -> String {
 }
 
 /// Formats an operation on one line.
-pub(super) fn show_operation(operation: &Operation) -> String {
+pub(super) fn show_operation(operation: &RecordedOp) -> String {
     let mut line = match operation.end {
         Some(end) => format!("[{}, {end}]", operation.begin),
         None => format!("[{}, ...]", operation.begin),
@@ -151,9 +154,9 @@ pub(super) fn show_operation(operation: &Operation) -> String {
     }
 
     let _ = match &operation.outcome {
-        Outcome::Ok(answer) => write!(line, " -> {}", show_answer(answer)),
-        Outcome::Failed => write!(line, " -> failed"),
-        Outcome::Unknown => write!(line, " -> unknown"),
+        ClientOutcome::Ok(answer) => write!(line, " -> {}", show_answer(answer)),
+        ClientOutcome::Failed => write!(line, " -> failed"),
+        ClientOutcome::Unknown => write!(line, " -> unknown"),
     };
     line
 }
@@ -163,24 +166,24 @@ fn show_list<T>(items: &[T], show_item: fn(&T) -> String) -> String {
     items.iter().map(show_item).collect::<Vec<_>>().join(", ")
 }
 
-fn show_action(action: &Action) -> String {
+fn show_action(action: &ClientAction) -> String {
     match action {
-        Action::Get { key } => format!("get {}", show(key)),
-        Action::Put { key, value } => format!("put {}={}", show(key), show(value)),
-        Action::Delete { key } => format!("delete {}", show(key)),
-        Action::PutIf { when, value } => {
+        ClientAction::Get { key } => format!("get {}", show(key)),
+        ClientAction::Put { key, value } => format!("put {}={}", show(key), show(value)),
+        ClientAction::Delete { key } => format!("delete {}", show(key)),
+        ClientAction::PutIf { when, value } => {
             format!("put {}={} if {}", show(&when.key), show(value), show_condition(when))
         }
-        Action::DeleteIf { when } => {
+        ClientAction::DeleteIf { when } => {
             format!("delete {} if {}", show(&when.key), show_condition(when))
         }
-        Action::Txn { when, then, or_else } => {
+        ClientAction::Txn { when, then, or_else } => {
             let when = show_list(when, show_condition);
             let then = show_list(then, show_step);
             let or_else = show_list(or_else, show_step);
             format!("if [{when}] then [{then}] else [{or_else}]")
         }
-        Action::Range { span, at } => {
+        ClientAction::Range { span, at } => {
             let to = span.to.as_ref().map_or(String::new(), |to| show(to));
             let at = at.map_or(String::new(), |at| format!(" at {at}"));
             format!("range [{}, {to}){at}", show(&span.from))
@@ -188,7 +191,7 @@ fn show_action(action: &Action) -> String {
     }
 }
 
-fn show_condition(condition: &Condition) -> String {
+fn show_condition(condition: &KeyCondition) -> String {
     format!("{} {:?} {:?}", show(&condition.key), condition.relation, condition.operand)
 }
 
@@ -200,21 +203,21 @@ fn show_step(step: &TxnStep) -> String {
     }
 }
 
-fn show_answer(answer: &Answer) -> String {
+fn show_answer(answer: &ClientResponse) -> String {
     match answer {
-        Answer::Got(found) => show_found(found),
-        Answer::Done { revision, before } => {
+        ClientResponse::Got(found) => show_found(found),
+        ClientResponse::Done { revision, before } => {
             format!("done, {}, before: {}", show_revision(*revision), show_found(before))
         }
-        Answer::Conflict { revision, found } => {
+        ClientResponse::Conflict { revision, found } => {
             format!("conflict, {}, found {}", show_revision(*revision), show_found(found))
         }
-        Answer::Txn { succeeded, revision, results } => {
+        ClientResponse::Txn { succeeded, revision, results } => {
             let branch = if *succeeded { "then" } else { "else" };
             let results = show_list(results, show_found);
             format!("{branch}, {}, [{results}]", show_revision(*revision))
         }
-        Answer::Range { revision, pairs } => {
+        ClientResponse::Range { revision, pairs } => {
             format!("{}: {}", show_revision(*revision), show_list(pairs, show_pair))
         }
     }
@@ -227,19 +230,19 @@ fn show_revision(revision: Option<Revision>) -> String {
     }
 }
 
-fn show_pair(pair: &Pair) -> String {
+fn show_pair(pair: &RangeItem) -> String {
     format!("{}={}", show(&pair.key), show_known(&pair.known))
 }
 
-fn show_found(found: &Found) -> String {
+fn show_found(found: &FoundKey) -> String {
     match found {
-        Found::Unknown => "unknown".into(),
-        Found::Absent => "absent".into(),
-        Found::Present(known) => show_known(known),
+        FoundKey::Unknown => "unknown".into(),
+        FoundKey::Absent => "absent".into(),
+        FoundKey::Present(known) => show_known(known),
     }
 }
 
-fn show_known(known: &Known) -> String {
+fn show_known(known: &KnownFields) -> String {
     let mut text = known.value.as_ref().map_or("present".to_owned(), |value| show(value));
     for (word, number) in [
         ("mod", known.mod_revision.map(|revision| revision.0)),

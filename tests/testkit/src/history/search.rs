@@ -29,8 +29,8 @@
 
 use super::compile::Compiled;
 use super::evidence::Evidence;
-use super::model::{Cell, Edits, Fit, Guess, Precision, Store};
-use super::op::{Key, NEVER, Op, OpIndex};
+use super::model::{Cell, Edits, Fit, Guess, ModelStore, Precision};
+use super::op::{Key, NEVER, NormalizedOp, OpIndex};
 use std::collections::HashSet;
 
 /// An operation in an order, with the guess under which its answer fits there.
@@ -63,7 +63,7 @@ pub(super) struct DeadEnd {
 }
 
 /// A search for an order of some operations of a history.
-pub(super) struct Search<'a> {
+pub(super) struct OrderSearch<'a> {
     history: &'a Compiled,
     evidence: Option<&'a Evidence>,
     /// The operations with an answer, which the order must contain. Sorted by begin time.
@@ -74,7 +74,7 @@ pub(super) struct Search<'a> {
     /// The operations of the current prefix. Backtracking truncates it.
     order: Vec<Placed>,
     /// The prefixes at which the search has forked.
-    visited: HashSet<Fingerprint>,
+    visited: HashSet<SearchHash>,
     longest_dead_end: DeadEnd,
     /// The changes of the operation that was evaluated last.
     edits: Edits,
@@ -84,16 +84,16 @@ pub(super) struct Search<'a> {
 
 /// The state of the search after the first operations of an order. Each fork holds a copy.
 #[derive(Debug, Clone)]
-struct Prefix {
+struct OrderPrefix {
     /// The number of placed operations.
     len: usize,
-    store: Store,
+    store: ModelStore,
     required: Candidates,
     optional: Candidates,
     /// Identifies the set of placed operations.
-    ops_hash: Fingerprint,
+    ops_hash: SearchHash,
     /// Identifies the contents of `store`.
-    store_hash: Fingerprint,
+    store_hash: SearchHash,
 }
 
 /// The progress of a prefix through a list of operations that is sorted by begin time.
@@ -107,11 +107,11 @@ struct Candidates {
 
 /// A prefix to backtrack to, with the choices that have not been tried there.
 struct Fork {
-    prefix: Prefix,
+    prefix: OrderPrefix,
     choices: Vec<Placed>,
 }
 
-impl<'a> Search<'a> {
+impl<'a> OrderSearch<'a> {
     /// Creates a search for an order of `ops`, which must be sorted by begin time.
     ///
     /// With `evidence`, revisions guide the search and are checked. Without, only values are.
@@ -136,7 +136,7 @@ impl<'a> Search<'a> {
 
     /// Runs the search. Gives up once it has had a choice more than `budget` times.
     pub fn run(&mut self, budget: usize) -> SearchResult {
-        let mut prefix = Prefix::empty(self.history);
+        let mut prefix = OrderPrefix::empty(self.history);
         let mut forks: Vec<Fork> = Vec::new();
 
         loop {
@@ -184,19 +184,19 @@ impl<'a> Search<'a> {
     }
 
     /// Evaluates `op` after `prefix`, and leaves its changes in `self.edits`.
-    fn evaluate(&mut self, prefix: &Prefix, op: &Op, guess: Guess) -> Fit {
+    fn evaluate(&mut self, prefix: &OrderPrefix, op: &NormalizedOp, guess: Guess) -> Fit {
         let precision = self.precision();
         prefix.store.evaluate(op, precision, guess, &mut self.edits)
     }
 
     /// Reports whether `op` has to be tried with [`Guess::Holds`] as well. The search by revisions
     /// never does that: it knows the revision of every write that it has placed.
-    fn needs_both_guesses(&self, op: &Op) -> bool {
+    fn needs_both_guesses(&self, op: &NormalizedOp) -> bool {
         self.precision() == Precision::Values && !op.when.is_empty()
     }
 
     /// Reports whether `prefix` contains every answered operation and every observed revision.
-    fn is_complete(&self, prefix: &Prefix) -> bool {
+    fn is_complete(&self, prefix: &OrderPrefix) -> bool {
         let all_begun = prefix.required.begun == self.required.len();
         let all_placed = all_begun && prefix.required.unplaced.is_empty();
 
@@ -204,7 +204,7 @@ impl<'a> Search<'a> {
             && self.evidence.is_none_or(|evidence| prefix.store.revision >= evidence.last_revision)
     }
 
-    fn record_dead_end(&mut self, prefix: &Prefix) {
+    fn record_dead_end(&mut self, prefix: &OrderPrefix) {
         if prefix.len >= self.longest_dead_end.len {
             self.longest_dead_end = DeadEnd {
                 len: prefix.len,
@@ -218,7 +218,7 @@ impl<'a> Search<'a> {
     ///
     /// The horizon is the earliest end of an unplaced operation. Whatever began after it must
     /// follow that operation, and so cannot be next.
-    fn advance_horizon(&self, prefix: &mut Prefix) -> u64 {
+    fn advance_horizon(&self, prefix: &mut OrderPrefix) -> u64 {
         let history = self.history;
         let ends = prefix.required.unplaced.iter().map(|op| history.op(*op).end);
         let mut horizon = ends.min().unwrap_or(NEVER);
@@ -241,7 +241,7 @@ impl<'a> Search<'a> {
     }
 
     /// Places the operations that change nothing and can be placed without a fork.
-    fn place_all_without_effect(&mut self, prefix: &mut Prefix) {
+    fn place_all_without_effect(&mut self, prefix: &mut OrderPrefix) {
         // Placing an operation may move the horizon and admit others, so repeat until none fits.
         loop {
             let horizon = self.advance_horizon(prefix);
@@ -267,7 +267,7 @@ impl<'a> Search<'a> {
     /// placing it here cannot rule out a valid order.
     fn fits_without_effect(
         &mut self,
-        prefix: &Prefix,
+        prefix: &OrderPrefix,
         index: OpIndex,
         horizon: u64,
     ) -> Option<Guess> {
@@ -297,7 +297,7 @@ impl<'a> Search<'a> {
 
     /// Reports whether the current revision looks as it did to those who read it later: range
     /// reads of the past, and watches that started with its state.
-    fn past_reads_fit(&self, store: &Store) -> bool {
+    fn past_reads_fit(&self, store: &ModelStore) -> bool {
         let Some(evidence) = self.evidence else { return true };
         let Some(facts) = evidence.facts.get(&store.revision) else { return true };
 
@@ -308,7 +308,7 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the operations that can be next, in the order in which to try them.
-    fn choices(&mut self, prefix: &mut Prefix) -> Vec<Placed> {
+    fn choices(&mut self, prefix: &mut OrderPrefix) -> Vec<Placed> {
         let history = self.history;
         let horizon = self.advance_horizon(prefix);
         let required = &prefix.required.unplaced;
@@ -355,7 +355,13 @@ impl<'a> Search<'a> {
     }
 
     /// Adds the operation to `choices` once for each guess with which it can be next.
-    fn offer(&mut self, prefix: &Prefix, index: OpIndex, horizon: u64, choices: &mut Vec<Placed>) {
+    fn offer(
+        &mut self,
+        prefix: &OrderPrefix,
+        index: OpIndex,
+        horizon: u64,
+        choices: &mut Vec<Placed>,
+    ) {
         let history = self.history;
         let op = history.op(index);
         if op.begin > horizon {
@@ -376,7 +382,7 @@ impl<'a> Search<'a> {
     }
 
     /// Reports whether to try the operation that was just evaluated, given the changes it makes.
-    fn is_worth_trying(&self, store: &Store, index: OpIndex) -> bool {
+    fn is_worth_trying(&self, store: &ModelStore, index: OpIndex) -> bool {
         let op = self.history.op(index);
 
         // An operation without an answer that changes nothing may as well not have happened.
@@ -387,7 +393,7 @@ impl<'a> Search<'a> {
     }
 
     /// Applies one of the choices to the store, and appends it to the order.
-    fn place(&mut self, prefix: &mut Prefix, placed: Placed) {
+    fn place(&mut self, prefix: &mut OrderPrefix, placed: Placed) {
         let history = self.history;
         let op = history.op(placed.op);
         let fit = self.evaluate(prefix, op, placed.guess);
@@ -398,8 +404,8 @@ impl<'a> Search<'a> {
         }
         for (key, after) in self.edits.drain(..) {
             let before = prefix.store.replace(key, after);
-            prefix.store_hash.toggle(Fingerprint::of_cell(key, before));
-            prefix.store_hash.toggle(Fingerprint::of_cell(key, after));
+            prefix.store_hash.toggle(SearchHash::of_cell(key, before));
+            prefix.store_hash.toggle(SearchHash::of_cell(key, after));
         }
 
         let candidates = if op.is_answered() { &mut prefix.required } else { &mut prefix.optional };
@@ -407,32 +413,32 @@ impl<'a> Search<'a> {
         self.append(prefix, placed);
     }
 
-    fn append(&mut self, prefix: &mut Prefix, placed: Placed) {
+    fn append(&mut self, prefix: &mut OrderPrefix, placed: Placed) {
         self.order.push(placed);
         prefix.len += 1;
-        prefix.ops_hash.toggle(Fingerprint::of_op(placed.op));
+        prefix.ops_hash.toggle(SearchHash::of_op(placed.op));
     }
 }
 
-impl Prefix {
+impl OrderPrefix {
     fn empty(history: &Compiled) -> Self {
         Self {
             len: 0,
-            store: Store::initial(history),
+            store: ModelStore::initial(history),
             required: Candidates::default(),
             optional: Candidates::default(),
-            ops_hash: Fingerprint::default(),
-            store_hash: Fingerprint::default(),
+            ops_hash: SearchHash::default(),
+            store_hash: SearchHash::default(),
         }
     }
 
     /// Returns a hash that is equal for prefixes with the same operations and the same state.
-    fn fingerprint(&self, precision: Precision) -> Fingerprint {
+    fn fingerprint(&self, precision: Precision) -> SearchHash {
         let revision = match precision {
             Precision::Everything => self.store.revision,
             Precision::Values => 0,
         };
-        Fingerprint {
+        SearchHash {
             low: mix(mix(5, revision) ^ self.ops_hash.low, self.store_hash.low),
             high: self.ops_hash.high ^ self.store_hash.high.rotate_left(1),
         }
@@ -452,12 +458,12 @@ impl Candidates {
 /// The hash of a set is the XOR of the hashes of its elements. So it does not depend on their
 /// order, and is updated in constant time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-struct Fingerprint {
+struct SearchHash {
     low: u64,
     high: u64,
 }
 
-impl Fingerprint {
+impl SearchHash {
     fn of_op(op: OpIndex) -> Self {
         let word = u64::from(op) + 1;
         Self { low: mix(1, word), high: mix(mix(2, 7), word) }

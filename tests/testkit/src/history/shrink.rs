@@ -6,8 +6,8 @@
 //! order.
 
 use super::compile::Compiled;
-use super::op::{Check, Compared, Effect, NEVER, Observed, Op, OpIndex, Step};
-use super::search::{Search, SearchResult};
+use super::op::{Compared, KeyEffect, NEVER, NormalizedOp, ObservedKey, OpIndex, Step, TxnCheck};
+use super::search::{OrderSearch, SearchResult};
 use axon_core::Relation;
 
 /// The limit of states for each search.
@@ -46,7 +46,7 @@ pub(super) fn shrink(history: &mut Compiled, ops: &[OpIndex]) -> Vec<OpIndex> {
 
 /// Reports whether `ops` certainly have no order. A search that runs out of budget proves nothing.
 fn has_no_order(history: &Compiled, ops: &[OpIndex]) -> bool {
-    let result = Search::new(history, ops.iter().copied(), None).run(BUDGET);
+    let result = OrderSearch::new(history, ops.iter().copied(), None).run(BUDGET);
     matches!(result, SearchResult::NoOrder(_))
 }
 
@@ -106,16 +106,16 @@ fn without(history: &Compiled, ops: &[OpIndex], removed: OpIndex) -> Vec<OpIndex
 }
 
 /// Reports whether the answer of `op` may depend on `change`.
-fn may_observe(op: &Op, change: Step) -> bool {
+fn may_observe(op: &NormalizedOp, change: Step) -> bool {
     if op.when.iter().any(|check| may_compare(op, check, change)) {
         return true;
     }
 
-    let shows_effect = |observed: Observed| match observed {
-        Observed::Unknown => false,
-        Observed::Absent => change.effect == Effect::Delete,
-        Observed::Present { value, .. } => {
-            value.is_none_or(|value| change.effect == Effect::Put(value))
+    let shows_effect = |observed: ObservedKey| match observed {
+        ObservedKey::Unknown => false,
+        ObservedKey::Absent => change.effect == KeyEffect::Delete,
+        ObservedKey::Present { value, .. } => {
+            value.is_none_or(|value| change.effect == KeyEffect::Put(value))
         }
     };
     if op.observations().any(|(key, observed)| key == change.key && shows_effect(observed)) {
@@ -123,12 +123,12 @@ fn may_observe(op: &Op, change: Step) -> bool {
     }
 
     // A range read observes a delete by not returning the key.
-    change.effect == Effect::Delete
+    change.effect == KeyEffect::Delete
         && op.range.as_ref().is_some_and(|range| range.omits(change.key))
 }
 
 /// Reports whether `check`, a condition of `op`, may have compared the result of `change`.
-fn may_compare(op: &Op, check: &Check, change: Step) -> bool {
+fn may_compare(op: &NormalizedOp, check: &TxnCheck, change: Step) -> bool {
     if check.key != change.key {
         return false;
     }
@@ -136,7 +136,7 @@ fn may_compare(op: &Op, check: &Check, change: Step) -> bool {
     // It did not if it found the key equal to another value than the one that was put.
     let found_equal = op.succeeded == Some(true) && check.relation == Relation::Equal;
     match (check.operand, change.effect) {
-        (Compared::Value(expected), Effect::Put(value)) if found_equal => expected == value,
+        (Compared::Value(expected), KeyEffect::Put(value)) if found_equal => expected == value,
         _ => true,
     }
 }

@@ -7,12 +7,15 @@
 //! checked, there is no log, and the events of a watch are only checked against each other.
 
 use super::compile::Compiled;
-use super::log::{Edit, RevisionEntry, RevisionLog};
+use super::log::{LoggedEdit, RevisionEntry, RevisionLog};
 use super::model::Precision;
-use super::op::Op;
-use super::record::{Change, Event, History, Start, Time, Watch, WatchId, WatchMessage};
+use super::op::NormalizedOp;
+use super::record::{
+    History, RecordedChange, RecordedEvent, RecordedStart, RecordedWatch, Time, WatchId,
+    WatchMessage,
+};
 use super::result::ViolationKind::{WatchContent, WatchGap, WatchOrder, WatchResync};
-use super::result::{Finding, ViolationKind};
+use super::result::{RawViolation, ViolationKind};
 use super::text::show;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -22,7 +25,7 @@ pub(super) fn check(
     history: &History,
     compiled: &Compiled,
     log: Option<&RevisionLog>,
-) -> Result<(), Finding> {
+) -> Result<(), RawViolation> {
     // By watch: the first revision that it did not deliver, if known.
     let mut stopped_at: Vec<Option<u64>> = Vec::with_capacity(history.watches.len());
 
@@ -50,7 +53,7 @@ pub(super) fn check(
 struct WatchChecker<'a> {
     compiled: &'a Compiled,
     log: Option<&'a RevisionLog>,
-    watch: &'a Watch,
+    watch: &'a RecordedWatch,
     id: WatchId,
     /// The first revision that was not delivered yet; `None` while the start is not known.
     next: Option<u64>,
@@ -58,22 +61,22 @@ struct WatchChecker<'a> {
 
 impl WatchChecker<'_> {
     /// Returns the operation that made `revision`, if the log has it.
-    fn writer_of(&self, revision: u64) -> Option<&Op> {
+    fn writer_of(&self, revision: u64) -> Option<&NormalizedOp> {
         let entry = self.log?.entry(revision)?;
         Some(self.compiled.op(entry.op))
     }
 
     /// Describes a violation. `what` completes a sentence that begins with "revision N".
-    fn violation(&self, kind: ViolationKind, revision: u64, what: &str) -> Finding {
+    fn violation(&self, kind: ViolationKind, revision: u64, what: &str) -> RawViolation {
         let operations = self.writer_of(revision).map(|op| op.sources.clone()).unwrap_or_default();
         let reason = format!("watch {}: revision {revision} {what}", self.id.0);
-        Finding { kind, operations, watches: vec![self.id], reason }
+        RawViolation { kind, operations, watches: vec![self.id], reason }
     }
 
     /// Checks the start of a watch that starts at a revision. If it resumes another watch,
     /// `resume_at` is the first revision which that one did not deliver.
-    fn check_start(&mut self, resume_at: Option<u64>) -> Result<(), Finding> {
-        let Start::From(from) = self.watch.start else { return Ok(()) };
+    fn check_start(&mut self, resume_at: Option<u64>) -> Result<(), RawViolation> {
+        let RecordedStart::From(from) = self.watch.start else { return Ok(()) };
         let from = from.0;
 
         if let Some(resume_at) = resume_at {
@@ -92,8 +95,9 @@ impl WatchChecker<'_> {
     }
 
     /// Checks the events of the initial state, if there is one and it was delivered completely.
-    fn check_initial_state(&mut self, events: &[Event]) -> Result<(), Finding> {
-        let Some(Event { message: WatchMessage::Progress(revision), .. }) = events.last() else {
+    fn check_initial_state(&mut self, events: &[RecordedEvent]) -> Result<(), RawViolation> {
+        let Some(RecordedEvent { message: WatchMessage::Progress(revision), .. }) = events.last()
+        else {
             return Ok(());
         };
         let revision = revision.0;
@@ -136,9 +140,9 @@ impl WatchChecker<'_> {
     /// that they put each key once.
     fn collect_initial_state<'e>(
         &self,
-        events: &'e [Event],
+        events: &'e [RecordedEvent],
         state_revision: u64,
-    ) -> Result<BTreeMap<&'e Bytes, &'e Change>, Finding> {
+    ) -> Result<BTreeMap<&'e Bytes, &'e RecordedChange>, RawViolation> {
         let mut state = BTreeMap::new();
 
         for event in events {
@@ -165,7 +169,7 @@ impl WatchChecker<'_> {
         Ok(state)
     }
 
-    fn check_event(&mut self, event: &Event) -> Result<(), Finding> {
+    fn check_event(&mut self, event: &RecordedEvent) -> Result<(), RawViolation> {
         match &event.message {
             WatchMessage::Batch { revision, changes } => {
                 self.check_batch(revision.0, changes, event.at)
@@ -180,7 +184,12 @@ impl WatchChecker<'_> {
         self.next.is_some_and(|next| revision < next)
     }
 
-    fn check_batch(&mut self, revision: u64, changes: &[Change], at: Time) -> Result<(), Finding> {
+    fn check_batch(
+        &mut self,
+        revision: u64,
+        changes: &[RecordedChange],
+        at: Time,
+    ) -> Result<(), RawViolation> {
         if self.has_passed(revision) {
             let what = "was delivered twice, or after a later one";
             return Err(self.violation(WatchOrder, revision, what));
@@ -194,7 +203,7 @@ impl WatchChecker<'_> {
         Ok(())
     }
 
-    fn check_progress(&mut self, revision: u64, at: Time) -> Result<(), Finding> {
+    fn check_progress(&mut self, revision: u64, at: Time) -> Result<(), RawViolation> {
         // Progress may repeat the revision that was delivered last.
         if self.has_passed(revision + 1) {
             let what = "was reported as progress after a later one was delivered";
@@ -209,7 +218,7 @@ impl WatchChecker<'_> {
         Ok(())
     }
 
-    fn check_resync(&mut self, from: u64, to: u64, at: Time) -> Result<(), Finding> {
+    fn check_resync(&mut self, from: u64, to: u64, at: Time) -> Result<(), RawViolation> {
         if !self.watch.may_lag {
             let what = "was resynced although the reader was not slow";
             return Err(self.violation(WatchResync, from, what));
@@ -229,8 +238,8 @@ impl WatchChecker<'_> {
 
     /// Takes `revision`, from the first event of a watch for new changes, as the start of that
     /// watch. The revision must not have been acknowledged before the watch began.
-    fn determine_start(&mut self, revision: u64) -> Result<(), Finding> {
-        let Start::Now(began_at) = self.watch.start else { return Ok(()) };
+    fn determine_start(&mut self, revision: u64) -> Result<(), RawViolation> {
+        let RecordedStart::Now(began_at) = self.watch.start else { return Ok(()) };
         if self.next.is_some() {
             return Ok(());
         }
@@ -244,7 +253,7 @@ impl WatchChecker<'_> {
     }
 
     /// Checks that `revision` can have existed at the time `at`.
-    fn check_exists(&self, revision: u64, at: Time) -> Result<(), Finding> {
+    fn check_exists(&self, revision: u64, at: Time) -> Result<(), RawViolation> {
         let Some(log) = self.log else { return Ok(()) };
 
         let is_written_later = self.writer_of(revision).is_some_and(|writer| writer.begin > at);
@@ -254,16 +263,19 @@ impl WatchChecker<'_> {
         Ok(())
     }
 
-    fn key_of(&self, edit: &Edit) -> &Bytes {
+    fn key_of(&self, edit: &LoggedEdit) -> &Bytes {
         &self.compiled.interner.keys[edit.key as usize]
     }
 
-    fn edits_in_span<'e>(&'e self, entry: &'e RevisionEntry) -> impl Iterator<Item = &'e Edit> {
+    fn edits_in_span<'e>(
+        &'e self,
+        entry: &'e RevisionEntry,
+    ) -> impl Iterator<Item = &'e LoggedEdit> {
         entry.edits.iter().filter(move |edit| self.watch.span.contains(self.key_of(edit)))
     }
 
     /// Checks that no undelivered revision up to and including `last` changed the span.
-    fn check_nothing_missed(&self, last: u64, what: &str) -> Result<(), Finding> {
+    fn check_nothing_missed(&self, last: u64, what: &str) -> Result<(), RawViolation> {
         let (Some(log), Some(next)) = (self.log, self.next) else { return Ok(()) };
 
         for revision in next.max(log.start + 1)..=last.min(log.last()) {
@@ -277,7 +289,12 @@ impl WatchChecker<'_> {
     }
 
     /// Checks that `changes` are exactly what `revision` did to the span.
-    fn check_changes(&self, revision: u64, changes: &[Change], at: Time) -> Result<(), Finding> {
+    fn check_changes(
+        &self,
+        revision: u64,
+        changes: &[RecordedChange],
+        at: Time,
+    ) -> Result<(), RawViolation> {
         let Some(log) = self.log else { return Ok(()) };
 
         // Nothing is known about the revisions before the history.
@@ -315,7 +332,7 @@ impl WatchChecker<'_> {
     }
 
     /// Reports whether `change` fits the states of its key before and after `edit`.
-    fn describes(&self, change: &Change, edit: &Edit) -> bool {
+    fn describes(&self, change: &RecordedChange, edit: &LoggedEdit) -> bool {
         let interner = &self.compiled.interner;
         edit.before.fits(interner.found(&change.before), Precision::Everything)
             && edit.after.fits(interner.state_after(change), Precision::Everything)

@@ -45,11 +45,11 @@ export const putUser = (
 	change: { password?: string; roles?: string[] }
 ) => request<unknown>('PUT', named('users', name), { json: change, headers: condition(replaced) });
 
-/** Ends all sessions of the user who is signed in, and returns a new one. */
+/** Revokes all login tokens of the user who is signed in, and returns a new one. */
 export const changePassword = (current: string, password: string) =>
 	request<NewToken>('PUT', '/v1/me/password', {
 		json: { current_password: current, password },
-		// A password may wait 15 s for its turn.
+		// A password check may be queued for 15 s.
 		timeoutMs: 20_000
 	});
 

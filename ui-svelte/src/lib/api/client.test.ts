@@ -143,7 +143,7 @@ describe('a failure', () => {
 		expect((await failure(request('GET', '/x'))).code).toBe('unreachable');
 	});
 
-	it('without a session notifies the subscribers', async () => {
+	it('without a valid token notifies the subscribers', async () => {
 		const listener = vi.fn();
 		const end = onDenied(listener);
 		answer(401, { code: 'unauthorized', error: 'show the token' });

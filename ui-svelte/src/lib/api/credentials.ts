@@ -31,19 +31,19 @@ export const token = {
 		}
 	},
 
-	/** All tabs share the token of a session, which expires. A token that was pasted ends with its tab. */
-	set(value: string, kind: 'session' | 'pasted'): void {
+	/** All tabs share a login token, which expires. A token that was pasted ends with its tab. */
+	set(value: string, kind: 'login' | 'pasted'): void {
 		this.clear();
 		unstored = value;
 		try {
-			(kind === 'session' ? localStorage : sessionStorage).setItem(TOKEN_ENTRY, value);
+			(kind === 'login' ? localStorage : sessionStorage).setItem(TOKEN_ENTRY, value);
 		} catch {
 			// It lasts as long as the page.
 		}
 	},
 
-	/** Whether it is the token of a session, which signing out revokes. Others are in use elsewhere. */
-	isSession(): boolean {
+	/** Whether it is a login token, which signing out revokes. Others are in use elsewhere. */
+	isLoginToken(): boolean {
 		try {
 			return (
 				sessionStorage.getItem(TOKEN_ENTRY) === null && localStorage.getItem(TOKEN_ENTRY) !== null

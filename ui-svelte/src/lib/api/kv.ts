@@ -55,7 +55,7 @@ export interface Entry {
 	lease: string | null;
 	/** For a key with a time to live: its deadline, in milliseconds since 1970. */
 	expires_at?: number | undefined;
-	/** The lock or the election in whose queue it is a place. */
+	/** The lock or the election whose queue the key is in. */
 	queue?: Uint8Array | undefined;
 }
 

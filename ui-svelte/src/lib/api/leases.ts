@@ -10,8 +10,8 @@ export interface Lease {
 	remaining: number;
 	/** Its first keys. */
 	keys: Uint8Array[];
-	/** Those of them that are places in the queues of locks and elections. */
-	places: { key: Uint8Array; queue: Uint8Array }[];
+	/** The keys that are in the queues of locks and elections. */
+	lockKeys: { key: Uint8Array; queue: Uint8Array }[];
 	/** There are more keys. */
 	more: boolean;
 }
@@ -31,7 +31,7 @@ export interface Candidate {
 	value: Uint8Array;
 }
 
-interface WireLease extends Omit<Lease, 'keys' | 'places'> {
+interface WireLease extends Omit<Lease, 'keys' | 'lockKeys'> {
 	keys: { key: string; key_encoding?: Encoding; queue_bytes?: number }[];
 }
 
@@ -48,11 +48,11 @@ export async function listLeases(signal?: AbortSignal): Promise<LeasePage> {
 }
 
 function leaseOf(wire: WireLease): Lease {
-	const lease: Lease = { ...wire, keys: [], places: [] };
+	const lease: Lease = { ...wire, keys: [], lockKeys: [] };
 	for (const { key: text, key_encoding, queue_bytes } of wire.keys) {
 		const key = decodeText(text, key_encoding);
 		lease.keys.push(key);
-		if (queue_bytes) lease.places.push({ key, queue: key.slice(0, queue_bytes) });
+		if (queue_bytes) lease.lockKeys.push({ key, queue: key.slice(0, queue_bytes) });
 	}
 	return lease;
 }

@@ -5,7 +5,7 @@ import { request } from './client';
 
 export const me = () => request<Me>('GET', '/v1/me');
 
-/** A password may wait 15 s for its turn. */
+/** A password check may be queued for 15 s. */
 export const login = (user: string, password: string) =>
 	request<NewToken>('POST', '/v1/login', { json: { user, password }, timeoutMs: 20_000 });
 

@@ -19,7 +19,7 @@ export interface KeyValue {
 	version: number;
 	lease?: string;
 	expires_at?: number;
-	/** For a place in a lock or an election: how many bytes of the key are the name of that. */
+	/** For a lock key: how many of its bytes are the name of the lock or the election. */
 	queue_bytes?: number;
 }
 

@@ -154,7 +154,16 @@ describe('the live cluster', () => {
 
 	it('has chart data that does not change while it is paused', async () => {
 		const figures = { reads: 1, writes: 2, errors: 0, commits: null };
-		const rest = { write_p50_ms: null, write_queue_ms: null, write_disk_ms: null, write_quorum_ms: null, write_apply_ms: null, write_p99_ms: null, read_p99_ms: null, nodes: [] };
+		const rest = {
+			write_p50_ms: null,
+			write_queue_ms: null,
+			write_disk_ms: null,
+			write_quorum_ms: null,
+			write_apply_ms: null,
+			write_p99_ms: null,
+			read_p99_ms: null,
+			nodes: []
+		};
 		const tick = (t: number) => ({ t, ...figures, ...rest });
 		const shown = () => [...series.seconds('1m').column('writes')];
 		read();

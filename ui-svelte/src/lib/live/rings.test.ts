@@ -6,7 +6,17 @@ const T0 = 1_700_000_000_000;
 const ALL = Number.POSITIVE_INFINITY;
 
 function tick(second: number, writes: number | null = second, lag: number | null = 1): Tick {
-	const rest = { errors: 0, commits: null, write_p50_ms: null, write_queue_ms: null, write_disk_ms: null, write_quorum_ms: null, write_apply_ms: null, write_p99_ms: 2, read_p99_ms: 3 };
+	const rest = {
+		errors: 0,
+		commits: null,
+		write_p50_ms: null,
+		write_queue_ms: null,
+		write_disk_ms: null,
+		write_quorum_ms: null,
+		write_apply_ms: null,
+		write_p99_ms: 2,
+		read_p99_ms: 3
+	};
 	const unknown = { rss: null, disk: null, sync_p99_ms: null, probe_rtt_ms: null };
 	const nodes = [{ id: 'node1', lag, cpu: 0.5, log_bytes: 9, ...unknown }];
 	return { t: T0 + second * 1_000, reads: 1, writes, ...rest, nodes };

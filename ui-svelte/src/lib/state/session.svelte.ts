@@ -93,7 +93,7 @@ class Session {
 	async signIn(user: string, password: string): Promise<void> {
 		// An expired token would be rejected first.
 		token.clear();
-		token.set((await login(user, password)).token, 'session');
+		token.set((await login(user, password)).token, 'login');
 		this.#accept(await me());
 	}
 
@@ -109,7 +109,7 @@ class Session {
 
 	async signOut(): Promise<void> {
 		// Without a quorum the session cannot be revoked. Then this browser only forgets it.
-		if (token.isSession()) await logout().catch(() => undefined);
+		if (token.isLoginToken()) await logout().catch(() => undefined);
 		token.clear();
 		userData.signOut();
 		this.#leave();

@@ -1,8 +1,7 @@
 //! The hub of a replica: reads what is applied, and wakes the feeds whose keys changed.
 //!
-//! To *match* a revision is to find the feeds that watch its keys, and to *mark* it as unread in
-//! their slots. The hub matches a chunk of revisions at a time, and holds its lock only while it
-//! works in memory:
+//! The hub matches revisions against the watched ranges, a chunk at a time, and holds its lock only
+//! while it works in memory:
 //!
 //! 1. [`begin`](Hub::begin) finds the first revision to match. The chunk is read without the lock.
 //! 2. [`look_up`](Hub::look_up) finds the feeds that watch its keys. The watched changes are
@@ -12,9 +11,9 @@
 //! Feeds may come and go between these steps: see `late` and `epoch` in [`HubState`].
 
 use super::WatchEvent;
-use super::index::{Index, WatcherId};
-use super::read::{self, Chunk};
-use super::recent::{RECENT_BYTES_MAX, Recent};
+use super::index::{RangeIndex, WatcherId};
+use super::read::{self, RevisionChunk};
+use super::recent::{RECENT_BYTES_MAX, RecentRevisions};
 use super::slot::Slot;
 use crate::error::{Error, StorageError};
 use crate::machine::rows::KeyChange;
@@ -35,7 +34,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Feeds that read from the state concurrently: each takes a thread that may wait for the disk.
 const READS_MAX: usize = 4;
 /// Slots that are marked under one lock, roughly.
-const MARKS_MAX: usize = 16 << 10;
+const MATCHES_MAX: usize = 16 << 10;
 /// The keys of a revision that has more are not looked up one by one, which would mark a feed once
 /// for each key.
 const LOOKED_UP_MAX: usize = 1_000;
@@ -65,11 +64,11 @@ struct HubState {
     /// Why the replica does not learn of changes at present.
     stale: Option<Error>,
     slots: BTreeMap<WatcherId, Slot>,
-    index: Index,
+    index: RangeIndex,
     last_id: u64,
     /// The number of watchers that want previous versions.
     with_previous: usize,
-    recent: Recent,
+    recent: RecentRevisions,
     /// All revisions up to here are matched. Does not advance without watchers.
     position: Revision,
     /// The end of the chunk that is being matched; `position` when none is.
@@ -116,10 +115,10 @@ impl Hub {
             closed: None,
             stale: None,
             slots: BTreeMap::new(),
-            index: Index::default(),
+            index: RangeIndex::default(),
             last_id: 0,
             with_previous: 0,
-            recent: Recent::default(),
+            recent: RecentRevisions::default(),
             position: Revision(0),
             matching: Revision(0),
             late: Vec::new(),
@@ -175,7 +174,7 @@ impl Hub {
         let mut shared = self.shared();
         shared.closed.get_or_insert_with(|| cause.clone());
         shared.reader = None;
-        shared.recent = Recent::default();
+        shared.recent = RecentRevisions::default();
 
         let wakers = shared.take_wakers();
         drop(shared);
@@ -251,7 +250,7 @@ impl Hub {
         shared.index.remove(id, range);
         shared.with_previous -= usize::from(with_previous);
         if shared.slots.is_empty() {
-            shared.recent = Recent::starting_at(shared.position.next());
+            shared.recent = RecentRevisions::starting_at(shared.position.next());
         }
         drop(shared);
 
@@ -337,18 +336,18 @@ impl Hub {
         let view = reader.view();
 
         let Some(ChunkStart { epoch, from }) = self.begin(&view) else { return Ok(false) };
-        let chunk = Chunk::read(&view, from)?;
+        let chunk = RevisionChunk::read(&view, from)?;
 
         // If all feeds have left meanwhile, new ones may have come. So the caller must try again.
         let Some(matched) = self.look_up(chunk, epoch) else { return Ok(true) };
 
-        let mut recent = Recent::starting_at(from);
+        let mut recent = RecentRevisions::starting_at(from);
         for (revision, changes) in &matched.watched {
             let with_previous = matched.with_previous;
             match read::decode(&view, *revision, changes, with_previous, RECENT_BYTES_MAX)? {
                 Some(decoded) => recent.push(decoded),
                 // It is too large to keep, so the feeds read everything up to here from the state.
-                None => recent = Recent::starting_at(revision.next()),
+                None => recent = RecentRevisions::starting_at(revision.next()),
             }
         }
 
@@ -374,7 +373,7 @@ impl Hub {
     }
 
     /// Finds the feeds that watch keys of `chunk`; `None` when all feeds of this epoch are gone.
-    fn look_up(&self, chunk: Chunk, epoch: u64) -> Option<Matched> {
+    fn look_up(&self, chunk: RevisionChunk, epoch: u64) -> Option<Matched> {
         let mut shared = self.shared();
         if shared.epoch != epoch || shared.slots.is_empty() {
             return None;
@@ -385,11 +384,11 @@ impl Hub {
             through: shared.position,
             with_previous: shared.with_previous > 0,
             watched: Vec::new(),
-            marks: Vec::new(),
+            matches: Vec::new(),
         };
         for (revision, changes) in chunk.revisions {
             matched.add(&shared.index, revision, changes);
-            if matched.marks.len() >= MARKS_MAX {
+            if matched.matches.len() >= MATCHES_MAX {
                 break;
             }
         }
@@ -399,7 +398,7 @@ impl Hub {
     }
 
     /// Makes the matched revisions available to the feeds, and wakes them.
-    fn publish(&self, recent: Recent, from: Revision, matched: &Matched) {
+    fn publish(&self, recent: RecentRevisions, from: Revision, matched: &Matched) {
         let mut shared = self.shared();
         if shared.epoch != matched.epoch {
             return;
@@ -407,9 +406,9 @@ impl Hub {
 
         let HubState { slots, late, .. } = &mut *shared;
         let mut wakers = Vec::new();
-        for &(id, revision) in &matched.marks {
+        for &(id, revision) in &matched.matches {
             if let Some(slot) = slots.get_mut(&id) {
-                wakers.extend(slot.mark(revision, revision));
+                wakers.extend(slot.mark_unread(revision, revision));
             }
         }
 
@@ -456,7 +455,8 @@ impl HubState {
     /// read them by themselves. Returns the wakers of those that wait.
     fn skip_to(&mut self, swept: Revision) -> Vec<Waker> {
         let missed = self.position.next();
-        let wakers = self.slots.values_mut().filter_map(|slot| slot.mark(missed, swept)).collect();
+        let wakers =
+            self.slots.values_mut().filter_map(|slot| slot.mark_unread(missed, swept)).collect();
         self.move_to(swept);
         wakers
     }
@@ -464,7 +464,7 @@ impl HubState {
     fn move_to(&mut self, position: Revision) {
         self.position = position;
         self.matching = position;
-        self.recent = Recent::starting_at(position.next());
+        self.recent = RecentRevisions::starting_at(position.next());
     }
 
     /// Takes the wakers of all feeds that wait.
@@ -490,28 +490,28 @@ struct Matched {
     /// The revisions with watched changes, and those changes.
     watched: Vec<(Revision, Vec<KeyChange>)>,
     /// The feeds to mark, each with the revision.
-    marks: Vec<(WatcherId, Revision)>,
+    matches: Vec<(WatcherId, Revision)>,
 }
 
 impl Matched {
     /// Looks up the `changes` of the next revision in `index`.
-    fn add(&mut self, index: &Index, revision: Revision, mut changes: Vec<KeyChange>) {
-        let marks = &mut self.marks;
-        let marks_before = marks.len();
+    fn add(&mut self, index: &RangeIndex, revision: Revision, mut changes: Vec<KeyChange>) {
+        let matches = &mut self.matches;
+        let matches_before = matches.len();
 
         if changes.len() > LOOKED_UP_MAX {
             let keys = changes.iter().map(|change| &*change.key).collect();
-            index.each_watcher_of_any(keys, |id| marks.push((id, revision)));
+            index.each_watcher_of_any(keys, |id| matches.push((id, revision)));
         } else {
             // Keep only the changes that somebody watches.
             changes.retain(|change| {
-                let marks_before = marks.len();
-                index.each_watcher(&change.key, |id| marks.push((id, revision)));
-                marks.len() > marks_before
+                let matches_before = matches.len();
+                index.each_watcher(&change.key, |id| matches.push((id, revision)));
+                matches.len() > matches_before
             });
         }
 
-        if marks.len() > marks_before {
+        if matches.len() > matches_before {
             self.watched.push((revision, changes));
         }
         self.through = revision;

@@ -7,8 +7,8 @@ use crate::machine::commands::packed;
 use crate::machine::commands::{LoggedCommand, Put};
 use crate::mvcc::watch::WatchEvent;
 use crate::mvcc::watch::index::WatcherId;
-use crate::mvcc::watch::read::{self, Chunk};
-use crate::mvcc::watch::recent::Recent;
+use crate::mvcc::watch::read::{self, RevisionChunk};
+use crate::mvcc::watch::recent::RecentRevisions;
 use crate::mvcc::{Position, State, StateEntry, View};
 use crate::runtime::simulation;
 use crate::storage::memory::MemState;
@@ -50,7 +50,7 @@ impl TestHub {
     fn look_up(&self) -> Underway {
         let view = self.state.reader().view();
         let ChunkStart { epoch, from } = self.hub.begin(&view).unwrap();
-        let chunk = Chunk::read(&view, from).unwrap();
+        let chunk = RevisionChunk::read(&view, from).unwrap();
         let matched = self.hub.look_up(chunk, epoch).unwrap();
         Underway { view, from, matched }
     }
@@ -58,7 +58,7 @@ impl TestHub {
     /// The second half: makes the changes available to them.
     fn publish(&self, underway: Underway) {
         let Underway { view, from, matched } = underway;
-        let mut recent = Recent::starting_at(from);
+        let mut recent = RecentRevisions::starting_at(from);
         for (revision, changes) in &matched.watched {
             recent
                 .push(read::decode(&view, *revision, changes, false, usize::MAX).unwrap().unwrap());

@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard, mpsc, watch};
 
 /// A transfer that has asked for the permit.
 #[derive(Clone, Copy)]
-struct Transfer {
+struct IncomingTransfer {
     /// Later transfers have higher numbers.
     number: u64,
     /// The vote of its sender.
@@ -35,7 +35,7 @@ pub(crate) struct TransferId {
 /// The incoming snapshots of a replica.
 pub(crate) struct IncomingSnapshots {
     lock: Arc<Mutex<()>>,
-    newest: watch::Sender<Option<Transfer>>,
+    newest: watch::Sender<Option<IncomingTransfer>>,
     /// The last transfer that has begun to load, and where it takes new channels.
     loading: std::sync::Mutex<Option<(TransferId, mpsc::Sender<Channel>)>>,
     /// The bytes of all chunks so far, by which the leader sees that a transfer makes progress.
@@ -45,7 +45,7 @@ pub(crate) struct IncomingSnapshots {
 /// The permit to receive a snapshot.
 pub(crate) struct ReceivePermit {
     number: u64,
-    newest: watch::Receiver<Option<Transfer>>,
+    newest: watch::Receiver<Option<IncomingTransfer>>,
     _guard: OwnedMutexGuard<()>,
 }
 
@@ -115,7 +115,7 @@ impl IncomingSnapshots {
                 return false;
             }
             number = newest.map_or(0, |newest| newest.number + 1);
-            *newest = Some(Transfer { number, vote });
+            *newest = Some(IncomingTransfer { number, vote });
             true
         });
         if !is_newest {
@@ -134,7 +134,7 @@ impl ReceivePermit {
     pub(crate) async fn superseded(&mut self) {
         let number = self.number;
         let is_newer =
-            |newest: &Option<Transfer>| newest.is_some_and(|newest| newest.number > number);
+            |newest: &Option<IncomingTransfer>| newest.is_some_and(|newest| newest.number > number);
         if self.newest.wait_for(is_newer).await.is_err() {
             // The replica has stopped, so no other transfer can wait.
             std::future::pending::<()>().await;
@@ -169,9 +169,9 @@ mod tests {
 
     #[test]
     fn the_permit_is_held_while_its_data_is_dropped() {
-        struct Loaded<'a>(&'a IncomingSnapshots);
+        struct LoadedGuard<'a>(&'a IncomingSnapshots);
 
-        impl Drop for Loaded<'_> {
+        impl Drop for LoadedGuard<'_> {
             fn drop(&mut self) {
                 assert!(self.0.is_active(), "the next transfer may have begun");
             }
@@ -180,7 +180,7 @@ mod tests {
         let incoming_snapshots = IncomingSnapshots::new();
         let load = || {
             let permit = incoming_snapshots.begin(vote(1)).now_or_never().unwrap().unwrap();
-            Permitted { data: Loaded(&incoming_snapshots), permit }
+            Permitted { data: LoadedGuard(&incoming_snapshots), permit }
         };
 
         drop(load());

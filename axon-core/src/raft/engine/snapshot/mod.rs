@@ -25,8 +25,8 @@ use crate::raft::engine::snapshot::incoming::ReceivePermit;
 use crate::runtime::codec;
 use crate::runtime::{self, lock};
 use crate::status::Transfers;
-use crate::status::events::{EventKind, Events};
-use crate::transport::{Channel, FrameSink, FrameStream, STEP_DEADLINE, with_step_deadline};
+use crate::status::events::{EventBuffer, EventKind};
+use crate::transport::{Channel, FrameSink, FrameStream, IO_DEADLINE, with_io_deadline};
 use crate::types::{LogIndex, NodeId};
 use futures_util::{SinkExt, StreamExt};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
@@ -56,11 +56,11 @@ pub(crate) enum SnapshotData {
 pub(crate) struct SnapshotCounters {
     pub(crate) sent: Mutex<Transfers>,
     pub(crate) installed: Mutex<Transfers>,
-    events: Arc<Events>,
+    events: Arc<EventBuffer>,
 }
 
 impl SnapshotCounters {
-    pub(crate) fn new(events: Arc<Events>) -> Self {
+    pub(crate) fn new(events: Arc<EventBuffer>) -> Self {
         Self { events, ..Self::default() }
     }
 
@@ -161,7 +161,7 @@ pub(crate) async fn send<F: Future<Output = Result<Channel, TransportError>>>(
     let mut outgoing = OutgoingSnapshot { vote, source, bytes: 0, interrupted_at: None };
 
     let mut reply = outgoing.send_over(channel).await;
-    while reply.is_err() && outgoing.interrupted_at.is_some_and(|at| at.elapsed() < STEP_DEADLINE) {
+    while reply.is_err() && outgoing.interrupted_at.is_some_and(|at| at.elapsed() < IO_DEADLINE) {
         tokio::time::sleep(REDIAL_PAUSE).await;
         if let Ok(channel) = redial().await {
             reply = outgoing.send_over(channel).await;
@@ -195,9 +195,9 @@ impl OutgoingSnapshot {
             position: self.source.position().clone(),
             bytes: self.source.summary().totals.all_bytes(),
         };
-        with_step_deadline(sink.send(codec::encode(&header))).await??;
+        with_io_deadline(sink.send(codec::encode(&header))).await??;
 
-        let point = match with_step_deadline(next_reply(&mut stream)).await?? {
+        let point = match with_io_deadline(next_reply(&mut stream)).await?? {
             SnapshotReply::Continue(point) => point,
             reply => return Ok(reply),
         };
@@ -207,7 +207,7 @@ impl OutgoingSnapshot {
             biased;
             reply = next_reply(&mut stream) => reply,
             sent = self.send_chunks(&mut sink, point) => match sent {
-                Ok(Ok(())) => with_step_deadline(next_reply(&mut stream)).await.flatten(),
+                Ok(Ok(())) => with_io_deadline(next_reply(&mut stream)).await.flatten(),
                 Ok(Err(broken)) => Err(broken),
                 Err(unreadable) => Ok(SnapshotReply::Failed(unreadable.to_string())),
             },
@@ -233,7 +233,7 @@ impl OutgoingSnapshot {
             let frame = chunk.unwrap_or_default();
             self.bytes += frame.len() as u64;
 
-            let sent = with_step_deadline(sink.send(frame)).await.flatten();
+            let sent = with_io_deadline(sink.send(frame)).await.flatten();
             if is_last || sent.is_err() {
                 return Ok(sent);
             }

@@ -1,17 +1,17 @@
 //! Appends values to the last file of a manifest, and to new ones.
 //!
-//! It also builds the rows of the [`index`] that locate them: one *block* for each run of values.
+//! It also builds the rows of the [`index`] that locate them: one block for each run of values.
 
-use super::index::{self, Block, Location};
+use super::index::{self, IndexBlock, ValueLocation};
 use super::manifest::{ValueFile, full_file_bytes};
-use super::{Edit, Manifest, ValueDirectory};
+use super::{ValueDirectory, ValuesEdit, ValuesManifest};
 use crate::error::StorageError;
 use crate::storage::redb::paced::{PacedFile, RUN_BYTES};
 use crate::storage::{Result, RowChange};
 use std::sync::Arc;
 
 /// The end of the last file, while values are appended to it.
-struct Tail {
+struct FileTail {
     writer: PacedFile,
     /// The last bytes of the file, which are not written yet.
     buffer: Vec<u8>,
@@ -23,22 +23,22 @@ struct Tail {
 /// written.
 pub(crate) struct Appender {
     directory: Arc<ValueDirectory>,
-    manifest: Manifest,
+    manifest: ValuesManifest,
     /// The existing file that values were appended to, with its committed length.
     continued: Option<ValueFile>,
     /// The numbers of the new files.
     created: Vec<u64>,
     /// `None` before the first value.
-    tail: Option<Tail>,
+    tail: Option<FileTail>,
     /// The block of the last value.
-    block: Option<Block>,
+    block: Option<IndexBlock>,
     /// The rows of the completed blocks.
     index: Vec<RowChange>,
 }
 
 impl Appender {
     /// Continues the files of `manifest`.
-    pub(crate) fn new(directory: Arc<ValueDirectory>, manifest: Manifest) -> Self {
+    pub(crate) fn new(directory: Arc<ValueDirectory>, manifest: ValuesManifest) -> Self {
         Self {
             directory,
             manifest,
@@ -66,13 +66,13 @@ impl Appender {
         };
 
         let file = self.last_file();
-        let location = Location { id, offset: file.bytes, len: value.len() as u64 };
+        let location = ValueLocation { id, offset: file.bytes, len: value.len() as u64 };
         file.bytes += location.len;
         file.live_bytes += location.len;
         let is_full = file.bytes >= tail.bytes_max;
         tail.buffer.extend_from_slice(value);
 
-        let block = self.block.get_or_insert_with(|| Block::new(id));
+        let block = self.block.get_or_insert_with(|| IndexBlock::new(id));
         block.locations.push(location);
         if block.is_full() {
             self.end_block();
@@ -95,7 +95,7 @@ impl Appender {
 
     /// Makes the values durable. The edit has the blocks that were not taken yet, but not the row
     /// of the manifest.
-    pub(crate) fn finish(mut self) -> Result<Edit> {
+    pub(crate) fn finish(mut self) -> Result<ValuesEdit> {
         if let Some(tail) = self.tail.take() {
             self.close(tail)?;
         }
@@ -106,12 +106,15 @@ impl Appender {
         // From here on, dropping must keep the values.
         self.continued = None;
         self.created.clear();
-        Ok(Edit { manifest: std::mem::take(&mut self.manifest), index: self.take_index_rows() })
+        Ok(ValuesEdit {
+            manifest: std::mem::take(&mut self.manifest),
+            index: self.take_index_rows(),
+        })
     }
 
     /// Continues the last file unless it is full. Otherwise creates one that starts with
     /// `first_id`.
-    fn open_tail(&mut self, first_id: u64) -> Result<Tail> {
+    fn open_tail(&mut self, first_id: u64) -> Result<FileTail> {
         let bytes_max = full_file_bytes(self.manifest.bytes());
 
         // `bytes_max` grows with the state, so a file that this appender has just closed as full
@@ -131,7 +134,7 @@ impl Appender {
         }
 
         let open = self.last_file().open.clone();
-        Ok(Tail { writer: self.directory.writer(&open), buffer: Vec::new(), bytes_max })
+        Ok(FileTail { writer: self.directory.writer(&open), buffer: Vec::new(), bytes_max })
     }
 
     fn last_file(&mut self) -> &mut ValueFile {
@@ -139,7 +142,7 @@ impl Appender {
     }
 
     /// Writes the buffer of `tail` to the last file.
-    fn flush(&mut self, tail: &mut Tail) -> Result<()> {
+    fn flush(&mut self, tail: &mut FileTail) -> Result<()> {
         let file = self.last_file();
         let offset = file.bytes - tail.buffer.len() as u64;
 
@@ -149,7 +152,7 @@ impl Appender {
     }
 
     /// Writes and syncs the rest of the last file. Also ends the block, which cannot span files.
-    fn close(&mut self, mut tail: Tail) -> Result<()> {
+    fn close(&mut self, mut tail: FileTail) -> Result<()> {
         self.end_block();
         self.flush(&mut tail)?;
         tail.writer.sync().map_err(StorageError::wrap("cannot sync", &self.last_file().open.path))

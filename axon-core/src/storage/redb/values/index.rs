@@ -6,7 +6,7 @@
 use crate::error::StorageError;
 use crate::runtime::{codec, lock};
 use crate::storage::redb::database::Tables;
-use crate::storage::{Direction, Result, RowChange, Space, StateView};
+use crate::storage::{Direction, Result, RowChange, StateView, Table};
 use bytes::Bytes;
 use std::ops::Bound;
 use std::sync::Mutex;
@@ -19,7 +19,7 @@ const FIRST_KEY: &[u8] = &[0; 8];
 
 /// The place of a value in its file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Location {
+pub(super) struct ValueLocation {
     pub id: u64,
     pub offset: u64,
     pub len: u64,
@@ -27,13 +27,13 @@ pub(super) struct Location {
 
 /// A row of the index.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Block {
+pub(super) struct IndexBlock {
     pub first_id: u64,
     /// In ascending order of ids and of offsets.
-    pub locations: Vec<Location>,
+    pub locations: Vec<ValueLocation>,
 }
 
-impl Block {
+impl IndexBlock {
     pub(super) fn new(first_id: u64) -> Self {
         Self { first_id, locations: Vec::new() }
     }
@@ -44,7 +44,7 @@ impl Block {
 
     /// Removes the sorted `ids`. Returns the size of their values; `None` if the block has none.
     pub(super) fn remove(&mut self, ids: &[u64]) -> Option<u64> {
-        let is_removed = |location: &mut Location| ids.binary_search(&location.id).is_ok();
+        let is_removed = |location: &mut ValueLocation| ids.binary_search(&location.id).is_ok();
         let removed = self.locations.extract_if(.., is_removed);
         removed.map(|location| location.len).reduce(u64::saturating_add)
     }
@@ -54,7 +54,7 @@ impl Block {
     /// Each location is stored as three numbers: its distance from the previous one in ids and in
     /// bytes, and its length.
     pub(super) fn row(&self) -> RowChange {
-        let mut previous = Location { id: self.first_id, ..Location::default() };
+        let mut previous = ValueLocation { id: self.first_id, ..ValueLocation::default() };
         let mut deltas = Vec::with_capacity(self.locations.len());
         for location in &self.locations {
             let gap = location.offset - (previous.offset + previous.len);
@@ -63,7 +63,7 @@ impl Block {
         }
 
         let value = if deltas.is_empty() { None } else { Some(codec::encode(&deltas)) };
-        RowChange { space: Space::Values, key: key(self.first_id), value }
+        RowChange { table: Table::Values, key: key(self.first_id), value }
     }
 
     fn decode(key: &[u8], row: &[u8]) -> Option<Self> {
@@ -77,7 +77,7 @@ impl Block {
             id = id.checked_add(id_delta)?;
             let offset = end.checked_add(gap)?;
             end = offset.checked_add(len)?;
-            locations.push(Location { id, offset, len });
+            locations.push(ValueLocation { id, offset, len });
         }
         Some(Self { first_id, locations })
     }
@@ -86,14 +86,14 @@ impl Block {
 /// The blocks that were read last from one commit. Keys that are listed together were often written
 /// together, and their values are then in the same block.
 #[derive(Default)]
-pub(crate) struct RecentBlocks([Mutex<Vec<Location>>; 32]);
+pub(crate) struct RecentBlocks([Mutex<Vec<ValueLocation>>; 32]);
 
 impl RecentBlocks {
     /// Returns the location of the value `id`. `tables` must be the same in all calls.
-    pub(super) fn locate(&self, tables: &Tables, id: u64) -> Result<Option<Location>> {
+    pub(super) fn locate(&self, tables: &Tables, id: u64) -> Result<Option<ValueLocation>> {
         let slot = &self.0[id as usize / BLOCK_VALUES_MAX % self.0.len()];
         let search =
-            |locations: &[Location]| locations.iter().find(|known| known.id == id).copied();
+            |locations: &[ValueLocation]| locations.iter().find(|known| known.id == id).copied();
         if let Some(location) = search(&lock(slot)) {
             return Ok(Some(location));
         }
@@ -116,12 +116,12 @@ pub(super) fn id(key: &[u8]) -> Option<u64> {
 }
 
 /// Reads the only block that may have `id`.
-pub(super) fn find(tables: &Tables, id: u64) -> Result<Option<Block>> {
+pub(super) fn find(tables: &Tables, id: u64) -> Result<Option<IndexBlock>> {
     last_up_to(tables, &id.to_be_bytes())
 }
 
 /// Reads the last block whose key is at most `key`.
-fn last_up_to(tables: &Tables, key: &[u8]) -> Result<Option<Block>> {
+fn last_up_to(tables: &Tables, key: &[u8]) -> Result<Option<IndexBlock>> {
     let mut blocks =
         blocks(tables, Bound::Included(FIRST_KEY), Bound::Included(key), Direction::Reverse)?;
     blocks.next().transpose()
@@ -133,7 +133,7 @@ pub(super) fn scan<'a>(
     start: Bound<&[u8]>,
     end: Bound<&[u8]>,
     direction: Direction,
-) -> Result<impl Iterator<Item = Result<Block>> + Send + use<'a>> {
+) -> Result<impl Iterator<Item = Result<IndexBlock>> + Send + use<'a>> {
     // The value at the start may be in a block with a lower key.
     let first = match start {
         Bound::Included(key) | Bound::Excluded(key) => last_up_to(tables, key)?,
@@ -150,13 +150,13 @@ pub(super) fn blocks<'a>(
     start: Bound<&[u8]>,
     end: Bound<&[u8]>,
     direction: Direction,
-) -> Result<impl Iterator<Item = Result<Block>> + Send + use<'a>> {
+) -> Result<impl Iterator<Item = Result<IndexBlock>> + Send + use<'a>> {
     let damaged = || StorageError::corrupt(&tables.database.path, "the index of values is damaged");
 
-    let rows = tables.scan(Space::Values, start, end, direction)?;
+    let rows = tables.scan(Table::Values, start, end, direction)?;
     Ok(rows.map(move |row| {
         let (key, row) = row?;
-        Block::decode(&key, &row).ok_or_else(damaged)
+        IndexBlock::decode(&key, &row).ok_or_else(damaged)
     }))
 }
 
@@ -166,13 +166,15 @@ mod tests {
 
     #[test]
     fn the_layout_of_a_block_never_changes() {
-        let locations =
-            vec![Location { id: 8, offset: 100, len: 5 }, Location { id: 11, offset: 107, len: 9 }];
-        let block = Block { first_id: 7, locations };
+        let locations = vec![
+            ValueLocation { id: 8, offset: 100, len: 5 },
+            ValueLocation { id: 11, offset: 107, len: 9 },
+        ];
+        let block = IndexBlock { first_id: 7, locations };
         let row = [1, 2, 1, 100, 5, 3, 2, 9];
 
         assert_eq!(block.row().value.as_deref(), Some(&row[..]));
-        assert_eq!(Block::decode(&key(7), &row), Some(block));
-        assert_eq!(Block::decode(&key(u64::MAX), &row), None);
+        assert_eq!(IndexBlock::decode(&key(7), &row), Some(block));
+        assert_eq!(IndexBlock::decode(&key(u64::MAX), &row), None);
     }
 }

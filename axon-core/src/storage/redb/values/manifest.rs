@@ -4,7 +4,7 @@
 //! descriptor, and a view can still read a file that was deleted. The files are few: their size
 //! grows with the state, and small neighbours are merged.
 //!
-//! The bytes of a removed value stay in its file as *garbage*. The others are *live*.
+//! The bytes of a removed value stay in its file as garbage.
 
 use super::directory::{OpenFile, ValueDirectory};
 use crate::error::StorageError;
@@ -12,7 +12,7 @@ use crate::runtime::codec;
 use crate::sizes::Sizes;
 use crate::storage::redb::database::Tables;
 use crate::storage::redb::paced::PAGE_BYTES;
-use crate::storage::{Result, RowChange, Space, StateView};
+use crate::storage::{Result, RowChange, StateView, Table};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -91,17 +91,17 @@ impl ValueFile {
 
 /// The value files after a commit.
 #[derive(Clone, Default)]
-pub(crate) struct Manifest {
+pub(crate) struct ValuesManifest {
     /// In ascending order of ids.
     pub files: Vec<ValueFile>,
     /// The lowest id that a new value may have.
     pub(super) next_id: u64,
 }
 
-impl Manifest {
+impl ValuesManifest {
     /// Reads the manifest of `tables`, and opens its files.
     pub(crate) fn open(tables: &Tables, directory: &ValueDirectory) -> Result<Self> {
-        let row = tables.get(Space::Values, KEY)?;
+        let row = tables.get(Table::Values, KEY)?;
         let Some((next_id, listed)) = row.as_deref().and_then(decode) else {
             let reason = "the list of value files is missing or damaged";
             return Err(StorageError::corrupt(&tables.database.path, reason));
@@ -131,7 +131,7 @@ impl Manifest {
 
         let mut row = Vec::from(codec::encode(&stored));
         row.extend_from_slice(&crc32c::crc32c(&row).to_le_bytes());
-        RowChange { space: Space::Values, key: Bytes::from_static(KEY), value: Some(row.into()) }
+        RowChange { table: Table::Values, key: Bytes::from_static(KEY), value: Some(row.into()) }
     }
 
     /// Returns the length of all files.

@@ -1,4 +1,4 @@
-//! The space of large values: append-only files, with their index in redb.
+//! The table of large values: append-only files, with their index in redb.
 //!
 //! A B-tree would write a value several times, in pages that are up to half empty. Here a value is
 //! written once, and again only if it outlives much of its file. Compare the blob files of Pebble
@@ -12,9 +12,9 @@
 //! * A file is written only after its committed length. A crash leaves garbage only there and in
 //!   files that are not listed, and opening removes both.
 //! * Removing a value changes only the index. When a third of all bytes are garbage, the values of
-//!   the emptiest file [move](Values::move_out) to the end of the file before it, or of a new one,
-//!   and the file is deleted. That takes bounded steps, so that a large file does not hold up a
-//!   checkpoint. Ids stay, so no other row changes.
+//!   the emptiest file [move](ValueLog::move_out) to the end of the file before it, or of a new
+//!   one, and the file is deleted. That is done in bounded batches, so that a large file does not
+//!   hold up a checkpoint. Ids stay, so no other row changes.
 
 mod appender;
 mod directory;
@@ -25,33 +25,33 @@ pub(super) use appender::Appender;
 pub use directory::VALUES_NAME;
 pub(super) use directory::ValueDirectory;
 pub(super) use index::RecentBlocks;
-pub(super) use manifest::{Manifest, Tolerance};
+pub(super) use manifest::{Tolerance, ValuesManifest};
 
 use super::database::Tables;
 use crate::error::StorageError;
 use crate::storage::{Direction, Result, RowChange, Rows};
 use bytes::Bytes;
-use index::{Block, Location};
+use index::{IndexBlock, ValueLocation};
 use manifest::ValueFile;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 /// A change of the values whose files are synced. It takes effect when `index` is committed.
-pub(crate) struct Edit {
-    pub manifest: Manifest,
+pub(crate) struct ValuesEdit {
+    pub manifest: ValuesManifest,
     /// Changes of the table, to be applied in order.
     pub index: Vec<RowChange>,
 }
 
 /// The values after a commit.
 #[derive(Clone, Copy)]
-pub(super) struct Values<'a> {
+pub(super) struct ValueLog<'a> {
     pub tables: &'a Tables,
-    pub manifest: &'a Manifest,
+    pub manifest: &'a ValuesManifest,
     pub recent_blocks: &'a RecentBlocks,
 }
 
-impl<'a> Values<'a> {
+impl<'a> ValueLog<'a> {
     /// Reads one value.
     pub(super) fn get(self, key: &[u8]) -> Result<Option<Bytes>> {
         let Some(id) = index::id(key) else { return Ok(None) };
@@ -68,7 +68,7 @@ impl<'a> Values<'a> {
     ) -> Result<Rows<'a>> {
         let keys = (start.map(Bytes::copy_from_slice), end.map(Bytes::copy_from_slice));
         let mut blocks = index::scan(self.tables, start, end, direction)?;
-        let mut locations = Vec::<Location>::new().into_iter();
+        let mut locations = Vec::<ValueLocation>::new().into_iter();
 
         Ok(Box::new(std::iter::from_fn(move || {
             loop {
@@ -94,7 +94,7 @@ impl<'a> Values<'a> {
         })))
     }
 
-    fn read(self, location: &Location) -> Result<Bytes> {
+    fn read(self, location: &ValueLocation) -> Result<Bytes> {
         self.manifest.files[self.file_of(location.id)?].read(location.offset, location.len)
     }
 
@@ -111,7 +111,7 @@ impl<'a> Values<'a> {
         self,
         directory: &Arc<ValueDirectory>,
         changes: impl Iterator<Item = RowChange>,
-    ) -> Result<Edit> {
+    ) -> Result<ValuesEdit> {
         let mut appender = Appender::new(directory.clone(), self.manifest.clone());
         let mut removed = Vec::new();
         for RowChange { key, value, .. } in changes {
@@ -128,7 +128,7 @@ impl<'a> Values<'a> {
     }
 
     /// Removes the sorted `ids` from the index, as far as they are in it.
-    fn remove(self, ids: &[u64], edit: &mut Edit) -> Result<()> {
+    fn remove(self, ids: &[u64], edit: &mut ValuesEdit) -> Result<()> {
         // A value that was removed before its first commit is not in the index.
         let mut rest = &ids[..ids.partition_point(|id| *id < self.manifest.next_id)];
 
@@ -162,7 +162,7 @@ impl<'a> Values<'a> {
         directory: &Arc<ValueDirectory>,
         position: usize,
         step_bytes: u64,
-    ) -> Result<Edit> {
+    ) -> Result<ValuesEdit> {
         let victim = &self.manifest.files[position];
         let earlier = &self.manifest.files[..position];
         let later = &self.manifest.files[position + 1..];
@@ -177,7 +177,7 @@ impl<'a> Values<'a> {
         )?;
 
         // The appender sees only the earlier files, so it continues the predecessor.
-        let destination = Manifest { files: earlier.to_vec(), next_id: victim.first_id };
+        let destination = ValuesManifest { files: earlier.to_vec(), next_id: victim.first_id };
         let mut appender = Appender::new(directory.clone(), destination);
         let mut changes = Vec::new();
         let mut moved_bytes = 0;
@@ -198,18 +198,18 @@ impl<'a> Values<'a> {
             }
 
             // The row of an empty block removes the old one.
-            changes.push(Block::new(block.first_id).row());
+            changes.push(IndexBlock::new(block.first_id).row());
         }
         let moved = appender.finish()?;
 
         let mut files = moved.manifest.files;
         files.extend(remainder);
         files.extend_from_slice(later);
-        let manifest = Manifest { files, next_id: self.manifest.next_id };
+        let manifest = ValuesManifest { files, next_id: self.manifest.next_id };
 
         // A new block may have the key of an old one, so it comes later.
         changes.extend(moved.index);
         changes.push(manifest.row());
-        Ok(Edit { manifest, index: changes })
+        Ok(ValuesEdit { manifest, index: changes })
     }
 }

@@ -1,6 +1,6 @@
 //! The routes of nodes and operations, with a cluster that does not exist yet.
 #![allow(clippy::unwrap_used, reason = "tests")]
-use crate::data_dir::DataDir;
+use crate::data_dir::LauncherDir;
 use crate::http::api::router;
 use crate::launcher::Launcher;
 use axon_dashboard::ui::Ui;
@@ -15,8 +15,8 @@ use tower::ServiceExt;
 /// A cluster that does not exist yet, with a server program that fails immediately.
 fn app(base_port: u16) -> (tempfile::TempDir, Launcher, Router) {
     let directory = tempfile::tempdir().unwrap();
-    let data = DataDir::open(&directory.path().join("axon-data")).unwrap();
-    let access = crate::auth::guard::Access::Loopback;
+    let data = LauncherDir::open(&directory.path().join("axon-data")).unwrap();
+    let access = crate::auth::guard::AccessPolicy::Loopback;
     let launcher =
         Launcher::open(data, "/bin/false".into(), base_port, 2, &access, Vec::new()).unwrap();
     let app = router(&launcher, Ui::BuiltIn);
@@ -35,9 +35,9 @@ async fn ask(app: &Router, method: &str, path: &str, body: &str) -> (u16, Option
 
     let response = app.clone().oneshot(request).await.unwrap();
     let status = response.status().as_u16();
-    let place = response.headers().get("location").map(|v| v.to_str().unwrap().to_owned());
+    let location = response.headers().get("location").map(|v| v.to_str().unwrap().to_owned());
     let body = response.into_body().collect().await.unwrap().to_bytes();
-    (status, place, serde_json::from_slice(&body).unwrap())
+    (status, location, serde_json::from_slice(&body).unwrap())
 }
 
 #[tokio::test]
@@ -129,15 +129,15 @@ async fn a_dry_run_and_the_action_are_rejected_alike_and_each_action_is_an_event
 async fn an_action_is_an_operation_that_can_be_awaited() {
     let (_directory, launcher, app) = app(26_500);
     let path = "/api/v1/nodes/node1/actions/start";
-    let (status, place, begun) = ask(&app, "POST", path, "").await;
+    let (status, location, begun) = ask(&app, "POST", path, "").await;
     assert_eq!((status, &begun["state"], &begun["actor"]), (202, &json!("running"), &json!("api")));
-    let place = place.unwrap();
-    assert_eq!(place, format!("/api/v1/operations/{}", begun["id"]));
+    let location = location.unwrap();
+    assert_eq!(location, format!("/api/v1/operations/{}", begun["id"]));
 
     let ended =
         launcher.actions.operations.until_ended(1, std::time::Duration::from_secs(30)).await;
     assert!(ended.unwrap().error.unwrap().contains("node1 failed to start"));
-    let (_, _, shown) = ask(&app, "GET", &place, "").await;
+    let (_, _, shown) = ask(&app, "GET", &location, "").await;
     assert_eq!(
         (&shown["state"], &shown["steps"][0]["state"]),
         (&json!("failed"), &json!("failed"))

@@ -18,14 +18,14 @@ pub(super) struct Feeds {
     /// The feeds whose next event is awaited.
     polled: FuturesUnordered<StreamFuture<Feed>>,
     /// Events beyond the revision of the barrier.
-    held: Vec<Received>,
+    held: Vec<ReceivedEvent>,
     /// Events that an earlier barrier has held.
-    released: VecDeque<Received>,
+    released: VecDeque<ReceivedEvent>,
     barrier: Option<Barrier>,
 }
 
 /// An event, and the feed of the events after it. The feed is not polled while the event waits.
-struct Received {
+struct ReceivedEvent {
     watch_id: i64,
     event: Result<WatchEvent, Error>,
     rest: Feed,
@@ -39,7 +39,7 @@ struct Barrier {
 }
 
 /// What has happened to the watches.
-pub(super) enum Step {
+pub(super) enum FeedUpdate {
     Event(i64, Result<WatchEvent, Error>),
     /// All events up to the revision of the barrier were returned, and no later one.
     Progress(Revision),
@@ -74,12 +74,12 @@ impl Feeds {
         self.barrier.as_ref().is_some_and(|barrier| barrier.behind.contains(&watch_id))
     }
 
-    /// Waits for the next step. Cancel safe.
-    pub(super) async fn next(&mut self) -> Step {
+    /// Waits for the next update. Cancel safe.
+    pub(super) async fn next(&mut self) -> FeedUpdate {
         loop {
             if let Some(reached) = self.barrier.take_if(|barrier| barrier.behind.is_empty()) {
                 self.released.extend(self.held.drain(..));
-                return Step::Progress(reached.revision);
+                return FeedUpdate::Progress(reached.revision);
             }
 
             // An event at the barrier's revision shows that its watch has reached it. So does a
@@ -98,12 +98,12 @@ impl Feeds {
             }
 
             self.add(received.rest);
-            return Step::Event(received.watch_id, received.event);
+            return FeedUpdate::Event(received.watch_id, received.event);
         }
     }
 
     /// Waits for the next event of any watch. Cancel safe.
-    async fn receive(&mut self) -> Received {
+    async fn receive(&mut self) -> ReceivedEvent {
         if let Some(received) = self.released.pop_front() {
             return received;
         }
@@ -111,7 +111,7 @@ impl Feeds {
         // A feed that has ended is dropped.
         while let Some((next, rest)) = self.polled.next().await {
             if let Some((watch_id, event)) = next {
-                return Received { watch_id, event, rest };
+                return ReceivedEvent { watch_id, event, rest };
             }
         }
 

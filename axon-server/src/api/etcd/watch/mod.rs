@@ -4,7 +4,7 @@
 //! one batch of events. A watch never skips a change: if the history is compacted before the client
 //! has read the change, the watch is cancelled.
 //!
-//! A client can request the progress of the whole stream. That sets a *barrier*: a revision that no
+//! A client can request the progress of the whole stream. That sets a barrier: a revision that no
 //! watch passes until all have reached it (see [`feeds`]).
 
 mod feeds;
@@ -15,7 +15,7 @@ use super::messages::{
     Event, EventType, KeyValue, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use super::requests::Requests;
-use super::status::Status;
+use super::status::GrpcStatus;
 use crate::net::Permit;
 use crate::service::Call;
 use crate::wire::problem::Problem;
@@ -24,7 +24,7 @@ use axon_core::{Error, KeyRange, Revision, WatchChange, WatchEvent, Watcher};
 use axum::body::Body;
 use axum::http::Response;
 use bytes::Bytes;
-use feeds::{Feeds, Step};
+use feeds::{FeedUpdate, Feeds};
 use futures_util::stream::{self, AbortHandle};
 use futures_util::{FutureExt, Stream, StreamExt};
 use prost::Message;
@@ -54,13 +54,13 @@ const NO_WATCH: i64 = -1;
 
 /// Answers a call that does not reach [`watch`].
 pub(super) fn refuse(call: &Call, problem: Problem) -> Response<Body> {
-    let status = Status::from(problem);
+    let status = GrpcStatus::from(problem);
     let format = Format::of(call);
 
     // Some clients sign in again only if the response to their watch says why, and give up after
     // any other error than `Unavailable`.
-    if status == Status::BAD_TOKEN {
-        return format.fail_after(&rejection(status.to_string()), &Status::ACCESS_CHANGED);
+    if status == GrpcStatus::BAD_TOKEN {
+        return format.fail_after(&rejection(status.to_string()), &GrpcStatus::ACCESS_CHANGED);
     }
     format.fail(&status)
 }
@@ -69,8 +69,8 @@ pub(super) fn refuse(call: &Call, problem: Problem) -> Response<Body> {
 pub(crate) fn watch(
     call: Arc<Call>,
     requests: Requests,
-) -> impl Stream<Item = Result<WatchResponse, Status>> + Send + 'static {
-    let session = Session {
+) -> impl Stream<Item = Result<WatchResponse, GrpcStatus>> + Send + 'static {
+    let state = WatchStream {
         call,
         requests: Some(requests),
         feeds: Feeds::default(),
@@ -80,31 +80,31 @@ pub(crate) fn watch(
         error: None,
         hold_until: Instant::now(),
     };
-    stream::try_unfold(session, async |mut session| {
-        let response = session.next().await?;
-        Ok::<_, Status>(Some((response, session)))
+    stream::try_unfold(state, async |mut state| {
+        let response = state.next().await?;
+        Ok::<_, GrpcStatus>(Some((response, state)))
     })
 }
 
 /// A stream of watches.
-struct Session {
+struct WatchStream {
     call: Arc<Call>,
     /// `None` when the client has sent its last request.
     requests: Option<Requests>,
     feeds: Feeds,
-    watches: BTreeMap<i64, Watch>,
+    watches: BTreeMap<i64, ActiveWatch>,
     /// The next id for a watch whose client chooses none.
     next_id: i64,
     /// Responses that were not sent yet.
     responses: VecDeque<WatchResponse>,
     /// The error that ends the stream after `responses`.
-    error: Option<Status>,
+    error: Option<GrpcStatus>,
     /// When the barrier of an unanswered request for progress moves on to a later revision.
     hold_until: Instant,
 }
 
-/// One watch of a stream. Its events are in [`Session::feeds`].
-struct Watch {
+/// One watch of a stream. Its events are in [`WatchStream::feeds`].
+struct ActiveWatch {
     /// Earlier changes are not sent.
     start: Revision,
     progress_notify: bool,
@@ -120,7 +120,7 @@ struct Watch {
     _memory: Permit,
 }
 
-impl Watch {
+impl ActiveWatch {
     fn ask_for_progress(&mut self) {
         self.asked_at = Some(Instant::now());
         self.progress.request();
@@ -135,9 +135,9 @@ impl Watch {
     }
 }
 
-impl Session {
+impl WatchStream {
     /// Serves requests and events until there is a response to send.
-    async fn next(&mut self) -> Result<WatchResponse, Status> {
+    async fn next(&mut self) -> Result<WatchResponse, GrpcStatus> {
         loop {
             if let Some(response) = self.responses.pop_front() {
                 return Ok(response);
@@ -155,7 +155,7 @@ impl Session {
                     Some(request) => self.serve(request).await?,
                     None => self.requests = None,
                 },
-                step = self.feeds.next() => self.deliver_ready(step),
+                update = self.feeds.next() => self.deliver_ready(update),
                 // The barrier has held events back for too long, so move it to the newest revision.
                 // The block creates the timer only if this branch is enabled.
                 () = async { sleep_until(hold_until).await }, if is_holding => {
@@ -165,26 +165,28 @@ impl Session {
         }
     }
 
-    /// Delivers `step`, and the changes that are ready after it.
-    fn deliver_ready(&mut self, mut step: Step) {
+    /// Delivers `update`, and the changes that are ready after it.
+    fn deliver_ready(&mut self, mut update: FeedUpdate) {
         let mut bytes = 0;
         loop {
-            // Any step but a change ends the loop. Otherwise `deliver` could merge later changes
-            // into a response that is queued before that of this step, and the client would get
+            // Any update but a change ends the loop. Otherwise `deliver` could merge later changes
+            // into a response that is queued before that of this update, and the client would get
             // them out of order.
-            match step {
-                Step::Progress(at) => return self.report_progress(at),
-                Step::Event(_, Err(error)) => {
+            match update {
+                FeedUpdate::Progress(at) => return self.report_progress(at),
+                FeedUpdate::Event(_, Err(error)) => {
                     self.error = Some(error.into());
                     return;
                 }
-                Step::Event(id, Ok(WatchEvent::Progress(at))) => return self.on_progress(id, at),
+                FeedUpdate::Event(id, Ok(WatchEvent::Progress(at))) => {
+                    return self.on_progress(id, at);
+                }
                 // Core has skipped changes, which etcd's clients know only as a compaction. A watch
                 // can start at a compacted revision, but not at a single one that is too large.
-                Step::Event(id, Ok(WatchEvent::Resync { from, to })) => {
+                FeedUpdate::Event(id, Ok(WatchEvent::Resync { from, to })) => {
                     return self.cancel(id, to, revision(to.max(from.next())));
                 }
-                Step::Event(id, Ok(WatchEvent::Batch { revision, changes, .. })) => {
+                FeedUpdate::Event(id, Ok(WatchEvent::Batch { revision, changes, .. })) => {
                     bytes += changes.iter().map(WatchChange::size).sum::<usize>();
                     let may_merge = bytes <= MERGED_BYTES_MAX;
                     self.deliver(id, revision, changes, may_merge);
@@ -195,11 +197,11 @@ impl Session {
                 return;
             }
             let Some(next) = self.feeds.next().now_or_never() else { return };
-            step = next;
+            update = next;
         }
     }
 
-    async fn serve(&mut self, request: WatchRequest) -> Result<(), Status> {
+    async fn serve(&mut self, request: WatchRequest) -> Result<(), GrpcStatus> {
         if let Some(request) = request.create_request {
             self.create(request).await?;
         } else if let Some(WatchCancelRequest { watch_id }) = request.cancel_request {
@@ -223,7 +225,7 @@ impl Session {
     /// Returns the range of a new watch and its memory, or why it is rejected.
     async fn admit(&mut self, request: &WatchCreateRequest) -> Result<(KeyRange, Permit), String> {
         if request.start_revision < 0 {
-            return Err(Status::COMPACTED.message.into());
+            return Err(GrpcStatus::COMPACTED.message.into());
         }
 
         // An empty key stands for the smallest one, and an end of a zero byte for no end.
@@ -240,19 +242,19 @@ impl Session {
 
         let mut memory = self.call.stream_permit();
         if !memory.try_resize(WATCH_BYTES + 2 * (key.len() + end.len())) {
-            return Err(Status::TOO_MANY_REQUESTS.to_string());
+            return Err(GrpcStatus::TOO_MANY_REQUESTS.to_string());
         }
 
         // This comes last, because the stream depends on the permission from then on.
         let range = convert::range(key, end);
         let authorized = self.call.authorize_read(range.clone()).await;
-        authorized.map_err(|problem| Status::from(problem).to_string())?;
+        authorized.map_err(|problem| GrpcStatus::from(problem).to_string())?;
         Ok((range, memory))
     }
 
     /// Creates a watch. If that fails, only this watch is rejected, unless the replica cannot serve
     /// any.
-    async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
+    async fn create(&mut self, request: WatchCreateRequest) -> Result<(), GrpcStatus> {
         let newest = self.call.reported_snapshot().await?.revision();
         let (range, memory) = match self.admit(&request).await {
             Ok(admitted) => admitted,
@@ -279,7 +281,7 @@ impl Session {
                 return Err(error.into());
             }
             Err(error) => {
-                self.respond(newest, rejection(Status::from(error).message.into()));
+                self.respond(newest, rejection(GrpcStatus::from(error).message.into()));
                 return Ok(());
             }
         };
@@ -289,7 +291,7 @@ impl Session {
         let (feed, abort_handle) = stream::abortable(watcher.map(move |event| (watch_id, event)));
         self.feeds.add(feed.boxed());
 
-        let watch = Watch {
+        let watch = ActiveWatch {
             start,
             progress_notify: request.progress_notify,
             // A filter has the number of the type that it removes.
@@ -352,12 +354,12 @@ impl Session {
     }
 
     /// Lets the stream report its progress once all watches have reached the current revision.
-    async fn request_progress(&mut self) -> Result<(), Status> {
+    async fn request_progress(&mut self) -> Result<(), GrpcStatus> {
         let newest = self.call.reported_snapshot().await?.revision();
 
         self.feeds.set_barrier(newest, self.watches.keys().copied().collect());
         self.hold_until = Instant::now() + HOLD_MAX;
-        self.watches.values_mut().for_each(Watch::ask_for_progress);
+        self.watches.values_mut().for_each(ActiveWatch::ask_for_progress);
         Ok(())
     }
 
@@ -411,7 +413,7 @@ impl Session {
 }
 
 /// Waits for the client's next request. Never completes if it has sent its last one. Cancel safe.
-async fn next_request(requests: Option<&mut Requests>) -> Result<Option<WatchRequest>, Status> {
+async fn next_request(requests: Option<&mut Requests>) -> Result<Option<WatchRequest>, GrpcStatus> {
     match requests {
         Some(requests) => requests.next().await,
         None => pending().await,

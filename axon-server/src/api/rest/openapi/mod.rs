@@ -13,7 +13,7 @@ pub(crate) mod responses;
 mod schemas;
 
 use super::{Answer, Request, json_document};
-use crate::service::{Access, Call, Route};
+use crate::service::{Call, Route, RouteAccess};
 use crate::wire;
 use bytes::Bytes;
 use responses::Problems;
@@ -44,11 +44,11 @@ use utoipa::openapi::{self, Components, RefOr, Required};
         (name = "process", description = "Health, metrics and version."),
     ),
 )]
-struct Api;
+struct ApiDoc;
 
 /// Returns the document that describes `routes`.
 fn describe(routes: &[Route]) -> openapi::OpenApi {
-    let mut api = Api::openapi();
+    let mut api = ApiDoc::openapi();
     for route in routes {
         let Some(mut part) = route.description.clone() else { continue };
         let (_, mut item) = part.paths.paths.pop_first().expect("it describes one operation");
@@ -70,7 +70,7 @@ fn describe(routes: &[Route]) -> openapi::OpenApi {
 /// Adds to `operation` who may send it, as the table says.
 fn describe_access(operation: &mut Operation, route: &Route) {
     // An empty list overrides the document's requirement of a token.
-    operation.security = if route.access == Access::Public { Some(Vec::new()) } else { None };
+    operation.security = if route.access == RouteAccess::Public { Some(Vec::new()) } else { None };
 
     let text = operation.description.get_or_insert_default();
     let who = route.access.who(route.class);

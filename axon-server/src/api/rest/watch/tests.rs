@@ -34,8 +34,12 @@ fn batch(revision: u64, changes: Vec<WatchChange>) -> Result<WatchEvent, Problem
 }
 
 /// Returns the response body for `events`, after which the replica stops.
-async fn body(format: Format, initial: bool, events: Vec<Result<WatchEvent, Problem>>) -> String {
-    let mut feed = Feed::new(stream::iter(events), format);
+async fn body(
+    format: StreamFormat,
+    initial: bool,
+    events: Vec<Result<WatchEvent, Problem>>,
+) -> String {
+    let mut feed = EncodedFeed::new(stream::iter(events), format);
     feed.is_initial_state = initial;
 
     let chunks: Vec<_> = feed.into_chunks().map(Result::unwrap).collect().await;
@@ -57,13 +61,13 @@ fn example() -> Vec<Result<WatchEvent, Problem>> {
 #[tokio::test]
 async fn server_sent_events_are_encoded_as_documented() {
     let fixture = include_str!("../../../../tests/fixtures/watch.sse");
-    assert_eq!(body(Format::ServerSentEvents, false, example()).await, fixture);
+    assert_eq!(body(StreamFormat::ServerSentEvents, false, example()).await, fixture);
 }
 
 #[tokio::test]
 async fn ndjson_is_encoded_as_documented() {
     let fixture = include_str!("../../../../tests/fixtures/watch.ndjson");
-    assert_eq!(body(Format::NdJson, false, example()).await, fixture);
+    assert_eq!(body(StreamFormat::NdJson, false, example()).await, fixture);
 }
 
 #[tokio::test]
@@ -74,7 +78,7 @@ async fn the_initial_state_has_no_ids_before_its_progress() {
         Ok(WatchEvent::Progress(Revision(7))),
         batch(8, vec![put("a", "3", 8)]),
     ];
-    let text = body(Format::ServerSentEvents, true, events).await;
+    let text = body(StreamFormat::ServerSentEvents, true, events).await;
 
     let ids: Vec<_> = text
         .split_terminator("\n\n")
@@ -89,13 +93,13 @@ async fn a_large_revision_is_sent_in_bounded_chunks() {
     const CHANGES: usize = 1000;
     const VALUE_BYTES: usize = 3000;
     let changes = vec![put("k", vec![b'v'; VALUE_BYTES], 5); CHANGES];
-    for format in [Format::ServerSentEvents, Format::NdJson] {
+    for format in [StreamFormat::ServerSentEvents, StreamFormat::NdJson] {
         // Small events before it shift the boundaries of the chunks.
         for before in 0..3 {
             let small = |_| batch(4, vec![put("a", vec![b'x'; before], 4)]);
             let mut events: Vec<_> = (0..before).map(small).collect();
             events.push(batch(5, changes.clone()));
-            let feed = Feed::new(stream::iter(events), format);
+            let feed = EncodedFeed::new(stream::iter(events), format);
             let chunks: Vec<_> = feed.into_chunks().map(Result::unwrap).collect().await;
 
             let change_bytes_max = VALUE_BYTES + 200;
@@ -114,7 +118,7 @@ async fn a_large_revision_is_sent_in_bounded_chunks() {
 async fn a_large_change_is_sent_in_parts() {
     let value = "v".repeat(1_000_000);
     let events = stream::iter([batch(4, vec![put("a", value.clone(), 4)])]);
-    let feed = Feed::new(events, Format::NdJson);
+    let feed = EncodedFeed::new(events, StreamFormat::NdJson);
     let chunks: Vec<_> = feed.into_chunks().map(Result::unwrap).collect().await;
     assert!(chunks.iter().all(|chunk| chunk.len() < CHUNK_BYTES + PART_BYTES));
 
@@ -129,7 +133,7 @@ async fn a_chunk_may_end_after_the_head_of_an_event() {
     for size in CHUNK_BYTES - 220..CHUNK_BYTES {
         let events =
             vec![batch(4, vec![put("a", vec![b'x'; size], 4)]), batch(5, vec![put("b", "", 5)])];
-        let text = body(Format::NdJson, false, events).await;
+        let text = body(StreamFormat::NdJson, false, events).await;
         for line in text.lines() {
             serde_json::from_str::<serde_json::Value>(line).unwrap();
         }
@@ -144,7 +148,8 @@ async fn events_are_pulled_only_as_the_client_reads() {
         pulled.fetch_add(1, Ordering::Relaxed);
         batch(revision, vec![put("k", value.clone(), revision)])
     });
-    let mut chunks = Box::pin(Feed::new(events, Format::ServerSentEvents).into_chunks());
+    let mut chunks =
+        Box::pin(EncodedFeed::new(events, StreamFormat::ServerSentEvents).into_chunks());
     assert_eq!(pulled.load(Ordering::Relaxed), 0, "nothing was read yet");
 
     chunks.next().await;
@@ -157,7 +162,7 @@ async fn events_are_pulled_only_as_the_client_reads() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_stream_sends_keep_alive_comments() {
-    let feed = Feed::new(stream::pending(), Format::ServerSentEvents);
+    let feed = EncodedFeed::new(stream::pending(), StreamFormat::ServerSentEvents);
     let mut chunks = Box::pin(feed.into_chunks());
     let started = tokio::time::Instant::now();
     for beat in 1..4 {
@@ -221,7 +226,7 @@ fn last_event_id_takes_precedence_over_the_query() {
 #[tokio::test]
 async fn a_change_names_its_user_on_request() {
     let events = stream::iter(vec![batch(18, vec![put("a", "1", 18)])]);
-    let mut feed = Feed::new(events, Format::NdJson);
+    let mut feed = EncodedFeed::new(events, StreamFormat::NdJson);
     feed.names_users = true;
     let line = String::from_utf8(feed.next_chunk().await).unwrap();
     assert!(

@@ -1,7 +1,7 @@
 //! A million keys with a time to live on three nodes, compared with the same keys without one. In
 //! the end they all expire together, while another client keeps writing.
 
-use super::Args;
+use super::ScaleArgs;
 use crate::Check;
 use crate::report::{Figures, Results};
 use axon_core::{Error, Expiry, Store};
@@ -19,7 +19,7 @@ const PUTS: usize = 256;
 /// Longer than a node waits with a checkpoint.
 const SETTLE: Duration = Duration::from_secs(7);
 
-pub async fn measure(args: &Args, directory: &Path, results: &mut Results) -> Check {
+pub async fn measure(args: &ScaleArgs, directory: &Path, results: &mut Results) -> Check {
     let server = binary(None, "axon-server")?;
     let begun = Instant::now();
     let cluster = Cluster::start(&server, directory, &Setup::default()).await?;

@@ -4,11 +4,11 @@
 //! The replica runs in its own process ([`Worker`]), which is killed while clients write. The kernel's page
 //! cache remains. The restart time ends when the new process has read a key of the old one and written one.
 
-use super::{Args, LOADS, VALUE_BYTES, measure_all};
-use crate::drive::{self, Load};
+use super::{LOADS, ScaleArgs, VALUE_BYTES, measure_all};
+use crate::drive::{self, RunningLoad};
 use crate::report::{Figures, Results};
-use crate::system::{Api, System};
-use crate::work::{Op, Work};
+use crate::system::{ClientApi, System};
+use crate::work::{BenchOp, RequestSettings};
 use crate::{Check, seconds};
 use axon_benches::Replicas;
 use axon_core::Cluster;
@@ -49,8 +49,8 @@ impl Worker {
     pub async fn run(&self) -> Check {
         let builder = Cluster::builder().data_dir(&self.data_dir);
         let builder = builder.settings(|config| config.history = History::LatestOnly);
-        let system = System::new(Api::Embedded(Replicas::single(builder).await));
-        let work = Work::new(self.keys, VALUE_BYTES, 0);
+        let system = System::new(ClientApi::Embedded(Replicas::single(builder).await));
+        let work = RequestSettings::new(self.keys, VALUE_BYTES, 0);
         let mut client = system.clients(1, 0).remove(0);
         if self.filled {
             client.send(work.get(self.keys, false)).await?;
@@ -66,7 +66,7 @@ impl Worker {
             measured.extend(measure_all(&system, &work, &LOADS, self.seconds).await?);
         }
         println!("{}", json!(measured));
-        let _writing = Load::start(system.clients(64, 0), &work, Op::Put, None);
+        let _writing = RunningLoad::start(system.clients(64, 0), &work, BenchOp::Put, None);
         tokio::time::sleep(WRITING_MAX).await;
         Ok(())
     }
@@ -83,7 +83,7 @@ impl Drop for Killed {
     }
 }
 
-pub async fn measure(args: &Args, parent: &Path, results: &mut Results) -> Check {
+pub async fn measure(args: &ScaleArgs, parent: &Path, results: &mut Results) -> Check {
     for keys in &args.keys {
         let directory = tempfile::tempdir_in(parent);
         let directory = directory.map_err(|error| format!("no directory: {error}"))?;

@@ -1,16 +1,16 @@
 //! 100,000 leases on three nodes, each with a key and kept alive every ten seconds: their cost for puts, memory and
 //! restarts, compared with the same keys without leases.
 //!
-//! Both clusters run at the same time and get the load in turns. Memory is that of the leader after a restart, so that
-//! it does not include the buffers of the writes that filled the cluster.
+//! Both clusters run at the same time and get the load alternately. Memory is that of the leader
+//! after a restart, so that it does not include the buffers of the writes that filled the cluster.
 
-use super::{Args, KEYS, VALUE_BYTES, measure_all};
+use super::{KEYS, ScaleArgs, VALUE_BYTES, measure_all};
 use crate::Check;
-use crate::etcd::Etcd;
-use crate::grpc::Channel;
+use crate::etcd::EtcdClient;
+use crate::grpc::GrpcChannel;
 use crate::report::{Figures, Results};
-use crate::system::{Api, System};
-use crate::work::{Op, Work};
+use crate::system::{ClientApi, System};
+use crate::work::{BenchOp, RequestSettings};
 use axon_server::etcd::{LeaseKeepAliveResponse, LeaseRequest};
 use axon_testkit::ensure;
 use axon_testkit::harness::binary;
@@ -29,11 +29,11 @@ const KEEPALIVES_PER_TICK: usize = 100;
 const TICK: Duration = Duration::from_millis(30);
 /// Keys that are put at the same time.
 const PUTS: usize = 256;
-const TURNS: usize = 7;
+const ROUNDS: usize = 7;
 /// Longer than a node waits with a checkpoint.
 const SETTLE: Duration = Duration::from_secs(7);
 
-pub async fn measure(args: &Args, directory: &Path, results: &mut Results) -> Check {
+pub async fn measure(args: &ScaleArgs, directory: &Path, results: &mut Results) -> Check {
     let mut clusters = Vec::new();
     for (name, with_leases) in [("keys without leases", false), ("keys with leases", true)] {
         let server = binary(None, "axon-server")?;
@@ -57,15 +57,16 @@ pub async fn measure(args: &Args, directory: &Path, results: &mut Results) -> Ch
         }
         clusters.push((name, with_leases, cluster));
     }
-    let work = Work::new(KEYS, VALUE_BYTES, 0);
-    for (name, with_leases, cluster) in clusters.iter().cycle().take(2 * TURNS) {
-        let system = System::new(Api::Axon { nodes: cluster.addresses(), authorization: None });
+    let work = RequestSettings::new(KEYS, VALUE_BYTES, 0);
+    for (name, with_leases, cluster) in clusters.iter().cycle().take(2 * ROUNDS) {
+        let system =
+            System::new(ClientApi::Axon { nodes: cluster.addresses(), authorization: None });
         let (answered, begun) = (Cell::new(0), Instant::now());
         let clients = (0..).zip(clients(cluster));
         let keeping =
             try_join_all(clients.map(|(node, client)| keep_alive(client, node, &answered)));
         let mut measured = tokio::select! {
-            measured = measure_all(&system, &work, &[("put", Op::Put, 64)], args.seconds) => measured?,
+            measured = measure_all(&system, &work, &[("put", BenchOp::Put, 64)], args.seconds) => measured?,
             Err(error) = keeping, if *with_leases => return Err(error),
         };
         let (_, mut figures) = measured.remove(0);
@@ -78,8 +79,8 @@ pub async fn measure(args: &Args, directory: &Path, results: &mut Results) -> Ch
     Ok(())
 }
 
-fn clients(cluster: &Cluster) -> Vec<Etcd> {
-    cluster.addresses().into_iter().map(|node| Etcd(Channel::new(node))).collect()
+fn clients(cluster: &Cluster) -> Vec<EtcdClient> {
+    cluster.addresses().into_iter().map(|node| EtcdClient(GrpcChannel::new(node))).collect()
 }
 
 /// Puts the keys, each with a lease of its own if `with_leases`.
@@ -110,7 +111,7 @@ async fn restart(cluster: &mut Cluster) -> Check<Figures> {
 }
 
 /// Keeps the share of one node alive, and counts the answers. Ends only with an error.
-async fn keep_alive(client: Etcd, node: i64, answered: &Cell<u32>) -> Check {
+async fn keep_alive(client: EtcdClient, node: i64, answered: &Cell<u32>) -> Check {
     let (mut requests, mut responses) = client.keep_alive(1).await?;
     let mut ids = (1 + node..=LEASES).step_by(NODES).cycle().map(|id| LeaseRequest { id });
     let mut ticks = tokio::time::interval(TICK);

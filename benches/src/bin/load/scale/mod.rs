@@ -18,9 +18,9 @@ pub mod keys;
 mod leases;
 mod watchers;
 
-use crate::report::{Figures, Output, Results};
-use crate::system::{Api, System};
-use crate::work::{Op, Work, name};
+use crate::report::{Figures, OutputArgs, Results};
+use crate::system::{ClientApi, System};
+use crate::work::{BenchOp, RequestSettings, name};
 use crate::{Check, drive, seconds};
 use axon_benches::Replicas;
 use axon_core::config::History;
@@ -43,14 +43,14 @@ const FILLERS: usize = 16;
 const VALUES_BYTES: usize = 64 << 20;
 
 /// A load: its name, the requests, and the number of clients.
-type Load = (&'static str, Op, usize);
+type Load = (&'static str, BenchOp, usize);
 
 const LOADS: [Load; 5] = [
-    ("local-get, 1 client", Op::LocalGet, 1),
-    ("get, 1 client", Op::Get, 1),
-    ("put, 1 client", Op::Put, 1),
-    ("get, 64 clients", Op::Get, 64),
-    ("put, 64 clients", Op::Put, 64),
+    ("local-get, 1 client", BenchOp::LocalGet, 1),
+    ("get, 1 client", BenchOp::Get, 1),
+    ("put, 1 client", BenchOp::Put, 1),
+    ("get, 64 clients", BenchOp::Get, 64),
+    ("put, 64 clients", BenchOp::Put, 64),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -66,7 +66,7 @@ enum Axis {
 }
 
 #[derive(Debug, Clone, clap::Args)]
-pub struct Args {
+pub struct ScaleArgs {
     /// The axes to measure
     #[arg(long, value_enum, value_delimiter = ',',
           default_values = ["keys", "values", "connections", "watchers", "leases", "expiry", "replicas", "standbys"])]
@@ -81,10 +81,10 @@ pub struct Args {
     #[arg(long, default_value = "2", value_parser = seconds)]
     seconds: Duration,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
-pub async fn run(args: &Args) -> Check {
+pub async fn run(args: &ScaleArgs) -> Check {
     // The nodes inherit the limit.
     proc::raise_open_files();
     let measure = args.output.report(false, async |directory, results| {
@@ -109,7 +109,7 @@ pub async fn run(args: &Args) -> Check {
 /// Measures loads on a filled cluster. Returns the name and the figures of each.
 async fn measure_all(
     system: &System,
-    work: &Work,
+    work: &RequestSettings,
     loads: &[Load],
     length: Duration,
 ) -> Check<Vec<(String, Figures)>> {
@@ -123,7 +123,7 @@ async fn measure_all(
     Ok(measured)
 }
 
-async fn values(args: &Args, directory: &Path, results: &mut Results) -> Check {
+async fn values(args: &ScaleArgs, directory: &Path, results: &mut Results) -> Check {
     for bytes in [16, 256, 4_096, 65_536, 1_048_576] {
         let replicas = Replicas::start_with(3, directory, |_, builder| {
             builder.settings(|config| {
@@ -131,10 +131,10 @@ async fn values(args: &Args, directory: &Path, results: &mut Results) -> Check {
                 config.log_retention_bytes = VALUES_BYTES as u64;
             })
         });
-        let system = System::new(Api::Embedded(replicas.await));
-        let work = Work::new((VALUES_BYTES / bytes).clamp(16, 1_000) as u64, bytes, 0);
+        let system = System::new(ClientApi::Embedded(replicas.await));
+        let work = RequestSettings::new((VALUES_BYTES / bytes).clamp(16, 1_000) as u64, bytes, 0);
         drive::fill(&system, &work, FILLERS).await?;
-        let loads = [("put, 16 clients", Op::Put, 16), ("get, 16 clients", Op::Get, 16)];
+        let loads = [("put, 16 clients", BenchOp::Put, 16), ("get, 16 clients", BenchOp::Get, 16)];
         for (load, figures) in measure_all(&system, &work, &loads, args.seconds).await? {
             results.add("value bytes", &bytes, &load, figures);
         }
@@ -143,13 +143,13 @@ async fn values(args: &Args, directory: &Path, results: &mut Results) -> Check {
     Ok(())
 }
 
-async fn connections(args: &Args, directory: &Path, results: &mut Results) -> Check {
-    let work = Work::new(KEYS, VALUE_BYTES, 0);
+async fn connections(args: &ScaleArgs, directory: &Path, results: &mut Results) -> Check {
+    let work = RequestSettings::new(KEYS, VALUE_BYTES, 0);
     for count in [1, 10, 100, 1_000, 10_000] {
         // A new cluster each time, because memory is not returned after many connections.
         let system = System::axon(None, directory, &[]).await?;
         drive::fill(&system, &work, FILLERS).await?;
-        let loads = [("get", Op::Get, count), ("put", Op::Put, count)];
+        let loads = [("get", BenchOp::Get, count), ("put", BenchOp::Put, count)];
         for (load, figures) in measure_all(&system, &work, &loads, args.seconds).await? {
             results.add("connections", &count, &load, figures);
         }
@@ -157,10 +157,10 @@ async fn connections(args: &Args, directory: &Path, results: &mut Results) -> Ch
     Ok(())
 }
 
-async fn replicas(args: &Args, directory: &Path, results: &mut Results) -> Check {
-    let work = Work::new(KEYS, VALUE_BYTES, 0);
+async fn replicas(args: &ScaleArgs, directory: &Path, results: &mut Results) -> Check {
+    let work = RequestSettings::new(KEYS, VALUE_BYTES, 0);
     for count in [1, 3, 5, 7] {
-        let system = System::new(Api::Embedded(Replicas::start(count, directory).await));
+        let system = System::new(ClientApi::Embedded(Replicas::start(count, directory).await));
         drive::fill(&system, &work, FILLERS).await?;
         for (load, figures) in measure_all(&system, &work, &LOADS, args.seconds).await? {
             results.add("replicas", &count, &load, figures);
@@ -171,9 +171,9 @@ async fn replicas(args: &Args, directory: &Path, results: &mut Results) -> Check
 }
 
 /// The rate is fixed, and low enough for all processes to share the cores.
-async fn standbys(args: &Args, directory: &Path, results: &mut Results) -> Check {
+async fn standbys(args: &ScaleArgs, directory: &Path, results: &mut Results) -> Check {
     const PUTS_PER_SECOND: f64 = 100.0;
-    let (work, server) = (Work::new(KEYS, VALUE_BYTES, 0), binary(None, "axon-server")?);
+    let (work, server) = (RequestSettings::new(KEYS, VALUE_BYTES, 0), binary(None, "axon-server")?);
     for count in [1, 9, 27] {
         let mut cluster = Cluster::start(&server, directory, &Setup::default()).await?;
         for number in 0..count {
@@ -191,7 +191,12 @@ async fn standbys(args: &Args, directory: &Path, results: &mut Results) -> Check
 
         let leader = &cluster.nodes[cluster.until_leader().await?];
         let system = System::one_node(leader.address(), leader.process()?);
-        let load = drive::Load::start(system.clients(16, 0), &work, Op::Put, Some(PUTS_PER_SECOND));
+        let load = drive::RunningLoad::start(
+            system.clients(16, 0),
+            &work,
+            BenchOp::Put,
+            Some(PUTS_PER_SECOND),
+        );
         let (elapsed, usage) =
             load.measure(drive::usage(&system, Duration::ZERO, args.seconds)).await;
         results.add(

@@ -3,11 +3,11 @@
 //! First each watches its own key while 64 clients put; then all watch the same key, which is put repeatedly.
 //! No watch may end, and each watcher must receive each put of the common key once.
 
-use super::{Args, KEYS, VALUE_BYTES, measure_all};
+use super::{KEYS, ScaleArgs, VALUE_BYTES, measure_all};
 use crate::Check;
 use crate::report::{Results, median};
-use crate::system::{Api, System};
-use crate::work::{Op, Work};
+use crate::system::{ClientApi, System};
+use crate::work::{BenchOp, RequestSettings};
 use axon_benches::Replicas;
 use axon_core::{Store, WatchEvent};
 use axon_testkit::ensure;
@@ -24,17 +24,18 @@ const PUTS: usize = 50;
 /// How long a notification may take.
 const WAIT_MAX: Duration = Duration::from_mins(1);
 
-pub async fn measure(args: &Args, directory: &Path, results: &mut Results) -> Check {
+pub async fn measure(args: &ScaleArgs, directory: &Path, results: &mut Results) -> Check {
     for count in [0, 1, 10, 100, 1_000, 10_000_u32] {
         // At least as many keys as watchers.
-        let work = Work::new(KEYS.max(count.into()), VALUE_BYTES, 0);
+        let work = RequestSettings::new(KEYS.max(count.into()), VALUE_BYTES, 0);
         let replicas = Replicas::start(3, directory).await;
         let stores = replicas.stores();
-        let system = System::new(Api::Embedded(replicas));
+        let system = System::new(ClientApi::Embedded(replicas));
 
-        let own = Watchers::start(&stores, count, |watcher| Work::key(watcher.into())).await?;
+        let own =
+            Watchers::start(&stores, count, |watcher| RequestSettings::key(watcher.into())).await?;
         let begun = Instant::now();
-        let loads = [("put, 64 clients", Op::Put, 64)];
+        let loads = [("put, 64 clients", BenchOp::Put, 64)];
         for (load, mut figures) in measure_all(&system, &work, &loads, args.seconds).await? {
             let events = own.events.available_permits() as f64 / begun.elapsed().as_secs_f64();
             figures.push(("events/s".into(), events));
@@ -42,7 +43,7 @@ pub async fn measure(args: &Args, directory: &Path, results: &mut Results) -> Ch
         }
         own.end()?;
 
-        let common = Work::key(work.keys);
+        let common = RequestSettings::key(work.keys);
         let all = Watchers::start(&stores, count, |_| common.clone()).await?;
         let mut latencies = Vec::new();
         for number in 1..=PUTS {

@@ -2,9 +2,9 @@
 
 use super::slow::SlowDisk;
 use crate::Check;
-use crate::client::{Client, Embedded};
-use crate::drive::Load;
-use crate::work::Work;
+use crate::client::{BenchClient, Embedded};
+use crate::drive::RunningLoad;
+use crate::work::RequestSettings;
 use axon_benches::Replicas;
 use axon_core::config::History;
 use axon_core::internals::storage::builtin::DiskEngine;
@@ -61,14 +61,14 @@ pub enum Disturbance {
 }
 
 /// Three replicas, and the disk of one of them.
-pub struct TestCluster {
+pub struct DisturbedCluster {
     replicas: Replicas,
     disk: SlowDisk,
 }
 
-impl TestCluster {
+impl DisturbedCluster {
     /// Starts the cluster, fills it, and waits until the start of the log is purged: a new node needs a snapshot.
-    pub async fn start(parent: &Path, work: &Work) -> Self {
+    pub async fn start(parent: &Path, work: &RequestSettings) -> Self {
         let disk = SlowDisk::default();
         let mut replicas = Replicas::start_with(3, parent, |at, builder| {
             let builder = builder.settings(|config| {
@@ -88,7 +88,7 @@ impl TestCluster {
         let fill = move |store: Store, number| {
             let value = filling.value(number);
             async move {
-                let put = store.put(Work::key(number), value);
+                let put = store.put(RequestSettings::key(number), value);
                 put.await.expect("a healthy cluster acknowledges every put");
             }
         };
@@ -105,10 +105,10 @@ impl TestCluster {
     }
 
     /// Returns clients of the two undisturbed replicas.
-    pub fn clients(&self, count: usize) -> Vec<Client> {
+    pub fn clients(&self, count: usize) -> Vec<BenchClient> {
         let node = |client: usize| [LEADER, BYSTANDER][client % 2];
         let client = |client| Embedded::new(self.replicas.cluster(node(client)));
-        (0..count).map(|number| Client::Embedded(Box::new(client(number)))).collect()
+        (0..count).map(|number| BenchClient::Embedded(Box::new(client(number)))).collect()
     }
 
     /// Restores the usual leader and writes checkpoints before a measurement.
@@ -139,7 +139,7 @@ impl TestCluster {
         &mut self,
         disturbance: Disturbance,
         length: Duration,
-        load: &Load,
+        load: &RunningLoad,
     ) -> Check<Duration> {
         Ok(match disturbance {
             Disturbance::Checkpoint => {

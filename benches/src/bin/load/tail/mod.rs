@@ -2,16 +2,17 @@
 //!
 //! Three replicas run in this process: the leader, a follower that also serves clients, and the follower that
 //! is disturbed. For each disturbance, quiet and disturbed periods alternate. Only puts during the
-//! disturbance count ([`Load::measure`]). Otherwise no checkpoint, compaction or purge happens by itself.
+//! disturbance count ([`RunningLoad::measure`]). Otherwise no checkpoint, compaction or purge
+//! happens by itself.
 
 mod disturbance;
 mod slow;
 
-use crate::drive::Load;
-use crate::report::Output;
-use crate::work::{Op, Work, name};
+use crate::drive::RunningLoad;
+use crate::report::OutputArgs;
+use crate::work::{BenchOp, RequestSettings, name};
 use crate::{Check, seconds};
-use disturbance::{Disturbance, TestCluster};
+use disturbance::{Disturbance, DisturbedCluster};
 use std::time::{Duration, Instant};
 
 const CLIENTS: usize = 64;
@@ -20,7 +21,7 @@ const CLIENTS: usize = 64;
 const REPEATED_MAX: u32 = 4;
 
 #[derive(Debug, Clone, clap::Args)]
-pub struct Args {
+pub struct TailArgs {
     /// The disturbances to measure
     #[arg(long, value_enum, value_delimiter = ',',
           default_values = ["checkpoint", "defaults", "compaction", "snapshot", "restart", "slow-disk"])]
@@ -38,18 +39,23 @@ pub struct Args {
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1_000..))]
     keys: u64,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
-pub async fn run(args: &Args) -> Check {
+pub async fn run(args: &TailArgs) -> Check {
     let length = args.seconds;
     let measure = args.output.report(true, async |directory, results| {
-        let work = Work::new(args.keys, 256, 0);
-        let mut cluster = TestCluster::start(directory, &work).await;
+        let work = RequestSettings::new(args.keys, 256, 0);
+        let mut cluster = DisturbedCluster::start(directory, &work).await;
         for disturbance in &args.only {
             for _ in 0..args.rounds {
-                let start = |cluster: &TestCluster| {
-                    Load::start(cluster.clients(CLIENTS), &work, Op::Put, Some(args.rate))
+                let start = |cluster: &DisturbedCluster| {
+                    RunningLoad::start(
+                        cluster.clients(CLIENTS),
+                        &work,
+                        BenchOp::Put,
+                        Some(args.rate),
+                    )
                 };
                 cluster.prepare().await?;
                 let load = start(&cluster);

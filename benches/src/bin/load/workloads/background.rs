@@ -2,8 +2,8 @@
 
 use crate::Check;
 use crate::client::DEADLINE;
-use crate::etcd::Etcd;
-use crate::grpc::Responses;
+use crate::etcd::EtcdClient;
+use crate::grpc::ResponseReceiver;
 use crate::work::{PREFIX, PREFIX_END};
 use axon_server::etcd::{WatchCreateRequest, WatchResponse};
 use axon_testkit::ensure;
@@ -20,7 +20,7 @@ pub struct Compactor {
 }
 
 impl Compactor {
-    pub fn start(client: Etcd, interval: Duration) -> Self {
+    pub fn start(client: EtcdClient, interval: Duration) -> Self {
         let (stop, mut stopped) = oneshot::channel();
         let task = tokio::spawn(async move {
             let mut failures = Vec::new();
@@ -51,7 +51,7 @@ impl Compactor {
 }
 
 /// Compacts to the `previous` revision, if there is one. Returns the revision for the next time.
-async fn compact(client: &Etcd, previous: Option<i64>) -> Check<i64> {
+async fn compact(client: &EtcdClient, previous: Option<i64>) -> Check<i64> {
     let current = client.revision().await?;
     if let Some(previous) = previous {
         client.compact(previous).await?;
@@ -60,17 +60,17 @@ async fn compact(client: &Etcd, previous: Option<i64>) -> Check<i64> {
 }
 
 /// Consumes the events of all keys, and checks that none is missing.
-pub struct Watcher {
-    client: Etcd,
+pub struct BackgroundWatcher {
+    client: EtcdClient,
     /// The revision of the last event.
     seen: watch::Receiver<i64>,
     task: JoinHandle<Check>,
 }
 
-impl Watcher {
+impl BackgroundWatcher {
     /// Starts to watch, with previous values as Kubernetes does. From now on, each revision must
     /// change exactly one key.
-    pub async fn start(client: Etcd) -> Check<Self> {
+    pub async fn start(client: EtcdClient) -> Check<Self> {
         let revision = client.revision().await?;
         let create = WatchCreateRequest {
             key: PREFIX.into(),
@@ -105,7 +105,7 @@ impl Watcher {
 }
 
 /// Publishes the revision of each event, until the watch fails.
-async fn consume(mut responses: Responses, progress: watch::Sender<i64>) -> Check {
+async fn consume(mut responses: ResponseReceiver, progress: watch::Sender<i64>) -> Check {
     let mut seen = *progress.borrow();
     loop {
         let response: WatchResponse = responses.next().await?;

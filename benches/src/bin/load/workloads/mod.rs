@@ -8,12 +8,12 @@
 mod background;
 mod run;
 
-use self::run::Run;
+use self::run::WorkloadRun;
 use crate::drive::{fill_in_batches, settle};
 use crate::etcd_cluster;
-use crate::report::{Output, Results};
-use crate::system::Target;
-use crate::work::{Op, Work, name};
+use crate::report::{OutputArgs, Results};
+use crate::system::EtcdApiTarget;
+use crate::work::{BenchOp, RequestSettings, name};
 use crate::{Check, seconds};
 use axon_testkit::harness::{command, proc};
 use clap::ValueEnum;
@@ -22,24 +22,24 @@ use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The percentage of puts in [`Operation::Mixed`].
+/// The percentage of puts in [`WorkloadOp::Mixed`].
 const PUT_PERCENT: u32 = 50;
 
 #[derive(Debug, clap::Args)]
 #[group(id = "comparison")]
-pub struct Args {
+pub struct WorkloadsArgs {
     /// The data in the store
     #[arg(long, value_enum, value_delimiter = ',', default_value = "256b,4k,100k,2m")]
     workloads: Vec<Workload>,
     /// The requests of the clients, in the order of the runs
     #[arg(long, value_enum, value_delimiter = ',', default_value = "put,get,mixed,list,txn")]
-    op: Vec<Operation>,
+    op: Vec<WorkloadOp>,
     /// How the clients connect
     #[arg(long, value_enum, value_delimiter = ',', default_value = "shared,own")]
-    connections: Vec<Connections>,
+    connections: Vec<ConnectionMode>,
     /// What to measure; the ratios are those of the first to the second
     #[arg(long, value_enum, value_delimiter = ',', default_value = "axon,etcd")]
-    targets: Vec<Target>,
+    targets: Vec<EtcdApiTarget>,
     /// Seconds of each run
     #[arg(long, default_value = "60", value_parser = seconds)]
     seconds: Duration,
@@ -60,7 +60,7 @@ pub struct Args {
     #[arg(long)]
     keys: Option<NonZeroU64>,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -98,7 +98,7 @@ impl Workload {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Operation {
+enum WorkloadOp {
     /// Overwrites of random keys
     Put,
     /// Linearizable reads of random keys
@@ -111,20 +111,20 @@ enum Operation {
     Txn,
 }
 
-impl From<Operation> for Op {
-    fn from(operation: Operation) -> Self {
+impl From<WorkloadOp> for BenchOp {
+    fn from(operation: WorkloadOp) -> Self {
         match operation {
-            Operation::Put => Self::Put,
-            Operation::Get => Self::Get,
-            Operation::Mixed => Self::Mixed,
-            Operation::List => Self::Page,
-            Operation::Txn => Self::CompareAndPut,
+            WorkloadOp::Put => Self::Put,
+            WorkloadOp::Get => Self::Get,
+            WorkloadOp::Mixed => Self::Mixed,
+            WorkloadOp::List => Self::Page,
+            WorkloadOp::Txn => Self::CompareAndPut,
         }
     }
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Connections {
+enum ConnectionMode {
     /// All clients share a few connections
     Shared,
     /// Each client has its own connection
@@ -133,23 +133,23 @@ enum Connections {
 
 /// What varies between the runs on one cluster.
 #[derive(Clone, Copy)]
-struct Shape {
-    operation: Operation,
-    connections: Connections,
+struct RunParams {
+    operation: WorkloadOp,
+    connections: ConnectionMode,
     clients: usize,
     /// Zero for a run without compactions.
     compact_interval: Duration,
 }
 
-impl Args {
+impl WorkloadsArgs {
     /// Returns all combinations of the flags, in the order of the runs.
-    fn shapes(&self) -> Vec<Shape> {
+    fn shapes(&self) -> Vec<RunParams> {
         let mut shapes = Vec::new();
         for &compact_interval in &self.compact_seconds {
             for &operation in &self.op {
                 for &connections in &self.connections {
                     let shape =
-                        |clients| Shape { operation, connections, clients, compact_interval };
+                        |clients| RunParams { operation, connections, clients, compact_interval };
                     shapes.extend(self.clients.iter().map(|clients| shape(clients.get())));
                 }
             }
@@ -158,7 +158,7 @@ impl Args {
     }
 }
 
-impl fmt::Display for Shape {
+impl fmt::Display for RunParams {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { operation, connections, clients, compact_interval } = self;
         write!(f, "{} {clients} {}", name(operation), name(connections))?;
@@ -169,9 +169,9 @@ impl fmt::Display for Shape {
     }
 }
 
-pub async fn run(args: &Args) -> Check {
+pub async fn run(args: &WorkloadsArgs) -> Check {
     proc::raise_open_files();
-    if args.targets.contains(&Target::Etcd) {
+    if args.targets.contains(&EtcdApiTarget::Etcd) {
         etcd_cluster::print_version()?;
     }
 
@@ -189,16 +189,16 @@ pub async fn run(args: &Args) -> Check {
 
 /// Measures all operations and kinds of connections on one cluster.
 async fn measure(
-    args: &Args,
+    args: &WorkloadsArgs,
     directory: &Path,
     workload: Workload,
-    target: Target,
+    target: EtcdApiTarget,
     results: &mut Results,
 ) -> Check {
     let mut system = target.start(directory).await?;
 
     let keys = args.keys.map_or(workload.keys(), NonZeroU64::get);
-    let mut work = Work::new(keys, workload.value_bytes(), PUT_PERCENT);
+    let mut work = RequestSettings::new(keys, workload.value_bytes(), PUT_PERCENT);
     let begun = Instant::now();
     fill_in_batches(&system.connect(system.until_leader().await?), &work).await?;
     println!("{} stored {keys} keys in {:.1?}", name(&target), begun.elapsed());
@@ -207,12 +207,12 @@ async fn measure(
 
     for shape in args.shapes() {
         system = system.over_grpc(match shape.connections {
-            Connections::Shared => Some(args.shared_connections),
-            Connections::Own => None,
+            ConnectionMode::Shared => Some(args.shared_connections),
+            ConnectionMode::Own => None,
         });
 
         work.seed += 1;
-        if Op::from(shape.operation) == Op::CompareAndPut {
+        if BenchOp::from(shape.operation) == BenchOp::CompareAndPut {
             work.revisions = system.connect(0).revisions(keys).await?;
         }
 
@@ -224,7 +224,7 @@ async fn measure(
         }
         command("sync", &[])?;
 
-        let run = Run { args, system: &system, directory, work: &work, shape };
+        let run = WorkloadRun { args, system: &system, directory, work: &work, shape };
         let row = format!("{} {shape}", name(&workload));
         results.add("workload", &row, &name(&target), run.measure().await?);
     }

@@ -3,50 +3,50 @@
 //! A run has no warm-up, so that it counts every failure. A run with writes lasts until the nodes
 //! have finished the checkpoints and compactions that it has caused.
 
-use super::background::{Compactor, Watcher};
-use super::{Args, Shape};
+use super::background::{BackgroundWatcher, Compactor};
+use super::{RunParams, WorkloadsArgs};
 use crate::Check;
-use crate::drive::{Load, settle};
+use crate::drive::{RunningLoad, settle};
 use crate::report::Figures;
 use crate::system::System;
-use crate::work::{Op, Work};
+use crate::work::{BenchOp, RequestSettings};
 use axon_testkit::harness::proc;
 use std::path::Path;
 
 /// One operation on a filled cluster.
-pub struct Run<'a> {
-    pub args: &'a Args,
+pub struct WorkloadRun<'a> {
+    pub args: &'a WorkloadsArgs,
     pub system: &'a System,
     /// Where the nodes store their data.
     pub directory: &'a Path,
-    pub work: &'a Work,
-    pub(super) shape: Shape,
+    pub work: &'a RequestSettings,
+    pub(super) shape: RunParams,
 }
 
 /// What has been used so far; NaN if unknown.
-struct Usage {
+struct ResourceUsage {
     /// The CPU time of all nodes.
     cpu_us: f64,
     /// The bytes written to the block device.
     written_bytes: f64,
 }
 
-impl Run<'_> {
+impl WorkloadRun<'_> {
     /// Runs the clients, and returns a row of the table.
     pub async fn measure(&self) -> Check<Figures> {
         // The first client, the watcher and the compactor call the leader of either target.
         let leader = self.system.until_leader().await?;
         let clients = self.system.clients(self.shape.clients, leader);
-        let op = Op::from(self.shape.operation);
+        let op = BenchOp::from(self.shape.operation);
         let mut watcher = None;
-        if op == Op::CompareAndPut {
-            watcher = Some(Watcher::start(self.system.connect(leader)).await?);
+        if op == BenchOp::CompareAndPut {
+            watcher = Some(BackgroundWatcher::start(self.system.connect(leader)).await?);
         }
 
         self.system.reset_peak_memory()?;
         let before = self.usage()?;
         let compactor = Compactor::start(self.system.connect(leader), self.shape.compact_interval);
-        let load = Load::start(clients, self.work, op, None);
+        let load = RunningLoad::start(clients, self.work, op, None);
         let (mut elapsed, ()) = load.measure(tokio::time::sleep(self.args.seconds)).await;
 
         let (tally, compactor_failures) = tokio::join!(load.end(), compactor.stop());
@@ -84,9 +84,12 @@ impl Run<'_> {
         Ok(figures)
     }
 
-    fn usage(&self) -> Check<Usage> {
+    fn usage(&self) -> Check<ResourceUsage> {
         let [cpu_us, _] = self.system.cpu_us()?;
         let written_bytes = proc::device_written_bytes(self.directory);
-        Ok(Usage { cpu_us, written_bytes: written_bytes.map_or(f64::NAN, |bytes| bytes as f64) })
+        Ok(ResourceUsage {
+            cpu_us,
+            written_bytes: written_bytes.map_or(f64::NAN, |bytes| bytes as f64),
+        })
     }
 }

@@ -2,8 +2,8 @@
 
 use super::answer::Answer;
 use super::call::{Call, JSON, WAIT_MAX};
-use super::events::Events;
-use super::pool::Http;
+use super::events::SseStream;
+use super::pool::HttpPool;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Each client has a pool of its own, so its first request opens a new connection. Later requests
 /// usually reuse that connection, but a test must not depend on it.
 pub struct Client {
-    http: Http,
+    http: HttpPool,
     address: SocketAddr,
     /// How long to wait for a response, or for the next event of a stream.
     pub wait_max: Duration,
@@ -21,7 +21,7 @@ pub struct Client {
 impl Client {
     /// Creates a client of the server at `address`.
     pub fn to(address: SocketAddr) -> Self {
-        Self { http: Http::default(), address, wait_max: WAIT_MAX }
+        Self { http: HttpPool::default(), address, wait_max: WAIT_MAX }
     }
 
     /// Sends a request with a JSON body.
@@ -42,7 +42,7 @@ impl Client {
     }
 
     /// Requests a stream with `GET`. Returns the response without a body, and a reader of the body.
-    pub async fn open(self, path: &str, headers: &[(&str, &str)]) -> (Answer, Events) {
+    pub async fn open(self, path: &str, headers: &[(&str, &str)]) -> (Answer, SseStream) {
         self.open_with("GET", path, headers, "").await
     }
 
@@ -53,9 +53,9 @@ impl Client {
         path: &str,
         headers: &[(&str, &str)],
         body: &str,
-    ) -> (Answer, Events) {
+    ) -> (Answer, SseStream) {
         let call = Call::local(method, path, headers, body.as_bytes()).wait_max(self.wait_max);
         let response = self.http.open(self.address, call).await.expect("the server responds");
-        Events::split(response, self.wait_max)
+        SseStream::split(response, self.wait_max)
     }
 }

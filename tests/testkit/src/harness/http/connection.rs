@@ -20,19 +20,19 @@ const READ_BYTES: usize = 16 << 10;
 
 /// One TCP connection. It writes exactly what it is given, reads only when it is asked to, and
 /// never reconnects. Every method panics after [`WAIT_MAX`].
-pub struct Connection {
+pub struct RawConnection {
     pub stream: TcpStream,
     /// Bytes that were received but not yet parsed.
     unread: BytesMut,
 }
 
-impl From<TcpStream> for Connection {
+impl From<TcpStream> for RawConnection {
     fn from(stream: TcpStream) -> Self {
         Self { stream, unread: BytesMut::new() }
     }
 }
 
-impl Connection {
+impl RawConnection {
     /// Connects to `address`.
     pub async fn to(address: SocketAddr) -> Self {
         Self::from(TcpStream::connect(address).await.unwrap())

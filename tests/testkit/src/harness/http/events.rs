@@ -2,7 +2,7 @@
 
 use super::answer::{Answer, NoAnswer};
 use super::call::{Call, WAIT_MAX};
-use super::pool::Http;
+use super::pool::HttpPool;
 use crate::ensure;
 use crate::harness::Check;
 use bytes::{Bytes, BytesMut};
@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// A server-sent event. The ids of a watch are revisions; those of the dashboard are strings.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Event<Id = u64> {
+pub struct SseEvent<Id = u64> {
     pub name: String,
     pub id: Option<Id>,
     pub data: Value,
@@ -29,7 +29,7 @@ pub struct Event<Id = u64> {
 ///
 /// The stream also ends if its connection breaks, as it does when a node is killed.
 /// [`is_broken`](Self::is_broken) tells the two apart.
-pub struct Events<Id = u64> {
+pub struct SseStream<Id = u64> {
     body: Incoming,
     /// Bytes that were received but not yet parsed.
     unread: BytesMut,
@@ -46,10 +46,10 @@ pub enum OpenError {
     NoAnswer(NoAnswer),
 }
 
-impl Events {
+impl SseStream {
     /// Opens the stream at `path`, and resumes after the event with the id `after`.
     pub async fn open(
-        http: &Http,
+        http: &HttpPool,
         node: SocketAddr,
         path: &str,
         after: Option<u64>,
@@ -74,7 +74,7 @@ impl Events {
     }
 }
 
-impl<Id: FromStr + Debug> Events<Id> {
+impl<Id: FromStr + Debug> SseStream<Id> {
     /// Splits a response into its head and a reader of its body. No read waits for longer than
     /// `wait_max`.
     pub fn split(response: Response<Incoming>, wait_max: Duration) -> (Answer, Self) {
@@ -91,14 +91,14 @@ impl<Id: FromStr + Debug> Events<Id> {
 
     /// Returns the next event, or `None` at the end of the stream. Panics if the event is
     /// malformed or late.
-    pub async fn event(&mut self) -> Option<Event<Id>> {
+    pub async fn event(&mut self) -> Option<SseEvent<Id>> {
         // Heartbeats keep `try_event` waiting, so the event needs a deadline of its own.
         let wait_max = self.wait_max;
         timeout(wait_max, self.try_event()).await.expect("an event in time").unwrap()
     }
 
     /// Returns the next event that is not `progress`, which a watch sends whenever a test is slow.
-    pub async fn skip_progress(&mut self) -> Event<Id> {
+    pub async fn skip_progress(&mut self) -> SseEvent<Id> {
         let mut seen = self.until("more than progress", |event| event.name != "progress").await;
         seen.pop().expect("the wanted event is the last one")
     }
@@ -108,10 +108,10 @@ impl<Id: FromStr + Debug> Events<Id> {
     pub async fn until(
         &mut self,
         what: &str,
-        wanted: impl Fn(&Event<Id>) -> bool,
-    ) -> Vec<Event<Id>> {
+        wanted: impl Fn(&SseEvent<Id>) -> bool,
+    ) -> Vec<SseEvent<Id>> {
         let deadline = Instant::now() + self.wait_max;
-        let mut seen: Vec<Event<Id>> = Vec::new();
+        let mut seen: Vec<SseEvent<Id>> = Vec::new();
         while !seen.last().is_some_and(&wanted) {
             match timeout_at(deadline, self.try_event()).await {
                 Ok(Ok(Some(event))) => seen.push(event),
@@ -124,7 +124,7 @@ impl<Id: FromStr + Debug> Events<Id> {
 
     /// Like [`event`](Self::event), for callers that report errors. Waits for as long as the server
     /// sends heartbeats.
-    pub async fn try_event(&mut self) -> Check<Option<Event<Id>>> {
+    pub async fn try_event(&mut self) -> Check<Option<SseEvent<Id>>> {
         let mut block = String::new();
         while let Some(line) = self.try_line().await? {
             // An empty line ends a block, which is either an event or a heartbeat.
@@ -188,7 +188,7 @@ impl<Id: FromStr + Debug> Events<Id> {
 }
 
 /// Parses the lines of one event. Returns `None` for a block without data, such as a comment.
-fn parse<Id: FromStr>(block: &str) -> Check<Option<Event<Id>>> {
+fn parse<Id: FromStr>(block: &str) -> Check<Option<SseEvent<Id>>> {
     let field = |name: &str| {
         let value = block.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         value.map(str::trim_start)
@@ -203,7 +203,7 @@ fn parse<Id: FromStr>(block: &str) -> Check<Option<Event<Id>>> {
     let Ok(data) = serde_json::from_str::<Value>(data) else {
         return Err(format!("the data of a {name} event is not JSON: {block:?}"));
     };
-    Ok(Some(Event { name, id, data }))
+    Ok(Some(SseEvent { name, id, data }))
 }
 
 #[cfg(test)]

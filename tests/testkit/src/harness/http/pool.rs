@@ -34,19 +34,19 @@ static TLS: LazyLock<ClientConfig> =
 
 /// An HTTP/1.1 client that keeps its connections alive. Clones share their connections.
 #[derive(Clone)]
-pub struct Http {
+pub struct HttpPool {
     client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     /// The bearer token that is sent with every request.
     pub token: Option<String>,
 }
 
-impl Default for Http {
+impl Default for HttpPool {
     fn default() -> Self {
         Self::bound_to(None)
     }
 }
 
-impl Http {
+impl HttpPool {
     /// Returns a client that connects from `source`. A node tells clients apart by that address.
     pub fn bound_to(source: Option<IpAddr>) -> Self {
         let mut tcp = HttpConnector::new();
@@ -143,7 +143,7 @@ pub fn send_blocking(node: SocketAddr, call: Call) -> Result<Answer, NoAnswer> {
     let call = call.header("connection", "close");
     let exchange = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let http = Http::default();
+        let http = HttpPool::default();
         runtime.block_on(http.send(node, call))
     });
     exchange.join().expect("a request does not panic")

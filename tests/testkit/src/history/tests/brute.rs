@@ -1,17 +1,17 @@
 //! The brute-force checker: it tries every order of a small history.
 
-use super::store::{Store, is_consistent};
-use crate::history::{History, Operation, Outcome};
+use super::store::{ReferenceStore, is_consistent};
+use crate::history::{ClientOutcome, History, RecordedOp};
 
 /// Reports whether some order of `history` explains every answer.
 pub fn is_explained(history: &History) -> bool {
     let operations =
-        history.operations.iter().filter(|operation| operation.outcome != Outcome::Failed);
-    search(&Store::new(), &operations.collect::<Vec<_>>())
+        history.operations.iter().filter(|operation| operation.outcome != ClientOutcome::Failed);
+    search(&ReferenceStore::new(), &operations.collect::<Vec<_>>())
 }
 
 /// Reports whether some order of the operations that are `left` explains their answers.
-fn search(store: &Store, left: &[&Operation]) -> bool {
+fn search(store: &ReferenceStore, left: &[&RecordedOp]) -> bool {
     // Operations without an answer need not have happened.
     if !left.iter().copied().any(is_answered) {
         return true;
@@ -27,8 +27,8 @@ fn search(store: &Store, left: &[&Operation]) -> bool {
         let mut store = store.clone();
         let answer = store.execute_once(operation.id.as_ref(), &operation.action);
         let fits = match (&operation.outcome, answer) {
-            (Outcome::Ok(reported), Some(answer)) => is_consistent(reported, &answer),
-            (Outcome::Ok(_), None) => false,
+            (ClientOutcome::Ok(reported), Some(answer)) => is_consistent(reported, &answer),
+            (ClientOutcome::Ok(_), None) => false,
             _ => true,
         };
 
@@ -41,6 +41,6 @@ fn search(store: &Store, left: &[&Operation]) -> bool {
     false
 }
 
-fn is_answered(operation: &Operation) -> bool {
-    matches!(operation.outcome, Outcome::Ok(_))
+fn is_answered(operation: &RecordedOp) -> bool {
+    matches!(operation.outcome, ClientOutcome::Ok(_))
 }

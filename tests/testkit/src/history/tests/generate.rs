@@ -1,9 +1,10 @@
 //! Generates histories of a correct store: with overlapping operations, lost answers, writes that
 //! take effect late or never, and retries.
 
-use super::store::Store;
+use super::store::ReferenceStore;
 use crate::history::{
-    Action, Answer, Condition, Found, History, Known, OpId, Outcome, Pair, Span, TxnStep,
+    ClientAction, ClientOutcome, ClientResponse, FoundKey, History, KeyCondition, KeyInterval,
+    KnownFields, OpId, RangeItem, TxnStep,
 };
 use axon_core::internals::Rng;
 use bytes::Bytes;
@@ -21,7 +22,7 @@ pub enum Detail {
 
 /// The parameters of a history.
 #[derive(Debug, Clone, Copy)]
-pub struct Params {
+pub struct HistoryParams {
     pub clients: u64,
     pub operations: usize,
     pub keys: u64,
@@ -36,7 +37,7 @@ pub struct Params {
     pub retries: bool,
 }
 
-impl Params {
+impl HistoryParams {
     /// Reports whether the history is short enough for the store to keep all its past states.
     fn keeps_past(&self) -> bool {
         self.operations < 1_000
@@ -46,7 +47,7 @@ impl Params {
 /// A history and what really happened.
 pub struct Generated {
     pub history: History,
-    pub store: Store,
+    pub store: ReferenceStore,
     /// The time of each revision.
     pub times: Vec<u64>,
 }
@@ -61,7 +62,7 @@ struct Pending {
     /// The request is rejected.
     fails: bool,
     /// Set once the operation has taken effect.
-    answer: Option<Answer>,
+    answer: Option<ClientResponse>,
 }
 
 impl Pending {
@@ -71,7 +72,7 @@ impl Pending {
 }
 
 struct Generator<'a> {
-    params: Params,
+    params: HistoryParams,
     rng: &'a mut Rng,
     generated: Generated,
     now: u64,
@@ -79,12 +80,13 @@ struct Generator<'a> {
     /// Operations without an answer that take effect later.
     delayed: Vec<OpId>,
     /// What each client retries next.
-    retries: Vec<Option<(String, Action)>>,
+    retries: Vec<Option<(String, ClientAction)>>,
 }
 
 /// Generates a history.
-pub fn generate(params: Params, rng: &mut Rng) -> Generated {
-    let store = if params.keeps_past() { Store::new() } else { Store::without_past() };
+pub fn generate(params: HistoryParams, rng: &mut Rng) -> Generated {
+    let store =
+        if params.keeps_past() { ReferenceStore::new() } else { ReferenceStore::without_past() };
     let history = History { revision: store.revision(), ..History::new() };
     let generated = Generated { history, store, times: vec![0] };
 
@@ -101,8 +103,8 @@ pub fn generate(params: Params, rng: &mut Rng) -> Generated {
     generator.generated
 }
 
-fn is_read(action: &Action) -> bool {
-    matches!(action, Action::Get { .. } | Action::Range { .. })
+fn is_read(action: &ClientAction) -> bool {
+    matches!(action, ClientAction::Get { .. } | ClientAction::Range { .. })
 }
 
 impl Generator<'_> {
@@ -133,7 +135,7 @@ impl Generator<'_> {
                 }
             }
             Some(pending) if pending.fails => {
-                self.generated.history.end(pending.op, self.now, Outcome::Failed);
+                self.generated.history.end(pending.op, self.now, ClientOutcome::Failed);
             }
             Some(pending) if pending.lost || pending.never => self.give_up(client, &pending),
             Some(pending) => {
@@ -144,7 +146,7 @@ impl Generator<'_> {
         }
     }
 
-    fn apply(&mut self, op: OpId) -> Option<Answer> {
+    fn apply(&mut self, op: OpId) -> Option<ClientResponse> {
         let operation = &self.generated.history.operations[op.0];
         let answer = self.generated.store.execute_once(operation.id.as_ref(), &operation.action);
         if self.generated.store.revision().0 as usize == self.generated.times.len() {
@@ -155,7 +157,7 @@ impl Generator<'_> {
 
     fn give_up(&mut self, client: usize, pending: &Pending) {
         if self.rng.once_in(2) {
-            self.generated.history.end(pending.op, self.now, Outcome::Unknown);
+            self.generated.history.end(pending.op, self.now, ClientOutcome::Unknown);
         }
         let operation = &self.generated.history.operations[pending.op.0];
         if let Some(id) = operation.id.clone() {
@@ -186,7 +188,7 @@ impl Generator<'_> {
     }
 
     /// Returns the id for a new request, if it may be retried.
-    fn new_id(&self, client: usize, action: &Action) -> Option<String> {
+    fn new_id(&self, client: usize, action: &ClientAction) -> Option<String> {
         if !self.params.retries || is_read(action) {
             return None;
         }
@@ -206,44 +208,44 @@ impl Generator<'_> {
     }
 
     /// Returns a condition, which often holds.
-    fn condition(&mut self) -> Condition {
+    fn condition(&mut self) -> KeyCondition {
         let key = self.key();
         let present = self.generated.store.now().get(&key).cloned();
         match (present, self.rng.below(5)) {
-            (Some(pair), 0 | 1) => Condition::mod_revision(key, pair.mod_revision),
-            (Some(pair), 2) => Condition::value(key, pair.value),
-            (Some(_), 3) => Condition::present(key),
+            (Some(pair), 0 | 1) => KeyCondition::mod_revision(key, pair.mod_revision),
+            (Some(pair), 2) => KeyCondition::value(key, pair.value),
+            (Some(_), 3) => KeyCondition::present(key),
             (Some(_), _) => {
                 let value = self.value();
-                Condition::value(key, value)
+                KeyCondition::value(key, value)
             }
-            (None, _) => Condition::absent(key),
+            (None, _) => KeyCondition::absent(key),
         }
     }
 
-    fn action(&mut self) -> Action {
+    fn action(&mut self) -> ClientAction {
         let key = self.key();
         match self.rng.below(if self.params.multi_key { 12 } else { 9 }) {
-            0..=2 => Action::Get { key },
-            3..=5 => Action::Put { key, value: self.value() },
-            6 => Action::Delete { key },
-            7 if self.rng.once_in(3) => Action::DeleteIf { when: self.condition() },
-            7 | 8 => Action::PutIf { when: self.condition(), value: self.value() },
+            0..=2 => ClientAction::Get { key },
+            3..=5 => ClientAction::Put { key, value: self.value() },
+            6 => ClientAction::Delete { key },
+            7 if self.rng.once_in(3) => ClientAction::DeleteIf { when: self.condition() },
+            7 | 8 => ClientAction::PutIf { when: self.condition(), value: self.value() },
             9 => {
                 let reads_past = self.rng.once_in(3) && self.params.keeps_past();
                 let at = if reads_past { Some(self.generated.store.revision()) } else { None };
                 let span = if self.rng.once_in(2) {
-                    Span::all()
+                    KeyInterval::all()
                 } else {
-                    Span { from: Bytes::from_static(b"k"), to: Some(key) }
+                    KeyInterval { from: Bytes::from_static(b"k"), to: Some(key) }
                 };
-                Action::Range { span, at }
+                ClientAction::Range { span, at }
             }
             _ => {
                 let when = (0..self.rng.below(3)).map(|_| self.condition()).collect();
                 let then = self.steps();
                 let or_else = self.steps();
-                Action::Txn { when, then, or_else }
+                ClientAction::Txn { when, then, or_else }
             }
         }
     }
@@ -269,18 +271,19 @@ impl Generator<'_> {
     }
 
     /// Leaves out details of an answer.
-    fn reduce(&mut self, mut answer: Answer) -> Answer {
+    fn reduce(&mut self, mut answer: ClientResponse) -> ClientResponse {
         if self.params.detail == Detail::Full {
             return answer;
         }
 
         match &mut answer {
-            Answer::Got(found) => self.reduce_found(found),
-            Answer::Done { revision, before: found } | Answer::Conflict { revision, found } => {
+            ClientResponse::Got(found) => self.reduce_found(found),
+            ClientResponse::Done { revision, before: found }
+            | ClientResponse::Conflict { revision, found } => {
                 self.reduce_field(revision);
                 self.reduce_found(found);
             }
-            Answer::Txn { revision, results, .. } => {
+            ClientResponse::Txn { revision, results, .. } => {
                 self.reduce_field(revision);
                 for found in results.iter_mut() {
                     self.reduce_found(found);
@@ -289,9 +292,9 @@ impl Generator<'_> {
                     results.clear();
                 }
             }
-            Answer::Range { revision, pairs } => {
+            ClientResponse::Range { revision, pairs } => {
                 self.reduce_field(revision);
-                for Pair { known, .. } in pairs {
+                for RangeItem { known, .. } in pairs {
                     self.reduce_known(known);
                 }
             }
@@ -305,17 +308,17 @@ impl Generator<'_> {
         }
     }
 
-    fn reduce_found(&mut self, found: &mut Found) {
+    fn reduce_found(&mut self, found: &mut FoundKey) {
         match found {
-            Found::Present(known) => self.reduce_known(known),
-            Found::Absent | Found::Unknown => {}
+            FoundKey::Present(known) => self.reduce_known(known),
+            FoundKey::Absent | FoundKey::Unknown => {}
         }
         if self.rng.once_in(10) {
-            *found = Found::Unknown;
+            *found = FoundKey::Unknown;
         }
     }
 
-    fn reduce_known(&mut self, known: &mut Known) {
+    fn reduce_known(&mut self, known: &mut KnownFields) {
         self.reduce_field(&mut known.mod_revision);
         self.reduce_field(&mut known.create_revision);
         self.reduce_field(&mut known.version);

@@ -2,7 +2,8 @@
 
 use super::generate::Generated;
 use crate::history::{
-    Action, Answer, Found, History, Known, Operation, Outcome, Pair, Span, TxnStep,
+    ClientAction, ClientOutcome, ClientResponse, FoundKey, History, KeyInterval, KnownFields,
+    RangeItem, RecordedOp, TxnStep,
 };
 use axon_core::Revision;
 use axon_core::internals::Rng;
@@ -10,20 +11,20 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// Returns all key states in an answer.
-fn key_states(answer: &mut Answer) -> Vec<&mut Found> {
+fn key_states(answer: &mut ClientResponse) -> Vec<&mut FoundKey> {
     match answer {
-        Answer::Got(found)
-        | Answer::Done { before: found, .. }
-        | Answer::Conflict { found, .. } => vec![found],
-        Answer::Txn { results, .. } => results.iter_mut().collect(),
-        Answer::Range { .. } => Vec::new(),
+        ClientResponse::Got(found)
+        | ClientResponse::Done { before: found, .. }
+        | ClientResponse::Conflict { found, .. } => vec![found],
+        ClientResponse::Txn { results, .. } => results.iter_mut().collect(),
+        ClientResponse::Range { .. } => Vec::new(),
     }
 }
 
-fn answers(history: &mut History) -> Vec<&mut Answer> {
+fn answers(history: &mut History) -> Vec<&mut ClientResponse> {
     let outcomes = history.operations.iter_mut().map(|operation| &mut operation.outcome);
     let answer = |outcome| match outcome {
-        &mut Outcome::Ok(ref mut answer) => Some(answer),
+        &mut ClientOutcome::Ok(ref mut answer) => Some(answer),
         _ => None,
     };
     outcomes.filter_map(answer).collect()
@@ -50,12 +51,12 @@ pub fn random_change(history: &mut History, rng: &mut Rng) -> bool {
     }
 }
 
-fn answer_revision(answer: &mut Answer) -> Option<&mut Revision> {
+fn answer_revision(answer: &mut ClientResponse) -> Option<&mut Revision> {
     match answer {
-        Answer::Done { revision, .. }
-        | Answer::Conflict { revision, .. }
-        | Answer::Txn { revision, .. } => revision.as_mut(),
-        Answer::Got(_) | Answer::Range { .. } => None,
+        ClientResponse::Done { revision, .. }
+        | ClientResponse::Conflict { revision, .. }
+        | ClientResponse::Txn { revision, .. } => revision.as_mut(),
+        ClientResponse::Got(_) | ClientResponse::Range { .. } => None,
     }
 }
 
@@ -112,7 +113,7 @@ fn time(history: &mut History, rng: &mut Rng) -> bool {
 
 fn outcome(history: &mut History, rng: &mut Rng) -> bool {
     let Some(operation) = pick(&mut history.operations, rng) else { return false };
-    operation.outcome = if rng.once_in(2) { Outcome::Failed } else { Outcome::Unknown };
+    operation.outcome = if rng.once_in(2) { ClientOutcome::Failed } else { ClientOutcome::Unknown };
     true
 }
 
@@ -126,21 +127,23 @@ fn found(history: &mut History, rng: &mut Rng) -> bool {
     let mut all: Vec<_> = answers(history).into_iter().flat_map(key_states).collect();
     let Some(found) = pick(&mut all, rng) else { return false };
     match &mut **found {
-        Found::Present(known) if !rng.once_in(4) => match rng.below(4) {
+        FoundKey::Present(known) if !rng.once_in(4) => match rng.below(4) {
             0 => known.value = Some(Bytes::from(format!("v{}", rng.below(3)))),
             1 => known.mod_revision = known.mod_revision.map(|known| Revision(known.0 ^ 1)),
             2 => known.version = known.version.map(|version| version + 1),
             _ => known.create_revision = known.create_revision.map(|known| Revision(known.0 ^ 1)),
         },
-        Found::Present(_) => **found = Found::Absent,
-        Found::Absent | Found::Unknown => **found = Found::Present(Known::value("v0")),
+        FoundKey::Present(_) => **found = FoundKey::Absent,
+        FoundKey::Absent | FoundKey::Unknown => {
+            **found = FoundKey::Present(KnownFields::value("v0"));
+        }
     }
     true
 }
 
 /// A bug of a store. Its effect makes every history invalid.
 #[derive(Debug, Clone, Copy)]
-pub enum Bug {
+pub enum StoreBug {
     StaleRead,
     LostWrite,
     DoubledWrite,
@@ -149,7 +152,7 @@ pub enum Bug {
     VisibleFailedWrite,
 }
 
-impl Bug {
+impl StoreBug {
     pub const ALL: [Self; 6] = [
         Self::StaleRead,
         Self::LostWrite,
@@ -177,8 +180,8 @@ fn lost_write(generated: &mut Generated, rng: &mut Rng) -> bool {
     let candidates = last_changes(generated, 1);
     let Some((key, revision)) = choose(&candidates, rng) else { return false };
 
-    let answer = Answer::Got(before(generated, &key, revision));
-    read_last(generated, Action::Get { key }, answer)
+    let answer = ClientResponse::Got(before(generated, &key, revision));
+    read_last(generated, ClientAction::Get { key }, answer)
 }
 
 /// Appends a read that finds the last put of a key applied once more.
@@ -191,8 +194,8 @@ fn doubled_write(generated: &mut Generated, rng: &mut Rng) -> bool {
     pair.mod_revision = generated.store.revision().next();
     pair.version += 1;
 
-    let answer = Answer::Got(Found::Present(pair.into()));
-    read_last(generated, Action::Get { key }, answer)
+    let answer = ClientResponse::Got(FoundKey::Present(pair.into()));
+    read_last(generated, ClientAction::Get { key }, answer)
 }
 
 /// Appends a range read that misses one of the changes of a transaction.
@@ -202,13 +205,13 @@ fn partial_transaction(generated: &mut Generated, rng: &mut Rng) -> bool {
 
     let mut pairs = generated.store.now().clone();
     pairs.remove(&key);
-    let mut pairs: Vec<Pair> = pairs.into_values().map(Pair::from).collect();
-    if let Found::Present(known) = before(generated, &key, revision) {
-        pairs.push(Pair { key, known });
+    let mut pairs: Vec<RangeItem> = pairs.into_values().map(RangeItem::from).collect();
+    if let FoundKey::Present(known) = before(generated, &key, revision) {
+        pairs.push(RangeItem { key, known });
     }
 
-    let answer = Answer::Range { revision: Some(generated.store.revision()), pairs };
-    read_last(generated, Action::Range { span: Span::all(), at: None }, answer)
+    let answer = ClientResponse::Range { revision: Some(generated.store.revision()), pairs };
+    read_last(generated, ClientAction::Range { span: KeyInterval::all(), at: None }, answer)
 }
 
 /// Appends a read that finds the value of a put that failed.
@@ -221,8 +224,8 @@ fn visible_failed_write(generated: &mut Generated, rng: &mut Rng) -> bool {
 
     let mut candidates = Vec::new();
     for operation in operations {
-        if let Action::Put { key, value } = &operation.action
-            && operation.outcome == Outcome::Failed
+        if let ClientAction::Put { key, value } = &operation.action
+            && operation.outcome == ClientOutcome::Failed
             && operation.id.as_ref().is_none_or(is_only_attempt)
         {
             candidates.push((key.clone(), value.clone()));
@@ -231,8 +234,8 @@ fn visible_failed_write(generated: &mut Generated, rng: &mut Rng) -> bool {
     let Some((key, value)) = choose(&candidates, rng) else { return false };
 
     let mod_revision = Some(generated.store.revision().next());
-    let known = Known { mod_revision, ..Known::value(value) };
-    read_last(generated, Action::Get { key }, Answer::Got(Found::Present(known)))
+    let known = KnownFields { mod_revision, ..KnownFields::value(value) };
+    read_last(generated, ClientAction::Get { key }, ClientResponse::Got(FoundKey::Present(known)))
 }
 
 fn choose<T: Clone>(all: &[T], rng: &mut Rng) -> Option<T> {
@@ -243,7 +246,7 @@ fn choose<T: Clone>(all: &[T], rng: &mut Rng) -> Option<T> {
 }
 
 /// Appends a read after all other operations.
-fn read_last(generated: &mut Generated, action: Action, answer: Answer) -> bool {
+fn read_last(generated: &mut Generated, action: ClientAction, answer: ClientResponse) -> bool {
     let history = &mut generated.history;
     let last = history.operations.iter().map(|operation| operation.end.max(Some(operation.begin)));
     let now = last.max().flatten().unwrap_or(0) + 10;
@@ -257,9 +260,9 @@ fn acknowledged(generated: &Generated) -> BTreeMap<u64, usize> {
     let mut found = BTreeMap::new();
     for (at, operation) in generated.history.operations.iter().enumerate() {
         let revision = match &operation.outcome {
-            Outcome::Ok(Answer::Done { revision, .. } | Answer::Txn { revision, .. }) => {
-                revision.unwrap().0
-            }
+            ClientOutcome::Ok(
+                ClientResponse::Done { revision, .. } | ClientResponse::Txn { revision, .. },
+            ) => revision.unwrap().0,
             _ => continue,
         };
 
@@ -271,9 +274,9 @@ fn acknowledged(generated: &Generated) -> BTreeMap<u64, usize> {
             })
         };
         let is_own = match &operation.action {
-            Action::Put { key, value } => wrote(key, value),
-            Action::PutIf { when, value } => wrote(&when.key, value),
-            Action::Txn { then, or_else, .. } => {
+            ClientAction::Put { key, value } => wrote(key, value),
+            ClientAction::PutIf { when, value } => wrote(&when.key, value),
+            ClientAction::Txn { then, or_else, .. } => {
                 then.iter().chain(or_else).any(|step| match step {
                     TxnStep::Put { key, value } => wrote(key, value),
                     _ => false,
@@ -302,7 +305,7 @@ fn last_changes(generated: &Generated, count: usize) -> Vec<(Bytes, u64)> {
 
     // If the key was absent before, a delete without an answer could explain that it is missing.
     last.retain(|key, revision| {
-        matches!(before(generated, key, *revision), Found::Present(_))
+        matches!(before(generated, key, *revision), FoundKey::Present(_))
             && acknowledged.contains_key(revision)
             && generated.store.log[*revision as usize].len() >= count
     });
@@ -310,7 +313,7 @@ fn last_changes(generated: &Generated, count: usize) -> Vec<(Bytes, u64)> {
 }
 
 /// Returns the state of `key` before `revision` changed it.
-fn before(generated: &Generated, key: &Bytes, revision: u64) -> Found {
+fn before(generated: &Generated, key: &Bytes, revision: u64) -> FoundKey {
     let changes = &generated.store.log[revision as usize];
     changes.iter().find(|change| change.key == key).unwrap().before.clone()
 }
@@ -319,21 +322,22 @@ fn before(generated: &Generated, key: &Bytes, revision: u64) -> Found {
 fn stale_read(generated: &mut Generated, rng: &mut Rng) -> bool {
     let acknowledged = acknowledged(generated);
     let operations = &generated.history.operations;
-    let stale = |operation: &Operation| {
-        let Outcome::Ok(Answer::Got(Found::Present(known))) = &operation.outcome else {
+    let stale = |operation: &RecordedOp| {
+        let ClientOutcome::Ok(ClientResponse::Got(FoundKey::Present(known))) = &operation.outcome
+        else {
             return None;
         };
-        let Action::Get { key } = &operation.action else { return None };
+        let ClientAction::Get { key } = &operation.action else { return None };
         let revision = known.mod_revision?.0;
         let writer = &operations[*acknowledged.get(&revision)?];
         let before = before(generated, key, revision);
-        (writer.end? < operation.begin && matches!(before, Found::Present(_))).then_some(before)
+        (writer.end? < operation.begin && matches!(before, FoundKey::Present(_))).then_some(before)
     };
 
     let reads = operations.iter().enumerate();
     let reads: Vec<_> = reads.filter_map(|(at, read)| Some((at, stale(read)?))).collect();
     let Some((at, found)) = choose(&reads, rng) else { return false };
-    generated.history.operations[at].outcome = Outcome::Ok(Answer::Got(found));
+    generated.history.operations[at].outcome = ClientOutcome::Ok(ClientResponse::Got(found));
     true
 }
 
@@ -349,7 +353,7 @@ fn reordered(generated: &mut Generated, rng: &mut Rng) -> bool {
     let mut revisions =
         all.by_ref().filter(|(at, _)| *at == one || *at == other).filter_map(|(_, operation)| {
             match &mut operation.outcome {
-                Outcome::Ok(answer) => answer_revision(answer),
+                ClientOutcome::Ok(answer) => answer_revision(answer),
                 _ => None,
             }
         });

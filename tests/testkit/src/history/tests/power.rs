@@ -1,14 +1,14 @@
 //! The checker and the brute-force search agree, on valid and on damaged histories.
 
 use super::brute;
-use super::generate::{Detail, Params, generate};
-use super::mutate::{self, Bug};
+use super::generate::{Detail, HistoryParams, generate};
+use super::mutate::{self, StoreBug};
 use crate::history::{CheckResult, Checker, History};
 use axon_core::internals::Rng;
 use std::collections::BTreeMap;
 
-fn small(detail: Detail, rng: &mut Rng) -> Params {
-    Params {
+fn small(detail: Detail, rng: &mut Rng) -> HistoryParams {
+    HistoryParams {
         clients: 2 + rng.below(3),
         operations: 3 + rng.below(5) as usize,
         keys: 1 + rng.below(3),
@@ -77,8 +77,8 @@ fn agrees_with_brute_force_without_revisions() {
     compare(Detail::ValuesOnly, 25);
 }
 
-fn long(rng: &mut Rng) -> Params {
-    Params {
+fn long(rng: &mut Rng) -> HistoryParams {
+    HistoryParams {
         clients: 2 + rng.below(8),
         operations: 60 + rng.below(60) as usize,
         keys: 1 + rng.below(8),
@@ -92,7 +92,7 @@ fn long(rng: &mut Rng) -> Params {
 
 #[test]
 fn finds_every_kind_of_bug() {
-    for bug in Bug::ALL {
+    for bug in StoreBug::ALL {
         let mut applied = 0;
         let mut shown = 0;
         let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
@@ -132,7 +132,7 @@ fn accepts_long_valid_histories() {
     let mut undecided = 0;
     for seed in 0..300 {
         let mut rng = Rng::new(seed);
-        let params = Params {
+        let params = HistoryParams {
             clients: 2 + rng.below(8),
             operations: 100 + rng.below(300) as usize,
             keys: 1 + rng.below(10),

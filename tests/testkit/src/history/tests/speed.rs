@@ -1,14 +1,14 @@
 //! Measures how long the checker takes for the history of a long run.
 
-use super::generate::{Detail, Params, generate};
-use crate::history::{Action, Answer, CheckResult, Checker, Found, History};
+use super::generate::{Detail, HistoryParams, generate};
+use crate::history::{CheckResult, Checker, ClientAction, ClientResponse, FoundKey, History};
 use axon_core::Revision;
 use axon_core::internals::Rng;
 use std::time::Instant;
 
 fn measure(detail: Detail, lost_in: u64) {
     let operations = crate::size(20_000, 100_000);
-    let params = Params {
+    let params = HistoryParams {
         clients: 16,
         operations,
         keys: 100,
@@ -43,12 +43,14 @@ fn checks_a_long_history_without_revisions() {
 #[test]
 fn many_writes_without_an_answer_do_not_multiply_the_search() {
     let mut history = History::new();
-    let put = |key: &'static str, value: u64| Action::Put {
+    let put = |key: &'static str, value: u64| ClientAction::Put {
         key: key.into(),
         value: value.to_string().into(),
     };
-    let created =
-        |revision| Answer::Done { revision: Some(Revision(revision)), before: Found::Absent };
+    let created = |revision| ClientResponse::Done {
+        revision: Some(Revision(revision)),
+        before: FoundKey::Absent,
+    };
 
     for (revision, key) in (2..).zip(["a", "b", "c"]) {
         let put = history.begin(0, 2 * revision, put(key, 0));
@@ -59,7 +61,7 @@ fn many_writes_without_an_answer_do_not_multiply_the_search() {
         history.begin(0, 10, put("other", value));
     }
     for key in ["a", "b", "c"] {
-        history.begin(0, 11, Action::Delete { key: key.into() });
+        history.begin(0, 11, ClientAction::Delete { key: key.into() });
     }
 
     for (revision, key) in (8..).zip(["a", "b", "c"]) {

@@ -1,6 +1,9 @@
 //! A reference store: the specified behavior in its simplest form.
 
-use crate::history::{Action, Answer, Change, Condition, Found, Known, Operand, Pair, TxnStep};
+use crate::history::{
+    ClientAction, ClientResponse, FoundKey, KeyCondition, KnownFields, Operand, RangeItem,
+    RecordedChange, TxnStep,
+};
 use axon_core::{KeyValue, Revision};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -9,17 +12,17 @@ type Pairs = BTreeMap<Bytes, KeyValue>;
 
 /// The store, optionally with its past states.
 #[derive(Debug, Clone)]
-pub struct Store {
+pub struct ReferenceStore {
     revision: u64,
     now: Pairs,
     /// By revision.
     past: Option<Vec<Pairs>>,
     /// The changes of each revision, sorted by key; revision 0 is empty.
-    pub log: Vec<Vec<Change>>,
-    answered: BTreeMap<String, Answer>,
+    pub log: Vec<Vec<RecordedChange>>,
+    answered: BTreeMap<String, ClientResponse>,
 }
 
-impl Store {
+impl ReferenceStore {
     pub fn new() -> Self {
         Self { past: Some(vec![Pairs::new()]), ..Self::without_past() }
     }
@@ -49,13 +52,17 @@ impl Store {
         self.past.as_ref()?.get(usize::try_from(revision.0).unwrap())
     }
 
-    fn found(&self, key: &Bytes) -> Found {
+    fn found(&self, key: &Bytes) -> FoundKey {
         self.now.get(key).cloned().into()
     }
 
     /// Executes `action`, once for each id. Returns `None` if it reads a revision that does not
     /// exist yet.
-    pub fn execute_once(&mut self, id: Option<&String>, action: &Action) -> Option<Answer> {
+    pub fn execute_once(
+        &mut self,
+        id: Option<&String>,
+        action: &ClientAction,
+    ) -> Option<ClientResponse> {
         if let Some(answer) = id.and_then(|id| self.answered.get(id)) {
             return Some(answer.clone());
         }
@@ -67,40 +74,46 @@ impl Store {
         Some(answer)
     }
 
-    fn execute(&mut self, action: &Action) -> Option<Answer> {
+    fn execute(&mut self, action: &ClientAction) -> Option<ClientResponse> {
         Some(match action {
-            Action::Get { key } => Answer::Got(self.found(key)),
-            Action::Put { key, value } => self.write(&TxnStep::put(key.clone(), value.clone())),
-            Action::Delete { key } => self.write(&TxnStep::delete(key.clone())),
-            Action::PutIf { when, value } if self.holds(when) => {
+            ClientAction::Get { key } => ClientResponse::Got(self.found(key)),
+            ClientAction::Put { key, value } => {
+                self.write(&TxnStep::put(key.clone(), value.clone()))
+            }
+            ClientAction::Delete { key } => self.write(&TxnStep::delete(key.clone())),
+            ClientAction::PutIf { when, value } if self.holds(when) => {
                 self.write(&TxnStep::put(when.key.clone(), value.clone()))
             }
-            Action::DeleteIf { when } if self.holds(when) => {
+            ClientAction::DeleteIf { when } if self.holds(when) => {
                 self.write(&TxnStep::delete(when.key.clone()))
             }
-            Action::PutIf { when, .. } | Action::DeleteIf { when } => {
-                Answer::Conflict { revision: Some(self.revision()), found: self.found(&when.key) }
+            ClientAction::PutIf { when, .. } | ClientAction::DeleteIf { when } => {
+                ClientResponse::Conflict {
+                    revision: Some(self.revision()),
+                    found: self.found(&when.key),
+                }
             }
-            Action::Txn { when, then, or_else } => {
+            ClientAction::Txn { when, then, or_else } => {
                 let succeeded = when.iter().all(|when| self.holds(when));
                 let results = self.steps(if succeeded { then } else { or_else });
-                Answer::Txn { succeeded, revision: Some(self.revision()), results }
+                ClientResponse::Txn { succeeded, revision: Some(self.revision()), results }
             }
-            Action::Range { span, at } => {
+            ClientAction::Range { span, at } => {
                 let revision = at.unwrap_or(self.revision());
                 let pairs = self.at(revision)?.values().cloned();
-                let pairs = pairs.filter(|pair| span.contains(&pair.key)).map(Pair::from).collect();
-                Answer::Range { revision: Some(revision), pairs }
+                let pairs =
+                    pairs.filter(|pair| span.contains(&pair.key)).map(RangeItem::from).collect();
+                ClientResponse::Range { revision: Some(revision), pairs }
             }
         })
     }
 
-    fn write(&mut self, step: &TxnStep) -> Answer {
+    fn write(&mut self, step: &TxnStep) -> ClientResponse {
         let before = self.steps(std::slice::from_ref(step)).remove(0);
-        Answer::Done { revision: Some(self.revision()), before }
+        ClientResponse::Done { revision: Some(self.revision()), before }
     }
 
-    fn steps(&mut self, steps: &[TxnStep]) -> Vec<Found> {
+    fn steps(&mut self, steps: &[TxnStep]) -> Vec<FoundKey> {
         let revision = self.revision().next();
         let mut pairs = self.now.clone();
         let mut changes = Vec::new();
@@ -108,10 +121,10 @@ impl Store {
 
         for step in steps {
             let key = step.key();
-            let before: Found = pairs.get(key).cloned().into();
+            let before: FoundKey = pairs.get(key).cloned().into();
             results.push(before.clone());
 
-            let change = |after| changes.push(Change { key: key.clone(), after, before });
+            let change = |after| changes.push(RecordedChange { key: key.clone(), after, before });
             match step {
                 TxnStep::Get { .. } => {}
                 TxnStep::Put { value, .. } => {
@@ -148,7 +161,7 @@ impl Store {
         results
     }
 
-    fn holds(&self, when: &Condition) -> bool {
+    fn holds(&self, when: &KeyCondition) -> bool {
         let pair = self.now.get(&when.key);
         let relation = when.relation;
         match &when.operand {
@@ -167,20 +180,20 @@ impl Store {
 }
 
 /// Reports whether `answer` equals `full`, or is `full` with details left out.
-pub fn is_consistent(answer: &Answer, full: &Answer) -> bool {
+pub fn is_consistent(answer: &ClientResponse, full: &ClientResponse) -> bool {
     match (answer, full) {
-        (Answer::Got(answer), Answer::Got(full)) => found(answer, full),
+        (ClientResponse::Got(answer), ClientResponse::Got(full)) => found(answer, full),
         (
-            Answer::Done { revision, before: answer },
-            Answer::Done { revision: is, before: full },
+            ClientResponse::Done { revision, before: answer },
+            ClientResponse::Done { revision: is, before: full },
         )
         | (
-            Answer::Conflict { revision, found: answer },
-            Answer::Conflict { revision: is, found: full },
+            ClientResponse::Conflict { revision, found: answer },
+            ClientResponse::Conflict { revision: is, found: full },
         ) => same(revision.as_ref(), is.as_ref()) && found(answer, full),
         (
-            Answer::Txn { succeeded, revision, results: answer },
-            Answer::Txn { succeeded: does, revision: is, results: full },
+            ClientResponse::Txn { succeeded, revision, results: answer },
+            ClientResponse::Txn { succeeded: does, revision: is, results: full },
         ) => {
             succeeded == does
                 && same(revision.as_ref(), is.as_ref())
@@ -188,8 +201,8 @@ pub fn is_consistent(answer: &Answer, full: &Answer) -> bool {
                 && answer.iter().zip(full).all(|(answer, full)| found(answer, full))
         }
         (
-            Answer::Range { revision, pairs: answer },
-            Answer::Range { revision: is, pairs: full },
+            ClientResponse::Range { revision, pairs: answer },
+            ClientResponse::Range { revision: is, pairs: full },
         ) => {
             same(revision.as_ref(), is.as_ref())
                 && answer.len() == full.len()
@@ -205,15 +218,15 @@ fn same<T: PartialEq>(answer: Option<&T>, is: Option<&T>) -> bool {
     answer.is_none() || answer == is
 }
 
-fn found(answer: &Found, full: &Found) -> bool {
+fn found(answer: &FoundKey, full: &FoundKey) -> bool {
     match (answer, full) {
-        (Found::Unknown, _) | (Found::Absent, Found::Absent) => true,
-        (Found::Present(answer), Found::Present(full)) => known(answer, full),
+        (FoundKey::Unknown, _) | (FoundKey::Absent, FoundKey::Absent) => true,
+        (FoundKey::Present(answer), FoundKey::Present(full)) => known(answer, full),
         _ => false,
     }
 }
 
-fn known(answer: &Known, full: &Known) -> bool {
+fn known(answer: &KnownFields, full: &KnownFields) -> bool {
     same(answer.value.as_ref(), full.value.as_ref())
         && same(answer.mod_revision.as_ref(), full.mod_revision.as_ref())
         && same(answer.create_revision.as_ref(), full.create_revision.as_ref())

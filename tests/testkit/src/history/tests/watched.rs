@@ -1,15 +1,16 @@
 //! Watches: events of a correct store pass, and every bug is found.
 
-use super::generate::{Detail, Generated, Params, generate};
+use super::generate::{Detail, Generated, HistoryParams, generate};
 use crate::history::{
-    Change, CheckResult, Checker, Event, Found, Known, Span, Start, Watch, WatchId, WatchMessage,
+    CheckResult, Checker, FoundKey, KeyInterval, KnownFields, RecordedChange, RecordedEvent,
+    RecordedStart, RecordedWatch, WatchId, WatchMessage,
 };
 use axon_core::Revision;
 use axon_core::internals::Rng;
 use std::collections::BTreeMap;
 
-fn params(rng: &mut Rng) -> Params {
-    Params {
+fn params(rng: &mut Rng) -> HistoryParams {
+    HistoryParams {
         clients: 2 + rng.below(5),
         operations: 40 + rng.below(60) as usize,
         keys: 1 + rng.below(6),
@@ -21,11 +22,11 @@ fn params(rng: &mut Rng) -> Params {
     }
 }
 
-fn span(rng: &mut Rng) -> Span {
+fn span(rng: &mut Rng) -> KeyInterval {
     match rng.below(3) {
-        0 => Span::all(),
-        1 => Span { from: "k01".into(), to: Some("k03".into()) },
-        _ => Span { from: "k00".into(), to: Some("k00\0".into()) },
+        0 => KeyInterval::all(),
+        1 => KeyInterval { from: "k01".into(), to: Some("k03".into()) },
+        _ => KeyInterval { from: "k00".into(), to: Some("k00\0".into()) },
     }
 }
 
@@ -36,20 +37,20 @@ fn watch(generated: &mut Generated, rng: &mut Rng) {
     let begin = rng.below(last + 1);
     let mut at = generated.times[begin as usize];
     let start = match rng.below(3) {
-        0 => Start::From(Revision(begin + 1)),
-        1 => Start::State,
+        0 => RecordedStart::From(Revision(begin + 1)),
+        1 => RecordedStart::State,
         // Delivers the first revision after that moment.
-        _ => Start::Now(at),
+        _ => RecordedStart::Now(at),
     };
     let begin = match start {
-        Start::Now(time) => {
+        RecordedStart::Now(time) => {
             generated.times.iter().filter(|generated| **generated <= time).count() as u64 - 1
         }
-        Start::From(_) | Start::State => begin,
+        RecordedStart::From(_) | RecordedStart::State => begin,
     };
 
     let mut id = generated.history.watch(span.clone(), start);
-    if start == Start::State {
+    if start == RecordedStart::State {
         add_initial_state(generated, id, begin, &span, at);
     }
 
@@ -61,7 +62,7 @@ fn watch(generated: &mut Generated, rng: &mut Rng) {
         if !changes.is_empty() {
             if rng.once_in(2) {
                 for change in &mut changes {
-                    change.before = Found::Unknown;
+                    change.before = FoundKey::Unknown;
                 }
             }
             generated.history.deliver(
@@ -79,13 +80,19 @@ fn watch(generated: &mut Generated, rng: &mut Rng) {
         }
     }
 
-    if !matches!(start, Start::Now(_)) {
+    if !matches!(start, RecordedStart::Now(_)) {
         generated.history.watches[id.0].complete_to = Some(Revision(last));
     }
 }
 
-fn add_initial_state(generated: &mut Generated, id: WatchId, revision: u64, span: &Span, at: u64) {
-    let mut state: BTreeMap<_, Known> = BTreeMap::new();
+fn add_initial_state(
+    generated: &mut Generated,
+    id: WatchId,
+    revision: u64,
+    span: &KeyInterval,
+    at: u64,
+) {
+    let mut state: BTreeMap<_, KnownFields> = BTreeMap::new();
     for change in generated.store.log[..=revision as usize].iter().flatten() {
         match &change.after {
             Some(known) => drop(state.insert(change.key.clone(), known.clone())),
@@ -95,7 +102,7 @@ fn add_initial_state(generated: &mut Generated, id: WatchId, revision: u64, span
 
     let inside = state.into_iter().filter(|(key, _)| span.contains(key));
     for (key, known) in inside {
-        let changes = vec![Change { key, after: Some(known), before: Found::Unknown }];
+        let changes = vec![RecordedChange { key, after: Some(known), before: FoundKey::Unknown }];
         generated.history.deliver(
             id,
             at,
@@ -128,7 +135,7 @@ fn accepts_watches_of_a_correct_store() {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Bug {
+enum WatchBug {
     Dropped,
     Doubled,
     Swapped,
@@ -140,24 +147,24 @@ enum Bug {
     ResumedLate,
 }
 
-const BUGS: [Bug; 9] = [
-    Bug::Dropped,
-    Bug::Doubled,
-    Bug::Swapped,
-    Bug::Partial,
-    Bug::OtherValue,
-    Bug::Invented,
-    Bug::TooEarly,
-    Bug::Resynced,
-    Bug::ResumedLate,
+const BUGS: [WatchBug; 9] = [
+    WatchBug::Dropped,
+    WatchBug::Doubled,
+    WatchBug::Swapped,
+    WatchBug::Partial,
+    WatchBug::OtherValue,
+    WatchBug::Invented,
+    WatchBug::TooEarly,
+    WatchBug::Resynced,
+    WatchBug::ResumedLate,
 ];
 
-impl Bug {
+impl WatchBug {
     /// Applies the bug to a watch that started at a revision. Returns `false` if that is not
     /// possible.
-    fn apply(self, watch: &mut Watch, rng: &mut Rng) -> bool {
-        let Start::From(from) = watch.start else { return false };
-        let is_batch = |event: &Event| matches!(event.message, WatchMessage::Batch { .. });
+    fn apply(self, watch: &mut RecordedWatch, rng: &mut Rng) -> bool {
+        let RecordedStart::From(from) = watch.start else { return false };
+        let is_batch = |event: &RecordedEvent| matches!(event.message, WatchMessage::Batch { .. });
         let batches: Vec<usize> =
             (0..watch.events.len()).filter(|at| is_batch(&watch.events[*at])).collect();
         if batches.len() < 2 {
@@ -165,9 +172,9 @@ impl Bug {
         }
 
         // Never the last one: only a later event proves that it is missing.
-        let place = rng.below(batches.len() as u64 - 1) as usize;
-        let at = batches[place];
-        let later = batches[place + 1];
+        let index = rng.below(batches.len() as u64 - 1) as usize;
+        let at = batches[index];
+        let later = batches[index + 1];
 
         match self {
             Self::Dropped => drop(watch.events.remove(at)),
@@ -178,7 +185,7 @@ impl Bug {
                     return false;
                 };
                 watch.events.drain(..=at);
-                watch.start = Start::From(revision.next());
+                watch.start = RecordedStart::From(revision.next());
                 return watch.resumes.is_some() && revision >= from;
             }
             Self::Resynced => {
@@ -194,10 +201,10 @@ impl Bug {
                 };
                 match self {
                     Self::Partial if changes.len() > 1 => drop(changes.pop()),
-                    Self::OtherValue => changes[0].after = Some(Known::value("other")),
+                    Self::OtherValue => changes[0].after = Some(KnownFields::value("other")),
                     Self::Invented => {
                         let key = [changes[0].key.as_ref(), b"\0"].concat().into();
-                        let change = Change { key, ..changes[0].clone() };
+                        let change = RecordedChange { key, ..changes[0].clone() };
                         changes.push(change);
                     }
                     _ => return false,
@@ -246,7 +253,7 @@ fn allows_a_resync_for_a_reader_that_may_lag() {
         let watches = &mut generated.history.watches;
         let Some(lagging) = watches
             .iter_mut()
-            .find_map(|watch| Bug::Resynced.apply(watch, &mut rng).then_some(watch))
+            .find_map(|watch| WatchBug::Resynced.apply(watch, &mut rng).then_some(watch))
         else {
             continue;
         };

@@ -30,7 +30,7 @@
 		busy = true;
 		try {
 			const renewed = await changePassword(current, password);
-			token.set(renewed.token, token.isSession() ? 'session' : 'pasted');
+			token.set(renewed.token, token.isLoginToken() ? 'login' : 'pasted');
 			session.refresh();
 			toasts.add({ tone: 'ok', title: 'Password changed' });
 			open = false;

@@ -21,7 +21,7 @@ describe('a token', () => {
 		expect(expiryWarning(token('ci', 0, days), day * DAY)).toBe(warning);
 	});
 
-	it('is not listed if it is a session, or was rotated', () => {
+	it('is not listed if it is a login token, or was rotated', () => {
 		const rotated = token('ci', 80, 170);
 		const ofAnother = token('ci', 0, 90, 'grace');
 		const all = [rotated, token('ci', 0, 80.04), token(null, 80, 80.5), ofAnother];

@@ -16,8 +16,8 @@
 
 	onMount(async () => {
 		const { lease, token } = candidate;
-		const places = leases.find(({ id }) => id === lease)?.places;
-		const key = places?.find(({ queue }) => equal(queue, name))?.key;
+		const lockKeys = leases.find(({ id }) => id === lease)?.lockKeys;
+		const key = lockKeys?.find(({ queue }) => equal(queue, name))?.key;
 		// Without its history, only the lease is shown.
 		const found = key && (await history(key, { limit: 1, before: token + 1 }).catch(() => null));
 		first = found?.versions[0];

@@ -8,7 +8,7 @@ const lease = (id: string, ...queues: string[]): Lease => ({
 	ttl: 10,
 	remaining: 9,
 	keys: [],
-	places: queues.map((name) => ({ key: toBytes(`${name}/${id}`), queue: toBytes(name) })),
+	lockKeys: queues.map((name) => ({ key: toBytes(`${name}/${id}`), queue: toBytes(name) })),
 	more: false
 });
 

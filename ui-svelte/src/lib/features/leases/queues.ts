@@ -13,7 +13,7 @@ export interface Queue {
 /** The names of the queues that these leases are in. */
 export function queueNames(leases: readonly Lease[]): Uint8Array[] {
 	const names = new Map<string, Uint8Array>();
-	for (const { queue } of leases.flatMap(({ places }) => places)) {
+	for (const { queue } of leases.flatMap(({ lockKeys }) => lockKeys)) {
 		names.set(display(queue).text, queue);
 	}
 	return [...names].sort(([one], [other]) => (one < other ? -1 : 1)).map(([, name]) => name);

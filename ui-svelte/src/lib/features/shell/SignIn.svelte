@@ -1,5 +1,5 @@
 <script lang="ts">
-	// The sign-in page. A password needs a quorum, because it creates a session. A token does not.
+	// The sign-in page. Only a password needs a quorum, because it creates a login token.
 	import { ApiError, messageOf } from '$lib/api/client';
 	import { sentence } from '$lib/format/sentence';
 	import { session } from '$lib/state/session.svelte';

@@ -11,7 +11,7 @@
 	import Input from '$lib/ui/Input.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import { PrefixDelete } from './bulk.svelte';
-	import StepsView from './StepsView.svelte';
+	import BatchProgress from './BatchProgress.svelte';
 
 	type Props = { open: boolean; prefix: Bytes; ondone: () => void };
 
@@ -29,8 +29,8 @@
 	});
 
 	const word = $derived(prefix.length === 0 ? 'every key' : display(prefix).text);
-	const stage = $derived(job?.steps.stage ?? 'ready');
-	const finished = $derived(job?.steps.finished ?? false);
+	const stage = $derived(job?.batches.stage ?? 'ready');
+	const finished = $derived(job?.batches.finished ?? false);
 	const busy = $derived(stage === 'running' || stage === 'stuck');
 	const reason = $derived.by(() => {
 		if (live.canWrite.reason !== null) return live.canWrite.reason;
@@ -48,7 +48,7 @@
 <Dialog
 	bind:open
 	title={prefix.length === 0 ? 'Delete every key?' : `Delete all keys under ${keyLabel(prefix)}?`}
-	onclose={() => job?.steps.cancel()}
+	onclose={() => job?.batches.cancel()}
 >
 	{#if job !== null}
 		<form
@@ -81,8 +81,8 @@
 					/>
 				</Field>
 			{:else}
-				<StepsView
-					steps={job.steps}
+				<BatchProgress
+					batches={job.batches}
 					label="Keys deleted"
 					done={job.deleted}
 					total={job.count}
@@ -108,7 +108,7 @@
 		{#if finished}
 			<Button variant="primary" onclick={() => (open = false)}>Close</Button>
 		{:else if busy}
-			<Button onclick={() => job?.steps.cancel()}>Cancel</Button>
+			<Button onclick={() => job?.batches.cancel()}>Cancel</Button>
 		{:else}
 			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
 			<Button variant="danger" type="submit" form="delete-prefix" disabledReason={reason}

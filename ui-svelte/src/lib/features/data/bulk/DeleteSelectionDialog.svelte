@@ -9,8 +9,8 @@
 	import { session } from '$lib/state/session.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
-	import { SelectionDelete, STEP_KEYS } from './selection-delete.svelte';
-	import StepsView from './StepsView.svelte';
+	import { SelectionDelete, BATCH_KEYS } from './selection-delete.svelte';
+	import BatchProgress from './BatchProgress.svelte';
 
 	type Props = { open: boolean; entries: readonly Entry[]; ondone: () => void };
 
@@ -24,8 +24,8 @@
 		else job = null;
 	});
 
-	const stage = $derived(job?.steps.stage ?? 'ready');
-	const finished = $derived(job?.steps.finished ?? false);
+	const stage = $derived(job?.batches.stage ?? 'ready');
+	const finished = $derived(job?.batches.finished ?? false);
 	const chosen = $derived(job?.entries ?? []);
 	const locks = $derived(chosen.filter(({ queue }) => queue).length);
 	/** The server would reject only the batch of such a key, after it has applied those before. */
@@ -60,13 +60,13 @@
 <Dialog
 	bind:open
 	title={`Delete ${plural(chosen.length, 'key')}?`}
-	onclose={() => job?.steps.cancel()}
+	onclose={() => job?.batches.cancel()}
 >
 	{#if job !== null}
 		{#if stage === 'ready'}
 			<p>
 				Keys modified since they were listed are skipped.
-				{#if chosen.length > STEP_KEYS}Each batch of {STEP_KEYS} keys is a separate revision.{/if}
+				{#if chosen.length > BATCH_KEYS}Each batch of {BATCH_KEYS} keys is a separate revision.{/if}
 			</p>
 			{#if locks > 0}<p class="mt-2 font-medium text-warn">
 					{plural(locks, 'key')} of locks or elections: a lock would pass on while its holder may still
@@ -75,10 +75,10 @@
 			{@render names(chosen.map(({ key }) => key))}
 			{#if forbidden}<p class="mt-2 text-crit">{forbidden}.</p>{/if}
 		{:else}
-			<StepsView
-				steps={job.steps}
+			<BatchProgress
+				batches={job.batches}
 				label="Keys processed"
-				done={job.steps.done}
+				done={job.batches.done}
 				total={chosen.length}
 				failure="Not all keys were deleted"
 			/>
@@ -104,7 +104,7 @@
 				>Delete {plural(chosen.length, 'key')}</Button
 			>
 		{:else}
-			<Button onclick={() => job?.steps.cancel()}>Cancel</Button>
+			<Button onclick={() => job?.batches.cancel()}>Cancel</Button>
 		{/if}
 	{/snippet}
 </Dialog>

@@ -10,7 +10,7 @@
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import { save } from '$lib/ui/save';
 	import { Export } from './export.svelte';
-	import StepsView from './StepsView.svelte';
+	import BatchProgress from './BatchProgress.svelte';
 
 	type Props = { open: boolean; prefix: Bytes; read: Consistency };
 
@@ -25,7 +25,7 @@
 		void fresh.loadCount();
 	});
 
-	const stage = $derived(job?.steps.stage ?? 'ready');
+	const stage = $derived(job?.batches.stage ?? 'ready');
 	const name = $derived(exportName(prefix));
 
 	async function run() {
@@ -34,7 +34,7 @@
 	}
 </script>
 
-<Dialog bind:open title="Export keys" onclose={() => job?.steps.cancel()}>
+<Dialog bind:open title="Export keys" onclose={() => job?.batches.cancel()}>
 	{#if job !== null}
 		<div class="space-y-4">
 			<p class="text-ink-2">
@@ -43,8 +43,8 @@
 				{#if job.count !== null}{plural(job.count, 'key')} to export.{/if}
 			</p>
 			{#if stage !== 'ready'}
-				<StepsView
-					steps={job.steps}
+				<BatchProgress
+					batches={job.batches}
 					label="Keys exported"
 					done={job.lines}
 					total={job.count}
@@ -61,7 +61,7 @@
 	{/if}
 	{#snippet footer()}
 		{#if stage === 'running'}
-			<Button onclick={() => job?.steps.cancel()}>Cancel</Button>
+			<Button onclick={() => job?.batches.cancel()}>Cancel</Button>
 		{:else if stage === 'ready'}
 			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
 			<Button variant="primary" onclick={run}>Export</Button>

@@ -8,7 +8,7 @@
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import { Import } from './import.svelte';
-	import StepsView from './StepsView.svelte';
+	import BatchProgress from './BatchProgress.svelte';
 
 	type Props = { open: boolean; ondone: () => void };
 
@@ -21,9 +21,9 @@
 		if (open) job = null;
 	});
 
-	const isChecked = $derived(job?.plan.steps.stage === 'done');
-	const stage = $derived(job?.result.steps.stage ?? 'ready');
-	const finished = $derived(job?.result.steps.finished ?? false);
+	const isChecked = $derived(job?.plan.batches.stage === 'done');
+	const stage = $derived(job?.result.batches.stage ?? 'ready');
+	const finished = $derived(job?.result.batches.finished ?? false);
 	const busy = $derived(stage === 'running' || stage === 'stuck');
 	const reason = $derived.by(() => {
 		if (live.canWrite.reason !== null) return live.canWrite.reason;
@@ -83,8 +83,8 @@
 		{#if job !== null}
 			{@const { plan, result, file } = job}
 			{#if !isChecked}
-				<StepsView
-					steps={plan.steps}
+				<BatchProgress
+					batches={plan.batches}
 					label="Bytes checked"
 					done={plan.bytes}
 					total={file.size}
@@ -111,8 +111,8 @@
 					</ul>
 				{/if}
 			{:else}
-				<StepsView
-					steps={result.steps}
+				<BatchProgress
+					batches={result.batches}
 					label="Keys imported"
 					done={result.written}
 					total={plan.written}

@@ -1,4 +1,4 @@
-/** Bulk operations on keys. They run in atomic steps and can be cancelled between two steps. */
+/** Bulk operations on keys. They run in atomic batches and can be cancelled in between. */
 import { ApiError } from '$lib/api/client';
 import {
 	countKeys,
@@ -12,17 +12,17 @@ import {
 import { isUnknown } from '$lib/api/problem';
 import { prefixEnd, successor, type Bytes } from '$lib/keys/range';
 
-/** Keys that one step deletes: the most operations of a transaction. */
-const STEP_KEYS = 512;
-/** How often a step is retried after a temporary rejection. */
+/** Keys that one batch deletes: the most operations of a transaction. */
+const BATCH_KEYS = 512;
+/** How often a batch is retried after a temporary rejection. */
 const RETRIES_MAX = 10;
 
 export type Stage = 'ready' | 'running' | 'stuck' | 'done' | 'cancelled' | 'failed';
 
-/** Runs the steps. After a step without a response it waits until the user retries it or cancels. */
-export class Steps {
+/** Runs the batches. If one gets no response, waits until the user retries or cancels. */
+export class Batches {
 	stage = $state<Stage>('ready');
-	/** Why it failed or is stuck. If the user gives up on a step, this stays. */
+	/** Why it failed or is stuck. If the user gives up on a batch, this stays. */
 	error = $state.raw<unknown>(null);
 	done = $state(0);
 	#cancelled = false;
@@ -55,13 +55,13 @@ export class Steps {
 		this.#decide?.(false);
 	}
 
-	/** Retries the step that had no response. */
+	/** Retries the batch that had no response. */
 	retry(): void {
 		this.#decide?.(true);
 	}
 
-	/** Carries out a step. Retries use the same idempotency key. Returns null if it was given up. */
-	async step<T>(send: (idempotencyKey: string) => Promise<T>): Promise<T | null> {
+	/** Sends a batch. Retries use the same idempotency key. Returns null if it was given up. */
+	async send<T>(send: (idempotencyKey: string) => Promise<T>): Promise<T | null> {
 		const idempotencyKey = newIdempotencyKey();
 		for (let retries = 0; ;) {
 			try {
@@ -101,9 +101,9 @@ function isTemporary(error: unknown): error is ApiError {
 	);
 }
 
-/** Deletes all keys with a prefix, as `axon rm` does: atomically, or else in steps. */
+/** Deletes all keys with a prefix, as `axon rm` does: atomically, or else in batches. */
 export class PrefixDelete {
-	readonly steps = new Steps();
+	readonly batches = new Batches();
 	/** The number of keys; null: not counted yet. */
 	count = $state<number | null>(null);
 	countError = $state.raw<unknown>(null);
@@ -127,21 +127,21 @@ export class PrefixDelete {
 	}
 
 	run(): Promise<void> {
-		return this.steps.run(async () => {
+		return this.batches.run(async () => {
 			try {
 				await this.#deleteAtomically();
 			} catch (error) {
-				const needsSteps =
+				const needsBatches =
 					error instanceof ApiError && ['too_large', 'disk_full'].includes(error.code);
-				if (!needsSteps) throw error;
-				await this.#deleteInSteps();
+				if (!needsBatches) throw error;
+				await this.#deleteInBatches();
 			}
 			this.left = (await countKeys({ prefix: this.prefix })).count;
 		});
 	}
 
 	async #deleteAtomically(): Promise<void> {
-		const done = await this.steps.step((idempotencyKey) =>
+		const done = await this.batches.send((idempotencyKey) =>
 			deletePrefix(this.prefix, { idempotencyKey })
 		);
 		this.deleted = done?.deleted ?? 0;
@@ -149,13 +149,13 @@ export class PrefixDelete {
 	}
 
 	/** Deletes the keys that were counted. Those that were created since stay. */
-	async #deleteInSteps(): Promise<void> {
+	async #deleteInBatches(): Promise<void> {
 		const end = prefixEnd(this.prefix) ?? undefined;
 		let start = this.prefix;
 
 		// Each page is read at the latest revision. A cursor would fail once its own is compacted.
-		while (!this.steps.cancelled) {
-			const page = await getPage({ start, end, limit: STEP_KEYS, keysOnly: true });
+		while (!this.batches.cancelled) {
+			const page = await getPage({ start, end, limit: BATCH_KEYS, keysOnly: true });
 			const counted = (this.#revision ??= page.revision);
 			await this.#deleteKeys(page.items.filter((entry) => entry.create_revision <= counted));
 
@@ -169,7 +169,7 @@ export class PrefixDelete {
 		if (entries.length === 0) return;
 
 		const success = entries.map(({ key }) => ({ delete: keyFields(key) }));
-		const done = await this.steps.step((idempotencyKey) =>
+		const done = await this.batches.send((idempotencyKey) =>
 			txn({ compare: [], success }, { idempotencyKey })
 		);
 		for (const result of done?.results ?? []) {

@@ -1,12 +1,12 @@
 /** Exports the keys with a prefix as JSON lines. The response is streamed: the browser stores it on disk. */
 import { countKeys, exportLines, type Consistency } from '$lib/api/kv';
 import type { Bytes } from '$lib/keys/range';
-import { Steps } from './bulk.svelte';
+import { Batches } from './bulk.svelte';
 
 const LINE_BREAK = 0x0a;
 
 export class Export {
-	readonly steps = new Steps();
+	readonly batches = new Batches();
 	/** The number of keys; null: unknown. */
 	count = $state<number | null>(null);
 	lines = $state(0);
@@ -32,13 +32,13 @@ export class Export {
 	/** Runs the export. Returns null if it failed or was cancelled. */
 	async run(): Promise<Blob | null> {
 		let file: Blob | null = null;
-		await this.steps.run(async () => {
+		await this.batches.run(async () => {
 			const query = { prefix: this.prefix, consistency: this.read };
 			const { body, read } = await exportLines(query, this.#stop.signal);
 			this.revision = read.revision;
 			const counted = new TransformStream<Uint8Array<ArrayBuffer>, Uint8Array<ArrayBuffer>>({
 				transform: (part, controller) => {
-					if (this.steps.cancelled) return controller.terminate();
+					if (this.batches.cancelled) return controller.terminate();
 					for (const byte of part) if (byte === LINE_BREAK) this.lines += 1;
 					this.bytes += part.length;
 					controller.enqueue(part);
@@ -46,6 +46,6 @@ export class Export {
 			});
 			file = await new Response(body.pipeThrough(counted)).blob();
 		});
-		return this.steps.stage === 'done' ? file : null;
+		return this.batches.stage === 'done' ? file : null;
 	}
 }

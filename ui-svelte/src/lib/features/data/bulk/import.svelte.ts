@@ -3,14 +3,14 @@ import { decodeText } from '$lib/api/base64';
 import { applyImport, planImport, type Batch, type Imported } from '$lib/api/import';
 import type { Bytes } from '$lib/keys/range';
 import { batches } from './batches';
-import { Steps } from './bulk.svelte';
+import { Batches } from './bulk.svelte';
 
 /** The most overwritten keys that are listed; the others are only counted. */
 const LISTED_MAX = 20;
 
 /** One pass over the file, with the sums of the server's responses. */
 class Pass {
-	readonly steps = new Steps();
+	readonly batches = new Batches();
 	/** Bytes of the file that are done. */
 	bytes = $state(0);
 	/** The first line of the current request. */
@@ -29,10 +29,10 @@ class Pass {
 
 	/** Sends the file. `send` returns null if the user has given up on a request. */
 	run(file: Blob, send: (batch: Batch) => Promise<Imported | null>): Promise<void> {
-		return this.steps.run(async () => {
+		return this.batches.run(async () => {
 			for await (const batch of batches(file)) {
 				this.line = batch.firstLine;
-				if (this.steps.cancelled) return;
+				if (this.batches.cancelled) return;
 
 				const done = await send(batch);
 				if (done === null) return;
@@ -69,12 +69,12 @@ export class Import {
 
 	run(): Promise<void> {
 		return this.result.run(this.file, (batch) =>
-			this.result.steps.step((idempotencyKey) => applyImport(batch, idempotencyKey))
+			this.result.batches.send((idempotencyKey) => applyImport(batch, idempotencyKey))
 		);
 	}
 
 	cancel(): void {
-		this.plan.steps.cancel();
-		this.result.steps.cancel();
+		this.plan.batches.cancel();
+		this.result.batches.cancel();
 	}
 }

@@ -11,7 +11,7 @@ const UNDO_MS = 10_000;
 const SKIPPED = {
 	changed: 'changed again later',
 	linked: 'changed together with a key that was changed again',
-	too_large: 'its revision is too large for one step',
+	too_large: 'its revision is too large for one transaction',
 	expired: 'it would have expired by now',
 	lock: 'part of a lock'
 };

@@ -1,10 +1,10 @@
-//! Keeps the list of bases up to date, and uploads a new one when it is due.
+//! Keeps the list of base backups up to date, and uploads a new one when it is due.
 //!
-//! A *base* is an archived snapshot of the state: its *parts*, and a manifest that counts them.
+//! Each one is stored as numbered parts, and a manifest that counts them.
 
-use super::{Archiver, Job};
+use super::{ArchiveJob, Archiver};
 use crate::archive::error::{ArchiveError, Result};
-use crate::archive::objects::{Base, OBJECT_BYTES, Point};
+use crate::archive::objects::{BaseBackup, OBJECT_BYTES, Point};
 use crate::mvcc::transfer::SnapshotSource;
 use crate::runtime;
 use bytes::Bytes;
@@ -12,9 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a base waits for the log to reach it.
+/// How long a base backup waits for the log to reach it.
 const LOG_DEADLINE: Duration = Duration::from_mins(10);
-/// The attempts to upload one part. A large base must not start again because of one request.
+/// The attempts to upload one part. A large base backup must not start again because of one
+/// request.
 const PART_ATTEMPTS: usize = 5;
 
 /// Runs until the replica stops.
@@ -38,34 +39,38 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
 
         listed_at = Some(runtime::now());
         let result = list_and_upload(&archiver).await;
-        let has_failed = archiver.record(Job::Bases, result).is_none();
+        let has_failed = archiver.record(ArchiveJob::BaseBackups, result).is_none();
         if has_failed {
             sleep(archiver.slow_interval() / 2).await;
         }
     }
 }
 
-/// Returns the time between two listings. It is short while a base or its verification is awaited.
+/// Returns the time between two listings. It is short while a base backup or its verification is
+/// awaited.
 fn listing_interval(archiver: &Archiver) -> Duration {
-    let is_verified = archiver.known().catalog.current_base().and_then(Base::success).is_some();
+    let is_verified =
+        archiver.known().catalog.current_backup().and_then(BaseBackup::success).is_some();
     if is_verified { archiver.slow_interval() } else { archiver.config.archive_interval }
 }
 
 fn must_upload(archiver: &Archiver) -> bool {
-    let is_due = archiver.known().catalog.is_base_due(archiver.config.archive_base_interval);
+    let is_due =
+        archiver.known().catalog.is_backup_due(archiver.config.archive_base_backup_interval);
     is_due && archiver.is_maintainer()
 }
 
 async fn list_and_upload(archiver: &Archiver) -> Result<()> {
-    // The listing comes first: another replica may have uploaded the base that seems due.
-    archiver.list_bases().await?;
+    // The listing comes first: another replica may have uploaded the base backup that seems due.
+    archiver.list_backups().await?;
     if must_upload(archiver) {
         upload(archiver).await?;
     }
     Ok(())
 }
 
-/// Uploads a snapshot of the state: its parts, and then the manifest that makes it a base.
+/// Uploads a snapshot of the state: its parts, and then the manifest that completes the base
+/// backup.
 async fn upload(archiver: &Archiver) -> Result<()> {
     let Archiver { replica, folder, config, .. } = archiver;
     let source = replica.snapshot(config.request_timeout).await?;
@@ -73,7 +78,8 @@ async fn upload(archiver: &Archiver) -> Result<()> {
     let point = Point::of_checkpoint(summary);
 
     // Wait until the archived log has reached this state, and was compared with this replica's log.
-    // Otherwise a copy of the cluster could add a base that does not belong to the archived log.
+    // Otherwise a copy of the cluster could add a base backup that does not belong to the archived
+    // log.
     let mut ticks = replica.ticks();
     let log_reaches_it = async {
         while archiver.known().catalog.head.index < point.index {
@@ -83,33 +89,33 @@ async fn upload(archiver: &Archiver) -> Result<()> {
     let timed_out = |_| ArchiveError::Unavailable("the upload of the log is too far behind".into());
     timeout(LOG_DEADLINE, log_reaches_it).await.map_err(timed_out)?;
 
-    let mut base = Base {
+    let mut backup = BaseBackup {
         point,
         nonce: runtime::random_u128() as u64,
         disk_bytes: summary.totals.disk_bytes(),
         log_bytes: archiver.known().catalog.head.log_bytes,
-        ..Base::default()
+        ..BaseBackup::default()
     };
-    if let Err(error) = upload_parts(archiver, source, &mut base).await {
+    if let Err(error) = upload_parts(archiver, source, &mut backup).await {
         // Clean up if possible. Retention deletes the parts that remain.
-        for number in 0..base.parts {
-            if folder.delete(&base.part_name(number)).await.is_err() {
+        for number in 0..backup.parts {
+            if folder.delete(&backup.part_name(number)).await.is_err() {
                 break;
             }
         }
         return Err(error);
     }
 
-    folder.put_new(&base.name(), base).await?;
-    tracing::info!(revision = %point.revision, "archived a base");
-    archiver.list_bases().await
+    folder.put_new(&backup.name(), backup).await?;
+    tracing::info!(revision = %point.revision, "archived a base backup");
+    archiver.list_backups().await
 }
 
-/// Uploads the chunks of `source`, and counts the parts in `base`.
+/// Uploads the chunks of `source`, and counts the parts in `backup`.
 async fn upload_parts(
     archiver: &Archiver,
     mut source: SnapshotSource,
-    base: &mut Base,
+    backup: &mut BaseBackup,
 ) -> Result<()> {
     loop {
         let (chunks, rest) = runtime::paced(move || next_part(source)).await?;
@@ -119,8 +125,8 @@ async fn upload_parts(
         }
 
         // The part is counted first, since an upload that fails may still take effect.
-        let name = base.part_name(base.parts);
-        base.parts += 1;
+        let name = backup.part_name(backup.parts);
+        backup.parts += 1;
 
         let mut failures = 0;
         while let Err(error) = archiver.folder.put_new(&name, chunks.clone()).await {

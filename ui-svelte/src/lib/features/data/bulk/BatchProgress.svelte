@@ -5,10 +5,10 @@
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
-	import type { Steps } from './bulk.svelte';
+	import type { Batches } from './bulk.svelte';
 
 	type Props = {
-		steps: Steps;
+		batches: Batches;
 		/** `Keys deleted` */
 		label: string;
 		done: number;
@@ -17,10 +17,10 @@
 		failure: string;
 	};
 
-	let { steps, label, done, total, failure }: Props = $props();
+	let { batches, label, done, total, failure }: Props = $props();
 </script>
 
-<div class="space-y-3" data-stage={steps.stage}>
+<div class="space-y-3" data-stage={batches.stage}>
 	<div>
 		<p class="mb-1 flex text-xs text-ink-2">
 			<span class="flex-1">{label}</span>
@@ -30,27 +30,27 @@
 			class="bar"
 			aria-label={label}
 			max={total === null ? undefined : Math.max(1, total)}
-			value={total === null && steps.stage === 'running' ? undefined : done}
+			value={total === null && batches.stage === 'running' ? undefined : done}
 		></progress>
 	</div>
-	{#if steps.stage === 'stuck'}
+	{#if batches.stage === 'stuck'}
 		<Banner
 			tone="warn"
 			role="alert"
 			inline
 			title="Outcome unknown: the last batch may have been applied"
 		>
-			{problemText(steps.error, '').text} Retrying is safe: each batch is idempotent.
+			{problemText(batches.error, '').text} Retrying is safe: each batch is idempotent.
 			{#snippet actions()}
-				<Button size="sm" onclick={() => steps.retry()}>Retry</Button>
+				<Button size="sm" onclick={() => batches.retry()}>Retry</Button>
 			{/snippet}
 		</Banner>
-	{:else if steps.stage === 'failed'}
-		<ErrorBanner error={steps.error} what={failure} />
-	{:else if steps.stage === 'cancelled'}
+	{:else if batches.stage === 'failed'}
+		<ErrorBanner error={batches.error} what={failure} />
+	{:else if batches.stage === 'cancelled'}
 		<p class="text-warn" role="status">
 			Cancelled. Completed batches are not undone.
-			{#if steps.error !== null}Although it is not counted, the last batch may have been applied
+			{#if batches.error !== null}Although it is not counted, the last batch may have been applied
 				too.{/if}
 		</p>
 	{/if}

@@ -1,6 +1,6 @@
 //! A state with a running hub and feeds.
 
-use crate::state::support::{Replica, logged};
+use crate::state::support::{TestReplica, logged};
 use axon_core::internals::machine::commands::{Compact, LoggedCommand};
 use axon_core::internals::mvcc::watch::{Feed, Hub, Interest, WatchEvent};
 use axon_core::internals::runtime;
@@ -15,15 +15,15 @@ use tokio::task::JoinHandle;
 pub const SOON: Duration = Duration::from_millis(100);
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-pub struct World {
-    pub replica: Replica,
+pub struct HubFixture {
+    pub replica: TestReplica,
     pub hub: Arc<Hub>,
     pub running: JoinHandle<()>,
 }
 
-impl World {
+impl HubFixture {
     pub fn new() -> Self {
-        let replica = Replica::open(MemState::new()).unwrap();
+        let replica = TestReplica::open(MemState::new()).unwrap();
         let hub = Hub::new(replica.reader());
         let running = runtime::spawn(hub.clone().run());
         Self { replica, hub, running }

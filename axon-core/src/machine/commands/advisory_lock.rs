@@ -1,32 +1,32 @@
-//! Announces the turn of a transaction to all replicas.
+//! Announces the advisory lock of a transaction to all replicas.
 //!
-//! It changes no state. The log only gives all replicas the same order of turns
-//! ([`KeyTurns`](crate::mvcc::KeyTurns)).
+//! It changes no state. The log only gives all replicas the same order of locks
+//! ([`AdvisoryLocks`](crate::mvcc::AdvisoryLocks)).
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_range};
 use crate::error::{Limit, Rejection};
 use crate::machine::Context;
 use crate::machine::abort::Result;
-use crate::txn::{KeyTurn, at_most};
+use crate::txn::{AdvisoryLock, at_most};
 use crate::types::Limits;
 use bytes::Bytes;
 
-/// A turn, as it was applied.
+/// An advisory lock, as it was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AnnouncedTurn {
-    /// The turn.
-    pub turn: KeyTurn,
+pub struct AnnouncedLock {
+    /// The lock.
+    pub lock: AdvisoryLock,
     /// The user who takes it, if known.
     pub author: Option<Bytes>,
 }
 
-impl KeyTurn {
+impl AdvisoryLock {
     pub(crate) fn check_range_count(&self) -> std::result::Result<(), Rejection> {
         at_most(Limit::LockedRanges, self.ranges.len(), Self::RANGES_MAX)
     }
 }
 
-impl ReplicatedCommand for KeyTurn {
+impl ReplicatedCommand for AdvisoryLock {
     fn space_use(&self) -> SpaceUse {
         // A transaction that deletes may need it.
         SpaceUse::Frees
@@ -39,7 +39,7 @@ impl ReplicatedCommand for KeyTurn {
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let author = context.batch.author.clone();
-        context.batch.turn = Some(AnnouncedTurn { turn: self, author });
+        context.batch.advisory_lock = Some(AnnouncedLock { lock: self, author });
         Ok(Outcome::Done.into())
     }
 }

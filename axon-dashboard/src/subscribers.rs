@@ -1,4 +1,4 @@
-//! Counts the readers of the stream, and shares their limit between users.
+//! Counts the subscribers of the stream, and shares their limit between users.
 //!
 //! A user gets another stream only while it has fewer than are free. So one user gets at most half
 //! of all, the next one half of the rest, and no running stream has to be ended. This is the
@@ -7,33 +7,33 @@
 
 use tokio::sync::watch;
 
-/// The maximum number of readers of all users.
-const READERS_MAX: usize = 128;
+/// The maximum number of subscribers of all users.
+const SUBSCRIBERS_MAX: usize = 128;
 
-/// The user of each reader.
+/// The user of each subscriber.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Readers(watch::Sender<Vec<String>>);
+pub(crate) struct Subscribers(watch::Sender<Vec<String>>);
 
 /// The right to read the stream; released when dropped.
 #[derive(Debug)]
-pub struct ReaderPermit {
-    readers: Readers,
+pub struct SubscriberPermit {
+    subscribers: Subscribers,
     user: String,
 }
 
-impl Readers {
-    /// Adds a reader; `None` if `user` has too many.
-    pub(crate) fn admit(&self, user: String) -> Option<ReaderPermit> {
+impl Subscribers {
+    /// Adds a subscriber; `None` if `user` has too many.
+    pub(crate) fn admit(&self, user: String) -> Option<SubscriberPermit> {
         let is_admitted = self.0.send_if_modified(|users| {
             let held = users.iter().filter(|other| **other == user).count();
-            let free = READERS_MAX - users.len();
+            let free = SUBSCRIBERS_MAX - users.len();
             if held >= free {
                 return false;
             }
             users.push(user.clone());
             true
         });
-        is_admitted.then(|| ReaderPermit { readers: self.clone(), user })
+        is_admitted.then(|| SubscriberPermit { subscribers: self.clone(), user })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -47,9 +47,9 @@ impl Readers {
     }
 }
 
-impl Drop for ReaderPermit {
+impl Drop for SubscriberPermit {
     fn drop(&mut self) {
-        self.readers.0.send_modify(|users| {
+        self.subscribers.0.send_modify(|users| {
             let position = users.iter().position(|user| *user == self.user);
             users.swap_remove(position.expect("each permit has an entry"));
         });

@@ -11,7 +11,7 @@ use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::tamper;
 use axon_core::internals::transport::memory::{Cut, MemNetwork};
 use axon_core::status::Status;
-use axon_core::storage::Space;
+use axon_core::storage::Table;
 use axon_core::{Builder, Cluster, Config, Error};
 use axon_testkit::fill;
 use std::collections::{BTreeMap, VecDeque};
@@ -27,9 +27,9 @@ pub const DEADLINE: Duration = Duration::from_mins(1);
 
 /// Replicas and their network.
 #[derive(Default)]
-pub struct World {
+pub struct ScriptCluster {
     pub network: MemNetwork,
-    pub replicas: BTreeMap<u64, Replica>,
+    pub replicas: BTreeMap<u64, ScriptReplica>,
     /// Commands in progress, oldest first.
     pub begun: VecDeque<JoinHandle<String>>,
     /// Puts that continue while other commands run, until the flag is set.
@@ -42,7 +42,8 @@ pub struct World {
     pub voters: Option<usize>,
     /// After how long new replicas remove a member that is unreachable.
     pub remove_after: Option<Duration>,
-    /// Whether the bases of new replicas count as too large to be scrubbed when they are opened.
+    /// Whether the checkpoints of new replicas count as too large to be scrubbed when they are
+    /// opened.
     pub large: bool,
     engine: Arc<TrackingEngine>,
     /// The parent of the replicas' directories; `None` if they are in memory.
@@ -53,12 +54,12 @@ pub struct World {
 
 /// A running replica.
 #[derive(Clone)]
-pub struct Replica {
+pub struct ScriptReplica {
     pub number: u64,
     pub cluster: Cluster,
 }
 
-impl Replica {
+impl ScriptReplica {
     /// Runs `future` as part of the replica: it ends when the replica is killed.
     pub async fn run<F: Future>(&self, future: F) -> F::Output {
         simulation::on_node(self.number, future).await
@@ -75,7 +76,7 @@ pub fn address(number: u64) -> String {
 }
 
 /// How a replica is started.
-pub struct Start {
+pub struct StartOptions {
     pub number: u64,
     pub name: String,
     pub origin: Origin,
@@ -84,23 +85,23 @@ pub struct Start {
     pub replace: bool,
 }
 
-impl World {
+impl ScriptCluster {
     /// Gives new replicas directories on the real disk.
     pub fn use_disks(&mut self) {
         self.disks = Some(tempfile::tempdir().unwrap());
     }
 
-    pub fn replica(&self, number: u64) -> &Replica {
+    pub fn replica(&self, number: u64) -> &ScriptReplica {
         self.replicas.get(&number).unwrap_or_else(|| panic!("replica {number} is not running"))
     }
 
     /// Returns the running replica with the lowest number.
-    pub fn first(&self) -> &Replica {
+    pub fn first(&self) -> &ScriptReplica {
         self.replicas.values().next().expect("a replica is running")
     }
 
-    pub async fn start(&mut self, start: Start) -> Result<(), Error> {
-        let Start { number, name, origin, promotion, replace } = start;
+    pub async fn start(&mut self, start: StartOptions) -> Result<(), Error> {
+        let StartOptions { number, name, origin, promotion, replace } = start;
         let shortest = Duration::from_millis(400 + 150 * number);
         let config = fill!(Config {
             data_dir: self.disks.as_ref().map(|disks| disks.path().join(address(number))),
@@ -142,7 +143,7 @@ impl World {
     pub async fn restart(&mut self, number: u64) -> Result<(), Error> {
         let starting = self.builder(number).start();
         let cluster = simulation::on_node(number, starting).await?;
-        self.replicas.insert(number, Replica { number, cluster });
+        self.replicas.insert(number, ScriptReplica { number, cluster });
         Ok(())
     }
 
@@ -170,11 +171,14 @@ impl World {
         std::fs::rename(directory(copy), directory(number)).unwrap();
     }
 
-    /// Changes a row of a replica's base so that only the hash of its state reveals it.
+    /// Changes a row of a replica's checkpoint so that only the hash of its state reveals it.
     pub fn damage(&self, number: u64, key: &str, bit: u8) {
         let directory = self.settings[&number].data_dir.clone().expect("the replica has a disk");
         let store = self.engine.state_in(&directory).expect("its state is open");
-        assert!(tamper(&*store, Space::Kv, key.as_bytes(), bit).unwrap(), "the base holds {key}");
+        assert!(
+            tamper(&*store, Table::Kv, key.as_bytes(), bit).unwrap(),
+            "the checkpoint holds {key}"
+        );
         self.replica(number).cluster.evict(key.as_bytes());
     }
 
@@ -217,7 +221,7 @@ impl World {
 }
 
 /// Waits until `condition` holds.
-pub async fn until<T>(place: &str, mut condition: impl FnMut() -> Result<T, String>) -> T {
-    let found = axon_testkit::try_until(place, DEADLINE, async || condition().map(Some)).await;
+pub async fn until<T>(location: &str, mut condition: impl FnMut() -> Result<T, String>) -> T {
+    let found = axon_testkit::try_until(location, DEADLINE, async || condition().map(Some)).await;
     found.unwrap_or_else(|error| panic!("{error}"))
 }

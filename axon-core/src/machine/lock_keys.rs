@@ -1,10 +1,10 @@
 //! An index of the keys that queue for a lock or an election.
 //!
-//! Such a key is a *place* in a queue. It is an ordinary leased key below the name of the queue,
-//! among any amount of other data. With this index, a queue is read without scanning that data.
-//! `LeaseId::queue_of` decides which keys are places.
+//! A lock key is an ordinary leased key below the name of the queue, among any amount of other
+//! data. With this index, a queue is read without scanning that data. `LeaseId::queue_of` decides
+//! which keys are lock keys.
 //!
-//! The rows, in `system`: the key is `f8`, the escaped name, and the rest of the place's key. The
+//! The rows, in `system`: the key is `f8`, the escaped name, and the rest of the lock key. The
 //! row is `1`.
 
 use super::rows::put_escaped;
@@ -16,7 +16,7 @@ pub const PREFIX: u8 = 0xf8;
 /// The content of each row.
 pub const ROW: Bytes = Bytes::from_static(&[1]);
 
-/// Returns the key of the row of `key`, if it is a place while it is attached to `lease`.
+/// Returns the key of the row of `key`, if it is a lock key while it is attached to `lease`.
 pub fn row_key(lease: LeaseId, key: &[u8]) -> Option<Bytes> {
     let name = lease.queue_of(key)?;
     let mut row_key = rows_of(name);

@@ -1,22 +1,21 @@
-//! Lets writes wait for the [turns](KeyTurn) of transactions.
+//! Lets writes wait for the [advisory locks](AdvisoryLock) of transactions.
 //!
-//! A *turn* is a short time in which other writes of some keys wait, so that a transaction can read
-//! them and commit without a conflict. It guarantees nothing, so a wait for one may simply time
-//! out.
+//! Correctness does not depend on these locks, so a wait for one may simply time out.
 
 use super::Local;
 use crate::error::Error;
 use crate::runtime;
 use crate::status::write_timer::{WritePhase, WriteTimer};
 use crate::store::{Deadline, Write};
-use crate::txn::{self, KeyTurn};
+use crate::txn::{self, AdvisoryLock};
 use crate::types::KeyRange;
 use std::time::Duration;
 
 impl Local {
-    /// Waits for the running turns on the keys of `write`, except for the writer's `own`. Returns
-    /// what is left of `timeout`: at least half of it, because a turn must not make a write fail.
-    pub(super) async fn yield_to_turns(
+    /// Waits for the locks that are held on the keys of `write`, except for the writer's `own`.
+    /// Returns what is left of `timeout`: at least half of it, because a lock must not make a write
+    /// fail.
+    pub(super) async fn yield_to_locks(
         &self,
         write: &Write,
         own: Option<u64>,
@@ -24,8 +23,8 @@ impl Local {
         timeout: Duration,
     ) -> Duration {
         let Ok(replica) = self.handle.replica() else { return timeout };
-        let turns = replica.reader().turns();
-        if turns.is_empty() {
+        let locks = replica.reader().advisory_locks();
+        if locks.is_empty() {
             return timeout;
         }
 
@@ -33,27 +32,27 @@ impl Local {
         let deadline = Deadline::after(timeout);
         let ranges = written_ranges(write);
         let _ =
-            Box::pin(tokio::time::timeout(timeout / 2, turns.wait_for_others(&ranges, own))).await;
+            Box::pin(tokio::time::timeout(timeout / 2, locks.wait_for_others(&ranges, own))).await;
         deadline.left()
     }
 
-    /// Waits until `turn`, which is in the log, has begun, or for half of the time that is left.
-    pub(super) async fn wait_for_turn(
+    /// Waits until `lock`, which is in the log, is granted, or for half of the time that is left.
+    pub(super) async fn wait_for_lock(
         &self,
-        turn: &KeyTurn,
+        lock: &AdvisoryLock,
         deadline: Deadline,
     ) -> Result<(), Error> {
-        // A `KeyTurn` without ranges ends a turn, so nothing will begin.
-        if turn.ranges.is_empty() {
+        // A request without ranges releases the lock, so there is nothing to wait for.
+        if lock.ranges.is_empty() {
             return Ok(());
         }
 
         // A follower may get the outcome before it has applied the entry, and would not know the
-        // turn yet.
+        // lock yet.
         let replica = self.handle.replica()?;
         replica.linearize(deadline.left()).await?;
 
-        let waiting = replica.reader().turns().wait_for_own(turn.id);
+        let waiting = replica.reader().advisory_locks().wait_for_own(lock.id);
         let _ = tokio::time::timeout(deadline.left() / 2, waiting).await;
         Ok(())
     }
@@ -63,9 +62,9 @@ impl Local {
 fn written_ranges(write: &Write) -> Vec<KeyRange> {
     match write {
         Write::Put { key, .. } | Write::Delete { key } => vec![KeyRange::key(key)],
-        Write::DeleteStep(range) => vec![range.clone()],
+        Write::DeleteBatch(range) => vec![range.clone()],
         Write::Txn(txn) => txn::written_ranges(txn.then.iter().chain(&txn.or_else)),
         Write::Commit(commit) => txn::written_ranges(&commit.writes),
-        Write::GrantLease { .. } | Write::RevokeLease(_) | Write::Turn(_) => Vec::new(),
+        Write::GrantLease { .. } | Write::RevokeLease(_) | Write::AdvisoryLock(_) => Vec::new(),
     }
 }
