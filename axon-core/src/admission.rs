@@ -13,7 +13,7 @@
 //! * A cost limit has a minimum, and grows with the size of its command. So that sum also bounds
 //!   the number of commands in flight, and their bytes.
 //! * When a class is full, it serves the waiting [tenants](Tenant) round-robin.
-//! * A pause follows each costly command, which leaves the replicas to the other classes.
+//! * A pause follows each costly command, so that the replicas have time for cheaper ones.
 //! * A command counts until it has ended, even if its caller is gone.
 //!
 //! The leader may still delay an admitted write, for reasons that only the leader knows: a majority

@@ -45,7 +45,7 @@
 //! * **Exactly once**: a write is applied once, however often it is sent on its way to the log.
 //! * **One cluster**: a replica that lost its disk rejoins the others and does not create a second
 //!   cluster ([`Builder::members`]). Ids are never reused.
-//! * **Fail-stop**: a failed sync, a checksum mismatch or an unreadable state halts the replica,
+//! * **Fail-stop**: a failed write or sync, or damage that cannot be repaired, halts the replica,
 //!   and [`Cluster::stopped`] returns the cause.
 //! * **Checked**: members compare the hashes of their states and reread them from disk. One that
 //!   differs from a majority halts, and rejoins as a new node with the others' state
@@ -165,7 +165,7 @@ pub mod serve {
 
     #[cfg(feature = "replica")]
     pub use crate::{
-        local::{LocalSnapshot, PageOptions, RangePage},
+        local::{LocalSnapshot, PageOptions, ScanPage},
         machine::commands::CLUSTER_VERSION,
         mvcc::KeyCounter,
     };

@@ -459,7 +459,7 @@ pub(crate) fn at_most(what: Limit, got: usize, limit: usize) -> Result<(), Rejec
 
 /// The keys that a list of operations may change.
 #[derive(Default)]
-struct ChangedKeys<'a> {
+struct WriteSet<'a> {
     stored: BTreeSet<&'a [u8]>,
     /// Sorted and disjoint.
     removed: Vec<KeySpan<'a>>,
@@ -467,7 +467,7 @@ struct ChangedKeys<'a> {
 
 /// Returns the keys that `ops` may change. Fails unless each is either stored by one operation, or
 /// removed by any number of them.
-fn changed_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Rejection> {
+fn changed_by(ops: &[Op]) -> Result<WriteSet<'_>, Rejection> {
     let mut all = changed_directly_by(ops)?;
 
     for op in ops {
@@ -486,8 +486,8 @@ fn changed_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Rejection> {
 }
 
 /// Like [`changed_by`], but ignores nested transactions.
-fn changed_directly_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Rejection> {
-    let mut changed = ChangedKeys::default();
+fn changed_directly_by(ops: &[Op]) -> Result<WriteSet<'_>, Rejection> {
+    let mut changed = WriteSet::default();
     for op in ops {
         match op {
             Op::Get { .. } | Op::Txn(_) => {}
@@ -512,7 +512,7 @@ fn duplicate(key: &[u8]) -> Rejection {
     Rejection::DuplicateKey { key: Bytes::copy_from_slice(key) }
 }
 
-impl<'a> ChangedKeys<'a> {
+impl<'a> WriteSet<'a> {
     /// Reports whether `key` lies in a removed span.
     fn removes(&self, key: &[u8]) -> bool {
         // The spans are sorted and disjoint, so only the last one that starts before it can.
@@ -531,7 +531,7 @@ impl<'a> ChangedKeys<'a> {
     }
 
     /// Adds the keys of `more`, without checking for conflicts.
-    fn extend(&mut self, more: ChangedKeys<'a>) {
+    fn extend(&mut self, more: WriteSet<'a>) {
         self.stored.extend(more.stored);
         if !more.removed.is_empty() {
             self.removed.extend(more.removed);

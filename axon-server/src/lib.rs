@@ -13,7 +13,7 @@
 //! | [`auth`] | who sends a request; passwords, invitations, the audit log |
 //! | `service` | the one path of every request, which applies the rules of its route |
 //! | `api` | the table of [`routes`], and the handlers of Axon's own API, of etcd's and of the dashboard's |
-//! | [`etcd_snapshot`] | reads the snapshot files of etcd |
+//! | [`etcd_snapshot`] | reads and writes etcd's snapshot files |
 //! | `embed` | all routes as a part of another server |
 //! | [`cli`] | the settings and the commands of the program |
 //!

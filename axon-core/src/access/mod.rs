@@ -9,8 +9,9 @@
 //! * Passwords and tokens are stored as hashes, which the caller computes.
 //! * An [`Edit`] is checked against its [`Author`] when it is applied, and a write against its
 //!   [`Authorization`].
-//! * A node rejects an expired token by its own wall clock. Only cluster time removes a token, and
-//!   none begins before the wall clock in the log, so a wrong clock harms no other node.
+//! * A node rejects an expired token by its own wall clock. Only the replicated clock
+//!   (`machine/clock.rs`) removes a token, and none begins before the wall clock in the log, so a
+//!   wrong clock harms no other node.
 
 mod accounts;
 mod amendment;

@@ -1,4 +1,4 @@
-//! Encrypts a single [backup](crate::backup) with the key of an archive.
+//! Encrypts a snapshot [backup](crate::backup) with the key of an archive.
 //!
 //! ```text
 //! "AXONBENC" | file id u128 | (bytes u32 | encrypted block)*            little endian

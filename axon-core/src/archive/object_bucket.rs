@@ -33,11 +33,11 @@ const TRANSFER_MAX: &str = "1h";
 /// The longest description of an error, which may quote a whole response.
 const DESCRIPTION_CHARS_MAX: usize = 600;
 
-type Store = Arc<dyn ObjectStore>;
+type SharedStore = Arc<dyn ObjectStore>;
 
 pub(super) struct ObjectBucket {
     url: String,
-    store: Store,
+    store: SharedStore,
     credentials: Option<AwsCredentialProvider>,
     runtime: TaskRuntime,
     received_bytes: Arc<AtomicU64>,
@@ -72,7 +72,7 @@ impl ObjectBucket {
 
     fn new(
         url: String,
-        store: Store,
+        store: SharedStore,
         credentials: Option<AwsCredentialProvider>,
     ) -> Result<Self, String> {
         let threads = 1;
@@ -82,7 +82,11 @@ impl ObjectBucket {
     }
 
     /// Runs `request` on the runtime of the bucket. Dropping the future aborts it.
-    async fn send<T, F>(&self, path: &str, request: impl FnOnce(Store, Path) -> F) -> Result<T>
+    async fn send<T, F>(
+        &self,
+        path: &str,
+        request: impl FnOnce(SharedStore, Path) -> F,
+    ) -> Result<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + Send + 'static,
@@ -118,7 +122,7 @@ impl Bucket for ObjectBucket {
         let received_bytes = self.received_bytes.clone();
 
         // The outer error is the store's, which `send` converts. The inner one is damage.
-        let get = |store: Store, path| async move {
+        let get = |store: SharedStore, path| async move {
             let found = match store.get(&path).await {
                 Err(Error::NotFound { .. }) => return Ok(Ok(None)),
                 Ok(found) if found.meta.size > OBJECT_BYTES_MAX => return Ok(Err(too_large)),
@@ -141,12 +145,12 @@ impl Bucket for ObjectBucket {
     }
 
     async fn put(&self, path: &str, object: Bytes) -> Result<()> {
-        let put = |store: Store, path| async move { store.put(&path, object.into()).await };
+        let put = |store: SharedStore, path| async move { store.put(&path, object.into()).await };
         self.send(path, put).await.map(drop)
     }
 
     async fn put_new(&self, path: &str, object: Bytes) -> Result<bool> {
-        let put = |store: Store, path| async move {
+        let put = |store: SharedStore, path| async move {
             match store.put_opts(&path, object.into(), PutMode::Create.into()).await {
                 Err(Error::AlreadyExists { .. }) => Ok(false),
                 result => result.map(|_| true),
@@ -156,7 +160,7 @@ impl Bucket for ObjectBucket {
     }
 
     async fn delete(&self, path: &str) -> Result<()> {
-        let delete = |store: Store, path| async move {
+        let delete = |store: SharedStore, path| async move {
             match store.delete(&path).await {
                 Err(Error::NotFound { .. }) => Ok(()),
                 result => result,
@@ -166,14 +170,14 @@ impl Bucket for ObjectBucket {
     }
 
     async fn list(&self, folder: &str) -> Result<Vec<String>> {
-        let list = |store: Store, folder| async move {
+        let list = |store: SharedStore, folder| async move {
             store.list(Some(&folder)).map_ok(|object| name(&object.location)).try_collect().await
         };
         self.send(folder, list).await
     }
 
     async fn folders(&self) -> Result<Vec<String>> {
-        let list = |store: Store, _| async move { store.list_with_delimiter(None).await };
+        let list = |store: SharedStore, _| async move { store.list_with_delimiter(None).await };
         Ok(self.send("", list).await?.common_prefixes.iter().map(name).collect())
     }
 }

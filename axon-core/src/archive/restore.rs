@@ -1,8 +1,6 @@
 //! Restores a moment of an archive: as a new cluster, or as a store to read from.
 //!
 //! It chooses a base backup before that moment, and replays the log after it.
-//! In the head of the archived log, `index` is the last entry, and `point` the last
-//! entry whose revision and time are known. The two differ while a backlog is uploaded.
 //!
 //! A restore can often work around a damaged object. [`separate_damage`] therefore passes on the
 //! other errors with `?`, and leaves an inner result whose `Err` is the damage.

@@ -211,7 +211,7 @@ impl Cluster {
     /// use axon_core::status::MemberChange;
     ///
     /// let myself = cluster.status()?.node_id;
-    /// let voters = cluster.view()?.after(Change::Stop(myself)).health().voters;
+    /// let voters = cluster.view()?.after(MemberChange::Stop(myself)).health().voters;
     /// assert!(voters.working < voters.needed, "the only voter cannot be spared");
     /// # Ok(()) }
     /// ```

@@ -123,10 +123,11 @@ impl Cluster {
     }
 
     /// Like [`scan`](Self::scan), for the [pages](LocalSnapshot::page) of a range after the first
-    /// one. Fewer of these run at a time, so that long ranges leave CPU time for other requests.
+    /// one, and for other work that keeps a core busy. Fewer of these run at a time, so that long
+    /// ranges leave CPU time for other requests.
     ///
     /// Cancel safe: a read that has begun ends by itself.
-    pub async fn continue_scan<T: Send + 'static>(
+    pub async fn bulk_scan<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> T {

@@ -421,7 +421,7 @@ fn waiting_handles_do_not_pin_the_state() {
         let lock = store.lock("job").await.unwrap();
         let watcher = store.prefix("").watch().with_initial_state().start().await.unwrap();
         let _view = store.typed::<u32>("n/").live().await.unwrap();
-        let checkpoint = async {
+        let replaced = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
             replica.checkpointer().checkpoint_now().await.unwrap();
             cluster
@@ -434,7 +434,7 @@ fn waiting_handles_do_not_pin_the_state() {
             _ = store.lock("job") => panic!("the waiter has ended"),
             _ = store.election("job").observe().count() => panic!("the observer has ended"),
             _ = watcher.count() => panic!("the watch has ended"),
-            () = checkpoint => {}
+            () = replaced => {}
         }
     });
 }

@@ -8,7 +8,7 @@ use crate::admission::Admission;
 use crate::config::{Config, Origin, RuntimeChoice};
 use crate::error::{ConfigError, Error, StorageError};
 use crate::mvcc::watch::Hub;
-use crate::raft::peers::host::HostSettings;
+use crate::raft::peers::host::HostHooks;
 use crate::raft::replica::{Replica, StopMode};
 use crate::runtime::{self, ScanPool, TaskRuntime, simulation};
 use crate::session::Session;
@@ -31,7 +31,7 @@ const LOOKUP_THREADS: usize = 8;
 /// The most values that are read from the disk for a server, and that it has not taken yet.
 const SERVER_READS_MAX: usize = 16;
 /// Threads that read the pages of queries, counts and streams.
-const PAGE_THREADS: usize = 8;
+const SHORT_SCAN_THREADS: usize = 8;
 /// The most threads that read the later pages of long ranges.
 const BULK_SCAN_THREADS_MAX: usize = 4;
 
@@ -42,7 +42,7 @@ pub(crate) struct Handle {
     pub(crate) admission: Admission,
     scans: ScanPool,
     pub(crate) lookups: ScanPool,
-    pub(crate) pages: ScanPool,
+    pub(crate) short_scans: ScanPool,
     /// Has no more threads than there are cores. More would not finish sooner, and would make
     /// writes wait for the CPU.
     pub(crate) bulk_scans: ScanPool,
@@ -50,7 +50,7 @@ pub(crate) struct Handle {
     pub(crate) server_reads: Semaphore,
     pub(crate) contention: Contention,
     pub(crate) held_leases: Arc<HeldLeases>,
-    pub(crate) host: HostSettings,
+    pub(crate) host: HostHooks,
     pub(crate) calls: CallCounters,
     pub(crate) write_recorder: Arc<WriteRecorder>,
     /// Set before the replica is returned.
@@ -105,12 +105,12 @@ impl Handle {
                 admission: Admission::new(),
                 scans: ScanPool::new(SCAN_THREADS),
                 lookups: ScanPool::new(LOOKUP_THREADS),
-                pages: ScanPool::new(PAGE_THREADS),
+                short_scans: ScanPool::new(SHORT_SCAN_THREADS),
                 bulk_scans: ScanPool::new(runtime::cores().min(BULK_SCAN_THREADS_MAX)),
                 server_reads: Semaphore::new(SERVER_READS_MAX),
                 contention: Contention::default(),
                 held_leases: Arc::new(HeldLeases::new()),
-                host: HostSettings::default(),
+                host: HostHooks::default(),
                 calls: CallCounters::default(),
                 write_recorder: Arc::new(WriteRecorder::new(config)),
                 transport: OnceLock::new(),

@@ -21,7 +21,7 @@ use crate::mvcc::watch::Hub;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::peers::Myself;
 use crate::raft::peers::claims;
-use crate::raft::peers::host::HostSettings;
+use crate::raft::peers::host::HostHooks;
 use crate::raft::replica::{Replica, StopMode};
 use crate::raft::{self, ReplicaParts};
 use crate::runtime;
@@ -88,7 +88,7 @@ pub(crate) struct Lifecycle {
     pub(crate) phase: watch::Sender<ReplicaPhase>,
     pub(crate) stop: watch::Receiver<Option<StopMode>>,
     pub(crate) resources: Resources,
-    pub(crate) host: HostSettings,
+    pub(crate) host: HostHooks,
     pub(crate) held_leases: Arc<HeldLeases>,
 }
 

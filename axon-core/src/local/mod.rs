@@ -10,8 +10,8 @@
 //!
 //! The caller's thread reads only what is in memory. Anything that may block on the disk runs on
 //! a thread pool for its kind of read, so that short reads never wait behind long ones: `lookups`
-//! reads a few rows, `pages` reads the pages of queries (`scan.rs`), `scans` runs other
-//! reads, and `bulk_scans` continues ranges that are longer than a page.
+//! reads a few rows, `short_scans` runs bounded reads (`scan.rs`), `scans` runs other reads, and
+//! `bulk_scans` continues ranges that are longer than a scan page.
 //!
 //! Calls from the process that embeds the replica are trusted. Writes from a server's clients carry
 //! an authorization.
@@ -23,7 +23,7 @@ mod snapshot;
 mod undo;
 mod write;
 
-pub use snapshot::{LocalSnapshot, PageOptions, RangePage};
+pub use snapshot::{LocalSnapshot, PageOptions, ScanPage};
 
 use crate::access::Authorization;
 use crate::error::{Error, ErrorOutcome, Rejection};
@@ -405,7 +405,7 @@ impl Backend for Local {
 
     async fn lock_keys(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
         let snapshot = self.snapshot(options).await?;
-        self.handle.pages.run(move || snapshot.lock_keys(&name)).await
+        self.handle.short_scans.run(move || snapshot.lock_keys(&name)).await
     }
 
     async fn count(&self, options: ReadOptions, read: &RangeRead) -> Result<Counted> {

@@ -1,7 +1,7 @@
 //! Reads ranges of this replica: pages, folders, counts and streams.
 
 use super::scan::{Capacity, Collected, Collector, FolderCollector, KeyValues};
-use super::{Local, LocalSnapshot, PageOptions, RangePage};
+use super::{Local, LocalSnapshot, PageOptions, ScanPage};
 use crate::error::Error;
 use crate::runtime::{self, ScanPool};
 use crate::store::cursor::{CursorPosition, bad_cursor, fingerprint};
@@ -77,7 +77,7 @@ impl Local {
             let threads = threads.clone();
             async move {
                 let Some(prefetch) = prefetch else { return Ok(None) };
-                let RangePage { items, rest } = await_page(prefetch).await?;
+                let ScanPage { items, rest } = await_page(prefetch).await?;
                 Ok(Some((items, rest.map(|rest| pages.prefetch(rest, threads)))))
             }
         });
@@ -116,7 +116,7 @@ impl Local {
             reverse: *reverse,
             cluster,
             fingerprint,
-            threads: self.handle.pages.clone(),
+            threads: self.handle.short_scans.clone(),
             deadline,
         })
     }
@@ -191,7 +191,7 @@ struct PageSource {
 }
 
 /// A page that is being read.
-type PageTask = JoinHandle<Result<RangePage, Error>>;
+type PageTask = JoinHandle<Result<ScanPage, Error>>;
 
 impl PageSource {
     /// Reads a page in a task of its own, so that it starts before the stream is polled.
@@ -202,7 +202,7 @@ impl PageSource {
 }
 
 /// Waits for a page, and passes on the panic of its task.
-async fn await_page(prefetch: PageTask) -> Result<RangePage, Error> {
+async fn await_page(prefetch: PageTask) -> Result<ScanPage, Error> {
     match prefetch.await {
         Ok(page) => page,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

@@ -1,9 +1,9 @@
-//! Scans: read ranges in bounded pages.
+//! Scans: read ranges a bounded part at a time.
 //!
 //! A range may be huge, and most of its keys may be absent at the requested revision. So it is read
-//! in pages of a bounded number of rows and bytes, each on a thread that may block. Between pages
-//! the deadline is checked, and other scans run. A [`Collector`] decides what becomes of the
-//! key-values.
+//! in scan pages of a bounded number of rows and bytes, each on a thread that may block. Between
+//! scan pages the deadline is checked, and other scans run. A [`Collector`] decides what becomes of
+//! the key-values, and may fill one response from several scan pages.
 //!
 //! A listing with a delimiter groups keys by their common prefixes, like S3's `ListObjects`, and
 //! counts the keys of each.
@@ -47,11 +47,11 @@ pub(super) enum Flow {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PageEnd {
     /// Its budget is used up.
-    More,
+    BudgetUsed,
     /// The collector is full, and there is at least one more key-value.
-    Full,
+    CollectorFull,
     /// The range has no more keys.
-    End,
+    EndOfRange,
 }
 
 /// A scan of a range at one revision.
@@ -100,16 +100,16 @@ impl Scan {
         loop {
             let position = match self.walk(collector, &mut usage)? {
                 WalkEnd::At(position) => position,
-                WalkEnd::CollectorFull => return Ok(PageEnd::Full),
-                WalkEnd::EndOfRange => return Ok(PageEnd::End),
+                WalkEnd::CollectorFull => return Ok(PageEnd::CollectorFull),
+                WalkEnd::EndOfRange => return Ok(PageEnd::EndOfRange),
             };
 
             let Some(rest) = position.rest(&self.rest, self.reverse) else {
-                return Ok(PageEnd::End);
+                return Ok(PageEnd::EndOfRange);
             };
             self.rest = rest;
             if usage.is_over_budget() {
-                return Ok(PageEnd::More);
+                return Ok(PageEnd::BudgetUsed);
             }
         }
     }
@@ -170,8 +170,8 @@ impl Scan {
             let end;
             (scan, collector, end) = threads.run(read).await?;
 
-            if end != PageEnd::More {
-                return Ok(Collected { collector, has_more: end == PageEnd::Full });
+            if end != PageEnd::BudgetUsed {
+                return Ok(Collected { collector, has_more: end == PageEnd::CollectorFull });
             }
         }
     }

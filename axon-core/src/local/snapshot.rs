@@ -38,7 +38,7 @@ impl Default for PageOptions {
 
 /// The result of [`LocalSnapshot::page`].
 #[derive(Debug)]
-pub struct RangePage {
+pub struct ScanPage {
     /// The key-values. There may be none although the range continues.
     pub items: Vec<KeyValue>,
     /// The part of the range after the last key that was read, or `None` at the end of the range.
@@ -195,24 +195,24 @@ impl LocalSnapshot {
     ///
     /// A page takes a few milliseconds, whatever the range holds. It ends after 1,000 keys,
     /// including those that don't exist at this revision, or once it has 256 KiB. Read further
-    /// pages in [`Cluster::continue_scan`](crate::Cluster::continue_scan).
+    /// pages in [`Cluster::bulk_scan`](crate::Cluster::bulk_scan).
     ///
     /// # Errors
     /// If the state cannot be read from the disk.
-    pub fn page(&self, range: &KeyRange, options: PageOptions) -> Result<RangePage, Error> {
+    pub fn page(&self, range: &KeyRange, options: PageOptions) -> Result<ScanPage, Error> {
         let PageOptions { items_max, reverse, keys_only } = options;
         let capacity = Capacity { items: items_max, bytes: usize::MAX };
         let mut page = KeyValues { items: Vec::new(), capacity, keys_only };
 
         let mut scan = self.scan(range.clone(), reverse)?;
         let rest = match (scan.read_page(&mut page)?, page.items.last()) {
-            (PageEnd::End, _) => None,
-            (PageEnd::Full, Some(last)) => {
+            (PageEnd::EndOfRange, _) => None,
+            (PageEnd::CollectorFull, Some(last)) => {
                 CursorPosition::Key(last.key.clone()).rest(range, reverse)
             }
-            (PageEnd::Full | PageEnd::More, _) => Some(scan.rest),
+            (PageEnd::CollectorFull | PageEnd::BudgetUsed, _) => Some(scan.rest),
         };
-        Ok(RangePage { items: page.items, rest })
+        Ok(ScanPage { items: page.items, rest })
     }
 
     /// Reads the keys of `range` in order, each with the length of its value in bytes. Large values
@@ -234,7 +234,7 @@ impl LocalSnapshot {
         Ok(std::iter::from_fn(move || {
             while sizes.found.is_empty() && has_more {
                 let page_end = scan.read_page(&mut sizes);
-                has_more = matches!(page_end, Ok(PageEnd::More));
+                has_more = matches!(page_end, Ok(PageEnd::BudgetUsed));
                 if let Err(error) = page_end {
                     return Some(Err(error.into()));
                 }

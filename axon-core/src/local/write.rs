@@ -299,7 +299,7 @@ impl Local {
             let _admitted = admitted;
             Ok(reader.evaluate(command)?)
         };
-        run_until(deadline, &self.handle.pages, evaluate).await
+        run_until(deadline, &self.handle.short_scans, evaluate).await
     }
 
     /// Rejects a command that is invalid, or exceeds the highest limits that the cluster has ever

@@ -15,7 +15,7 @@ pub struct Stamp {
     pub cluster_millis: u64,
     /// The wall clock, in milliseconds since 1970.
     pub wall_millis: u64,
-    /// Expiry time.
+    /// The reading of the expiry clock.
     pub expiry_millis: u64,
 }
 

@@ -10,7 +10,7 @@
 //! `1`.
 
 use super::rows::KeyDeadline;
-use super::{Batch, Metadata, corrupt};
+use super::{Metadata, WriteBatch, corrupt};
 use crate::storage::{Result, Table};
 use bytes::Bytes;
 
@@ -49,7 +49,7 @@ pub(super) fn after(metadata: &Metadata, ttl_millis: u64) -> KeyDeadline {
 /// Updates the index for a `key` whose deadline changes.
 pub(super) fn move_key(
     metadata: &mut Metadata,
-    batch: &mut Batch,
+    batch: &mut WriteBatch,
     key: &[u8],
     from: Option<KeyDeadline>,
     to: Option<KeyDeadline>,

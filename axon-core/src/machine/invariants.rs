@@ -3,7 +3,7 @@
 //! These hold for any command on any state, so that neither a client nor a peer can violate them.
 
 use super::commands::Outcome;
-use super::{Batch, Metadata};
+use super::{Metadata, WriteBatch};
 use crate::storage::Table;
 
 /// Asserts that a command with `outcome` may have led from `before` to `after`, and written
@@ -11,7 +11,7 @@ use crate::storage::Table;
 pub(super) fn assert_transition(
     before: &Metadata,
     after: &Metadata,
-    batch: &Batch,
+    batch: &WriteBatch,
     outcome: &Outcome,
 ) {
     assert_revisions(before, after, batch, outcome);
@@ -23,7 +23,7 @@ pub(super) fn assert_transition(
 
 /// Asserts that each new revision has a row in `changes`, and that a rejected command has made
 /// none.
-fn assert_revisions(before: &Metadata, after: &Metadata, batch: &Batch, outcome: &Outcome) {
+fn assert_revisions(before: &Metadata, after: &Metadata, batch: &WriteBatch, outcome: &Outcome) {
     // A migration skips the revisions that it loads, up to the swept one.
     let is_loading = before.is_migrating() && after.swept_revision > before.revision;
     let start = if is_loading { after.swept_revision } else { before.revision };

@@ -104,7 +104,7 @@ impl KeyQueues {
     pub(super) fn update(&mut self, change: &RowUpdate) -> Result<()> {
         let broken = || corrupt("idempotency keys", "an entry is out of order");
         let (user, number) = change.key[1..].split_last_chunk::<8>().ok_or_else(broken)?;
-        let number = rows::number(number)?;
+        let number = rows::decode_number(number)?;
 
         match (&change.old, &change.new) {
             (None, Some(row)) => {

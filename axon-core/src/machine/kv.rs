@@ -22,7 +22,7 @@
 use super::abort::Result;
 use super::meter::{MeteredRows, keyed_row_cost};
 use super::rows::{self, KeyChange, KeyDeadline, Value, ValueRef, VersionKind, VersionRow};
-use super::{Batch, Context, Metadata, corrupt, deadlines, leases, values};
+use super::{Context, Metadata, WriteBatch, corrupt, deadlines, leases, values};
 use crate::migration::SourceChange;
 use crate::storage::Table;
 use crate::types::{KeyRange, LeaseId, Revision};
@@ -152,7 +152,7 @@ impl KeyEdit {
 
     /// Writes all rows of this edit except the one in `changes`. If that row has the superseded
     /// version, `inlined` is the copy in it.
-    fn write(self, metadata: &mut Metadata, batch: &mut Batch, inlined: Option<Bytes>) {
+    fn write(self, metadata: &mut Metadata, batch: &mut WriteBatch, inlined: Option<Bytes>) {
         let revision = metadata.revision;
 
         let lease_before = self.before.as_ref().and_then(|before| before.version.lease);
@@ -195,7 +195,11 @@ impl KeyEdit {
 }
 
 /// Writes `edits` under one new revision and returns it. Without edits, the revision stays.
-pub(crate) fn commit<Edits>(metadata: &mut Metadata, batch: &mut Batch, edits: Edits) -> Revision
+pub(crate) fn commit<Edits>(
+    metadata: &mut Metadata,
+    batch: &mut WriteBatch,
+    edits: Edits,
+) -> Revision
 where
     Edits: AsRef<[KeyEdit]> + IntoIterator<Item = KeyEdit>,
 {
@@ -218,7 +222,7 @@ where
 /// for each of the first edits, as a slice of that row.
 fn write_changes_row(
     metadata: &Metadata,
-    batch: &mut Batch,
+    batch: &mut WriteBatch,
     edits: &[KeyEdit],
 ) -> [Option<Bytes>; INLINED_KEYS_MAX] {
     let may_inline = edits.len() <= INLINED_KEYS_MAX;
@@ -304,7 +308,7 @@ fn write_loaded_changes_row(
 /// Replaces the version `before` with that of `change`, without adding it to the history.
 fn overwrite(
     metadata: &mut Metadata,
-    batch: &mut Batch,
+    batch: &mut WriteBatch,
     before: Option<Current>,
     change: &SourceChange,
 ) {
@@ -418,7 +422,7 @@ impl RemovalBatch {
 
 /// Decodes the current version of a key and checks that its revision exists already.
 fn decode(metadata: &Metadata, row: Bytes) -> Result<Current> {
-    let version = rows::version(&row)?;
+    let version = rows::decode_version(&row)?;
     if version.mod_revision > metadata.revision {
         return Err(corrupt("a version", "newer than the store's revision").into());
     }
@@ -426,6 +430,6 @@ fn decode(metadata: &Metadata, row: Bytes) -> Result<Current> {
 }
 
 /// Builds the history key of a version.
-pub(crate) fn history_key(batch: &mut Batch, key: &[u8], revision: Revision) -> Bytes {
+pub(crate) fn history_key(batch: &mut WriteBatch, key: &[u8], revision: Revision) -> Bytes {
     batch.row(|out| rows::put_history_key(out, key, revision))
 }

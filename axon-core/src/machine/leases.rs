@@ -22,7 +22,7 @@
 use super::abort;
 use super::meter::{KEY_PERMISSION_COST, MeteredRows};
 use super::rows::{RowReader, put_varint};
-use super::{Batch, Context, Metadata, RowUpdate, corrupt, lock_keys};
+use super::{Context, Metadata, RowUpdate, WriteBatch, corrupt, lock_keys};
 use crate::access::Permission;
 use crate::error::{Limit, Rejection};
 use crate::storage::{Result, Table};
@@ -304,7 +304,7 @@ pub(super) fn remove_if_unused(context: &mut Context<'_>, lease: LeaseId) -> abo
 /// not exist or is ending.
 pub(super) fn set_remaining(
     store: &MeteredRows,
-    batch: &mut Batch,
+    batch: &mut WriteBatch,
     lease: LeaseId,
     remaining_millis: u64,
 ) -> abort::Result<()> {
@@ -325,7 +325,7 @@ pub(super) fn set_remaining(
 /// date.
 pub(super) fn move_key(
     metadata: &mut Metadata,
-    batch: &mut Batch,
+    batch: &mut WriteBatch,
     key: &[u8],
     from: Option<LeaseId>,
     to: Option<LeaseId>,

@@ -56,9 +56,10 @@ pub struct Metadata {
     pub leased_keys: u64,
     /// The number of leased keys that are in the index of [`lock_keys`](super::lock_keys).
     pub lock_keys: u64,
-    /// Expiry time, in which the [`deadlines`](super::deadlines) of keys are measured.
+    /// The reading of the expiry clock, by which the [`deadlines`](super::deadlines) of keys are
+    /// measured.
     pub expiry_millis: u64,
-    /// The wall clock at that expiry time. Unlike `wall_clock`, it follows every correction.
+    /// The wall clock at that reading. Unlike `wall_clock`, it follows every correction.
     pub expiry_wall_millis: u64,
     /// The number of keys that have a deadline.
     pub expiring_keys: u64,
@@ -141,8 +142,8 @@ impl Metadata {
         }
     }
 
-    /// Returns the expiry time after a downtime that began with the last entry, and ends when the
-    /// wall clock shows `wall_millis`.
+    /// Returns the expiry clock's reading after a downtime that began with the last entry, and ends
+    /// when the wall clock shows `wall_millis`.
     pub(crate) fn expiry_millis_at(&self, wall_millis: u64) -> u64 {
         self.expiry_millis.saturating_add(wall_millis.saturating_sub(self.expiry_wall_millis))
     }

@@ -1,15 +1,17 @@
 //! Counts what a command costs, and aborts a command that exceeds its cost limit.
 //!
-//! A command reads only through [`MeteredRows`] and writes only into the batch. Both are counted
-//! outside of the command, so no command can evade the limit. The model is `FoundationDB`'s limit
-//! on the size of a transaction, with a cost limit for each command like Ethereum's gas limit.
+//! A command reads only through [`MeteredRows`] and writes only into its write batch. Both are
+//! counted outside of the command, so no command can evade the limit. The model is `FoundationDB`'s
+//! limit on the size of a transaction, with a cost limit for each command like Ethereum's gas
+//! limit.
 //!
 //! * The cost is the rows and bytes that a command reads, writes and returns. It bounds both the
 //!   time and the memory that the command takes.
-//! * The cost depends only on the command and the rows, never on caches, batches or settings. So
-//!   every replica rejects the same commands.
-//! * A command that exceeds its cost limit is rolled back. Work that is done in batches (sweeps,
-//!   expiry of leases, range deletes) ends its batch instead: see [`MeteredRows::is_batch_full`].
+//! * The cost depends only on the command and the rows, never on caches, apply batches or settings.
+//!   So every replica rejects the same commands.
+//! * A command that exceeds its cost limit is rolled back. Incremental work (sweeps,
+//!   expiry of leases, range deletes) stops early instead, and continues with the next command: see
+//!   [`MeteredRows::is_batch_full`].
 
 use super::ReadRows;
 use super::abort::Result;

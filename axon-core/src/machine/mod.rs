@@ -4,15 +4,16 @@
 //! themselves are in [`commands`](crate::machine::commands). Nothing here knows about Raft or
 //! disks. Given the same rows and commands, every replica makes the same changes:
 //!
-//! * Commands read only through the [meter](meter) and write only into the [`Batch`]. A command is
-//!   rolled back if it costs more than its cost limit, or if its batch breaks a size limit or a
-//!   quota.
+//! * Commands read only through the [meter](meter) and write only into the [`WriteBatch`]. A
+//!   command is rolled back if it costs more than its cost limit, or if what it writes breaks a
+//!   size limit or a quota.
 //! * Limits and quotas are checked after the lookup of the command's session and idempotency key.
 //!   So they never reject the retry of a command that was applied.
 //! * Nothing iterates a hash map, reads a clock or draws a random number.
 //! * The state in memory ([`StateMachine`]) is a function of the log alone:
 //!   [`StateMachine::load`] rebuilds an equal one from the rows of a checkpoint.
-//! * What is written depends on the log up to an index, never on how entries were batched.
+//! * What is written depends on the log up to an index, never on which entries a replica applies
+//!   together (an apply batch).
 //!
 //! An empty store is at revision 1, as in etcd, whose clients reject 0. A write increments the
 //! revision by one, however many keys it changes ([`kv`]).
@@ -20,12 +21,9 @@
 //! The tables that all users share (sessions, leases and idempotency keys) are charged to the user
 //! who adds to them. These sums are only in memory, and are rebuilt from the rows.
 //!
-//! The `system` table has the sessions, leases,
-//! users, quotas, settings and idempotency keys: the first byte of a row's key tells its kind.
-//! Every row except a value begins with the version byte of its layout ([`rows`]).
-//!
-//! A [`Batch`] holds the changes of one command. "Once a batch" refers to something else: the log
-//! entries that a replica applies together, before it calls [`StateMachine::finish`].
+//! The `system` table has the sessions, leases, users, quotas, settings and idempotency keys: the
+//! first byte of a row's key tells its kind. Every row except a value begins with the version byte
+//! of its layout ([`rows`]).
 
 mod abort;
 pub mod access;
@@ -105,7 +103,7 @@ pub struct RowUpdate {
 
 /// The changes that commands make.
 #[derive(Debug, Default)]
-pub struct Batch {
+pub struct WriteBatch {
     /// The changes, oldest first. The caller drains them after each command, so that the next one
     /// reads them through [`ReadRows`].
     pub changes: Vec<RowUpdate>,
@@ -144,7 +142,7 @@ pub enum HashRequest {
 /// alive, so chunks must stay small.
 const CHUNK_BYTES: usize = 32 << 10;
 
-impl Batch {
+impl WriteBatch {
     /// Records a change.
     pub fn change(&mut self, table: Table, key: Bytes, old: Option<Bytes>, new: Option<Bytes>) {
         self.changes.push(RowUpdate { table, key, old, new });
@@ -208,7 +206,7 @@ pub(crate) struct Context<'a> {
     /// The rows before this command.
     pub rows: &'a MeteredRows<'a>,
     /// Where the command writes its changes.
-    pub batch: &'a mut Batch,
+    pub batch: &'a mut WriteBatch,
     /// The index of the command's log entry.
     pub index: LogIndex,
     /// Whether the author is a user who may do only what its roles allow.
@@ -338,7 +336,7 @@ impl StateMachine {
     pub fn apply(
         &mut self,
         rows: &impl ReadRows,
-        batch: &mut Batch,
+        batch: &mut WriteBatch,
         index: LogIndex,
         stamp: Stamp,
         command: Option<&[u8]>,
@@ -353,7 +351,7 @@ impl StateMachine {
     pub(crate) fn apply_decoded(
         &mut self,
         rows: &impl ReadRows,
-        batch: &mut Batch,
+        batch: &mut WriteBatch,
         index: LogIndex,
         stamp: Stamp,
         command: Option<LoggedCommand>,
@@ -399,7 +397,7 @@ impl StateMachine {
         &mut self,
         command: Command,
         rows: &MeteredRows,
-        batch: &mut Batch,
+        batch: &mut WriteBatch,
         index: LogIndex,
     ) -> Result<CommandResult> {
         // Save what a rollback restores. Sessions, joiners and quotas need no copy: a command is
@@ -437,7 +435,7 @@ impl StateMachine {
         &mut self,
         command: Command,
         rows: &MeteredRows,
-        batch: &mut Batch,
+        batch: &mut WriteBatch,
         index: LogIndex,
     ) -> abort::Result<CommandResult> {
         let mut context = Context {
@@ -493,7 +491,7 @@ impl StateMachine {
 
     /// Writes the rows of the sessions and the quotas that changed since the last call: one row
     /// each, however many commands in the batch have changed it.
-    pub fn finish(&mut self, rows: &impl ReadRows, batch: &mut Batch) -> Result<()> {
+    pub fn finish(&mut self, rows: &impl ReadRows, batch: &mut WriteBatch) -> Result<()> {
         self.quotas.flush(rows, batch)?;
         self.sessions.flush(rows, batch)
     }
@@ -510,7 +508,7 @@ pub(crate) fn evaluate(
     assert!(command.is_read_only(), "the changes of a command would be lost");
 
     // The outcome is not sent to another replica, so only the cost limit bounds its size.
-    let mut batch = Batch { answer_bytes_left: usize::MAX, ..Batch::default() };
+    let mut batch = WriteBatch { answer_bytes_left: usize::MAX, ..WriteBatch::default() };
     let mut machine = StateMachine { metadata, access, ..StateMachine::default() };
 
     let rows = MeteredRows::new(rows, cost_limit);

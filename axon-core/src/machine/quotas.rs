@@ -1,18 +1,19 @@
 //! Quotas: limits for the bytes and the number of the keys with a prefix.
 //!
-//! * The usage is derived from the batch that a command has written, so no command can evade a
+//! * The usage is derived from each command's write batch, so no command can evade a
 //!   quota.
 //! * A command is rejected only if it raises a usage, and that usage ends above its limit.
-//! * The keys that are older than their quota are counted in batches, in key order. Changes count
-//!   only for keys that the count has passed, so the usage is exact after the last batch.
-//! * A quota's row is written once a batch, and its content depends only on the log up to there.
+//! * The keys that are older than their quota are counted incrementally, in key order. Changes
+//!   count only for keys that the count has passed, so the usage is exact when the count ends.
+//! * A quota's row is written once per apply batch, and its content depends only on the log up to
+//!   there.
 //!
 //! The rows, in `system`: the key is `f9` and the prefix, the row a [`QuotaUsage`] encoded by
 //! [`codec`]. All rows are in memory as well.
 
 use super::abort;
 use super::meter::MeteredRows;
-use super::{Batch, Metadata, ReadRows, RowUpdate, corrupt, kv, rows};
+use super::{Metadata, ReadRows, RowUpdate, WriteBatch, corrupt, kv, rows};
 use crate::error::{Limit, Rejection};
 use crate::runtime::codec;
 use crate::settings::{Quota, QuotaStatus};
@@ -57,7 +58,7 @@ impl Delta {
         let mut delta = Self::default();
         for (row, sign) in [(&change.old, -1), (&change.new, 1)] {
             if let Some(row) = row {
-                let bytes = change.key.len() + rows::version(row)?.value.size();
+                let bytes = change.key.len() + rows::decode_version(row)?.value.size();
                 delta.bytes += sign * bytes.cast_signed() as i64;
                 delta.keys += sign;
             }
@@ -235,7 +236,7 @@ impl QuotaTracker {
     }
 
     /// Writes the rows of the quotas that changed.
-    pub(super) fn flush(&mut self, store: &impl ReadRows, batch: &mut Batch) -> Result<()> {
+    pub(super) fn flush(&mut self, store: &impl ReadRows, batch: &mut WriteBatch) -> Result<()> {
         while let Some(prefix) = self.dirty.pop_first() {
             let key = Bytes::from([&[PREFIX], &prefix[..]].concat());
             let old = store.get(Table::System, &key)?;

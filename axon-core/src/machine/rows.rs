@@ -6,16 +6,16 @@
 //! | history | escaped key, mod revision (big endian) | a version, or only `1` for a tombstone |
 //! | changes | revision (big endian) | a header, then one change for each key |
 //! | values | id (big endian) | the value |
-//! | sessions | session id (big endian) | see [`session`](super::session) |
-//! | sessions | `f6`, deadline (big endian), key | see [`deadlines`](super::deadlines) |
-//! | sessions | `f7`, location | see [`RecordArchive`](super::commands::RecordArchive) |
-//! | sessions | `f8`, escaped name, rest of the key | see [`lock_keys`](super::lock_keys) |
-//! | sessions | `f9`, prefix | see [`quotas`](super::quotas) |
-//! | sessions | `fa` | see [`settings`](super::settings) |
-//! | sessions | `fb`, kind, name | see [`access`](super::access) |
-//! | sessions | `fc`, lease; `fd`, lease (big endian), key | see [`leases`](super::leases) |
-//! | sessions | `fe`, user, number (big endian) | see [`key_queues`](super::key_queues) |
-//! | sessions | `ff`, idempotency key | see [`idempotency`](super::commands::idempotency) |
+//! | system | session id (big endian) | see [`session`](super::session) |
+//! | system | `f6`, deadline (big endian), key | see [`deadlines`](super::deadlines) |
+//! | system | `f7`, location | see [`RecordArchive`](super::commands::RecordArchive) |
+//! | system | `f8`, escaped name, rest of the key | see [`lock_keys`](super::lock_keys) |
+//! | system | `f9`, prefix | see [`quotas`](super::quotas) |
+//! | system | `fa` | see [`settings`](super::settings) |
+//! | system | `fb`, kind, name | see [`access`](super::access) |
+//! | system | `fc`, lease; `fd`, lease (big endian), key | see [`leases`](super::leases) |
+//! | system | `fe`, user, number (big endian) | see [`key_queues`](super::key_queues) |
+//! | system | `ff`, idempotency key | see [`idempotency`](super::commands::idempotency) |
 //!
 //! In these parts of a row, numbers are varints unless they have a size:
 //!
@@ -23,7 +23,7 @@
 //! version    1 | create revision | mod - create revision | version | lease or 0 | value
 //!            2 | the same four numbers | reference
 //!            with the flag 4 in its first byte, a deadline follows the four numbers
-//! deadline   expiry time | milliseconds since 1970
+//! deadline   expiry clock | milliseconds since 1970
 //! reference  value id | length | digest (u64, big endian)
 //! header     1 | milliseconds since 1970 | length of the user's name, 0 if unknown | name
 //! change     tag (u8) | previous revision or 0 | length of the key | key
@@ -35,10 +35,6 @@
 //! * Encoded keys sort like the keys that they encode. In a composite key, a part is escaped (`00`
 //!   becomes `00 FF`) and terminated by `00 00`, so that no part is a prefix of another.
 //! * A new layout gets a new version byte, because backups have the old ones.
-//!
-//! A decoder is named after what it reads, as in `rows::version(row)`; so are `history`,
-//! `history_key`, `header`, `changes` and `number`. An `encode_*` function returns new bytes, and a
-//! `put_*` function appends to a buffer.
 
 use super::corrupt;
 use crate::storage::Result;
@@ -215,7 +211,7 @@ pub struct VersionRow {
 /// When a key with a time to live expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyDeadline {
-    /// In [expiry time](super::deadlines), which decides.
+    /// By the [expiry clock](super::deadlines), which decides.
     pub due_millis: u64,
     /// In milliseconds since 1970, by the wall clock of the write. This is what callers see.
     pub wall_millis: u64,
@@ -257,7 +253,7 @@ pub fn encode_version(version: &VersionRow) -> Bytes {
 }
 
 /// Decodes a version row; an inline value shares its bytes.
-pub fn version(row: &Bytes) -> Result<VersionRow> {
+pub fn decode_version(row: &Bytes) -> Result<VersionRow> {
     let first = row.first().copied().unwrap_or_default();
     let flags = first & HAS_DEADLINE;
     let is_separate = first == FORMAT_SEPARATE | flags;
@@ -298,8 +294,8 @@ pub fn tombstone() -> Bytes {
 }
 
 /// Decodes a history row; `None` is a tombstone.
-pub fn history(row: &Bytes) -> Result<Option<VersionRow>> {
-    if row.as_ref() == [FORMAT] { Ok(None) } else { version(row).map(Some) }
+pub fn decode_history(row: &Bytes) -> Result<Option<VersionRow>> {
+    if row.as_ref() == [FORMAT] { Ok(None) } else { decode_version(row).map(Some) }
 }
 
 /// Appends the history key of a version.
@@ -342,7 +338,7 @@ pub fn split_history_key(encoded: &[u8]) -> Result<(&[u8], Revision)> {
 }
 
 /// Decodes a history key.
-pub fn history_key(encoded: &[u8]) -> Result<(Bytes, Revision)> {
+pub fn decode_history_key(encoded: &[u8]) -> Result<(Bytes, Revision)> {
     let malformed = || corrupt("a history key", "invalid encoding");
     let (mut rest, revision) = split_history_key(encoded)?;
     let mut key = BytesMut::with_capacity(rest.len());
@@ -453,7 +449,7 @@ fn split_header(row: &Bytes) -> Result<SplitChanges> {
 }
 
 /// Decodes the header of a changes row.
-pub fn header(row: &Bytes) -> Result<RevisionHeader> {
+pub fn decode_header(row: &Bytes) -> Result<RevisionHeader> {
     let SplitChanges { millis, author, .. } = split_header(row)?;
     let name = str::from_utf8(&author).map_err(|error| corrupt("a changes row", error))?;
     let author = if name.is_empty() { None } else { Some(name.into()) };
@@ -461,7 +457,7 @@ pub fn header(row: &Bytes) -> Result<RevisionHeader> {
 }
 
 /// Decodes the changes of a changes row.
-pub fn changes(row: &Bytes) -> Result<Vec<KeyChange>> {
+pub fn decode_changes(row: &Bytes) -> Result<Vec<KeyChange>> {
     let mut reader = split_header(row)?.changes;
     let mut changes = Vec::with_capacity(1);
     while reader.remaining() > 0 {
@@ -501,7 +497,7 @@ pub fn number_key(number: u64) -> Bytes {
 }
 
 /// Decodes a key made by [`number_key`].
-pub fn number(key: &[u8]) -> Result<u64> {
+pub fn decode_number(key: &[u8]) -> Result<u64> {
     let bytes = key.try_into().map_err(|_| corrupt("a number's key", "not eight bytes"))?;
     Ok(u64::from_be_bytes(bytes))
 }

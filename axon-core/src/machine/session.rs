@@ -13,7 +13,8 @@
 //! * Clients of servers are not trusted to acknowledge outcomes. So their sessions are bounded by
 //!   [weight](weight), each and together, and never displace those of replicas. When they are too
 //!   heavy together, the user who has the most loses the session that was idle longest.
-//! * A session's row is written once a batch, and its content depends only on the log up to there.
+//! * A session's row is written once per apply batch, and its content depends only on the log up to
+//!   there.
 //!
 //! The sender is not checked here: a server derives the id of a client's session from its user.
 //!
@@ -28,7 +29,7 @@
 use super::clock::ClusterTime;
 use super::commands::{OpOutcome, Outcome};
 use super::rows::{self, RowReader, put_varint};
-use super::{Batch, ReadRows, corrupt};
+use super::{ReadRows, WriteBatch, corrupt};
 use crate::error::Rejection;
 use crate::storage::{Result, Table};
 use crate::types::{RequestId, SessionId};
@@ -119,7 +120,7 @@ pub struct Sessions {
 impl Sessions {
     /// Adds the session of a row.
     pub(super) fn load(&mut self, key: &[u8], row: &Bytes) -> Result<()> {
-        self.insert(SessionId(rows::number(key)?), SessionState::decode(row)?);
+        self.insert(SessionId(rows::decode_number(key)?), SessionState::decode(row)?);
         Ok(())
     }
 
@@ -266,7 +267,7 @@ impl Sessions {
     }
 
     /// Writes the rows of the sessions that changed.
-    pub fn flush(&mut self, store: &impl ReadRows, batch: &mut Batch) -> Result<()> {
+    pub fn flush(&mut self, store: &impl ReadRows, batch: &mut WriteBatch) -> Result<()> {
         while let Some(id) = self.dirty.pop_first() {
             let key = rows::number_key(id.0);
             let old = store.get(Table::System, &key)?;

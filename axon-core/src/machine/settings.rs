@@ -66,9 +66,9 @@ pub(super) fn check_limits(limits: Limits, changes: &[RowUpdate]) -> abort::Resu
             return Err(too_large(Limit::Key, limits.key_bytes_max, key.len()));
         }
 
-        let VersionRow { value, .. } = rows::version(new)?;
+        let VersionRow { value, .. } = rows::decode_version(new)?;
         if value.size() > limits.value_bytes_max {
-            let previous = old.as_ref().map(rows::version).transpose()?;
+            let previous = old.as_ref().map(rows::decode_version).transpose()?;
             let is_kept = previous.is_some_and(|previous| previous.value == value);
             if !is_kept {
                 return Err(too_large(Limit::Value, limits.value_bytes_max, value.size()));

@@ -15,7 +15,7 @@
 use super::abort;
 use super::meter::{MeteredRows, row_cost};
 use super::rows::{self, Value, ValueRef};
-use super::{Batch, Metadata, ReadRows, corrupt};
+use super::{Metadata, ReadRows, WriteBatch, corrupt};
 use crate::sizes::Sizes;
 use crate::storage::{Result, Table};
 use crate::types::Revision;
@@ -31,7 +31,7 @@ pub struct ValueChange {
 }
 
 /// Stores `bytes` separately if they are large. Returns the value for the row of their version.
-pub(super) fn store(metadata: &mut Metadata, batch: &mut Batch, bytes: Bytes) -> Value {
+pub(super) fn store(metadata: &mut Metadata, batch: &mut WriteBatch, bytes: Bytes) -> Value {
     let Sizes { mut inline_value_bytes_max, small_store_keys_max, .. } = Sizes::current();
     if batch.store_keys > small_store_keys_max {
         inline_value_bytes_max /= 4;
@@ -52,7 +52,7 @@ pub(super) fn release(metadata: &mut Metadata, reference: ValueRef) {
 }
 
 /// Removes a value that was released.
-pub(super) fn remove(metadata: &mut Metadata, batch: &mut Batch, reference: ValueRef) {
+pub(super) fn remove(metadata: &mut Metadata, batch: &mut WriteBatch, reference: ValueRef) {
     metadata.released_value_bytes = metadata.released_value_bytes.saturating_sub(reference.len);
     batch.values.push(ValueChange { reference, bytes: None });
 }
@@ -60,10 +60,10 @@ pub(super) fn remove(metadata: &mut Metadata, batch: &mut Batch, reference: Valu
 /// Returns the values that a row of `changes` has released, and that still exist in a state that is
 /// swept up to `swept`.
 pub(crate) fn released_by(key: &[u8], row: &Bytes, swept: Revision) -> Result<Vec<ValueRef>> {
-    if rows::number(key)? <= swept.0 {
+    if rows::decode_number(key)? <= swept.0 {
         return Ok(Vec::new());
     }
-    Ok(rows::changes(row)?.into_iter().filter_map(|change| change.released).collect())
+    Ok(rows::decode_changes(row)?.into_iter().filter_map(|change| change.released).collect())
 }
 
 /// Reads the bytes of a value, which must not be swept.

@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::error::{Rejection, StorageError};
 use crate::machine::commands::{AnnouncedLock, HashComparison, LoggedCommand, Outcome, packed};
 use crate::machine::values::ValueChange;
-use crate::machine::{Batch, HashRequest, RowUpdate, StateMachine, decode, leases, rows};
+use crate::machine::{HashRequest, RowUpdate, StateMachine, WriteBatch, decode, leases, rows};
 use crate::runtime;
 use crate::storage::{Result, StateView, Table};
 use crate::types::LogIndex;
@@ -39,7 +39,7 @@ pub(super) enum CheckpointPhase {
 /// The state that apply and checkpoints share. Its lock is never held during a write to the disk.
 pub(super) struct ApplyState {
     pub machine: StateMachine,
-    pub batch: Batch,
+    pub batch: WriteBatch,
     hasher: RowHasher,
     /// The spans that commands have scanned since the last checkpoint began.
     pub scan_cache: ScanCache,
@@ -88,7 +88,7 @@ impl ApplyState {
 
         Ok(Self {
             machine,
-            batch: Batch::default(),
+            batch: WriteBatch::default(),
             hasher: RowHasher::default(),
             scan_cache: ScanCache::default(),
             state_version,

@@ -406,7 +406,7 @@ impl CheckpointJob {
         let mut arena = BytesMut::with_capacity(ARENA_BYTES);
         let view = self.inner.state_version().checkpoint.view.clone();
         Box::new(read_ahead(view, table, self.memtable.newest(table)).map(move |(key, row)| {
-            runtime::throttle();
+            runtime::pause_if_paced();
             let value = row.map(|row| add_checksum(table, &key, &row, &mut arena));
             RowChange { table, key, value }
         }))

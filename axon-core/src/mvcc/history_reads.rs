@@ -207,7 +207,7 @@ impl KeyEvents<'_> {
 
 /// Decodes the row of a version; `None` if there is no row, or it is a tombstone.
 fn decode_version(row: Option<Bytes>) -> Result<Option<VersionRow>> {
-    row.map_or(Ok(None), |row| rows::history(&row))
+    row.map_or(Ok(None), |row| rows::decode_history(&row))
 }
 
 #[cfg(test)]

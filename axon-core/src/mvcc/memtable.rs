@@ -1,4 +1,4 @@
-//! The memtable: the changes since the last checkpoint, in memory (a memtable).
+//! The memtable: the changes since the last checkpoint.
 //!
 //! A hash map finds the versions of a row. A read at a sequence number takes the newest version
 //! that is not newer than that.

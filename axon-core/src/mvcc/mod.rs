@@ -6,8 +6,8 @@
 //!
 //! * The checkpoint at entry X and the log after X make up the whole state, at any moment and after
 //!   any crash.
-//! * A [`View`] shows the state after a complete batch, and never changes. Views never hold up
-//!   apply for long.
+//! * A [`View`] shows the state after a complete apply batch, and never changes. Views never hold
+//!   up apply for long.
 //! * The state hash is updated with every change. A checkpoint has the hash of exactly its rows.
 //! * After the first fault nothing is applied any more: the replica halts.
 //!
@@ -16,9 +16,6 @@
 //!
 //! Reads below the compacted revision fail. A background sweep deletes the rows that only those
 //! reads needed.
-//!
-//! [`Throttle`] slows writes down for a checkpoint, and [`runtime::throttle`] pauses background
-//! work for the sake of requests.
 //!
 //! To follow a write, read [`apply`], [`memtable`] and [`checkpointer`]. To follow a read, read
 //! [`reader`], [`view`] and [`merge`].

@@ -1,4 +1,4 @@
-//! Pins: the holds of long readers on an old checkpoint, which end when disk space is short.
+//! Pins keep an old checkpoint for readers that cannot move to a newer one, such as backups.
 //!
 //! The engine cannot reuse the pages, or free the files, that a view still reads. So during a slow
 //! backup every write takes new space, and no delete returns any. Under disk pressure, a pin is

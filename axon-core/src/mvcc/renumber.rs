@@ -142,7 +142,7 @@ impl Rewriter<'_> {
     /// Returns the row of a version with the first new revision in place of its uncertain ones;
     /// `None` if it has none.
     fn renumber_version(&self, row: &Bytes) -> Result<Option<Bytes>> {
-        let mut version = rows::version(row)?;
+        let mut version = rows::decode_version(row)?;
         if version.mod_revision <= self.certain {
             return Ok(None);
         }

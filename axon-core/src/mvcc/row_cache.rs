@@ -6,8 +6,8 @@
 //! Successive checkpoints share the cache, and each has a generation. Older checkpoints may still
 //! be read.
 //!
-//! * An entry holds for its own generation and all later ones. A checkpoint replaces the entries of
-//!   the keys that it has changed before its checkpoint is published.
+//! * An entry holds for its own generation and all later ones. Before a checkpoint is published,
+//!   the entries of its changed keys are replaced.
 //! * Only the newest generation adds entries.
 //! * Rows keep their checksums.
 
@@ -119,7 +119,7 @@ impl RowCache {
         assert_eq!(newest, self.generation, "a checkpoint has two successors");
 
         for (key, row) in changed {
-            runtime::throttle();
+            runtime::pause_if_paced();
             match row.filter(|row| row.len() <= ROW_BYTES_MAX) {
                 Some(row) => {
                     let checksummed = add_checksum(Table::Kv, &key, &row, &mut BytesMut::new());

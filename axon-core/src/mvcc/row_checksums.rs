@@ -140,7 +140,7 @@ impl Totals {
             // A malformed key needs no error here. It gives a wrong hash, which is detected when
             // the totals are compared.
             Table::Values => {
-                self.add_value(ValueRef::new(rows::number(key).unwrap_or(u64::MAX), row));
+                self.add_value(ValueRef::new(rows::decode_number(key).unwrap_or(u64::MAX), row));
             }
             _ => self.count(table, hasher.digest(table, key, row)),
         }

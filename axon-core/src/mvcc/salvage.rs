@@ -137,7 +137,7 @@ impl StateCopy {
         let mut value_ids = Vec::new();
         visit_rows(view, Table::Kv, &mut |key, row| {
             let Some(row) = row else { return Ok(()) };
-            let version = rows::version(&row)?;
+            let version = rows::decode_version(&row)?;
             if let Value::Separate(reference) = version.value {
                 self.totals.add_value(reference);
                 value_ids.push(reference.id);
@@ -192,7 +192,7 @@ fn visit_rows(
         let scan = view.scan(table, Bound::Included(&start), Bound::Unbounded, Direction::Forward);
         for found in unless_corrupt(scan)?.into_iter().flatten() {
             let Some((key, checksummed)) = unless_corrupt(found)? else { break };
-            runtime::throttle();
+            runtime::pause_if_paced();
 
             let Ok(row) = verify_checksum(table, &key, checksummed) else {
                 visit(key, None)?;
@@ -232,7 +232,7 @@ fn next_reachable(view: &dyn StateView, table: Table, last: &Bytes) -> Option<By
 
 /// Reports whether the value of the version in `row` is intact.
 fn has_value(view: &dyn StateView, row: &Bytes) -> Result<bool> {
-    let Some(version) = unless_corrupt(rows::version(row))? else { return Ok(false) };
+    let Some(version) = unless_corrupt(rows::decode_version(row))? else { return Ok(false) };
     let Value::Separate(reference) = version.value else { return Ok(true) };
     Ok(read_row(view, Table::Values, &rows::number_key(reference.id))?.is_some())
 }

@@ -99,7 +99,7 @@ impl Scrub {
                 state_version.layers().scan(table, start, end, Direction::Forward)?.present()
             {
                 let (key, row) = found?;
-                runtime::throttle();
+                runtime::pause_if_paced();
 
                 if state_version.layers().in_memtables(table, &key).is_none() {
                     check_search(&*state_version.checkpoint.view, table, &key, &row)?;

@@ -117,7 +117,7 @@ impl OmittedHistory {
                 totals.remove(&mut self.hasher, table, key, row);
                 Ok(true)
             }
-            Table::Values => Ok(self.released.remove(&rows::number(key)?)),
+            Table::Values => Ok(self.released.remove(&rows::decode_number(key)?)),
             Table::Kv | Table::System | Table::Meta => Ok(false),
         }
     }
@@ -254,7 +254,7 @@ impl SnapshotSource {
             if table == Table::Meta && key == scrub_progress::KEY {
                 continue;
             }
-            runtime::throttle();
+            runtime::pause_if_paced();
             let row = verify_checksum(table, &key, checksummed.clone())?;
 
             if table == Table::Meta {
@@ -516,7 +516,7 @@ impl SnapshotSink {
             self.partial.advance(ROW_HEAD_BYTES);
             let mut checksummed = self.partial.split_to(bytes).freeze();
             let key = checksummed.split_to(key_bytes);
-            runtime::throttle();
+            runtime::pause_if_paced();
             self.take_row(table, key, checksummed)?;
         }
         Ok(())

@@ -48,7 +48,7 @@ pub fn scrub(view: &dyn StateView) -> Result<Totals> {
         if table == Table::Meta {
             continue;
         }
-        runtime::throttle();
+        runtime::pause_if_paced();
 
         let row = verify_checksum(table, &key, checksummed)?;
         check_search(view, table, &key, &row)?;

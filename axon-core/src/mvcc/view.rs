@@ -264,7 +264,7 @@ impl View {
         let metadata = &self.state_version.metadata;
 
         let stored = match row {
-            Some(row) => self.report_error(rows::header(&row))?,
+            Some(row) => self.report_error(rows::decode_header(&row))?,
             // After a restore, the swept revision has no row.
             None if revision == self.swept_revision() && revision > Revision::INITIAL => {
                 RevisionHeader { millis: metadata.swept_millis, author: None }
@@ -310,7 +310,7 @@ impl View {
             Some(row) => Some(row.clone()),
             None => self.row(Table::History, &rows::encode_history_key(key, *previous))?,
         };
-        self.report_error(row.map(|row| rows::version(&row)).transpose())
+        self.report_error(row.map(|row| rows::decode_version(&row)).transpose())
     }
 
     /// Reads the version of `key` that `revision` has stored according to its changes, which must
@@ -369,7 +369,7 @@ impl View {
 /// Decodes the next row of a scan of `changes`, which must be that of `revision`.
 fn decode_changes(revision: Revision, row: Option<Result<Row>>) -> Result<Vec<KeyChange>> {
     match row.transpose()? {
-        Some((key, row)) if key == rows::number_key(revision.0) => rows::changes(&row),
+        Some((key, row)) if key == rows::number_key(revision.0) => rows::decode_changes(&row),
         _ => Err(corrupt("changes", format_args!("the row of revision {revision} is missing"))),
     }
 }

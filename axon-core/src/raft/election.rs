@@ -25,10 +25,10 @@
 //! * A peer that was rolled back gets no vote, and its own does not count (`peers/rollbacks.rs`).
 
 use super::engine::apply::Raft;
-use super::engine::role::{Role, RoleWatch};
+use super::engine::role::{RoleMetrics, RoleWatch};
 use super::engine::types::{LogId, StoredMembership, TypeConfig, Vote, without_log};
 use super::health::followers::FollowerSample;
-use super::leader::{LeaderClient, LeaderTracker, halted};
+use super::leader::{LeaderClient, LeaderLocation, halted};
 use super::peers::contact::PreVote;
 use super::peers::message::{PeerReply, PeerRequest};
 use super::peers::network::transfer_time;
@@ -107,7 +107,7 @@ pub(crate) async fn run(
 }
 
 /// Runs the timer that `role` needs, if any. Never returns.
-async fn run_timer(leader_client: &LeaderClient, role: &Role, heartbeat_interval: Duration) {
+async fn run_timer(leader_client: &LeaderClient, role: &RoleMetrics, heartbeat_interval: Duration) {
     let is_voter_in = |membership: &StoredMembership| {
         membership.membership().voter_ids().any(|voter| voter == role.id)
     };
@@ -236,7 +236,7 @@ pub(crate) async fn probe_leader(leader_client: &LeaderClient, peer: NodeId) {
     let peers = &leader_client.peers;
     let leader = leader_client.leader();
     let address = match &leader {
-        Some(LeaderTracker::At(id, address)) if *id == peer => address,
+        Some(LeaderLocation::At(id, address)) if *id == peer => address,
         _ => return,
     };
 

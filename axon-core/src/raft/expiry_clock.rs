@@ -1,4 +1,4 @@
-//! The running clock of expiry time, in which the deadlines of keys are measured.
+//! The clock by which keys with a time to live expire.
 //!
 //! It advances with the monotonic clock, so a wall clock that jumps has no effect. A replica that
 //! starts does not know the time until `replica/expiry.rs` has synchronized its clock.

@@ -63,7 +63,7 @@ pub(crate) struct LeaderClient {
 
 /// The leader, as seen from this replica.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) enum LeaderTracker {
+pub(crate) enum LeaderLocation {
     Here,
     /// Another replica, with its peer address.
     At(NodeId, String),
@@ -106,24 +106,24 @@ impl LeaderClient {
     }
 
     /// Returns the leader, if known.
-    pub(crate) fn leader(&self) -> Option<LeaderTracker> {
+    pub(crate) fn leader(&self) -> Option<LeaderLocation> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let id = self.leadership(&metrics)?.id;
         if id == self.peers.myself().id {
-            return Some(LeaderTracker::Here);
+            return Some(LeaderLocation::Here);
         }
 
         let member = metrics.membership_config.membership().get_node(&id.0)?;
-        Some(LeaderTracker::At(id, member.peer_address.clone()))
+        Some(LeaderLocation::At(id, member.peer_address.clone()))
     }
 
     pub(crate) fn is_leader(&self) -> bool {
-        self.leader() == Some(LeaderTracker::Here)
+        self.leader() == Some(LeaderLocation::Here)
     }
 
     /// Waits until a replica other than `leader` is known to lead.
-    pub(crate) async fn wait_until_replaced(&self, leader: &LeaderTracker) {
+    pub(crate) async fn wait_until_replaced(&self, leader: &LeaderLocation) {
         loop {
             tokio::time::sleep(LEADER_INTERVAL).await;
             if self.leader().is_some_and(|current| current != *leader) {
@@ -174,7 +174,7 @@ impl LeaderClient {
         let mut verdicts = Vec::with_capacity(commands.len());
         let mut admitted = Vec::with_capacity(commands.len());
         for command in commands {
-            let verdict = self.disk_guard.admit(&command);
+            let verdict = self.disk_guard.check(&command);
             if verdict == Verdict::Admitted {
                 admitted.push(command);
             }
@@ -258,10 +258,10 @@ impl LeaderClient {
     }
 
     /// Returns what a batch that has got no reply from `leader` is most likely waiting for.
-    pub(crate) fn stalled_phase(&self, leader: &LeaderTracker) -> WritePhase {
+    pub(crate) fn stalled_phase(&self, leader: &LeaderLocation) -> WritePhase {
         match leader {
-            LeaderTracker::Here => self.log.next_phase(),
-            LeaderTracker::At(..) => WritePhase::Leader,
+            LeaderLocation::Here => self.log.oldest_unapplied_phase(),
+            LeaderLocation::At(..) => WritePhase::Leader,
         }
     }
 
@@ -411,7 +411,7 @@ impl LeaderClient {
         let write = self.write_local(commands);
         tokio::time::timeout(SYNC_DEADLINE, write).await.unwrap_or_else(|_| BatchReply {
             results: vec![Proposed::Unknown; total],
-            phases: vec![(self.log.next_phase(), SYNC_DEADLINE)],
+            phases: vec![(self.log.oldest_unapplied_phase(), SYNC_DEADLINE)],
         })
     }
 }

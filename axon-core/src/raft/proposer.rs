@@ -7,7 +7,7 @@
 //!
 //! Invariant: every caller gets its result, at its deadline at the latest.
 
-use super::leader::{LeaderClient, LeaderTracker};
+use super::leader::{LeaderClient, LeaderLocation};
 use super::peers::message::{self, BatchReply, BatchTraces, Proposed};
 use super::peers::timing::Overlap;
 use crate::admission::AdmissionPermit;
@@ -289,7 +289,7 @@ impl BatchSender {
     /// Sends `batch` in a task, which holds `slot` until the next batch may start.
     fn spawn(
         self,
-        leader: LeaderTracker,
+        leader: LeaderLocation,
         batch: Vec<PendingCommand>,
         slot: OwnedSemaphorePermit,
         overlap: Overlap,
@@ -302,13 +302,13 @@ impl BatchSender {
         });
     }
 
-    async fn send(self, leader: LeaderTracker, mut batch: Vec<PendingCommand>) {
+    async fn send(self, leader: LeaderLocation, mut batch: Vec<PendingCommand>) {
         tracing::trace!(target: "axon_phases", commands = batch.len(), "batch formed");
         assert!(batch.len() <= BATCH_COMMANDS_MAX, "the leader would reject so many commands");
 
         // This phase gets the time that the leader doesn't account for.
         let phase =
-            if leader == LeaderTracker::Here { WritePhase::Batch } else { WritePhase::Forward };
+            if leader == LeaderLocation::Here { WritePhase::Batch } else { WritePhase::Forward };
         enter_phase(&batch, phase);
 
         let begun = runtime::now();
@@ -356,7 +356,7 @@ impl BatchSender {
     /// Sends `batch` once and waits for its results. Meanwhile, fails each command at its deadline.
     async fn attempt(
         &self,
-        leader: &LeaderTracker,
+        leader: &LeaderLocation,
         batch: &mut [PendingCommand],
     ) -> Result<BatchReply, AttemptError> {
         // The batch is in flight until its last deadline, and at least for `ABANDONED_AFTER`.
@@ -382,7 +382,7 @@ impl BatchSender {
                     return Err(AttemptError::OutcomeUnknown);
                 }
                 // A leader that is cut off never answers.
-                () = self.leader_client.wait_until_replaced(leader), if *leader != LeaderTracker::Here => {
+                () = self.leader_client.wait_until_replaced(leader), if *leader != LeaderLocation::Here => {
                     return Err(AttemptError::OutcomeUnknown);
                 }
                 () = tokio::time::sleep_until(wake_at) => self.fail_overdue(batch),
@@ -402,12 +402,12 @@ impl BatchSender {
     /// Writes `commands` to the log of `leader`, and returns one result for each.
     async fn write(
         &self,
-        leader: &LeaderTracker,
+        leader: &LeaderLocation,
         commands: Vec<Bytes>,
         traces: BatchTraces,
         deadline: Instant,
     ) -> Result<BatchReply, AttemptError> {
-        let LeaderTracker::At(id, address) = leader else {
+        let LeaderLocation::At(id, address) = leader else {
             return Ok(self.leader_client.write_local(commands).await);
         };
         let LeaderClient { peers, counters, .. } = &*self.leader_client;

@@ -7,7 +7,7 @@
 //!
 //! Reads have no timers of their own: the task that holds them checks their deadlines as it waits.
 
-use super::leader::{Confirmation, LeaderClient, LeaderTracker};
+use super::leader::{Confirmation, LeaderClient, LeaderLocation};
 use super::peers::message::{PeerReply, PeerRequest};
 use super::peers::timing::Overlap;
 use crate::error::{Error, ErrorOutcome};
@@ -227,11 +227,11 @@ async fn run_round(leader_client: &LeaderClient) -> Result<LogIndex, RoundError>
 
 async fn ask_leader(
     leader_client: &LeaderClient,
-    leader: &LeaderTracker,
+    leader: &LeaderLocation,
 ) -> Result<LogIndex, RoundError> {
     match leader {
-        LeaderTracker::Here => confirm(leader_client).await,
-        LeaderTracker::At(id, address) => {
+        LeaderLocation::Here => confirm(leader_client).await,
+        LeaderLocation::At(id, address) => {
             match leader_client
                 .peers
                 .ask(*id, address, &PeerRequest::ReadIndex, ROUND_DEADLINE)

@@ -25,7 +25,7 @@ pub(crate) mod trace;
 pub use backoff::Backoff;
 pub(crate) use faults::{FaultLatch, catch_panic};
 pub use keyed_mutex::{KeyedGuard, KeyedMutex};
-pub use pacing::throttle;
+pub use pacing::pause_if_paced;
 pub(crate) use pacing::{Pace, Pacer, pace};
 pub(crate) use scan_pool::ScanPool;
 
@@ -420,7 +420,7 @@ pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Like [`blocking`], for background work: it pauses in [`throttle`].
+/// Like [`blocking`], for background work: it pauses in [`pause_if_paced`].
 pub(crate) async fn paced<T, W>(work: W) -> T
 where
     T: Send + 'static,

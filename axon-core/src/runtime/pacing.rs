@@ -90,7 +90,7 @@ impl Pacer {
         }
     }
 
-    /// Runs `work` on this thread, which pauses in [`throttle`].
+    /// Runs `work` on this thread, which pauses in [`pause_if_paced`].
     pub(crate) fn run<T>(&self, work: impl FnOnce() -> T) -> T {
         /// Ends the pacing of this thread, even if `work` panics.
         struct Unpace;
@@ -113,7 +113,7 @@ pub(crate) fn pace() -> Pace {
 
 /// Pauses paced work, such as a checkpoint, if it has run for a while and is in no hurry. Returns
 /// whether it paused. Does nothing on a thread whose work is not paced.
-pub fn throttle() -> bool {
+pub fn pause_if_paced() -> bool {
     SLICE.with_borrow_mut(|slice| {
         let Some(TimeSlice { pacer, since }) = slice else { return false };
         let worked = since.elapsed();
@@ -134,10 +134,10 @@ pub fn throttle() -> bool {
 mod tests {
     use super::*;
 
-    /// Works for longer than a time slice, and calls [`throttle`].
+    /// Works for longer than a time slice, and calls [`pause_if_paced`].
     fn work_long() -> bool {
         std::thread::sleep(SLICE_MAX);
-        throttle()
+        pause_if_paced()
     }
 
     #[test]

@@ -155,7 +155,7 @@ pub(crate) fn write_zeros(file: &dyn DiskFile, len: u64, stop: &AtomicBool) -> i
         if stop.load(Ordering::Relaxed) {
             return Ok(false);
         }
-        runtime::throttle();
+        runtime::pause_if_paced();
 
         let bytes = zeros.len().min((len - written) as usize);
         file.write_at(&zeros[..bytes], written)?;

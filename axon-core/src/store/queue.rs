@@ -258,7 +258,7 @@ pub(super) struct LockKey {
     pub(super) lease: Lease,
     /// The condition under which leaving removes the key.
     remove_if: Option<Compare>,
-    /// Whether dropping this must still remove the key.
+    /// Whether the key must still be removed on drop.
     removes_on_drop: bool,
 }
 

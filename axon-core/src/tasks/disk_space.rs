@@ -8,13 +8,14 @@
 //!   long readers keep (`mvcc/pins.rs`).
 //! * **Moderate**: the garbage in the state, and the oldest history if a majority is at this level
 //!   (`compaction.rs`). The history stays if it is too small to make up for what is missing.
-//! * **High**: new data. The disk is reported as low on space. A leader hands over
+//! * **High**: writes that add data. The disk is reported as low on space. A leader hands over
 //!   (`leadership.rs`), and a follower takes no commands while a majority has space without it. If
 //!   there is no such majority, the leader rejects commands that add data. The reserve is released,
 //!   so that deletes and their checkpoints fit.
 //! * **Critical**: deletes under an idempotency key, which store that key.
 //!
-//! The reserve is held in a ballast file. Without disk pressure, it grows with the state.
+//! The reserve is a preallocated file (`storage/space.rs`). Without disk pressure, it grows with
+//! the state.
 //!
 //! Voters report their disks when they are pinged. One that does not answer counts as full when
 //! writes are admitted. But the history is not shortened on its account for [`ABSENCE_GRACE`].
@@ -23,7 +24,7 @@
 //! the checkpoints wait for space instead of failing: see `storage/wal/pool.rs` and
 //! `mvcc/checkpointer.rs`.
 
-use super::lasting::ConditionTimer;
+use super::condition_timer::ConditionTimer;
 use crate::config::Config;
 use crate::error::StorageError;
 use crate::mvcc::{COMMIT_BYTES, Checkpointer};

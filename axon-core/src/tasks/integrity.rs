@@ -18,7 +18,7 @@
 //! as a new node (`lifecycle/repair.rs`). So does one that was rolled back
 //! (`raft/peers/rollbacks.rs`).
 //!
-//! * Nothing here is part of the state: noting a hash changes no row.
+//! * Nothing here is part of the state: recording a hash changes no row.
 //! * Writes pay only for the entries of the comparisons.
 //!
 //! A wrong row may be served until the next comparison if a write depends on it, and otherwise

@@ -7,7 +7,7 @@
 //! A leader whose entries do not arrive cannot transfer anything. Its followers replace it
 //! (`raft/election.rs`).
 
-use super::lasting::ConditionTimer;
+use super::condition_timer::ConditionTimer;
 use crate::config::Config;
 use crate::raft::peers::{PeerReport, is_majority};
 use crate::raft::replica::Replica;

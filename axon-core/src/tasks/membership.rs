@@ -4,9 +4,9 @@
 //! decides; the others answer who the leader is. `announce.rs` has the member's side.
 //!
 //! A joining node gets an id from a replicated counter, becomes a learner, and catches up. The
-//! [`planner`] decides whether it gets a vote. Its join request has a nonce that
-//! identifies its directory. The state keeps the nonce with the id until the node is promoted or
-//! removed.
+//! [`planner`] decides whether it gets a vote now, or remains a standby until the cluster needs
+//! another voter. Its join request has a nonce that identifies its directory. The state keeps the
+//! nonce with the id until the node is promoted or removed.
 //!
 //! * An id is added to the membership only while its nonce is known, that is, once. An id that was
 //!   removed or replaced never comes back. A replica that the planner has removed rejoins under a
@@ -128,11 +128,11 @@ struct Coordinator {
     /// The term in which the repair was completed.
     repaired_term: Option<u64>,
     /// The names of the nodes that have just got an id, and may not be members yet.
-    reserved: BTreeMap<String, Reservation>,
+    reserved: BTreeMap<String, IdReservation>,
 }
 
 /// A joining node's hold on its name, which lasts for [`NAME_RESERVED`].
-struct Reservation {
+struct IdReservation {
     peer_address: String,
     since: Instant,
 }
@@ -347,7 +347,8 @@ impl Coordinator {
             }
         }
 
-        let reservation = Reservation { peer_address: peer_address.clone(), since: runtime::now() };
+        let reservation =
+            IdReservation { peer_address: peer_address.clone(), since: runtime::now() };
         self.reserved.insert(name.clone(), reservation);
         Ok(())
     }

@@ -3,11 +3,11 @@
 
 pub(crate) mod announce;
 pub(crate) mod compaction;
+mod condition_timer;
 pub(crate) mod disk_space;
 pub(crate) mod findings;
 pub(crate) mod integrity;
 pub(crate) mod introduce;
-mod lasting;
 pub(crate) mod leadership;
 pub(crate) mod membership;
 pub(crate) mod other_clusters;

@@ -10,8 +10,8 @@
 //!
 //! Damaged log that is applied needs no repair: it is purged (`raft/replica/purge.rs`).
 
+use super::condition_timer::ConditionTimer;
 use super::disk_space;
-use super::lasting::ConditionTimer;
 use crate::config::Config;
 use crate::raft::peers::{PeerReport, is_majority};
 use crate::raft::replica::Replica;

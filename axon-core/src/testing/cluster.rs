@@ -4,7 +4,7 @@
 //! leaders, partitions and restarts take as long, and have the same results, as in production.
 
 use super::faulty_disk::FaultyDisk;
-use super::lasting_store::LastingStore;
+use super::reconnecting_store::ReconnectingStore;
 use crate::Cluster;
 use crate::config::Config;
 use crate::error::{Error, ErrorKind};
@@ -168,7 +168,7 @@ impl TestCluster {
     #[must_use]
     pub fn store(&self, number: usize) -> Store {
         let cluster = self.clone();
-        let backend = LastingStore {
+        let backend = ReconnectingStore {
             replica: Arc::new(move || cluster.replica(number)),
             pinned: None,
             contention: self.contention[number].clone(),

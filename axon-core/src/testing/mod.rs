@@ -15,9 +15,9 @@ mod faulty_disk;
 mod file_contents;
 #[doc(hidden)]
 pub mod internals;
-mod lasting_store;
 mod log_suite;
 mod occupancy;
+mod reconnecting_store;
 mod rng;
 mod state_suite;
 mod tamper;

@@ -174,7 +174,7 @@ impl TestMachine {
     fn authors(&self) -> Vec<Option<String>> {
         let changes = self.store.0.iter().filter(|((table, _), _)| *table == Table::Changes);
         changes
-            .map(|(_, row)| rows::header(row).unwrap().author.map(|user| user.to_string()))
+            .map(|(_, row)| rows::decode_header(row).unwrap().author.map(|user| user.to_string()))
             .collect()
     }
 }
@@ -238,7 +238,7 @@ fn a_revision_names_the_user_who_made_it() {
     assert_eq!(replica.authors(), [Some("ada".into()), None, Some("bob".into())]);
     let changes = replica.store.0.iter().filter(|((table, _), _)| *table == Table::Changes);
     for (_, row) in changes {
-        assert_eq!(rows::changes(row).unwrap().len(), 1);
+        assert_eq!(rows::decode_changes(row).unwrap().len(), 1);
     }
 }
 

@@ -47,8 +47,10 @@ impl TestMachine {
     /// Returns the lease of each key, according to the keys.
     fn leases_of_keys(&self) -> BTreeMap<Bytes, LeaseId> {
         let keys = self.store.0.iter().filter(|((table, _), _)| *table == Table::Kv);
-        keys.filter_map(|((_, key), row)| Some((key.clone(), rows::version(row).unwrap().lease?)))
-            .collect()
+        keys.filter_map(|((_, key), row)| {
+            Some((key.clone(), rows::decode_version(row).unwrap().lease?))
+        })
+        .collect()
     }
 
     /// Returns the leases, and the lease of each key, according to the rows of leases.
@@ -164,7 +166,7 @@ fn a_put_detaches_its_key_and_the_lease_or_the_value_can_be_kept() {
     replica.apply(None, txn(vec![keep_value, TxnOp::get("k")]));
     assert_eq!(lease(&replica), Some(B));
     let row = &replica.store.0[&(Table::Kv, Bytes::from("k"))];
-    assert_eq!(rows::version(row).unwrap().value, Value::Inline("v".into()));
+    assert_eq!(rows::decode_version(row).unwrap().value, Value::Inline("v".into()));
     replica.apply(None, put(b"k", b"w"));
     assert_eq!(lease(&replica), None);
     assert_eq!(replica.apply(None, revoke(B)), revoked(5, 0, false), "it has no keys any more");

@@ -21,7 +21,7 @@ use axon_core::internals::machine::nodes::Joiners;
 use axon_core::internals::machine::rows::{self, Value, ValueRef, VersionRow};
 use axon_core::internals::machine::session::{CLIENTS_WEIGHT_MAX, IDLE_MAX, SESSIONS_MAX};
 use axon_core::internals::machine::values::ValueChange;
-use axon_core::internals::machine::{Batch, Metadata, ReadRows, RowUpdate, StateMachine};
+use axon_core::internals::machine::{Metadata, ReadRows, RowUpdate, StateMachine, WriteBatch};
 use axon_core::internals::runtime::codec;
 use axon_core::internals::types::{RequestId, SessionId};
 use axon_core::settings::{Change as SettingsChange, Settings};
@@ -81,7 +81,7 @@ impl ReadRows for MapStore {
 struct TestMachine {
     machine: StateMachine,
     store: MapStore,
-    batch: Batch,
+    batch: WriteBatch,
     index: u64,
     stamp: u64,
 }
@@ -254,7 +254,7 @@ proptest! {
     ) {
         let keys = (history_key(&one, revisions.0), history_key(&two, revisions.1));
         prop_assert_eq!(keys.0.cmp(&keys.1), (&one, revisions.0).cmp(&(&two, revisions.1)));
-        let (key, revision) = rows::history_key(&keys.0).unwrap();
+        let (key, revision) = rows::decode_history_key(&keys.0).unwrap();
         prop_assert_eq!((key.to_vec(), revision.0), (one, revisions.0));
     }
 
@@ -273,7 +273,7 @@ proptest! {
         let lease = lease.map(LeaseId);
         let deadline = deadline.map(|[due_millis, wall_millis]| rows::KeyDeadline { due_millis, wall_millis });
         let version = VersionRow { create_revision, mod_revision, version, value, lease, deadline };
-        prop_assert_eq!(rows::version(&rows::encode_version(&version)).unwrap(), version);
+        prop_assert_eq!(rows::decode_version(&rows::encode_version(&version)).unwrap(), version);
     }
 
     /// Any bytes: a value or an error, never a panic.
@@ -284,10 +284,10 @@ proptest! {
             *byte = first;
         }
         let row = Bytes::from(bytes);
-        let _ = rows::version(&row);
-        let _ = rows::history(&row);
-        let _ = rows::changes(&row);
-        let _ = rows::history_key(&row);
+        let _ = rows::decode_version(&row);
+        let _ = rows::decode_history(&row);
+        let _ = rows::decode_changes(&row);
+        let _ = rows::decode_history_key(&row);
         let _ = Metadata::decode(&row);
         let _ = Joiners::decode(&row);
         let _ = LeaseRow::decode(&row);

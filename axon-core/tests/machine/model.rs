@@ -169,7 +169,7 @@ impl MachineModel {
         let mut versions = store.clone();
         versions.retain(|(table, _), _| matches!(table, Table::Kv | Table::History));
         let changes = store.iter().filter(|((table, _), _)| *table == Table::Changes);
-        for change in changes.clone().flat_map(|(_, row)| rows::changes(row).unwrap()) {
+        for change in changes.clone().flat_map(|(_, row)| rows::decode_changes(row).unwrap()) {
             if let Some(row) = change.superseded {
                 let key = history_key(&change.key, change.previous.unwrap().0);
                 assert_eq!(versions.insert((Table::History, key), row), None);
@@ -181,9 +181,9 @@ impl MachineModel {
             .map(|((table, key), row)| {
                 let name = match table {
                     Table::Kv => key.clone(),
-                    _ => rows::history_key(key).unwrap().0,
+                    _ => rows::decode_history_key(key).unwrap().0,
                 };
-                let pair = rows::history(row).unwrap().map(|found| {
+                let pair = rows::decode_history(row).unwrap().map(|found| {
                     found.key_value(name.clone(), values::read(&readable, &found.value).unwrap())
                 });
                 ((*table, key.clone()), (name, pair))
@@ -192,9 +192,9 @@ impl MachineModel {
         assert_eq!(found, expected, "every version has one row, and there are no others");
         let changes: BTreeMap<_, Vec<_>> = changes
             .map(|((_, key), row)| {
-                let changes = rows::changes(row).unwrap().into_iter();
+                let changes = rows::decode_changes(row).unwrap().into_iter();
                 let changes = changes.map(|change| (change.key, change.kind, change.previous));
-                (rows::number(key).unwrap(), changes.collect())
+                (rows::decode_number(key).unwrap(), changes.collect())
             })
             .collect();
         assert_eq!(

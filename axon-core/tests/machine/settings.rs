@@ -22,7 +22,7 @@ impl TestMachine {
         let rows = self.store.0.iter();
         let rows = rows.filter(|((table, key), _)| *table == Table::Kv && key.starts_with(prefix));
         let sizes: Vec<usize> = rows
-            .map(|((_, key), row)| key.len() + rows::version(row).unwrap().value.size())
+            .map(|((_, key), row)| key.len() + rows::decode_version(row).unwrap().value.size())
             .collect();
         (sizes.iter().sum::<usize>() as u64, sizes.len() as u64)
     }

@@ -7,7 +7,7 @@ use axon_core::internals::machine::commands::{
     Command, Compact, Delete, DeleteOutcome, LoggedCommand, Outcome, Put, PutOutcome, Sweep,
     SweepOutcome,
 };
-use axon_core::internals::machine::rows::{history_key, number};
+use axon_core::internals::machine::rows::{decode_history_key, decode_number};
 use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::internals::mvcc::{Totals, View, scrub};
 use axon_core::internals::sizes::Sizes;
@@ -100,7 +100,7 @@ impl UncompactedModel {
         let rows = rows(view).unwrap();
         let keys_of = |table| rows.keys().filter(move |(of, _)| *of == table).map(|(_, key)| key);
         let mut found: BTreeSet<_> =
-            keys_of(Table::History).map(|key| history_key(key).unwrap()).collect();
+            keys_of(Table::History).map(|key| decode_history_key(key).unwrap()).collect();
         // The swept revision keeps its row, with what is inlined in it.
         let changes =
             view.changes(Revision(self.swept + 1)).unwrap().flat_map(|changes| changes.unwrap().1);
@@ -120,7 +120,8 @@ impl UncompactedModel {
             .filter(|(_, value)| value.len() > Sizes::DEFAULT.inline_value_bytes_max);
         assert_eq!(keys_of(Table::Values).count(), large.count());
 
-        let changes: Vec<_> = keys_of(Table::Changes).map(|key| number(key).unwrap()).collect();
+        let changes: Vec<_> =
+            keys_of(Table::Changes).map(|key| decode_number(key).unwrap()).collect();
         assert_eq!(changes, (self.swept.max(2)..=self.revision).collect::<Vec<_>>());
         assert_eq!(view.totals().bytes, bytes_of(&rows));
     }

@@ -1,8 +1,5 @@
 //! The actions that several APIs share: signing in, and changing users, settings or a migration in
 //! the name of the caller.
-//!
-//! The connections of clients that have not signed in have a small budget of their own, and are
-//! closed to make room for new ones.
 
 use super::Call;
 use crate::auth::caller::unix_seconds;

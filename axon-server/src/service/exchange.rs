@@ -1,6 +1,6 @@
 //! Takes a request from its arrival to the head of its response, and records it.
 //!
-//! Admission control charges each request to the budgets of its client (`budgets.rs`).
+//! Each request is charged to its client's budgets (`budgets.rs`).
 
 use super::budgets::too_many_responses;
 use super::call::{CallOrigin, CallState};

@@ -121,7 +121,7 @@ impl PermissionDocument<'_> {
     }
 }
 
-/// The members of a [`PermissionDocument`] that describe a range of keys.
+/// The fields of a [`PermissionDocument`] that describe a range of keys.
 #[derive(Default)]
 struct Bounds {
     key: Option<Bytes>,
@@ -181,7 +181,7 @@ pub struct RoleRequest<'a> {
     pub permissions: Vec<PermissionDocument<'a>>,
 }
 
-/// The body of `PUT /v1/users/{name}`. A member that is missing leaves an existing user as it is.
+/// The body of `PUT /v1/users/{name}`. A field that is missing leaves an existing user as it is.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[allow(clippy::option_option, reason = "null removes the password")]

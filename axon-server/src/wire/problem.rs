@@ -117,7 +117,7 @@ impl Problem {
         self.detail("line", number)
     }
 
-    /// Adds a member to `details`.
+    /// Adds a field to `details`.
     #[must_use]
     pub fn detail(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.0.details.insert(name.to_owned(), value.into());

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use utoipa::ToSchema;
 
-/// The body of `PUT /kv/{key}`. Unknown members are ignored.
+/// The body of `PUT /kv/{key}`. Unknown fields are ignored.
 #[derive(Debug, Deserialize, ToSchema)]
 pub struct PutRequest<'a> {
     /// The value.

@@ -16,6 +16,7 @@
 //! | `client`, `etcd`, `snapshot` | connections to etcd, its calls, and its snapshot |
 //! | `mirror` | keeps one store equal to another, in either direction |
 //! | `axon_side`, `etcd_side` | each store as the source and as the target of that |
+//! | `authentication` | compares the authentication settings of both stores |
 //! | `check`, `copy`, `back`, `switch`, `status`, `prefix`, `export` | the commands |
 //!
 //! The rules for what Axon takes are in [`axon_core::migration`].

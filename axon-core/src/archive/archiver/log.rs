@@ -431,7 +431,7 @@ fn fill(mut segment: ArchiveSegment, replica: &Replica, last: LogIndex) -> Resul
         let block = EntryBlock::new(&records);
         bytes += block.0.len();
         blocks.push(block);
-        runtime::throttle();
+        runtime::pause_if_paced();
     }
     Ok(segment)
 }

@@ -122,7 +122,7 @@ impl Authors {
         let row = context.rows.unmetered().get(Table::Changes, &rows::number_key(revision.0))?;
         self.bytes_read += row_cost(row.as_ref().map_or(0, Bytes::len));
 
-        let header = row.map(|row| rows::header(&row)).transpose()?;
+        let header = row.map(|row| rows::decode_header(&row)).transpose()?;
         let author = header.and_then(|header| header.author);
         self.known.insert(revision, author.clone());
         Ok(author)

@@ -66,14 +66,14 @@ impl ReplicatedCommand for Sweep {
         let last = compacted.0.min(swept.0 + self.limit.min(SWEEP_REVISIONS_MAX));
         for revision in (swept.0 + 1..=last).map(Revision) {
             let (key, row) = changes.next().ok_or_else(|| missing("a changes row"))??;
-            if rows::number(&key)? != revision.0 {
+            if rows::decode_number(&key)? != revision.0 {
                 return Err(missing("a changes row"));
             }
 
-            for change in rows::changes(&row)? {
+            for change in rows::decode_changes(&row)? {
                 sweep_change(context, revision, &change)?;
             }
-            context.metadata.swept_millis = rows::header(&row)?.millis;
+            context.metadata.swept_millis = rows::decode_header(&row)?.millis;
             context.metadata.swept_revision = revision;
 
             if let Some((key, row)) = kept.replace((key, row)) {

@@ -19,7 +19,7 @@ use crate::machine::abort::Result;
 use crate::machine::kv::{self, Current, KeyEdit, ValueEdit};
 use crate::machine::meter::{MeteredRows, returned_cost};
 use crate::machine::rows::{RowReader, VersionRow, put_varint};
-use crate::machine::{Batch, Context, Metadata, corrupt, deadlines, leases, values};
+use crate::machine::{Context, Metadata, WriteBatch, corrupt, deadlines, leases, values};
 use crate::storage;
 use crate::txn::{Compare, DEPTH_MAX, Expiry, OPERATIONS_MAX, Op, Relation, Target, Txn, sum};
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, Revision};
@@ -204,7 +204,7 @@ struct BranchOutcome {
 }
 
 impl<'a> Execution<'a> {
-    fn new(metadata: &'a Metadata, store: &'a MeteredRows<'a>, batch: &Batch) -> Self {
+    fn new(metadata: &'a Metadata, store: &'a MeteredRows<'a>, batch: &WriteBatch) -> Self {
         Self {
             metadata,
             store,

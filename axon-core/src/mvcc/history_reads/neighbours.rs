@@ -35,7 +35,7 @@ impl KeyEvent {
     fn decode(row: Option<Row>) -> Result<Option<Self>> {
         let Some((history_key, row)) = row else { return Ok(None) };
         let (_, revision) = rows::split_history_key(&history_key)?;
-        Ok(Some(Self { revision, version: rows::history(&row)? }))
+        Ok(Some(Self { revision, version: rows::decode_history(&row)? }))
     }
 }
 
@@ -146,7 +146,7 @@ impl Neighbours {
     /// removed or created in between: then the version at `at` is not inlined either.
     fn chain_end(&self, current: Option<VersionRow>, at: Revision) -> Result<Option<VersionRow>> {
         let newer = match &self.newer {
-            Some((_, row)) => rows::history(row)?,
+            Some((_, row)) => rows::decode_history(row)?,
             None => current,
         };
         Ok(newer.filter(|newer| newer.create_revision <= at))
@@ -162,7 +162,7 @@ fn supersedes(version: &VersionRow, older: Option<&KeyEvent>) -> bool {
 /// Reads the version of `key` that `revision` has superseded and inlined.
 fn read_inlined(view: &View, key: &[u8], revision: Revision) -> Result<VersionRow> {
     let changes = match view.row(Table::Changes, &rows::number_key(revision.0))? {
-        Some(row) => rows::changes(&row)?,
+        Some(row) => rows::decode_changes(&row)?,
         None => Vec::new(),
     };
     let change = changes.into_iter().find(|change| change.key == key);

@@ -156,7 +156,7 @@ impl Iterator for Walk<'_> {
 }
 
 fn decode_current((key, row): KeyRow) -> Result<KeyAtRevision> {
-    let version = row.map(|row| rows::version(&row)).transpose()?;
+    let version = row.map(|row| rows::decode_version(&row)).transpose()?;
     Ok((key, version))
 }
 
@@ -229,7 +229,7 @@ impl<'a> HistoryScan<'a> {
     /// Returns the key of the next row, which must have been peeked at.
     fn key(&self) -> Result<Bytes> {
         let encoded = self.head.as_ref().map(|(encoded, _)| encoded.as_ref());
-        let (key, _) = rows::history_key(encoded.unwrap_or_default())?;
+        let (key, _) = rows::decode_history_key(encoded.unwrap_or_default())?;
         Ok(key)
     }
 

@@ -1,6 +1,6 @@
 //! A feed's entry in the hub: its position, and its waker.
 //!
-//! When a revision changes a watched key, the hub marks it as unread in the feed's slot.
+//! When a revision changes a watched key, the hub marks the revision as unread in the feed's slot.
 
 use crate::types::Revision;
 use std::task::Waker;

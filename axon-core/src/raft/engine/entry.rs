@@ -3,7 +3,7 @@
 //! An entry begins with `[version u8][kind u8][term u64]`, in little endian. The rest depends on
 //! its kind:
 //!
-//! * commands: `[cluster time u64][wall clock u64][expiry time u64][packed commands]`;
+//! * commands: `[cluster time u64][wall clock u64][expiry clock u64][packed commands]`;
 //! * a membership: its [`EncodedMembership`];
 //! * a blank entry: nothing.
 //!

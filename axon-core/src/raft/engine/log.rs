@@ -186,8 +186,8 @@ impl Log {
         ]
     }
 
-    /// Returns the phase of the next entry to apply.
-    pub(crate) fn next_phase(&self) -> WritePhase {
+    /// Returns what the next entry to apply is waiting for.
+    pub(crate) fn oldest_unapplied_phase(&self) -> WritePhase {
         let next = self.shared.state.applied().borrow().next().0;
         let tail = self.tail();
 

@@ -10,12 +10,12 @@ use openraft::metrics::RaftServerMetrics;
 use openraft::rt::{RecvError, WatchReceiver};
 
 /// The vote, the role and the membership of a replica.
-pub(crate) type Role = RaftServerMetrics<TypeConfig>;
+pub(crate) type RoleMetrics = RaftServerMetrics<TypeConfig>;
 
-/// Watches the [`Role`], and ignores the updates that heartbeats cause.
+/// Watches the [`RoleMetrics`], and ignores the updates that heartbeats cause.
 pub(crate) struct RoleWatch {
-    receiver: WatchReceiverOf<TypeConfig, Role>,
-    current: Role,
+    receiver: WatchReceiverOf<TypeConfig, RoleMetrics>,
+    current: RoleMetrics,
 }
 
 impl RoleWatch {
@@ -26,7 +26,7 @@ impl RoleWatch {
     }
 
     /// Returns the role as of the last change that was awaited.
-    pub(crate) fn current(&self) -> &Role {
+    pub(crate) fn current(&self) -> &RoleMetrics {
         &self.current
     }
 
@@ -44,7 +44,7 @@ impl RoleWatch {
     }
 }
 
-fn is_same_role(one: &Role, other: &Role) -> bool {
+fn is_same_role(one: &RoleMetrics, other: &RoleMetrics) -> bool {
     one.vote == other.vote
         && one.state == other.state
         && one.current_leader == other.current_leader

@@ -6,7 +6,7 @@
 //! * A leader admits only commands whose checkpoint fits on a majority. Their cost limits bound
 //!   what they write, and each tick may spend a quarter of the room on cost limits. So writes slow
 //!   down as the disks fill.
-//! * If no majority has space, only commands that add data are rejected. Deletes that store an
+//! * If no majority has space, commands that add data are rejected. Deletes that store an
 //!   idempotency key may use half of what is left, so they cannot keep other deletes out.
 //! * A rejected command has not entered the log.
 //! * A follower with a full disk holds appends back while a majority works without it. If the
@@ -173,7 +173,7 @@ impl DiskGuard {
     }
 
     /// Decides whether an encoded command may enter the log of this leader, and charges it if so.
-    pub(crate) fn admit(&self, command: &Bytes) -> Verdict {
+    pub(crate) fn check(&self, command: &Bytes) -> Verdict {
         let WritePolicy { majority, rejects_writes, .. } = self.policy();
         let cost_limit = packed::cost_limit(command);
         let charge_if_it_fits = || cost_limit <= majority.room && self.try_charge(cost_limit);
@@ -327,7 +327,7 @@ mod tests {
             let verdicts = [&put, &delete_once, &delete, &settle].map(|command| {
                 let disk_guard = DiskGuard::default();
                 disk_guard.set_policy(policy);
-                disk_guard.admit(&encoded(cost_limit, command.clone()))
+                disk_guard.check(&encoded(cost_limit, command.clone()))
             });
             assert_eq!(verdicts, expected, "{level:?} with a cost limit of {cost_limit}");
         }
@@ -341,7 +341,7 @@ mod tests {
 
         for _ in 0..2 {
             disk_guard.set_policy(WritePolicy { majority, ..WritePolicy::default() });
-            let verdicts = [(); 3].map(|()| disk_guard.admit(&delete));
+            let verdicts = [(); 3].map(|()| disk_guard.check(&delete));
             assert_eq!(verdicts, [Verdict::Admitted, Verdict::Admitted, Verdict::Deferred]);
 
             assert!(disk_guard.allows_housekeeping());

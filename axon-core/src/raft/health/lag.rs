@@ -29,7 +29,7 @@ const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Lag {
     heartbeat: Mutex<Option<Heartbeat>>,
-    progress: Mutex<ApplyRate>,
+    progress: Mutex<ApplyLag>,
 }
 
 /// What a leader reported in a heartbeat.
@@ -43,7 +43,7 @@ struct Heartbeat {
 
 /// How quickly this replica applies what is committed.
 #[derive(Debug, Default)]
-struct ApplyRate {
+struct ApplyLag {
     measured: Option<Instant>,
     target: Option<PendingCommit>,
     is_caught_up: bool,
@@ -123,7 +123,7 @@ impl Lag {
     }
 }
 
-impl ApplyRate {
+impl ApplyLag {
     /// Records the commit index, if known, and the applied index. Returns whether the replica is
     /// caught up.
     fn update(&mut self, committed: Option<u64>, applied: u64) -> bool {
@@ -176,7 +176,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_replica_is_caught_up_once_it_applies_recent_commits() {
-        let mut progress = ApplyRate::default();
+        let mut progress = ApplyLag::default();
         assert!(!progress.update(None, 14), "no leader is known yet");
         assert!(!progress.update(Some(414), 14));
         for applied in 15..80 {
@@ -194,7 +194,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_short_lag_is_allowed_and_a_long_one_is_not() {
-        let mut progress = ApplyRate::default();
+        let mut progress = ApplyLag::default();
         assert!(progress.update(Some(10), 10));
         for _ in 0..40 {
             assert!(progress.update(Some(20), 10));
@@ -208,7 +208,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_suspended_replica_needs_a_new_heartbeat() {
-        let mut progress = ApplyRate::default();
+        let mut progress = ApplyLag::default();
         assert!(progress.update(Some(10), 10));
         after(1_001).await;
         assert!(!progress.update(Some(10), 10));

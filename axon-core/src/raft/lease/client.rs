@@ -5,7 +5,7 @@
 //! is sent again, since keeping a lease alive twice is harmless.
 
 use crate::error::{Error, ErrorOutcome};
-use crate::raft::leader::{LeaderClient, LeaderTracker};
+use crate::raft::leader::{LeaderClient, LeaderLocation};
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes, PeerReply, PeerRequest};
 use crate::raft::peers::timing::Overlap;
 use crate::runtime;
@@ -151,7 +151,7 @@ async fn ask_leader(
     queries: Vec<LeaseQuery>,
 ) -> Option<Answers> {
     let leader = leader_client.leader()?;
-    let LeaderTracker::At(id, address) = &leader else {
+    let LeaderLocation::At(id, address) = &leader else {
         return ask_lessor(leader_client, lessor, queries).await;
     };
 

@@ -11,7 +11,7 @@ type Respond = dyn Fn(&[u8]) -> Result<Bytes, String> + Send + Sync;
 
 /// What the host has set. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct HostSettings(Arc<Mutex<HostState>>);
+pub(crate) struct HostHooks(Arc<Mutex<HostState>>);
 
 #[derive(Default)]
 struct HostState {
@@ -20,7 +20,7 @@ struct HostState {
     certificate_expiry: Option<Duration>,
 }
 
-impl HostSettings {
+impl HostHooks {
     pub(crate) fn set_responder(&self, respond: Arc<Respond>) {
         lock(&self.0).respond = Some(respond);
     }

@@ -259,7 +259,7 @@ pub(in crate::raft) mod tests {
         storage.create(Path::new(""), 1).unwrap();
         let parts = ReplicaParts {
             initial_settings: crate::settings::Settings::default(),
-            host: crate::raft::peers::host::HostSettings::default(),
+            host: crate::raft::peers::host::HostHooks::default(),
             own_entry: member("one"),
             myself: Myself {
                 cluster_id: ClusterId(1),

@@ -35,7 +35,7 @@ use super::lease::client::LeaseClient;
 use super::peers::Peers;
 use super::peers::claims::{self, Claims};
 use super::peers::gossip_link::GossipLink;
-use super::peers::host::HostSettings;
+use super::peers::host::HostHooks;
 use super::peers::join_requests::JoinRequests;
 use super::peers::message::{PeerReply, PeerRequest};
 use super::proposer::{Admitted, Proposer};
@@ -109,7 +109,7 @@ pub(crate) struct Replica {
     gossip: GossipLink,
     /// Claims of other clusters that this replica is their member.
     claims: Claims,
-    host: HostSettings,
+    host: HostHooks,
     events: Arc<EventBuffer>,
     state_health: StateHealth,
     archiving: archiving::Archiving,
@@ -206,7 +206,7 @@ impl Replica {
         self.peers.timing().deadline(base)
     }
 
-    pub(crate) fn host(&self) -> &HostSettings {
+    pub(crate) fn host(&self) -> &HostHooks {
         &self.host
     }
 

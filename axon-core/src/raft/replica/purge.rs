@@ -2,8 +2,8 @@
 //!
 //! * A purge never goes beyond the last checkpoint.
 //! * Normally the last `log_retention_bytes` of the log are retained. So is what the
-//!   archive still needs, up to its backlog limit, and what a live follower needs, up to the size
-//!   of the state more.
+//!   archive still needs, up to its backlog limit, and what a live follower needs, up to an extra
+//!   amount equal to the state's size.
 //! * Under disk pressure, only entries that somebody needs stay, and at most a checkpoint's
 //!   worth. An archive that makes progress keeps its full backlog limit. Writes may then have to
 //!   wait for an upload, but entries that are purged before it could never be restored.

@@ -19,7 +19,7 @@ use crate::raft::lease::client::{LeaseCall, LeaseClient};
 use crate::raft::lease::lessor;
 use crate::raft::peers::claims::Claims;
 use crate::raft::peers::gossip_link::GossipLink;
-use crate::raft::peers::host::HostSettings;
+use crate::raft::peers::host::HostHooks;
 use crate::raft::peers::join_requests::JoinRequests;
 use crate::raft::peers::network::{NetworkFactory, SYNC_DEADLINE};
 use crate::raft::peers::{Myself, Peers};
@@ -54,7 +54,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) config: Arc<Config>,
     /// The settings of the cluster, if this replica creates it.
     pub(crate) initial_settings: Settings,
-    pub(crate) host: HostSettings,
+    pub(crate) host: HostHooks,
 }
 
 /// Starts a replica from its storage. Also returns the queue of changes of membership, which
@@ -84,7 +84,7 @@ pub(crate) async fn start(
 }
 
 /// A running Raft core, and the parts that it shares with the rest of the replica.
-struct RaftCore {
+struct StartedRaft {
     raft: Raft,
     log: Log,
     peers: Arc<Peers>,
@@ -99,7 +99,7 @@ async fn start_core(
     parts: &ReplicaParts,
     state: State,
     durable: watch::Sender<LogIndex>,
-) -> Result<RaftCore, Error> {
+) -> Result<StartedRaft, Error> {
     let ReplicaParts { myself, storage, transport, config, .. } = parts;
     let reader = state.reader();
 
@@ -135,7 +135,7 @@ async fn start_core(
     let raft = Raft::new(myself.id.0, raft_config, network, log.clone(), applier)
         .await
         .map_err(|error| halted(error.fatal().expect("tokio accepts the sizes of the channels")))?;
-    Ok(RaftCore { raft, log, peers, clock, events, snapshots, unsettled_revocation })
+    Ok(StartedRaft { raft, log, peers, clock, events, snapshots, unsettled_revocation })
 }
 
 /// Starts the Raft core and the tasks around it.
@@ -146,7 +146,7 @@ async fn assemble(
 ) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
     let reader = state.reader();
     let checkpointer = state.checkpointer();
-    let RaftCore { raft, log, peers, clock, events, snapshots, unsettled_revocation } =
+    let StartedRaft { raft, log, peers, clock, events, snapshots, unsettled_revocation } =
         Box::pin(start_core(&parts, state, durable)).await?;
     let ReplicaParts { myself, own_entry, storage, transport, config, initial_settings, host } =
         parts;

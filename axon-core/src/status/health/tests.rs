@@ -1,4 +1,4 @@
-//! The verdict on clusters that are written in letters.
+//! Table-driven tests of cluster health.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;

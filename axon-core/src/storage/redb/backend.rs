@@ -175,7 +175,7 @@ impl StorageBackend for RedbBackend {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.closed.check()?;
-        runtime::throttle();
+        runtime::pause_if_paced();
 
         let writer = &mut *lock(&self.writer);
         let last_writes = &mut *lock(&self.last_writes);

@@ -56,7 +56,7 @@ impl BulkLoad {
     fn commit(&mut self, quick_repair: QuickRepair) -> Result<()> {
         self.bytes = 0;
         let changes = self.changes.drain(..).inspect(|_| {
-            runtime::throttle();
+            runtime::pause_if_paced();
         });
         self.database.commit(quick_repair, |transaction| transaction.apply(changes))
     }

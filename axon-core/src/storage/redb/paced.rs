@@ -57,7 +57,7 @@ impl PacedFile {
 
     /// Writes `data` at `offset`, at the pace of the running background work.
     pub(super) fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
-        runtime::throttle();
+        runtime::pause_if_paced();
         self.closed.check()?;
         self.write_with_retries(offset, data)?;
 

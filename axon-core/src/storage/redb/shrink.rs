@@ -168,7 +168,7 @@ impl FileCopy {
         let mut bytes = 0;
         for row in all_rows(view, self.upto.clone()) {
             let (table, (key, value)) = row?;
-            runtime::throttle();
+            runtime::pause_if_paced();
 
             bytes += (key.len() + value.len()) as u64;
             self.load.change(RowChange { table, key: key.clone(), value: Some(value) })?;

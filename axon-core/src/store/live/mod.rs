@@ -1,6 +1,6 @@
 //! Live views: the typed values of a range in memory, which follow the store.
 //!
-//! A task watches the range (`follower.rs`). It applies each revision as a whole, to the values and
+//! A task watches the range (`updater.rs`). It applies each revision as a whole, to the values and
 //! their indexes, before it publishes that the view has that revision.
 //!
 //! The content of a view depends only on its revision, not on when it started. That is why a key
@@ -8,8 +8,8 @@
 //! not know that value, and would differ from the others.
 
 mod entries;
-mod follower;
 mod index;
+mod updater;
 
 pub use entries::Entries;
 pub use index::{Index, IndexEntries};
@@ -21,7 +21,6 @@ use crate::runtime::{AbortOnDrop, lock, read_lock, write_lock};
 use crate::types::{KeyRange, Revision};
 use bytes::Bytes;
 use entries::{SharedMap, copied};
-use follower::LiveUpdater;
 use futures_util::stream::{self, BoxStream};
 use index::Derived;
 use std::borrow::Borrow;
@@ -30,6 +29,7 @@ use std::fmt;
 use std::ops::RangeBounds;
 use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard, Weak};
 use tokio::sync::watch;
+use updater::LiveUpdater;
 
 /// The keys that have changed since a subscriber last looked, and whether each existed then.
 type ChangedKeys<K> = Mutex<BTreeMap<K, bool>>;
@@ -130,8 +130,8 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
             progress: watch::Sender::default(),
         });
 
-        let follower = Arc::new(LiveUpdater { typed, range, view: view.clone() });
-        let following = store.runtime().run(follower.start()).await?;
+        let updater = Arc::new(LiveUpdater { typed, range, view: view.clone() });
+        let following = store.runtime().run(updater.start()).await?;
         Ok(Self { view, following: Arc::new(AbortOnDrop::new(following)), store })
     }
 

@@ -1,8 +1,8 @@
 //! Selects the key-values that a range request asks for, in bounded chunks and bounded memory.
 //! Everything here blocks on the disk.
 //!
-//! Each call of [`Listing::next_chunk`] reads a few pages, after which the thread is free for other
-//! requests.
+//! Each call of [`RangeListing::next_chunk`] reads a few pages, after which the thread is free for
+//! other requests.
 //!
 //! A listing in the order of keys takes one pass over the range. Any other order takes a pass for
 //! every [`SORT_BYTES_MAX`] of the result: each pass keeps the first entries that come after those
@@ -13,7 +13,7 @@
 
 use super::convert;
 use super::messages::{KeyValue, RangeRequest, SortOrder, SortTarget};
-use axon_core::serve::{KeyCounter, LocalSnapshot, PageOptions, RangePage};
+use axon_core::serve::{KeyCounter, LocalSnapshot, PageOptions, ScanPage};
 use axon_core::{Error, KeyRange};
 use bytes::Bytes;
 use std::cmp::Reverse;
@@ -56,7 +56,7 @@ impl From<LocalSnapshot> for ReadSource {
 
 impl ReadSource {
     /// Reads the first key-values of `range`.
-    fn page(&self, range: &KeyRange, options: PageOptions) -> Result<RangePage, Error> {
+    fn page(&self, range: &KeyRange, options: PageOptions) -> Result<ScanPage, Error> {
         let before = self.snapshot.page(range, options)?;
         let Some(TxnChanges { ranges, after }) = &self.changed else { return Ok(before) };
         let after = after.page(range, options)?;
@@ -82,7 +82,7 @@ impl ReadSource {
         if let Some(rest) = &rest {
             items.retain(|found| !rest.contains(&found.key));
         }
-        Ok(RangePage { items, rest })
+        Ok(ScanPage { items, rest })
     }
 }
 

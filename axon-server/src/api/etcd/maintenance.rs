@@ -124,7 +124,7 @@ async fn hash_of(call: &Call, snapshot: LocalSnapshot) -> Result<u32, Error> {
             }
             Ok::<_, Error>((digest, page.rest))
         };
-        (digest, rest) = call.cluster.continue_scan(hash_page).await?;
+        (digest, rest) = call.cluster.bulk_scan(hash_page).await?;
     }
 
     let digest: [u8; 32] = digest.finalize().into();

@@ -99,7 +99,7 @@ impl RangeDownload {
         let mut kvs = Vec::new();
         while kvs.is_empty() && !listing.is_done {
             let read = move || listing.next_chunk().map(|found| (listing, found));
-            (listing, kvs) = self.call.cluster.continue_scan(read).await?;
+            (listing, kvs) = self.call.cluster.bulk_scan(read).await?;
         }
         Ok((listing, kvs))
     }

@@ -229,7 +229,7 @@ impl GrpcReply {
     async fn fill(mut self, call: &Call, mut chunk: Vec<u8>) -> Result<(Self, Vec<u8>), Error> {
         while chunk.len() < CHUNK_BYTES && !self.parts.is_empty() {
             let read = move || self.fill_chunk(&mut chunk).map(|()| (self, chunk));
-            (self, chunk) = call.cluster.continue_scan(read).await?;
+            (self, chunk) = call.cluster.bulk_scan(read).await?;
         }
         Ok((self, chunk))
     }
@@ -390,7 +390,7 @@ impl<'a> Lister<'a> {
     ) -> Result<(RangeListing, T), Error> {
         let read = move || listing.next_chunk().map(|found| (listing, consume(found)));
         if self.has_begun {
-            return self.call.cluster.continue_scan(read).await;
+            return self.call.cluster.bulk_scan(read).await;
         }
 
         self.has_begun = true;

@@ -212,8 +212,7 @@ async fn next_data<A: Record + 'static>(
         format.write_item(&first, &mut data);
         data
     };
-    let mut data =
-        if is_costly { Box::pin(call.cluster.continue_scan(write)).await } else { write() };
+    let mut data = if is_costly { Box::pin(call.cluster.bulk_scan(write)).await } else { write() };
 
     // Not in JSON, because some clients of the gateway expect one message in each chunk. An error
     // stays in the stream for the next call.

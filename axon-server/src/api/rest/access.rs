@@ -67,7 +67,7 @@ pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
     let expected = r#"{"password":"...","roles":["..."]}"#;
     let request: UserRequest = receive(&call, request, expected).await?;
 
-    // An absent member keeps the password, and `null` removes it.
+    // An absent field keeps the password, and `null` removes it.
     let password = match request.password {
         None => PasswordChange::Keep,
         Some(None) => PasswordChange::Replace(None),

@@ -150,7 +150,7 @@ impl<E: Encoder> ChunkedBody<E> {
             return Ok(Some((Frame::trailers(trailers), self)));
         }
 
-        let (chunk, chunks) = self.call.cluster.continue_scan(move || chunks.next()).await?;
+        let (chunk, chunks) = self.call.cluster.bulk_scan(move || chunks.next()).await?;
         self.chunks = Some(chunks);
         Ok(Some((Frame::data(Bytes::from(chunk)), self)))
     }

@@ -60,7 +60,7 @@ pub(crate) async fn space(call: Arc<Call>, request: Request) -> Answer {
         let next = sums.resume_after.map(|key| BASE64_URL_SAFE_NO_PAD.encode(key));
         Ok(json(&Space { folders, next }))
     };
-    call.cluster.continue_scan(respond).await
+    call.cluster.bulk_scan(respond).await
 }
 
 /// The sums of the first keys of a range.

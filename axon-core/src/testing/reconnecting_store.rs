@@ -25,7 +25,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 ///
 /// To its callers, a replica that has stopped is only unavailable.
 #[derive(Clone)]
-pub(super) struct LastingStore {
+pub(super) struct ReconnectingStore {
     /// Returns the replica as it was started last.
     pub(super) replica: Arc<dyn Fn() -> Cluster + Send + Sync>,
     /// The backend of a snapshot, which stays with the replica that made it.
@@ -34,9 +34,9 @@ pub(super) struct LastingStore {
     pub(super) runtime: TaskRuntime,
 }
 
-opaque_debug!(LastingStore);
+opaque_debug!(ReconnectingStore);
 
-impl LastingStore {
+impl ReconnectingStore {
     /// Waits until the replica runs. Returns its backend, and what is left of `timeout`.
     async fn running(&self, timeout: Duration) -> Result<(Arc<dyn Backend>, Duration)> {
         let deadline = Deadline::after(timeout);
@@ -79,7 +79,7 @@ fn unavailable(error: Error) -> Error {
 }
 
 #[async_trait]
-impl Backend for LastingStore {
+impl Backend for ReconnectingStore {
     fn runtime(&self) -> &TaskRuntime {
         &self.runtime
     }
