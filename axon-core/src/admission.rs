@@ -40,8 +40,6 @@ const QUEUED_WRITES_MAX: usize = 4_096;
 
 /// The longest pause after costly commands.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// How long a caller should wait after [`Error::Overloaded`].
-const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Returns the first cost limit of a command that has `bytes`, and `parts` operations and compares.
 pub(crate) fn first_cost_limit(bytes: usize, parts: usize) -> u64 {
@@ -167,13 +165,12 @@ impl Admission {
         }
 
         // The service that holds the replica bounds its own calls, so they may all wait.
-        let overloaded = || Error::Overloaded { retry_after: RETRY_AFTER };
         if queued >= QUEUED_WRITES_MAX && *tenant != Tenant::Local {
-            return Err(overloaded());
+            return Err(Error::overloaded());
         }
 
         let waiting = self.wait(tenant, class, permits);
-        Box::pin(timeout(deadline.left_to_queue(), waiting)).await.map_err(|_| overloaded())
+        Box::pin(timeout(deadline.left_to_queue(), waiting)).await.map_err(|_| Error::overloaded())
     }
 
     /// Waits for the tenant's earlier writes, for capacity in `class`, and for the pause after

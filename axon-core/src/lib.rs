@@ -153,11 +153,11 @@ pub mod limits {
 /// * Writes as data, for a server that applies those of its clients with [`Cluster::write`].
 /// * Snapshots whose reads block, for responses that are encoded straight from the state.
 /// * Bounds on the memory of a client's watches, and the id of a request in the logs.
-/// * The backoff and the fair queues that core uses itself.
+/// * The backoff, the fair queues and the rate limit for logs that core uses itself.
 #[cfg(feature = "serve")]
 pub mod serve {
     pub use crate::runtime::trace::Trace;
-    pub use crate::runtime::{Backoff, KeyedGuard, KeyedMutex};
+    pub use crate::runtime::{Backoff, KeyedGuard, KeyedMutex, LogRateLimiter};
     pub use crate::store::{IdempotencyKey, StoredCommit, Write, WriteRequest, WriteResult};
     pub use crate::txn::{AdvisoryLock, Commit, Read};
     pub use crate::types::{RequestId, SessionId};

@@ -12,9 +12,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The `retry_after` for a caller that finds too many requests in flight.
-pub(crate) const OVERLOAD_RETRY: Duration = Duration::from_millis(50);
-
 /// The session of all writes of one replica, or of one client.
 pub(crate) struct Session {
     /// The most requests in flight, and the widest span of their numbers: the window of outcomes
@@ -99,9 +96,8 @@ impl Session {
                 TicketResult::NoSession => Box::pin(self.open_once(open())).await?,
                 // A slow request must not fail those after it: they wait for it.
                 TicketResult::WindowFull => {
-                    let overloaded = Error::Overloaded { retry_after: OVERLOAD_RETRY };
                     let waited = tokio::time::timeout_at(deadline, advanced).await;
-                    waited.map_err(|_| overloaded)?;
+                    waited.map_err(|_| Error::overloaded())?;
                 }
             }
         }

@@ -85,8 +85,9 @@ fn check(cause: WritePhase, writer: usize, wait_max: Duration) {
         sleep(Duration::from_secs(6)).await;
 
         let log = std::fs::read_to_string(&log_path).unwrap();
-        assert_eq!(log.lines().count(), 1, "{cause:?}: {log}");
-        assert!(log.contains(&format!("cause={:?}", cause.as_str())), "{cause:?}: {log}");
+        let expected = format!("cause={:?}", cause.as_str());
+        assert!((1..=20).contains(&log.lines().count()), "{cause:?}: {log}");
+        assert!(log.lines().all(|line| line.contains(&expected)), "{cause:?}: {log}");
         println!("{log}");
 
         let phases = cluster[writer].metrics().write_phases;

@@ -12,7 +12,7 @@ use super::target::{RequestTarget, encoded};
 use super::watch::Subscription;
 use crate::error::{Error, ErrorOutcome, Rejection};
 use crate::runtime::TaskRuntime;
-use crate::session::{OVERLOAD_RETRY, Session};
+use crate::session::Session;
 use crate::store::undo::Start;
 use crate::store::{
     Backend, Contention, Counted, Deadline, IdempotencyKey, KeyValueStream, KeyVersion, LeaseOp,
@@ -86,7 +86,7 @@ impl Remote {
         let waiting = tokio::time::timeout(deadline.left_to_queue(), self.writes.acquire());
         match Box::pin(waiting).await {
             Ok(permit) => Ok(permit.expect("the semaphore is never closed")),
-            Err(_) => Err(Error::Overloaded { retry_after: OVERLOAD_RETRY }),
+            Err(_) => Err(Error::overloaded()),
         }
     }
 
@@ -273,7 +273,8 @@ impl Backend for Remote {
         // An expired session is replaced, once.
         for _ in 0..2 {
             let open = || self.open_session(deadline.left());
-            let ticket = self.session.ticket(sequence_numbers, deadline.left(), open).await?;
+            let ticket =
+                self.session.ticket(sequence_numbers, deadline.left_to_queue(), open).await?;
             deadline.check()?;
 
             call.id = Some(ticket.id);

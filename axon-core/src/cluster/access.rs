@@ -116,8 +116,8 @@ impl Cluster {
 
         let tenant = Tenant::of(author.name().map(Arc::from), None);
         let command = EditAccess { edit, author }.into();
-        let timer = self.inner.write_recorder.timer(tenant);
-        let editing = self.local.propose_timed(timer, command, None, self.request_timeout());
+        let timer = self.inner.write_recorder.timer(tenant.clone());
+        let editing = self.local.propose_as(tenant, timer, command, None, self.request_timeout());
         if let Outcome::Rejected(rejection) = self.inner.runtime.run(editing).await? {
             return Err(rejection.into());
         }

@@ -317,6 +317,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the error for a call that has found a queue full, or has waited in it for too long.
+    pub(crate) const fn overloaded() -> Self {
+        Self::Overloaded { retry_after: Duration::from_millis(100) }
+    }
+
     /// Returns the error for a data directory that cannot be used, with the reason.
     #[cfg(feature = "replica")]
     pub(crate) fn mismatch(path: impl Into<PathBuf>, reason: impl Into<String>) -> Self {

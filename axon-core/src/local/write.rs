@@ -113,7 +113,8 @@ impl Local {
         mut authorization: Authorization,
     ) -> Result<WriteResult, Error> {
         let WriteRequest { write, user, address, idempotency_key, id, lock_id, timeout } = request;
-        let timer = self.handle.write_recorder.timer(Tenant::of(user.clone(), address));
+        let tenant = Tenant::of(user.clone(), address);
+        let timer = self.handle.write_recorder.timer(tenant.clone());
         let timeout = self.yield_to_locks(&write, lock_id, &timer, timeout).await;
         let deadline = Deadline::after(timeout);
 
@@ -139,7 +140,7 @@ impl Local {
         }
         let command = authorized(command, authorization);
 
-        let outcome = match (self.propose_timed(timer, command, id, timeout).await, lookup) {
+        let outcome = match (self.propose_as(tenant, timer, command, id, timeout).await, lookup) {
             // `DiskFull` would claim that the write is not applied, but an earlier call with the
             // same idempotency key may have applied it.
             (Err(Error::DiskFull), Some(lookup)) => {
@@ -204,8 +205,8 @@ impl Local {
         timeout: Duration,
     ) -> Result<Outcome, Error> {
         let tenant = Tenant::of(authorization.author.name().map(Arc::from), address);
-        let timer = self.handle.write_recorder.timer(tenant);
-        self.propose_timed(timer, authorized(command, authorization), None, timeout).await
+        let timer = self.handle.write_recorder.timer(tenant.clone());
+        self.propose_as(tenant, timer, authorized(command, authorization), None, timeout).await
     }
 
     /// Applies a command that has no result, for the client with `authorization`.
@@ -222,10 +223,11 @@ impl Local {
         }
     }
 
-    /// Applies `command` once, and charges its cost to the tenant of `timer`. The command is the
+    /// Applies `command` once, and charges its cost to `tenant`. The command is the
     /// request `id` of a client, or else gets the next id in this replica's session.
-    pub(crate) async fn propose_timed(
+    pub(crate) async fn propose_as(
         &self,
+        tenant: Tenant,
         timer: Arc<WriteTimer>,
         command: Command,
         id: Option<RequestId>,
@@ -245,8 +247,7 @@ impl Local {
         let mut exceeded_cost_limit = cost_limit;
         loop {
             timer.enter(WritePhase::Admission, runtime::now());
-            let admitting =
-                self.handle.admission.admit(&timer.tenant, command.cost_limit, deadline);
+            let admitting = self.handle.admission.admit(&tenant, command.cost_limit, deadline);
             let admitted = Admitted::new(admitting.await?, timer.clone());
 
             let timeout = deadline.left();
@@ -345,7 +346,7 @@ impl Local {
         for _ in 0..2 {
             let sequence_numbers = 1;
             let open = || open_session(replica, &admitted, deadline);
-            let ticket = session.ticket(sequence_numbers, deadline.left(), open).await?;
+            let ticket = session.ticket(sequence_numbers, deadline.left_to_queue(), open).await?;
             command.request = Some(ticket.id);
 
             match replica.propose_admitted(command, Some(admitted.clone()), deadline.left()).await {

@@ -185,7 +185,8 @@ impl LeaderClient {
 
         // Hold the reply until the next tick, which renews the budget for disk space. Otherwise the
         // sender would repeat these commands in vain until then.
-        if verdicts.iter().all(|verdict| *verdict == Verdict::Deferred) {
+        let are_all_deferred = verdicts.iter().all(|verdict| *verdict == Verdict::Deferred);
+        if are_all_deferred && !verdicts.is_empty() {
             let begun = runtime::now();
             self.disk_guard.next_tick().await;
             phases.push((WritePhase::DiskSpace, begun.elapsed()));
@@ -402,11 +403,6 @@ impl LeaderClient {
     }
 
     async fn write_forwarded(&self, commands: Vec<Bytes>) -> BatchReply {
-        // `write_local` would take an empty batch for a deferred one, and wait for the next tick.
-        if commands.is_empty() {
-            return BatchReply::default();
-        }
-
         let total = commands.len();
         let write = self.write_local(commands);
         tokio::time::timeout(SYNC_DEADLINE, write).await.unwrap_or_else(|_| BatchReply {

@@ -331,7 +331,7 @@ impl BatchSender {
                 pending.attempted = true;
             }
             if let Some(admitted) = &pending.admitted {
-                admitted.timer.stop(&phases, now);
+                admitted.timer.end_attempt(&phases, now);
             }
 
             let retry_phase = match result {

@@ -7,18 +7,15 @@ use crate::admission::Tenant;
 use crate::config::Config;
 use crate::runtime::histogram::Histogram;
 use crate::runtime::trace::Trace;
-use crate::runtime::{self, lock};
+use crate::runtime::{self, LogRateLimiter, lock};
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The slow log has at most one line for each cause in this interval.
-const LOG_INTERVAL: Duration = Duration::from_secs(1);
-
 /// What a write is waiting for.
 // Peers send each other the position of a variant, so add new ones at the end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum WritePhase {
     /// A transaction that keeps conflicting holds an advisory lock on one of the keys.
@@ -98,23 +95,39 @@ impl WritePhases {
     }
 }
 
+#[cfg(feature = "client")]
+impl From<&WritePhases> for crate::wire::counters::WriteTimes {
+    fn from(phases: &WritePhases) -> Self {
+        let mut times = Self { writes: phases.writes, ..Self::default() };
+        for (phase, micros) in phases.histograms() {
+            let group = match phase {
+                WritePhase::AdvisoryLock | WritePhase::Admission | WritePhase::Batch => {
+                    &mut times.queue_micros
+                }
+                WritePhase::DiskSpace | WritePhase::Throttle | WritePhase::Sync => {
+                    &mut times.disk_micros
+                }
+                WritePhase::Leader | WritePhase::Forward | WritePhase::Quorum => {
+                    &mut times.quorum_micros
+                }
+                WritePhase::Apply => &mut times.apply_micros,
+            };
+            *group += micros.sum();
+        }
+        times
+    }
+}
+
 /// Collects the times of one replica's writes.
 pub(crate) struct WriteRecorder {
     config: Arc<Config>,
     phases: Mutex<WritePhases>,
-    log_limits: Mutex<PerPhase<LogLimit>>,
-}
-
-/// Limits the rate of the slow log for one cause.
-#[derive(Default)]
-struct LogLimit {
-    logged_at: Option<Instant>,
-    omitted: u64,
+    slow_log: LogRateLimiter<WritePhase>,
 }
 
 impl WriteRecorder {
     pub(crate) fn new(config: Arc<Config>) -> Self {
-        Self { config, phases: Mutex::default(), log_limits: Mutex::default() }
+        Self { config, phases: Mutex::default(), slow_log: LogRateLimiter::default() }
     }
 
     /// Returns the timer of a new write. It starts when the write enters its first phase.
@@ -136,25 +149,13 @@ impl WriteRecorder {
             }
         }
     }
-
-    /// Decides whether a slow write is logged. If so, returns how many were omitted before it.
-    fn allow_line(&self, cause: WritePhase) -> Option<u64> {
-        let limit = &mut lock(&self.log_limits)[cause as usize];
-        if limit.logged_at.is_some_and(|at| at.elapsed() < LOG_INTERVAL) {
-            limit.omitted += 1;
-            return None;
-        }
-
-        limit.logged_at = Some(runtime::now());
-        Some(std::mem::take(&mut limit.omitted))
-    }
 }
 
 /// Times one write, and records it when dropped. The caller shares it with the proposer, so a write
 /// whose caller has given up is recorded, too.
 pub(crate) struct WriteTimer {
     recorder: Arc<WriteRecorder>,
-    pub(crate) tenant: Tenant,
+    tenant: Tenant,
     trace: Option<Trace>,
     stopwatch: Mutex<Stopwatch>,
 }
@@ -184,7 +185,7 @@ impl WriteTimer {
 
     /// Ends the current phase, and moves the parts of it that the leader has `measured` to their
     /// own phases.
-    pub(crate) fn stop(&self, measured: &[(WritePhase, Duration)], now: Instant) {
+    pub(crate) fn end_attempt(&self, measured: &[(WritePhase, Duration)], now: Instant) {
         let stopwatch = &mut *lock(&self.stopwatch);
         let Some((_, since)) = &mut stopwatch.current else { return };
 
@@ -205,7 +206,7 @@ impl WriteTimer {
     fn log_slow(&self, times: &PerPhase<Duration>, total: Duration) {
         let longest = WritePhase::ALL.into_iter().max_by_key(|phase| times[*phase as usize]);
         let cause = longest.expect("there are phases");
-        let Some(omitted) = self.recorder.allow_line(cause) else { return };
+        let Some(omitted) = self.recorder.slow_log.allow(cause) else { return };
 
         let mut phases = Vec::new();
         for (phase, time) in WritePhase::ALL.into_iter().zip(times) {

@@ -35,13 +35,25 @@ pub struct WriteTimes {
 }
 
 impl WriteTimes {
-    /// Adds what a node has counted between two readings.
-    pub fn add_difference(&mut self, before: Self, after: Self) {
-        self.writes += after.writes.saturating_sub(before.writes);
-        self.queue_micros += after.queue_micros.saturating_sub(before.queue_micros);
-        self.disk_micros += after.disk_micros.saturating_sub(before.disk_micros);
-        self.quorum_micros += after.quorum_micros.saturating_sub(before.quorum_micros);
-        self.apply_micros += after.apply_micros.saturating_sub(before.apply_micros);
+    /// Returns what a node has counted since the reading `before`.
+    #[must_use]
+    pub fn since(self, before: Self) -> Self {
+        Self {
+            writes: self.writes.saturating_sub(before.writes),
+            queue_micros: self.queue_micros.saturating_sub(before.queue_micros),
+            disk_micros: self.disk_micros.saturating_sub(before.disk_micros),
+            quorum_micros: self.quorum_micros.saturating_sub(before.quorum_micros),
+            apply_micros: self.apply_micros.saturating_sub(before.apply_micros),
+        }
+    }
+
+    /// Adds the writes of `other`.
+    pub fn merge(&mut self, other: Self) {
+        self.writes += other.writes;
+        self.queue_micros += other.queue_micros;
+        self.disk_micros += other.disk_micros;
+        self.quorum_micros += other.quorum_micros;
+        self.apply_micros += other.apply_micros;
     }
 }
 

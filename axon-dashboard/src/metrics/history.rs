@@ -12,7 +12,7 @@
 
 use super::work::{Work, to_thousandths};
 use crate::wire::{MetricsPage, NodeTick, Tick};
-use axon_core::wire::counters::{Latencies, WriteTimes};
+use axon_core::wire::counters::Latencies;
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Write};
@@ -202,7 +202,7 @@ fn merge(parts: &[Work]) -> Work {
     for Work { tick, reads, writes, write_times } in parts {
         merged.reads.add(reads);
         merged.writes.add(writes);
-        merged.write_times.add_difference(WriteTimes::default(), *write_times);
+        merged.write_times.merge(*write_times);
         for node in &tick.nodes {
             match merged.tick.nodes.iter_mut().find(|known| known.id == node.id) {
                 Some(known) => *known = highest(known, node),

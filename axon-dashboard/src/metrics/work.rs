@@ -79,8 +79,7 @@ impl Work {
         self.writes.add(&writes);
 
         if after.boot == before.boot {
-            self.write_times
-                .add_difference(before.counters.write_times, after.counters.write_times);
+            self.write_times.merge(after.counters.write_times.since(before.counters.write_times));
         }
     }
 

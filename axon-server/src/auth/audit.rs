@@ -5,7 +5,7 @@
 //! address and the route, but never a secret, a key or a value. Anybody can cause refusals and
 //! failures, so they are throttled for each user and route; the next entry counts the omitted ones.
 
-use crate::net::LogThrottle;
+use axon_core::serve::LogRateLimiter;
 use std::net::IpAddr;
 
 /// The target of all entries.
@@ -28,7 +28,7 @@ pub struct AuditEntry<'a> {
 #[derive(Debug, Default)]
 pub struct Audit {
     /// By user and route.
-    refusals: LogThrottle<(Option<String>, &'static str)>,
+    refusals: LogRateLimiter<(Option<String>, &'static str)>,
 }
 
 impl Audit {
@@ -39,7 +39,7 @@ impl Audit {
 
         if status < 400 {
             tracing::info!(target: TARGET, user, %address, route, action, object, status, "done");
-        } else if let Some(omitted) = self.refusals.admit((user.map(str::to_owned), route)) {
+        } else if let Some(omitted) = self.refusals.allow((user.map(str::to_owned), route)) {
             tracing::info!(target: TARGET, user, %address, route, action, object, status, omitted, "failed");
         }
     }
@@ -47,7 +47,7 @@ impl Audit {
     /// Records that a request was refused for its credentials or its permissions.
     pub fn refused(&self, entry: AuditEntry<'_>, reason: &str) {
         let AuditEntry { user, address, route } = entry;
-        let Some(omitted) = self.refusals.admit((user.map(str::to_owned), route)) else { return };
+        let Some(omitted) = self.refusals.allow((user.map(str::to_owned), route)) else { return };
         tracing::warn!(target: TARGET, user, %address, route, reason, omitted, "refused");
     }
 }

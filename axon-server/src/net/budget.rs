@@ -27,8 +27,8 @@ pub(super) use ledger::Closer;
 pub(crate) use ledger::network;
 pub use ledger::{BudgetAccount, ClientId};
 
-use super::throttle::LogThrottle;
 use axon_core::serve::KeyedMutex;
+use axon_core::serve::LogRateLimiter;
 use bytes::Bytes;
 use ledger::Ledger;
 use parking_lot::Mutex;
@@ -71,7 +71,7 @@ struct BudgetInner {
     queue: tokio::sync::Mutex<()>,
     released: Notify,
     evictions: AtomicU64,
-    eviction_log: LogThrottle<()>,
+    eviction_log: LogRateLimiter<()>,
 }
 
 /// How a budget that is used up treats a further client.
@@ -125,7 +125,7 @@ impl Budget {
             queue: tokio::sync::Mutex::default(),
             released: Notify::new(),
             evictions: AtomicU64::new(0),
-            eviction_log: LogThrottle::default(),
+            eviction_log: LogRateLimiter::default(),
         }))
     }
 
@@ -236,7 +236,7 @@ impl BudgetInner {
     }
 
     fn evict(&self, ledger: &mut Ledger, account: &BudgetAccount, reason: &str) {
-        if let Some(omitted) = self.eviction_log.admit(()) {
+        if let Some(omitted) = self.eviction_log.allow(()) {
             tracing::warn!(
                 budget = self.name,
                 client = %account.client,

@@ -27,7 +27,6 @@ mod open;
 mod proxies;
 pub(crate) mod receive;
 pub(crate) mod stream_permits;
-mod throttle;
 pub mod tls;
 mod unread;
 
@@ -41,7 +40,6 @@ pub use ipnet::IpNet;
 pub(crate) use open::client_chain;
 pub use open::{Encrypted, Socket, Timeouts, open};
 pub use proxies::{client_behind, parse_network};
-pub(crate) use throttle::LogThrottle;
 
 use tokio::sync::watch;
 

@@ -426,7 +426,7 @@ impl Exchange {
         }
 
         let is_slow = elapsed >= call.cluster.config().slow_request && !call.route.waits;
-        if is_slow && let Some(omitted) = call.slow_log.admit(call.caller.name().cloned()) {
+        if is_slow && let Some(omitted) = call.slow_log.allow(call.caller.name().cloned()) {
             log!(warn, "axon_slow", omitted, "slow request");
         }
         if call.options.access_log {

@@ -14,7 +14,7 @@ pub(super) use etcd::GrpcCall;
 use super::{Call, Class, Node, Route, RouteAccess};
 use crate::net::Budget;
 use crate::wire::counters::{Counters, Latencies, WriteTimes};
-use axon_core::status::{self, MeasuredValue, Measurement, WritePhase, WritePhases};
+use axon_core::status::{self, MeasuredValue, Measurement};
 use axum::http::{Method, StatusCode};
 use parking_lot::Mutex;
 use procfs_core::FromRead;
@@ -169,25 +169,8 @@ pub(crate) fn counters(node: &Node) -> Counters {
         writes: sum(writes, &replica.calls.writes),
         errors: sum(errors, &replica.calls.errors),
         log_bytes: replica.log.disk_bytes,
-        write_times: write_times(&replica.write_phases),
+        write_times: WriteTimes::from(&replica.write_phases),
     }
-}
-
-/// Sums up the phases of writes in the groups that the dashboard shows.
-fn write_times(phases: &WritePhases) -> WriteTimes {
-    use WritePhase::{Apply, DiskSpace, Forward, Leader, Quorum, Sync, Throttle};
-
-    let mut times = WriteTimes { writes: phases.writes(), ..WriteTimes::default() };
-    for (phase, micros) in phases.histograms() {
-        let group = match phase {
-            DiskSpace | Throttle | Sync => &mut times.disk_micros,
-            Leader | Forward | Quorum => &mut times.quorum_micros,
-            Apply => &mut times.apply_micros,
-            _ => &mut times.queue_micros,
-        };
-        *group += micros.sum();
-    }
-    times
 }
 
 /// Renders the page.

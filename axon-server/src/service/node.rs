@@ -7,10 +7,11 @@ use crate::auth::audit::Audit;
 use crate::auth::caller::Authenticator;
 use crate::auth::passwords::Passwords;
 use crate::net::stream_permits::StreamPermits;
-use crate::net::{Budget, ConnectionLimits, LogThrottle};
+use crate::net::{Budget, ConnectionLimits};
 use crate::wire::change_cache::ChangeCache;
 use axon_core::access::Authorization;
 use axon_core::serve::LocalSnapshot;
+use axon_core::serve::LogRateLimiter;
 use axon_core::{Cluster, ClusterId, Error, NodeId, ReadConsistency, Revision, Store};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -61,7 +62,7 @@ pub(crate) struct Node {
     pub(super) authenticator: Authenticator,
     pub(super) audit: Audit,
     /// Throttles the log lines about slow requests, for each user.
-    pub(super) slow_log: LogThrottle<Option<Arc<str>>>,
+    pub(super) slow_log: LogRateLimiter<Option<Arc<str>>>,
     /// Whether the replica has caught up with its cluster since this server started.
     pub(super) was_current: AtomicBool,
     /// The highest revision that a response has reported.
@@ -160,7 +161,7 @@ impl Node {
             draining: Sender::new(false),
             memory,
             audit: Audit::default(),
-            slow_log: LogThrottle::default(),
+            slow_log: LogRateLimiter::default(),
             was_current: AtomicBool::new(false),
             reported: AtomicU64::new(0),
             origin: Mutex::default(),

@@ -19,8 +19,6 @@ pub(crate) const QUERIES_MAX: usize = 4_096;
 pub(crate) const CALL_QUERIES_MAX: usize = 256;
 /// The most calls that wait for the next batch.
 const WAITING_MAX: usize = 4 * QUERIES_MAX;
-/// The `retry_after` for further callers.
-const OVERLOAD_RETRY: Duration = Duration::from_millis(100);
 /// How long the leader may take to answer a batch on a fast network.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
 /// The pause before a batch without an answer is sent again.
@@ -66,9 +64,7 @@ impl LeaseClient {
         assert!(queries.len() <= CALL_QUERIES_MAX);
         let begun = runtime::now();
         let (done, answer) = oneshot::channel();
-        self.queue
-            .try_send(PendingQuery { queries, done })
-            .map_err(|_| Error::Overloaded { retry_after: OVERLOAD_RETRY })?;
+        self.queue.try_send(PendingQuery { queries, done }).map_err(|_| Error::overloaded())?;
 
         match tokio::time::timeout(timeout, answer).await {
             Ok(answer) => answer.unwrap_or(Err(Error::ShutDown)),

@@ -22,6 +22,8 @@ use std::ops::Bound;
 
 /// How much is read for a chunk, roughly.
 const CHUNK_BYTES: usize = 256 << 10;
+/// The least that a read counts towards a chunk. Even one that returns nothing takes time.
+const READ_BYTES_MIN: usize = CHUNK_BYTES / 4;
 /// The memory of a key-value besides its key and its value.
 const ENTRY_BYTES: usize = 128;
 /// The memory for sorting.
@@ -175,10 +177,10 @@ impl RangeListing {
         {
             counter.record_page(self.request.items_max() as u64, last_key);
         }
-        Ok(CHUNK_BYTES / 4)
+        Ok(READ_BYTES_MIN)
     }
 
-    /// Continues the pass. Returns the bytes that it has read.
+    /// Continues the pass. Returns how much that counts towards the chunk.
     fn read_page(&mut self, found: &mut Vec<KeyValue>) -> Result<usize, Error> {
         let page = self.source.page(&self.rest, self.page_options())?;
 
@@ -210,8 +212,7 @@ impl RangeListing {
             }
         }
 
-        // Even an empty page may have read many keys that don't exist at this revision.
-        Ok(bytes.max(CHUNK_BYTES / 4))
+        Ok(bytes.max(READ_BYTES_MIN))
     }
 
     /// Returns how the pass reads its next page.

@@ -184,9 +184,7 @@ impl From<Error> for GrpcStatus {
         match error {
             Error::EmptyKey => Self::EMPTY_KEY,
             Error::Rejected(rejection) => rejection.into(),
-            Error::InvalidRequest { .. } => {
-                Self::new(GrpcCode::InvalidArgument, format!("etcdserver: {error}"))
-            }
+            Error::InvalidRequest { .. } => invalid_argument(&error.to_string()),
             Error::Compacted { .. } => Self::COMPACTED,
             Error::FutureRevision { .. } => Self::new(
                 GrpcCode::OutOfRange,

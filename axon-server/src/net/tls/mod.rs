@@ -25,9 +25,9 @@ pub(crate) use authority::PublicKey;
 pub use client::{client_config, trusting};
 pub use client_ca::ClientCa;
 
-use super::LogThrottle;
 use crate::wire::Base64;
 use axon_core::config::Secret;
+use axon_core::serve::LogRateLimiter;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -106,7 +106,7 @@ pub struct Tls {
     protocols: &'static [&'static [u8]],
     /// The number of failed handshakes, indexed by [`HandshakeFailure`].
     failures: [AtomicU64; HandshakeFailure::ALL.len()],
-    log_throttle: LogThrottle<HandshakeFailure>,
+    log_limiter: LogRateLimiter<HandshakeFailure>,
 }
 
 /// Why a handshake failed. The certificate may be that of either end.
@@ -145,7 +145,7 @@ impl Tls {
             // HTTP/2 comes first: a proxy offers both, and can forward gRPC only over HTTP/2.
             protocols: &[HTTP_2, HTTP_11],
             failures: Default::default(),
-            log_throttle: LogThrottle::default(),
+            log_limiter: LogRateLimiter::default(),
         })
     }
 
@@ -230,7 +230,7 @@ impl Tls {
         let failure = HandshakeFailure::of(error);
         self.failures[failure as usize].fetch_add(1, Ordering::Relaxed);
 
-        if let Some(omitted) = self.log_throttle.admit(failure) {
+        if let Some(omitted) = self.log_limiter.allow(failure) {
             let reason = failure.label();
             tracing::warn!(address = %client, reason, %error, omitted, "TLS handshake failed");
         }

@@ -1,8 +1,9 @@
 //! Limits the log lines that clients can cause.
 
-use parking_lot::Mutex;
+use super::{lock, now};
 use std::collections::HashMap;
 use std::hash::Hash;
+use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -12,7 +13,7 @@ const BURST: u32 = 20;
 /// A token bucket for each key, so that the noise of one key does not hide the others. Buckets are
 /// never removed, so there must be few keys.
 #[derive(Debug)]
-pub(crate) struct LogThrottle<K>(Mutex<HashMap<K, TokenBucket>>);
+pub struct LogRateLimiter<K>(Mutex<HashMap<K, TokenBucket>>);
 
 #[derive(Debug)]
 struct TokenBucket {
@@ -31,17 +32,17 @@ impl TokenBucket {
     }
 }
 
-impl<K> Default for LogThrottle<K> {
+impl<K> Default for LogRateLimiter<K> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<K: Eq + Hash> LogThrottle<K> {
+impl<K: Eq + Hash> LogRateLimiter<K> {
     /// Decides whether a line for `key` is logged. If so, returns how many were omitted before it.
-    pub(crate) fn admit(&self, key: K) -> Option<u64> {
-        let mut buckets = self.0.lock();
-        let now = Instant::now();
+    pub fn allow(&self, key: K) -> Option<u64> {
+        let mut buckets = lock(&self.0);
+        let now = now();
         let bucket =
             buckets.entry(key).or_insert(TokenBucket { tokens: BURST, refilled: now, omitted: 0 });
         bucket.refill(now);
@@ -61,10 +62,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_lines_of_each_key_are_limited_and_counted() {
-        let throttle = LogThrottle::default();
-        assert_eq!((0..BURST + 5).filter_map(|_| throttle.admit("noisy")).count(), BURST as usize);
-        assert_eq!(throttle.admit("quiet"), Some(0));
+        let limiter = LogRateLimiter::default();
+        assert_eq!((0..BURST + 5).filter_map(|_| limiter.allow("noisy")).count(), BURST as usize);
+        assert_eq!(limiter.allow("quiet"), Some(0));
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!((throttle.admit("noisy"), throttle.admit("noisy")), (Some(5), None));
+        assert_eq!((limiter.allow("noisy"), limiter.allow("noisy")), (Some(5), None));
     }
 }
