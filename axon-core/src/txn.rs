@@ -508,8 +508,11 @@ fn changed_directly_by(ops: &[Op]) -> Result<WriteSet<'_>, Rejection> {
     Ok(changed)
 }
 
+/// Truncates the key, whose length may not be checked yet, to keep the rejection small.
 fn duplicate(key: &[u8]) -> Rejection {
-    Rejection::DuplicateKey { key: Bytes::copy_from_slice(key) }
+    const KEY_BYTES_MAX: usize = 48;
+
+    Rejection::DuplicateKey { key: key.iter().copied().take(KEY_BYTES_MAX).collect() }
 }
 
 impl<'a> WriteSet<'a> {

@@ -343,6 +343,11 @@ fn invalid_writes_are_rejected_without_effect() {
         let commit = async |ops: Vec<Op>| store.txn().or_else(ops).commit().await.unwrap_err();
         let twice = commit(vec![Op::put("k", "1"), Op::delete_range(KeyRange::prefix("k"))]).await;
         assert_eq!(twice, Error::Rejected(Rejection::DuplicateKey { key: "k".into() }));
+
+        // The error stays small, however long the key is.
+        let twice = commit(vec![Op::put("k".repeat(1_000), "1"); 2]).await;
+        assert_eq!(twice, Error::Rejected(Rejection::DuplicateKey { key: "k".repeat(48).into() }));
+
         let limit = 512;
         let what = Limit::Operations;
         assert_eq!(

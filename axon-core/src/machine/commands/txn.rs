@@ -109,7 +109,7 @@ impl ReplicatedCommand for Txn {
 
         // This is the inherent `Txn::check`. Unlike the method above, it rejects a key that is
         // changed twice, which `Execution` relies on.
-        Self::check(&self).map_err(truncate_key)?;
+        Self::check(&self)?;
 
         // Run the operations. They only read, and collect their edits.
         let mut execution = Execution::new(context.metadata, context.rows, context.batch);
@@ -165,16 +165,6 @@ pub(super) fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
         }
     }
     Ok(())
-}
-
-/// Truncates the key in a rejection, to keep the stored outcome short.
-fn truncate_key(mut rejection: Rejection) -> Rejection {
-    const BYTES_MAX: usize = 48;
-
-    if let Rejection::DuplicateKey { key } = &mut rejection {
-        *key = key.iter().copied().take(BYTES_MAX).collect();
-    }
-    rejection
 }
 
 /// A running transaction: the changes and reads so far.
