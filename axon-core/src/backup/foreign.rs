@@ -133,11 +133,14 @@ impl Loader {
             settings::Change::KeyBytesMax(key_bytes_max),
             settings::Change::ValueBytesMax(value_bytes_max),
         ];
-        self.execute(ChangeSettings { changes }.into()).await
+        self.check_and_execute(ChangeSettings { changes }.into()).await
     }
 
     async fn migrate(&mut self, step: Step) -> Result<(), Error> {
-        let command = Command::from(Migrate { step });
+        self.check_and_execute(Migrate { step }.into()).await
+    }
+
+    async fn check_and_execute(&mut self, command: Command) -> Result<(), Error> {
         command.check(&self.limits)?;
         self.execute(command).await
     }
