@@ -24,6 +24,12 @@ impl Call {
             let problem = Problem::from(Error::InvalidRequest { reason: invalid.to_string() });
             return Err(problem.detail("setting", invalid.setting).detail("rule", invalid.reason));
         }
+        if let Err(error @ Error::Rejected(Rejection::LimitsExceedCommand)) = result {
+            let rule = error.to_string();
+            return Err(Problem::from(error)
+                .detail("setting", "value_bytes_max")
+                .detail("rule", rule));
+        }
         result.map_err(|error| self.audit_refusal(error.into()))
     }
 
