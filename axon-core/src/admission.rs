@@ -35,7 +35,7 @@ const BYTE_COST_LIMIT: u64 = 6;
 /// The factor from one cost limit to the next. It keeps the work of failed attempts a small share.
 const GROWTH: u64 = 8;
 
-/// The most writes of a user or an address that may wait in one class.
+/// The most writes of a server's client that may wait in one class.
 const QUEUED_WRITES_MAX: usize = 4_096;
 
 /// The longest pause after costly commands.
@@ -62,16 +62,17 @@ pub(crate) enum Tenant {
     User(Arc<str>),
     /// Everybody without a user at this address.
     Address(IpAddr),
-    /// The replica itself, and the service that holds it.
-    Local,
+    /// The replica itself, or the service that holds it, which may write in the name of a user.
+    Local(Option<Arc<str>>),
 }
 
 impl Tenant {
+    /// Returns the tenant of a server's client.
     pub(crate) fn of(user: Option<Arc<str>>, address: Option<IpAddr>) -> Self {
         match (user, address) {
             (Some(user), _) => Self::User(user),
             (None, Some(address)) => Self::Address(address),
-            (None, None) => Self::Local,
+            (None, None) => Self::Local(None),
         }
     }
 }
@@ -79,9 +80,9 @@ impl Tenant {
 impl fmt::Display for Tenant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::User(user) => user.fmt(f),
+            Self::User(user) | Self::Local(Some(user)) => user.fmt(f),
             Self::Address(address) => address.fmt(f),
-            Self::Local => f.write_str("local"),
+            Self::Local(None) => f.write_str("local"),
         }
     }
 }
@@ -165,7 +166,7 @@ impl Admission {
         }
 
         // The service that holds the replica bounds its own calls, so they may all wait.
-        if queued >= QUEUED_WRITES_MAX && *tenant != Tenant::Local {
+        if queued >= QUEUED_WRITES_MAX && !matches!(tenant, Tenant::Local(_)) {
             return Err(Error::overloaded());
         }
 

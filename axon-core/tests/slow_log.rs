@@ -8,7 +8,7 @@ use axon_core::status::WritePhase;
 use axon_core::testing::FaultyDisk;
 use axon_core::{Cluster, KeyRange};
 use axon_testkit::{DEADLINE, replicas, simulate};
-use futures_util::future::join_all;
+use futures_util::future::try_join_all;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -16,7 +16,7 @@ const LEADER: usize = 0;
 const FOLLOWER: usize = 1;
 const SLOW_REQUEST: Duration = Duration::from_millis(200);
 
-/// Makes the next put on the replica `writer` slow, by bringing about `cause`.
+/// Makes puts on the replica `writer` slow, by bringing about `cause`.
 async fn slow_down(cause: WritePhase, cluster: &[Cluster], writer: usize, network: &MemNetwork) {
     let delay = SLOW_REQUEST * 3 / 2;
     let slow_syncs = |nodes: &[_], time| {
@@ -48,10 +48,11 @@ async fn slow_down(cause: WritePhase, cluster: &[Cluster], writer: usize, networ
         }
         WritePhase::Admission => {
             slow_syncs(&[1, 2, 3], delay / 10);
-            let store = cluster[writer].store();
-            let puts = (0..16_000).map(|_| tokio::spawn(store.put("k", "v").into_future()));
-            tokio::spawn(join_all(puts));
-            sleep(Duration::from_millis(1)).await;
+
+            // However many writes the service makes at once, none is rejected.
+            let store = cluster[writer].store().as_user("ada");
+            let puts = (0..16_000).map(|_| store.put("k", "v").into_future());
+            try_join_all(puts).await.unwrap();
         }
         other => panic!("cannot bring about {other:?}"),
     }

@@ -3,6 +3,7 @@
 
 use super::Cluster;
 use crate::access::{Author, Authorization, Permission};
+use crate::admission::Tenant;
 use crate::error::{Error, Limit, check_len};
 use crate::local::LocalSnapshot;
 use crate::machine::commands::{OpenClientSession, check_bound_len, check_key_value, check_range};
@@ -254,7 +255,8 @@ impl Cluster {
         request: WriteRequest,
         authorization: Authorization,
     ) -> Result<WriteResult, Error> {
-        self.inner.runtime.run(self.local.apply(request, authorization)).await
+        let tenant = Tenant::of(request.user.clone(), request.address);
+        self.inner.runtime.run(self.local.apply(request, tenant, authorization)).await
     }
 }
 

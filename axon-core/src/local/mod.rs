@@ -26,6 +26,7 @@ mod write;
 pub use snapshot::{LocalSnapshot, PageOptions, ScanPage};
 
 use crate::access::Authorization;
+use crate::admission::Tenant;
 use crate::error::{Error, ErrorOutcome, Rejection};
 use crate::lifecycle::handle::Handle;
 use crate::machine::commands::{Compact, Outcome};
@@ -339,7 +340,11 @@ impl Backend for Local {
     }
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
-        let write = || self.apply(request, self.authorization());
+        let tenant = match self.authorize {
+            Some(_) => Tenant::of(request.user.clone(), request.address),
+            None => Tenant::Local(request.user.clone()),
+        };
+        let write = || self.apply(request, tenant, self.authorization());
         self.with_metrics(CallKind::Write, write).await
     }
 

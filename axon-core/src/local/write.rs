@@ -110,10 +110,10 @@ impl Local {
     pub(crate) async fn apply(
         &self,
         request: WriteRequest,
+        tenant: Tenant,
         mut authorization: Authorization,
     ) -> Result<WriteResult, Error> {
-        let WriteRequest { write, user, address, idempotency_key, id, lock_id, timeout } = request;
-        let tenant = Tenant::of(user.clone(), address);
+        let WriteRequest { write, user, idempotency_key, id, lock_id, timeout, .. } = request;
         let timer = self.handle.write_recorder.timer(tenant.clone());
         let timeout = self.yield_to_locks(&write, lock_id, &timer, timeout).await;
         let deadline = Deadline::after(timeout);

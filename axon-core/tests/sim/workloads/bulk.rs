@@ -354,7 +354,7 @@ impl BulkClient {
 
         // If the request is applied twice, the fence rejects all later transactions, and the next
         // check finds their keys missing.
-        self.sim.retry_on_cluster(&mut self.rng, write).await;
+        Box::pin(self.sim.retry_on_cluster(&mut self.rng, write)).await;
         self.applied += 1;
     }
 
