@@ -19,6 +19,8 @@ const SLOW_REQUEST: Duration = Duration::from_millis(200);
 /// Makes puts on the replica `writer` slow, by bringing about `cause`.
 async fn slow_down(cause: WritePhase, cluster: &[Cluster], writer: usize, network: &MemNetwork) {
     let delay = SLOW_REQUEST * 3 / 2;
+    let members = cluster[LEADER].members().unwrap();
+    let address = |index: usize| members[index].member.peer_address.clone();
     let slow_syncs = |nodes: &[_], time| {
         for node in nodes {
             simulation::slow_syncs(*node, time);
@@ -28,10 +30,10 @@ async fn slow_down(cause: WritePhase, cluster: &[Cluster], writer: usize, networ
     match cause {
         WritePhase::Sync => slow_syncs(&[1, 2, 3], delay),
         WritePhase::Quorum => slow_syncs(&[2, 3], delay),
-        WritePhase::Leader => network.isolate("node1", Some(Cut::Stall)),
+        WritePhase::Leader => network.isolate(&address(LEADER), Some(Cut::Stall)),
         WritePhase::Forward => {
             let faults = Faults { delay_min: delay, delay_max: delay, ..Faults::default() };
-            network.set_faults("node2", "node1", faults);
+            network.set_faults(&address(FOLLOWER), &address(LEADER), faults);
         }
         WritePhase::AdvisoryLock => {
             let lock = AdvisoryLock { id: 1, ranges: vec![KeyRange::key("k")], millis: 1_000 };
@@ -81,6 +83,8 @@ fn check(cause: WritePhase, writer: usize, wait_max: Duration) {
         store.put("k", "v").await.unwrap();
         assert_eq!(std::fs::read_to_string(&log_path).unwrap(), "");
 
+        // One replica may still be syncing, and would add the next put to that fast sync.
+        sleep(SLOW_REQUEST).await;
         slow_down(cause, &cluster, writer, &network).await;
         let _ = timeout(wait_max, store.put("k", "v")).await;
         sleep(Duration::from_secs(6)).await;
@@ -89,7 +93,6 @@ fn check(cause: WritePhase, writer: usize, wait_max: Duration) {
         let expected = format!("cause={:?}", cause.as_str());
         assert!((1..=20).contains(&log.lines().count()), "{cause:?}: {log}");
         assert!(log.lines().all(|line| line.contains(&expected)), "{cause:?}: {log}");
-        println!("{log}");
 
         let phases = cluster[writer].metrics().write_phases;
         let (longest, _) = phases.histograms().max_by_key(|(_, micros)| micros.sum()).unwrap();

@@ -345,7 +345,10 @@ impl Local {
         // An expired session is replaced, once.
         for _ in 0..2 {
             let sequence_numbers = 1;
-            let open = || open_session(replica, &admitted, deadline);
+            let open = || {
+                admitted.timer.enter(WritePhase::Leader, runtime::now());
+                open_session(replica, &admitted, deadline)
+            };
             let ticket = session.ticket(sequence_numbers, deadline.left_to_queue(), open).await?;
             command.request = Some(ticket.id);
 
@@ -428,7 +431,6 @@ async fn open_session(
     // Seed the cluster's settings if nobody has yet. Every write needs a session, so no write
     // comes before them.
     if replica.reader().settings().is_none() {
-        admitted.timer.enter(WritePhase::Leader, runtime::now());
         replica.bootstrap(deadline.left()).await?;
     }
 

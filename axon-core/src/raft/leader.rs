@@ -24,6 +24,7 @@ use crate::runtime;
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::sizes::Sizes;
+use crate::status::write_timer::SlowLog;
 use crate::status::{Quorum, ReplicaCounters, WritePhase};
 use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
@@ -59,6 +60,7 @@ pub(crate) struct LeaderClient {
     pub(crate) lag: Lag,
     pub(crate) followers: Followers,
     pub(crate) counters: ReplicaCounters,
+    slow_log: SlowLog,
 }
 
 /// The leader, as seen from this replica.
@@ -90,6 +92,7 @@ impl LeaderClient {
         peers: Arc<Peers>,
         clock: Arc<ClusterClock>,
         reader: StateReader,
+        slow_log: SlowLog,
     ) -> Self {
         Self {
             raft,
@@ -102,6 +105,7 @@ impl LeaderClient {
             lag: Lag::default(),
             followers: Followers::default(),
             counters: ReplicaCounters::default(),
+            slow_log,
         }
     }
 
@@ -370,6 +374,7 @@ impl LeaderClient {
             BatchReply { results: vec![Proposed::NotLeader; commands.len()], phases: Vec::new() }
         };
 
+        self.slow_log.log_forwarded(from, &reply.phases);
         for (position, trace) in traces {
             if let Some(result) = reply.results.get(*position) {
                 log_result(&self.peers.myself().name, from, trace, begun.elapsed(), result);

@@ -178,6 +178,11 @@ async fn dispatch(
             next.push(pending);
         }
         fail_expired(&leader_client, &mut next);
+
+        // On the leader it is known what holds up the batches in flight, and so these commands.
+        if !has_slot && leader_client.is_leader() {
+            enter_phase(&next, leader_client.log.oldest_unapplied_phase());
+        }
         if !has_slot || next.is_empty() {
             continue;
         }

@@ -9,6 +9,7 @@ use crate::runtime::histogram::Histogram;
 use crate::runtime::trace::Trace;
 use crate::runtime::{self, LogRateLimiter, lock};
 use serde::{Deserialize, Serialize};
+use std::fmt::Display;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -88,8 +89,7 @@ impl WritePhases {
         self.writes
     }
 
-    /// Returns a histogram of microseconds for each phase. It doesn't count the writes that have
-    /// skipped the phase.
+    /// Returns a histogram of microseconds for each phase. Not every write enters every phase.
     pub fn histograms(&self) -> impl Iterator<Item = (WritePhase, &Histogram)> {
         WritePhase::ALL.into_iter().zip(&self.micros)
     }
@@ -120,14 +120,13 @@ impl From<&WritePhases> for crate::wire::counters::WriteTimes {
 
 /// Collects the times of one replica's writes.
 pub(crate) struct WriteRecorder {
-    config: Arc<Config>,
     phases: Mutex<WritePhases>,
-    slow_log: LogRateLimiter<WritePhase>,
+    slow_log: SlowLog,
 }
 
 impl WriteRecorder {
     pub(crate) fn new(config: Arc<Config>) -> Self {
-        Self { config, phases: Mutex::default(), slow_log: LogRateLimiter::default() }
+        Self { phases: Mutex::default(), slow_log: SlowLog::new(config) }
     }
 
     /// Returns the timer of a new write. It starts when the write enters its first phase.
@@ -202,11 +201,53 @@ impl WriteTimer {
     pub(crate) fn discard(&self) {
         *lock(&self.stopwatch) = Stopwatch::default();
     }
+}
 
-    fn log_slow(&self, times: &PerPhase<Duration>, total: Duration) {
+impl Drop for WriteTimer {
+    fn drop(&mut self) {
+        let mut stopwatch = lock(&self.stopwatch);
+        stopwatch.stop(runtime::now());
+
+        // The write has not entered any phase, or its times were discarded.
+        if stopwatch.times.iter().all(Duration::is_zero) {
+            return;
+        }
+
+        self.recorder.record(&stopwatch.times);
+        self.recorder.slow_log.log_write(&self.tenant, self.trace.as_ref(), &stopwatch.times);
+    }
+}
+
+/// Logs the writes that take longer than [`Config::slow_request`].
+pub(crate) struct SlowLog {
+    config: Arc<Config>,
+    limiter: LogRateLimiter<WritePhase>,
+}
+
+impl SlowLog {
+    pub(crate) fn new(config: Arc<Config>) -> Self {
+        Self { config, limiter: LogRateLimiter::default() }
+    }
+
+    /// Logs a batch that the replica `from` has forwarded, if it was slow. That replica may have
+    /// stopped waiting for the reply, and then doesn't know the cause.
+    pub(crate) fn log_forwarded(&self, from: &str, phases: &[(WritePhase, Duration)]) {
+        let mut times = PerPhase::<Duration>::default();
+        for &(phase, time) in phases {
+            times[phase as usize] += time;
+        }
+        self.log_write(&from, None, &times);
+    }
+
+    fn log_write(&self, client: &dyn Display, trace: Option<&Trace>, times: &PerPhase<Duration>) {
+        let total: Duration = times.iter().sum();
+        if total < self.config.slow_request {
+            return;
+        }
+
         let longest = WritePhase::ALL.into_iter().max_by_key(|phase| times[*phase as usize]);
         let cause = longest.expect("there are phases");
-        let Some(omitted) = self.recorder.slow_log.allow(cause) else { return };
+        let Some(omitted) = self.limiter.allow(cause) else { return };
 
         let mut phases = Vec::new();
         for (phase, time) in WritePhase::ALL.into_iter().zip(times) {
@@ -217,32 +258,14 @@ impl WriteTimer {
 
         tracing::warn!(
             target: "axon_slow",
-            node = self.recorder.config.name,
-            client = %self.tenant,
+            node = self.config.name,
+            %client,
             millis = total.as_millis() as u64,
             cause = cause.as_str(),
             phases = phases.join(", "),
-            request_id = self.trace.as_ref().map(Trace::as_str),
+            request_id = trace.map(Trace::as_str),
             omitted,
             "slow write"
         );
-    }
-}
-
-impl Drop for WriteTimer {
-    fn drop(&mut self) {
-        let mut stopwatch = lock(&self.stopwatch);
-        stopwatch.stop(runtime::now());
-
-        // The write has not entered any phase, or its times were discarded.
-        let total: Duration = stopwatch.times.iter().sum();
-        if total.is_zero() {
-            return;
-        }
-
-        self.recorder.record(&stopwatch.times);
-        if total >= self.recorder.config.slow_request {
-            self.log_slow(&stopwatch.times, total);
-        }
     }
 }

@@ -261,8 +261,8 @@ pub const BUGS: [Bug; 26] = [
         edits: &[
             Patch {
                 file: "raft/engine/apply.rs",
-                code: "self.state.wait_for_capacity().await;",
-                with: "if !$BUG { $CODE }",
+                code: "if !has_capacity",
+                with: "$CODE && !$BUG",
             },
             Patch {
                 file: "mvcc/reader.rs",

@@ -21,7 +21,7 @@ use crate::mvcc::{State, StateEntry};
 use crate::sizes::Sizes;
 use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
-use futures_util::{Stream, TryStreamExt};
+use futures_util::{FutureExt, Stream, TryStreamExt};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
@@ -96,7 +96,15 @@ impl Applier {
     }
 
     async fn apply_batch(&mut self, batch: EntryBatch) -> io::Result<()> {
-        self.state.wait_for_capacity().await;
+        let has_capacity = self.state.wait_for_capacity().now_or_never().is_some();
+        if !has_capacity {
+            let waiting = self.state.wait_for_capacity();
+            match &self.log {
+                Some(log) => log.time_apply_stall(waiting).await,
+                None => waiting.await,
+            }
+        }
+
         if self.state.reads_wait_for_disk() {
             self.state.prefetch(batch.packed_commands()).await;
         }

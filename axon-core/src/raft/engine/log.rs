@@ -19,8 +19,8 @@
 
 use super::encoding::{EncodedLogId, EncodedVote};
 use super::entry;
-use super::index_times::IndexTimes;
 use super::log_size::LogSize;
+use super::log_times::LogTimes;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::error::StorageError;
 use crate::mvcc::StateReader;
@@ -70,8 +70,7 @@ struct LogTail {
     cache_bytes: usize,
     /// Everything up to this index is durable in the store.
     durable: u64,
-    durable_times: IndexTimes,
-    commit_times: IndexTimes,
+    times: LogTimes,
     /// The number of truncations so far. An append that completes after a later truncation says
     /// nothing about the entries that now have its indexes.
     truncations: u64,
@@ -130,8 +129,7 @@ impl Log {
             last,
             cache: VecDeque::new(),
             cache_bytes: 0,
-            durable_times: IndexTimes::default(),
-            commit_times: IndexTimes::default(),
+            times: LogTimes::new(),
             truncations: 0,
             size,
             damage: None,
@@ -170,20 +168,9 @@ impl Log {
         self.tail().pending.front().map(Instant::elapsed)
     }
 
-    /// Divides the time since the entry `index` was `submitted` into phases. The entry has just
-    /// been applied.
-    pub(crate) fn phases_of(&self, index: u64, submitted: Instant) -> [(WritePhase, Duration); 3] {
-        let now = runtime::now();
-        let tail = self.tail();
-
-        // The followers may commit an entry before this replica has synced it.
-        let committed = tail.commit_times.reached(index).unwrap_or(now);
-        let synced = tail.durable_times.reached(index).unwrap_or(now).min(committed);
-        [
-            (WritePhase::Sync, synced - submitted),
-            (WritePhase::Quorum, committed - synced),
-            (WritePhase::Apply, now - committed),
-        ]
+    /// See [`LogTimes::phases_of`].
+    pub(crate) fn phases_of(&self, index: u64, submitted: Instant) -> [(WritePhase, Duration); 4] {
+        self.tail().times.phases_of(index, submitted)
     }
 
     /// Returns what the next entry to apply is waiting for.
@@ -191,13 +178,24 @@ impl Log {
         let next = self.shared.state.applied().borrow().next().0;
         let tail = self.tail();
 
-        if tail.committed.is_some_and(|committed| committed.index >= next) {
+        if tail.times.apply_resumed.is_none() {
+            WritePhase::Throttle
+        } else if tail.committed.is_some_and(|committed| committed.index >= next) {
             WritePhase::Apply
         } else if tail.durable >= next {
             WritePhase::Quorum
-        } else {
+        } else if tail.last_index() >= next {
             WritePhase::Sync
+        } else {
+            WritePhase::Batch
         }
+    }
+
+    /// Runs `waiting`, in which apply waits for a checkpoint, and records when it ends.
+    pub(super) async fn time_apply_stall(&self, waiting: impl Future<Output = ()>) {
+        self.tail().times.apply_resumed = None;
+        waiting.await;
+        self.tail().times.apply_resumed = Some(runtime::now());
     }
 
     /// Returns the damage for which all applied entries should be purged, if there is any.
@@ -318,7 +316,7 @@ impl Log {
         let mut tail = self.tail();
         if tail.truncations == truncations {
             tail.durable = tail.durable.max(last);
-            tail.durable_times.record(last);
+            tail.times.durable.record(last);
             self.publish_durable(&tail);
         }
         tail.evict(self.shared.cache_bytes_max);
@@ -511,7 +509,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             self.shared.store.save_committed(encode_log_id(&committed));
             let mut tail = self.tail();
             tail.committed = Some(committed);
-            tail.commit_times.record(committed.index);
+            tail.times.committed.record(committed.index);
         }
         Ok(())
     }

@@ -29,6 +29,7 @@ use crate::raft::ticker::ticker;
 use crate::runtime;
 use crate::settings::Settings;
 use crate::status::events::EventBuffer;
+use crate::status::write_timer::SlowLog;
 use crate::storage::Storage;
 use crate::transport::Transport;
 use crate::types::{LogIndex, Member};
@@ -160,6 +161,7 @@ async fn assemble(
         peers.clone(),
         clock,
         reader.clone(),
+        SlowLog::new(config.clone()),
     ));
     let proposer = Proposer::start(leader_client.clone());
     let read_index = ReadIndex::start(leader_client.clone(), reader.applied());
