@@ -308,8 +308,13 @@ pub async fn costly(run: &TestRun) -> Check<String> {
         let ends = Instant::now() + run.time();
         let greedy = &greedy;
         let senders = (0..16 * NODES).map(|task| send_costly(&greedy[task % NODES], task / NODES, ends));
-        let putters = modest.iter().map(|store| put_steadily(store, ends));
-        let (applied, puts) = tokio::join!(join_all(senders), try_join_all(putters));
+
+        // The puts have their own task, so they don't wait while this one encodes large requests.
+        let putting = tokio::spawn(async move {
+            try_join_all(modest.iter().map(|store| put_steadily(store, ends))).await
+        });
+        let applied = join_all(senders).await;
+        let puts = putting.await.map_err(text)?;
 
         let mut times = puts?.concat();
         times.sort();
