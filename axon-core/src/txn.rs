@@ -148,7 +148,8 @@ pub enum Op {
         /// The key.
         key: Bytes,
     },
-    /// Removes every key of `range`; see [`COST_MAX`](crate::limits::COST_MAX).
+    /// Removes the keys of `range`, except for [lock keys](crate::KeyValue::is_lock_key). Their
+    /// number is limited by [`COST_MAX`](crate::limits::COST_MAX).
     DeleteRange {
         /// The keys.
         range: KeyRange,
@@ -171,6 +172,17 @@ pub enum Op {
         key: Bytes,
         /// What to add; may be negative.
         amount: i64,
+    },
+    /// Removes every key of `range`, as etcd does. This releases the locks in the range.
+    DeleteRangeWithLocks {
+        /// The keys.
+        range: KeyRange,
+    },
+    /// Like [`Delete`](Self::Delete), but does not end a lease that was created for the lock. A
+    /// waiter that gives up uses this, so that a retry can queue again with the same lease.
+    LeaveQueue {
+        /// The lock key.
+        key: Bytes,
     },
 }
 
@@ -264,7 +276,7 @@ impl Op {
         Self::Delete { key: key_bytes(key) }
     }
 
-    /// Removes every key of `range`.
+    /// Removes the keys of `range`, except for [lock keys](crate::KeyValue::is_lock_key).
     pub fn delete_range(range: impl Into<KeyRange>) -> Self {
         Self::DeleteRange { range: range.into() }
     }
@@ -444,8 +456,11 @@ pub(crate) fn written_ranges<'a>(ops: impl IntoIterator<Item = &'a Op>) -> Vec<K
             Op::Put { key, .. }
             | Op::PutExpiring { key, .. }
             | Op::Add { key, .. }
-            | Op::Delete { key } => ranges.push(KeyRange::key(key)),
-            Op::DeleteRange { range } => ranges.push(range.clone()),
+            | Op::Delete { key }
+            | Op::LeaveQueue { key } => ranges.push(KeyRange::key(key)),
+            Op::DeleteRange { range } | Op::DeleteRangeWithLocks { range } => {
+                ranges.push(range.clone());
+            }
             Op::Txn(inner) => ops.extend(inner.then.iter().chain(&inner.or_else)),
         }
     }
@@ -496,8 +511,10 @@ fn changed_directly_by(ops: &[Op]) -> Result<WriteSet<'_>, Rejection> {
                     return Err(duplicate(key));
                 }
             }
-            Op::Delete { key } => changed.removed.push(KeySpan::key(key)),
-            Op::DeleteRange { range } => changed.removed.extend(KeySpan::of(range)),
+            Op::Delete { key } | Op::LeaveQueue { key } => changed.removed.push(KeySpan::key(key)),
+            Op::DeleteRange { range } | Op::DeleteRangeWithLocks { range } => {
+                changed.removed.extend(KeySpan::of(range));
+            }
         }
     }
     changed.removed = joined(changed.removed);

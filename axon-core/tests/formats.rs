@@ -51,8 +51,8 @@ fn assert_refused<T>(result: Result<T, Error>) {
 /// In the fixture, revision N stored N under `even`, or N a thousand times under `odd`. The state has the revisions up
 /// to 20, and the log 10 more.
 #[tokio::test]
-async fn a_directory_of_format_11_keeps_its_history_and_continues_it() {
-    let dir = unpack("data-11.tar.gz");
+async fn a_directory_of_format_12_keeps_its_history_and_continues_it() {
+    let dir = unpack("data-12.tar.gz");
     let value = |revision: u64| {
         revision.to_string().repeat(if revision.is_multiple_of(2) { 1 } else { 1_000 })
     };
@@ -178,8 +178,8 @@ async fn a_lock_in_a_backup_of_format_1_is_still_held() {
 /// In the fixture, revision N stored N a thousand times under `key`. The base backup has the
 /// revisions up to 5, and the log 5 more.
 #[tokio::test]
-async fn an_archive_of_format_11_is_replayed() {
-    let dir = unpack("archive-11.tar.gz");
+async fn an_archive_of_format_12_is_replayed() {
+    let dir = unpack("archive-12.tar.gz");
     let scratch = tempfile::tempdir().unwrap();
     let archive =
         Archive::open(dir.path().to_str().unwrap(), Key::new(ARCHIVE_KEY).unwrap()).unwrap();
@@ -195,7 +195,7 @@ async fn an_archive_of_format_11_is_replayed() {
 
 #[tokio::test]
 async fn an_archive_of_an_older_format_is_refused_with_the_way_out() {
-    let dir = unpack("archive-10.tar.gz");
+    let dir = unpack("archive-11.tar.gz");
     let before = contents(dir.path());
 
     let key = Key::new(ARCHIVE_KEY).unwrap();
@@ -210,7 +210,7 @@ async fn an_archive_of_an_older_format_is_refused_with_the_way_out() {
 
 #[tokio::test]
 async fn a_directory_of_an_older_format_is_refused_with_the_way_out() {
-    let dir = unpack("data-10.tar.gz");
+    let dir = unpack("data-11.tar.gz");
     assert_refused_untouched(dir.path()).await;
 
     let error = Cluster::check_data_dir(dir.path()).unwrap_err();
@@ -256,7 +256,7 @@ fn a_backup_of_an_earlier_build_is_refused_and_creates_nothing() {
 
 #[test]
 fn a_recovery_does_not_pass_over_a_directory_of_a_newer_axon() {
-    let dirs = ["data-11.tar.gz"; 2].map(unpack);
+    let dirs = ["data-12.tar.gz"; 2].map(unpack);
     let mut identity = [&b"AXONIDEN"[..], &u32::MAX.to_le_bytes()].concat();
     identity.extend(crc32c::crc32c(&identity).to_le_bytes());
     fs::write(dirs[1].path().join("identity"), identity).unwrap();

@@ -6,7 +6,7 @@ use crate::failure::{Failure, FailureCode, Result};
 use crate::values::{Raw, counted, quoted};
 use crate::{interrupt, terminal};
 use axon_core::limits::{COMPARES_MAX, OPERATIONS_MAX};
-use axon_core::{Bytes, Compare, Error, Expiry, KeyValue, Op, Query, Relation, Revision};
+use axon_core::{Bytes, Compare, Counted, Error, Expiry, KeyValue, Op, Query, Relation, Revision};
 use axon_server::wire::access::Me;
 use indicatif::ProgressBar;
 use std::collections::BTreeMap;
@@ -277,20 +277,33 @@ pub fn report_skipped(keys: u64) {
 }
 
 /// Shows the first keys of `query` with `describe`, and returns the number of all. Fails with
-/// `absent` if there are none.
+/// `absent` if there are none. Lock keys are skipped, with a note to the user.
 pub async fn preview_query(
     query: Query,
     absent: Failure,
     describe: impl Fn(&[u8]) -> String,
 ) -> Result<u64> {
-    let count = query.clone().count().await?.count;
+    let Counted { count, revision, .. } = query.clone().skip_locks().count().await?;
+
+    // The note is not worth failing for: on a full disk, the revision may be compacted already.
+    if let Ok(all) = query.clone().at(revision).count().await {
+        report_skipped_locks(all.count - count);
+    }
     if count == 0 {
         return Err(absent);
     }
 
-    let first = query.keys_only().limit(PREVIEW_KEYS).page().await?.items;
+    let first = query.skip_locks().keys_only().limit(PREVIEW_KEYS).page().await?.items;
     preview(first.iter().map(|found| describe(&found.key)), count);
     Ok(count)
+}
+
+/// Tells the user how many lock keys a command skips.
+pub fn report_skipped_locks(keys: u64) {
+    if keys > 0 {
+        let keys = counted(keys, "lock key");
+        terminal::say(format_args!("skipping {keys}: locks and elections are not affected"));
+    }
 }
 
 /// Shows the first `lines` of `total`.

@@ -112,7 +112,8 @@ async fn remove_in_batches(axon: &Axon, mut range: KeyRange, count: u64) -> Resu
     loop {
         // Each page is read at the latest revision. A cursor would stay at that of the first page,
         // and fail once that is compacted, which happens soon on a full disk.
-        let page = axon.store.range(range.clone()).keys_only().limit(LIMIT_MAX).page().await?;
+        let keys = axon.store.range(range.clone()).skip_locks().keys_only();
+        let page = keys.limit(LIMIT_MAX).page().await?;
         let began = *first_revision.get_or_insert(page.revision);
 
         // Keys that were created since the first page stay.
@@ -244,6 +245,10 @@ impl CopyArgs {
         let Self { source, destination, .. } = self;
         let found = values::key_at(&axon.store, source, at).await?;
         let found = found.ok_or_else(|| absent_without_prefix(source))?;
+        if found.is_lock_key() {
+            let message = format!("cannot {} {source}, because it is a lock key", mode.verb());
+            return Err(FailureCode::Usage.because(message));
+        }
         if is_past_deadline(&found) {
             return Err(
                 FailureCode::Absent.because(format!("that version of {source} has expired"))
@@ -287,7 +292,7 @@ impl CopyArgs {
         let mut writer =
             BulkWriter::new(axon, mode.participle(), terminal::progress(count)).await?;
         let mut skipped = 0;
-        let mut keys = query.stream().await?;
+        let mut keys = query.skip_locks().stream().await?;
         while let Some(found) = keys.try_next().await? {
             if at.is_some() && may_have_expired(&found) {
                 skipped += 1;
@@ -305,7 +310,7 @@ impl CopyArgs {
 /// Warns if there are keys below `destination`. Says nothing if they cannot be counted: the user
 /// may be allowed to write there, but not to read.
 async fn warn_of_existing(axon: &Axon, destination: &Raw) {
-    if let Ok(existing) = axon.store.prefix(destination).count().await
+    if let Ok(existing) = axon.store.prefix(destination).skip_locks().count().await
         && existing.count > 0
     {
         let keys = counted(existing.count, "key");

@@ -1,6 +1,6 @@
 //! `export`: keys and values as lines of JSON.
 
-use super::bulk::preview_query;
+use super::bulk::{preview_query, report_skipped_locks};
 use super::scope::ScopeArgs;
 use crate::connection::{Axon, ConsistencyArgs};
 use crate::failure::Result;
@@ -58,15 +58,18 @@ impl ExportArgs {
         let goes_to_terminal = self.output == Path::new("-") && terminal::is_terminal();
         let bar = if goes_to_terminal { ProgressBar::hidden() } else { terminal::progress(count) };
 
-        let mut keys = query.stream().await?;
+        let mut exported = 0;
+        let mut keys = query.skip_locks().stream().await?;
         while let Some(found) = keys.try_next().await? {
             file.write(terminal::json_line(&kv::Envelope::new(&found)).as_bytes())?;
             bar.inc(1);
+            exported += 1;
         }
         file.finish()?;
         drop(bar);
 
-        let keys = counted(count, "key");
+        report_skipped_locks(count - exported);
+        let keys = counted(exported, "key");
         terminal::say(format_args!("exported {keys} at revision {}", snapshot.revision()));
         Ok(())
     }

@@ -116,8 +116,8 @@ impl Diff {
     async fn compare_prefix(&self, axon: &Axon) -> Result {
         let from = values::snapshot(&axon.store, Some(self.from)).await?;
         let to = values::snapshot(&axon.store, self.to).await?;
-        let mut earlier = from.prefix(&self.key).stream().await?;
-        let mut later = to.prefix(&self.key).stream().await?;
+        let mut earlier = from.prefix(&self.key).skip_locks().stream().await?;
+        let mut later = to.prefix(&self.key).skip_locks().stream().await?;
 
         // Both sides are in key order, so each round takes the smallest key from either or both.
         let mut next_earlier = earlier.try_next().await?;

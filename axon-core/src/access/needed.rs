@@ -93,12 +93,17 @@ fn needed_by_ops<'a>(ops: impl IntoIterator<Item = &'a Op>) -> Vec<Permission> {
     for op in ops {
         match op {
             Op::Get { key } => needed.push(read(key)),
-            Op::Put { key, .. } | Op::PutExpiring { key, .. } | Op::Delete { key } => {
+            Op::Put { key, .. }
+            | Op::PutExpiring { key, .. }
+            | Op::Delete { key }
+            | Op::LeaveQueue { key } => {
                 needed.push(write(key));
             }
             // An add returns the sum, which reveals the value.
             Op::Add { key, .. } => needed.extend([write(key), read(key)]),
-            Op::DeleteRange { range } => needed.push(Permission::Write(range.clone())),
+            Op::DeleteRange { range } | Op::DeleteRangeWithLocks { range } => {
+                needed.push(Permission::Write(range.clone()));
+            }
             Op::Txn(inner) => needed.extend(inner.needed_permissions()),
         }
     }

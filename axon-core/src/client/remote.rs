@@ -346,6 +346,7 @@ impl Backend for Remote {
             .with("limit_bytes", read.bytes_max)
             .with("reverse", read.reverse)
             .with("keys_only", read.keys_only)
+            .with("skip_locks", read.skip_locks)
             .with_some("cursor", read.cursor.as_ref())
             .with_some("delimiter", delimiter);
 
@@ -388,8 +389,11 @@ impl Backend for Remote {
             options.at = Some(revision);
         }
 
-        let target =
-            self.read_target("/v1/kv", options).with_range(&range).with("count_only", true);
+        let target = self
+            .read_target("/v1/kv", options)
+            .with_range(&range)
+            .with("count_only", true)
+            .with("skip_locks", read.skip_locks);
         let convert = |page: kv::Page| {
             let count = page.count.ok_or("no count")?;
             Ok(Counted { count, revision: self.observe(page.revision) })

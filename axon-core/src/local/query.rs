@@ -1,6 +1,6 @@
 //! Reads ranges of this replica: pages, folders, counts and streams.
 
-use super::scan::{Capacity, Collected, Collector, FolderCollector, KeyValues};
+use super::scan::{Capacity, Collected, Collector, FolderCollector, KeyCount, KeyValues, Scan};
 use super::{Local, LocalSnapshot, PageOptions, ScanPage};
 use crate::error::Error;
 use crate::runtime::{self, ScanPool};
@@ -40,6 +40,12 @@ impl Local {
         let revision = query.snapshot.revision();
         let Some(rest) = &query.rest else { return Ok(Counted { count: 0, revision }) };
 
+        // The counter is faster than a scan, but its cached sums include lock keys.
+        if read.skip_locks && query.snapshot.may_have_locks()? {
+            let KeyCount(count) = query.collect(KeyCount(0)).await?.collector;
+            return Ok(Counted { count, revision });
+        }
+
         let mut counter = query.snapshot.counter(rest)?;
         loop {
             query.deadline.check()?;
@@ -63,10 +69,10 @@ impl Local {
         read: &RangeRead,
     ) -> Result<KeyValueStream, Error> {
         let query = self.start_query(options, read, NO_DELIMITER).await?;
-        let RangeRead { reverse, keys_only, .. } = *read;
+        let RangeRead { reverse, keys_only, skip_locks, .. } = *read;
         let pages = PageSource {
             snapshot: query.snapshot.pinned()?,
-            options: PageOptions { reverse, keys_only, ..PageOptions::default() },
+            options: PageOptions { reverse, keys_only, skip_locks, ..PageOptions::default() },
         };
         let first = query.rest.map(|range| pages.prefetch(range, query.threads));
 
@@ -114,6 +120,7 @@ impl Local {
             snapshot,
             rest,
             reverse: *reverse,
+            skip_locks: read.skip_locks,
             cluster,
             fingerprint,
             threads: self.handle.short_scans.clone(),
@@ -128,6 +135,7 @@ struct StartedQuery {
     /// The part of the range that is left to read; `None` when it is empty.
     rest: Option<KeyRange>,
     reverse: bool,
+    skip_locks: bool,
     cluster: ClusterId,
     fingerprint: u64,
     threads: ScanPool,
@@ -172,7 +180,8 @@ impl StartedQuery {
     /// Reads until `collector` is full or the range ends.
     async fn collect<C: Collector>(&self, collector: C) -> Result<Collected<C>, Error> {
         let Some(rest) = &self.rest else { return Ok(Collected { collector, has_more: false }) };
-        let scan = self.snapshot.scan(rest.clone(), self.reverse)?;
+        let scan =
+            Scan { skip_locks: self.skip_locks, ..self.snapshot.scan(rest.clone(), self.reverse)? };
         scan.collect(collector, &self.threads, self.deadline).await
     }
 

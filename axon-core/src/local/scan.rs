@@ -61,6 +61,7 @@ pub(super) struct Scan {
     /// The part of the range that is left to read.
     pub(super) rest: KeyRange,
     pub(super) reverse: bool,
+    pub(super) skip_locks: bool,
 }
 
 /// What a page has read so far.
@@ -135,7 +136,9 @@ impl Scan {
             // The collector consumes the key. Copy it only if the scan must resume after it.
             let last_key = if usage.is_over_budget() { Some(key.clone()) } else { None };
 
-            if let Some(version) = &version {
+            if let Some(version) = &version
+                && !(self.skip_locks && version.is_lock_key(&key))
+            {
                 match collector.take(&self.view, key, version)? {
                     Flow::Continue => {}
                     Flow::Skip(prefix) => return Ok(WalkEnd::At(CursorPosition::Child(prefix))),
@@ -174,6 +177,20 @@ impl Scan {
                 return Ok(Collected { collector, has_more: end == PageEnd::CollectorFull });
             }
         }
+    }
+}
+
+/// Counts keys.
+pub(super) struct KeyCount(pub(super) u64);
+
+impl Collector for KeyCount {
+    fn keys_only(&self) -> bool {
+        true
+    }
+
+    fn take(&mut self, _: &View, _: Bytes, _: &VersionRow) -> storage::Result<Flow> {
+        self.0 += 1;
+        Ok(Flow::Continue)
     }
 }
 

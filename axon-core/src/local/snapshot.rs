@@ -27,12 +27,14 @@ pub struct PageOptions {
     pub reverse: bool,
     /// Whether the values are left empty. Large ones are then not read from the disk.
     pub keys_only: bool,
+    /// Whether [lock keys](KeyValue::is_lock_key) are skipped.
+    pub skip_locks: bool,
 }
 
 impl Default for PageOptions {
     /// As many key-values as fit into a page, in ascending order.
     fn default() -> Self {
-        Self { items_max: usize::MAX, reverse: false, keys_only: false }
+        Self { items_max: usize::MAX, reverse: false, keys_only: false, skip_locks: false }
     }
 }
 
@@ -200,11 +202,11 @@ impl LocalSnapshot {
     /// # Errors
     /// If the state cannot be read from the disk.
     pub fn page(&self, range: &KeyRange, options: PageOptions) -> Result<ScanPage, Error> {
-        let PageOptions { items_max, reverse, keys_only } = options;
+        let PageOptions { items_max, reverse, keys_only, skip_locks } = options;
         let capacity = Capacity { items: items_max, bytes: usize::MAX };
         let mut page = KeyValues { items: Vec::new(), capacity, keys_only };
 
-        let mut scan = self.scan(range.clone(), reverse)?;
+        let mut scan = Scan { skip_locks, ..self.scan(range.clone(), reverse)? };
         let rest = match (scan.read_page(&mut page)?, page.items.last()) {
             (PageEnd::EndOfRange, _) => None,
             (PageEnd::CollectorFull, Some(last)) => {
@@ -333,9 +335,15 @@ impl LocalSnapshot {
         }
     }
 
+    /// Reports whether the snapshot may have lock keys. Their number has no history.
+    pub(super) fn may_have_locks(&self) -> Result<bool, Error> {
+        let view = self.view()?;
+        Ok(self.at < view.revision() || view.metadata().lock_keys > 0)
+    }
+
     /// Returns a scan of `range`.
     pub(super) fn scan(&self, range: KeyRange, reverse: bool) -> Result<Scan, Error> {
-        Ok(Scan { view: self.view()?, at: self.at, rest: range, reverse })
+        Ok(Scan { view: self.view()?, at: self.at, rest: range, reverse, skip_locks: false })
     }
 }
 

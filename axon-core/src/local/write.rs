@@ -453,7 +453,9 @@ fn command_for(write: Write) -> Command {
         Write::Txn(txn) => txn.into(),
         Write::Commit(commit) => commit.into(),
         Write::DeleteBatch(range) => DeleteRange { range, limit: DELETE_BATCH_KEYS }.into(),
-        Write::GrantLease { id, ttl_millis } => GrantLease { lease: id, ttl_millis }.into(),
+        Write::GrantLease { id, ttl_millis, for_lock } => {
+            GrantLease { lease: id, ttl_millis, for_lock }.into()
+        }
         Write::RevokeLease(lease) => RevokeLease { lease }.into(),
         Write::AdvisoryLock(lock) => lock.into(),
     }
@@ -546,12 +548,13 @@ fn op_results(ops: &[Op], outcomes: Vec<OpOutcome>, read: ReadAt) -> Result<Vec<
                 OpResult::Put { version, previous }
             }
             (Op::Add { .. }, OpOutcome::Added(value)) => OpResult::Add { value },
-            (Op::Delete { .. }, OpOutcome::Deleted { previous }) => {
+            (Op::Delete { .. } | Op::LeaveQueue { .. }, OpOutcome::Deleted { previous }) => {
                 OpResult::Delete { existed: previous.is_some() }
             }
-            (Op::DeleteRange { .. }, OpOutcome::DeletedRange { deleted }) => {
-                OpResult::DeleteRange { deleted }
-            }
+            (
+                Op::DeleteRange { .. } | Op::DeleteRangeWithLocks { .. },
+                OpOutcome::DeletedRange { deleted },
+            ) => OpResult::DeleteRange { deleted },
             (Op::Txn(inner), OpOutcome::Txn { succeeded, results }) => {
                 let ops = if succeeded { &inner.then } else { &inner.or_else };
                 OpResult::Txn { succeeded, results: op_results(ops, results, read)? }

@@ -92,6 +92,16 @@ impl KeyEdit {
         self.before.as_ref().map(|before| before.version.mod_revision)
     }
 
+    /// Returns the lease from which this edit removes the lock key `NAME/LEASE`. A lock key with a
+    /// suffix does not count, because its lock only borrows the lease.
+    pub fn released_lock(&self) -> Option<LeaseId> {
+        let lease = self.before.as_ref()?.version.lease?;
+        let name = lease.queue_of(&self.key)?;
+
+        let is_released = self.lease != Some(lease) && self.key == lease.lock_key(name, None);
+        is_released.then_some(lease)
+    }
+
     /// Returns a lower bound for the cost of writing this edit, which must be a removal.
     pub fn removal_cost(&self) -> u64 {
         let row_bytes = self.before.as_ref().map_or(0, |before| before.row.len());
@@ -388,6 +398,17 @@ pub(crate) fn scan<'a, 'rows>(
         let (key, row) = row?;
         Ok((key, decode(metadata, row)?))
     }))
+}
+
+/// Like [`scan`], but skips lock keys.
+pub(crate) fn scan_data<'a, 'rows>(
+    metadata: &'a Metadata,
+    store: &'a MeteredRows<'rows>,
+    range: &KeyRange,
+) -> Result<impl Iterator<Item = Result<(Bytes, Current)>> + use<'a, 'rows>> {
+    let keys = scan(metadata, store, range)?;
+    Ok(keys
+        .filter(|found| !matches!(found, Ok((key, current)) if current.version.is_lock_key(key))))
 }
 
 /// One batch of a removal that may take several.

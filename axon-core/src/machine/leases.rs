@@ -11,12 +11,14 @@
 //!   permissions were enforced. Any user may use one while it has no keys.
 //! * All keys of a lease are removed under one revision. Only a lease with thousands of keys takes
 //!   several [batches](super::kv::RemovalBatch). After the first batch it accepts no more keys.
+//! * A lease that was created for a lock ends when its lock key is deleted or detached. The former
+//!   holder's next keepalive then fails.
 //!
 //! The rows, in `system`, with the lease in big endian and times as varints of milliseconds:
 //!
 //! | key | row |
 //! |---|---|
-//! | `fc`, lease | `1`, time to live, remaining time, the owner if there is one |
+//! | `fc`, lease | `1` (`2` for a lock's lease), time to live, remaining time, the owner if any |
 //! | `fd`, lease, key | `1` |
 
 use super::abort;
@@ -28,7 +30,7 @@ use crate::error::{Limit, Rejection};
 use crate::storage::{Result, Table};
 use crate::types::{KeyRange, LeaseId, LogIndex};
 use bytes::{BufMut, Bytes, BytesMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -42,6 +44,8 @@ pub const LEASED_KEY: u8 = 0xfd;
 /// The owner of a lease that a migration or an anonymous client has created. No user has this name.
 pub const SHARED: &[u8] = b"*";
 const FORMAT: u8 = 1;
+/// Replaces [`FORMAT`] in the row of a lease that was created for a lock.
+const FOR_LOCK: u8 = 2;
 pub(super) const KEY_ROW: Bytes = Bytes::from_static(&[FORMAT]);
 /// The bytes before the key in the row of a leased key: `fd` and the lease.
 const KEY_PREFIX_BYTES: usize = 9;
@@ -58,19 +62,22 @@ pub struct LeaseRow {
     pub remaining_millis: u64,
     /// The user who has created it, or [`SHARED`]; empty for a trusted caller that is no user.
     pub owner: Bytes,
+    /// Whether the lease ends with its lock key.
+    pub for_lock: bool,
 }
 
 impl LeaseRow {
     /// Decodes its row.
     pub fn decode(row: &Bytes) -> Result<Self> {
-        let mut reader = RowReader::new("a lease", row, FORMAT)?;
+        let for_lock = row.starts_with(&[FOR_LOCK]);
+        let mut reader = RowReader::new("a lease", row, if for_lock { FOR_LOCK } else { FORMAT })?;
         let ttl_millis = reader.varint()?;
         let remaining_millis = reader.varint()?;
-        Ok(Self { ttl_millis, remaining_millis, owner: reader.rest() })
+        Ok(Self { ttl_millis, remaining_millis, owner: reader.rest(), for_lock })
     }
 
     pub(super) fn encode(&self, out: &mut BytesMut) {
-        out.put_u8(FORMAT);
+        out.put_u8(if self.for_lock { FOR_LOCK } else { FORMAT });
         put_varint(out, self.ttl_millis);
         put_varint(out, self.remaining_millis);
         out.put_slice(&self.owner);
@@ -239,6 +246,7 @@ pub(super) fn grant(
     context: &mut Context<'_>,
     lease: LeaseId,
     ttl_millis: u64,
+    for_lock: bool,
 ) -> abort::Result<()> {
     let author = context.batch.author.clone().unwrap_or_default();
     let is_user = str::from_utf8(&author).is_ok_and(|name| context.access.users.contains_key(name));
@@ -257,7 +265,7 @@ pub(super) fn grant(
         return Err(Rejection::LimitReached { what: Limit::LeasesPerUser, limit }.into());
     }
 
-    let row = LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner };
+    let row = LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner, for_lock };
     let row = context.batch.row(|out| row.encode(out));
     context.batch.change(Table::System, row_key(lease), None, Some(row));
     context.metadata.leases += 1;
@@ -280,7 +288,7 @@ pub(super) fn import(
         Bytes::from_static(SHARED)
     };
 
-    let row = LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner };
+    let row = LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner, for_lock: false };
     let new = Some(context.batch.row(|out| row.encode(out)));
     if old != new {
         context.batch.change(Table::System, key, old, new);
@@ -297,6 +305,30 @@ pub(super) fn remove_if_unused(context: &mut Context<'_>, lease: LeaseId) -> abo
         context.batch.change(Table::System, key, Some(row), None);
         context.metadata.leases -= 1;
     }
+    Ok(())
+}
+
+/// Ends those of `leases` that were created for a lock. Each has just lost its lock key.
+pub(super) fn end_with_locks(
+    context: &mut Context<'_>,
+    leases: impl IntoIterator<Item = LeaseId>,
+) -> abort::Result<()> {
+    // A command cannot read its own changes, so it must not change a row twice.
+    for lease in BTreeSet::from_iter(leases) {
+        let Some(row) = context.rows.get(Table::System, &row_key(lease))? else { continue };
+        if LeaseRow::decode(&row)?.for_lock {
+            mark_ending(context.batch, lease, row)?;
+        }
+    }
+    Ok(())
+}
+
+/// Marks the lease with this `row` as ending. From then on it accepts no keys and no keepalives,
+/// and the leader removes it like an expired lease.
+pub(super) fn mark_ending(batch: &mut WriteBatch, lease: LeaseId, row: Bytes) -> Result<()> {
+    let ending = LeaseRow { remaining_millis: 0, ..LeaseRow::decode(&row)? };
+    let ending = batch.row(|out| ending.encode(out));
+    batch.change(Table::System, row_key(lease), Some(row), Some(ending));
     Ok(())
 }
 

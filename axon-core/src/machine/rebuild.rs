@@ -48,7 +48,8 @@ impl SystemRows {
             let ttl_millis = FALLBACK_TTL_MILLIS;
             let owner = Bytes::from_static(leases::SHARED);
             let mut row = BytesMut::new();
-            LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner }.encode(&mut row);
+            LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner, for_lock: false }
+                .encode(&mut row);
             row.freeze()
         });
     }

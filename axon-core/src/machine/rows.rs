@@ -218,6 +218,12 @@ pub struct KeyDeadline {
 }
 
 impl VersionRow {
+    /// Reports whether this version of `key` is in the queue of a lock or an election.
+    #[must_use]
+    pub fn is_lock_key(&self, key: &[u8]) -> bool {
+        self.lease.is_some_and(|lease| lease.queue_of(key).is_some())
+    }
+
     /// Returns the version together with its key, and with `value` in place of its own.
     pub fn key_value<V>(&self, key: Bytes, value: V) -> KeyValue<V> {
         let Self { create_revision, mod_revision, version, lease, .. } = *self;

@@ -121,9 +121,10 @@ fn collect_txn_keys(txn: Txn, keys: &mut Vec<Bytes>) {
             | Op::Put { key, .. }
             | Op::PutExpiring { key, .. }
             | Op::Add { key, .. }
-            | Op::Delete { key } => keys.push(key),
+            | Op::Delete { key }
+            | Op::LeaveQueue { key } => keys.push(key),
             Op::Txn(inner) => collect_txn_keys(*inner, keys),
-            Op::DeleteRange { .. } => {}
+            Op::DeleteRange { .. } | Op::DeleteRangeWithLocks { .. } => {}
         }
     }
 }

@@ -171,6 +171,7 @@ pub(crate) struct RangeRead {
     pub(crate) bytes_max: usize,
     pub(crate) reverse: bool,
     pub(crate) keys_only: bool,
+    pub(crate) skip_locks: bool,
     pub(crate) cursor: Option<Cursor>,
 }
 

@@ -7,7 +7,8 @@ use crate::txn::Op;
 use crate::types::{KeyRange, Revision};
 
 impl Store {
-    /// Removes the keys of `range`, atomically and under one revision.
+    /// Removes the keys of `range`, atomically and under one revision. Skips
+    /// [lock keys](crate::KeyValue::is_lock_key), so the locks in the range stay held.
     ///
     /// Not cancel safe: if the future is dropped, the keys may still be removed.
     ///
@@ -40,7 +41,7 @@ impl Store {
 
     /// Removes the keys of a `range` of any size, in batches of up to 1,000 keys. Each batch has
     /// its own revision, and this handle's timeout. Other writes are applied between the batches,
-    /// and their keys may be removed, too.
+    /// and their keys may be removed, too. Lock keys are skipped.
     ///
     /// Under an idempotency key each batch is applied once: a repeated call gets the results of the
     /// batches that were applied before, and applies the others.

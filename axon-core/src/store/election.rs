@@ -135,7 +135,8 @@ impl Election {
         queue::edit_lock_key(&self.request.store, &self.request.name, token, edit).await
     }
 
-    /// Withdraws the candidate with `token`, whichever process it is. Its lease is not revoked.
+    /// Withdraws the candidate with `token`, whichever process it is. If its lease was created for
+    /// the campaign, the lease ends too.
     ///
     /// Not cancel safe: if the future is dropped, the candidate may still be withdrawn.
     ///

@@ -68,8 +68,17 @@ impl Leases {
     /// # Errors
     /// [`Rejection::LeaseExists`], [`Error::InvalidTtl`]; and as [`Store::put`].
     pub async fn grant(&self, id: Option<LeaseId>, ttl: Duration) -> Result<LeaseId, Error> {
-        let granting = self.store.write(Write::GrantLease { id, ttl_millis: ttl_millis(ttl) });
-        match self.store.runtime().run(granting).await? {
+        self.create(Write::GrantLease { id, ttl_millis: ttl_millis(ttl), for_lock: false }).await
+    }
+
+    /// Creates a lease that ends with its lock key.
+    pub(super) async fn grant_for_lock(&self, ttl: Duration) -> Result<LeaseId, Error> {
+        self.create(Write::GrantLease { id: None, ttl_millis: ttl_millis(ttl), for_lock: true })
+            .await
+    }
+
+    async fn create(&self, grant: Write) -> Result<LeaseId, Error> {
+        match self.store.runtime().run(self.store.write(grant)).await? {
             WriteResult::LeaseGranted(id) => Ok(id),
             other => Err(unexpected(&other)),
         }

@@ -92,9 +92,23 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        self.own_lease(ttl, self.leases().grant(None, ttl)).await
+    }
+
+    /// Like [`lease`](Self::lease), but the lease ends with its lock key.
+    pub(super) async fn lock_lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        self.own_lease(ttl, self.leases().grant_for_lock(ttl)).await
+    }
+
+    /// Returns the handle that owns the lease that `grant` creates.
+    async fn own_lease(
+        &self,
+        ttl: Duration,
+        grant: impl Future<Output = Result<LeaseId, Error>>,
+    ) -> Result<Lease, Error> {
         self.check_not_shutting_down()?;
         let requested_at = self.runtime().poll(runtime::now);
-        let id = self.leases().grant(None, ttl).await?;
+        let id = grant.await?;
 
         let lease = self.keep(id, ttl, requested_at, Keeping::Own);
         if let Some(held) = self.backend.held_leases() {
@@ -112,12 +126,13 @@ impl Store {
     }
 
     /// Returns the lease of all calls with the idempotency key of this store, which the first of
-    /// them creates. Each handle keeps it alive, and none revokes it on drop.
+    /// them creates. Each handle keeps it alive, and none revokes it on drop. The lease ends with
+    /// its lock key.
     ///
     /// An earlier call may have left little of its time, or none. So the handle's expiry holds only
     /// once [`Lease::renew`] has succeeded.
     pub(super) async fn joint_lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        let id = self.leases().grant(None, ttl).await?;
+        let id = self.leases().grant_for_lock(ttl).await?;
         let now = self.runtime().poll(runtime::now);
         Ok(self.keep(id, ttl, now, Keeping::Joint))
     }

@@ -82,8 +82,8 @@ impl Store {
         self.lock_within(name, Duration::ZERO)
     }
 
-    /// Releases the lock `name` on behalf of the holder, or the waiter, that has `token`. Its lease
-    /// is not revoked.
+    /// Releases the lock `name` on behalf of the holder, or the waiter, that has `token`. If its
+    /// lease was created for the lock, the lease ends too.
     ///
     /// Not cancel safe: if the future is dropped, the lock may still be released.
     ///
@@ -131,7 +131,8 @@ impl LockRequest {
     }
 
     /// Like [`lease`](Self::lease), but with etcd's rule: all requests with this lease share one
-    /// lock key, and do not exclude each other.
+    /// lock key, and do not exclude each other. If `lease` was created for another lock, releasing
+    /// either lock ends the lease.
     pub fn reentrant(mut self, lease: &Lease) -> Self {
         self.request.is_reentrant = true;
         self.lease(lease)
@@ -167,7 +168,8 @@ impl LockGuard {
         &self.0.key
     }
 
-    /// Returns the lease of the lock.
+    /// Returns the lease of the lock. Unless you [provided](LockRequest::lease) the lease, it ends
+    /// with the lock, and any keys that you attach to it are then removed.
     #[must_use]
     pub fn lease(&self) -> &Lease {
         &self.0.lease

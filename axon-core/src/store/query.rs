@@ -180,6 +180,22 @@ impl<S> Query<S> {
         self.read_only()
     }
 
+    /// Skips the [keys of locks and elections](KeyValue::is_lock_key). The query then returns the
+    /// keys that a delete of the range would remove. Use this to copy or export a range.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// let _lock = store.lock("jobs/nightly").await?;
+    /// assert_eq!(store.prefix("jobs/").skip_locks().count().await?.count, 0);
+    /// # Ok(()) }
+    /// ```
+    pub fn skip_locks(mut self) -> Query {
+        self.read.skip_locks = true;
+        self.read_only()
+    }
+
     /// Reads the range at `revision`.
     ///
     /// ```
@@ -373,12 +389,13 @@ impl Query<WholeRange> {
             bytes_max: PAGE_BYTES_MAX,
             reverse: false,
             keys_only: false,
+            skip_locks: false,
             cursor: None,
         };
         Self { store, at: None, read, limits: ReadLimits::default(), state: PhantomData }
     }
 
-    /// Removes all keys of the range atomically. See [`Store::delete_range`].
+    /// Removes the keys of the range atomically, except for lock keys. See [`Store::delete_range`].
     ///
     /// Not cancel safe: if the future is dropped, the keys may still be removed.
     ///

@@ -9,6 +9,8 @@
 //!   leads. That revision is the key's fencing token: it is higher for each new holder, and a
 //!   transaction that compares it fails once the lock is lost.
 //! * A lock key ends with its lease, or when it is deleted or detached from that lease.
+//! * A lease that was created for a lock ends with its lock key, unless the key is removed by an
+//!   attempt that gives up. The next attempt needs that lease.
 //! * The attempts of a request with an idempotency key get the same lease, on any replica, and
 //!   through it the same lock key and token.
 //! * Somebody else may keep a lease alive: a client of this process, or another attempt. Its handle
@@ -146,7 +148,7 @@ impl QueueRequest {
 
         // The guard must be able to revoke the lease after the caller has lost its permissions.
         let store = self.store.trusted();
-        let Some(key) = &self.idempotency_key else { return store.lease(self.ttl).await };
+        let Some(key) = &self.idempotency_key else { return store.lock_lease(self.ttl).await };
 
         // The grant does not name the queue, so its key does: two queues never share a lease.
         let key_in_queue = format!("{:032x}{:032x}", xxh3_128(&self.name), xxh3_128(key));
@@ -221,7 +223,7 @@ impl QueueRequest {
             key: key.clone(),
             token: Revision(0),
             lease,
-            remove_if: None,
+            removal: LockKeyRemoval { condition: None, op: Op::delete(&key) },
             removes_on_drop: !is_shared,
         };
 
@@ -234,11 +236,13 @@ impl QueueRequest {
 
         // If this request gives up, a retry may take over a shared lock key and get the lock. The
         // retry's put then keeps this request from removing the key, however late it tries.
-        lock_key.remove_if = Some(if is_shared {
-            Compare::mod_revision(key, Relation::Equal, stored.revision)
+        if is_shared {
+            let is_unchanged = Compare::mod_revision(&key, Relation::Equal, stored.revision);
+            lock_key.removal =
+                LockKeyRemoval { condition: Some(is_unchanged), op: Op::LeaveQueue { key } };
         } else {
-            lock_key.compare_token()
-        });
+            lock_key.take_ownership();
+        }
 
         // An attempt may arrive after the one whose client holds the lock by now.
         let is_repeated = sharing == Sharing::Repeatable && lock_key.token != stored.revision;
@@ -256,8 +260,7 @@ pub(super) struct LockKey {
     /// 0 until the queue is entered.
     pub(super) token: Revision,
     pub(super) lease: Lease,
-    /// The condition under which leaving removes the key.
-    remove_if: Option<Compare>,
+    removal: LockKeyRemoval,
     /// Whether the key must still be removed on drop.
     removes_on_drop: bool,
 }
@@ -416,15 +419,16 @@ impl LockKey {
         watch_for_end(&self.store, &self.key, page.revision.next()).await
     }
 
-    /// Reports whether the lease must outlive the lock key, because others may have keys attached
-    /// to it.
-    fn lease_stays(&self) -> bool {
+    /// Reports whether others use the lease, so that leaving must remove the lock key instead of
+    /// revoking the lease.
+    fn shares_lease(&self) -> bool {
         self.lease.is_shared() || self.lease.has_other_keepers()
     }
 
     /// Makes leaving or dropping remove the lock key, even if it was stored again meanwhile.
     fn take_ownership(&mut self) {
-        self.remove_if = Some(self.compare_token());
+        self.removal =
+            LockKeyRemoval { condition: Some(self.compare_token()), op: Op::delete(&self.key) };
         self.removes_on_drop = true;
     }
 
@@ -436,8 +440,8 @@ impl LockKey {
 
     /// Leaves the queue.
     async fn leave(mut self) -> Result<(), Error> {
-        if self.lease_stays() {
-            remove(&self.store, &self.key, self.remove_if.clone()).await?;
+        if self.shares_lease() {
+            self.removal.commit(&self.store).await?;
         } else {
             self.lease.clone().revoke().await?;
         }
@@ -457,26 +461,21 @@ impl Drop for LockKey {
     fn drop(&mut self) {
         // A lease that only this lock key uses is dropped with it. That revokes the lease, which
         // removes the key.
-        if !self.removes_on_drop || !self.lease_stays() {
+        if !self.removes_on_drop || !self.shares_lease() {
             return;
         }
 
-        let condition = self.remove_if.take();
-        let removing = remove_with_retries(
-            self.store.clone(),
-            self.key.clone(),
-            condition,
-            self.lease.clone(),
-        );
+        let removing =
+            remove_with_retries(self.store.clone(), self.removal.clone(), self.lease.clone());
         drop(self.store.runtime().spawn(removing));
     }
 }
 
 /// Removes a dropped lock key, which would otherwise block its queue for as long as `lease` lives.
-async fn remove_with_retries(store: Store, key: Bytes, condition: Option<Compare>, lease: Lease) {
+async fn remove_with_retries(store: Store, removal: LockKeyRemoval, lease: Lease) {
     let begun = runtime::now();
 
-    while let Err(error) = remove(&store, &key, condition.clone()).await {
+    while let Err(error) = removal.commit(&store).await {
         // This process stops renewing a lost lease of its own, so the key expires with it. Any
         // other lease may live on, so only a permanent error ends the retries.
         let is_transient = error.is_retryable();
@@ -496,10 +495,19 @@ async fn remove_with_retries(store: Store, key: Bytes, condition: Option<Compare
     }
 }
 
-/// Deletes a lock key if `condition` holds.
-async fn remove(store: &Store, key: &Bytes, condition: Option<Compare>) -> Result<(), Error> {
-    store.trusted().txn().when(condition).then([Op::delete(key)]).commit().await?;
-    Ok(())
+/// The write that removes a lock key.
+#[derive(Debug, Clone)]
+struct LockKeyRemoval {
+    condition: Option<Compare>,
+    op: Op,
+}
+
+impl LockKeyRemoval {
+    async fn commit(&self, store: &Store) -> Result<(), Error> {
+        let Self { condition, op } = self.clone();
+        store.trusted().txn().when(condition).then([op]).commit().await?;
+        Ok(())
+    }
 }
 
 /// What [`edit_lock_key`] does.

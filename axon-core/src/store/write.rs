@@ -67,6 +67,8 @@ pub enum Write {
         id: Option<LeaseId>,
         /// Its time to live.
         ttl_millis: u64,
+        /// Whether the lease ends with its lock key.
+        for_lock: bool,
     },
     /// Removes a lease and its keys, or one batch of them: see [`Leases`](super::Leases).
     RevokeLease(LeaseId),

@@ -197,7 +197,13 @@ enum ActionRequest {
     #[schema(value_type = RangeRequest)]
     DeleteBatch(Strict<RangeRequest>),
     /// Creates a lease. By default the cluster chooses its id.
-    Grant { ttl_ms: u64, id: Option<String> },
+    Grant {
+        ttl_ms: u64,
+        id: Option<String>,
+        /// Whether the lease ends when its lock key, `NAME/LEASE`, is deleted.
+        #[serde(default)]
+        for_lock: bool,
+    },
     /// Revokes a lease, and deletes its keys, or the first of them if they are thousands or very
     /// long.
     Revoke { id: String },
@@ -297,9 +303,9 @@ impl TryFrom<ActionRequest> for BatchAction {
                 Self::Write(Write::AdvisoryLock(AdvisoryLock { id, ranges, millis: time_ms }))
             }
             ActionRequest::DeleteBatch(Strict(range)) => Self::Write(Write::DeleteBatch(range)),
-            ActionRequest::Grant { ttl_ms, id } => {
+            ActionRequest::Grant { ttl_ms, id, for_lock } => {
                 let id = id.map(|id| id.parse()).transpose()?;
-                Self::Write(Write::GrantLease { id, ttl_millis: ttl_ms })
+                Self::Write(Write::GrantLease { id, ttl_millis: ttl_ms, for_lock })
             }
             ActionRequest::Revoke { id } => Self::Write(Write::RevokeLease(id.parse()?)),
         })
@@ -328,8 +334,8 @@ impl From<BatchAction> for ActionRequest {
                     time_ms: millis,
                 },
                 Write::DeleteBatch(range) => Self::DeleteBatch(Strict(range)),
-                Write::GrantLease { id, ttl_millis } => {
-                    Self::Grant { ttl_ms: ttl_millis, id: id.map(|id| id.to_string()) }
+                Write::GrantLease { id, ttl_millis, for_lock } => {
+                    Self::Grant { ttl_ms: ttl_millis, id: id.map(|id| id.to_string()), for_lock }
                 }
                 Write::RevokeLease(id) => Self::Revoke { id: id.to_string() },
             },

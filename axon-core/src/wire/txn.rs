@@ -300,8 +300,15 @@ pub(super) enum OpRequest {
     Add(Strict<AddRequest>),
     #[schema(value_type = KeyRequest)]
     Delete(Strict<KeyRequest>),
+    /// Deletes the keys of a range, except for the keys of locks and elections.
     #[schema(value_type = RangeRequest)]
     DeleteRange(Strict<RangeRequest>),
+    /// Deletes every key of a range, which releases the locks in that range.
+    #[schema(value_type = RangeRequest)]
+    DeleteRangeWithLocks(Strict<RangeRequest>),
+    /// Deletes a waiter's lock key without ending the lease that was created for the lock.
+    #[schema(value_type = KeyRequest)]
+    LeaveQueue(Strict<KeyRequest>),
     #[schema(value_type = TxnRequest, no_recursion)]
     Txn(Strict<TxnRequest>),
 }
@@ -319,6 +326,8 @@ impl From<OpRequest> for Op {
             OpRequest::Add(Strict((key, amount))) => Self::Add { key, amount },
             OpRequest::Delete(Strict(key)) => Self::delete(key),
             OpRequest::DeleteRange(Strict(range)) => Self::delete_range(range),
+            OpRequest::DeleteRangeWithLocks(Strict(range)) => Self::DeleteRangeWithLocks { range },
+            OpRequest::LeaveQueue(Strict(key)) => Self::LeaveQueue { key },
             OpRequest::Txn(Strict(txn)) => Self::txn(txn),
         }
     }
@@ -337,6 +346,8 @@ impl From<&Op> for OpRequest {
             Op::Add { key, amount } => Self::Add(Strict((key, amount))),
             Op::Delete { key } => Self::Delete(Strict(key)),
             Op::DeleteRange { range } => Self::DeleteRange(Strict(range)),
+            Op::DeleteRangeWithLocks { range } => Self::DeleteRangeWithLocks(Strict(range)),
+            Op::LeaveQueue { key } => Self::LeaveQueue(Strict(key)),
             Op::Txn(txn) => Self::Txn(Strict(*txn)),
         }
     }

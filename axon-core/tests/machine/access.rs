@@ -138,7 +138,7 @@ fn the_use_of_a_lease_is_authorized_at_its_position_in_the_log() {
     ] {
         for command in [attach("new"), RevokeLease { lease }.into()] {
             let mut replica = with_tenants();
-            let grant = GrantLease { lease: Some(lease), ttl_millis: 1_000 };
+            let grant = GrantLease { lease: Some(lease), ttl_millis: 1_000, for_lock: false };
             replica.apply(None, as_user("ada", grant));
             for key in keys {
                 replica.apply(None, attach(key));
@@ -157,7 +157,7 @@ fn the_use_of_a_lease_is_authorized_at_its_position_in_the_log() {
 #[test]
 fn a_tenant_cannot_take_the_id_of_an_ended_lease() {
     let mut replica = with_tenants();
-    let grant = |lease| GrantLease { lease, ttl_millis: 1_000 };
+    let grant = |lease| GrantLease { lease, ttl_millis: 1_000, for_lock: false };
     let Outcome::LeaseGranted(lease) = replica.apply(None, as_user("ada", grant(None))) else {
         panic!("no lease was granted");
     };
@@ -190,7 +190,10 @@ fn a_lease_that_expires_removes_its_keys_for_the_user_who_attached_them() {
     };
     let leases = [1, 2].map(LeaseId);
     for lease in leases {
-        replica.apply(None, GrantLease { lease: Some(lease), ttl_millis: 1_000 }.into());
+        replica.apply(
+            None,
+            GrantLease { lease: Some(lease), ttl_millis: 1_000, for_lock: false }.into(),
+        );
     }
     for (user, key, lease) in
         [("ada", "a", leases[0]), ("ada", "b", leases[0]), ("ada", "c", leases[1])]
@@ -213,7 +216,10 @@ fn leases_that_were_attached_by_a_huge_revision_expire_together() {
 
     let leases: Vec<_> = (1..=100).map(LeaseId).collect();
     for lease in &leases {
-        replica.apply(None, GrantLease { lease: Some(*lease), ttl_millis: 1_000 }.into());
+        replica.apply(
+            None,
+            GrantLease { lease: Some(*lease), ttl_millis: 1_000, for_lock: false }.into(),
+        );
     }
 
     // Its row of changes is larger than a batch.
@@ -249,7 +255,7 @@ fn a_user_has_a_limited_number_of_leases() {
     replica.apply(None, trusted(set_user(&["admin"])));
     replica.change_settings(SettingsChange::LeasesPerUser(2));
 
-    let grant = |id| GrantLease { lease: Some(LeaseId(id)), ttl_millis: 1_000 };
+    let grant = |id| GrantLease { lease: Some(LeaseId(id)), ttl_millis: 1_000, for_lock: false };
     let with_ttl = TxnOp::put_expiring("k", "v", Expiry::After { ttl_millis: 1_000 });
     let with_ttl = Txn { then: vec![with_ttl], ..Txn::default() };
 

@@ -122,7 +122,8 @@ pub fn any_lease_write() -> impl Strategy<Value = Command> {
         expiry,
     });
     let txn = vec(put, 1..3).prop_map(|then| Command::Txn(Txn { then, ..Txn::default() }));
-    let grant = |lease| Command::GrantLease(GrantLease { lease, ttl_millis: 2_000 });
+    let grant =
+        |lease| Command::GrantLease(GrantLease { lease, ttl_millis: 2_000, for_lock: false });
     let end_leases = |leases| Command::ExpireLeases(ExpireLeases { leases });
     let checkpoint = |remaining| Command::CheckpointLeases(CheckpointLeases { remaining });
     prop_oneof![

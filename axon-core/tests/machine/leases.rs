@@ -20,7 +20,7 @@ const A: LeaseId = LeaseId(0xa);
 const B: LeaseId = LeaseId(0xb);
 
 fn grant(lease: LeaseId) -> Command {
-    Command::GrantLease(GrantLease { lease: Some(lease), ttl_millis: 5_000 })
+    Command::GrantLease(GrantLease { lease: Some(lease), ttl_millis: 5_000, for_lock: false })
 }
 
 fn revoke(lease: LeaseId) -> Command {
@@ -176,7 +176,10 @@ fn a_put_detaches_its_key_and_the_lease_or_the_value_can_be_kept() {
 fn the_cluster_chooses_distinct_ids_that_are_valid_in_etcd() {
     let mut replica = TestMachine::default();
     for _ in 0..3 {
-        replica.apply(None, Command::GrantLease(GrantLease { lease: None, ttl_millis: 1_000 }));
+        replica.apply(
+            None,
+            Command::GrantLease(GrantLease { lease: None, ttl_millis: 1_000, for_lock: false }),
+        );
     }
     let (known, _) = replica.lease_rows();
     assert_eq!(known.len(), 3);
@@ -214,7 +217,12 @@ fn the_remaining_time_is_recorded_but_never_revives_a_lease() {
     };
     for (remaining, stored) in [(3_000, 3_000), (0, 1), (9_000, 5_000)] {
         replica.apply(None, checkpoint(A, remaining));
-        let lease = LeaseRow { ttl_millis: 5_000, remaining_millis: stored, owner: Bytes::new() };
+        let lease = LeaseRow {
+            ttl_millis: 5_000,
+            remaining_millis: stored,
+            owner: Bytes::new(),
+            for_lock: false,
+        };
         assert_eq!(replica.lease_rows().0, BTreeMap::from([(A, lease)]));
     }
     replica.apply(None, checkpoint(B, 5));

@@ -135,11 +135,11 @@ impl MachineModel {
                 self.now.insert(pair.key.clone(), pair);
                 OpOutcome::Put { version, previous }
             }
-            TxnOp::Delete { key } => {
+            TxnOp::Delete { key } | TxnOp::LeaveQueue { key } => {
                 let previous = self.now.remove(key).map(|pair| pair.mod_revision);
                 OpOutcome::Deleted { previous }
             }
-            TxnOp::DeleteRange { range } => {
+            TxnOp::DeleteRange { range } | TxnOp::DeleteRangeWithLocks { range } => {
                 let count = self.now.len();
                 self.now.retain(|key, _| !range.contains(key));
                 OpOutcome::DeletedRange { deleted: (count - self.now.len()) as u64 }

@@ -50,7 +50,7 @@ fn changed_twice(txn: &Txn) -> BTreeSet<Bytes> {
                 TxnOp::Get { key } | TxnOp::Put { key, .. } | TxnOp::Delete { key } => {
                     [Bound::Included(key.clone()), Bound::Unbounded]
                 }
-                TxnOp::Txn(_) | TxnOp::PutExpiring { .. } | TxnOp::Add { .. } => {
+                _ => {
                     unreachable!("not generated, or flattened")
                 }
             };

@@ -99,7 +99,7 @@ fn txn(ops: impl Into<Vec<Op>>) -> Command {
 }
 
 fn grant(lease: Option<LeaseId>) -> Command {
-    GrantLease { lease, ttl_millis: 5_000 }.into()
+    GrantLease { lease, ttl_millis: 5_000, for_lock: false }.into()
 }
 
 fn membership() -> Vec<Command> {
@@ -177,7 +177,12 @@ fn keys() -> Vec<Command> {
         grant(Some(LEASE)),
         AdvisoryLock { id: 1, ranges: vec![KeyRange::prefix("a")], millis: 5 }.into(),
         Delete { key: "n".into() }.into(),
+        GrantLease { lease: Some(LeaseId(8)), ttl_millis: 5_000, for_lock: true }.into(),
+        txn([Op::put_expiring("lock/8", "", LeaseId(8))]),
+        txn([Op::LeaveQueue { key: "lock/8".into() }]),
+        txn([Op::put_expiring("lock/8", "", LeaseId(8))]),
         DeleteRange { range: KeyRange::prefix("l"), limit: 9 }.into(),
+        txn([Op::DeleteRangeWithLocks { range: KeyRange::prefix("l") }]),
     ]
 }
 

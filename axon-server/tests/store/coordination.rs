@@ -1,6 +1,6 @@
 //! Leases, locks and elections.
 
-use axon_core::{Error, Expiry, Op, Rejection, Store, WatchEvent};
+use axon_core::{Error, Expiry, KeyRange, Op, Rejection, Store, WatchEvent};
 use axon_testkit::until;
 use futures_util::StreamExt;
 use std::time::Duration;
@@ -17,6 +17,9 @@ on_both_backends! {
     a_lock_whose_key_is_detached_from_its_lease_is_lost,
     a_detached_lock_key_is_entered_again_at_the_end,
     data_that_is_named_after_its_lease_is_not_hidden,
+    range_deletes_skip_lock_keys,
+    the_lease_of_a_lock_ends_with_its_lock_key,
+    a_provided_lease_outlives_its_locks,
     observers_get_each_leader,
     the_longest_duration_is_a_valid_timeout,
 }
@@ -132,6 +135,65 @@ async fn data_that_is_named_after_its_lease_is_not_hidden(store: Store) {
     // That is a lock key in the queue `nodes`.
     let refused = nodes.put(lease.id().to_string(), &2).lease(&lease).await.unwrap_err();
     assert!(refused.to_string().contains("lock"), "{refused}");
+}
+
+async fn range_deletes_skip_lock_keys(store: Store) {
+    let lock = store.lock("prod/job").ttl(MINUTE).await.unwrap();
+    let range = || KeyRange::prefix("prod/");
+
+    store.put("prod/port", "1").await.unwrap();
+    assert_eq!(store.typed::<u32>("prod/").range(..).count().await.unwrap().count, 1);
+    assert_eq!(store.delete_range(range()).await.unwrap().deleted, 1);
+
+    store.put("prod/port", "2").await.unwrap();
+    assert_eq!(store.delete_range_in_batches(range()).await.unwrap().deleted, 1);
+
+    let fenced = store.transact(async |tx| {
+        tx.delete_range(range());
+        lock.fence(tx).await
+    });
+    fenced.await.unwrap();
+    assert!(lock.txn().commit().await.unwrap().succeeded);
+
+    let broken = store.transact(async |tx| {
+        tx.delete(lock.key());
+        tx.delete_range(range());
+        Ok::<_, Error>(())
+    });
+    broken.await.unwrap();
+    assert!(!lock.txn().commit().await.unwrap().succeeded);
+}
+
+async fn the_lease_of_a_lock_ends_with_its_lock_key(store: Store) {
+    for way in ["unlock", "delete", "put", "range"] {
+        let lock = store.lock("job").ttl(10 * MINUTE).await.unwrap();
+        let lease = lock.lease().id();
+        store.put("address", "").lease(lease).await.unwrap();
+
+        let whole_range = Op::DeleteRangeWithLocks { range: KeyRange::prefix("job/") };
+        let released = match way {
+            "unlock" => store.unlock("job", lock.token()).await,
+            "delete" => store.delete(lock.key()).await.map(drop),
+            "put" => store.put(lock.key(), "").await.map(drop),
+            _ => store.txn().then([whole_range]).commit().await.map(drop),
+        };
+        released.unwrap();
+
+        let renewed = store.leases().keep_alive(lease).await;
+        assert_eq!(renewed, Err(Rejection::LeaseNotFound { lease }.into()), "{way}");
+        let is_removed = async || store.get("address").await.unwrap().is_none().then_some(());
+        until("the lease's other key is removed", is_removed).await;
+    }
+}
+
+async fn a_provided_lease_outlives_its_locks(store: Store) {
+    let session = store.lease(MINUTE).await.unwrap();
+    store.lock("job").reentrant(&session).await.unwrap().release().await.unwrap();
+    store.leases().keep_alive(session.id()).await.unwrap();
+
+    let outer = store.lock("outer").await.unwrap();
+    store.lock("inner").lease(outer.lease()).await.unwrap().release().await.unwrap();
+    store.leases().keep_alive(outer.lease().id()).await.unwrap();
 }
 
 async fn observers_get_each_leader(store: Store) {

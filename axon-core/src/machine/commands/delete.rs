@@ -2,9 +2,9 @@
 
 use super::outcome::stored;
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_key_value};
-use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, KeyEdit};
+use crate::machine::{Context, leases};
 use crate::types::{Limits, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -50,6 +50,8 @@ impl ReplicatedCommand for Delete {
 
         let edit = KeyEdit::removal(key, before);
         let previous = edit.previous();
+        leases::end_with_locks(context, edit.released_lock())?;
+
         let revision = kv::commit(context.metadata, context.batch, [edit]);
         Ok(Outcome::Deleted(DeleteOutcome { revision, previous }).into())
     }

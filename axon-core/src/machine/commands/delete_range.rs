@@ -8,7 +8,7 @@ use crate::txn::OPERATIONS_MAX;
 use crate::types::{KeyRange, Limits, Revision};
 use serde::{Deserialize, Serialize};
 
-/// Removes the first `limit` keys of `range`, under one revision.
+/// Removes the first `limit` keys of `range`, under one revision. Skips lock keys.
 ///
 /// A batch ends earlier when the meter says that it is full, but removes one key at least.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ impl ReplicatedCommand for DeleteRange {
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         context.check_not_migrating()?;
 
-        let keys = kv::scan(context.metadata, context.rows, &self.range)?;
+        let keys = kv::scan_data(context.metadata, context.rows, &self.range)?;
         let kv::RemovalBatch { removals, more } =
             kv::RemovalBatch::take(context.rows, keys, self.limit)?;
 

@@ -14,6 +14,8 @@ pub struct GrantLease {
     pub lease: Option<LeaseId>,
     /// The time to live.
     pub ttl_millis: u64,
+    /// Whether the lease ends with its lock key.
+    pub for_lock: bool,
 }
 
 impl ReplicatedCommand for GrantLease {
@@ -42,7 +44,7 @@ impl ReplicatedCommand for GrantLease {
             None => leases::choose_id(metadata, store, *index, batch.position)?,
         };
 
-        leases::grant(context, lease, self.ttl_millis)?;
+        leases::grant(context, lease, self.ttl_millis, self.for_lock)?;
         Ok(Outcome::LeaseGranted(lease).into())
     }
 }

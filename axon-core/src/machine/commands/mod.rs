@@ -354,7 +354,7 @@ mod tests {
         checked(txn(txn::Op::put("key", "value"))).unwrap();
         checked(OpenSession).unwrap();
         checked(Sweep { limit: 3 }).unwrap();
-        checked(GrantLease { lease: None, ttl_millis: 1_000 }).unwrap();
+        checked(GrantLease { lease: None, ttl_millis: 1_000, for_lock: false }).unwrap();
 
         let short_history = ChangeSettings { changes: vec![Change::HistoryBytes(1)] };
         for (command, reason) in [
@@ -373,8 +373,14 @@ mod tests {
             ),
             (ExpireLeases { leases: Vec::new() }.into(), "only a leader"),
             (CheckpointLeases { remaining: Vec::new() }.into(), "only a leader"),
-            (GrantLease { lease: None, ttl_millis: 999 }.into(), "from 1 to 9,000,000,000 seconds"),
-            (GrantLease { lease: Some(LeaseId(0)), ttl_millis: 1_000 }.into(), "must not be 0"),
+            (
+                GrantLease { lease: None, ttl_millis: 999, for_lock: false }.into(),
+                "from 1 to 9,000,000,000 seconds",
+            ),
+            (
+                GrantLease { lease: Some(LeaseId(0)), ttl_millis: 1_000, for_lock: false }.into(),
+                "must not be 0",
+            ),
             (
                 txn(txn::Op::put_expiring("k", "v", txn::Expiry::After { ttl_millis: 0 })),
                 "from 1 to 9,000,000,000 seconds",
@@ -441,7 +447,7 @@ mod tests {
             once(put("k", "v")),
             RecordHash.into(),
             CompareHashes(comparison).into(),
-            GrantLease { lease: Some(LeaseId(9)), ttl_millis: 7 }.into(),
+            GrantLease { lease: Some(LeaseId(9)), ttl_millis: 7, for_lock: false }.into(),
             RevokeLease { lease: LeaseId(9) }.into(),
             ExpireLeases { leases: vec![LeaseId(9)] }.into(),
             CheckpointLeases { remaining: vec![(LeaseId(9), 7)] }.into(),
@@ -484,7 +490,7 @@ mod tests {
             "010901fb2c0102010a046f6e63650101016b0176",
             "010901fb2c0102010b",
             "010901fb2c0102010c050201010002010109",
-            "010901fb2c0102010d010907",
+            "010901fb2c0102010d01090700",
             "010901fb2c0102010e09",
             "010901fb2c0102010f0109",
             "010901fb2c01020110010907",

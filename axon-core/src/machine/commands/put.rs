@@ -2,9 +2,9 @@
 
 use super::outcome::stored;
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_key_value};
-use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, KeyEdit, ValueEdit};
+use crate::machine::{Context, leases};
 use crate::types::{Limits, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,7 @@ impl ReplicatedCommand for Put {
         let before = kv::current(context.metadata, context.rows, &key)?;
         let edit = KeyEdit::new(key, before, ValueEdit::Put(value));
         let previous = edit.previous();
+        leases::end_with_locks(context, edit.released_lock())?;
 
         let revision = kv::commit(context.metadata, context.batch, [edit]);
         Ok(Outcome::Put(PutOutcome { revision, previous }).into())

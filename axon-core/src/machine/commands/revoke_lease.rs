@@ -5,7 +5,7 @@ use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::error::Rejection;
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, RemovalBatch};
-use crate::machine::leases::{self, LeaseRow, key_rows_after, leased_key, row_key};
+use crate::machine::leases::{self, key_rows_after, leased_key, row_key};
 use crate::machine::{Context, corrupt};
 use crate::storage::Table;
 use crate::types::{LeaseId, Revision};
@@ -87,10 +87,7 @@ impl Revocation {
         let revision = kv::commit(metadata, batch, removals);
 
         if more {
-            // No remaining time marks the lease as ending, so that it accepts no more keys.
-            let ending = LeaseRow { remaining_millis: 0, ..LeaseRow::decode(&row)? };
-            let ending = batch.row(|out| ending.encode(out));
-            batch.change(Table::System, row_key(lease), Some(row), Some(ending));
+            leases::mark_ending(batch, lease, row)?;
         } else {
             batch.change(Table::System, row_key(lease), Some(row), None);
             metadata.leases -= 1;

@@ -114,12 +114,15 @@ impl ReplicatedCommand for Txn {
         // Run the operations. They only read, and collect their edits.
         let mut execution = Execution::new(context.metadata, context.rows, context.batch);
         let BranchOutcome { succeeded, results } = execution.run(self)?;
-        let Execution { edits, attached, reads, answer_bytes_left, .. } = execution;
+        let Execution { edits, attached, left_queue, reads, answer_bytes_left, .. } = execution;
         context.batch.answer_bytes_left = answer_bytes_left;
 
         for lease in attached {
             leases::authorize(context, lease)?;
         }
+
+        let releases = edits.iter().filter(|edit| !left_queue.contains(&edit.key));
+        leases::end_with_locks(context, releases.filter_map(KeyEdit::released_lock))?;
 
         let revision = kv::commit(context.metadata, context.batch, edits);
         let stored = Outcome::Txn(TxnOutcome { succeeded, revision, results });
@@ -131,7 +134,11 @@ impl ReplicatedCommand for Txn {
 pub(super) fn space_use<'a>(ops: impl IntoIterator<Item = &'a Op>) -> SpaceUse {
     let may_store = |op: &Op| match op {
         Op::Put { .. } | Op::PutExpiring { .. } | Op::Add { .. } => true,
-        Op::Get { .. } | Op::Delete { .. } | Op::DeleteRange { .. } => false,
+        Op::Get { .. }
+        | Op::Delete { .. }
+        | Op::LeaveQueue { .. }
+        | Op::DeleteRange { .. }
+        | Op::DeleteRangeWithLocks { .. } => false,
         Op::Txn(inner) => inner.space_use() == SpaceUse::Takes,
     };
     if ops.into_iter().any(may_store) { SpaceUse::Takes } else { SpaceUse::Frees }
@@ -148,7 +155,7 @@ pub(super) fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
 
     for op in txn.then.iter().chain(&txn.or_else) {
         match op {
-            Op::Get { key } | Op::Delete { key } | Op::Add { key, .. } => {
+            Op::Get { key } | Op::Delete { key } | Op::LeaveQueue { key } | Op::Add { key, .. } => {
                 check_key_value(key, &[], limits)?;
             }
             Op::Put { key, value } => check_key_value(key, value, limits)?,
@@ -160,7 +167,9 @@ pub(super) fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
                     Expiry::After { ttl_millis } => check_ttl(*ttl_millis)?,
                 }
             }
-            Op::DeleteRange { range } => check_range(range, limits)?,
+            Op::DeleteRange { range } | Op::DeleteRangeWithLocks { range } => {
+                check_range(range, limits)?;
+            }
             Op::Txn(inner) => check_arguments(inner, limits)?,
         }
     }
@@ -177,6 +186,8 @@ struct Execution<'a> {
     edited: BTreeMap<Bytes, usize>,
     /// The leases to which it attaches keys.
     attached: BTreeSet<LeaseId>,
+    /// The keys of [`Op::LeaveQueue`].
+    left_queue: BTreeSet<Bytes>,
     /// One for each `GotAt` of the results, in their order: the key-value, or `GotAt` again if that
     /// is too large.
     reads: Vec<OpOutcome>,
@@ -201,6 +212,7 @@ impl<'a> Execution<'a> {
             edits: Vec::new(),
             edited: BTreeMap::new(),
             attached: BTreeSet::new(),
+            left_queue: BTreeSet::new(),
             reads: Vec::new(),
             answer_bytes_left: batch.answer_bytes_left,
             removals_cost: 0,
@@ -226,7 +238,16 @@ impl<'a> Execution<'a> {
             Op::PutExpiring { key, value, expiry } => self.put_expiring(key, value, expiry),
             Op::Add { key, amount } => self.add(key, amount),
             Op::Delete { key } => self.delete(key),
-            Op::DeleteRange { range } => self.delete_range(&range),
+            Op::LeaveQueue { key } => {
+                self.left_queue.insert(key.clone());
+                self.delete(key)
+            }
+            Op::DeleteRange { range } => {
+                self.delete_all(kv::scan_data(self.metadata, self.store, &range)?)
+            }
+            Op::DeleteRangeWithLocks { range } => {
+                self.delete_all(kv::scan(self.metadata, self.store, &range)?)
+            }
             Op::Txn(inner) => {
                 let BranchOutcome { succeeded, results } = self.run(*inner)?;
                 Ok(OpOutcome::Txn { succeeded, results })
@@ -351,9 +372,12 @@ impl<'a> Execution<'a> {
         Ok(OpOutcome::Deleted { previous })
     }
 
-    fn delete_range(&mut self, range: &KeyRange) -> Result<OpOutcome> {
+    fn delete_all(
+        &mut self,
+        keys: impl Iterator<Item = Result<(Bytes, Current)>>,
+    ) -> Result<OpOutcome> {
         let mut deleted = 0;
-        for found in kv::scan(self.metadata, self.store, range)? {
+        for found in keys {
             let (key, current) = found?;
 
             // An earlier operation on this key can only have removed it.

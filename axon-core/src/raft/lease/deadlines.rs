@@ -314,7 +314,7 @@ mod tests {
     const B: LeaseId = LeaseId(2);
 
     fn lease(ttl_millis: u64, remaining_millis: u64) -> LeaseRow {
-        LeaseRow { ttl_millis, remaining_millis, owner: bytes::Bytes::new() }
+        LeaseRow { ttl_millis, remaining_millis, owner: bytes::Bytes::new(), for_lock: false }
     }
 
     fn checkpoint(leases: &mut LeaseDeadlines, now: u64) -> Vec<(LeaseId, u64)> {

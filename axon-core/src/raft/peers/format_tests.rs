@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A line for each frame. New messages add lines; no line ever changes.
-const FIXTURE: &str = include_str!("../../../tests/fixtures/peer-messages-4.txt");
+const FIXTURE: &str = include_str!("../../../tests/fixtures/peer-messages-5.txt");
 const ID: NodeId = NodeId(7);
 
 fn member() -> Member {

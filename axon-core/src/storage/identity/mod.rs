@@ -98,7 +98,7 @@ pub(crate) const SCRATCH: &str = "scratch";
 /// The format of data directories and archives. Raise it with any change to the log or the state,
 /// so that older ones are refused before they are touched. If apply writes different rows, raise
 /// the version of the peer protocol too, or replicas with different state hashes form a cluster.
-pub(crate) const FORMAT: u32 = 11;
+pub(crate) const FORMAT: u32 = 12;
 
 /// How a replica got into its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -158,9 +158,9 @@ impl Transaction {
         lock(&self.attempt.writes).delete(key_bytes(key));
     }
 
-    /// Removes the keys that `range` has at the commit, except for those that the transaction
-    /// stores later. It does not read them, so it causes no conflict. They count towards the
-    /// [cost](crate::limits::COST_MAX) of the commit.
+    /// Removes the keys that `range` has at the commit, except for lock keys and keys that the
+    /// transaction stores later. It does not read them, so it causes no conflict. They count
+    /// towards the [cost](crate::limits::COST_MAX) of the commit.
     pub fn delete_range(&self, range: impl Into<KeyRange>) {
         lock(&self.attempt.writes).delete_range(range.into());
     }

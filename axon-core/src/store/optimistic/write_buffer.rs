@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct WriteBuffer {
-    /// The last write of each key. One that lies in a `deleted` range came after that delete.
+    /// The last write of each key. A put or an add in a `deleted` range came after that delete.
     keys: BTreeMap<Bytes, BufferedWrite>,
     /// The ranges that were deleted.
     deleted: Vec<KeyRange>,
@@ -56,7 +56,9 @@ impl WriteBuffer {
     }
 
     pub(super) fn delete_range(&mut self, range: KeyRange) {
-        self.keys.retain(|key, _| !range.contains(key));
+        // An earlier delete stays, because the range would skip its key if that is a lock key.
+        self.keys
+            .retain(|key, write| matches!(write, BufferedWrite::Delete) || !range.contains(key));
         self.deleted.push(range);
     }
 
@@ -71,7 +73,10 @@ impl WriteBuffer {
         key: Bytes,
         stored: Option<KeyValue>,
     ) -> Result<Option<KeyValue>, Error> {
-        let Some(write) = self.get(&key) else { return Ok(stored) };
+        // A range delete skips lock keys.
+        let is_lock_key = stored.as_ref().is_some_and(KeyValue::is_lock_key);
+        let write = if is_lock_key { self.keys.get(&key) } else { self.get(&key) };
+        let Some(write) = write else { return Ok(stored) };
         let stored = stored.as_ref();
 
         let value = match write {

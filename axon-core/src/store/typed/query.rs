@@ -3,12 +3,10 @@
 use super::{Codec, Json, Typed, TypedWatch};
 use crate::error::Error;
 use crate::key::{self, AsKey, Key, KeyBounds, StartsWith};
-use crate::store::{
-    Counted, Cursor, DeletedRange, LIMIT_DEFAULT, Live, Page, Query, ReadOnly, WholeRange,
-};
+use crate::store::{Counted, Cursor, DeletedRange, Live, Page, Query, ReadOnly, WholeRange};
 use crate::types::{KeyRange, KeyValue};
+use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use futures_util::{StreamExt, TryStreamExt, future};
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Bound;
@@ -131,22 +129,8 @@ impl<T: 'static, K: Key, C: Codec<T>, S> TypedQuery<T, K, C, S> {
     /// # Errors
     /// As [`Query::page`]; [`Error::Value`] with the key if a key or a value is invalid.
     pub async fn page(self) -> Result<Page<T, K>, Error> {
-        let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
-        let mut query = self.untyped();
-        let mut stored = Vec::new();
-
-        loop {
-            let Page { items, next, revision } =
-                query.clone().limit(limit - stored.len()).page().await?;
-            let has_lock_keys = items.iter().any(KeyValue::is_lock_key);
-            stored.extend(items.into_iter().filter(|item| !item.is_lock_key()));
-
-            match next {
-                // Read on, so that the omitted lock keys do not make the page shorter.
-                Some(next) if has_lock_keys => query = query.cursor(next),
-                next => return Ok(Page { items: self.typed.entries(&stored)?, next, revision }),
-            }
-        }
+        let Page { items, next, revision } = self.untyped().page().await?;
+        Ok(Page { items: self.typed.entries(&items)?, next, revision })
     }
 
     /// Streams the entries at one revision, like [`Query::stream`]. An invalid key or value yields
@@ -158,11 +142,8 @@ impl<T: 'static, K: Key, C: Codec<T>, S> TypedQuery<T, K, C, S> {
     /// As [`Query::stream`].
     pub async fn stream(self) -> Result<BoxStream<'static, Result<KeyValue<T, K>, Error>>, Error> {
         let stored = self.untyped().stream().await?;
-        let data = stored.try_filter(|item| future::ready(!item.is_lock_key()));
-
         let typed = self.typed;
-        let entries = data.map(move |item| typed.entry_of(&item?));
-        Ok(entries.take(self.limit.unwrap_or(usize::MAX)).boxed())
+        Ok(stored.map(move |item| typed.entry_of(&item?)).boxed())
     }
 
     /// Returns the same query with the type that it has after any setting.
@@ -171,9 +152,12 @@ impl<T: 'static, K: Key, C: Codec<T>, S> TypedQuery<T, K, C, S> {
         TypedQuery { typed, range, reverse, limit, cursor, state: PhantomData }
     }
 
-    /// Returns the query of the stored keys, without the limit.
+    /// Returns the query of the stored keys.
     fn untyped(&self) -> Query {
-        let mut query = self.typed.store.range(self.range.clone()).read_only();
+        let mut query = self.typed.store.range(self.range.clone()).skip_locks();
+        if let Some(items) = self.limit {
+            query = query.limit(items);
+        }
         if self.reverse {
             query = query.reverse();
         }
@@ -185,19 +169,17 @@ impl<T: 'static, K: Key, C: Codec<T>, S> TypedQuery<T, K, C, S> {
 }
 
 impl<T: 'static, K: Key, C: Codec<T>> TypedQuery<T, K, C, WholeRange> {
-    /// Counts the keys of the range, without reading or decoding them. The keys of any lock within
-    /// the range count, too.
+    /// Counts the keys of the range, without reading or decoding them.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     /// As [`Query::count`].
     pub async fn count(self) -> Result<Counted, Error> {
-        self.typed.store.range(self.range).count().await
+        self.untyped().count().await
     }
 
-    /// Deletes the keys of the range, like [`Query::delete`]. That also releases any lock within
-    /// the range.
+    /// Deletes the keys of the range, like [`Query::delete`].
     ///
     /// Not cancel safe: if the future is dropped, the delete may still be applied.
     ///
@@ -226,8 +208,7 @@ impl<T: 'static, K: Key, C: Codec<T>> TypedQuery<T, K, C, WholeRange> {
     }
 }
 
-/// For [`Store::delete_range`](crate::Store::delete_range) and the like. The range also has the
-/// keys of any lock within it.
+/// For [`Store::delete_range`](crate::Store::delete_range) and the like.
 impl<T, K, C> From<TypedQuery<T, K, C, WholeRange>> for KeyRange {
     fn from(query: TypedQuery<T, K, C, WholeRange>) -> Self {
         query.range

@@ -16,7 +16,7 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 /// The version of the protocol between replicas.
-pub const PROTOCOL: u16 = 4;
+pub const PROTOCOL: u16 = 5;
 
 /// The handshake message of a replica on a channel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

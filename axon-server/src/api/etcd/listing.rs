@@ -232,7 +232,7 @@ impl RangeListing {
         };
 
         let reverse = is_by_key && request.sort_order == SortOrder::DESCEND;
-        PageOptions { items_max, reverse, keys_only }
+        PageOptions { items_max, reverse, keys_only, skip_locks: false }
     }
 
     /// Takes the next entry of a complete pass, or begins another pass. Returns the bytes that it
@@ -250,7 +250,7 @@ impl RangeListing {
 
         // The sorter has kept only the key, so the key-value is read again.
         let keys_only = self.request.keys_only;
-        let options = PageOptions { items_max: 1, reverse: false, keys_only };
+        let options = PageOptions { items_max: 1, keys_only, ..PageOptions::default() };
         let mut page = self.source.page(&KeyRange::key(key), options)?;
         let key_value = convert::key_value(page.items.pop().expect("a snapshot never changes"));
 

@@ -261,7 +261,8 @@ impl TxnPlan {
             ops.push(Op::delete(request.key.clone()));
         } else {
             self.reads_ranges |= request.prev_kv;
-            ops.push(Op::delete_range(convert::range(&request.key, &request.range_end)));
+            let range = convert::range(&request.key, &request.range_end);
+            ops.push(Op::DeleteRangeWithLocks { range });
         }
     }
 }

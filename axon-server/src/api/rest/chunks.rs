@@ -28,11 +28,6 @@ const CHUNK_PAGES_MAX: usize = 32;
 
 /// The format of the body.
 pub(super) trait Encoder: Send + 'static {
-    /// Reports whether the format ignores the values, which then need not be read.
-    fn keys_only(&self) -> bool {
-        false
-    }
-
     /// Appends the text before the first key-value.
     fn begin(&mut self, _chunk: &mut Vec<u8>) {}
 
@@ -53,23 +48,21 @@ pub(super) struct Chunks<E> {
     snapshot: LocalSnapshot,
     /// The part of the range that was not read yet.
     rest: KeyRange,
-    order: Order,
+    options: PageOptions,
     pub(super) encoder: E,
     has_begun: bool,
     /// Whether the last chunk was built.
     pub(super) is_finished: bool,
 }
 
-/// The order of the keys.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Order {
-    Ascending,
-    Descending,
-}
-
 impl<E: Encoder> Chunks<E> {
-    pub(super) fn new(snapshot: LocalSnapshot, range: KeyRange, order: Order, encoder: E) -> Self {
-        Self { snapshot, rest: range, order, encoder, has_begun: false, is_finished: false }
+    pub(super) fn new(
+        snapshot: LocalSnapshot,
+        range: KeyRange,
+        options: PageOptions,
+        encoder: E,
+    ) -> Self {
+        Self { snapshot, rest: range, options, encoder, has_begun: false, is_finished: false }
     }
 
     /// Builds the first chunk on a blocking thread. An error here can still become the status of
@@ -95,13 +88,8 @@ impl<E: Encoder> Chunks<E> {
             self.encoder.begin(chunk);
         }
 
-        let options = PageOptions {
-            reverse: self.order == Order::Descending,
-            keys_only: self.encoder.keys_only(),
-            ..PageOptions::default()
-        };
         for _ in 0..CHUNK_PAGES_MAX {
-            let page = self.snapshot.page(&self.rest, options)?;
+            let page = self.snapshot.page(&self.rest, self.options)?;
             for key_value in &page.items {
                 self.encoder.append(key_value, chunk);
             }

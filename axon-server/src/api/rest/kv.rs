@@ -4,7 +4,7 @@
 //! `/v1/kv` serves them. The query is ignored. `Idempotency-Key` and `X-Axon-Revision` work as
 //! under `/v1`.
 
-use super::chunks::{Chunks, Encoder, Order};
+use super::chunks::{Chunks, Encoder};
 use super::conditions;
 use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, REPLICA, WRITE, problems};
 use super::{
@@ -15,6 +15,7 @@ use crate::service::Call;
 use crate::wire;
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
+use axon_core::serve::PageOptions;
 use axon_core::{KeyRange, KeyValue};
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, TRAILER};
@@ -159,7 +160,7 @@ pub(crate) async fn list_text(call: Arc<Call>, _: Request) -> Answer {
     let applied_index = snapshot.applied_index();
 
     let object = FlatObject { is_empty: true, skipped: 0 };
-    let chunks = Chunks::new(snapshot, KeyRange::all(), Order::Ascending, object);
+    let chunks = Chunks::new(snapshot, KeyRange::all(), PageOptions::default(), object);
     let (first, chunks) = chunks.first(&call).await?;
 
     // In a response with several chunks, the number of skipped keys is known only at the end. Then

@@ -1,6 +1,6 @@
 //! Ranges of keys: pages, counts, folders, NDJSON streams and deletes.
 
-use super::chunks::{Chunks, Encoder, Order};
+use super::chunks::{Chunks, Encoder};
 use super::conditions;
 use super::freshness::Freshness;
 use super::openapi::responses::{IDEMPOTENT, QUORUM, WRITE, problems};
@@ -11,6 +11,7 @@ use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, kv};
 use axon_core::limits::LIMIT_MAX;
+use axon_core::serve::PageOptions;
 use axon_core::{Counted, Cursor, KeyRange, KeyValue, Query};
 use axum::http::HeaderValue;
 use axum::http::header::{CONTENT_TYPE, VARY};
@@ -102,6 +103,7 @@ impl RangeParams {
 /// The parameters of `GET /v1/kv`.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
+#[allow(clippy::struct_excessive_bools, reason = "independent query parameters")]
 struct ListParams {
     #[param(ignore)]
     keys: RangeParams,
@@ -121,6 +123,9 @@ struct ListParams {
     /// Omits the values.
     #[param(required = false)]
     keys_only: bool,
+    /// Skips the keys of locks and elections, as a range delete does.
+    #[param(required = false)]
+    skip_locks: bool,
     /// Returns only the number of keys.
     #[param(required = false)]
     count_only: bool,
@@ -143,6 +148,7 @@ impl ListParams {
             cursor: params.bytes("cursor")?.map(|text| parse_cursor(&text)).transpose()?,
             reverse: params.flag("reverse")?,
             keys_only: params.flag("keys_only")?,
+            skip_locks: params.flag("skip_locks")?,
             count_only: params.flag("count_only")?,
             delimiter: params.bytes("delimiter")?,
             preview: params.number("preview")?.map(|bytes| bytes as usize),
@@ -227,6 +233,9 @@ impl ListParams {
         if self.keys_only {
             query = query.keys_only();
         }
+        if self.skip_locks {
+            query = query.skip_locks();
+        }
         Ok(query)
     }
 }
@@ -303,8 +312,9 @@ async fn ndjson(call: &Arc<Call>, params: ListParams) -> Answer {
     let revision = snapshot.revision();
     let applied_index = snapshot.applied_index();
 
-    let order = if params.reverse { Order::Descending } else { Order::Ascending };
-    let chunks = Chunks::new(snapshot, range, order, NdJson { values: params.values() });
+    let ListParams { reverse, keys_only, skip_locks, .. } = params;
+    let options = PageOptions { reverse, keys_only, skip_locks, ..PageOptions::default() };
+    let chunks = Chunks::new(snapshot, range, options, NdJson { values: params.values() });
     let (first, chunks) = chunks.first(call).await?;
 
     let mut response = chunks.into_response(first, call).await?;
@@ -318,10 +328,6 @@ struct NdJson {
 }
 
 impl Encoder for NdJson {
-    fn keys_only(&self) -> bool {
-        self.values == kv::ValueMode::Omitted
-    }
-
     fn append(&mut self, key_value: &KeyValue, chunk: &mut Vec<u8>) {
         wire::append(chunk, &kv::Envelope::with(key_value, self.values));
         chunk.push(b'\n');
@@ -337,8 +343,10 @@ enum Confirm {
 
 /// Deletes the keys of a range.
 ///
-/// They are deleted atomically, under one revision. A range with more than about 40,000 short keys
-/// may be rejected, unless `in_batches` is set. The size of the values hardly matters.
+/// The keys are deleted atomically, under one revision. A range with more than about 40,000 short
+/// keys may be rejected unless you set `in_batches`. The size of the values hardly matters.
+///
+/// The keys of locks and elections are skipped, so the locks in the range stay held.
 #[utoipa::path(
     delete, path = "/v1/kv", tag = "data", operation_id = "delete_range",
     params(
