@@ -62,7 +62,7 @@ pub(crate) enum Tenant {
     User(Arc<str>),
     /// Everybody without a user at this address.
     Address(IpAddr),
-    /// The replica itself, or the service that holds it, which may write in the name of a user.
+    /// The replica itself, or the service that holds it, which may write for a user or an address.
     Local(Option<Arc<str>>),
 }
 
@@ -74,6 +74,11 @@ impl Tenant {
             (None, Some(address)) => Self::Address(address),
             (None, None) => Self::Local(None),
         }
+    }
+
+    /// Returns the tenant of a write that the service makes for a user or an address.
+    pub(crate) fn local(user: Option<Arc<str>>, address: Option<IpAddr>) -> Self {
+        Self::Local(user.or_else(|| Some(address?.to_string().into())))
     }
 }
 

@@ -342,7 +342,7 @@ impl Backend for Local {
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
         let tenant = match self.authorize {
             Some(_) => Tenant::of(request.user.clone(), request.address),
-            None => Tenant::Local(request.user.clone()),
+            None => Tenant::local(request.user.clone(), request.address),
         };
         let write = || self.apply(request, tenant, self.authorization());
         self.with_metrics(CallKind::Write, write).await
