@@ -79,6 +79,11 @@ impl Cluster {
         snapshot: &LocalSnapshot,
         key: &[u8],
     ) -> Result<Option<KeyValue>, Error> {
+        // Most keys are cached, and need neither the clock nor the runtime.
+        if let Some(found) = snapshot.cached(key) {
+            return found;
+        }
+
         let disk_permits = Some(&self.inner.server_reads);
         let reading = self.local.read_key(snapshot, key, disk_permits, self.deadline());
         self.inner.runtime.run(reading).await

@@ -96,19 +96,24 @@ impl Applier {
     }
 
     async fn apply_batch(&mut self, batch: EntryBatch) -> io::Result<()> {
-        let has_capacity = self.state.wait_for_capacity().now_or_never().is_some();
-        if !has_capacity {
-            let waiting = self.state.wait_for_capacity();
-            match &self.log {
-                Some(log) => log.time_apply_stall(waiting).await,
-                None => waiting.await,
-            }
-        }
+        self.wait_for_capacity().await;
 
         if self.state.reads_wait_for_disk() {
             self.state.prefetch(batch.packed_commands()).await;
         }
         Ok(self.apply_now(batch)?)
+    }
+
+    /// Waits until the state has capacity for a batch, and records the stall if there is one.
+    async fn wait_for_capacity(&mut self) {
+        let mut waiting = std::pin::pin!(self.state.wait_for_capacity());
+        let has_capacity = waiting.as_mut().now_or_never().is_some();
+        if !has_capacity {
+            match &self.log {
+                Some(log) => log.time_apply_stall(waiting).await,
+                None => waiting.await,
+            }
+        }
     }
 
     /// Applies a batch for which the state has capacity. May block on the disk.
