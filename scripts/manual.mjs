@@ -15,6 +15,9 @@ const INDEX = 'docs/README.md';
 /** The target of a Markdown link to a file, without its anchor. */
 const LINK = /(?<=\]\()(?!\w+:)[^)#\s]+/g;
 
+/** An image in docs/, which is copied unchanged instead of becoming a page. */
+const IMAGE = /^docs\/.+\.(png|svg)$/;
+
 /** Returns the path in the book of a file or a directory of the repository. */
 function pageOf(file) {
 	if (file === INDEX) return 'index.md';
@@ -56,14 +59,14 @@ function readContents() {
 	return { lines, files };
 }
 
-/** Writes the page of `file` below `source`. Returns the files that it links to. */
+/** Writes the page of `file` below `source`. Returns the linked files that also need a page. */
 function writePage(source, file) {
 	const page = pageOf(file);
 	const linked = [];
 
 	const relink = (target) => {
 		const other = path.join(path.dirname(file), target).replace(/\/$/, '');
-		linked.push(other);
+		if (!IMAGE.test(other)) linked.push(other);
 		return path.relative(path.dirname(page), pageOf(other));
 	};
 
