@@ -38,7 +38,7 @@ help:
 	@awk -F ':.*## ' '/^## / { print "\n" substr($$0, 4) } /^[a-z]/ && NF == 2 { printf "  make %-18s %s\n", $$1, $$2 }' Makefile
 
 
-## Every day
+## Everyday tasks
 
 run: tools ## Start three nodes and the dashboard (BUILD=release NODES=5 DATA=./axon-data)
 	$(if $(filter debug release,$(BUILD)),,$(error BUILD must be debug or release))
@@ -46,16 +46,16 @@ run: tools ## Start three nodes and the dashboard (BUILD=release NODES=5 DATA=./
 	+@$(SUBMAKE) -j2 ui $(BUILD)
 	$(TARGET)/$(BUILD)/axon-launcher --data-dir $(DATA) --nodes $(NODES) $(ARGS)
 
-check: test-programs ## Check an edit: the format, the layers, and the tests whose names contain TEST (TEST=leases::)
+check: test-programs ## Check formatting and module layering, and run the tests whose names contain TEST (TEST=leases::)
 	cargo fmt --all --check
 	cargo test --quiet --test tidy
 	$(if $(TEST),scripts/test.sh --tests -- $(TEST))
 
-test: tools ## Run the tests that need no other program
+test: tools ## Run the tests that don't need external tools
 	+@$(SUBMAKE) -j2 ui test-programs
 	+@$(SUBMAKE) -j3 integration-tests other-tests ui-tests
 
-lint: tools ui ## Check the format, the lints and the documentation of all code
+lint: tools ui ## Check formatting, run the linters and check the API documentation
 	@{ cargo fmt --version && cargo clippy --version; } &>/dev/null || rustup component add rustfmt clippy
 	+@$(SUBMAKE) -j2 rust-lints ui-lints
 
@@ -68,20 +68,20 @@ test-e2e: test-programs examples ui browser etcd-clients ## Run the examples, an
 	if [ $$EUID = 0 ]; then scripts/test-ignored.sh 'needs root'; else $(SKIP); fi
 	if [ -x $(CHROMIUM) ]; then $(NPM) test:e2e -- --grep @smoke; fi
 
-docs: ## Build the manual, with a search, in target/manual; installs mdBook with micromamba
+docs: ## Build the searchable manual in target/manual; installs mdBook with micromamba
 	@scripts/need-conda.sh $(TARGET)/mdbook mdbook 'mdbook>=0.5'
 	node scripts/manual.mjs $(TARGET)/manual-source
 	PATH="$$PATH:$(TARGET)/mdbook/bin" mdbook build $(TARGET)/manual-source --dest-dir $(TARGET)/manual
 	@echo 'Open $(TARGET)/manual/index.html'
 
-clean: ## Remove everything that was built; ./axon-data stays
+clean: ## Remove all build output, but keep ./axon-data
 	cargo clean
 	rm -rf $(addprefix ui-svelte/,build node_modules .svelte-kit test-results)
 
 
 ## Reliability
 
-test-deep: test test-e2e ## Also run the tests that take long
+test-deep: test test-e2e ## Run test and test-e2e, followed by the slow tests
 	+@$(SUBMAKE) slow-tests browser-tests downstream torture fuzz clients sim mutants
 	+@$(SUBMAKE) faults ARGS="hostile paused removed processes network leases clocks flips slow-disk"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join"
@@ -89,19 +89,19 @@ test-deep: test test-e2e ## Also run the tests that take long
 	+@$(SUBMAKE) faults ARGS="--seconds 30 limits large-values costly full-store tenants"
 	+@$(SUBMAKE) etcd-suite etcd-common kubernetes-storage etcd-migrate kubernetes s3
 
-sim: tools ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
+sim: tools ## Simulate clusters with faults, one cluster per seed (SEEDS=2000; SEED=17 replays a single seed)
 ifdef SEED
 	SIM_SEED=$(SEED) SIM_VERBOSE=1 $(SIM) --include-ignored --skip mutants:: --skip a_seed_replays
 else
 	SIM_SEEDS=$(SEEDS) SIM_TWICE=20 $(SIM) --include-ignored --skip mutants::
 endif
 
-mutants: tools ## Plant known bugs in a copy of the source, and check that the simulation finds each
+mutants: tools ## Inject known bugs into a copy of the source, and check that the simulation finds them all
 	SIM_MUTANTS=$(SEEDS) scripts/mutants.sh $(TARGET)
 
 torture: export AXON_FLIP_STEP ?= 97
 torture: export AXON_POWER_CUT_SEEDS ?= 6
-torture: ## Cut the power at every disk operation, and damage every file (AXON_FLIP_STEP=1 AXON_POWER_CUT_SEEDS=60: all)
+torture: ## Simulate power loss at every disk operation, and corrupt every file (full run: AXON_FLIP_STEP=1 AXON_POWER_CUT_SEEDS=60)
 	AXON_DEEP=1 scripts/test.sh --test integration -- log::corruption:: log::power_cuts:: state::
 
 faults: release-harness ## Run the fault tests on real processes (ARGS="processes --seconds 600"; ARGS=--help)
@@ -122,7 +122,7 @@ s3: release-harness ## Test the archive on a real S3 server; installs SeaweedFS 
 ## Compatibility with etcd
 
 etcd-diff: export AXON_ETCD_SEQUENCES ?= 10000
-etcd-diff: release $(TARGET)/etcd/etcd ## Compare Axon's responses with those of etcd 3.7; needs Go (AXON_ETCD_SEQUENCES=10000 AXON_ETCD_SEED=1)
+etcd-diff: release $(TARGET)/etcd/etcd ## Compare responses from Axon and etcd 3.7; needs Go (AXON_ETCD_SEQUENCES=10000 AXON_ETCD_SEED=1)
 	PATH="$(TARGET)/etcd:$$PATH" AXON_SERVER_BIN=$(TARGET)/release/axon-server scripts/test.sh --test etcd -- --ignored --nocapture differential::
 
 etcd-suite: release etcd-clients ## Run etcd's own client tests against Axon (ARGS=TestWatch)
@@ -131,13 +131,13 @@ etcd-suite: release etcd-clients ## Run etcd's own client tests against Axon (AR
 etcd-common: release $(TARGET)/etcd/etcd ## Run etcd's own end-to-end tests against Axon; needs Go (ARGS=TestLease)
 	tests/etcd/common/run.sh $(TARGET)/release/axon-server $(TARGET)/etcd/etcdctl $(TARGET)/etcd-common $(ARGS)
 
-kubernetes-storage: release go ## Run the tests of Kubernetes's storage layer against Axon; needs Go (ARGS=TestWatch)
+kubernetes-storage: release go ## Run the Kubernetes storage layer tests against Axon; needs Go (ARGS=TestWatch)
 	tests/etcd/kubernetes-storage/run.sh $(TARGET)/release/axon-server $(TARGET)/kubernetes-storage $(ARGS)
 
-kubernetes: release-harness kubernetes-programs ## Run a real Kubernetes on Axon; installs it with micromamba
+kubernetes: release-harness kubernetes-programs ## Run a real Kubernetes control plane on Axon; installs Kubernetes with micromamba
 	PATH="$$PATH:$(TARGET)/kubernetes/bin" $(TARGET)/release/faults $(ARGS) kubernetes
 
-etcd-migrate: release-harness kubernetes-programs $(TARGET)/etcd/etcd ## Move etcd 3.7 to Axon and back, also below a real Kubernetes; needs Go
+etcd-migrate: release-harness kubernetes-programs $(TARGET)/etcd/etcd ## Migrate from etcd 3.7 to Axon and back, with and without Kubernetes running on top; needs Go
 	PATH="$(TARGET)/etcd:$$PATH" scripts/test.sh --test integration -- --ignored migrate
 	PATH="$(TARGET)/etcd:$$PATH:$(TARGET)/kubernetes/bin" $(TARGET)/release/faults $(or $(ARGS),migrate migrate-large)
 
@@ -147,10 +147,10 @@ etcd-migrate: release-harness kubernetes-programs $(TARGET)/etcd/etcd ## Move et
 bench: ## Run the criterion benchmarks (ARGS="put/3 --save-baseline main")
 	cargo bench -p axon-benches -- $(ARGS)
 
-bench-etcd: release-harness $(if $(filter large scale tail,$(firstword $(ARGS))),,$(TARGET)/etcd/etcd) ## Compare four workloads with etcd 3.7; needs Go (ARGS="--workloads 4k --op put,get"; ARGS=--help: other measurements)
+bench-etcd: release-harness $(if $(filter large scale tail,$(firstword $(ARGS))),,$(TARGET)/etcd/etcd) ## Compare Axon with etcd 3.7 on four workloads; needs Go (ARGS="--workloads 4k --op put,get"; ARGS=--help lists other benchmarks)
 	$(TARGET)/release/load $(ARGS) --json $(TARGET)/load.json --plot $(TARGET)/load.svg
 
-bench-client: ## Compare the Rust client with a replica, with plain HTTP, and with etcd's Rust client
+bench-client: ## Compare the Rust client with an embedded replica, plain HTTP and etcd's Rust client
 	tests/etcd/clients/build-rust.sh $(TARGET)/etcd-clients --release --bin throughput
 	+@$(SUBMAKE) bench-etcd ARGS="clients --targets axon-client,embedded,axon,etcd-client --clients 1,256 --seconds 4 --warmup 1"
 
@@ -158,10 +158,10 @@ bench-client: ## Compare the Rust client with a replica, with plain HTTP, and wi
 ## Releases
 
 # Optimised programs contain the dashboard's pages; the others read them from disk.
-release: tools ui ## Build optimised programs in target/release
+release: tools ui ## Build optimised binaries in target/release
 	cargo build --release $(PROGRAMS)
 
-dist: tools ui ## Build an archive and a Debian package in target/dist; builds cargo-deb if it is missing
+dist: tools ui ## Build a tarball and a Debian package in target/dist; builds cargo-deb if it is missing
 	cargo build --profile lto $(PROGRAMS)
 	deploy/dist.sh $(TARGET)
 
@@ -177,7 +177,7 @@ cross: ## Check that the library compiles for macOS and Windows
 	rustup target add $(SYSTEMS)
 	TARGET_CC=true TARGET_AR=true cargo check -p axon-core --features tcp $(addprefix --target ,$(SYSTEMS))
 
-deny: ## Check the licences and advisories of dependencies; needs cargo-deny
+deny: ## Check dependencies for licence problems and security advisories; needs cargo-deny
 	cargo deny check
 
 
