@@ -2,8 +2,9 @@
 groups:
   - name: axon
     rules:
-      # The nodes judge their cluster themselves, and know how long each finding must last. One that is cut
-      # off sees no quorum, so its findings count only if no other node sees a cluster that takes writes.
+      # Each node evaluates the cluster's health and decides when a finding has lasted long enough
+      # to alert. A partitioned node sees no quorum, so its findings count only if no other node
+      # sees the cluster as writable.
       - record: job:axon_finding:max
         expr: >
           max by (job, kind, severity, member) (
@@ -14,7 +15,7 @@ groups:
         expr: job:axon_finding:max{severity="critical"} == 1
         labels: { severity: critical }
         annotations:
-          summary: "Writes fail, or data is at risk: {{ $labels.kind }} {{ $labels.member }}"
+          summary: "Writes are failing or data is at risk: {{ $labels.kind }} {{ $labels.member }}"
           runbook: docs/runbook.md#axoncritical
       - alert: AxonWarning
         expr: job:axon_finding:max{severity="warning"} == 1
@@ -23,7 +24,7 @@ groups:
           summary: "The cluster needs attention: {{ $labels.kind }} {{ $labels.member }}"
           runbook: docs/runbook.md#axonwarning
 
-      # What a node cannot report about itself, and trends.
+      # These rules cover trends, and problems that a node cannot report about itself.
       - alert: AxonClusterDown
         expr: group by (job) (last_over_time(up{job=~"axon.*"}[1d])) unless on (job) up == 1
         for: 1m
@@ -36,7 +37,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Nodes run, but none is a member of a cluster."
+          summary: "Nodes are running, but none of them is a member of a cluster."
           runbook: docs/runbook.md#axonnomember
       - alert: AxonNodeDown
         expr: up{job=~"axon.*"} == 0
@@ -49,7 +50,7 @@ groups:
         expr: increase(axon_state_differences_total[1h]) > 0
         labels: { severity: critical }
         annotations:
-          summary: "Within the last hour, the state of a replica differed from the others."
+          summary: "A replica's state differed from the other replicas within the last hour."
           runbook: docs/runbook.md#axonstatediffered
       - alert: AxonRequestsFailing
         expr: >
@@ -58,12 +59,12 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "More than 5 % of the requests fail or are throttled."
+          summary: "More than 5% of requests are failing or being throttled."
           runbook: docs/runbook.md#axonrequestsfailing
       - alert: AxonDiskFillingUp
         expr: predict_linear(axon_disk_free_bytes[1h], 4 * 3600) < 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "At this rate, the disk is full within four hours."
+          summary: "At the current rate, the disk will be full within four hours."
           runbook: docs/runbook.md#axondiskfillingup
