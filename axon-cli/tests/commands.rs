@@ -65,7 +65,7 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ("axon undo --since 1h a/130 --partial --dry-run", 0, "would restore 1 key"),
     ("axon undo 2 a/130 --until now --prefix --partial --dry-run", 0, "would restore 2 keys"),
     ("axon undo --since 1h --prefix -y", 2, "needs a KEY"),
-    ("axon undo --since 1h '' -y", 2, "at least one byte"),
+    ("axon undo --since 1h '' -y", 2, "must not be empty"),
     ("axon undo a/ --prefix", 2, "expected a revision"),
     ("axon backup restore a/ --at 1 --archive-plaintext", 2, "--prefix"),
     (

@@ -162,7 +162,7 @@ async fn the_examples_move_etcd_to_axon_and_back() {
         .shell
         .expect(status, 0, "following  etcd          43             43             0 rev")
         .await;
-    stores.shell.expect("axon put key value", 6, "the cluster follows etcd").await;
+    stores.shell.expect("axon put key value", 6, "is following etcd").await;
 
     stores.shell.expect(switch, 0, "switched at revision 43").await;
     stores.shell.expect(switch, 0, "Axon takes the writes already").await;
@@ -200,7 +200,7 @@ async fn the_examples_move_etcd_to_axon_and_back() {
 /// Checks that a client that has stayed with Axon gets no answer that etcd could contradict.
 async fn expect_only_local_reads(stores: &TestStores) {
     for line in ["axon get last", "axon lease keep 7 --once"] {
-        stores.shell.expect(line, 6, "the cluster follows etcd").await;
+        stores.shell.expect(line, 6, "is following etcd").await;
     }
     let get = json!({"key": encoded("last")});
     for (method, request) in [
@@ -210,7 +210,7 @@ async fn expect_only_local_reads(stores: &TestStores) {
     ] {
         let path = format!("/v3/{method}");
         let answer = stores.axon.call("POST", &path, &request.to_string()).await;
-        assert!(answer.text().contains("the cluster follows etcd"), "{method}: {answer:?}");
+        assert!(answer.text().contains("is following etcd"), "{method}: {answer:?}");
     }
     stores.shell.expect("axon get --local last", 0, "1").await;
 }
@@ -241,7 +241,7 @@ async fn the_check_names_all_that_does_not_fit() {
             "key large at revision 3: the value has 2000000 bytes",
             "key twice at revision 5: the revision changes the key twice",
             "quota '': etcd has 2 keys, the limit is 1",
-            "user \"system:node\": the name of a user has",
+            "user \"system:node\": the user name must be",
             "etcd requires users, and Axon has none",
             "transactions of more than 128 operations",
         ] {

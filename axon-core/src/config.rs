@@ -350,14 +350,15 @@ impl Config {
         if self.heartbeat_interval * 2 >= self.election_timeout_min {
             return invalid(
                 "heartbeat_interval",
-                "must be less than half of election_timeout_min, or followers depose a healthy \
-                 leader",
+                "must be less than half of election_timeout_min, or followers will depose a \
+                 healthy leader",
             );
         }
         if self.election_timeout_max <= self.election_timeout_min {
             return invalid(
                 "election_timeout_max",
-                "must be greater than election_timeout_min, or candidates keep splitting the vote",
+                "must be greater than election_timeout_min, or candidates will keep splitting the \
+                 vote",
             );
         }
         check_label("zone", &self.zone)?;
@@ -365,7 +366,7 @@ impl Config {
         match &self.origin {
             Origin::Init(_) if self.promotion == Promotion::Never => invalid(
                 "promotion",
-                "a read replica cannot create a cluster, whose first member votes",
+                "a read replica cannot create a cluster, because the first member must be a voter",
             ),
             Origin::Join(_) if self.listen.is_none() => {
                 invalid("join", "a joining replica needs `listen`")
@@ -452,8 +453,8 @@ impl Config {
         let is_read_replica = self.promotion == Promotion::Never;
         if is_read_replica && members.iter().min() == Some(own) {
             let reason = format!(
-                "the first address, {own}, creates the cluster, which a read replica cannot: list \
-                 only the voters"
+                "the first address, {own}, creates the cluster, so it cannot be a read replica: \
+                 list only the voters"
             );
             return invalid("members", reason);
         }

@@ -17,9 +17,9 @@ use std::time::Duration;
 
 /// The longest display name, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
-/// The most voters.
+/// The maximum number of voters.
 pub const VOTERS_MAX: usize = 32;
-/// The most quotas.
+/// The maximum number of quotas.
 pub const QUOTAS_MAX: usize = 1_000;
 /// The longest prefix of a quota, in bytes.
 pub const PREFIX_BYTES_MAX: usize = 1 << 10;
@@ -32,25 +32,25 @@ const COMMAND_OVERHEAD_BYTES: u64 = 1 << 10;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Settings {
-    /// What people call the cluster. Default empty.
+    /// The cluster's display name. Default empty.
     pub name: String,
-    /// The size limits of new keys and values. Those that are stored already stay readable.
+    /// The size limits for new keys and values. Existing keys and values remain readable.
     pub limits: Limits,
-    /// The most bytes of superseded versions and change records. Default 1 GiB.
+    /// The maximum total size of superseded versions and change records. Default 1 GiB.
     pub history_bytes: u64,
-    /// How long a superseded version is retained, if the bytes and the disks allow. Zero keeps only
-    /// the latest version of each key. Default 24 h.
+    /// How long a superseded version is retained, if `history_bytes` and the free disk space allow.
+    /// Zero keeps only the latest version of each key. Default 24 h.
     pub history_age: Duration,
-    /// The most bytes of idempotency keys and their results. Beyond that, the user who has the most
-    /// loses its oldest keys early. Default 128 MiB, which is about a million short keys.
+    /// The maximum total size of idempotency keys and their results. Above this limit, the heaviest
+    /// user's oldest keys are evicted early. Default 128 MiB, or about a million short keys.
     pub idempotency_bytes: u64,
-    /// The most leases of one user. Default 100,000.
+    /// The maximum number of leases per user. Default 100,000.
     pub leases_per_user: u64,
     /// Whether a replica without an archive reports `archive_missing`. It becomes true once all
-    /// members have one.
+    /// members have an archive.
     pub archive_expected: bool,
-    /// How many members vote: 1 to [`VOTERS_MAX`]. Further replicas are standbys, which take over
-    /// the votes of those that stop or fail. Default 3.
+    /// How many members vote: 1 to [`VOTERS_MAX`]. Additional replicas are standbys, which replace
+    /// voters that stop or fail. Default 3.
     pub voters: usize,
 }
 
@@ -242,7 +242,7 @@ pub(crate) enum AllowedValues<T> {
 /// Checks a short text that is shown to people.
 pub(crate) fn check_label(setting: &'static str, text: &str) -> Result<(), ConfigError> {
     if text.len() > NAME_BYTES_MAX || text.contains(char::is_control) {
-        return invalid(setting, "must have at most 64 bytes, and no control characters");
+        return invalid(setting, "must be at most 64 bytes long and contain no control characters");
     }
     Ok(())
 }

@@ -143,7 +143,7 @@ impl std::str::FromStr for LeaseId {
         let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
         match u64::from_str_radix(text, 16) {
             Ok(number) if is_hex && number > 0 => Ok(Self(number)),
-            _ => Err("a lease id has up to 16 hexadecimal digits".into()),
+            _ => Err("a lease id must be a nonzero number of up to 16 hexadecimal digits".into()),
         }
     }
 }
@@ -172,7 +172,7 @@ impl std::str::FromStr for ClusterId {
         let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
         match u128::from_str_radix(text, 16) {
             Ok(number) if is_hex && text.len() == 32 => Ok(Self(number)),
-            _ => Err(format!("a cluster id is 32 hexadecimal digits, not {text:?}")),
+            _ => Err(format!("a cluster id must be 32 hexadecimal digits, not {text:?}")),
         }
     }
 }

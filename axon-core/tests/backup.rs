@@ -298,5 +298,5 @@ async fn a_file_of_format_1_can_be_restored() {
     let mut newer = file.to_vec();
     newer[8] = 99;
     let error = restore(&newer[..], &dir.path().join("new")).unwrap_err();
-    assert!(error.to_string().contains("start a newer Axon"), "{error}");
+    assert!(error.to_string().contains("use a newer version"), "{error}");
 }

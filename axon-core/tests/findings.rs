@@ -10,12 +10,12 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from axon-core/src/status/health/verdict.rs and axon-core/src/tasks/findings.rs. Do not edit. -->
 
-`axon doctor`, `/v1/status`, the dashboard and the metric `axon_finding` show the same findings, for as long as their causes last.
-With a **critical** one, writes fail or data is at risk. A **warning** needs attention soon. What is only for **info** may be intended,
-and raises no alert.
+`axon doctor`, `/v1/status`, the dashboard and the `axon_finding` metric all show the same findings. A finding clears when its cause
+is gone. A **critical** finding means that writes are failing or data is at risk. A **warning** needs attention soon. An **info**
+finding describes something that may be intentional, and doesn't raise an alert.
 
 A finding becomes [an incident](dashboard.md#incidents), with a message to the webhook and an alert in Prometheus, when it has
-lasted for the time below. `NAME` stands for the member that it is about. A setting such as `prefer-follower` is
+lasted for the time shown below. `NAME` is the affected member. A setting such as `prefer-follower` is
 [a flag](settings.md) of `axon-server`, and a field or method of `Config` or `Builder` in the library.
 
 | kind | severity | incident | meaning | remedy |
@@ -31,7 +31,7 @@ fn the_reference_of_findings_is_current() {
     for kind in kinds {
         let incident = match kind.alert_after_seconds {
             _ if kind.severity == Severity::Info => "never".to_owned(),
-            0 => "at once".to_owned(),
+            0 => "immediately".to_owned(),
             seconds => format!("after {seconds} s"),
         };
 

@@ -262,5 +262,5 @@ fn a_recovery_does_not_pass_over_a_directory_of_a_newer_axon() {
     fs::write(dirs[1].path().join("identity"), identity).unwrap();
     let error =
         Cluster::builder().survey(&dirs.each_ref().map(|dir| dir.path().into())).unwrap_err();
-    assert!(error.to_string().contains("start a newer Axon"), "{error}");
+    assert!(error.to_string().contains("use a newer version"), "{error}");
 }

@@ -198,16 +198,16 @@ fn a_step_that_does_not_follow_changes_nothing() {
             (finish(10), "the store is at revision 11, not at 10"),
             (finish(11), ""),
             (finish(11), ""),
-            (begin(20, 11), "the store has been written to"),
+            (begin(20, 11), "the store has already been written to"),
             (Step::Abort, "no migration is in progress"),
-            (begin_other_source.clone(), "the store has been written to"),
+            (begin_other_source.clone(), "the store has already been written to"),
             (begin(11, 11), ""),
             (begin(11, 11), ""),
-            (begin_other_source, "the store has been written to"),
+            (begin_other_source, "the store has already been written to"),
             (Step::Abort, ""),
             (Step::Abort, ""),
             (finish(11), "no migration is in progress"),
-            (begin(11, 11), "the store has been written to"),
+            (begin(11, 11), "the store has already been written to"),
         ];
 
         for (next, reason) in script {

@@ -152,7 +152,7 @@ async fn a_survey_changes_nothing_and_finds_the_replica_with_the_latest_entry() 
     assert!(end > behind, "{end} is later than {behind}");
     assert!(survey.has_majority() && survey.missing().next().is_none());
     let error = survey.recover(lost, false).await.unwrap_err().to_string();
-    assert!(error.contains("a majority of the cluster is here"), "{error}");
+    assert!(error.contains("form a majority of the cluster"), "{error}");
     let error = surveyed(&paths[2..]).await.recover(ClusterId(7), false).await.unwrap_err();
     assert!(error.to_string().contains(&lost.to_string()), "{error}");
     assert!(contents(root.path()) == before, "all files are unchanged");

@@ -98,7 +98,7 @@ async fn a_stream_shows_a_crash_and_a_restart_and_can_be_resumed() {
     let cluster = seen.iter().find(|m| degraded(m)).unwrap();
     assert_eq!(
         cluster.data["sentence"],
-        "Degraded. 2 of 3 voters online; writes continue, but another failure stops them."
+        "Degraded. 2 of 3 voters online; writes continue, but one more failure will stop them."
     );
     let event = seen.iter().find(|m| crashed(m)).unwrap();
     assert_eq!(event.data["exit"]["text"], "was killed (signal 9)");

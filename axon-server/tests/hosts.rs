@@ -132,7 +132,7 @@ fn clusters_behind_one_list_take_no_writes_until_one_is_left() {
             answer.filter(|answer| answer.text().contains("different clusters"))
         });
         let reason = answer.text();
-        assert!(reason.contains("`axon doctor` has the remedy"), "{reason}");
+        assert!(reason.contains("run `axon doctor`"), "{reason}");
         assert_eq!(node.request("PUT", "/v1/kv/k", "v").unwrap().status, 503);
     }
     // A node does not forget it while the others are down.

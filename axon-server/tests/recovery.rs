@@ -52,9 +52,11 @@ fn check_old_member(nodes: &mut [Node], old_directory: &Path, (lost, found): (&s
     let new_directory = std::mem::replace(&mut nodes[1].directory, old_directory.to_owned());
     nodes[1].run();
     let old = nodes[1].running();
-    old.logged(&format!("rejects this replica: cluster id mismatch: got {lost}, expected {found}"));
+    old.logged(&format!(
+        "rejected this replica: cluster id mismatch: got {lost}, expected {found}"
+    ));
     nodes[0].running().logged(&format!(
-        "rejects this replica: cluster id mismatch: got {found}, expected {lost}"
+        "rejected this replica: cluster id mismatch: got {found}, expected {lost}"
     ));
     within(WAIT_MAX, "it rejects requests", || {
         let answer = old.request("GET", "/kv/k0", "")?;
@@ -144,7 +146,7 @@ fn recovery_of_a_majority_needs_force() {
     running.call("PUT", "/kv/k", r#"{"value":"v"}"#);
     running.kill();
     let (code, out, err) = recover(&directory, &["--yes", id]);
-    assert!(code == 1 && err.contains("start these replicas"), "{err}");
+    assert!(code == 1 && err.contains("start them instead"), "{err}");
     assert!(out.contains("Recovery is not needed"), "{out}");
     let (code, out, _) = recover(&directory, &["--yes", id, "--force"]);
     assert!(code == 0 && out.contains("before-recovery-1"), "{out}");

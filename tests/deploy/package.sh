@@ -79,7 +79,7 @@ eventually prints "raises it to 2" axon upgrade status
 prints "the cluster version is 2" axon upgrade finish --yes
 
 on 3 "dpkg -i old.deb && systemctl restart axon" >>install.log 2>&1 || true
-eventually prints "start a newer Axon" on 3 "journalctl -u axon"
+eventually prints "use a newer version" on 3 "journalctl -u axon"
 switch new 3
 check_writes 2500
 

@@ -39,7 +39,7 @@ impl Accounts {
 
             if let Some(role) = roles.iter().find(|role| !self.roles.contains_key(*role)) {
                 let role = abridged(role);
-                problems.push(format!("user {:?}: there is no role {role:?}", abridged(name)));
+                problems.push(format!("user {:?}: role {role:?} does not exist", abridged(name)));
             }
         }
 

@@ -19,14 +19,15 @@ pub enum ArchiveError {
     Denied(String),
     /// The bucket has overwritten an object that it should have kept.
     #[error(
-        "the bucket ignores conditional writes (If-None-Match), so replicas would overwrite each other: use another store"
+        "the bucket ignores conditional writes (If-None-Match), so replicas would overwrite each \
+         other's objects: use a different object store"
     )]
     UnconditionalWrites,
     /// The data is encrypted with another key.
-    #[error("wrong key: the data is encrypted with another one")]
+    #[error("wrong key: the data is encrypted with a different key")]
     WrongKey,
     /// The data is encrypted, and no key was given.
-    #[error("the data is encrypted: pass its key")]
+    #[error("the data is encrypted: provide the encryption key")]
     KeyRequired,
     /// A key was given, and the data is not encrypted. Anybody may have written it.
     #[error("a key was given, but the data is not encrypted")]
@@ -62,7 +63,7 @@ pub enum ArchiveError {
         cause: Box<Self>,
     },
     /// The requested moment is in none of these windows.
-    #[error("the archive does not cover that moment: it has {}", describe_windows(.0))]
+    #[error("the archive does not cover that point in time: it has {}", describe_windows(.0))]
     OutsideWindow(Vec<ArchiveWindow>),
     /// The time cannot be mapped to a revision, because the cluster's clock has jumped over it, or
     /// is in the future.
@@ -72,30 +73,32 @@ pub enum ArchiveError {
     WrongClock(Revision),
     /// A migration has made the requested revision in one batch with later ones, up to this one.
     #[error(
-        "that revision was copied from etcd together with later ones: the next that can be restored is {0}"
+        "that revision was copied from etcd in a batch with later revisions: the next revision \
+         that can be restored is {0}"
     )]
     Migrated(Revision),
     /// There is no archive at this location.
     #[error("there is no archive at {0}")]
     NotFound(String),
     /// The archive has several clusters. Each comes with a description of what it covers.
-    #[error("the archive has several clusters: {}", joined(.0.iter().map(|(id, text)| format!("{id} ({text})"))))]
+    #[error("the archive contains several clusters: {}", joined(.0.iter().map(|(id, text)| format!("{id} ({text})"))))]
     SeveralClusters(Vec<(ClusterId, String)>),
     /// Users, roles or tokens changed after the requested moment, and no choice was made. Describes
     /// each change.
-    #[error("access changed after that moment: {}", .0.join(", "))]
+    #[error("access control changed after the restore point: {}", .0.join(", "))]
     UsersChanged(Vec<String>),
     /// The archive has another log than this replica, at or before this index.
     #[error(
-        "the archive differs from this replica's log at entry {0}: a copy of this cluster has written to it, or this replica \
-         runs on an old copy of its disk; this replica has stopped archiving: give its cluster another archive"
+        "the archive differs from this replica's log at entry {0}: either a copy of this cluster \
+         has written to the archive, or this replica is running on an old copy of its disk. This \
+         replica has stopped archiving; configure a different archive for its cluster"
     )]
     Diverged(LogIndex),
     /// The archive that the cluster has begun at this location is not there.
     #[error(
-        "the cluster's archive has vanished or was replaced: mount the same directory on every \
-         node; if the archive was begun without the mount, copy the cluster's folder onto it; or \
-         use another path to begin a new archive"
+        "the cluster's archive is missing or was replaced: mount the same directory on every node. \
+         If archiving started before the directory was mounted, copy the cluster's folder to the \
+         mounted directory. To start a new archive, use a different path"
     )]
     Vanished,
     /// An error of the replica, or of a local disk.

@@ -201,8 +201,8 @@ fn describe(error: &Error) -> String {
 
 fn no_credentials(error: &Error) -> ArchiveError {
     ArchiveError::Denied(format!(
-        "no credentials found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, put them into ~/.aws/credentials, or give \
-         the machine a role ({})",
+        "no credentials found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, add them to \
+         ~/.aws/credentials, or attach an IAM role to the machine ({})",
         describe(error)
     ))
 }
@@ -223,9 +223,11 @@ fn resolve(path: &str) -> std::io::Result<std::path::PathBuf> {
 fn s3_client(bucket: &str) -> Result<AmazonS3, String> {
     let is_valid = |character: char| character.is_ascii_alphanumeric() || "-._".contains(character);
     if bucket.is_empty() || !bucket.chars().all(is_valid) {
-        return Err("invalid bucket name: expected s3://BUCKET/PATH, with any other endpoint in \
-                    AWS_ENDPOINT_URL"
-            .into());
+        return Err(
+            "invalid bucket name: expected s3://BUCKET/PATH; to use a custom endpoint, set \
+             AWS_ENDPOINT_URL"
+                .into(),
+        );
     }
 
     // The HTTP client uses only the default provider. An error means that the host has chosen one.

@@ -25,7 +25,7 @@ fn items(access: &Access) -> BTreeMap<String, u64> {
         *hash = xxh3_64_with_seed(content, *hash);
     };
 
-    add("the enforcement of permissions".into(), &[access.disabled.into()]);
+    add("permission enforcement".into(), &[access.disabled.into()]);
     for (name, user) in access.users.iter() {
         add(format!("user {name}"), &codec::encode(user));
     }

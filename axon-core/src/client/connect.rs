@@ -66,7 +66,7 @@ impl Store {
 
 /// A connection that is made when it is awaited. Created by [`Store::connect`].
 #[derive(Clone)]
-#[must_use = "it connects only when it is awaited"]
+#[must_use = "a client connects only when this is awaited"]
 pub struct Connect {
     endpoints: Vec<String>,
     ca: Option<Vec<u8>>,

@@ -26,7 +26,7 @@ impl Cluster {
                 Ok(Arc::default())
             }
             Ok(running) if running.replica.has_joined() => {
-                let reason = "the last change of users is unconfirmed: start the other voters, or \
+                let reason = "the last change to users is unconfirmed: start the other voters, or \
                               use the node's own token";
                 Err(Error::NotReady { reason: reason.into() })
             }

@@ -109,7 +109,9 @@ impl Cluster {
                 [] => Err(Error::UnknownMember { member: name }),
                 [id] => Ok(id),
                 [one, other, ..] => Err(Error::Conflict {
-                    reason: format!("the ids {one} and {other} are both called {name}: use an id"),
+                    reason: format!(
+                        "ids {one} and {other} are both named {name}: specify the member by id"
+                    ),
                 }),
             }
         };

@@ -59,9 +59,9 @@ impl Cluster {
         let reason = match reply {
             Ok(PeerReply::Host(response)) => return Ok(response),
             Ok(PeerReply::Unavailable(reason) | PeerReply::Unsupported(reason)) => reason,
-            Ok(_) => "it rejects this replica".into(),
+            Ok(_) => "it rejected this replica".into(),
             Err(error) => error.to_string(),
         };
-        Err(Error::NotReady { reason: format!("{} does not respond: {reason}", member.name) })
+        Err(Error::NotReady { reason: format!("{} is not responding: {reason}", member.name) })
     }
 }

@@ -85,7 +85,7 @@ pub enum Error {
         outcome: ErrorOutcome,
     },
     /// Too few voters are reachable for a decision.
-    #[error("{alive} of {voters} voters {} reachable, {needed} are needed", if *alive == 1 { "is" } else { "are" })]
+    #[error("{alive} of {voters} voters {} reachable, but {needed} are needed", if *alive == 1 { "is" } else { "are" })]
     NoQuorum {
         /// Reachable voters, including this replica.
         alive: usize,
@@ -124,7 +124,7 @@ pub enum Error {
     ///
     /// The values had to be read from the history, which no longer has them; or a repeated call
     /// expects another type of result than the first one.
-    #[error("the write was applied at revision {revision}, but its result is lost: {cause}")]
+    #[error("the write was applied at revision {revision}, but its result was lost: {cause}")]
     ResultLost {
         /// The store's revision after the write.
         revision: Revision,
@@ -132,7 +132,7 @@ pub enum Error {
         cause: Box<Self>,
     },
     /// A batched write has failed after its first batch. Repeat it to apply the rest.
-    #[error("the write was applied in part, up to revision {revision}: {cause}")]
+    #[error("the write was partially applied, up to revision {revision}: {cause}")]
     PartlyApplied {
         /// The store's revision after the last batch that is known to be applied.
         revision: Revision,
@@ -148,13 +148,13 @@ pub enum Error {
         newest: Revision,
     },
     /// The cursor is damaged, or belongs to another query or store.
-    #[error("invalid cursor: {reason}; start again without one")]
+    #[error("invalid cursor: {reason}; start again without a cursor")]
     BadCursor {
         /// What is wrong with it.
         reason: String,
     },
     /// Somebody else holds the lock.
-    #[error("the lock is held by lease {lease} with the token {token}")]
+    #[error("the lock is held by lease {lease} with token {token}")]
     Held {
         /// The holder's lease.
         lease: LeaseId,
@@ -162,13 +162,13 @@ pub enum Error {
         token: Revision,
     },
     /// Nobody holds the lock, or waits for it, with this token.
-    #[error("nobody holds the lock, or waits for it, with the token {token}")]
+    #[error("no client with token {token} is holding or waiting for the lock")]
     NotHeld {
         /// The token.
         token: Revision,
     },
     /// The time to live of a lease is out of range.
-    #[error("the TTL of a lease must be from 1 to 9,000,000,000 seconds")]
+    #[error("the lease TTL must be between 1 and 9,000,000,000 seconds")]
     InvalidTtl,
     /// The call exceeds a limit, or the current data does not allow it.
     #[error(transparent)]
@@ -181,14 +181,15 @@ pub enum Error {
     },
     /// The call needs a newer cluster version.
     #[error(
-        "this needs cluster version {version}: upgrade all members, then run `axon upgrade finish`"
+        "this operation requires cluster version {version}: upgrade all members, then run `axon \
+         upgrade finish`"
     )]
     UpgradeNeeded {
         /// The version that it needs.
         version: u16,
     },
     /// The key is empty.
-    #[error("a key must have at least one byte")]
+    #[error("a key must not be empty")]
     EmptyKey,
     /// A typed value cannot be encoded or decoded.
     #[error("invalid value{}: {reason}", if key.is_empty() { String::new() } else { format!(" of {key:?}") })]

@@ -48,14 +48,14 @@ macro_rules! rejections {
 rejections! {
     /// A key, a value or another argument has `got` bytes, which is more than `limit`.
     TooLarge { what: Limit, limit: usize, got: usize } =>
-        InvalidInput("{what} has {got} bytes, the limit is {limit}");
+        InvalidInput("{what} is {got} bytes, but the limit is {limit}");
     /// The call has more than `limit` items.
     TooMany { what: Limit, limit: u64 } => InvalidInput("more than {limit} {what}");
     /// The write would read, change or return more than `limit` bytes: see
     /// [`COST_MAX`](crate::limits::COST_MAX).
     TooCostly { limit: u64 } => InvalidInput(
-        "the write would read, change or return too much (the cost limit is {limit} bytes), so \
-         nothing was changed: split it into smaller writes"
+        "the write would read, change or return too much data (the cost limit is {limit} bytes), \
+         so nothing was changed: split it into smaller writes"
     );
     /// The cluster would have more than `limit` leases, users, tokens or similar items.
     LimitReached { what: Limit, limit: u64 } =>
@@ -66,8 +66,9 @@ rejections! {
         Conflict("quota exceeded: {} is limited to {limit} {what}", quota_name(prefix));
 
     /// A transaction would change `key` twice. A long key may be truncated.
-    DuplicateKey { key: Bytes } =>
-        InvalidInput("a transaction changes each key at most once; it changes {key:?} twice");
+    DuplicateKey { key: Bytes } => InvalidInput(
+        "a transaction can change each key at most once, but this one changes {key:?} twice"
+    );
     /// The write keeps the value or the lease of a key that does not exist.
     KeyNotFound => NotFound("key not found: there is no value or lease to keep");
     /// An add found a value that is not a decimal integer.
@@ -84,7 +85,7 @@ rejections! {
     LeaseNotFound { lease: LeaseId } => NotFound("lease {lease} not found: expired or revoked");
     /// The id of the new `lease` is in use.
     LeaseExists { lease: LeaseId } =>
-        Conflict("lease {lease} already exists; choose another id, or none");
+        Conflict("lease {lease} already exists; choose another id, or omit the id");
     /// The id of the new lease is in the range from which the cluster chooses ids.
     LeaseIdReserved =>
         InvalidInput("this lease id is reserved: choose another, or let the cluster choose");
@@ -94,7 +95,7 @@ rejections! {
     Unauthenticated => Denied("the credentials are no longer valid");
     /// The user lacks a permission. Calls return this as
     /// [`Error::Forbidden`](super::Error::Forbidden).
-    Forbidden => Denied("the user has lost a permission, or may not use the lease");
+    Forbidden => Denied("the user has lost a permission or is not allowed to use the lease");
     /// The author of a change to users, roles or tokens has lost its token or its permission.
     NotAuthorized => Denied("the author of the change is no longer authorized");
     /// A named token or a client certificate would create a token for its own user, which could
@@ -111,13 +112,13 @@ rejections! {
     /// The quota does not exist.
     QuotaNotFound => NotFound("this prefix has no quota");
     /// The name of the new user is taken.
-    UserExists => Conflict("the user exists already");
+    UserExists => Conflict("the user already exists");
     /// The name of the new role is taken.
-    RoleExists => Conflict("the role exists already");
+    RoleExists => Conflict("the role already exists");
     /// The user already has a token with this name.
-    TokenExists => Conflict("the token exists already");
+    TokenExists => Conflict("the token already exists");
     /// The prefix already has a quota.
-    QuotaExists => Conflict("this prefix has a quota already");
+    QuotaExists => Conflict("this prefix already has a quota");
     /// The user, role or quota has changed since the caller read it.
     PreconditionFailed => Conflict("another change was made in the meantime");
     /// This kind of edit does not take a precondition.
@@ -125,19 +126,20 @@ rejections! {
         InvalidInput("only an edit of a user, a role or a named token can have a precondition");
     /// A name is empty, is longer than `limit` bytes, or has a character that is not allowed.
     InvalidName { what: Limit, limit: usize } => InvalidInput(
-        "the {what} has 1 to {limit} characters: letters, digits, '-', '_', '.' and '@'"
+        "the {what} must be 1 to {limit} characters long and contain only letters, digits, '-', \
+         '_', '.' and '@'"
     );
     /// A user would get a `role` that does not exist.
-    UnknownRole { role: String } => InvalidInput("there is no role {role}");
+    UnknownRole { role: String } => InvalidInput("role {role} does not exist");
     /// The role to revoke was not granted.
     RoleNotGranted => InvalidInput("the user does not have the role");
     /// The permission to revoke was not granted.
     PermissionNotGranted => InvalidInput("the role does not have the permission");
     /// The first user would not be able to manage users.
     FirstUserNotAdmin =>
-        InvalidInput("the first user must have a password and a role with the permission `admin`");
+        InvalidInput("the first user must have a password and a role with the `admin` permission");
     /// Nobody would be able to manage users any more.
-    NoAdminLeft => InvalidInput("no administrator with a password would be left");
+    NoAdminLeft => InvalidInput("this change would leave no administrator with a password");
     /// The invitation is no longer open.
     InvitationUsed => Conflict("the invitation was already used or revoked");
 
@@ -147,17 +149,17 @@ rejections! {
     /// A node asks to join before the first node has recorded the cluster's id.
     NotBootstrapped => Unavailable("the cluster is not bootstrapped yet; try again");
     /// The state already belongs to another cluster.
-    AlreadyBootstrapped => Conflict("the cluster already has another id");
+    AlreadyBootstrapped => Conflict("the cluster already has a different id");
 
     /// The cluster follows another store. Until that migration ends, it rejects writes, keepalives
     /// and linearizable reads.
     Migrating => Unavailable(
-        "the cluster follows etcd, and rejects writes, keepalives and linearizable reads"
+        "the cluster is following etcd, so it rejects writes, keepalives and linearizable reads"
     );
     /// The step needs a migration that is in progress.
     NotMigrating => Conflict("no migration is in progress");
     /// A migration cannot begin in a store that has data of its own.
-    StoreInUse => Conflict("the store has been written to");
+    StoreInUse => Conflict("the store has already been written to");
     /// A migration step `expected` another revision than the store's `current` one.
     RevisionMismatch { expected: Revision, current: Revision } =>
         Conflict("the store is at revision {current}, not at {expected}");
@@ -203,14 +205,14 @@ limits! {
     Request => "request",
     Result => "result",
     Range => "range",
-    RangeBound => "bound of a range",
+    RangeBound => "range bound",
     Queue => "queue",
     IdempotencyKey => "idempotency key",
     ClusterName => "name",
     Prefix => "prefix",
-    UserName => "name of a user",
-    RoleName => "name of a role",
-    TokenName => "name of a token",
+    UserName => "user name",
+    RoleName => "role name",
+    TokenName => "token name",
     Operations => "operations in a transaction",
     Compares => "compares in a transaction",
     Reads => "reads in a transaction",
@@ -218,7 +220,7 @@ limits! {
     LockedRanges => "ranges in an advisory lock",
     PageItems => "items in a page",
     BatchCalls => "calls in a batch",
-    SettingChanges => "changes of settings",
+    SettingChanges => "setting changes",
     UndoBytes => "bytes of keys to undo",
     Bytes => "bytes",
     Keys => "keys",
@@ -226,7 +228,7 @@ limits! {
     Users => "users",
     Roles => "roles",
     Tokens => "tokens",
-    Invitations => "invitations a day",
+    Invitations => "invitations per day",
     LeasesPerUser => "leases per user",
     RolesPerUser => "roles per user",
     TokensPerUser => "tokens per user",

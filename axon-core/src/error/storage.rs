@@ -38,7 +38,10 @@ pub enum StorageError {
         holder: String,
     },
     /// A newer version of Axon wrote this.
-    #[error("{path} has format {found}, this Axon reads up to {supported}: start a newer Axon")]
+    #[error(
+        "{path} has format {found}, but this version of Axon only reads formats up to {supported}: \
+         use a newer version"
+    )]
     NewerFormat {
         /// The file.
         path: String,

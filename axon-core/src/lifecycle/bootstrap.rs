@@ -98,9 +98,7 @@ impl JoiningNode {
     fn refusal(&self) -> Refusal {
         match &self.quarantine {
             Some(reason) => Refusal::new(RefusalCode::Quarantined, reason),
-            None => {
-                Refusal::new(RefusalCode::NotMember, "this replica is joining a cluster itself")
-            }
+            None => Refusal::new(RefusalCode::NotMember, "this replica is still joining a cluster"),
         }
     }
 
@@ -314,7 +312,9 @@ impl BootstrapPoll {
         if *creator == self.own_address && is_confirmed {
             return RoundResult::Create;
         }
-        RoundResult::RetrySoon(format!("no listed member has a cluster yet; {creator} creates it"))
+        RoundResult::RetrySoon(format!(
+            "no listed member has a cluster yet; waiting for {creator} to create it"
+        ))
     }
 }
 

@@ -18,8 +18,8 @@ use std::time::Duration;
 const DIRECTORY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why users need a secret.
-pub(crate) const WITHOUT_SECRET: &str = "without one, any program on this machine can join the cluster and read all data; \
-     restart every member with the same secret (--secret-file)";
+pub(crate) const WITHOUT_SECRET: &str = "without a secret, any process on this machine can join \
+    the cluster and read all data; restart every member with the same secret (--secret-file)";
 
 /// Why a replica cannot go on as it is.
 pub(super) enum StopReason {
@@ -48,7 +48,7 @@ pub(super) async fn wait(
         },
         () = wait_until_deleted(&replica, &config) => keep_last_copy(&replica).await,
         reason = tasks::repair::wait_until_due(&replica, &config) => {
-            replica.step_down("the leader needs a repair").await;
+            replica.step_down("the leader needs to be repaired").await;
             replica.finish_commands().await;
             repair(reason)
         }

@@ -193,7 +193,7 @@ impl Joiner<'_> {
         }
 
         if let Some(address) = joining_node.introduced_member() {
-            return Err(format!("a cluster exists already, with a member at {address}"));
+            return Err(format!("a cluster already exists, with a member at {address}"));
         }
 
         // The archive is asked first, because the decision cannot be taken back. If the archive
@@ -261,7 +261,7 @@ impl Joiner<'_> {
                 Ok(PeerReply::Elsewhere { leader: named, members }) => {
                     reason = match &named {
                         Some(leader) => format!("{address} redirects to the leader at {leader}"),
-                        None => format!("{address} knows no leader"),
+                        None => format!("{address} does not know of a leader"),
                     };
                     targets.learn(members);
                     leader = named;

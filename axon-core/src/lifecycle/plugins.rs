@@ -48,15 +48,16 @@ impl Plugins {
         }
 
         let unreadable =
-            |error| format!("no cluster is created until the archive can be read: {error}");
+            |error| format!("cannot create a cluster until the archive can be read: {error}");
         let clusters = archive.clusters().await.map_err(unreadable)?;
         let Some(archived) = clusters.first() else { return Ok(()) };
 
         Err(format!(
-            "no cluster is created, because the archive already has the cluster {archived}: check \
-             that the data directory is mounted. If the data of all nodes is lost, restore it on \
-             one node with `axon-server restore` (`Builder::restore_archive` in the library). To \
-             start an empty cluster, use another path for the archive"
+            "refusing to create a cluster, because the archive already contains cluster \
+             {archived}: check that the data directory is mounted. If every node has lost its \
+             data, restore the data on one node with `axon-server restore` \
+             (`Builder::restore_archive` in the library). To start an empty cluster, use a \
+             different archive path"
         ))
     }
 

@@ -195,8 +195,8 @@ fn common_cluster_id(replicas: &[StoredReplica]) -> Result<ClusterId, Error> {
         return Err(Error::mismatch(
             path,
             format!(
-                "the directory belongs to cluster {other}, and {first} to {cluster_id}: recover \
-                 one cluster at a time"
+                "the directory belongs to cluster {other}, but {first} belongs to {cluster_id}: \
+                 recover one cluster at a time"
             ),
         ));
     }
@@ -283,7 +283,7 @@ fn open_read_only(
         None => engine().has_state(path)?,
     };
     if !exists {
-        let reason = "the directory has no state of this storage engine: if the replica uses \
+        let reason = "the directory has no state for this storage engine: if the replica uses \
                       another one, recover it with `Builder::survey` and that engine";
         return Err(StorageError::mismatch(path, reason));
     }
@@ -402,7 +402,8 @@ impl Survey {
         }
         if self.has_majority() && !force {
             return conflict(
-                "a majority of the cluster is here: start these replicas, and nothing is lost"
+                "these replicas form a majority of the cluster: start them instead, and no data \
+                 will be lost"
                     .into(),
             );
         }

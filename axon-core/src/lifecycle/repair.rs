@@ -78,9 +78,9 @@ pub(super) async fn open(
         Resolution::Manual => Err(Error::mismatch(
             config.data_dir.clone().unwrap_or_default(),
             format!(
-                "{reason}. Stop all replicas, and create a new cluster from the correct one with \
-                 `axon-server recover` (or `axon_core::recovery`) on its directory; the others \
-                 join with empty directories"
+                "{reason}. Stop all replicas, then create a new cluster by running `axon-server \
+                 recover` (or `axon_core::recovery`) on the directory of the replica with the \
+                 correct data. The other replicas can then join with empty directories"
             ),
         )),
     }
@@ -90,7 +90,7 @@ pub(super) async fn open(
 fn needs_recovery(quarantine: &Quarantine) -> Error {
     let cause = format!(
         "{}. This may be the only copy of the data, so keep the directory. `axon-server recover` \
-         (or `axon_core::recovery`) saves all readable keys, and lists the others",
+         (or `axon_core::recovery`) saves all readable keys and lists the unreadable ones",
         quarantine.reason
     );
     Error::Halted { cause }

@@ -176,16 +176,16 @@ pub(crate) fn check_before_changes(
     match &config.origin {
         Origin::Resume => Err(Error::mismatch(
             path,
-            "the directory contains no replica: list all replicas in `members`, set some to \
-             `join`, or create a cluster with `init`, once",
+            "the directory contains no replica: list all replicas in `members`, set `join` to the \
+             addresses of existing members, or use `init` once to create a cluster",
         )),
         // A service passes `Init` at every start. After a lost disk, it would create a second
         // cluster beside the one that its peers still run.
         Origin::Init(_) if config.listen.is_some() => Err(Error::mismatch(
             path,
             "the directory is empty, and a replica that listens for peers does not create a \
-             cluster at startup: after a lost disk, that would cause a split brain. List all \
-             replicas in `members`, or create the cluster once with `Builder::create_cluster`",
+             cluster at startup, because that would cause a split brain after a disk is lost. List \
+             all replicas in `members`, or create the cluster once with `Builder::create_cluster`",
         )),
         _ => Ok(()),
     }
@@ -221,7 +221,7 @@ pub(crate) async fn transport(
         }
         #[cfg(not(feature = "tcp"))]
         (None, Some(_)) => {
-            let reason = "enable the feature `tcp` of axon-core, or set a `transport`".into();
+            let reason = "enable the `tcp` feature of axon-core, or set a `transport`".into();
             Err(crate::error::ConfigError { setting: "listen", reason }.into())
         }
         // A replica without a network: it reaches nobody, and nobody reaches it.

@@ -429,7 +429,7 @@ fn log_result(node: &str, from: &str, trace: &Trace, took: Duration, result: &Pr
             tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write arrived, but this replica is not the leader");
         }
         Proposed::Deferred => {
-            tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write waits for disk space");
+            tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write is waiting for disk space");
         }
         // The sender reports the reason to its caller.
         Proposed::Refused(_) | Proposed::DiskFull => {

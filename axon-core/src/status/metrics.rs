@@ -31,7 +31,7 @@ macro_rules! counters {
 
 counters! {
     state_comparisons: "axon_state_comparisons_total", "State comparisons with members.";
-    state_differences: "axon_state_differences_total", "Comparisons that differed.";
+    state_differences: "axon_state_differences_total", "Comparisons that found a mismatch.";
     scrubs: "axon_scrubs_total", "Scrubs completed without an error.";
     scrubbed_bytes: "axon_scrubbed_bytes_total", "Bytes read by scrubs.";
     elections: "axon_raft_elections_total", "Elections started.";
@@ -276,8 +276,8 @@ impl MeasurementList {
             gauge "axon_raft_applied_index", status.applied_index, "Last applied index.";
             gauge "axon_checkpoint_index", status.checkpoint_index, "Last index in the checkpoint.";
             gauge "axon_revision", status.revision, "Revision of the store.";
-            gauge "axon_compacted_revision", status.compacted_revision, "History is compacted up to here.";
-            gauge "axon_state_corruption_suspected", status.integrity.corruption.is_some(), "1 if the state is suspected corrupt; the replica waits for its repair.";
+            gauge "axon_compacted_revision", status.compacted_revision, "Revision up to which history is compacted.";
+            gauge "axon_state_corruption_suspected", status.integrity.corruption.is_some(), "1 if the state may be corrupt and the replica is waiting to be repaired.";
         }
 
         if let Some(age) = status.integrity.scrubbed_age {
@@ -286,15 +286,15 @@ impl MeasurementList {
         }
         if let Some(disk) = &status.disk {
             self.gauge("axon_disk_free_bytes", "Free bytes on the disk.", disk.free);
-            self.gauge("axon_disk_low", "1 if there is too little space for writes.", disk.low);
+            self.gauge("axon_disk_low", "1 if there is not enough space for writes.", disk.low);
         }
 
         measure! { self:
-            gauge "axon_raft_purged_index", status.purged_index, "The log is purged up to here.";
+            gauge "axon_raft_purged_index", status.purged_index, "Index of the last purged log entry.";
             gauge "axon_quorum_alive", status.quorum.alive, "Voters that this replica can reach.";
             gauge "axon_quorum_needed", status.quorum.needed, "Voters needed for a quorum.";
             gauge "axon_quorum_lost", status.quorum.lost, "1 if too few voters are reachable.";
-            gauge "axon_raft_joint", status.joint, "1 while a voter is replaced (joint consensus).";
+            gauge "axon_raft_joint", status.joint, "1 while a voter is being replaced (joint consensus).";
         }
 
         if let Some(age) = status.quorum_ack_age {
@@ -320,12 +320,13 @@ impl MeasurementList {
 
     fn health(&mut self, health: &Health, alerts: &[Finding]) {
         measure! { self:
-            gauge "axon_cluster_writable", health.writable, "1 if the cluster takes writes, as seen from here.";
-            gauge "axon_failures_tolerated", health.failures_tolerated, "Voters that may fail before writes stop.";
+            gauge "axon_cluster_writable", health.writable, "1 if this node sees the cluster as writable.";
+            gauge "axon_failures_tolerated", health.failures_tolerated, "Voters that can fail without stopping writes.";
         }
 
         for finding in &health.findings {
-            let help = "Present for each finding: 1 once it is worth an alert, 0 before.";
+            let help =
+                "One series per finding: 1 once it has lasted long enough to alert, otherwise 0.";
             let labels = vec![
                 ("kind", finding.kind.clone()),
                 ("severity", finding.severity.as_str().to_owned()),
@@ -346,7 +347,8 @@ impl MeasurementList {
 
     fn quotas(&mut self, quotas: &[QuotaStatus]) {
         for status in quotas {
-            let help = "How full the quota is by its nearer limit; 1 at the limit.";
+            let help =
+                "Fraction of the quota in use, for whichever limit is closer; 1 at the limit.";
             let labels = vec![("prefix", status.prefix.escape_ascii().to_string())];
             self.add("axon_quota_usage_ratio", help, labels, MeasuredValue::Gauge(status.share()));
         }
@@ -390,7 +392,7 @@ impl MeasurementList {
             counter "axon_log_appended_entries_total", log.appended_entries, "Log entries appended.";
             counter "axon_log_appended_bytes_total", log.appended_bytes, "Log bytes appended.";
             counter "axon_log_syncs_total", log.syncs, "Syncs of the log.";
-            histogram "axon_log_sync_duration_seconds", seconds(&log.sync_durations), "Time of each sync of the log.";
+            histogram "axon_log_sync_duration_seconds", seconds(&log.sync_durations), "Duration of each log sync.";
             histogram "axon_log_group_entries", counts(&log.group_entries), "Log entries per sync.";
             gauge "axon_log_sync_p99_seconds", log.sync_p99_micros as f64 / MICROS_PER_SECOND, "99th percentile of recent syncs.";
             gauge "axon_log_disk_bytes", log.disk_bytes, "Size of the log on disk.";
@@ -400,7 +402,7 @@ impl MeasurementList {
             histogram "axon_checkpoint_duration_seconds", seconds(&metrics.checkpoint_micros), "Time to write each checkpoint.";
             gauge "axon_memtable_bytes", metrics.memtable_bytes, "Changes since the checkpoint.";
             gauge "axon_state_disk_bytes", metrics.state_disk_bytes, "Size of the state on disk.";
-            gauge "axon_state_row_bytes", metrics.state_row_bytes, "Size of the rows of the state, keys included.";
+            gauge "axon_state_row_bytes", metrics.state_row_bytes, "Size of the state's rows, including keys.";
             gauge "axon_cluster_version", u64::from(metrics.cluster_version), "The cluster version, which `axon upgrade finish` raises.";
             gauge "axon_keys", metrics.keys, "Keys in the store.";
             gauge "axon_expiring_keys", metrics.expiring_keys, "Keys with a time to live.";
@@ -409,12 +411,12 @@ impl MeasurementList {
             gauge "axon_swept_revision", metrics.swept_revision, "Compacted rows up to this revision are deleted.";
             counter "axon_snapshots_sent_total", sent.micros.count(), "Snapshots sent.";
             counter "axon_snapshots_sent_bytes_total", sent.bytes, "Bytes of snapshots sent.";
-            histogram "axon_snapshots_sent_duration_seconds", seconds(&sent.micros), "Time of each snapshot sent.";
+            histogram "axon_snapshots_sent_duration_seconds", seconds(&sent.micros), "Time to send each snapshot.";
             counter "axon_snapshots_installed_total", installed.micros.count(), "Snapshots installed.";
             counter "axon_snapshots_installed_bytes_total", installed.bytes, "Bytes of snapshots installed.";
-            histogram "axon_snapshots_installed_duration_seconds", seconds(&installed.micros), "Time of each snapshot installed.";
+            histogram "axon_snapshots_installed_duration_seconds", seconds(&installed.micros), "Time to install each snapshot.";
             gauge "axon_watchers", metrics.watchers, "Watchers.";
-            counter "axon_watch_events_total", metrics.watch_events, "Changes of keys sent to watchers.";
+            counter "axon_watch_events_total", metrics.watch_events, "Key changes sent to watchers.";
             counter "axon_watch_resyncs_total", metrics.watch_resyncs, "Times that a watcher missed changes that were compacted or too large.";
         }
     }

@@ -137,7 +137,9 @@ impl Reserve {
         }
 
         match self.release() {
-            Ok(()) => tracing::warn!("the disk is full: released the reserve to start"),
+            Ok(()) => {
+                tracing::warn!("the disk is full: released the reserved space in order to start");
+            }
             Err(error) => {
                 tracing::warn!(
                     "the disk is full, and the disk reserve cannot be released: {error}"

@@ -139,6 +139,6 @@ impl Store {
             Some(result) => convert(revision, result).map(Swap::Done),
             None => None,
         };
-        swap.ok_or_else(|| unexpected(&"that of another operation"))
+        swap.ok_or_else(|| unexpected(&"the result of a different operation"))
     }
 }

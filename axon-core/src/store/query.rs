@@ -320,7 +320,7 @@ impl<S> Query<S> {
     /// ```
     pub async fn list(self, delimiter: impl AsRef<[u8]>) -> Result<Listing, Error> {
         if delimiter.as_ref().is_empty() {
-            return Err(invalid("delimiter", "must have at least one byte"));
+            return Err(invalid("delimiter", "must not be empty"));
         }
         if self.read.range.as_prefix().is_none() {
             return Err(invalid("range", "must be a prefix, or all keys"));

@@ -225,7 +225,7 @@ impl UndoPlan {
             let committed = done.store.run_transaction(b"", body, |_| Ok(Vec::new())).await;
             let Transacted { result: reasons, revision } = match committed {
                 Ok(Committed::Now(transacted)) => transacted,
-                Ok(Committed::Earlier(_)) => unreachable!("an undo has no idempotency key"),
+                Ok(Committed::Earlier(_)) => unreachable!("an undo cannot have an idempotency key"),
                 Err(error) if done.restore.is_empty() => return Err(error),
                 Err(error) => return Err(error.after_batch(done.revision)),
             };

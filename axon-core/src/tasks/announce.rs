@@ -118,7 +118,7 @@ pub(crate) async fn hand_over_vote(replica: &Replica) {
         () = lasting_outage => {}
         () = tokio::time::sleep(replica.deadline(HANDOVER_DEADLINE)) => {
             if replica.is_voter() {
-                tracing::warn!("no standby has taken over in time, so this replica stays a voter");
+                tracing::warn!("no standby took over in time, so this replica remains a voter");
             }
         }
     }

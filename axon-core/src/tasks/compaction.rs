@@ -92,7 +92,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             let is_reported = reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL);
             if bytes > budget && !is_reported {
                 reported = Some(runtime::now());
-                let text = "the disks are nearly full: the oldest history is deleted early";
+                let text = "the disks are nearly full: compacting the oldest history early";
                 replica.events().record(EventKind::HistoryShortened, text);
             }
         }

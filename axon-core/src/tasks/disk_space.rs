@@ -313,13 +313,13 @@ fn record_change(events: &EventBuffer, space: DiskSpace, own: Headroom) {
     if !own.is_low() {
         events.record(
             EventKind::DiskBack,
-            format!("{free} besides the reserve: writes are accepted again"),
+            format!("{free} in addition to the reserve: writes are accepted again"),
         );
     } else if own.capacity == 0 {
         let text = format!("{free}, not enough for a checkpoint: writes are paused");
         events.record(EventKind::DiskLow, text);
     } else {
-        let text = format!("{free}, which are kept for deletes: other writes are paused");
+        let text = format!("{free}, all reserved for deletes: other writes are paused");
         events.record(EventKind::DiskLow, text);
     }
 }

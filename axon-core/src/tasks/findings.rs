@@ -60,9 +60,10 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             severity: Critical,
             alert_after_seconds: 0,
             meaning: "An address in `members` or `join` belongs to another cluster.",
-            remedy: "keep the cluster with the right data; stop the nodes of the others, move \
-                     their directories aside, and start them with a `members` that lists a node \
-                     of the cluster to keep; or take them out of the list",
+            remedy: "keep the cluster that has the correct data: stop the other clusters' nodes, \
+                     move their directories aside, and restart them with `members` listing a node \
+                     of the cluster you are keeping. Alternatively, remove their addresses from \
+                     the list",
         },
         ReplicaCheck::Cluster(|facts| facts.replica.other_clusters()),
     ),
@@ -71,10 +72,10 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "state_corrupt",
             severity: Critical,
             alert_after_seconds: 0,
-            meaning: "The state of a member is damaged, or differs from the majority's.",
-            remedy: "check the disk and the memory of NAME; it repairs itself as soon as the other \
-                     voters are a majority without it. If it was invited, move its directory \
-                     aside, remove it, and invite it again",
+            meaning: "A member's state is damaged or differs from the state of the majority.",
+            remedy: "check the disk and memory on NAME; it repairs itself once the other voters \
+                     form a majority without it. If it joined by invitation, move its directory \
+                     aside, remove the member, and invite it again",
         },
         ReplicaCheck::EachMember(state_corrupt),
     ),
@@ -83,11 +84,11 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "rolled_back",
             severity: Critical,
             alert_after_seconds: 0,
-            meaning: "A member has lost entries that it had acknowledged, as after the restore of \
-                      a VM snapshot. The others ignore its votes.",
-            remedy: "NAME rejoins by itself. If it was invited, move its directory aside, remove \
-                     it, and invite it again. If it was not restored from a snapshot, check that \
-                     its disk honours fsync",
+            meaning: "A member has lost entries that it had acknowledged, for example after being \
+                      restored from a VM snapshot. The other members ignore its votes.",
+            remedy: "NAME rejoins automatically. If it joined by invitation, move its directory \
+                     aside, remove the member, and invite it again. If it was not restored from a \
+                     snapshot, check that its disk honours fsync",
         },
         ReplicaCheck::EachMember(rolled_back),
     ),
@@ -96,8 +97,9 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "member_behind",
             severity: Warning,
             alert_after_seconds: 30,
-            meaning: "A member answers, but lacks entries that are several seconds old.",
-            remedy: "check the disk and the load of NAME, and the bandwidth and the MTU to it",
+            meaning: "A member is responding, but is several seconds behind the leader.",
+            remedy: "check the disk and load on NAME, and the bandwidth and MTU of its network \
+                     link",
         },
         ReplicaCheck::EachMember(member_behind),
     ),
@@ -107,7 +109,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             severity: Warning,
             alert_after_seconds: 0,
             meaning: "A member has restarted three times within a minute.",
-            remedy: "read the log of NAME, and check whether it runs out of memory",
+            remedy: "check the log on NAME, and whether the node is running out of memory",
         },
         ReplicaCheck::EachMember(repeated_restarts),
     ),
@@ -127,9 +129,9 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "membership_differs",
             severity: Warning,
             alert_after_seconds: 300,
-            meaning: "The membership differs from the settings of a member, such as `members`.",
-            remedy: "make the settings agree with `axon member ls`, and restart the nodes one by \
-                     one",
+            meaning: "The membership does not match a member's settings, such as `members`.",
+            remedy: "update the settings to match `axon member ls`, then restart the nodes one at \
+                     a time",
         },
         ReplicaCheck::Myself(membership::differs),
     ),
@@ -138,7 +140,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "too_few_voters",
             severity: Info,
             alert_after_seconds: 0,
-            meaning: "The cluster has fewer voters than its setting, and no standby to promote.",
+            meaning: "The cluster has fewer voters than configured, and no standby to promote.",
             remedy: "start more replicas, or lower the number with `axon config set voters`",
         },
         ReplicaCheck::Cluster(membership::too_few_voters),
@@ -150,8 +152,9 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             alert_after_seconds: 3,
             meaning: "A member has no space for a checkpoint, or for the second copy of the state \
                       that it needs to catch up or to shrink its file.",
-            remedy: "free space on the disk of NAME or enlarge it; if the other members are healthy \
-                     and one copy fits, NAME gives up its files and rejoins by itself",
+            remedy: "free up space on NAME or enlarge its disk; if the other members are healthy \
+                     and one copy of the state fits, NAME discards its files and rejoins \
+                     automatically",
         },
         ReplicaCheck::Myself(disk_too_small),
     ),
@@ -160,10 +163,10 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "disk_nearly_full",
             severity: Warning,
             alert_after_seconds: 60,
-            meaning: "Less than a tenth of a member's disk is free, and less than the size of its \
+            meaning: "A member's free disk space is below both 10% of the disk and the size of its \
                       state plus 1 GiB.",
-            remedy: "enlarge the disk of NAME, or free space on it; `axon du` shows what the store \
-                     holds",
+            remedy: "enlarge the disk on NAME, or free up space; `axon du` shows what is using \
+                     space in the store",
         },
         ReplicaCheck::Myself(disk_nearly_full),
     ),
@@ -172,8 +175,8 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "slow_disk",
             severity: Warning,
             alert_after_seconds: 30,
-            meaning: "A member's syncs of the log take longer than `sync-p99-max`.",
-            remedy: "move the data directory of NAME to an SSD that nothing else keeps busy",
+            meaning: "A member's log syncs take longer than `sync-p99-max`.",
+            remedy: "move the data directory of NAME to an SSD that is not busy with other work",
         },
         ReplicaCheck::Myself(slow_disk),
     ),
@@ -183,8 +186,8 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             severity: Warning,
             alert_after_seconds: 10,
             meaning: "A quota is at least 80 % full.",
-            remedy: "delete keys, or raise it; `axon quota ls` shows the usage, and `axon du \
-                     PREFIX` what takes the space",
+            remedy: "delete keys or raise the quota; `axon quota ls` shows the usage, and `axon du \
+                     PREFIX` shows what is using the space",
         },
         ReplicaCheck::Cluster(quota_nearly_full),
     ),
@@ -193,9 +196,10 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "migrating",
             severity: Info,
             alert_after_seconds: 0,
-            meaning: "The cluster follows etcd. It rejects writes, keepalives and linearizable \
-                      reads, and no lease expires.",
-            remedy: "`axon migrate status` shows the lag, and `axon migrate switch` ends it",
+            meaning: "The cluster is following etcd. It rejects writes, keepalives and \
+                      linearizable reads, and leases don't expire.",
+            remedy: "check the lag with `axon migrate status`, and finish the migration with `axon \
+                     migrate switch`",
         },
         ReplicaCheck::Cluster(migrating),
     ),
@@ -204,9 +208,9 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "clock_skew",
             severity: Warning,
             alert_after_seconds: 10,
-            meaning: "A member's clock differs from the others by two seconds or more.",
-            remedy: "synchronize NAME with NTP: tokens, certificates and the times in the history \
-                     depend on it",
+            meaning: "A member's clock is two or more seconds out of sync with the other members.",
+            remedy: "synchronize the clock on NAME with NTP: tokens, certificates and history \
+                     timestamps depend on it",
         },
         ReplicaCheck::Myself(clock_skew),
     ),
@@ -215,9 +219,9 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "certificate_expiring",
             severity: Warning,
             alert_after_seconds: 10,
-            meaning: "The certificate of a member's API expires within two weeks.",
-            remedy: "replace the certificate and the key on NAME; an invited node needs \
-                     a running member with the secret",
+            meaning: "A member's API certificate expires within two weeks.",
+            remedy: "replace the certificate and key on NAME; to renew its certificate, an invited \
+                     node needs a running member that has the cluster secret",
         },
         ReplicaCheck::Myself(certificate_expiring),
     ),
@@ -239,8 +243,8 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             severity: Info,
             alert_after_seconds: 0,
             meaning: "A round trip from the leader to a voter takes 50 ms or more.",
-            remedy: "writes wait for the nearest majority: keep the leader there, with \
-                     `prefer-follower` on distant voters",
+            remedy: "writes wait for the nearest majority: set `prefer-follower` on distant voters \
+                     to keep the leader close to that majority",
         },
         ReplicaCheck::EachMember(distant_voter),
     ),
@@ -249,9 +253,9 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "archive_missing",
             severity: Critical,
             alert_after_seconds: 10,
-            meaning: "The cluster expects an archive, and a member has none.",
-            remedy: "give NAME the archive of the others, or run `axon config set \
-                     archive-expected false`",
+            meaning: "The cluster expects an archive, but a member has none configured.",
+            remedy: "configure NAME with the same archive as the other members, or run `axon \
+                     config set archive-expected false`",
         },
         ReplicaCheck::Myself(archive_missing),
     ),
@@ -260,9 +264,9 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "archive_error",
             severity: Critical,
             alert_after_seconds: 0,
-            meaning: "A member cannot use the archive. Another one takes over if it can.",
-            remedy: "fix the cause that the finding names; `axon backup save` takes a backup \
-                     meanwhile",
+            meaning: "A member cannot use the archive. Another member takes over if possible.",
+            remedy: "fix the reported cause; in the meantime, take a backup with `axon backup \
+                     save`",
         },
         ReplicaCheck::Myself(|facts| facts.replica.archiving().state().problems.error.clone()),
     ),
@@ -271,9 +275,10 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "archive_lag",
             severity: Critical,
             alert_after_seconds: 0,
-            meaning: "The archive is twelve intervals behind, by default a minute.",
+            meaning: "The archive is twelve intervals behind (one minute by default).",
             remedy: "repair the bucket or the network before the log exceeds \
-                     `archive-backlog-bytes`; `axon backup save` takes a backup meanwhile",
+                     `archive-backlog-bytes`; in the meantime, take a backup with `axon backup \
+                     save`",
         },
         ReplicaCheck::Cluster(archive_lag),
     ),
@@ -282,10 +287,10 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "archive_gap",
             severity: Warning,
             alert_after_seconds: 0,
-            meaning: "The log was purged before it was archived, so that span cannot be restored. \
-                      A new base backup follows, and the finding lasts for a day.",
-            remedy: "if the bucket was unreachable, raise `archive-backlog-bytes` to outlast that; \
-                     after a repair, there is nothing to do",
+            meaning: "Part of the log was purged before it was archived, so that period cannot be \
+                      restored. Axon takes a new base backup, and the finding clears after a day.",
+            remedy: "if the bucket was unreachable, raise `archive-backlog-bytes` to cover an \
+                     outage of that length; if the gap followed a repair, no action is needed",
         },
         ReplicaCheck::Cluster(|facts| facts.replica.archiving().state().problems.gap.clone()),
     ),
@@ -294,10 +299,10 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "archive_unverified",
             severity: Warning,
             alert_after_seconds: 0,
-            meaning: "An object of the archive is missing or damaged, or nothing was verified for \
-                      two days.",
-            remedy: "take a backup, check what else writes to the bucket, and read the logs of the \
-                     followers",
+            meaning: "An archive object is missing or damaged, or the archive has not been \
+                      verified for two days.",
+            remedy: "take a backup, check what else writes to the bucket, and read the followers' \
+                     logs",
         },
         ReplicaCheck::Cluster(|facts| {
             facts.replica.archiving().state().problems.unverified.clone()
@@ -377,7 +382,7 @@ impl ReplicaFacts<'_> {
 fn state_corrupt(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
     let own = facts.replica.integrity().corruption.filter(|_| id == facts.replica.id());
     let reason = own.or_else(|| facts.replica.peers().quarantine_reason(id))?;
-    Some(format!("waits for its repair: {reason}"))
+    Some(format!("is waiting to be repaired: {reason}"))
 }
 
 fn rolled_back(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
@@ -401,7 +406,7 @@ fn member_behind(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
     }
 
     let lag = replica.last_log_index().0.saturating_sub(replica.matched_index(id).unwrap_or(0));
-    Some(format!("does not keep up with the leader: it lacks {lag} entries"))
+    Some(format!("is not keeping up with the leader: it is {lag} entries behind"))
 }
 
 fn repeated_restarts(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
@@ -423,13 +428,13 @@ fn repeated_elections(facts: &ReplicaFacts<'_>) -> Option<String> {
     // Blame the first delay that is a sizeable part of an election timeout.
     let long = facts.config.election_timeout_min / 3;
     let cause = if facts.stall >= long {
-        format!("{} did not run for {} ms", peers.myself().name, facts.stall.as_millis())
+        format!("{} was stalled for {} ms", peers.myself().name, facts.stall.as_millis())
     } else if sync >= long {
         format!("log syncs take up to {} ms", sync.as_millis())
     } else if round_trip >= long {
         format!("round trips take {} ms", round_trip.as_millis())
     } else {
-        "leaders fall silent".into()
+        "leaders keep becoming unresponsive".into()
     };
     Some(format!("{count} elections in the last minute: {cause}"))
 }
@@ -487,7 +492,7 @@ fn quota_nearly_full(facts: &ReplicaFacts<'_>) -> Option<String> {
 
 fn migrating(facts: &ReplicaFacts<'_>) -> Option<String> {
     let is_migrating = facts.replica.reader().is_migrating();
-    is_migrating.then(|| "the cluster follows etcd, and serves only local reads".into())
+    is_migrating.then(|| "the cluster is following etcd and serves only local reads".into())
 }
 
 fn clock_skew(facts: &ReplicaFacts<'_>) -> Option<String> {
@@ -510,7 +515,7 @@ fn certificate_expiring(facts: &ReplicaFacts<'_>) -> Option<String> {
     let left = expires.saturating_sub(Duration::from_millis(runtime::wall_clock_millis()));
 
     if left.is_zero() {
-        return Some("has a certificate that has expired".into());
+        return Some("has an expired certificate".into());
     }
     let hours = left.as_secs() / 3_600;
     (left < EXPIRES_SOON).then(|| format!("has a certificate that expires in {hours} h"))
@@ -530,7 +535,7 @@ fn token_expiring(facts: &ReplicaFacts<'_>) -> Option<String> {
         0 => String::new(),
         more => format!(", and {more} more must be replaced soon"),
     };
-    Some(format!("the token {} of {} {when}{others}", first.name.as_ref()?, first.user))
+    Some(format!("token {} of user {} {when}{others}", first.name.as_ref()?, first.user))
 }
 
 fn distant_voter(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {

@@ -317,7 +317,7 @@ fn check_comparison(
             for id in &differ {
                 let what =
                     format!("has a state hash that differs from the majority as of entry {index}");
-                let text = format!("{} {what}, so it rejoins as a new node", describe(*id));
+                let text = format!("{} {what}, so it will rejoin as a new node", describe(*id));
                 record(find(*id), text);
             }
             if !differ.contains(&myself) {
@@ -360,7 +360,7 @@ pub(crate) async fn quarantine(
 ) -> Quarantine {
     let HaltOrder { reason, resolution } = halt_order;
     replica.state_health().mark_corrupt(&reason);
-    replica.events().record(EventKind::Quarantined, format!("this replica halts: {reason}"));
+    replica.events().record(EventKind::Quarantined, format!("this replica is halting: {reason}"));
 
     let rejoins = matches!(resolution, Resolution::Rejoin { .. });
     let quarantine = Quarantine {

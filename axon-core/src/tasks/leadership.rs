@@ -143,7 +143,7 @@ impl Fitness {
             if replica.has_caught_up(target).await {
                 return Some(LeaderTransfer {
                     target,
-                    reason: "it prefers to be a follower".into(),
+                    reason: "leader prefers to be a follower".into(),
                 });
             }
         }

@@ -153,7 +153,7 @@ impl Coordinator {
 
         let changing = tokio::time::timeout(CHANGE_DEADLINE, self.roles.tick(replica));
         if let Ok(Err(reply)) = changing.await {
-            tracing::debug!("a planned change of the membership was postponed: {reply:?}");
+            tracing::debug!("a planned membership change was postponed: {reply:?}");
         }
     }
 
@@ -277,7 +277,8 @@ impl Coordinator {
         let version = replica.reader().cluster_version();
         if join.member.cluster_version < version {
             return Err(rejected(format!(
-                "{} supports cluster version {}, this cluster uses {version}: start a newer Axon",
+                "{} supports cluster version {}, but this cluster uses {version}: use a newer \
+                 version of Axon",
                 join.member.name, join.member.cluster_version
             )));
         }
@@ -514,7 +515,7 @@ async fn check_promotable(replica: &Replica, id: NodeId) -> Result<(), PeerReply
         return Err(unavailable(format!("{name} is shutting down")));
     }
     if report.pong.disk.is_low() {
-        return Err(rejected(format!("{name} is low on disk space: free some first")));
+        return Err(rejected(format!("{name} is low on disk space: free up space first")));
     }
     Ok(())
 }
@@ -531,7 +532,7 @@ async fn finish_upgrade(replica: &Replica) -> Decided {
         return Err(rejected(status.obstacles.join("; ")));
     }
     if status.target > status.current && alive.len() < ids.len() {
-        return Err(unavailable("a member does not respond"));
+        return Err(unavailable("a member is not responding"));
     }
 
     replica.upgrade_to(status.target, CHANGE_DEADLINE).await.map_err(unavailable)?;

@@ -43,7 +43,7 @@ async fn expect_archive_if_possible(replica: &Replica) {
 
     let changes = vec![Change::ArchiveExpected(true)];
     if let Err(error) = replica.write_housekeeping(ChangeSettings { changes }).await {
-        tracing::debug!("expecting the archive postponed: {error}");
+        tracing::debug!("postponed setting `archive-expected`: {error}");
     }
 }
 
@@ -51,7 +51,7 @@ async fn expect_archive_if_possible(replica: &Replica) {
 async fn count_new_quotas(replica: &Replica) {
     while replica.is_leader() && replica.reader().quotas().next_uncounted().is_some() {
         if let Err(error) = replica.write_housekeeping(CountUsage).await {
-            tracing::debug!("counting for a quota postponed: {error}");
+            tracing::debug!("postponed counting quota usage: {error}");
             return;
         }
     }

@@ -50,5 +50,5 @@ fn why_stale(replica: &Replica, has_applied: bool) -> Option<Error> {
     }
 
     let is_stuck = !replica.is_caught_up() && !has_applied;
-    is_stuck.then(|| not_ready("the leader's entries do not arrive"))
+    is_stuck.then(|| not_ready("log entries are not arriving from the leader"))
 }

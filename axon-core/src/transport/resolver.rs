@@ -152,7 +152,7 @@ impl Name {
             self.pending = None;
         }
 
-        match result.unwrap_or_else(|| Err("the name server does not answer".into())) {
+        match result.unwrap_or_else(|| Err("the name server is not responding".into())) {
             Ok(addresses) => {
                 self.addresses = addresses;
                 self.is_failing = false;

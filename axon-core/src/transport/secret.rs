@@ -205,11 +205,11 @@ fn check(line: &[u8]) -> Result<(), String> {
     let min = Secret::BYTES_MIN;
     let max = Secret::BYTES_MAX;
     if got < min {
-        return Err(format!("has {got} bytes, at least {min} are needed: {ADVICE}"));
+        return Err(format!("is {got} bytes long, but must be at least {min}: {ADVICE}"));
     }
     if got > max {
         return Err(format!(
-            "has {got} bytes, at most {max} are allowed: check that this is the right file"
+            "is {got} bytes long, but must be at most {max}: check that this is the right file"
         ));
     }
 

@@ -96,8 +96,8 @@ impl TcpTransport {
         let local = listener.local_addr().map_err(io_error)?;
         if secret.is_none() && !local.ip().is_loopback() {
             return Err(cannot_listen(
-                "anyone who can connect there could join the cluster: set `secret`, the same for every member \
-                 (--secret-file), or listen on 127.0.0.1"
+                "anyone who can connect to this address could join the cluster: set the same \
+                 `secret` on every member (--secret-file), or listen on 127.0.0.1"
                     .into(),
             ));
         }
@@ -206,7 +206,9 @@ fn advice(error: &io::Error) -> String {
                 .into()
         }
         io::ErrorKind::PermissionDenied => {
-            "permission denied: choose a port of 1024 or more, or grant the privilege".into()
+            "permission denied: choose port 1024 or higher, or allow the process to bind \
+             privileged ports"
+                .into()
         }
         io::ErrorKind::InvalidInput => format!("{error}: expected host:port"),
         _ => error.to_string(),

@@ -177,7 +177,7 @@ fn an_archive_that_vanishes_is_reported_and_an_older_copy_is_continued() {
             if vanishes {
                 bucket.objects().clear();
                 put(replica).await;
-                assert!(until_found(replica, "archive_error").await.contains("vanished"));
+                assert!(until_found(replica, "archive_error").await.contains("was replaced"));
                 assert!(bucket.objects().is_empty());
             }
             bucket.objects().clone_from(&older);
@@ -202,7 +202,7 @@ fn a_replica_that_starts_without_the_mount_of_its_archive_begins_no_other() {
         let revision = put(&replica).await;
         sleep(INTERVAL).await;
         assert_eq!(bucket.paths(""), [""; 0]);
-        assert!(until_found(&replica, "archive_error").await.contains("vanished"));
+        assert!(until_found(&replica, "archive_error").await.contains("was replaced"));
 
         *bucket.objects() = mounted;
         assert_eq!(archived(&replica).await.windows.len(), 1);
@@ -218,7 +218,7 @@ fn members_that_see_different_directories_at_one_path_write_one_archive() {
         let replicas = start(&[&bucket, &bucket, &unmounted], |_| {}).await;
         archived(&replicas[0]).await;
 
-        assert!(until_found(&replicas[2], "archive_error").await.contains("vanished"));
+        assert!(until_found(&replicas[2], "archive_error").await.contains("was replaced"));
         assert_eq!(unmounted.paths(""), [""; 0]);
     });
 }

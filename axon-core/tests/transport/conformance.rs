@@ -108,7 +108,7 @@ async fn a_silent_connection_is_dropped_after_a_deadline() {
 #[tokio::test]
 async fn other_machines_can_connect_only_with_a_secret() {
     let error = TcpTransport::bind("0.0.0.0:0", None).await.err().unwrap();
-    assert!(error.to_string().contains("set `secret`"), "{error}");
+    assert!(error.to_string().contains("set the same `secret`"), "{error}");
     let secret = Secret::new("86a3f7d0c1e95b24").unwrap();
     TcpTransport::bind("0.0.0.0:0", Some(&secret)).await.unwrap();
 }

@@ -211,7 +211,7 @@ mod tests {
             ("node1", "state_differs", differs, 1_000),
             ("node2", "state_differs", differs, 1_100),
             ("node3", "state_differs", differs, 1_100),
-            ("node3", "quarantined", "this replica halts: quarantined", 1_200),
+            ("node3", "quarantined", "this replica is halting: quarantined", 1_200),
             ("node3", "quarantined", "node3 was quarantined as id 3, and rejoined as id 4", 3_000),
         ]);
         let back = "node3 was quarantined as id 3, and rejoined as id 4";
@@ -222,8 +222,8 @@ mod tests {
     #[test]
     fn a_lost_quorum_is_recorded_once_and_an_election_for_each_node() {
         let got = recorded(&[
-            ("node1", "quorum_lost", "1 of 3 voters are reachable, 2 are needed", 1_000),
-            ("node2", "quorum_lost", "1 of 3 voters are reachable, 2 are needed", 2_000),
+            ("node1", "quorum_lost", "1 of 3 voters are reachable, and 2 are needed", 1_000),
+            ("node2", "quorum_lost", "1 of 3 voters are reachable, and 2 are needed", 2_000),
             ("node1", "election_started", "this replica started an election in term 7", 2_000),
             ("node2", "election_started", "this replica started an election in term 7", 2_000),
             ("node2", "warp_drive", "this replica is new", 2_000),
@@ -247,10 +247,12 @@ mod tests {
 
         let elected = event("leader_elected", "node2 (id 2) became leader in term 14");
         assert_eq!(elected, (node("node2"), Some(14), info));
-        let lost =
-            event("leadership_lost", "this replica is no longer the leader; it led in term 3");
+        let lost = event(
+            "leadership_lost",
+            "this replica is no longer the leader; it was the leader in term 3",
+        );
         assert_eq!(lost, (node("node1"), Some(3), warning));
-        let quorum = event("quorum_lost", "1 of 3 voters are reachable, 2 are needed");
+        let quorum = event("quorum_lost", "1 of 3 voters are reachable, and 2 are needed");
         assert_eq!(quorum, (None, None, error));
         assert_eq!(
             event("purged", "the log was purged up to entry 9"),

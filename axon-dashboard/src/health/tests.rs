@@ -88,11 +88,11 @@ impl TestNodes {
 
 /// Voters, learners, how many of all respond, whether there is a leader; and the sentence.
 const SENTENCES: &str = "\
-3 0 3 leads: Healthy. 3 of 3 voters online; the cluster survives 1 more failure.
-5 0 5 leads: Healthy. 5 of 5 voters online; the cluster survives 2 more failures.
-1 0 1 leads: No redundancy. 1 of 1 voters online; a failure stops writes.
-3 1 3 leads: Degraded. 3 of 3 voters online; writes continue, and the cluster survives 1 more failure.
-3 0 2 leads: Degraded. 2 of 3 voters online; writes continue, but another failure stops them.
+3 0 3 leads: Healthy. 3 of 3 voters online; the cluster can tolerate 1 more failure.
+5 0 5 leads: Healthy. 5 of 5 voters online; the cluster can tolerate 2 more failures.
+1 0 1 leads: No redundancy. 1 of 1 voters online; any failure will stop writes.
+3 1 3 leads: Degraded. 3 of 3 voters online; writes continue, and the cluster can tolerate 1 more failure.
+3 0 2 leads: Degraded. 2 of 3 voters online; writes continue, but one more failure will stop them.
 3 0 1 leads: No quorum. 1 of 3 voters online, 2 needed; writes and linearizable reads are rejected.
 3 0 0 -: No quorum. 0 of 3 voters online, 2 needed; writes and linearizable reads are rejected.
 0 0 0 -: This node has not joined a cluster yet.

@@ -25,7 +25,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     drop(routes);
     cluster.shutdown().await?;
     let listening = axon_core::Cluster::builder().in_memory().listen("127.0.0.1:0").init().start().await;
-    assert!(listening.is_err_and(|error| error.to_string().contains("the feature `tcp`")));
+    assert!(listening.is_err_and(|error| error.to_string().contains("the `tcp` feature")));
     println!("a replica works next to them");
     Ok(())
 }

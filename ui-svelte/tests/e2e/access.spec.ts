@@ -79,7 +79,7 @@ test.describe('with a user', () => {
 			await button(page, `Add ${kind}`).click();
 			await dialog.getByLabel('Name').fill(name);
 			await button(page, 'Save').click();
-			await expect(dialog.getByRole('alert')).toContainText('exists already');
+			await expect(dialog.getByRole('alert')).toContainText('already exists');
 			expect(await list()).toEqual(before);
 			await button(page, 'Cancel').click();
 

@@ -221,7 +221,7 @@ test('a node is decommissioned after its name was typed', async ({ page, cluster
 	await page.goto('/');
 	const health = page.getByTestId('health');
 	await expect(health.getByText('Degraded')).toHaveClass(/text-warn/);
-	await expect(health).toContainText('2 of 2 voters online; writes continue, but another failure');
+	await expect(health).toContainText('2 of 2 voters online; writes continue, but one more');
 	await expect(page.getByRole('list', { name: 'Findings' })).toContainText('no_fault_tolerance');
 
 	await page.goto(`/nodes/${name}`);

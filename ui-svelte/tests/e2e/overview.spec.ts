@@ -81,7 +81,7 @@ test.describe('failures', () => {
 		await expect(row(page, follower)).toContainText('Unreachable', { timeout: 6_000 });
 		await expect(inRing(page, follower)).toHaveAttribute('data-look', 'down');
 		await expect(health(page)).toContainText('Degraded');
-		await expect(health(page)).toContainText('another failure stops them');
+		await expect(health(page)).toContainText('one more failure will stop them');
 		await expect(page.getByTestId('online')).toHaveText('2/3');
 		await cluster.thaw(follower);
 		await expect(health(page)).toContainText('Healthy', { timeout: 20_000 });

@@ -26,7 +26,7 @@ test.describe('an operator', () => {
 		await expect(card).toContainText('Nearly full');
 
 		await add('6');
-		await expect(dialog).toContainText('This prefix has a quota already');
+		await expect(dialog).toContainText('This prefix already has a quota');
 		await dialog.getByRole('button', { name: 'Cancel' }).click();
 
 		await card.getByRole('button', { name: 'Edit the quota of shop/' }).click();

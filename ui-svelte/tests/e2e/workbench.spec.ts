@@ -400,7 +400,7 @@ test.describe('a new cluster of one node', () => {
 	}) => {
 		checks.expectStatus(503, /^\/v1\//);
 		await page.goto('/');
-		await expect(page.getByTestId('health')).toContainText(/No redundancy.*a failure stops writes/);
+		await expect(page.getByTestId('health')).toContainText(/No redundancy.*will stop writes/);
 		const [node] = await cluster.nodes();
 		await expect(page.getByTestId('snippet')).toContainText(`http://${node?.address}/v1/kv`);
 		await page.getByRole('radio', { name: 'Rust' }).check();

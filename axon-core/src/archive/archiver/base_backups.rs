@@ -86,7 +86,7 @@ async fn upload(archiver: &Archiver) -> Result<()> {
             ticks.next().await;
         }
     };
-    let timed_out = |_| ArchiveError::Unavailable("the upload of the log is too far behind".into());
+    let timed_out = |_| ArchiveError::Unavailable("the log upload is too far behind".into());
     timeout(LOG_DEADLINE, log_reaches_it).await.map_err(timed_out)?;
 
     let mut backup = BaseBackup {

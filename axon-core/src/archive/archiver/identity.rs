@@ -40,7 +40,7 @@ pub(super) async fn establish(archiver: &Archiver) -> Result<Option<u128>> {
         replica.linearize(config.request_timeout).await
     };
     if let Err(error) = recording.await {
-        tracing::debug!("recording the archive postponed: {error}");
+        tracing::debug!("postponed recording the archive: {error}");
     }
     recorded(archiver).await
 }
@@ -61,7 +61,7 @@ async fn recorded(archiver: &Archiver) -> Result<Option<u128>> {
     let row = runtime::blocking(move || view.row(Table::System, &key)).await?;
 
     let id = row.map(|row| codec::decode(&row)).transpose();
-    Ok(id.map_err(|error| corrupt("the id of the archive", error))?)
+    Ok(id.map_err(|error| corrupt("the archive id", error))?)
 }
 
 fn location(archiver: &Archiver) -> u128 {

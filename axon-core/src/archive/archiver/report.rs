@@ -157,9 +157,9 @@ fn unverified(known: &Known, interval: Duration, waited: Duration) -> Option<Str
     let failure =
         known.catalog.backups.iter().rev().find_map(|backup| backup.failure()?.error.clone());
     if let Some(damage) = failure.or(known.backup_damage.as_ref().map(ToString::to_string)) {
-        return Some(format!("a part of the archive cannot be restored: {damage}"));
+        return Some(format!("part of the archive cannot be restored: {damage}"));
     }
 
     let is_overdue = waited > interval.saturating_mul(2);
-    is_overdue.then(|| "the verification of the archive is overdue".into())
+    is_overdue.then(|| "archive verification is overdue".into())
 }

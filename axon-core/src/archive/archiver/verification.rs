@@ -150,8 +150,8 @@ async fn out_of_space(archiver: &Archiver, path: PathBuf, bytes: u64) -> Archive
     }
 
     let reason = format!(
-        "not enough disk space for a test restore: it needs about {} MiB besides the space that is \
-         kept for writes, and {} MiB are free",
+        "not enough disk space for a test restore: it needs about {} MiB in addition to the space \
+         reserved for writes, and {} MiB are free",
         bytes.div_ceil(1 << 20),
         free_bytes >> 20
     );

@@ -19,7 +19,7 @@ pub struct CheckpointLeases {
 
 impl ReplicatedCommand for CheckpointLeases {
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only a leader records the remaining time of leases"))
+        Err(invalid_request("only the leader can record the remaining time of leases"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

@@ -12,7 +12,7 @@ pub struct CountUsage;
 
 impl ReplicatedCommand for CountUsage {
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only a leader counts the usage of quotas"))
+        Err(invalid_request("only the leader can count quota usage"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

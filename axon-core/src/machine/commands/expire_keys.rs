@@ -23,7 +23,7 @@ pub struct ExpireKeys;
 
 impl ReplicatedCommand for ExpireKeys {
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only a leader expires keys"))
+        Err(invalid_request("only the leader can expire keys"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

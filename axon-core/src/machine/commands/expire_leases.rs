@@ -34,7 +34,7 @@ pub struct ExpireLeases {
 
 impl ReplicatedCommand for ExpireLeases {
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only a leader decides that a lease has expired"))
+        Err(invalid_request("only the leader can expire leases"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

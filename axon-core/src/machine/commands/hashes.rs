@@ -61,7 +61,7 @@ impl ReplicatedCommand for CompareHashes {
 
     /// It can halt replicas, so only the leader that gathered the reports may propose it.
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only a leader compares hashes"))
+        Err(invalid_request("only the leader can compare hashes"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

@@ -359,23 +359,23 @@ mod tests {
         let short_history = ChangeSettings { changes: vec![Change::HistoryBytes(1)] };
         for (command, reason) in [
             (short_history.into(), "history_bytes: must be at least 1MiB"),
-            (put("", "value"), "at least one byte"),
-            (put("a key", "value"), "key has 5 bytes, the limit is 4"),
-            (put("key", "long value"), "value has 10 bytes, the limit is 8"),
-            (Delete { key: "a key".into() }.into(), "key has 5 bytes"),
-            (once(put("key", "long value")), "value has 10 bytes"),
-            (txn(txn::Op::put("key", "long value")), "value has 10 bytes"),
-            (txn(txn::Op::get("")), "at least one byte"),
+            (put("", "value"), "must not be empty"),
+            (put("a key", "value"), "key is 5 bytes, but the limit is 4"),
+            (put("key", "long value"), "value is 10 bytes, but the limit is 8"),
+            (Delete { key: "a key".into() }.into(), "key is 5 bytes"),
+            (once(put("key", "long value")), "value is 10 bytes"),
+            (txn(txn::Op::put("key", "long value")), "value is 10 bytes"),
+            (txn(txn::Op::get("")), "must not be empty"),
             (bootstrap(), "only the first node"),
             (
                 CompareHashes(HashComparison { index: LogIndex(1), reports: Vec::new() }).into(),
-                "only a leader",
+                "only the leader",
             ),
-            (ExpireLeases { leases: Vec::new() }.into(), "only a leader"),
-            (CheckpointLeases { remaining: Vec::new() }.into(), "only a leader"),
+            (ExpireLeases { leases: Vec::new() }.into(), "only the leader"),
+            (CheckpointLeases { remaining: Vec::new() }.into(), "only the leader"),
             (
                 GrantLease { lease: None, ttl_millis: 999, for_lock: false }.into(),
-                "from 1 to 9,000,000,000 seconds",
+                "between 1 and 9,000,000,000",
             ),
             (
                 GrantLease { lease: Some(LeaseId(0)), ttl_millis: 1_000, for_lock: false }.into(),
@@ -383,7 +383,7 @@ mod tests {
             ),
             (
                 txn(txn::Op::put_expiring("k", "v", txn::Expiry::After { ttl_millis: 0 })),
-                "from 1 to 9,000,000,000 seconds",
+                "between 1 and 9,000,000,000",
             ),
         ] {
             let error = checked(command).unwrap_err();

@@ -28,7 +28,7 @@ impl ReplicatedCommand for Upgrade {
     /// Always refuses. Only commands from clients and other replicas are checked; the leader
     /// proposes its own `Upgrade` directly, in `Replica::upgrade_to`.
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only a leader raises the cluster version"))
+        Err(invalid_request("only the leader can raise the cluster version"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

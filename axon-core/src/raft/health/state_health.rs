@@ -41,7 +41,7 @@ impl StateHealth {
     pub(crate) fn check_not_deleted(&self) -> Result<(), Error> {
         if self.is_deleted() {
             let reason =
-                "its data directory was deleted: save a local backup before you restart it";
+                "its data directory was deleted: save a local backup before you restart the node";
             return Err(Error::NotReady { reason: reason.into() });
         }
         Ok(())

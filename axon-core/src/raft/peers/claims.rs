@@ -61,7 +61,7 @@ pub(crate) async fn claimed_elsewhere(
                  the existing cluster",
                 myself.name, claim.cluster_id, myself.cluster_id
             );
-            tracing::error!("this replica halts: {cause}");
+            tracing::error!("this replica is halting: {cause}");
             return Error::Halted { cause };
         }
 

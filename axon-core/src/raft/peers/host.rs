@@ -28,7 +28,7 @@ impl HostHooks {
     pub(crate) fn reply(&self, request: &[u8]) -> PeerReply {
         let Some(respond) = lock(&self.0).respond.clone() else {
             return PeerReply::Unavailable(
-                "its process serves no requests of other members".into(),
+                "its process does not serve requests from other members".into(),
             );
         };
         match respond(request) {

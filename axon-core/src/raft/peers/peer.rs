@@ -161,7 +161,7 @@ impl Peer {
 
         // A new refusal is logged at once; any other new error at most once in an interval.
         if let TransportError::Refused { reason, .. } = &error {
-            tracing::warn!("id {id} at {} rejects this replica: {reason}", self.address);
+            tracing::warn!("id {id} at {} rejected this replica: {reason}", self.address);
         } else if logged.is_some_and(|logged| logged.at.elapsed() < FAILURE_LOG_INTERVAL) {
             return;
         } else {

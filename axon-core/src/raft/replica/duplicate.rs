@@ -62,9 +62,9 @@ async fn runs_elsewhere(
 fn halted(myself: &Myself, other: &str) -> Error {
     let Myself { name, id, .. } = myself;
     let cause = format!(
-        "{name} (id {id}) already runs at {other}: the two data directories are copies of each other, \
-         and only one may be in use. To move the node, stop the other process first; to add a node, \
-         start it with a name of its own and an empty directory"
+        "{name} (id {id}) is already running at {other}: the two data directories are copies of \
+         each other, and only one may be in use. To move the node, stop the other process first; \
+         to add a node, start it with a unique name and an empty directory"
     );
     Error::Halted { cause }
 }
@@ -80,8 +80,8 @@ impl Replica {
         let Myself { id, name, peer_address, .. } = self.peers.myself();
         if sender == Some(*id) {
             let text = format!(
-                "a second process was started as {name} (id {id}), from a copy of this replica's \
-                 data directory: the copy halts"
+                "a second process was started as {name} (id {id}) from a copy of this replica's \
+                 data directory: the second process will halt"
             );
             self.events.record(EventKind::DuplicateIdentity, text);
         }
@@ -108,8 +108,8 @@ impl Replica {
         // A read barrier: it fails on a leader that is cut off, whose membership may be outdated.
         self.linearize(ANSWER_DEADLINE).await?;
         let text = format!(
-            "{} (id {id}) runs twice, at {old} and at {new}, from copies of one data directory: the one \
-             at {new} halts",
+            "{} (id {id}) is running at both {old} and {new}, from copies of the same data \
+             directory: the process at {new} will halt",
             known.name
         );
         self.events.add(Event::new(EventKind::DuplicateIdentity, text).about(known));

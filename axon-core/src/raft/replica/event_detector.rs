@@ -234,7 +234,8 @@ impl EventDetector {
         if let Some(LeaderTerm { id, term }) = self.last.leader
             && id.0 == now.myself
         {
-            let text = format!("this replica is no longer the leader; it led in term {term}");
+            let text =
+                format!("this replica is no longer the leader; it was the leader in term {term}");
             events.push(Event::new(EventKind::LeadershipLost, text).in_term(term));
         }
         if let Some(LeaderTerm { id, term }) = now.leader {
@@ -251,7 +252,7 @@ impl EventDetector {
         }
 
         let kind = if lost { EventKind::QuorumLost } else { EventKind::QuorumBack };
-        let text = format!("{alive} of {voters} voters are reachable, {needed} are needed");
+        let text = format!("{alive} of {voters} voters are reachable, and {needed} are needed");
         events.push(Event::new(kind, text));
     }
 
@@ -316,10 +317,11 @@ impl EventDetector {
                 let name = self.name(now, id);
                 let seconds = millis / 1_000;
                 let direction = if *offset > 0 { "ahead of" } else { "behind" };
-                let text = format!("the clock of {name} is {seconds} s {direction} this replica's");
+                let text =
+                    format!("the clock on {name} is {seconds} s {direction} this replica's clock");
                 events.push(Event::new(EventKind::ClockSkew, text));
             } else if millis < CLOCK_SKEW_MILLIS / 2 && self.skewed.remove(&id) {
-                let text = format!("the clock of {} is in sync again", self.name(now, id));
+                let text = format!("the clock on {} is in sync again", self.name(now, id));
                 events.push(Event::new(EventKind::ClockBack, text));
             }
         }
@@ -458,7 +460,7 @@ mod tests {
         let lost =
             ReplicaSample { campaigned: None, leader: Some(leader_in_term(2, 6)), ..start() };
         let deposed = [
-            "leadership_lost: this replica is no longer the leader; it led in term 5",
+            "leadership_lost: this replica is no longer the leader; it was the leader in term 5",
             "leader_elected: b (id 2) became leader in term 6",
         ];
         assert_eq!(texts(event_detector.compare(lost)), deposed);
@@ -507,10 +509,10 @@ mod tests {
         assert_eq!(offset(1_500), [""; 0]);
         assert_eq!(
             offset(-9_000),
-            ["clock_skew: the clock of b (id 2) is 9 s behind this replica's"]
+            ["clock_skew: the clock on b (id 2) is 9 s behind this replica's clock"]
         );
         assert_eq!(offset(1_500), [""; 0]);
-        assert_eq!(offset(0), ["clock_back: the clock of b (id 2) is in sync again"]);
+        assert_eq!(offset(0), ["clock_back: the clock on b (id 2) is in sync again"]);
     }
 
     #[test]
@@ -558,9 +560,9 @@ mod tests {
         let mut event_detector = EventDetector::new(start());
         let lost = Quorum { alive: 1, needed: 2, voters: 3, lost: true };
         let gone = texts(event_detector.compare(ReplicaSample { quorum: lost, ..start() }));
-        assert_eq!(gone, ["quorum_lost: 1 of 3 voters are reachable, 2 are needed"]);
+        assert_eq!(gone, ["quorum_lost: 1 of 3 voters are reachable, and 2 are needed"]);
         let back = texts(event_detector.compare(start()));
-        assert_eq!(back, ["quorum_back: 2 of 3 voters are reachable, 2 are needed"]);
+        assert_eq!(back, ["quorum_back: 2 of 3 voters are reachable, and 2 are needed"]);
 
         let purged = |index, after| {
             let answered = BTreeMap::from([(2, true), (3, true)]);

@@ -376,9 +376,9 @@ impl Replica {
     /// clusters would take writes.
     pub(crate) fn check_split_brain(&self) -> Result<(), Error> {
         match self.other_clusters() {
-            Some(found) if self.voter_count() < 2 => {
-                Err(Error::NotReady { reason: format!("{found}; `axon doctor` has the remedy") })
-            }
+            Some(found) if self.voter_count() < 2 => Err(Error::NotReady {
+                reason: format!("{found}; run `axon doctor` to see how to fix this"),
+            }),
             _ => Ok(()),
         }
     }

@@ -32,7 +32,7 @@ impl Support {
         match self.running {
             None => Some(format!("{name} is unreachable: start it, or remove it")),
             Some(version) if version < target => Some(format!(
-                "{name} supports only cluster version {version}: restart it with the new program"
+                "{name} supports only cluster version {version}: restart it with the new binary"
             )),
             Some(_) => None,
         }
@@ -109,6 +109,6 @@ mod tests {
         );
 
         replica.upgrade_to(next, Duration::from_secs(1)).await.unwrap_err();
-        assert!(cluster.stopped().await.to_string().contains("start a newer Axon"));
+        assert!(cluster.stopped().await.to_string().contains("use a newer version"));
     }
 }

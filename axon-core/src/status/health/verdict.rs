@@ -43,9 +43,9 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             name: "not_joined",
             severity: Critical,
             alert_after_seconds: 30,
-            meaning: "The node has not joined a cluster yet, so it knows no members.",
-            remedy: "the log of each node says what it waits for; if all data directories were \
-                     lost, run `axon-server restore` on one node",
+            meaning: "The node has not joined a cluster yet, so it doesn't know of any members.",
+            remedy: "check each node's log to see what it is waiting for; if all data directories \
+                     were lost, run `axon-server restore` on one node",
         },
         ClusterCheck::Cluster(not_joined),
     ),
@@ -54,9 +54,10 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             name: HealthState::NoLeader.as_str(),
             severity: Critical,
             alert_after_seconds: 3,
-            meaning: "Enough voters are reachable, but none leads them. Writes wait, or fail.",
-            remedy: "an election takes a second; if this lasts, check the network between the \
-                     voters, and read their logs",
+            meaning: "Enough voters are reachable, but there is no leader. Writes are delayed or \
+                      fail.",
+            remedy: "an election normally takes about a second; if the problem persists, check the \
+                     voters' logs and the network between them",
         },
         ClusterCheck::Cluster(no_leader),
     ),
@@ -65,10 +66,10 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             name: HealthState::ReadOnly.as_str(),
             severity: Critical,
             alert_after_seconds: 3,
-            meaning: "Enough voters are reachable, but too few of them can take writes, or the \
-                      quota of the whole store is full.",
-            remedy: "follow the other findings, which name the cause; with full disks or a full \
-                     quota, deletes still work",
+            meaning: "Enough voters are reachable, but too few of them can accept writes, or the \
+                      store-wide quota is full.",
+            remedy: "see the other findings for the cause; you can still delete keys when the \
+                     disks or the quota are full",
         },
         ClusterCheck::Cluster(read_only),
     ),
@@ -77,9 +78,9 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             name: "no_fault_tolerance",
             severity: Warning,
             alert_after_seconds: 300,
-            meaning: "Writes stop if one more voter fails.",
-            remedy: "stop no voter; repair or replace those that do not work, or add one with \
-                     `axon member invite`",
+            meaning: "Writes will stop if one more voter fails.",
+            remedy: "don't stop any voter; repair or replace the failed voters, or add a voter \
+                     with `axon member invite`",
         },
         ClusterCheck::Cluster(no_fault_tolerance),
     ),
@@ -88,7 +89,8 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             name: "single_voter",
             severity: Info,
             alert_after_seconds: 0,
-            meaning: "The cluster has one voter, and stops with it.",
+            meaning: "The cluster has only one voter, so it is unavailable whenever that voter is \
+                      down.",
             remedy: "add two members with `axon member invite`, or, if there are standbys, run \
                      `axon config set voters 3`",
         },
@@ -99,10 +101,10 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             name: "member_unreachable",
             severity: Warning,
             alert_after_seconds: 10,
-            meaning: "No other member reaches this one, and it is not a standby.",
-            remedy: "start NAME, or check its network; if it is lost and the others have a quorum, \
-                     start an empty node with its settings, with `replace`, and with `join` unless \
-                     it has `members`",
+            meaning: "No other member can reach this member, and it is not a standby.",
+            remedy: "start NAME, or check its network; if it is permanently lost and the other \
+                     members have a quorum, start an empty node with the same settings plus \
+                     `replace`, and also set `join` unless the node uses `members`",
         },
         ClusterCheck::EachMember(member_unreachable),
     ),
@@ -111,9 +113,9 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             name: "partial_partition",
             severity: Warning,
             alert_after_seconds: 10,
-            meaning: "A member does not reach another one, although others do, or only on a \
-                      connection that is already open.",
-            remedy: "check the routes, the firewall and the MTU between them",
+            meaning: "A member cannot reach a peer that other members can reach, or can reach it \
+                      only over a connection that is already open.",
+            remedy: "check the routes, the firewall and the MTU between these members",
         },
         ClusterCheck::Cluster(partial_partition),
     ),
@@ -122,9 +124,9 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             name: "member_not_ready",
             severity: Warning,
             alert_after_seconds: 30,
-            meaning: "A member cannot serve, although the cluster takes writes.",
-            remedy: "send its clients to other nodes, and restart no other voter until NAME is \
-                     ready",
+            meaning: "A member cannot serve requests, although the cluster is accepting writes.",
+            remedy: "send its clients to other nodes, and don't restart any other voter until NAME \
+                     is ready",
         },
         ClusterCheck::EachMember(member_not_ready),
     ),
@@ -133,9 +135,9 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             name: "disk_full",
             severity: Critical,
             alert_after_seconds: 3,
-            meaning: "A member has too little disk space for writes.",
-            remedy: "enlarge the disk of NAME, free space on it, or delete keys; `axon du` shows \
-                     what the store holds",
+            meaning: "A member does not have enough disk space for writes.",
+            remedy: "enlarge the disk on NAME, free up space, or delete keys; `axon du` shows what \
+                     is using space in the store",
         },
         ClusterCheck::EachMember(disk_full),
     ),
@@ -144,8 +146,8 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             name: "disk_stalled",
             severity: Critical,
             alert_after_seconds: 3,
-            meaning: "A write of a member does not become durable.",
-            remedy: "read the log of NAME, and check its disk, its free inodes and its kernel log",
+            meaning: "A disk write on a member is not completing.",
+            remedy: "check the Axon log, the disk, the free inodes and the kernel log on NAME",
         },
         ClusterCheck::EachMember(disk_stalled),
     ),
@@ -154,10 +156,11 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             name: "directory_deleted",
             severity: Critical,
             alert_after_seconds: 0,
-            meaning: "The files of a running member were deleted or moved. It acknowledges no more \
-                      writes, and has its data only until it stops.",
-            remedy: "take a local backup from NAME (`axon backup save --local`) before you stop it; \
-                     then replace it, or restore that backup if no other member has its files",
+            meaning: "A running member's files were deleted or moved. The member no longer \
+                      acknowledges writes, and will lose its data when it stops.",
+            remedy: "take a local backup from NAME (`axon backup save --local`) before you stop \
+                     it; then replace the member, or restore the backup if no other member still \
+                     has its files",
         },
         ClusterCheck::EachMember(directory_deleted),
     ),
@@ -166,9 +169,9 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             name: "secret_missing",
             severity: Warning,
             alert_after_seconds: 300,
-            meaning: "All running members were invited. None has the cluster's secret, so none can \
-                      renew certificates or invite a node.",
-            remedy: "restart one member with the cluster's secret in place of its invitation",
+            meaning: "All running members joined by invitation. None of them has the cluster \
+                      secret, so they cannot renew certificates or invite nodes.",
+            remedy: "restart one member with the cluster secret instead of its invitation",
         },
         ClusterCheck::Cluster(secret_missing),
     ),
@@ -177,8 +180,8 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             name: "mixed_versions",
             severity: Info,
             alert_after_seconds: 0,
-            meaning: "The members run different versions of Axon.",
-            remedy: "upgrade the others, one at a time; then see `axon upgrade status`",
+            meaning: "The members are running different versions of Axon.",
+            remedy: "upgrade the remaining members one at a time, then check `axon upgrade status`",
         },
         ClusterCheck::Cluster(mixed_versions),
     ),
@@ -269,18 +272,18 @@ impl<'a> ClusterFacts<'a> {
         }
 
         let tolerance = match self.failures_tolerated {
-            0 => "another failure stops writes".to_owned(),
-            1 => "the cluster survives 1 more failure".to_owned(),
-            more => format!("the cluster survives {more} more failures"),
+            0 => "one more failure will stop writes".to_owned(),
+            1 => "the cluster can tolerate 1 more failure".to_owned(),
+            more => format!("the cluster can tolerate {more} more failures"),
         };
 
         match state {
             HealthState::Healthy if total < REDUNDANT_VOTERS => {
-                format!("No redundancy. {voters}; a failure stops writes.")
+                format!("No redundancy. {voters}; any failure will stop writes.")
             }
             HealthState::Healthy => format!("Healthy. {voters}; {tolerance}."),
             HealthState::Degraded if self.failures_tolerated == 0 => {
-                format!("Degraded. {voters}; writes continue, but another failure stops them.")
+                format!("Degraded. {voters}; writes continue, but one more failure will stop them.")
             }
             HealthState::Degraded => {
                 format!("Degraded. {voters}; writes continue, and {tolerance}.")
@@ -320,7 +323,7 @@ fn not_joined(facts: &ClusterFacts<'_>) -> Option<String> {
 }
 
 fn no_leader(facts: &ClusterFacts<'_>) -> Option<String> {
-    (facts.outage == Some(HealthState::NoLeader)).then(|| "no leader is elected".into())
+    (facts.outage == Some(HealthState::NoLeader)).then(|| "no leader has been elected".into())
 }
 
 fn read_only(facts: &ClusterFacts<'_>) -> Option<String> {
@@ -336,7 +339,7 @@ fn read_only(facts: &ClusterFacts<'_>) -> Option<String> {
 
     let VoterCount { total, working, needed, .. } = facts.voters;
     let failed = facts.failed_voters();
-    Some(format!("{working} of {total} voters can write, {needed} needed; {failed} cannot"))
+    Some(format!("{working} of {total} voters can write, {needed} needed; {failed} cannot write"))
 }
 
 fn no_fault_tolerance(facts: &ClusterFacts<'_>) -> Option<String> {
@@ -353,13 +356,14 @@ fn no_fault_tolerance(facts: &ClusterFacts<'_>) -> Option<String> {
     } else if total < REDUNDANT_VOTERS {
         "both voters are needed".into()
     } else {
-        "not all voters reach each other".into()
+        "some voters cannot reach each other".into()
     };
-    Some(format!("no further voter may fail: {cause}"))
+    Some(format!("one more voter failure will stop writes: {cause}"))
 }
 
 fn single_voter(facts: &ClusterFacts<'_>) -> Option<String> {
-    (facts.voters.total == 1).then(|| "the cluster has one voter, and stops with it".into())
+    (facts.voters.total == 1)
+        .then(|| "the cluster has only one voter, which is a single point of failure".into())
 }
 
 fn member_unreachable(facts: &ClusterFacts<'_>, member: &MemberView) -> Option<String> {
@@ -386,7 +390,7 @@ fn partial_partition(facts: &ClusterFacts<'_>) -> Option<String> {
         }
 
         for to in online.iter().filter(|to| view.is_cut(from.id, to.id)) {
-            cuts.push(format!("{} does not reach {}", from.name, to.name));
+            cuts.push(format!("{} cannot reach {}", from.name, to.name));
         }
         for to in online.iter().filter(|to| view.cannot_dial(from.id, to.id)) {
             cuts.push(format!("{} cannot open a new connection to {}", from.name, to.name));
@@ -407,7 +411,7 @@ fn member_not_ready(facts: &ClusterFacts<'_>, member: &MemberView) -> Option<Str
 
 fn disk_full(_: &ClusterFacts<'_>, member: &MemberView) -> Option<String> {
     let is_full = member.report.as_ref()?.disk == DiskState::Full;
-    is_full.then(|| format!("{} has too little disk space for writes", member.name))
+    is_full.then(|| format!("{} does not have enough disk space for writes", member.name))
 }
 
 fn disk_stalled(_: &ClusterFacts<'_>, member: &MemberView) -> Option<String> {
@@ -425,7 +429,7 @@ fn secret_missing(facts: &ClusterFacts<'_>) -> Option<String> {
     if facts.leader.is_none() || !all_are_invited {
         return None;
     }
-    Some("no running member has the cluster's secret, so certificates are not renewed".into())
+    Some("no running member has the cluster secret, so certificates cannot be renewed".into())
 }
 
 fn mixed_versions(facts: &ClusterFacts<'_>) -> Option<String> {

@@ -200,8 +200,8 @@ impl DataDir {
         if engine.exists(path)? {
             return Err(StorageError::mismatch(
                 path,
-                "the directory contains a log or state but no identity: restore the file \
-                 `identity`, or, if the other members are healthy, replace this one",
+                "the directory contains a log or state but no identity: restore the `identity` \
+                 file, or replace this member if the other members are healthy",
             ));
         }
 

@@ -89,12 +89,12 @@ impl Quarantine {
             return format!("{name} (id {node_id}) rejoined as id {id}: {reason}");
         }
         if self.resolution == Resolution::DropHistory {
-            return format!("{name} has dropped its damaged history, and kept all keys: {reason}");
+            return format!("{name} dropped its damaged history and kept all keys: {reason}");
         }
 
         let kept = self.old_files_dir();
         format!(
-            "{name} was quarantined as id {node_id}, and rejoined as id {id}; its former files are \
+            "{name} was quarantined as id {node_id} and rejoined as id {id}; its old files are \
              kept in {kept}: {reason}"
         )
     }

@@ -189,10 +189,10 @@ impl<I, T, K: Key> fmt::Debug for Index<I, T, K> {
 impl<I, T, K> IndexState<I, T, K> {
     /// Returns `value` with its index key, unless deriving that panics.
     fn entry(&self, value: &Arc<T>) -> Option<(I, Arc<T>)> {
-        match catch_panic("the function of an index", || Ok((self.derive)(value))) {
+        match catch_panic("an index function", || Ok((self.derive)(value))) {
             Ok(index_key) => Some((index_key, value.clone())),
             Err(panic) => {
-                tracing::warn!("{panic}; the index leaves the value out");
+                tracing::warn!("{panic}; the value is omitted from the index");
                 None
             }
         }

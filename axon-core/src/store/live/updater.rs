@@ -194,7 +194,7 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
         };
 
         if let Some(Err(error)) = &value {
-            tracing::warn!("{error}; the live view leaves the key out");
+            tracing::warn!("{error}; the key is omitted from the live view");
         }
         LiveChange { stored_key, key: key.ok(), value }
     }

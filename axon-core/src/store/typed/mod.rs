@@ -376,7 +376,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
 
     pub(super) fn key_of(&self, stored_key: &Bytes) -> Result<K, Error> {
         let key = stored_key.strip_prefix(&*self.prefix).and_then(key::decode);
-        key.ok_or_else(|| invalid(stored_key, "the key does not have the type of this prefix"))
+        key.ok_or_else(|| invalid(stored_key, "the key does not match the key type of this prefix"))
     }
 
     pub(super) fn value_of(stored: &KeyValue) -> Result<T, Error> {
@@ -416,7 +416,8 @@ fn check_is_data(key: &Bytes, expiry: Expiry) -> Result<(), Error> {
     match expiry {
         Expiry::Lease(lease) if lease.queue_of(key).is_some() => Err(invalid(
             key,
-            "a key that is named after its lease belongs to a lock: add something to its name",
+            "a key that is named after its lease is treated as part of a lock: use a different key \
+             name",
         )),
         _ => Ok(()),
     }

@@ -9,7 +9,7 @@ pub(super) fn differs(facts: &ReplicaFacts<'_>) -> Option<String> {
 
     let votes = members.iter().any(|entry| entry.is_voter && entry.id == facts.replica.id());
     if votes && facts.config.promotion == Promotion::Never {
-        differences.push("is set to be a read replica, but votes".to_owned());
+        differences.push("is configured as a read replica, but is a voter".to_owned());
     }
 
     if let Origin::Members(listed) = &facts.config.origin

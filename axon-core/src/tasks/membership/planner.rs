@@ -139,7 +139,7 @@ impl Planner {
             |standby: &&Observed| self.namesakes(standby).any(|other| self.votes(other));
         let Observed { id, member, .. } = self.successors().find(replaces_voter)?;
 
-        let text = format!("promoting {}: it replaces the voter with its name", member.name);
+        let text = format!("promoting {}: it replaces the voter with the same name", member.name);
         Some(MembershipPlan { step: PlanStep::Promote(*id), text })
     }
 
@@ -156,7 +156,8 @@ impl Planner {
         })?;
 
         let wanted = self.voters_wanted;
-        let text = format!("demoting {}: there are {count} voters, not {wanted}", member.name);
+        let text =
+            format!("demoting {}: there are {count} voters instead of {wanted}", member.name);
         Some(MembershipPlan { step: PlanStep::Demote(*id), text })
     }
 
@@ -211,7 +212,7 @@ impl Planner {
         }
 
         let reason = if placement.shared_zones < current.shared_zones {
-            "this spreads the votes over the zones"
+            "this spreads the voters across zones"
         } else {
             "listed members are preferred"
         };
@@ -235,7 +236,7 @@ impl Planner {
 
             let is_successor = |other: &Observed| other.id > *id && other.is_reliable();
             let reason = if self.namesakes(observed).any(is_successor) {
-                "a new member has its name".to_owned()
+                "a new member has the same name".to_owned()
             } else if limit.is_some_and(|limit| *duration >= limit) {
                 format!("it has been gone for {} s", duration.as_secs())
             } else {

@@ -83,7 +83,7 @@ impl RoleTracker {
             if self.planner(replica).expects_successor(id) {
                 return Err(unavailable("no standby is ready"));
             }
-            tracing::info!("id {id} stays a voter while it is down: no standby takes its vote");
+            tracing::info!("id {id} remains a voter while it is down: no standby can replace it");
             break;
         }
         Ok(PeerReply::Done)
@@ -211,7 +211,7 @@ impl RoleTracker {
         if let Some(record) = self.records.get_mut(&standby) {
             record.passed_over_at = Some(runtime::now());
         }
-        Err(unavailable(format!("id {standby} cannot take a vote now")))
+        Err(unavailable(format!("id {standby} cannot become a voter right now")))
     }
 }
 

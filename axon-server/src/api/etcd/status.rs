@@ -118,7 +118,7 @@ impl GrpcStatus {
     pub(super) fn after_write(self, revision: Revision) -> Self {
         let cause = self.message.trim_start_matches("etcdserver: ");
         let error = format!(
-            "etcdserver: the write was applied at revision {revision}, but its result is lost: {cause}"
+            "etcdserver: the write was applied at revision {revision}, but its result was lost: {cause}"
         );
         Self::new(GrpcCode::Unknown, error)
     }

@@ -75,7 +75,7 @@ describe("the types of the servers' API match the fixtures", () => {
 			type: 'about:blank',
 			title: 'No quorum',
 			status: 503,
-			error: '1 of 3 voters is reachable, 2 are needed',
+			error: '1 of 3 voters is reachable, but 2 are needed',
 			code: 'no_quorum',
 			retryable: true,
 			outcome: 'not_applied',

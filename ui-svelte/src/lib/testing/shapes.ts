@@ -51,7 +51,7 @@ export function aCluster(but: Partial<Cluster> = {}): Cluster {
 		id: 'c0ffee',
 		name: '',
 		health: 'healthy',
-		sentence: 'Healthy. 3 of 3 voters online; the cluster survives 1 more failure.',
+		sentence: 'Healthy. 3 of 3 voters online; the cluster can tolerate 1 more failure.',
 		since: 1_000,
 		term: 4,
 		leader: 'node2',
