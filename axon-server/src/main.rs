@@ -18,6 +18,7 @@ use axon_server::wire::HostPort;
 use axon_server::{exit_code, net};
 use rustix::fs::Mode;
 use std::io::{self, ErrorKind, Write};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -250,13 +251,19 @@ async fn run(settings: &ServerSettings) -> Result<(), FatalError> {
 
     let listener = listen(&settings.listen, "--listen").await?;
     // Core binds the peer address itself. Trying it here finds a conflict before the disk is used.
-    drop(listen(&settings.peer_listen, "--peer-listen").await?);
+    if !settings.is_standalone() {
+        drop(listen(&settings.peer_listen, "--peer-listen").await?);
+    }
     let api = listener.local_addr().map_err(|error| {
         FatalError::new(format!("cannot determine the port of {}: {error}", settings.listen))
     })?;
 
     settings.accept_invitation().await.map_err(FatalError::new)?;
     let config = settings.config(api.port());
+    let directory = config.data_dir.clone().unwrap_or_default();
+    if settings.is_standalone() {
+        check_no_peers(&directory)?;
+    }
     check_something_to_run(&config)?;
     let advertised = config.api_address.clone();
     let mut signals = StopSignals::new()?;
@@ -276,6 +283,10 @@ async fn run(settings: &ServerSettings) -> Result<(), FatalError> {
 
     let version = axon_server::wire::VERSION;
     tracing::info!(name = settings.options.name, %api, advertised, version, "serving");
+    if settings.is_standalone() {
+        let path = directory.display();
+        tracing::info!("standalone node: data in ./{path}, dashboard at http://{api}/ui");
+    }
     if settings.options.insecure {
         tracing::warn!("--insecure: every client that can connect may read and change all data");
     }
@@ -379,6 +390,19 @@ async fn listen(address: &HostPort, flag: &str) -> Result<TcpListener, FatalErro
         let line = format!("cannot listen on {address}: {error}; {advice} ({flag})");
         FatalError::io(&error, line)
     })
+}
+
+/// Rejects the directory of a standalone node that has since grown into a cluster. Without a peer
+/// port, the node would be cut off from the other members.
+fn check_no_peers(directory: &Path) -> Result<(), FatalError> {
+    if Cluster::data_dir_has_peers(directory)? {
+        let path = directory.display();
+        return Err(FatalError::usage(format!(
+            "{path} belongs to a cluster with other members: start this node with `axon-server run \
+             --name NAME --data-dir {path}` and its other settings"
+        )));
+    }
+    Ok(())
 }
 
 /// Rejects an empty directory without members to join: `run` does not create a cluster.

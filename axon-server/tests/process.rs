@@ -1,10 +1,11 @@
 //! Tests the process: start, errors at the start, stop and restart.
 
-use axon_testkit::harness::http::RawConnection;
+use axon_testkit::harness::http::{RawConnection, WAIT_MAX};
 use axon_testkit::harness::running::{Running, program, run_to_end, wait};
+use axon_testkit::within;
 use rustix::process::Signal;
 use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 
 /// Checks that the program exits with `code` and a single line that contains `parts`.
@@ -38,7 +39,7 @@ fn init(directory: &Path) -> String {
 #[test]
 fn an_invalid_command_line_is_one_line_and_code_2() {
     fails(&["--nam", "n1"], 2, &["--nam", "--help"]);
-    fails(&[], 2, &["--name", "AXON_NAME"]);
+    fails(&["run"], 2, &["--name", "AXON_NAME"]);
     fails(&["--name", "n1"], 2, &["--data-dir"]);
     for filter in ["a=b=c", "warning"] {
         fails(&["--name", "n1", "--data-dir", "d", "--log", filter], 2, &["--log", filter]);
@@ -75,6 +76,41 @@ fn run_does_not_create_a_cluster() {
     std::fs::create_dir(&missing).unwrap();
     fails(&arguments, 1, &[directory, "axon-server init", "--join"]);
     assert_eq!(std::fs::read_dir(&missing).unwrap().count(), 0);
+}
+
+#[test]
+fn a_standalone_node_keeps_its_data_and_needs_settings_once_it_has_peers() {
+    let parent = tempfile::tempdir().unwrap();
+    let standalone = || {
+        let mut command = program(&["--listen", "127.0.0.1:0"]);
+        command.current_dir(parent.path()).env_remove("NOTIFY_SOCKET");
+        command
+    };
+    Running::launch(standalone()).call("PUT", "/v1/kv/greeting", "hello");
+    assert_eq!(Running::launch(standalone()).call("GET", "/v1/kv/greeting", ""), "hello");
+
+    // With a name and a data directory, the same replica accepts other members.
+    let data = parent.path().join("axon-standalone");
+    let mut first = start(&data);
+    let peer = within(WAIT_MAX, "the node has a peer address", || {
+        let listed = first.get_json("/v1/members")?;
+        listed["members"][0]["peer_address"].as_str()?.parse::<SocketAddr>().ok()
+    });
+    let mut joining = program(&["--name", "n2", "--data-dir", "n2", "--listen", "127.0.0.1:0"]);
+    joining.current_dir(parent.path()).arg("--join").arg(peer.to_string());
+    let second = Running::launch(joining);
+    assert_eq!(second.call("GET", "/v1/kv/greeting", ""), "hello");
+
+    within(WAIT_MAX, "the first node records its peer", || {
+        let recorded = std::fs::read(data.join("peers")).ok()?;
+        String::from_utf8_lossy(&recorded).contains("127.0.0.1").then_some(())
+    });
+    first.kill();
+
+    let mut refused = standalone().spawn().unwrap();
+    assert_eq!(wait(&mut refused).code(), Some(2));
+    let error = std::io::read_to_string(refused.stderr.unwrap()).unwrap();
+    assert!(error.contains("a cluster with other members"), "{error}");
 }
 
 #[test]

@@ -491,6 +491,14 @@ async fn invite(axon: &Axon, host: Option<String>) -> Result {
 
     let peers: Vec<_> = cluster.responsive().map(|member| escaped(&member.peer_address)).collect();
     let peers = peers.join(",");
+    if peers.is_empty() {
+        let failure = FailureCode::Failed.because("no running member listens for peers");
+        return Err(failure.hint(
+            "if this is a standalone node, restart it with `axon-server run --name node1 \
+             --data-dir axon-standalone`",
+        ));
+    }
+
     if axon.json {
         return terminal::json(&json!({ "join": peers }));
     }

@@ -94,6 +94,19 @@ impl Cluster {
         Ok(DataDir::check_format(path)?)
     }
 
+    /// Reports whether the stopped replica in the data directory `path` knows of other members.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] if the directory is in use or cannot be opened.
+    #[cfg(feature = "serve")]
+    pub fn data_dir_has_peers(path: &Path) -> Result<bool, Error> {
+        if !DataDir::holds_replica(path) {
+            return Ok(false);
+        }
+        let peers = DataDir::lock(path)?.peers();
+        Ok(peers.is_some_and(|peers| !peers.is_empty()))
+    }
+
     /// Waits until this replica has applied a change that the leader has just acknowledged.
     async fn wait_until_visible(&self) {
         // The change has succeeded, even if this replica cannot reach the leader now.

@@ -10,6 +10,7 @@ pub mod access;
 mod offline;
 mod settings;
 mod sources;
+mod standalone;
 mod syntax;
 mod table;
 mod values;
@@ -34,6 +35,7 @@ const PROGRAM: &str = "axon-server";
 
 // These texts are wrapped by hand: clap would break the examples.
 const SHORT_HELP: &str = "\
+Without arguments, runs a standalone node with its data in ./axon-standalone.
 `axon-server help run` lists all settings, with examples and exit codes. Each can
 also be set in the environment (AXON_DATA_DIR) or in the --config file (data_dir).";
 
@@ -146,7 +148,7 @@ pub fn parse(
     environment: &BTreeMap<OsString, OsString>,
 ) -> Result<ServerCommand, ArgsError> {
     let matches = parser().try_get_matches_from(arguments).map_err(|error| args_error(&error))?;
-    let (verb, flags) = matches.subcommand().unwrap_or(("run", &matches));
+    let (verb, flags) = matches.subcommand().unwrap_or(("", &matches));
 
     let mut known: Vec<_> =
         SETTINGS.iter().map(|setting| sources::variable(setting.flag)).collect();
@@ -159,8 +161,23 @@ pub fn parse(
         "ca" => parse_ca(flags, environment).map(ServerCommand::Ca),
         "init" => ServerSettings::for_init(&read_all(flags, environment)?).map(ServerCommand::Init),
         "invite" => parse_invite(flags, environment).map(ServerCommand::Invite),
-        _ => parse_run(flags, environment).map(ServerCommand::Run),
+        "run" => parse_run(flags, environment).map(ServerCommand::Run),
+        _ => parse_default(flags, environment).map(ServerCommand::Run),
     }
+}
+
+/// Parses a command line without a subcommand. It means `run` if it identifies a replica.
+fn parse_default(
+    flags: &ArgMatches,
+    environment: Environment<'_>,
+) -> Result<ServerSettings, ArgsError> {
+    reject_cluster_id(flags)?;
+    let values = read_all(flags, environment)?;
+
+    if values.name.is_none() && values.config.data_dir.is_none() {
+        return standalone::settings(values, environment);
+    }
+    run_settings(&values, environment)
 }
 
 fn parse_run(
@@ -168,13 +185,18 @@ fn parse_run(
     environment: Environment<'_>,
 ) -> Result<ServerSettings, ArgsError> {
     reject_cluster_id(flags)?;
-    let values = read_all(flags, environment)?;
+    run_settings(&read_all(flags, environment)?, environment)
+}
 
+fn run_settings(
+    values: &ArgValues,
+    environment: Environment<'_>,
+) -> Result<ServerSettings, ArgsError> {
     // With a token file, an empty variable counts as unset. Without one it is kept, and then
     // rejected as an invalid token: the node must not silently run without a token.
     let token = environment.get(OsStr::new(access::TOKEN_VARIABLE));
     let token = token.filter(|text| !text.is_empty() || values.token_file.is_none()).cloned();
-    ServerSettings::for_run(&values, token)
+    ServerSettings::for_run(values, token)
 }
 
 fn parse_invite(flags: &ArgMatches, environment: Environment<'_>) -> Result<Invitation, ArgsError> {

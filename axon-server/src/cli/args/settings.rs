@@ -28,7 +28,7 @@ const CONNECTION_BYTES: usize = 48 << 10;
 pub struct ServerSettings {
     /// The listen address of the API.
     pub listen: HostPort,
-    /// The listen address for other replicas.
+    /// The listen address for other replicas. A standalone node does not use it.
     pub peer_listen: HostPort,
     /// The advertised address, if it differs from the listen addresses.
     advertise: Option<Advertise>,
@@ -211,6 +211,19 @@ impl ServerSettings {
 
         settings.check_ranges().map_err(ArgsError::Usage)?;
         Ok(settings)
+    }
+
+    /// Returns the settings of a [standalone](super::standalone) node.
+    pub(super) fn for_standalone(values: &ArgValues) -> Result<Self, ArgsError> {
+        let mut settings = Self::for_init(values)?;
+        settings.config.listen = None;
+        Ok(settings)
+    }
+
+    /// Reports whether the node is standalone, which means that it does not listen for peers.
+    #[must_use]
+    pub fn is_standalone(&self) -> bool {
+        self.config.listen.is_none()
     }
 
     /// Returns the settings of `run`. `token_variable` is the value of `AXON_TOKEN`.

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod reference;
+mod standalone;
 
 use super::*;
 use crate::BearerToken;
@@ -336,7 +337,7 @@ fn an_error_is_one_line_that_names_the_option() {
     let here = ["--name", "n1", "--data-dir", "/d"];
     let rejected = |flags: &[&str]| line(&[&here, flags].concat(), &[]);
     let cases: [(String, &[&str]); _] = [
-        (line(&[], &[]), &["--name is missing", "AXON_NAME"]),
+        (line(&["run"], &[]), &["--name is missing", "AXON_NAME"]),
         (line(&["--name", "n1"], &[]), &["--data-dir is missing", "AXON_DATA_DIR"]),
         (line(&["--nam", "n1"], &[]), &["'--nam'", "did you mean --name?", "--help"]),
         (line(&["ini"], &[]), &["'ini'", "did you mean init?"]),

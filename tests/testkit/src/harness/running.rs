@@ -83,8 +83,9 @@ impl Running {
         Self::launch(shell)
     }
 
+    /// Like [`start`](Self::start), for a command that the caller has prepared.
     #[track_caller]
-    fn launch(mut command: Command) -> Self {
+    pub fn launch(mut command: Command) -> Self {
         let output = tempfile::NamedTempFile::new().unwrap();
         let process = Process::spawn("axon-server", &mut command, output.path()).unwrap();
         let api = logged_address(&process);

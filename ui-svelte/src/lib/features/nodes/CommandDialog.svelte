@@ -30,6 +30,14 @@
 				before. A leader that is stopped transfers leadership first.
 			</p>
 			<Command text={restartCommand(node)} label="Copy command" />
+		{:else if peers.length === 0}
+			<p>
+				Other nodes can’t join a standalone node. First, stop it and restart it as a cluster member:
+			</p>
+			<Command
+				text="axon-server run --name node1 --data-dir axon-standalone"
+				label="Copy command"
+			/>
 		{:else}
 			<p>Start the new node, with a copy of the cluster’s secret if it has one:</p>
 			<Command
