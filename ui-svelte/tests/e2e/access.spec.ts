@@ -36,6 +36,31 @@ test('users without enforced permissions are warned about', async ({ page }) => 
 	await expect(warning).toHaveCount(0);
 });
 
+test.describe('without users', () => {
+	test.use({ clusterOptions: { nodes: 1 } });
+
+	test('the suggested administrator can open Data', async ({ page, cluster, checks }) => {
+		checks.expectStatus(401, /^\/(api|v1)\//);
+		await cluster.json('PUT', '/v1/kv/greeting', 'hello');
+		await page.goto('/access');
+		await expect(page.getByText('read, write, operator and admin')).toBeVisible();
+		await button(page, 'Add role').click();
+		await button(page, 'Save').click();
+		await expect(page.getByRole('dialog')).toBeHidden();
+
+		await button(page, 'Add user').click();
+		const dialog = page.getByRole('dialog', { name: 'Add user' });
+		await dialog.getByLabel('Name').fill('ada');
+		await dialog.getByLabel('Password').fill(PASSWORD);
+		await dialog.getByLabel('admin').check();
+		await button(page, 'Save').click();
+		await signIn(page, 'ada');
+
+		await page.goto('/data?key=greeting');
+		await expect(page.getByRole('region', { name: 'Key details' })).toContainText('hello');
+	});
+});
+
 test.describe('with a user', () => {
 	test.use({ clusterOptions: { nodes: 1, token: 'a-token-of-enough-letters' } });
 

@@ -119,8 +119,9 @@
 {#if administers}
 	{#if users.length === 0 && isKnown}
 		<Banner tone="info" title="The cluster has no users" inline>
-			Every {client} has full access. Add a role with the permissions admin and operator, then a user
-			with that role and a password. From then on, every client must sign in.
+			Every {client} has full access. To create an administrator, first add a role with the read, write,
+			operator and admin permissions. Then add a user with that role and a password. Once you save the
+			user, clients must sign in.
 		</Banner>
 	{:else if users.length > 0 && !enforced}
 		<Banner tone="warn" title="Permissions are not enforced" role="status" inline>
@@ -211,7 +212,12 @@
 	<EditUser {user} {roles} onchange={load} onclose={() => (user = undefined)} />
 {/if}
 {#if role !== undefined}
-	<EditRole {role} onchange={load} onclose={() => (role = undefined)} />
+	<EditRole
+		{role}
+		isFirst={isKnown && users.length === 0 && roles.length === 0}
+		onchange={load}
+		onclose={() => (role = undefined)}
+	/>
 {/if}
 {#if removed}
 	<ConfirmType

@@ -12,20 +12,25 @@
 	type Props = {
 		/** The role to change; null: a new one. */
 		role: Role | null;
+		/** Whether this is the cluster's first role. The form then suggests an administrator's role. */
+		isFirst: boolean;
 		/** Called when the list may be out of date. */
 		onchange: () => void;
 		onclose: () => void;
 	};
 
-	let { role, onchange, onclose }: Props = $props();
+	let { role, isFirst, onchange, onclose }: Props = $props();
+
+	/** On its own, `admin` gives no access to keys or nodes. */
+	const FULL_ACCESS = 'read\nwrite\noperator\nadmin';
 
 	const form = $props.id();
 	let open = $state(true);
 	// The dialog is for one role, for as long as it is open.
 	// svelte-ignore state_referenced_locally
-	let name = $state(role?.name ?? '');
+	let name = $state(role?.name ?? (isFirst ? 'admin' : ''));
 	// svelte-ignore state_referenced_locally
-	let lines = $state(role?.permissions.map(toLine).join('\n') ?? '');
+	let lines = $state(role?.permissions.map(toLine).join('\n') ?? (isFirst ? FULL_ACCESS : ''));
 	let busy = $state(false);
 	let rejected = $state.raw<ApiError | null>(null);
 
