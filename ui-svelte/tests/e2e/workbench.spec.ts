@@ -403,12 +403,18 @@ test.describe('a new cluster of one node', () => {
 		await expect(page.getByTestId('health')).toContainText(/No redundancy.*will stop writes/);
 		const [node] = await cluster.nodes();
 		await expect(page.getByTestId('snippet')).toContainText(`http://${node?.address}/v1/kv`);
-		await page.getByRole('radio', { name: 'Rust' }).check();
-		await expect(page.getByTestId('snippet')).toContainText(`put("http://${node?.address}/v1/kv`);
-		await page.getByRole('radio', { name: 'etcdctl' }).check();
-		await expect(page.getByTestId('snippet')).toContainText(
-			`ETCDCTL_ENDPOINTS=http://${node?.address}`
-		);
+		for (const [name, beforeUrl] of [
+			['axon', 'AXON_ENDPOINTS='],
+			['etcdctl', 'ETCDCTL_ENDPOINTS='],
+			['Python', 'Axon(["'],
+			['TypeScript', "new Axon(['"],
+			['Rust', 'Store::connect(["']
+		] as const) {
+			await page.getByRole('radio', { name }).check();
+			await expect(page.getByTestId('snippet')).toContainText(
+				`${beforeUrl}http://${node?.address}`
+			);
+		}
 		await page.getByRole('button', { name: 'Add sample data' }).click();
 		await expect(row(page, 'sample/flags/dark_mode')).toBeVisible();
 

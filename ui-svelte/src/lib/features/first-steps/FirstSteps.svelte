@@ -45,7 +45,9 @@
 				The store is empty. Every node accepts reads and writes over HTTP and etcd's API.
 			</p>
 		</div>
-		<Segmented label="Client" options={LANGUAGES} bind:value={language} />
+		<div class="max-w-full overflow-x-auto">
+			<Segmented label="Client" options={LANGUAGES} bind:value={language} />
+		</div>
 	</div>
 	<div class="mt-3" data-testid="snippet"><Command {text} label="Copy code" /></div>
 	<div class="mt-3 flex flex-wrap gap-2">
