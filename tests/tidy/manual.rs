@@ -74,3 +74,11 @@ fn links_in_documents_lead_to_files_and_headings() {
     }
     assert!(broken.is_empty(), "broken links: {broken:#?}");
 }
+
+#[test]
+fn the_documented_dependency_works_from_a_clone() {
+    for document in ["README.md", "docs/install.md"] {
+        let dependency = r#"axon-core = { path = "../axon/axon-core""#;
+        assert!(read(document).contains(dependency), "{document} lacks {dependency}");
+    }
+}
