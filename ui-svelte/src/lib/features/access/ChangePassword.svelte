@@ -45,7 +45,7 @@
 <Dialog
 	bind:open
 	title="Change password"
-	description="You stay signed in here, and your other sessions end. Your tokens remain valid."
+	description="You will stay signed in here, but your other sessions will be signed out. Your tokens remain valid."
 	size="sm"
 	{onclose}
 >

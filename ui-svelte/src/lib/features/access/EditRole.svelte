@@ -80,8 +80,9 @@
 				aria-describedby="{form}-hint"
 				bind:value={lines}></textarea>
 			<p id="{form}-hint" class="mt-1 text-xs text-ink-3">
-				One per line: read config/ (a prefix), write =lock (one key), read (all keys), monitor,
-				operator, admin
+				Enter one permission per line. “read” and “write” apply to all keys, unless you add a prefix
+				(“read config/”) or a single key (“write =lock”). Use “monitor” to view the cluster’s
+				status, “operator” to manage nodes, and “admin” to manage users.
 			</p>
 			<p class="mt-1 text-xs text-crit" aria-live="polite">{invalid ?? ''}</p>
 		</div>

@@ -73,7 +73,7 @@
 		<Field
 			label={user?.has_password ? 'New password' : 'Password'}
 			hint={user
-				? 'Leave empty to keep the password. A new one signs the user out.'
+				? 'Leave this empty to keep the current password. Changing the password signs the user out.'
 				: 'At least 8 characters by default'}
 		>
 			<Input bind:value={password} type="password" autocomplete="new-password" />
@@ -89,7 +89,9 @@
 					/>
 				</div>
 			{:else}
-				<p class="text-sm text-ink-2">There are no roles yet.</p>
+				<p class="text-sm text-ink-2">
+					There are no roles yet. Close this dialog and choose Add role first.
+				</p>
 			{/each}
 		</fieldset>
 		{#if error}<NotSaved {error} kind="user" />{/if}

@@ -41,8 +41,8 @@
 		tone="warn"
 		title="The token {first.name} of {first.user} {expiryWarning(first, clock.now)}"
 	>
-		Rotate it, or revoke it if no program needs it.
-		{#if others.length > 0}The same goes for {plural(others.length, 'other token')}.{/if}
+		Rotate the token, or revoke it if you no longer need it.
+		{#if others.length > 0}This also applies to {plural(others.length, 'other token')}.{/if}
 		{#snippet actions()}
 			<Button href={resolve('/access#tokens')}>Show tokens</Button>
 			<Button variant="ghost" onclick={dismiss}>Dismiss</Button>

@@ -62,7 +62,7 @@
 
 <Card
 	title={administers ? 'Tokens' : 'Your tokens'}
-	sub="For scripts and applications, with the permissions of their user"
+	sub="Scripts and applications authenticate with tokens. A token has the same permissions as its user."
 >
 	{#if tokens.error !== null}
 		<div class="mb-3">
@@ -73,7 +73,11 @@
 		{@const { name, token } = created}
 		<!-- After a rotation at the end of a long list, it would be out of sight. -->
 		{#key token}<div class="mb-3" {@attach (banner) => banner.scrollIntoView({ block: 'nearest' })}>
-				<Banner tone="info" title="Copy the token {name} now: it is shown only once" inline>
+				<Banner
+					tone="info"
+					title="Copy the token {name} now. You won’t be able to see it again."
+					inline
+				>
 					<span class="num break-all">{token}</span>
 					{#snippet actions()}<Copy text={token} label="Copy token" />{/snippet}
 				</Banner>
@@ -87,7 +91,7 @@
 					<span class="font-medium wrap-anywhere">{label(token)}</span>
 					{#if warning !== null}<Pill tone="warn">{sentence(warning)}</Pill>{/if}
 					<span class="w-full text-xs text-ink-3 md:ml-auto md:w-auto">
-						{token.used === null ? 'Never used' : `Used ${dateTime(token.used)}`},
+						{token.used === null ? 'Never used' : `Last used ${dateTime(token.used)}`},
 						{token.expires === null ? 'never expires' : `valid until ${dateTime(token.expires)}`}
 					</span>
 				</div>
@@ -134,8 +138,8 @@
 	<Dialog bind:open={confirming} title="{action} the token {label(token)}?" size="sm">
 		<p class="text-ink-2">
 			{action === 'Rotate'
-				? 'You get a new token. The current one stays valid for at most an hour: give the new one to your programs before then.'
-				: 'Programs that use it are refused immediately.'}
+				? 'This creates a new token. The current token stays valid for at most an hour, so update your applications before then.'
+				: 'Applications that use this token will lose access immediately.'}
 		</p>
 		{#snippet footer()}
 			<Button variant="ghost" onclick={() => (confirming = false)}>Cancel</Button>

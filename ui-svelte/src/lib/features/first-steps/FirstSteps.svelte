@@ -42,7 +42,8 @@
 		<div class="min-w-0 flex-1 basis-64">
 			<h2 id="first-steps" class="font-medium">Connect your application</h2>
 			<p class="text-sm text-ink-2">
-				The store is empty. Every node accepts reads and writes over HTTP and etcd's API.
+				The store is empty. Choose a client and write your first key. You can send requests to any
+				node.
 			</p>
 		</div>
 		<div class="max-w-full overflow-x-auto">
