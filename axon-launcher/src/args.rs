@@ -72,8 +72,8 @@ pub struct Args {
     )]
     pub listen: SocketAddr,
 
-    /// Host names by which other machines reach the dashboard. Its certificate is valid for these,
-    /// and for its address.
+    /// Host names that other machines use to reach the dashboard. The dashboard's certificate is
+    /// valid for these names and for its listen address.
     #[arg(
         long,
         env = "AXON_LAUNCHER_PUBLIC_HOSTS",
@@ -83,8 +83,8 @@ pub struct Args {
     )]
     pub public_hosts: Vec<String>,
 
-    /// Addresses or networks of HTTP proxies that append their client to `X-Forwarded-For`. Sign-in
-    /// limits and logs then use the client's address.
+    /// Addresses or networks of HTTP proxies that append the client's address to `X-Forwarded-For`.
+    /// Sign-in limits and logs then use that address.
     #[arg(
         long,
         env = "AXON_LAUNCHER_TRUSTED_PROXIES",
@@ -115,7 +115,7 @@ pub struct Args {
           value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     pub nodes: u8,
 
-    /// Path of axon-server [default: next to this program, then PATH].
+    /// Path to axon-server [default: next to this binary, then PATH].
     #[arg(long, global = true, env = "AXON_LAUNCHER_SERVER_BIN", value_name = "PATH")]
     pub server_bin: Option<PathBuf>,
 

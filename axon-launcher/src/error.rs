@@ -36,8 +36,8 @@ pub enum FileError {
     Malformed { path: PathBuf, reason: String },
     /// A newer launcher wrote the manifest.
     #[error(
-        "{} has format {found}, and this axon-launcher reads formats up to {supported}. Nothing was \
-         changed. Use the launcher that wrote it, or a later one", path.display()
+        "{} has format {found}, but this axon-launcher only reads formats up to {supported}. \
+         Nothing was changed. Use the launcher that wrote it, or a newer version", path.display()
     )]
     Newer { path: PathBuf, found: u64, supported: u64 },
     #[error(

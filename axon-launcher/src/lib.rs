@@ -168,7 +168,7 @@ fn print_nodes(manifest: &Manifest, address: SocketAddr) {
     }
 
     if cfg!(debug_assertions) {
-        print("This build is unoptimised and slow. For full speed: make run BUILD=release");
+        print("This is a debug build, which is slow. For full speed, use: make run BUILD=release");
     }
 }
 

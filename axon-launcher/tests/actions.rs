@@ -297,7 +297,7 @@ async fn a_node_that_keeps_halting_stays_down_with_its_reason_until_it_is_starte
     assert_eq!((&down["failures"], &down["exit"]["code"]), (&json!(5), &json!(3)), "{down}");
     let error = down["error"].as_str().unwrap();
     assert!(
-        error.contains("a checksum is wrong") && error.contains("until it is started"),
+        error.contains("a checksum is wrong") && error.contains("until you start it"),
         "{error}"
     );
     assert_eq!(down["desired_running"], true);

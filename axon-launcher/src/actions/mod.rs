@@ -224,12 +224,12 @@ impl Actions {
             }
             if has_directory {
                 return rejected(format!(
-                    "the directory nodes/{name} already exists but belongs to no node of this \
-                     cluster; move the directory away first"
+                    "the directory nodes/{name} already exists but does not belong to any node in \
+                     this cluster; move it elsewhere first"
                 ));
             }
             if manifest.nodes.len() >= NODES_MAX {
-                return rejected(format!("a launcher runs at most {NODES_MAX} nodes"));
+                return rejected(format!("a launcher can run at most {NODES_MAX} nodes"));
             }
             let Some(port) = manifest.free_slot(slot_is_free) else {
                 return rejected("no free ports for another node".to_owned());

@@ -92,7 +92,7 @@ pub fn run(root: &Path, server: &Path, confirmation: Option<&str>) -> Result<Exi
     update_files(&data, manifest, &plan, cluster)?;
 
     print(&format!(
-        "Done: {} is the first member of the new cluster {}, with the id {}. The directories of the \
+        "Done: {} is the first member of the new cluster {}, with id {}. The directories of the \
          other nodes are in {}.\n\
          Start axon-launcher as usual: the other nodes join with empty directories.\n",
         plan.survivor,
@@ -170,7 +170,7 @@ fn create_plan(
     let best =
         text_field(&report, "best").map_err(|_| "no usable node directory: restore a backup")?;
     let survivor = manifest.nodes.iter().find(|node| data.replica(&node.name) == Path::new(best));
-    let survivor = survivor.ok_or_else(|| format!("{best} belongs to no node"))?;
+    let survivor = survivor.ok_or_else(|| format!("{best} does not belong to any node"))?;
 
     let mut names = (1_u32..).map(|number| format!("before-recovery-{number}"));
     let keep = names.find(|name| !data.root().join(name).exists()).expect("the range is unbounded");
@@ -206,7 +206,8 @@ impl RecoveredCluster {
     /// Reads the ids from the objects in the server's output that describe the `cluster` and the
     /// `survivor`.
     fn parse(cluster: &Value, survivor: &Value) -> Result<Self, StartError> {
-        let node_id = survivor["id"].as_u64().ok_or("axon-server recover returned no new id")?;
+        let node_id =
+            survivor["id"].as_u64().ok_or("axon-server recover did not return a new id")?;
         let id = text_field(cluster, "cluster_id")?.parse()?;
         Ok(Self { id, survivor_id: NodeId(node_id) })
     }
@@ -283,7 +284,7 @@ fn run_server(server: &Path, directories: &[PathBuf], flags: &[&str]) -> Result<
 }
 
 fn text_field<'a>(object: &'a Value, name: &str) -> Result<&'a str, String> {
-    object[name].as_str().ok_or_else(|| format!("axon-server recover returned no {name}"))
+    object[name].as_str().ok_or_else(|| format!("axon-server recover did not return {name}"))
 }
 
 fn print(text: &str) -> io::Result<()> {

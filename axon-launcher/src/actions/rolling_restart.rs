@@ -97,7 +97,7 @@ pub async fn end_interrupted(supervisor: &Supervisor) -> Result<(), ControlError
 
     let text = format!(
         "the rolling restart requested by {} was interrupted by a launcher shutdown; stopped nodes \
-         are started again, and the remaining nodes were not restarted",
+         will be started again, and the remaining nodes were not restarted",
         interrupted.actor
     );
     supervisor.events.record(Event::new(Severity::Warning, "rolling_restart", text));

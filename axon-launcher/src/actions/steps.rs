@@ -186,7 +186,7 @@ async fn kill(node: &NodeHandle, run: &OperationHandle) -> Result<(), ControlErr
     if node.until(START_TIMEOUT, |view| view.pid != Some(pid)).await {
         return Ok(());
     }
-    Err(ControlError::Internal(format!("process {pid} was killed and has not exited")))
+    Err(ControlError::Internal(format!("process {pid} was killed but has not exited")))
 }
 
 async fn promote(
@@ -357,7 +357,7 @@ async fn until_started(node: &NodeHandle) -> Result<(), ControlError> {
             Err(ControlError::StartFailed { name: name.to_string(), reason })
         }
         ProcessPhase::Removed => Err(ControlError::Rejected(format!(
-            "{name} was removed from the cluster, permanently; delete it, then add a new node"
+            "{name} was permanently removed from the cluster; delete it, then add a new node"
         ))),
         _ => Ok(()),
     }

@@ -80,7 +80,7 @@ impl AccessPolicy {
                 "listening on {} requires a token, or any client could delete nodes: write a token \
                  to a file (openssl rand -hex 32 > token; chmod 600 token) and pass --token-file \
                  token. Or listen on 127.0.0.1 and connect through an SSH tunnel (ssh -L \
-                 8080:127.0.0.1:8080 HOST). --insecure accepts the risk",
+                 8080:127.0.0.1:8080 HOST). To accept the risk, pass --insecure",
                 args.listen
             )),
         }
@@ -203,9 +203,9 @@ impl Guard {
             )
             .header(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer")),
             (_, Rights::Monitor) => {
-                Problem::new(Code::Forbidden, "requires the permission `monitor`")
+                Problem::new(Code::Forbidden, "requires the `monitor` permission")
             }
-            _ => Problem::new(Code::Forbidden, "requires the permission `operator`"),
+            _ => Problem::new(Code::Forbidden, "requires the `operator` permission"),
         };
 
         if let Some(address) = address {

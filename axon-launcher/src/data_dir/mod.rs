@@ -286,10 +286,13 @@ impl LauncherDir {
             .map_err(|error| foreign(path, &format!("the marker is malformed ({error})")))?;
 
         if marker.node != *name {
-            return Err(foreign(path, &format!("the marker names {}", marker.node)));
+            return Err(foreign(path, &format!("the marker refers to {}", marker.node)));
         }
         if marker.cluster_id != id {
-            return Err(foreign(path, &format!("the marker names cluster {}", marker.cluster_id)));
+            return Err(foreign(
+                path,
+                &format!("the marker refers to cluster {}", marker.cluster_id),
+            ));
         }
         Ok(())
     }
@@ -391,7 +394,7 @@ mod tests {
         assert!(data.prepare(&name, random_cluster_id()).is_err());
         fs::rename(data.node(&name), data.root().join("nodes/node2")).unwrap();
         let error = data.prepare(&"node2".parse().unwrap(), id).unwrap_err();
-        assert!(error.to_string().contains("the marker names node1"), "{error}");
+        assert!(error.to_string().contains("the marker refers to node1"), "{error}");
     }
 
     #[test]
@@ -474,7 +477,7 @@ mod tests {
         let (_directory, data, name, id) = fixture();
         data.prepare(&name, id).unwrap();
         let error = data.move_to_trash(&name, random_cluster_id()).unwrap_err();
-        assert!(error.to_string().contains("the marker names cluster"), "{error}");
+        assert!(error.to_string().contains("the marker refers to cluster"), "{error}");
         let other: NodeName = "node2".parse().unwrap();
         fs::rename(data.node(&name), data.node(&other)).unwrap();
         assert!(data.move_to_trash(&other, id).unwrap_err().to_string().contains("names node1"));

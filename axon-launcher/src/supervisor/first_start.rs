@@ -103,7 +103,7 @@ pub async fn start_nodes(supervisor: Supervisor, formation: Formation) {
 
             if let Err(error) = supervisor.manifest.update(|manifest| manifest.formed = true).await
             {
-                tracing::error!(%error, "cannot mark the cluster as formed; the next start checks again");
+                tracing::error!(%error, "cannot mark the cluster as formed; the next start will check again");
                 return;
             }
         }

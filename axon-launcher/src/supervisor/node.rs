@@ -160,7 +160,7 @@ impl NodeHandle {
         if self.until(STOP_GRACE * 2, |view| view.pid.is_none()).await {
             return Ok(());
         }
-        Err(ControlError::Internal(format!("{} was killed and has not exited", self.name())))
+        Err(ControlError::Internal(format!("{} was killed but has not exited", self.name())))
     }
 
     async fn send(&self, command: NodeCommand) {
@@ -526,8 +526,8 @@ fn begin_phase(view: &mut NodeView) {
         let reason = view.error.as_deref().unwrap_or("the process exited");
         let times = failures.exits;
         view.error = Some(format!(
-            "{reason}. The node has failed {times} times in a row and stays stopped until it is \
-             started"
+            "{reason}. The node has failed {times} times in a row and will stay stopped until you \
+             start it"
         ));
     }
 }

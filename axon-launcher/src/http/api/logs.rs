@@ -65,7 +65,7 @@ impl LogQuery {
         params.finish()?;
 
         if from.is_some() && !follows {
-            return Err(Problem::bad_request("from requires follow=true"));
+            return Err(Problem::bad_request("`from` requires `follow=true`"));
         }
         Ok(Self { count, filter, follows, from })
     }
