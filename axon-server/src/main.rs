@@ -95,7 +95,7 @@ impl From<Error> for FatalError {
 
         let line = match &error {
             Error::Removed { id } => {
-                format!("{error}; id {id} is not reused: rejoin with an empty directory")
+                format!("{error}; id {id} cannot be reused: rejoin with an empty directory")
             }
             _ => error.to_string(),
         };
@@ -288,7 +288,7 @@ async fn run(settings: &ServerSettings) -> Result<(), FatalError> {
         tracing::info!("standalone node: data in ./{path}, dashboard at http://{api}/ui");
     }
     if settings.options.insecure {
-        tracing::warn!("--insecure: every client that can connect may read and change all data");
+        tracing::warn!("--insecure: any client that connects can read and change all data");
     }
     serve(&settings, &cluster, listener, signals, hangups).await
 }
@@ -313,7 +313,7 @@ async fn serve(
         never = reload::follow(settings.clone(), cluster.clone(), hangups) => match never {},
         never = systemd::notify(cluster.clone()) => match never {},
         signal = signals.next() => {
-            tracing::info!(signal, "stopping: finishing requests in flight");
+            tracing::info!(signal, "stopping: finishing in-flight requests");
             let _ = stop_server.send(());
             stop_unless_interrupted(cluster, server, &mut signals).await
         }
@@ -339,7 +339,8 @@ async fn stop_unless_interrupted(
     tokio::select! {
         result = stop_gracefully(cluster, server) => result,
         signal = signals.next() => Err(FatalError::new(format!(
-            "a second {signal}: stopped immediately; the next start recovers from the log"
+            "received a second {signal}: stopped immediately; the next start will recover from the \
+             log"
         ))),
     }
 }
@@ -373,7 +374,7 @@ async fn shut_down(cluster: &Cluster) -> Result<(), FatalError> {
         }
         Ok(Err(error)) => Err(error.into()),
         Err(_) => Err(FatalError::new(format!(
-            "the replica did not stop within {} s; the next start recovers from the log",
+            "the replica did not stop within {} s; the next start will recover from the log",
             REPLICA_SHUTDOWN_MAX.as_secs()
         ))),
     }
@@ -383,9 +384,11 @@ async fn shut_down(cluster: &Cluster) -> Result<(), FatalError> {
 async fn listen(address: &HostPort, flag: &str) -> Result<TcpListener, FatalError> {
     TcpListener::bind(address.to_string()).await.map_err(|error| {
         let advice = match error.kind() {
-            ErrorKind::AddrInUse => "stop the program that uses it, or use another address",
+            ErrorKind::AddrInUse => {
+                "stop the process that is using the address, or choose another one"
+            }
             ErrorKind::PermissionDenied => "use a port above 1023",
-            _ => "use an address of this machine",
+            _ => "use one of this machine's addresses",
         };
         let line = format!("cannot listen on {address}: {error}; {advice} ({flag})");
         FatalError::io(&error, line)

@@ -8,17 +8,17 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from axon-server/src/wire/code.rs. Do not edit. -->
 
-When a request to [the HTTP API](http.md) fails, look up the `code` of its response below. A program should decide by that code and
-by these other fields, not by the text in `error`:
+When a request to [the HTTP API](http.md) fails, look up the `code` of its response below. In your application, rely on that code and
+the following fields rather than on the text in `error`:
 
-- `subcode`, if present, tells errors with the same code apart, such as `user_not_found` and `role_not_found`.
+- `subcode`, if present, distinguishes between errors with the same code, such as `user_not_found` and `role_not_found`.
 - `retryable` says whether the same request may succeed later.
-- `outcome` is `not_applied` if the write was not applied and will not be. If it is `unknown`, repeat the write only
-  [with its idempotency key](guide.md#exactly-once), or [find out first](guide.md#unknown-outcomes).
+- `outcome` is `not_applied` if the write was not applied and will not be. If it is `unknown`, retry the write only
+  [with its idempotency key](guide.md#exactly-once), or [check whether it was applied](guide.md#unknown-outcomes).
 
-The `axon` command has [exit codes](cli.md#axon) instead, and [etcd's API](etcd.md) has the errors of etcd.
+The `axon` command uses [exit codes](cli.md#axon) instead, and [the etcd API](etcd.md) returns etcd's errors.
 
-| code | status | meaning, and what to do |
+| Code | Status | Meaning and what to do |
 |---|---|---|
 ";
 

@@ -106,7 +106,7 @@ fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
     for (snapshot, reason) in [
         (&flipped[..], "checksum mismatch"),
         (&SNAPSHOT[..30_000], "it is truncated"),
-        (DATABASE, "a copy from a data directory"),
+        (DATABASE, "copied from a data directory"),
     ] {
         let directory = tempfile::tempdir().unwrap();
         let (code, _, error) = restore(snapshot, directory.path());

@@ -42,7 +42,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL_MAX: Duration = Duration::from_hours(24);
 
 const INVALID_TOKEN: &str = "the token is invalid or expired";
-const UNKNOWN_USER: &str = "the client certificate must have one common name, which names a user";
+const UNKNOWN_USER: &str =
+    "the client certificate must have exactly one common name, which must be a user name";
 
 fn credentials_required() -> Problem {
     let problem = unauthorized("a token is required: send `Authorization: Bearer TOKEN`");
@@ -391,9 +392,9 @@ impl AuthUser {
         let reason = match missing {
             Permission::Read(_) => "may not read these keys",
             Permission::Write(_) => "may not write these keys",
-            Permission::Monitor => "needs the permission `monitor`",
-            Permission::Operator => "needs the permission `operator`",
-            Permission::Admin => "needs the permission `admin`",
+            Permission::Monitor => "needs the `monitor` permission",
+            Permission::Operator => "needs the `operator` permission",
+            Permission::Admin => "needs the `admin` permission",
         };
         Problem::new(Code::Forbidden, format!("the user {} {reason}", self.name))
     }

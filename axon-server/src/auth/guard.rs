@@ -197,11 +197,11 @@ impl Hosts {
 
     fn wrong_host(&self) -> Problem {
         let message = if matches!(self, Self::Loopback(_)) {
-            "the `Host` header does not name this machine: use localhost, or give the node this \
-             name with --public-hosts"
-        } else {
-            "the `Host` header must be an IP address, localhost, or a host of --advertise or \
+            "the `Host` header does not match this machine: use localhost, or add the name to \
              --public-hosts"
+        } else {
+            "the `Host` header must be an IP address, localhost, or a host listed in --advertise \
+             or --public-hosts"
         };
         Problem::new(Code::Forbidden, message)
     }

@@ -206,7 +206,8 @@ pub(crate) fn verify(
         let is_local = address.is_loopback() && HostPort::new(host, 0).is_loopback();
         if !is_local && host.parse() != Ok(address) {
             return Err(
-                "the node advertises another host than its source address: invite the node with --host",
+                "the node advertises another host instead of its source address: invite the node \
+                 with --host",
             );
         }
     }

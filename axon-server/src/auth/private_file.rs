@@ -31,9 +31,9 @@ pub fn read_private(file: &Path, min: usize, max: usize) -> Result<Vec<u8>, Stri
     match bytes.len() {
         0 => Err(format!("{path} is empty: {remedy}")),
         got if got < min => {
-            Err(format!("{path} has {got} bytes, at least {min} are needed: {remedy}"))
+            Err(format!("{path} has {got} bytes, but at least {min} are required: {remedy}"))
         }
-        got if got > max => Err(format!("{path} has more than {max} bytes: check the path")),
+        got if got > max => Err(format!("{path} is larger than {max} bytes: check the path")),
         _ => Ok(bytes),
     }
 }

@@ -77,7 +77,7 @@ pub fn explain(error: &ArchiveError) -> String {
     match error {
         ArchiveError::SeveralClusters(_) => format!("{error}; choose one with --from-cluster ID"),
         ArchiveError::UsersChanged(_) => format!(
-            "{error}; pass --users latest to keep these changes, or --users then to take them back"
+            "{error}; pass --users latest to keep these changes, or --users then to revert them"
         ),
         _ => error.to_string(),
     }

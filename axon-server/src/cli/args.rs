@@ -97,7 +97,7 @@ Writes the identity of the first replica into an empty directory, prints the
 cluster id and exits. Accepts all settings of `run`, so both can share a file.";
 
 const INVITE_HELP: &str = "\
-Takes the settings of the member through which the new node joins. An invited
+Pass the settings of the member that the new node will join through. An invited
 node never gets the cluster secret, so removing the node revokes its key.
 
   axon-server invite --listen 10.0.0.1:9000 --secret-file secret --host 10.0.0.4

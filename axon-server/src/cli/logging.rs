@@ -114,7 +114,7 @@ fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
 pub fn start(log: &str, format: LogFormat) -> Result<(), String> {
     let filter = parse_filter(log).map_err(|reason| {
         format!(
-            "--log: {log:?} is not a valid filter: {reason}; use for example warn, or \
+            "--log: {log:?} is not a valid filter: {reason}; use a value such as warn or \
              info,axon_core=debug"
         )
     })?;

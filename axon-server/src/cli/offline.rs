@@ -117,21 +117,22 @@ fn describe_access(restored: &backup::Restored, restore: &RestoreCommand) -> Str
     let tokens = if named.is_empty() { "none".into() } else { Vec::from_iter(named).join(", ") };
 
     let origin = match restore.source {
-        RestoreSource::File { .. } => "those of the backup",
+        RestoreSource::File { .. } => "the backup",
         RestoreSource::Archive { users: Some(RestoredUsers::Latest), .. } => {
-            "the newest in the archive"
+            "the latest state in the archive"
         }
-        RestoreSource::Archive { .. } => "those of that moment",
+        RestoreSource::Archive { .. } => "the selected point in the archive",
     };
     let notice = if restore.options.drop_tokens {
         "All tokens were dropped."
     } else {
-        "So are all tokens, even if they were revoked since: --drop-tokens drops them."
+        "All tokens were restored too, including any that have since been revoked. Use \
+         --drop-tokens to drop them."
     };
 
     format!(
         "users: {users}\ntokens: {tokens}\nlogin tokens: {login_tokens}\n\
-         Users, passwords and roles are {origin}.\n{notice}\n"
+         Users, passwords and roles were restored from {origin}.\n{notice}\n"
     )
 }
 
@@ -179,11 +180,12 @@ fn describe_recovered(recovered: &Recovered) -> String {
         "\nDone. {name} is the only member of the new cluster {cluster_id}. It has the new id \
          {node_id}, revision {revision} and {keys} keys.\n\
          Its old files are in {}.\n\
-         Start it with its previous command line: axon-server run --name {name} --data-dir {} ...\n\
+         Start it with its previous command line: axon-server run --name {name} --data-dir {} \
+         ...\n\
          If it was invited, pass --secret-file in place of --join-token.\n\
-         Then start the others with empty directories to join it. If they use `members`, that \
-         must list {name}, or they create an empty cluster. Never start a replica of the lost \
-         cluster again.\n",
+         Then start the other nodes with empty directories to join it. If they use `members`, the \
+         list must include {name}, or they will create an empty cluster. Never start a replica of \
+         the lost cluster again.\n",
         kept.display(),
         data_dir.display()
     )
@@ -262,8 +264,8 @@ fn describe_losses(status: &OfflineStatus) -> Vec<String> {
     }
     if *lost_keys + *lost_records > 0 && status.last_index > status.checkpoint_index {
         lines.push(format!(
-            "the writes after revision {} are applied again without these, so transactions and \
-             increments that read them may have other results",
+            "the writes after revision {} are replayed without the unreadable data, so \
+             transactions and increments that read it may have different results",
             status.revision
         ));
     }
@@ -369,8 +371,8 @@ fn describe_best(survey: &Survey, best: &StoredReplica) -> String {
     };
     risk.extend(survey.passed_over().map(|replica| {
         format!(
-            "Warning: {} is not intact, but has later writes, which a recovery from {name} loses. \
-             To keep them, pass only that directory.\n",
+            "Warning: {} is not intact, but has later writes, which a recovery from {name} would \
+             lose. To keep them, pass only that directory.\n",
             replica.data_dir.display()
         )
     }));

@@ -170,7 +170,7 @@ impl BucketIter<'_> {
             };
 
             if self.pages_left == 0 || self.path.len() == DEPTH_MAX {
-                return Err(SnapshotError::Damaged("the pages form no tree"));
+                return Err(SnapshotError::Damaged("the pages do not form a tree"));
             }
             self.pages_left -= 1;
             self.path.push(PageCursor { page: self.database.page(child)?, next: 0 });

@@ -43,16 +43,18 @@ const COMPACTION_KEYS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"]
 #[non_exhaustive]
 pub enum SnapshotError {
     /// The file is something else.
-    #[error("this is not a snapshot of etcd")]
+    #[error("this is not an etcd snapshot")]
     OtherFormat,
     /// The file does not end with a checksum.
-    #[error("etcd's snapshot has no checksum: it is truncated, or a copy from a data directory")]
+    #[error(
+        "the etcd snapshot has no checksum: it is truncated, or was copied from a data directory"
+    )]
     NoChecksum,
     /// The file is not what etcd has written.
-    #[error("etcd's snapshot is damaged: {0}")]
+    #[error("the etcd snapshot is damaged: {0}")]
     Damaged(&'static str),
     /// The operating system returned an error.
-    #[error("cannot read etcd's snapshot: {0}")]
+    #[error("cannot read the etcd snapshot: {0}")]
     Io(#[from] io::Error),
 }
 

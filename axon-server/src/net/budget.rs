@@ -223,7 +223,7 @@ impl BudgetInner {
     fn make_room(&self, ledger: &mut Ledger, used_max: usize, threshold: usize) -> bool {
         while ledger.used() > used_max {
             let Some(victim) = ledger.victim(threshold) else { return false };
-            self.evict(ledger, &victim.account, "the client holds the largest part");
+            self.evict(ledger, &victim.account, "the client is using the largest share");
         }
         true
     }
@@ -231,7 +231,7 @@ impl BudgetInner {
     fn evict_stalled(&self) {
         let mut ledger = self.ledger.lock();
         for account in ledger.stalled(STALL_TIMEOUT) {
-            self.evict(&mut ledger, &account, "the client does not read its responses");
+            self.evict(&mut ledger, &account, "the client is not reading its responses");
         }
     }
 

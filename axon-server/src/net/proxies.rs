@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 /// One line, with an example.
 pub fn parse_network(text: &str) -> Result<IpNet, String> {
     let parsed = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-    parsed.map_err(|_| format!("{text:?} is not a network: use for example 10.0.0.0/8"))
+    parsed.map_err(|_| format!("{text:?} is not a network: use a value such as 10.0.0.0/8"))
 }
 
 /// Returns the address of the client whose request has arrived from `peer`.

@@ -73,7 +73,7 @@ impl ServerMetrics {
         let counter = |name: &str, help: &str| register(&registry, IntCounter::new(name, help));
         let gauge = |name: &str, help: &str| register(&registry, IntGauge::new(name, help));
 
-        let help = "Latency from request head to response head.";
+        let help = "Time from receiving the request headers to sending the response headers.";
         let latency =
             HistogramOpts::new("axon_http_request_duration_seconds", help).buckets(BOUNDS.into());
 
@@ -277,7 +277,7 @@ impl ScrapeOutput {
         let figures: [(_, _, Figure); 3] = [
             (
                 "axon_budget_capacity",
-                "Capacity of a budget that clients share, in connections or bytes.",
+                "Capacity of a shared client budget, in connections or bytes.",
                 |budget| MeasuredValue::Gauge(budget.capacity() as f64),
             ),
             ("axon_budget_used", "Amount of a budget in use.", |budget| {
@@ -312,7 +312,7 @@ impl ScrapeOutput {
         }
 
         if let Some(expires) = tls.expires() {
-            let help = "Expiry of the API's certificate, as a Unix timestamp.";
+            let help = "Expiry time of the API certificate, as a Unix timestamp.";
             self.gauge("axon_tls_certificate_expiry_seconds", help, expires as f64);
         }
     }

@@ -42,8 +42,8 @@ impl RouteAccess {
             Self::User => "any authenticated user",
             Self::Keys if matches!(class, Class::Read) => "users with `read` for the keys",
             Self::Keys => {
-                "users with `write` for the keys that it changes, and `read` for those that it \
-                 compares or returns"
+                "users with `write` for the keys that the request changes, and `read` for the keys \
+                 that it compares or returns"
             }
             Self::ReadAll => "users with `read` for all keys",
             Self::Monitor => "users with `monitor` or `operator`",

@@ -18,25 +18,26 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Allowed {
-    /// To read keys, their history and their changes.
+    /// Read keys, their history and their changes.
     Read,
-    /// To change keys.
+    /// Change keys.
     Write,
-    /// To see the status, the members, events, metrics and usage.
+    /// View status, members, events, metrics and usage.
     Monitor,
-    /// To change the members, and all that `monitor` allows. With `read` of all keys, to take backups.
+    /// Change the membership, and do everything that `monitor` allows. Combined with `read` on all
+    /// keys, also allows taking backups.
     Operator,
-    /// To manage users, roles and tokens.
+    /// Manage users, roles and tokens.
     Admin,
 }
 
-/// A permission. `read` and `write` are for a `key`, a `prefix`, the keys from `start` to before `end`, or all
-/// keys.
+/// A permission. `read` and `write` apply to a `key`, a `prefix`, the keys from `start` up to but
+/// not including `end`, or all keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = Permission)]
 pub struct PermissionDocument<'a> {
-    /// What it allows.
+    /// What the permission allows.
     pub allow: Allowed,
     /// The key.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
@@ -50,7 +51,7 @@ pub struct PermissionDocument<'a> {
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub start: Option<Cow<'a, str>>,
-    /// The end of the range, which is not part of it.
+    /// The end of the range (exclusive).
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub end: Option<Cow<'a, str>>,
@@ -81,7 +82,7 @@ impl PermissionDocument<'_> {
         match allow {
             Allowed::Read => Ok(Permission::Read(range)),
             Allowed::Write => Ok(Permission::Write(range)),
-            _ if has_range => Err("only `read` and `write` have keys".into()),
+            _ if has_range => Err("only `read` and `write` permissions can specify keys".into()),
             Allowed::Monitor => Ok(Permission::Monitor),
             Allowed::Operator => Ok(Permission::Operator),
             Allowed::Admin => Ok(Permission::Admin),
@@ -167,7 +168,7 @@ impl Bounds {
                 key::range(prefix, start, end).map_err(|(_, reason)| reason.to_owned())
             }
             Self { key: Some(key), prefix: None, start: None, end: None } => Ok(KeyRange::key(key)),
-            _ => Err("`key` cannot be combined with `prefix`, `start` and `end`".into()),
+            _ => Err("`key` cannot be combined with `prefix`, `start` or `end`".into()),
         }
     }
 }
@@ -176,21 +177,22 @@ impl Bounds {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RoleRequest<'a> {
-    /// All permissions of the role.
+    /// The role's complete list of permissions.
     #[serde(borrow)]
     pub permissions: Vec<PermissionDocument<'a>>,
 }
 
-/// The body of `PUT /v1/users/{name}`. A field that is missing leaves an existing user as it is.
+/// The body of `PUT /v1/users/{name}`. For an existing user, omitted fields are left unchanged.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[allow(clippy::option_option, reason = "null removes the password")]
 pub struct UserRequest {
-    /// The password: by default at least 8 characters, and at most 1024 bytes. With null, the user has no password.
+    /// The password: by default at least 8 characters, and at most 1024 bytes. If null, the user
+    /// has no password.
     #[serde(default, deserialize_with = "present")]
     #[schema(value_type = Option<String>, min_length = 8)]
     pub password: Option<Option<String>>,
-    /// The names of all roles of the user.
+    /// The names of all of the user's roles.
     pub roles: Option<BTreeSet<String>>,
 }
 
@@ -198,7 +200,7 @@ pub struct UserRequest {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
-    /// The user of the token. Default: the caller.
+    /// The user who owns the token. Default: the caller.
     #[serde(default, deserialize_with = "present")]
     #[schema(nullable = false)]
     pub user: Option<String>,
@@ -207,8 +209,8 @@ pub struct TokenRequest {
     /// Replaces the token with this name, which stays valid for another hour.
     #[serde(default)]
     pub rotate: bool,
-    /// After how many days it expires: 1 to 3650. Default: 90, or as many as the token that it
-    /// replaces.
+    /// Days until the token expires: 1 to 3650. Defaults to 90, or to the lifetime of the token
+    /// that it replaces.
     #[schema(minimum = 1, maximum = 3650)]
     pub expires_in_days: Option<u64>,
 }
@@ -227,9 +229,9 @@ pub struct LoginRequest {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PasswordRequest {
-    /// The password that the user has.
+    /// The current password.
     pub current_password: String,
-    /// The new one: by default at least 8 characters, and at most 1024 bytes.
+    /// The new password: by default at least 8 characters, and at most 1024 bytes.
     #[schema(min_length = 8)]
     pub password: String,
 }
@@ -239,7 +241,7 @@ pub struct PasswordRequest {
 pub struct NewToken {
     /// The token, which is not shown again.
     pub token: String,
-    /// When it expires.
+    /// When the token expires.
     pub expires: u64,
 }
 
@@ -248,7 +250,8 @@ pub struct NewToken {
 pub struct Users<'a> {
     /// The users, ordered by name.
     pub users: Vec<User<'a>>,
-    /// Whether clients need permissions. Not without users, before `etcdctl auth enable` or after `auth disable`.
+    /// Whether permissions are enforced. False if there are no users, before `etcdctl auth enable`,
+    /// and after `auth disable`.
     pub enforced: bool,
 }
 
@@ -261,7 +264,8 @@ pub struct User<'a> {
     roles: &'a BTreeSet<String>,
     /// Whether the user has a password.
     has_password: bool,
-    /// The value for `If-Match`, with its quotes. It changes with the roles and the password.
+    /// The value for `If-Match`, including its quotes. It changes whenever the roles or the
+    /// password change.
     etag: String,
 }
 
@@ -291,9 +295,9 @@ pub struct Roles<'a> {
 pub struct Role<'a> {
     /// The name.
     name: &'a str,
-    /// Its permissions.
+    /// The role's permissions.
     permissions: Vec<PermissionDocument<'static>>,
-    /// The value for `If-Match`, with its quotes.
+    /// The value for `If-Match`, including its quotes.
     etag: String,
 }
 
@@ -317,7 +321,7 @@ pub struct Tokens<'a> {
     pub tokens: Vec<TokenEntry<'a>>,
 }
 
-/// A token, without its text.
+/// A token's metadata, without the token itself.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Token)]
 pub struct TokenEntry<'a> {
@@ -326,12 +330,12 @@ pub struct TokenEntry<'a> {
     /// The name; null for a login token.
     #[schema(required = true)]
     name: Option<&'a str>,
-    /// When it was created.
+    /// When the token was created.
     created: u64,
-    /// When it expires.
+    /// When the token expires.
     expires: u64,
-    /// When it was last used, to the hour; null if it never was, or for an idle login token among
-    /// many.
+    /// When the token was last used, accurate to an hour. Null if it was never used, or if it is an
+    /// idle login token and there are many login tokens.
     #[schema(required = true)]
     used: Option<u64>,
 }
@@ -358,16 +362,17 @@ impl<'a> Tokens<'a> {
 /// The response to `GET /v1/me`: the authenticated user and their permissions.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Me<'a> {
-    /// The name of the user; null if the request is not from a user.
+    /// The name of the user; null if the request is not authenticated as a user.
     #[schema(required = true)]
     pub user: Option<Cow<'a, str>>,
-    /// Whether the client may do everything: there are no users, or it has the node's own token.
+    /// Whether the client has full access, either because there are no users or because it sent the
+    /// node's own token.
     pub unrestricted: bool,
     /// Whether the cluster checks the permissions of users.
     pub enforced: bool,
     /// The permissions of the user.
     pub permissions: Vec<PermissionDocument<'a>>,
-    /// The cluster that the client has reached.
+    /// The cluster that the client is connected to.
     pub cluster: ClusterIdentity,
 }
 
@@ -376,7 +381,7 @@ pub struct Me<'a> {
 pub struct ClusterIdentity {
     /// The id.
     pub id: String,
-    /// The setting `name`; null if that is empty.
+    /// The `name` setting; null if it is empty.
     #[schema(required = true)]
     pub name: Option<String>,
 }

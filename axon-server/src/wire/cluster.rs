@@ -60,18 +60,18 @@ pub struct ClientCertificates {
 pub struct Upgrade {
     /// The cluster version in use.
     pub current: u16,
-    /// The newest one that any member supports.
+    /// The newest cluster version that any member supports.
     pub target: u16,
-    /// Why the upgrade to that cannot be finished.
+    /// The reasons why the upgrade cannot be finished.
     pub obstacles: Vec<String>,
 }
 
 /// The response to `GET /v1/members`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Members {
-    /// The members, by id.
+    /// The members, ordered by id.
     pub members: Vec<MemberStatus>,
-    /// The current and former nodes known from gossip, which needs no leader.
+    /// The current and former nodes known from gossip, which works without a leader.
     pub seen: Vec<SeenNode>,
 }
 
@@ -79,25 +79,25 @@ pub struct Members {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Member)]
 pub struct MemberStatus {
-    /// Its id.
+    /// The member's id.
     #[schema(value_type = u64)]
     pub id: NodeId,
-    /// Its name.
+    /// The member's name.
     pub name: String,
     /// `voter`, `standby` or `learner`.
     pub membership: String,
-    /// Whether it is the leader.
+    /// Whether the member is the leader.
     pub leader: bool,
-    /// The address of its HTTP API.
+    /// The HTTP API address.
     pub address: String,
-    /// Its address for other replicas.
+    /// The peer address.
     pub peer_address: String,
-    /// Whether there was recent gossip about it.
+    /// Whether there was recent gossip about the member.
     pub alive: bool,
-    /// The version of its server; null if unknown.
+    /// The server version; null if unknown.
     #[schema(required = true)]
     pub version: Option<String>,
-    /// Its last applied index; null if unknown.
+    /// The member's last applied index; null if unknown.
     #[schema(value_type = Option<u64>, required = true)]
     pub applied_index: Option<LogIndex>,
 }
@@ -105,22 +105,22 @@ pub struct MemberStatus {
 /// A node known from gossip, which may not be a member.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct SeenNode {
-    /// Its id; null for a joining node.
+    /// The node's id; null for a joining node.
     #[schema(value_type = Option<u64>, required = true)]
     pub id: Option<NodeId>,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// The address of its HTTP API.
+    /// The HTTP API address.
     pub address: String,
-    /// Its current address for other replicas. It may be newer than the one in the membership.
+    /// The current peer address. It may be newer than the one in the membership.
     pub peer_address: String,
-    /// The version of its server; null if unknown.
+    /// The server version; null if unknown.
     #[schema(required = true)]
     pub version: Option<String>,
-    /// Its Raft state; null if unknown.
+    /// The node's Raft state; null if unknown.
     #[schema(required = true)]
     pub raft_state: Option<String>,
-    /// Approximately its last applied index; null if unknown.
+    /// The node's approximate last applied index; null if unknown.
     #[schema(value_type = Option<u64>, required = true)]
     pub applied_index: Option<LogIndex>,
     /// Whether this node or another one received a recent heartbeat from it.
@@ -169,7 +169,7 @@ impl Members {
 pub struct Health {
     /// `ok`.
     pub status: &'static str,
-    /// With `?verbose`: the checks.
+    /// The individual checks, if `?verbose` is set.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<Check>,
 }
@@ -181,14 +181,14 @@ pub struct Check {
     pub name: &'static str,
     /// Whether the check passed.
     pub ok: bool,
-    /// The result in words.
+    /// A human-readable result.
     pub message: String,
 }
 
 /// The response to `GET /health`, for etcd's clients.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct EtcdHealth {
-    /// Always `true`: otherwise the response is a problem.
+    /// Always `true`. An unhealthy node returns a problem document instead.
     pub health: &'static str,
 }
 
@@ -197,13 +197,13 @@ pub struct EtcdHealth {
 pub struct Version {
     /// The server's version.
     pub version: &'static str,
-    /// The newest cluster version that it supports.
+    /// The newest cluster version that the server supports.
     pub cluster_version: u16,
-    /// Whether this is an unoptimised build, which is several times slower.
+    /// Whether this is a debug build, which is several times slower.
     pub debug_build: bool,
-    /// The version of etcd whose API it serves, for etcd's clients.
+    /// The etcd API version that the server implements, for etcd clients.
     pub etcdserver: &'static str,
-    /// The same.
+    /// The same value as `etcdserver`.
     pub etcdcluster: &'static str,
 }
 

@@ -48,12 +48,12 @@ codes! {
     BadRequest = BAD_REQUEST, "bad_request", "Bad request";
     /// The token or the password is missing or wrong. Sign in again, or replace an expired token.
     Unauthorized = UNAUTHORIZED, "unauthorized", "Unauthorized";
-    /// The user may not do this, or the request is cross-origin. `axon whoami` shows the
-    /// permissions of the user.
+    /// The user lacks the required permission, or the request is cross-origin. `axon whoami` shows
+    /// the user's permissions.
     Forbidden = FORBIDDEN, "forbidden", "Forbidden";
     /// The resource does not exist. It may be a key, a member or the path itself.
     NotFound = NOT_FOUND, "not_found", "Not found";
-    /// The path does not support the method. The header `Allow` lists those that it does.
+    /// The path does not support the method. The `Allow` header lists the supported methods.
     MethodNotAllowed = METHOD_NOT_ALLOWED, "method_not_allowed", "Method not allowed";
     /// The value cannot be represented in this format. Read its bytes from `/v1/kv`.
     NotAcceptable = NOT_ACCEPTABLE, "not_acceptable", "Not acceptable";
@@ -61,79 +61,88 @@ codes! {
     RequestTimeout = REQUEST_TIMEOUT, "request_timeout", "Request timeout";
     /// The requested revision does not exist yet. `details.newest` is the latest one.
     FutureRevision = BAD_REQUEST, "future_revision", "Future revision";
-    /// The cursor is malformed or belongs to another query. Repeat the query of the first page,
-    /// with its `next` as the cursor.
+    /// The cursor is malformed or belongs to another query. Use the same query as for the first
+    /// page, and pass the returned `next` as the cursor.
     BadCursor = BAD_REQUEST, "bad_cursor", "Bad cursor";
-    /// A compare of a transaction is malformed. `error` says what to correct.
+    /// A comparison in the transaction is malformed. `error` says what to correct.
     BadCompare = BAD_REQUEST, "bad_compare", "Bad compare";
-    /// A transaction would change a key twice. `details.key` names it.
+    /// A transaction would change a key twice. `details.key` identifies the key.
     DuplicateKey = BAD_REQUEST, "duplicate_key", "Duplicate key";
-    /// The lease has ended, or never existed. Create a new one, and store its keys again.
+    /// The lease has expired, was revoked, or never existed. Create a new lease and write its keys
+    /// again.
     LeaseNotFound = NOT_FOUND, "lease_not_found", "Lease not found";
-    /// The id of the new lease is in use. Choose another id, or let the cluster choose.
+    /// The requested lease id is already in use. Choose another id, or let the cluster choose.
     LeaseExists = CONFLICT, "lease_exists", "Lease exists";
-    /// The user, role, token or quota exists. Choose another name, or change the existing one.
+    /// The user, role, token or quota already exists. Choose another name, or change the existing
+    /// one.
     AlreadyExists = CONFLICT, "already_exists", "Already exists";
-    /// Somebody else holds the lock, or leads. Try again later, or pass a longer `wait`.
+    /// Another client holds the lock or is the election's leader. Try again later, or pass a longer
+    /// `wait`.
     Held = CONFLICT, "held", "Held by another client";
-    /// Nobody holds the lock, or leads, with this token. Stop the work that the lock protects.
+    /// This token does not belong to the current lock holder or election leader. Stop the work that
+    /// the lock protects.
     NotHeld = CONFLICT, "not_held", "Not held";
-    /// The state of the cluster does not allow it. `error` says why.
+    /// The request conflicts with the current state of the cluster. `error` says why.
     Conflict = CONFLICT, "conflict", "Conflict";
-    /// An add found a value that is not a decimal integer. Store a number in the key, or delete it.
+    /// The value that you tried to add to is not a decimal integer. Store a number in the key, or
+    /// delete it.
     NotANumber = CONFLICT, "not_a_number", "Not a number";
-    /// A sum does not fit into a signed 64-bit integer. The counter is unchanged.
+    /// The sum does not fit in a signed 64-bit integer. The counter is unchanged.
     Overflow = CONFLICT, "overflow", "Overflow";
     /// The requested history was compacted. Read the current state, and continue from its revision.
     Compacted = GONE, "compacted", "Compacted";
-    /// The key, user, role or quota is not as the request expects. Read it again, and decide anew.
+    /// The key, user, role or quota does not match the request's precondition. Read it again before
+    /// you decide whether to retry.
     PreconditionFailed = PRECONDITION_FAILED, "precondition_failed", "Precondition failed";
-    /// The body, a key, a value or a list is too large, or a write costs too much. Split it.
+    /// The body, a key, a value or a list is too large, or a write is too expensive. Split it into
+    /// smaller requests.
     TooLarge = PAYLOAD_TOO_LARGE, "too_large", "Too large";
     /// The media type of the body is not supported. Send JSON as `application/json`.
     UnsupportedMediaType = UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", "Unsupported media type";
     /// The node is not a member of the cluster in `X-Axon-Cluster-Id`. Check the address, and
     /// whether the cluster was restored.
     OtherCluster = MISDIRECTED_REQUEST, "other_cluster", "Other cluster";
-    /// The idempotency key was used for another request. Use a new key for each write.
+    /// The idempotency key was already used for a different request. Use a new key for each write.
     IdempotencyMismatch = UNPROCESSABLE_ENTITY, "idempotency_mismatch", "Idempotency mismatch";
-    /// Too many requests are in flight. Wait for the seconds in `Retry-After`.
+    /// Too many requests are in flight. Wait for the number of seconds in `Retry-After`.
     Overloaded = TOO_MANY_REQUESTS, "overloaded", "Overloaded";
     /// The headers are too large. Send fewer or shorter ones.
     HeadersTooLarge = REQUEST_HEADER_FIELDS_TOO_LARGE, "headers_too_large", "Headers too large";
-    /// A node does not start. Only the launcher returns it. Read the node's log.
+    /// A node failed to start. Only the launcher returns this error. Check the node's log.
     StartFailed = INTERNAL_SERVER_ERROR, "start_failed", "Start failed";
-    /// A fault of the server. Read the node's log.
+    /// An internal server error occurred. Check the node's log.
     Internal = INTERNAL_SERVER_ERROR, "internal", "Internal error";
-    /// The write was applied, but what it has read cannot be returned. Do not repeat the write.
+    /// The write was applied, but the data that it read cannot be returned. Do not repeat the
+    /// write.
     ResultLost = INTERNAL_SERVER_ERROR, "result_lost", "Result lost";
-    /// A batched write has failed after its first batch. Repeat it to apply the rest.
+    /// A batched write failed after its first batch. Retry the request to apply the rest.
     PartlyApplied = INTERNAL_SERVER_ERROR, "partly_applied", "Partly applied";
     /// No leader is known. Retry: an election takes about a second.
     NoLeader = SERVICE_UNAVAILABLE, "no_leader", "No leader";
-    /// Too few voters are reachable. Try another node. If all report it, run `axon doctor`.
+    /// Too few voters are reachable. Try another node. If every node returns this error, run `axon
+    /// doctor`.
     NoQuorum = SERVICE_UNAVAILABLE, "no_quorum", "No quorum";
     /// The replica or the server is starting or stopping. Try another node.
     NotReady = SERVICE_UNAVAILABLE, "not_ready", "Not ready";
-    /// The replica has halted after a fault. Try another node, and read the log of this one.
+    /// The replica has halted after a fault. Try another node, and check this node's log.
     Halted = SERVICE_UNAVAILABLE, "halted", "Halted";
-    /// The replica was removed from its cluster. Take its address out of your endpoints.
+    /// The replica was removed from its cluster. Remove its address from your endpoints.
     Removed = SERVICE_UNAVAILABLE, "removed", "Removed";
-    /// A member must be upgraded first. `axon upgrade status` shows what holds the upgrade up.
+    /// A member must be upgraded first. `axon upgrade status` shows what is blocking the upgrade.
     UpgradeNeeded = SERVICE_UNAVAILABLE, "upgrade_needed", "Upgrade needed";
-    /// The cluster follows etcd, and rejects writes, keepalives and linearizable reads. Use etcd
-    /// until `axon migrate switch`.
+    /// The cluster is migrating from etcd, and rejects writes, keepalives and linearizable reads.
+    /// Use etcd until you run `axon migrate switch`.
     Migrating = SERVICE_UNAVAILABLE, "migrating", "Migrating";
-    /// The maximum number of connections is open. Reuse connections, or try another node.
+    /// The node has reached its connection limit. Reuse connections, or try another node.
     TooManyConnections = SERVICE_UNAVAILABLE, "too_many_connections", "Too many connections";
     /// The cluster did not answer in time. Check `outcome` before you repeat a write.
     Timeout = GATEWAY_TIMEOUT, "timeout", "Timeout";
     /// The request's session has expired, so it is unknown whether the request was applied. Read
     /// the key to find out.
     RequestExpired = GATEWAY_TIMEOUT, "request_expired", "Request expired";
-    /// The disk is full. Delete keys, or enlarge the disks.
+    /// The disk is full. Delete keys, or add disk space.
     DiskFull = INSUFFICIENT_STORAGE, "disk_full", "Disk full";
-    /// The write would exceed a quota. Delete keys below `details.prefix`, or have the quota
+    /// The write would exceed a quota. Delete keys under `details.prefix`, or have the quota
     /// raised.
     QuotaExceeded = INSUFFICIENT_STORAGE, "quota_exceeded", "Quota exceeded";
 }

@@ -8,8 +8,8 @@ use utoipa::ToSchema;
 /// The response to `GET /v1/events`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Events<'a> {
-    /// Identifies the start of the node; `seq` restarts with each. It is the wall clock at the start, in
-    /// milliseconds since 1970.
+    /// The time at which the node started, in milliseconds since 1970. `seq` restarts whenever this
+    /// value changes.
     pub boot: u64,
     /// The events, oldest first.
     pub events: Vec<Event<'a>>,
@@ -18,14 +18,14 @@ pub struct Events<'a> {
 /// An event of a node.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Event<'a> {
-    /// The number of the event since the start. A gap after the requested number means that older events were
-    /// dropped.
+    /// The event's sequence number since the node started. A gap after the requested number means
+    /// that older events were dropped.
     pub seq: u64,
-    /// The time by the node's wall clock, in Unix milliseconds.
+    /// The time according to the node's wall clock, in Unix milliseconds.
     pub time: u64,
     /// The kind of event, such as `leader_elected`, `quorum_lost` or `joined`.
     pub kind: Cow<'a, str>,
-    /// The name of the member that the event is about, if it names one.
+    /// The name of the member that the event is about, if any.
     pub member: Option<Cow<'a, str>>,
     /// The term of an election or a change of leadership.
     pub term: Option<u64>,

@@ -5,7 +5,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A line of `POST /v1/import`: a key-value as an export has it.
+/// A line of `POST /v1/import`: a key-value in the export format.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ImportLine {
@@ -19,7 +19,8 @@ pub struct ImportLine {
     pub encoding: Option<Encoding>,
     /// The lease that the key had. A line with one is left out.
     pub lease: Option<String>,
-    /// When the key expires, in milliseconds since 1970. If that has passed, the line is left out.
+    /// When the key expires, in milliseconds since 1970. The line is skipped if that time has
+    /// passed.
     pub expires_at: Option<u64>,
     /// Ignored.
     #[schema(value_type = Option<u64>)]
@@ -37,9 +38,9 @@ pub struct ImportLine {
 pub struct Imported<'a> {
     /// The revision of the store afterwards.
     pub revision: u64,
-    /// The number of keys that were absent.
+    /// The number of keys that did not exist.
     pub created: usize,
-    /// The number of keys that had another value.
+    /// The number of keys that had a different value.
     pub overwritten: usize,
     /// The number of keys that had the same value.
     pub unchanged: usize,
@@ -67,11 +68,11 @@ pub struct ImportedKey<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ImportAction {
-    /// The key is absent.
+    /// The key does not exist.
     Create,
-    /// The key has another value.
+    /// The key has a different value.
     Overwrite,
-    /// The key has this value already.
+    /// The key already has this value.
     Unchanged,
 }
 

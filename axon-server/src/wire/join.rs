@@ -46,10 +46,10 @@ pub struct InvitationRequest {
 /// The response to `GET /v1/invitations`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Invitations {
-    /// Those that can still be used.
+    /// The invitations that can still be used.
     pub invitations: Vec<ListedInvitation>,
-    /// The ids of the nodes that are admitted, and have not joined yet.
-    /// `DELETE /v1/members/{id}` revokes one.
+    /// The ids of the nodes that were admitted but have not joined yet. `DELETE /v1/members/{id}`
+    /// revokes one.
     #[schema(value_type = Vec<u64>)]
     pub joining: Vec<NodeId>,
 }
@@ -57,23 +57,24 @@ pub struct Invitations {
 /// An invitation that can still be used.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ListedInvitation {
-    /// The id, with which it can be revoked.
+    /// The id, which you can use to revoke the invitation.
     pub id: String,
-    /// The host that it is for; null for the address from which it is used.
+    /// The host that the invitation is for. If null, the address that the node connects from is
+    /// used.
     #[schema(required = true)]
     pub host: Option<String>,
-    /// When it expires, in milliseconds since 1970.
+    /// When the invitation expires, in milliseconds since 1970.
     pub expires: u64,
 }
 
 /// The response to `POST /v1/invitations`.
 #[derive(Serialize, ToSchema)]
 pub struct NewInvitation {
-    /// The id, with which the invitation can be revoked.
+    /// The id, which you can use to revoke the invitation.
     pub id: String,
     /// The value of `--join-token`. It cannot be shown again.
     pub token: String,
-    /// When it expires, in Unix milliseconds.
+    /// When the invitation expires, in Unix milliseconds.
     pub expires: u64,
 }
 
@@ -85,7 +86,7 @@ pub struct JoinRequest {
     pub code: Base64,
     /// The node's P-256 public key: a DER `SubjectPublicKeyInfo`.
     pub public_key: Base64,
-    /// The name or address that it advertises.
+    /// The name or address that the node advertises.
     pub host: String,
 }
 
@@ -100,7 +101,7 @@ pub struct RenewRequest {
 /// The certificates for the key of an invited node. They contain nothing secret.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct NodeCertificates {
-    /// The peer certificate, which names the node's id.
+    /// The peer certificate, which contains the node's id.
     pub peer: Base64,
     /// The server certificate: X.509 in DER.
     pub https: Base64,

@@ -102,14 +102,14 @@ impl LockRequest {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct CampaignRequest {
-    /// What observers of the election get, such as an address.
+    /// The value that observers of the election see, such as an address.
     value: String,
     /// The encoding of `value`.
     encoding: Option<Encoding>,
     /// The TTL of the candidate's lease, in seconds. Default 10.
     #[schema(minimum = 1, maximum = 31_536_000)]
     ttl: Option<u64>,
-    /// How long to wait for the leadership, in seconds: up to 60, default 0.
+    /// How long to wait to become the leader, in seconds: up to 60, default 0.
     wait: Option<u64>,
 }
 
@@ -150,7 +150,7 @@ pub struct Acquired {
     pub lease: String,
 }
 
-/// A holder or a waiting client of a lock, or a candidate of an election.
+/// A client that holds or is waiting for a lock, or a candidate in an election.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct QueueEntry<'a> {
     /// The fencing token.
@@ -193,13 +193,13 @@ pub struct Lock<'a> {
     pub queue: Vec<QueueEntry<'a>>,
 }
 
-/// The response to `GET /v1/elections/{name}`, and an event of it.
+/// The response to `GET /v1/elections/{name}`, and the data of each event in its stream.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Election<'a> {
     /// The leader; null if there is none.
     #[schema(required = true)]
     pub leader: Option<QueueEntry<'a>>,
-    /// The other candidates, in their order. Events have none.
+    /// The other candidates, in queue order. Not included in events.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub candidates: Option<Vec<QueueEntry<'a>>>,

@@ -14,15 +14,15 @@ use utoipa::ToSchema;
 /// The response to `GET /v1/migration`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct MigrationStatus {
-    /// How far the migration has come.
+    /// The current phase of the migration.
     pub phase: MigrationPhase,
     /// The store's revision.
     pub revision: Revision,
-    /// Its oldest readable revision.
+    /// The store's oldest readable revision.
     pub compacted_revision: Revision,
     /// The number of keys with a time to live. They prevent a switch back to etcd.
     pub expiring_keys: u64,
-    /// The store that the cluster follows, or has taken over from; null in the phase `none`.
+    /// The store that the cluster follows, or has taken over from; null in the `none` phase.
     #[schema(required = true)]
     pub source: Option<MigrationSource>,
 }
@@ -46,15 +46,15 @@ impl MigrationStatus {
     }
 }
 
-/// How far a migration has come.
+/// The phase of a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationPhase {
-    /// None has begun, or the last one was aborted.
+    /// No migration has started, or the last one was aborted.
     None,
-    /// The cluster has only a part of the source's keys.
+    /// The cluster has only some of the source's keys.
     Copying,
-    /// The cluster repeats the source's revisions.
+    /// The cluster is replaying the source's revisions.
     Following,
     /// The cluster has taken over from the source.
     Switched,
@@ -64,9 +64,9 @@ pub enum MigrationPhase {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MigrationSource {
-    /// Its cluster id, in hexadecimal.
+    /// The source's cluster id, in hexadecimal.
     pub id: String,
-    /// The first revision that is complete. Up to there, revisions may be skipped.
+    /// The first complete revision. Earlier revisions may be skipped.
     pub start_revision: Revision,
 }
 
@@ -106,13 +106,13 @@ pub struct Begin {
 pub struct Changes {
     /// The revision that the store must have.
     pub after: Revision,
-    /// The revision that it has afterwards.
+    /// The store's revision after the changes.
     pub upto: Revision,
-    /// All changes in between, in the order of their revisions.
+    /// All changes in between, ordered by revision.
     pub changes: Vec<MigratedChange>,
 }
 
-/// A change of one key.
+/// A change to one key.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MigratedChange {
@@ -120,7 +120,7 @@ pub struct MigratedChange {
     pub key: Base64,
     /// The revision of the change.
     pub revision: Revision,
-    /// The version that it stored; null if it removed the key.
+    /// The new version of the key; null if the key was deleted.
     pub put: Option<MigratedVersion>,
 }
 
@@ -133,9 +133,9 @@ pub struct MigratedVersion {
     pub value: Base64,
     /// The revision that created the key.
     pub create_revision: Revision,
-    /// The number of its changes since then, including that one.
+    /// The number of changes to the key, including its creation.
     pub version: u64,
-    /// Its lease, in hexadecimal.
+    /// The key's lease, in hexadecimal.
     pub lease: Option<String>,
 }
 
@@ -314,5 +314,5 @@ pub fn is_empty_password(hash: &str) -> bool {
 }
 
 fn parse_lease_id(id: &str) -> Result<LeaseId, String> {
-    id.parse().map_err(|_| "the id of a lease must be hexadecimal".into())
+    id.parse().map_err(|_| "a lease id must be hexadecimal".into())
 }

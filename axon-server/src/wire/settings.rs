@@ -11,25 +11,25 @@ use utoipa::ToSchema;
 /// The settings of the cluster.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ClusterSettings {
-    /// What people call the cluster; may be empty.
+    /// The cluster's display name; may be empty.
     pub name: String,
-    /// The longest new key, in bytes.
+    /// The maximum size of a new key, in bytes.
     pub key_bytes_max: usize,
-    /// The longest new value, in bytes.
+    /// The maximum size of a new value, in bytes.
     pub value_bytes_max: usize,
-    /// The most bytes of history.
+    /// The maximum size of the history, in bytes.
     pub history_bytes: u64,
-    /// How long history is retained, if the bytes and the disks allow. 0 keeps only the latest
-    /// version of each key.
+    /// How long history is retained, if the size limit and disk space allow. 0 keeps only the
+    /// latest version of each key.
     pub history_age_seconds: u64,
-    /// The most bytes of idempotency keys and their results. Beyond that, the user who has the most
-    /// loses its oldest keys early.
+    /// The maximum total size of idempotency keys and their results, in bytes. Above this limit,
+    /// the oldest keys of the heaviest user are evicted early.
     pub idempotency_bytes: u64,
-    /// The most leases of one user.
+    /// The maximum number of leases per user.
     pub leases_per_user: u64,
     /// Whether a node without an archive reports `archive_missing`.
     pub archive_expected: bool,
-    /// How many members vote. Further nodes are standbys.
+    /// The number of voters. Additional nodes are standbys.
     pub voters: usize,
 }
 
@@ -49,7 +49,7 @@ impl From<settings::Settings> for ClusterSettings {
     }
 }
 
-/// The body of `PATCH /v1/settings`: the settings to change. The others stay.
+/// The body of `PATCH /v1/settings`: the settings to change. Omitted settings are left unchanged.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SettingsChange {
@@ -57,11 +57,11 @@ pub struct SettingsChange {
     pub name: Option<String>,
     /// From 1 byte to 1 MiB.
     pub key_bytes_max: Option<usize>,
-    /// At least 1 byte. Together with a key, less than 16 MiB.
+    /// At least 1 byte. A key and its value together must be less than 16 MiB.
     pub value_bytes_max: Option<usize>,
-    /// At least 1 MiB. A lower one compacts the history at once.
+    /// At least 1 MiB. Lowering this limit compacts the history immediately.
     pub history_bytes: Option<u64>,
-    /// A lower one compacts the history at once.
+    /// Lowering this limit compacts the history immediately.
     pub history_age_seconds: Option<u64>,
     /// At least 64 KiB.
     pub idempotency_bytes: Option<u64>,
@@ -94,7 +94,7 @@ impl SettingsChange {
 /// The response to `GET /v1/quotas`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Quotas<'a> {
-    /// In the order of their prefixes.
+    /// The quotas, ordered by prefix.
     pub quotas: Vec<Quota<'a>>,
 }
 
@@ -108,24 +108,24 @@ pub struct Quota<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub key_encoding: Option<Encoding>,
-    /// The most bytes of keys and their current values; null for no limit.
+    /// The maximum total size of the keys and their current values, in bytes; null for no limit.
     #[schema(required = true)]
     pub bytes_max: Option<u64>,
-    /// The most keys; null for no limit.
+    /// The maximum number of keys; null for no limit.
     #[schema(required = true)]
     pub keys_max: Option<u64>,
-    /// The bytes that are used.
+    /// The number of bytes in use.
     pub bytes: u64,
     /// The number of keys.
     pub keys: u64,
-    /// How full it is by the limit that is nearer: 0 if it is empty, 1 at the limit.
+    /// Usage as a fraction of whichever limit is closer: 0 when empty, 1 at the limit.
     pub share: f64,
-    /// Whether it is full enough for `quota_nearly_full`.
+    /// Whether usage is high enough to trigger `quota_nearly_full`.
     pub nearly_full: bool,
-    /// Whether the keys that are older than the quota are still being counted, so that the usage is
+    /// Whether keys that predate the quota are still being counted. If so, the reported usage is
     /// too low.
     pub counting: bool,
-    /// The value for `If-Match`, with its quotes. It depends on the limits, not on the usage.
+    /// The value for `If-Match`, including its quotes. It depends on the limits, not on the usage.
     pub etag: String,
 }
 
@@ -151,8 +151,8 @@ impl<'a> From<&'a QuotaStatus> for Quota<'a> {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QuotaRequest {
-    /// The most bytes of keys and their current values. Default: no limit.
+    /// The maximum total size of the keys and their current values, in bytes. Default: no limit.
     pub bytes_max: Option<u64>,
-    /// The most keys. Default: no limit.
+    /// The maximum number of keys. Default: no limit.
     pub keys_max: Option<u64>,
 }

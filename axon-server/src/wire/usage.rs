@@ -5,35 +5,37 @@ use serde::{Deserialize, Serialize};
 use std::ops::AddAssign;
 use utoipa::ToSchema;
 
-/// The response to `GET /v1/usage`. Each list has the heaviest 100, heaviest first.
+/// The response to `GET /v1/usage`. Each list contains the top 100 entries by load, highest first.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Usage {
-    /// The time that it covers, in seconds.
+    /// The period that the report covers, in seconds.
     pub seconds: u64,
-    /// By user. Requests without one are not listed.
+    /// Usage by user. Requests without a user are not listed.
     pub users: Vec<Consumer>,
-    /// By the address of the client.
+    /// Usage by client address.
     pub addresses: Vec<Consumer>,
-    /// By the first segment of the first key, up to its first `/`. Only those that the caller may read are listed.
+    /// Usage by the first `/`-separated segment of each request's first key. Only prefixes that the
+    /// caller may read are listed.
     pub prefixes: Vec<Consumer>,
 }
 
 /// A user, an address or a prefix with its requests.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Consumer {
-    /// Its name. Bytes of a prefix that are not printable ASCII are escaped.
+    /// The user name, address or prefix. Bytes of a prefix that are not printable ASCII are
+    /// escaped.
     pub name: String,
-    /// Its load.
+    /// The load that it accounts for.
     #[serde(flatten)]
     pub load: Load,
 }
 
-/// Requests and their bytes.
+/// Request and byte counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Load {
-    /// Requests that were answered or cancelled. Each call of a batch counts as one.
+    /// Requests that were answered or cancelled. Each call in a batch counts as one request.
     pub requests: u64,
-    /// Those with a status of 400 or more, except 404.
+    /// Requests with a status of 400 or higher, except 404.
     pub errors: u64,
     /// Bytes of request bodies.
     pub received_bytes: u64,
@@ -66,9 +68,9 @@ impl AddAssign for Load {
 /// The response to `GET /v1/space`.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Space<'a> {
-    /// The folders with keys in this part.
+    /// The folders with keys in this page.
     pub folders: Vec<FolderSpace<'a>>,
-    /// The `cursor` of the next part; null after the last one.
+    /// The `cursor` for the next page; null on the last page.
     #[schema(required = true)]
     pub next: Option<String>,
 }

@@ -238,7 +238,7 @@ fn settings_that_would_protect_nothing_are_refused() {
     let flags = authority.flags();
 
     for (flags, reason) in [
-        (&flags.each_ref().map(String::as_str)[..], "--tls-client-ca alone protects nothing"),
+        (&flags.each_ref().map(String::as_str)[..], "--tls-client-ca alone is not enough"),
         (&["--tls-client-auth=required"], "needs --tls-client-ca"),
         (&["--tls-client-crl=unused"], "needs --tls-client-ca"),
     ] {

@@ -42,7 +42,7 @@ pub(crate) async fn plan(
     let mut params = Params::parse(query.as_deref())?;
     let actions = [NodeAction::Promote, NodeAction::Transfer, NodeAction::Decommission];
     let action = params.choice("action", &actions.map(|action| (action.as_str(), action)))?;
-    let action = action.ok_or_else(|| Problem::bad_request("the parameter `action` is missing"))?;
+    let action = action.ok_or_else(|| Problem::bad_request("the `action` parameter is missing"))?;
     params.finish()?;
 
     // Only a launcher knows whether a node has no data yet.
@@ -95,7 +95,7 @@ pub(crate) async fn set_settings(
     Actor(actor): Actor,
     received: Result<Bytes, BytesRejection>,
 ) -> Answer<AlertSettings> {
-    let settings: AlertSettings = body(received, "the settings that GET returns")?;
+    let settings: AlertSettings = body(received, "the settings, in the format that GET returns")?;
     monitor.set_settings(settings.clone(), &actor).map_err(Problem::bad_request)?;
     Ok(Json(settings))
 }

@@ -85,7 +85,7 @@ pub(super) async fn report(call: Arc<Call>, request: Request<RequestBody>) -> An
     // The body is the query of a monitor, which can rewrite the member's incidents and its settings
     // of alerts. So not even an operator may send one.
     if !call.is_from_launcher() {
-        let problem = Problem::new(Code::Forbidden, "only the launcher requests reports");
+        let problem = Problem::new(Code::Forbidden, "only the launcher can request reports");
         return Err(call.audit_refusal(problem));
     }
 

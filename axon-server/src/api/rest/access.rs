@@ -48,18 +48,18 @@ pub(crate) async fn users(call: Arc<Call>, _: Request) -> Answer {
 
 /// Creates or changes a user.
 ///
-/// The first user must have a password and a role with the permission `admin`. From then on, every
+/// The first user must have a password and a role with the `admin` permission. From then on, every
 /// request needs a token, except health checks, signing in and joining. Changing the password
-/// revokes the login tokens of the user.
+/// revokes the user's login tokens.
 #[utoipa::path(
     put, path = "/v1/users/{name}", tag = "access", operation_id = "put_user",
     params(
         ("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`."),
         ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the user exists."),
-        ("If-Match" = Option<String>, Header, description = "The `etag` that the user must have, or `*` for any. Fails with `not_found` if there is none."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the user must have, or `*` for any. Fails with `not_found` if the user does not exist."),
     ),
     request_body = UserRequest,
-    responses((status = 200, description = "The user exists.", body = Success), ConditionalProblems),
+    responses((status = 200, description = "The user was created or updated.", body = Success), ConditionalProblems),
 )]
 pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
@@ -77,17 +77,17 @@ pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
     apply_with(&call, precondition, Edit::SetUser { name, password, roles: request.roles }).await
 }
 
-/// Removes a user with all tokens.
+/// Removes a user and all of their tokens.
 ///
-/// The last administrator can only be removed as the last user. Then permissions are no longer
-/// checked.
+/// The last administrator can be removed only if no other users remain. After that, permissions are
+/// no longer checked.
 #[utoipa::path(
     delete, path = "/v1/users/{name}", tag = "access", operation_id = "delete_user",
     params(
         ("name" = String, Path, description = "The name of the user."),
-        ("If-Match" = Option<String>, Header, description = "The `etag` that the user must have, or `*` for any. Fails with `not_found` if there is none."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the user must have, or `*` for any. Fails with `not_found` if the user does not exist."),
     ),
-    responses((status = 200, description = "The user is removed.", body = Success), ConditionalProblems),
+    responses((status = 200, description = "The user was removed.", body = Success), ConditionalProblems),
 )]
 pub(crate) async fn delete_user(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
@@ -110,10 +110,10 @@ pub(crate) async fn roles(call: Arc<Call>, _: Request) -> Answer {
     params(
         ("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`."),
         ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the role exists."),
-        ("If-Match" = Option<String>, Header, description = "The `etag` that the role must have, or `*` for any. Fails with `not_found` if there is none."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the role must have, or `*` for any. Fails with `not_found` if the role does not exist."),
     ),
     request_body = RoleRequest<'_>,
-    responses((status = 200, description = "The role exists.", body = Success), ConditionalProblems),
+    responses((status = 200, description = "The role was created or replaced.", body = Success), ConditionalProblems),
 )]
 pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
@@ -136,14 +136,14 @@ pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
     apply_with(&call, precondition, Edit::SetRole { name, permissions }).await
 }
 
-/// Removes a role, also from its users.
+/// Removes a role and revokes it from all users.
 #[utoipa::path(
     delete, path = "/v1/roles/{name}", tag = "access", operation_id = "delete_role",
     params(
         ("name" = String, Path, description = "The name of the role."),
-        ("If-Match" = Option<String>, Header, description = "The `etag` that the role must have, or `*` for any. Fails with `not_found` if there is none."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the role must have, or `*` for any. Fails with `not_found` if the role does not exist."),
     ),
-    responses((status = 200, description = "The role is removed.", body = Success), ConditionalProblems),
+    responses((status = 200, description = "The role was removed.", body = Success), ConditionalProblems),
 )]
 pub(crate) async fn delete_role(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
@@ -151,7 +151,7 @@ pub(crate) async fn delete_role(call: Arc<Call>, request: Request) -> Answer {
     apply_with(&call, precondition, Edit::RemoveRole(name)).await
 }
 
-/// Lists the tokens of the caller. An administrator can list those of others.
+/// Lists the caller's tokens. Administrators can also list other users' tokens.
 #[utoipa::path(
     get, path = "/v1/tokens", tag = "access", operation_id = "tokens",
     params(("user" = Option<String>, Query, description = "The name of another user, or `*` for all users.")),
@@ -174,11 +174,11 @@ pub(crate) async fn tokens(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&Tokens::new(tokens)))
 }
 
-/// Creates a token for the caller, or as an administrator for another user.
+/// Creates a token for the caller. Administrators can also create tokens for other users.
 ///
-/// The name must be new, unless `rotate` is set: then the token replaces the one with that name,
-/// which stays valid for an hour. A request with a named token or a client certificate cannot
-/// create one for the same user.
+/// The name must be unused unless `rotate` is set. With `rotate`, the new token replaces the
+/// existing token of that name, which stays valid for an hour. A request authenticated with a named
+/// token or a client certificate cannot create a token for the same user.
 #[utoipa::path(
     post, path = "/v1/tokens", tag = "access", operation_id = "create_token",
     request_body = TokenRequest,
@@ -215,7 +215,7 @@ async fn days_of_token(call: &Call, user: &str, name: &str) -> Result<u64, Probl
     Ok(token.expires.saturating_sub(token.created).div_ceil(DAY_SECONDS))
 }
 
-/// Removes the tokens with a name.
+/// Removes the tokens with the given name.
 #[utoipa::path(
     delete, path = "/v1/tokens/{user}/{name}", tag = "access", operation_id = "delete_token",
     params(
@@ -234,7 +234,7 @@ pub(crate) async fn delete_token(call: Arc<Call>, request: Request) -> Answer {
     apply(&call, Edit::RemoveToken { user, name }).await
 }
 
-/// Signs in with a password. Returns a token that expires after 12 hours without use.
+/// Signs in with a password. Returns a token that expires after 12 hours of inactivity.
 #[utoipa::path(
     post, path = "/v1/login", tag = "access", operation_id = "login",
     request_body = LoginRequest,
@@ -246,11 +246,11 @@ pub(crate) async fn login(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&call.sign_in(request.user, request.password).await?))
 }
 
-/// Revokes the login token of this request. A named token stays valid, because other programs may
-/// share it.
+/// Revokes the login token used for this request. A named token stays valid, because other programs
+/// may share it.
 #[utoipa::path(
     post, path = "/v1/logout", tag = "access", operation_id = "logout",
-    responses((status = 200, description = "The login token is revoked.", body = Success), EditProblems),
+    responses((status = 200, description = "The login token was revoked.", body = Success), EditProblems),
 )]
 pub(crate) async fn logout(call: Arc<Call>, _: Request) -> Answer {
     match call.caller.login_token() {
@@ -283,7 +283,7 @@ pub(crate) async fn me(call: Arc<Call>, _: Request) -> Answer {
 
 /// Changes the caller's own password.
 ///
-/// This revokes all login tokens of the user, and returns a new one. Named tokens stay valid.
+/// This revokes all of the user's login tokens and returns a new one. Named tokens stay valid.
 #[utoipa::path(
     put, path = "/v1/me/password", tag = "access", operation_id = "change_password",
     request_body = PasswordRequest,
@@ -293,7 +293,7 @@ pub(crate) async fn change_password(call: Arc<Call>, request: Request) -> Answer
     let expected = r#"{"current_password":"...","password":"..."}"#;
     let PasswordRequest { current_password, password } = receive(&call, request, expected).await?;
     let Some(user) = call.user() else {
-        return Err(Problem::bad_request("the request is not from a user"));
+        return Err(Problem::bad_request("the request is not authenticated as a user"));
     };
 
     Ok(json(&call.change_password(user.into(), &current_password, password).await?))
@@ -316,7 +316,8 @@ async fn receive<T: DeserializeOwned>(
 /// Returns the user whose tokens are meant: `user`, or by default the caller. Only an administrator
 /// may name another user.
 async fn user_or_self(call: &Call, user: Option<String>) -> Result<String, Problem> {
-    let missing = || Problem::bad_request("`user` is missing: the request is not from a user");
+    let missing =
+        || Problem::bad_request("`user` is missing: the request is not authenticated as a user");
     let user = user.or_else(|| call.user().map(str::to_owned)).ok_or_else(missing)?;
 
     if !call.caller.is(&user) {

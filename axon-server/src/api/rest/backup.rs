@@ -26,13 +26,13 @@ problems! {
 
 /// Returns a backup of the whole store, for `axon-server restore`.
 ///
-/// It shows one revision and contains all writes acknowledged before the request, with leases,
-/// users and idempotency keys, but no history. It is streamed: a body that ends early is not a
-/// valid backup.
+/// The backup is taken at a single revision and contains all writes acknowledged before the
+/// request. It includes leases, users and idempotency keys, but not history. The response is
+/// streamed, and a truncated body is not a valid backup.
 #[utoipa::path(
     get, path = "/v1/backup", tag = "cluster",
     params(("consistency" = inline(Option<Consistency>), Query,
-        description = "`linearizable` (the default), or `local`: what this node has applied, which needs no quorum and may lack acknowledged writes.")),
+        description = "`linearizable` (the default) or `local`. A local backup contains what this node has applied. It works without a quorum, but may be missing acknowledged writes.")),
     responses(
         (status = 200, description = "The backup.", content(("application/octet-stream")),
             headers(

@@ -57,11 +57,11 @@ problems! {
     SessionProblems = WRITE, QUORUM;
 }
 
-/// Opens a session, in which each write of a batch is applied once, whichever nodes it is sent to
-/// and however often.
+/// Opens a session. Within a session, each write in a batch is applied only once, even if you send
+/// it several times or to different nodes.
 ///
-/// Only its user can use it. It may expire after an hour without a write, or earlier if there are
-/// very many.
+/// Only the user who opened the session can use it. A session may expire after an hour without a
+/// write, or sooner if a very large number of sessions are open.
 #[utoipa::path(
     post, path = "/v1/sessions", tag = "data",
     responses((status = 200, description = "The session is open.", body = NewSession), SessionProblems),
@@ -85,23 +85,23 @@ fn session_id(call: &Call, number: u64) -> SessionId {
     SessionId::of_client(u64::from_be_bytes(*digest.first_chunk().expect("it has 32 bytes")))
 }
 
-/// Runs up to 1,024 calls, one per line, at much less cost than as many requests.
+/// Runs up to 1,024 calls, one per line, much more efficiently than separate requests.
 ///
-/// The calls are independent: they are not atomic, and run in any order. Each has its own
-/// permission check, deadline and result. The response has a line for each, in the order in which
-/// they end. If it is cut off, the outcome of the missing writes is unknown: send them again with
-/// the same `id`.
+/// The calls are independent: they are not atomic, and can run in any order. Each has its own
+/// permission check, deadline and result. The response has one line per call, in order of
+/// completion. If the response is truncated, the outcome of the missing writes is unknown: send
+/// them again with the same `id`.
 #[utoipa::path(
     post, path = "/v1/batch", tag = "data",
     request_body(content = batch::CallRequest, content_type = "application/x-ndjson",
         example = json!({"op": {"put": {"key": "a", "value": "1"}}, "timeout_ms": 2000})),
     responses(
-        (status = 200, description = "A line for each call.", body = batch::BatchAnswer<'_>, content_type = "application/x-ndjson"),
+        (status = 200, description = "One line per call.", body = batch::BatchAnswer<'_>, content_type = "application/x-ndjson"),
         BatchProblems,
     ),
 )]
 pub(crate) async fn batch(call: Arc<Call>, request: Request) -> Answer {
-    let error = "a batch takes no `Idempotency-Key`: give each write its `idempotency`";
+    let error = "batches do not support `Idempotency-Key`: set `idempotency` on each write instead";
     conditions::reject_idempotency_key(request.headers(), error)?;
 
     let received = call.receive(request.into_body(), txn::body_limit(&call)).await?;
@@ -137,7 +137,7 @@ pub(crate) async fn batch(call: Arc<Call>, request: Request) -> Answer {
 fn split_lines(body: &[u8]) -> Result<Vec<&[u8]>, Problem> {
     let body = body.trim_ascii_end();
     if body.is_empty() {
-        return Err(Problem::bad_request("the body must have a call on each line"));
+        return Err(Problem::bad_request("the body must contain one call per line"));
     }
 
     let mut lines = Vec::new();
@@ -306,7 +306,7 @@ impl BatchContext {
         if let Some(IdempotencyKey { key, .. }) = &idempotency_key
             && !(1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len())
         {
-            return Err(Problem::bad_request("an idempotency key must have 1 to 128 bytes"));
+            return Err(Problem::bad_request("an idempotency key must be 1 to 128 bytes long"));
         }
         if let BatchAction::Write(write) = &action {
             write.check_counts()?;

@@ -28,7 +28,7 @@ problems! {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct NodeParam {
-    /// The name of another member that answers in place of this node.
+    /// The name of another member to query instead of this node.
     node: Option<String>,
 }
 
@@ -51,10 +51,10 @@ pub(crate) async fn status(call: Arc<Call>, request: Request) -> Answer {
     ask(&call, request, Question::Status).await
 }
 
-/// Returns what a client needs to find the other nodes. Needs no leader.
+/// Returns the addresses that a client needs to find the other nodes. Works without a leader.
 #[utoipa::path(
     get, path = "/v1/endpoints", tag = "cluster",
-    responses((status = 200, description = "The addresses of the members' APIs.", body = Endpoints), StatusProblems),
+    responses((status = 200, description = "The members' API addresses.", body = Endpoints), StatusProblems),
 )]
 pub(crate) async fn endpoints(call: Arc<Call>, _: Request) -> Answer {
     let status = call.cluster.status()?;
@@ -79,7 +79,7 @@ pub(crate) async fn endpoints(call: Arc<Call>, _: Request) -> Answer {
     }))
 }
 
-/// Lists the members of the cluster and the nodes known from gossip. Needs no leader.
+/// Lists the members of the cluster and the nodes known from gossip. Works without a leader.
 #[utoipa::path(
     get, path = "/v1/members", tag = "cluster",
     params(NodeParam),
@@ -92,8 +92,8 @@ pub(crate) async fn members(call: Arc<Call>, request: Request) -> Answer {
 /// Promotes a learner to voter.
 #[utoipa::path(
     post, path = "/v1/members/{id}/promote", tag = "cluster",
-    params(("id" = String, Path, min_length = 1, description = "The id or the name of a member. `id:3` is always an id.")),
-    responses((status = 200, description = "The member is a voter.", body = wire::Success), ChangeProblems),
+    params(("id" = String, Path, min_length = 1, description = "The member's id or name. A value such as `id:3` is always treated as an id.")),
+    responses((status = 200, description = "The member is now a voter.", body = wire::Success), ChangeProblems),
 )]
 pub(crate) async fn promote(call: Arc<Call>, request: Request) -> Answer {
     let member = path_parameter(&call, &request).to_owned();
@@ -108,8 +108,8 @@ pub(crate) async fn promote(call: Arc<Call>, request: Request) -> Answer {
 /// Rejected if the remaining voters would have no quorum.
 #[utoipa::path(
     delete, path = "/v1/members/{id}", tag = "cluster",
-    params(("id" = String, Path, min_length = 1, description = "The id or the name of a member. `id:3` is always an id.")),
-    responses((status = 200, description = "The member is removed.", body = wire::Success), ChangeProblems),
+    params(("id" = String, Path, min_length = 1, description = "The member's id or name. A value such as `id:3` is always treated as an id.")),
+    responses((status = 200, description = "The member was removed.", body = wire::Success), ChangeProblems),
 )]
 pub(crate) async fn remove(call: Arc<Call>, request: Request) -> Answer {
     let member = path_parameter(&call, &request).to_owned();
@@ -123,7 +123,7 @@ pub(crate) async fn remove(call: Arc<Call>, request: Request) -> Answer {
 #[utoipa::path(
     post, path = "/v1/leader/transfer", tag = "cluster",
     request_body(content = Option<wire::TransferRequest>, example = json!({})),
-    responses((status = 200, description = "Another voter is the leader.", body = wire::Success), TransferProblems),
+    responses((status = 200, description = "Another voter is now the leader.", body = wire::Success), TransferProblems),
 )]
 pub(crate) async fn transfer(call: Arc<Call>, request: Request) -> Answer {
     let received = call.receive(request.into_body(), BODY_BYTES_MAX).await?;
@@ -134,18 +134,18 @@ pub(crate) async fn transfer(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&wire::Success { leader: Some(leader), ..wire::Success::PLAIN }))
 }
 
-/// Returns the cluster version, and what keeps it from being raised. Needs no leader.
+/// Returns the cluster version and anything that blocks an upgrade. Works without a leader.
 #[utoipa::path(
     get, path = "/v1/upgrade", tag = "cluster",
-    responses((status = 200, description = "The upgrade, as this node sees it.", body = wire::Upgrade), StatusProblems),
+    responses((status = 200, description = "The upgrade status, as this node sees it.", body = wire::Upgrade), StatusProblems),
 )]
 pub(crate) async fn upgrade_status(call: Arc<Call>, _: Request) -> Answer {
     let UpgradeStatus { current, target, obstacles, .. } = call.cluster.upgrade_status()?;
     Ok(json(&wire::Upgrade { current, target, obstacles }))
 }
 
-/// Raises the cluster version to the newest one that the members support. No member can go back
-/// afterwards.
+/// Raises the cluster version to the newest one that the members support. Members cannot be
+/// downgraded afterwards.
 #[utoipa::path(
     post, path = "/v1/upgrade", tag = "cluster",
     responses((status = 200, description = "The upgrade is finished.", body = wire::Upgrade), UpgradeProblems),
@@ -165,7 +165,7 @@ async fn member_id(call: &Call, member: &str) -> Result<NodeId, Problem> {
         return resolve_number(call, member, NodeId(number));
     }
 
-    let error = "a member is an id or a name; GET /v1/members lists them";
+    let error = "specify a member by id or name; GET /v1/members lists the members";
     validate_name(member).map_err(|_| Problem::bad_request(error))?;
     Ok(call.cluster.member_id(member).await?)
 }
@@ -182,8 +182,8 @@ fn resolve_number(call: &Call, member: &str, id: NodeId) -> Result<NodeId, Probl
         (Some(by_name), None) => Ok(by_name.id),
         (Some(by_name), Some(by_id)) => {
             let error = format!(
-                "{member} is the name of id {named}, and the id of {numbered}: use id:{named} or \
-                 id:{id}",
+                "{member} is both the name of member {named} and the id of {numbered}: use \
+                 id:{named} or id:{id}",
                 named = by_name.id,
                 numbered = by_id.member.name
             );

@@ -210,7 +210,8 @@ pub(crate) fn precondition(headers: &HeaderMap) -> Result<Option<Precondition>, 
         Some(WriteCondition::Absent) => Ok(Some(Precondition::Absent)),
         Some(WriteCondition::Present) => Ok(Some(Precondition::Present)),
         Some(WriteCondition::Tagged(tags)) => {
-            let reason = "must be `*` or one entity tag: the `etag` in the list, with its quotes";
+            let reason =
+                "must be `*` or one entity tag: the `etag` from the list, including its quotes";
             let fingerprint = number(&tags).ok_or_else(|| invalid(&IF_MATCH, reason))?;
             Ok(Some(Precondition::Unchanged(Fingerprint(fingerprint))))
         }
@@ -252,8 +253,8 @@ pub(crate) fn idempotent<'a>(
     let is_repeated = keys.next().is_some();
     if !is_valid || is_repeated {
         let error = format!(
-            "`Idempotency-Key` must occur once and have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} printable \
-             ASCII characters"
+            "`Idempotency-Key` must appear only once and contain 1 to {IDEMPOTENCY_KEY_BYTES_MAX} \
+             printable ASCII characters"
         );
         return Err(Problem::bad_request(error).detail("header", "Idempotency-Key"));
     }

@@ -12,8 +12,8 @@ problems! {
     EventsProblems = REPLICA;
 }
 
-/// Returns the events of this node since its start, such as elections, membership changes and disk
-/// errors.
+/// Returns the events that this node has recorded since it started, such as elections, membership
+/// changes and disk errors.
 ///
 /// The latest 1,024 events are kept in memory. To poll, pass the last `seq` as `after`; start again
 /// at 0 when `boot` changes.

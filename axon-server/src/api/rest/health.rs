@@ -32,7 +32,7 @@ pub(crate) async fn livez(_: Arc<Call>, _: Request) -> Answer {
 /// Reports whether this node can serve linearizable reads.
 #[utoipa::path(
     get, path = "/readyz", tag = "process",
-    params(("verbose" = Option<String>, Query, description = "If present, the response lists all checks. Ignored without the permission `monitor`.")),
+    params(("verbose" = Option<String>, Query, description = "If present, the response lists all checks. Ignored without the `monitor` permission.")),
     responses((status = 200, description = "The node is ready.", body = wire::Health), ReadyProblems),
 )]
 pub(crate) async fn readyz(call: Arc<Call>, request: Request) -> Answer {
@@ -53,10 +53,10 @@ pub(crate) async fn readyz(call: Arc<Call>, request: Request) -> Answer {
     }
 }
 
-/// Reports the same as `/readyz`, in etcd's format.
+/// Reports the same status as `/readyz`, in etcd's format.
 #[utoipa::path(
     get, path = "/health", tag = "process",
-    params(("serializable" = Option<String>, Query, description = "With `true`, a node is healthy if it can serve local reads, also without a quorum.")),
+    params(("serializable" = Option<String>, Query, description = "If `true`, a node is healthy if it can serve local reads, even without a quorum.")),
     responses((status = 200, description = "The node is ready.", body = wire::EtcdHealth), ReadyProblems),
 )]
 pub(crate) async fn health(call: Arc<Call>, request: Request) -> Answer {
@@ -110,7 +110,7 @@ fn checks(call: &Call) -> Vec<Check> {
     checks
 }
 
-/// Returns the metrics of this node, in Prometheus' text format.
+/// Returns this node's metrics in the Prometheus text format.
 #[utoipa::path(
     get, path = "/metrics", tag = "process",
     responses(
@@ -122,7 +122,7 @@ pub(crate) async fn metrics(call: Arc<Call>, _: Request) -> Answer {
     Ok(typed(metrics::MEDIA_TYPE, Body::from(metrics::page(&call))))
 }
 
-/// Returns the totals of this node that a dashboard needs, since its start.
+/// Returns the counters that a dashboard needs, as totals since this node started.
 #[utoipa::path(
     get, path = "/v1/counters", tag = "process",
     responses((status = 200, description = "The counters.", body = Counters), Problems),
@@ -135,7 +135,7 @@ pub(crate) async fn counters(call: Arc<Call>, _: Request) -> Answer {
 #[utoipa::path(
     get, path = "/v1/usage", tag = "process",
     params(NodeParam),
-    responses((status = 200, description = "The heaviest 100 of each kind.", body = Usage), UsageProblems),
+    responses((status = 200, description = "The top 100 entries of each kind, by load.", body = Usage), UsageProblems),
 )]
 pub(crate) async fn usage(call: Arc<Call>, request: Request) -> Answer {
     ask(&call, request, Question::Usage { user: call.caller.name().cloned() }).await

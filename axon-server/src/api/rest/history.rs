@@ -28,13 +28,13 @@ problems! {
     params(
         ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
         ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000,
-            description = "The maximum number of versions: 1 to 1,000, default 100. A page of large versions has fewer."),
-        ("before" = Option<u64>, Query, description = "Returns versions older than this revision: `next` of the previous page."),
+            description = "The maximum number of versions: 1 to 1,000, default 100. Fewer are returned if the versions are large."),
+        ("before" = Option<u64>, Query, description = "Returns versions older than this revision. Pass `next` from the previous page."),
         ("consistency" = inline(Option<Consistency>), Query, description = "`linearizable` (the default) or `local`."),
         ("min_revision" = Option<u64>, Query, description = "Reads this revision or a later one."),
     ),
     responses(
-        (status = 200, description = "The versions; none if the key never existed.", body = kv::History<'_>,
+        (status = 200, description = "The versions; empty if the key never existed.", body = kv::History<'_>,
             headers(
                 ("X-Axon-Revision" = u64, description = "The revision of the store that was read."),
                 ("X-Axon-Applied-Index" = u64, description = "For a local read: the last applied log index."),
@@ -66,9 +66,9 @@ pub(crate) async fn history(call: Arc<Call>, request: Request) -> Answer {
     Ok(freshness.add_headers(revision, applied_index, response))
 }
 
-/// Returns the revision that the store had at a time, or the time of a revision.
+/// Returns the store's revision at a given time, or the time of a given revision.
 ///
-/// Times are the leader's wall clock. They never decrease, and are the same on every node.
+/// Times come from the leader's wall clock. They never decrease, and are the same on every node.
 #[utoipa::path(
     get, path = "/v1/revision", tag = "data", operation_id = "revision",
     params(
@@ -76,7 +76,7 @@ pub(crate) async fn history(call: Arc<Call>, request: Request) -> Answer {
         Freshness,
     ),
     responses(
-        (status = 200, description = "The revision, and when it was made.", body = kv::RevisionTime),
+        (status = 200, description = "The revision and its timestamp.", body = kv::RevisionTime),
         RevisionProblems,
     ),
 )]
@@ -101,11 +101,12 @@ pub(crate) async fn revision(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&call.cluster.scan(read).await?))
 }
 
-/// Compacts the history before a revision: earlier ones can no longer be read, watched or undone.
+/// Compacts the history before a revision. Earlier revisions can no longer be read, watched or
+/// undone.
 #[utoipa::path(
     post, path = "/v1/compact", tag = "data", operation_id = "compact",
     params(("revision" = u64, Query, description = "The oldest revision that stays readable.")),
-    responses((status = 200, description = "The history is compacted.", body = wire::Success), CompactProblems),
+    responses((status = 200, description = "The history was compacted.", body = wire::Success), CompactProblems),
 )]
 pub(crate) async fn compact(call: Arc<Call>, request: Request) -> Answer {
     let mut params = Params::parse(request.uri().query())?;

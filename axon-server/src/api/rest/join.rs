@@ -54,8 +54,8 @@ pub(crate) async fn invite(call: Arc<Call>, request: Request) -> Answer {
 
 /// Lists the invitations that can still be used, and the nodes that have yet to join.
 ///
-/// Those of `axon-server invite` are made without the cluster, and are not listed. Rotating the
-/// secret ends them.
+/// Invitations from `axon-server invite` are created offline, so they are not listed. Rotating the
+/// secret invalidates them.
 #[utoipa::path(
     get, path = "/v1/invitations", tag = "cluster", operation_id = "invitations",
     responses((status = 200, description = "The invitations.", body = Invitations), JoinProblems),
@@ -87,7 +87,7 @@ pub(crate) async fn list(call: Arc<Call>, _: Request) -> Answer {
 )]
 pub(crate) async fn revoke(call: Arc<Call>, request: Request) -> Answer {
     let id = parse_invitation_id(path_parameter(&call, &request))
-        .ok_or_else(|| Problem::bad_request("an invitation id must have 32 hexadecimal digits"))?;
+        .ok_or_else(|| Problem::bad_request("an invitation id must be 32 hexadecimal digits"))?;
 
     call.edit_access(Edit::CloseInvitation(id)).await?;
     Ok(json(&Success::PLAIN))
@@ -103,8 +103,8 @@ fn parse_invitation_id(digits: &str) -> Option<InvitationId> {
 
 /// Issues certificates for an invited node.
 ///
-/// `axon-server run --join-token` sends this request. It needs no token: the single-use invitation
-/// authenticates it.
+/// `axon-server run --join-token` sends this request. No token is required, because the single-use
+/// invitation authenticates the request.
 #[utoipa::path(
     post, path = "/v1/join", tag = "cluster", request_body = JoinRequest,
     responses((status = 200, description = "The certificates.", body = NodeCertificates), JoinProblems),
@@ -135,8 +135,8 @@ pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
 
 /// Renews the certificates of an invited node that is still a member.
 ///
-/// Invited nodes send this request automatically. It needs no token: certificates are useless
-/// without their key.
+/// Invited nodes send this request automatically. No token is required, because a certificate is
+/// useless without its private key.
 #[utoipa::path(
     post, path = "/v1/renew", tag = "cluster", request_body = RenewRequest,
     responses((status = 200, description = "The certificates.", body = NodeCertificates), JoinProblems),

@@ -36,7 +36,8 @@ problems! {
 
 /// Reads a key.
 ///
-/// Linearizable. A value that is not text is answered 406; `/v1/kv/{key}` returns its bytes.
+/// The read is linearizable. If the value is not text, the request fails with 406; use
+/// `/v1/kv/{key}` to read the raw bytes.
 #[utoipa::path(
     get, path = "/kv/{*key}", tag = "simple",
     params(("key" = String, Path, min_length = 1, description = "Text; may contain slashes.")),
@@ -80,7 +81,7 @@ fn as_text(key_value: &KeyValue) -> Option<wire::Pair<'_>> {
 
 /// Stores a value.
 ///
-/// Acknowledged once a majority has it on disk. The value may be empty.
+/// The write is acknowledged once a majority has it on disk. The value may be empty.
 #[utoipa::path(
     put, path = "/kv/{*key}", tag = "simple",
     params(
@@ -89,8 +90,8 @@ fn as_text(key_value: &KeyValue) -> Option<wire::Pair<'_>> {
     ),
     request_body(content = wire::PutRequest<'_>, example = json!({"value": "hello"})),
     responses(
-        (status = 200, description = "The value is stored.", body = wire::Success,
-            headers(("X-Axon-Revision" = u64, description = "The revision that stored it."))),
+        (status = 200, description = "The value was stored.", body = wire::Success,
+            headers(("X-Axon-Revision" = u64, description = "The revision of the write."))),
         PutProblems,
     ),
 )]
@@ -147,8 +148,7 @@ pub(crate) async fn delete_text(call: Arc<Call>, request: Request) -> Answer {
             headers(
                 ("X-Axon-Revision" = u64, description = "The revision of the store that was read."),
                 ("X-Axon-Applied-Index" = u64, description = "The last log index that this node has applied."),
-                ("X-Axon-Skipped" = u64, description = "The number of skipped keys, whose name or value is not text: \
-                    a header of a short response, a trailer of a long one."),
+                ("X-Axon-Skipped" = u64, description = "The number of keys skipped because the key or value is not text. Sent as a header in a short response, and as a trailer in a long one."),
             )),
         AllProblems,
     ),

@@ -34,14 +34,14 @@ problems! {
 /// Creates a lease.
 ///
 /// The lease expires, and its keys are deleted, if it is not renewed within its TTL. It never
-/// expires early, whichever nodes fail.
+/// expires early, no matter which nodes fail.
 #[utoipa::path(
     post, path = "/v1/leases", tag = "coordination", operation_id = "grant_lease",
     params(
         ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
     ),
     request_body(content = lease::GrantRequest, example = json!({"ttl": 10})),
-    responses((status = 201, description = "The lease is created.", body = lease::Granted), GrantProblems),
+    responses((status = 201, description = "The lease was created.", body = lease::Granted), GrantProblems),
 )]
 pub(crate) async fn grant(call: Arc<Call>, request: Request) -> Answer {
     let store = conditions::idempotent(&call.store, request.headers())?;
@@ -54,12 +54,12 @@ pub(crate) async fn grant(call: Arc<Call>, request: Request) -> Answer {
     Ok(response)
 }
 
-/// Lists the leases in order of their ids.
+/// Lists the leases, ordered by id.
 #[utoipa::path(
     get, path = "/v1/leases", tag = "coordination", operation_id = "list_leases",
     params(
-        ("limit" = Option<u64>, Query, minimum = 1, maximum = 200, description = "The number of leases of a page. Default 200."),
-        ("after" = Option<String>, Query, description = "Continues after this lease: `next` of the previous page."),
+        ("limit" = Option<u64>, Query, minimum = 1, maximum = 200, description = "The number of leases per page. Default 200."),
+        ("after" = Option<String>, Query, description = "Continues after this lease. Pass `next` from the previous page."),
     ),
     responses((status = 200, description = "A page of leases, each with up to 10 keys.", body = lease::Leases<'_>), ListProblems),
 )]
@@ -89,7 +89,7 @@ pub(crate) async fn list(call: Arc<Call>, request: Request) -> Answer {
 #[utoipa::path(
     get, path = "/v1/leases/{id}", tag = "coordination", operation_id = "get_lease",
     params(
-        ("id" = String, Path, description = "The id of a lease, in hexadecimal digits."),
+        ("id" = String, Path, description = "The lease id, in hexadecimal."),
         ("after" = Option<String>, Query, description = "Lists the keys after this one."),
     ),
     responses((status = 200, description = "The lease, with up to 500 keys.", body = lease::Lease<'_>), LeaseProblems),
@@ -111,11 +111,11 @@ pub(crate) async fn lease(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&lease::Lease::new(&status, &keys, KEYS_MAX)))
 }
 
-/// Renews a lease for its TTL.
+/// Renews a lease, resetting its TTL.
 #[utoipa::path(
     post, path = "/v1/leases/{id}/keepalive", tag = "coordination", operation_id = "keep_lease_alive",
-    params(("id" = String, Path, description = "The id of a lease, in hexadecimal digits.")),
-    responses((status = 200, description = "The lease is renewed.", body = lease::KeptAlive), LeaseProblems),
+    params(("id" = String, Path, description = "The lease id, in hexadecimal.")),
+    responses((status = 200, description = "The lease was renewed.", body = lease::KeptAlive), LeaseProblems),
 )]
 pub(crate) async fn keep_alive(call: Arc<Call>, request: Request) -> Answer {
     let id = lease_id(&call, &request)?;
@@ -128,9 +128,9 @@ pub(crate) async fn keep_alive(call: Arc<Call>, request: Request) -> Answer {
 /// Revokes a lease, and deletes its keys.
 #[utoipa::path(
     delete, path = "/v1/leases/{id}", tag = "coordination", operation_id = "revoke_lease",
-    params(("id" = String, Path, description = "The id of a lease, in hexadecimal digits.")),
+    params(("id" = String, Path, description = "The lease id, in hexadecimal.")),
     responses(
-        (status = 200, description = "The lease and its keys are deleted.", body = kv::Delete,
+        (status = 200, description = "The lease and its keys were deleted.", body = kv::Delete,
             headers(("X-Axon-Revision" = u64, description = "The revision of the store after the delete."))),
         RevokeProblems,
     ),
@@ -146,6 +146,6 @@ pub(crate) async fn revoke(call: Arc<Call>, request: Request) -> Answer {
 
 /// Returns the id of the lease in the path.
 fn lease_id(call: &Call, request: &Request) -> Result<LeaseId, Problem> {
-    let error = "a lease id must have 1 to 16 hexadecimal digits and must not be 0";
+    let error = "a lease id must be 1 to 16 hexadecimal digits and must not be 0";
     path_parameter(call, request).parse().map_err(|_| Problem::bad_request(error))
 }

@@ -18,7 +18,7 @@ problems! {
     StepProblems = BODY, WRITE, QUORUM;
 }
 
-/// Returns the store that the cluster follows, and how far it has come.
+/// Returns the source and progress of the migration.
 #[utoipa::path(
     get, path = "/v1/migration", tag = "migration", operation_id = "migration",
     responses((status = 200, description = "The state of the migration.", body = MigrationStatus), StatusProblems),
@@ -32,7 +32,7 @@ pub(crate) async fn status(call: Arc<Call>, _: Request) -> Answer {
 
 /// Makes the cluster follow another store.
 ///
-/// The cluster must never have been written to, or have taken over from that same store.
+/// The cluster must never have been written to, or must have taken over from that same store.
 ///
 /// Until the migration is finished, other writes, keepalives and linearizable reads fail with 503
 /// and `migrating`, and no lease expires.
@@ -45,44 +45,45 @@ pub(crate) async fn begin(call: Arc<Call>, request: Request) -> Answer {
     apply::<Begin>(&call, request).await
 }
 
-/// Applies the next revisions of the source. A repeated request has no further effect.
+/// Applies the next revisions from the source. A repeated request has no further effect.
 #[utoipa::path(
     post, path = "/v1/migration/changes", tag = "migration", operation_id = "migrate_changes",
     request_body(content = Changes, example = json!({"after": 1, "upto": 71, "changes": [
         {"key": "a2V5", "revision": 71, "put": {"value": "dg==", "create_revision": 71, "version": 1}},
     ]})),
-    responses((status = 200, description = "The revisions are applied.", body = Success), StepProblems),
+    responses((status = 200, description = "The revisions were applied.", body = Success), StepProblems),
 )]
 pub(crate) async fn changes(call: Arc<Call>, request: Request) -> Answer {
     apply::<Changes>(&call, request).await
 }
 
-/// Creates and removes leases of the source.
+/// Creates and removes leases to match the source.
 #[utoipa::path(
     post, path = "/v1/migration/leases", tag = "migration", operation_id = "migrate_leases",
     request_body(content = MigratedLeases, example = json!({"granted": {"2a": 60_000}, "ended": []})),
-    responses((status = 200, description = "The leases are updated.", body = Success), StepProblems),
+    responses((status = 200, description = "The leases were updated.", body = Success), StepProblems),
 )]
 pub(crate) async fn leases(call: Arc<Call>, request: Request) -> Answer {
     apply::<MigratedLeases>(&call, request).await
 }
 
-/// Adds the users and roles of the source, and lets the cluster take writes.
+/// Imports the source's users and roles, and starts accepting writes.
 ///
-/// Each lease gets its full time to live. A repeated request has no further effect.
+/// Each lease is reset to its full TTL. A repeated request has no further effect.
 #[utoipa::path(
     post, path = "/v1/migration/finish", tag = "migration", operation_id = "finish_migration",
     request_body(content = Finish<'_>, example = json!({"revision": 71, "users": {}, "roles": {}})),
-    responses((status = 200, description = "The cluster takes writes.", body = Success), StepProblems),
+    responses((status = 200, description = "The cluster now accepts writes.", body = Success), StepProblems),
 )]
 pub(crate) async fn finish(call: Arc<Call>, request: Request) -> Answer {
     apply::<Finish<'static>>(&call, request).await
 }
 
-/// Lets the cluster take writes with the keys that it has, and forgets the source.
+/// Aborts the migration. The cluster keeps the keys it has, forgets the source and starts accepting
+/// writes.
 #[utoipa::path(
     post, path = "/v1/migration/abort", tag = "migration", operation_id = "abort_migration",
-    responses((status = 200, description = "The cluster takes writes.", body = Success), StepProblems),
+    responses((status = 200, description = "The cluster now accepts writes.", body = Success), StepProblems),
 )]
 pub(crate) async fn abort(call: Arc<Call>, _: Request) -> Answer {
     call.migrate(Step::Abort).await?;
@@ -96,9 +97,9 @@ where
 {
     let parse = |body: &[u8]| {
         if wire::count_values(body) > VALUES_MAX {
-            return Err(format!("a step has at most {VALUES_MAX} JSON values"));
+            return Err(format!("a step can contain at most {VALUES_MAX} JSON values"));
         }
-        let expected = "a step";
+        let expected = "a migration step";
         wire::parse_object::<Document>(body, expected)?.try_into().map_err(wire::json::describe)
     };
 

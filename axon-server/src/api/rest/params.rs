@@ -38,7 +38,7 @@ impl<'a> Param<'a> {
 
         let name = decode(name).map_err(|at| {
             Problem::bad_request(format!(
-                "the name of a parameter has an invalid percent-encoding at byte {at}"
+                "a parameter name has an invalid percent-encoding at byte {at}"
             ))
         })?;
         let value = decode(value).map_err(|at| {
@@ -99,7 +99,7 @@ impl<'a> Params<'a> {
 
     /// Takes the parameter `name` as the id of a lease.
     pub(crate) fn lease(&mut self, name: &str) -> Result<Option<LeaseId>, Problem> {
-        self.parsed(name, str::parse, "the id of a lease: hexadecimal digits")
+        self.parsed(name, str::parse, "a lease id in hexadecimal")
     }
 
     /// Takes the parameter `name` as a time: milliseconds since 1970, or RFC 3339.
@@ -163,7 +163,7 @@ impl<'a> Params<'a> {
         match self.remaining.first() {
             None => Ok(()),
             Some(Param { name, .. }) => {
-                Err(invalid(&printable(name), "is unknown for this path and method"))
+                Err(invalid(&printable(name), "is not supported for this path and method"))
             }
         }
     }

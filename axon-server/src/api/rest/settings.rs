@@ -23,7 +23,7 @@ problems! {
     RemoveProblems = [Code::TooLarge], PRECONDITION, WRITE, QUORUM;
 }
 
-/// Returns the settings of the cluster. Without a quorum, returns those that this node knows.
+/// Returns the cluster settings. Without a quorum, returns this node's local copy.
 #[utoipa::path(
     get, path = "/v1/settings", tag = "cluster",
     responses((status = 200, description = "The settings.", body = ClusterSettings), ReadProblems),
@@ -34,7 +34,7 @@ pub(crate) async fn settings(call: Arc<Call>, _: Request) -> Answer {
     Ok(json(&ClusterSettings::from(call.cluster.settings()?)))
 }
 
-/// Changes settings of the cluster, all or none.
+/// Updates cluster settings atomically.
 #[utoipa::path(
     patch, path = "/v1/settings", tag = "cluster", operation_id = "change_settings",
     request_body(content = SettingsChange, example = json!({"name": "staging"})),
@@ -50,9 +50,9 @@ pub(crate) async fn change(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&ClusterSettings::from(call.cluster.settings()?)))
 }
 
-/// Lists the quotas with their usage. Without a quorum, returns what this node knows.
+/// Lists the quotas with their usage. Without a quorum, returns this node's local copy.
 ///
-/// Users without `monitor` see the quotas of the prefixes that they may read or write.
+/// Users without `monitor` see only the quotas for prefixes that they may read or write.
 #[utoipa::path(
     get, path = "/v1/quotas", tag = "cluster",
     responses((status = 200, description = "The quotas.", body = Quotas<'_>), ReadProblems),
@@ -73,19 +73,19 @@ pub(crate) async fn quotas(call: Arc<Call>, _: Request) -> Answer {
     Ok(json(&Quotas { quotas: statuses.iter().filter(is_visible).map(Into::into).collect() }))
 }
 
-/// Creates or replaces the quota of a prefix.
+/// Creates or replaces the quota for a prefix.
 ///
 /// A write that would raise the usage above a limit fails with 507 and `quota_exceeded`. Deletes
-/// always pass. The quota may be lower than what is stored already.
+/// are always allowed. The quota may be lower than the current usage.
 #[utoipa::path(
     put, path = "/v1/quotas", tag = "cluster", operation_id = "put_quota",
     params(
         ("prefix" = String, Query, description = "The prefix; empty for the whole store.", example = "shop/"),
         ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the quota exists."),
-        ("If-Match" = Option<String>, Header, description = "The `etag` that the quota must have, or `*` for any. Fails with `not_found` if there is none."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the quota must have, or `*` for any. Fails with `not_found` if the quota does not exist."),
     ),
     request_body(content = QuotaRequest, example = json!({"bytes_max": 1_073_741_824})),
-    responses((status = 200, description = "The quota exists.", body = Success), PutProblems),
+    responses((status = 200, description = "The quota was created or replaced.", body = Success), PutProblems),
 )]
 pub(crate) async fn put_quota(call: Arc<Call>, request: Request) -> Answer {
     let prefix = prefix(&request)?;
@@ -106,14 +106,14 @@ pub(crate) async fn put_quota(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&Success::PLAIN))
 }
 
-/// Removes the quota of a prefix.
+/// Removes the quota for a prefix.
 #[utoipa::path(
     delete, path = "/v1/quotas", tag = "cluster", operation_id = "delete_quota",
     params(
         ("prefix" = String, Query, description = "The prefix; empty for the whole store.", example = "shop/"),
-        ("If-Match" = Option<String>, Header, description = "The `etag` that the quota must have, or `*` for any. Fails with `not_found` if there is none."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the quota must have, or `*` for any. Fails with `not_found` if the quota does not exist."),
     ),
-    responses((status = 200, description = "The quota is removed.", body = Success), RemoveProblems),
+    responses((status = 200, description = "The quota was removed.", body = Success), RemoveProblems),
 )]
 pub(crate) async fn delete_quota(call: Arc<Call>, request: Request) -> Answer {
     let prefix = prefix(&request)?;
@@ -133,7 +133,7 @@ fn prefix(request: &Request) -> Result<Bytes, Problem> {
     let mut params = Params::parse(request.uri().query())?;
     let prefix = params.bytes("prefix")?;
     params.finish()?;
-    prefix.ok_or_else(|| invalid("prefix", "is required; it is empty for the whole store"))
+    prefix.ok_or_else(|| invalid("prefix", "is required; leave it empty for the whole store"))
 }
 
 /// Lists the members of a request that are set, for the audit log.

@@ -24,24 +24,24 @@ problems! {
     SpaceProblems = [Code::TooLarge], REPLICA;
 }
 
-/// Sums up the keys below a prefix by their next segment, up to a `/`.
+/// Reports space usage under a prefix, grouped by the next `/`-separated key segment.
 ///
-/// Reads what this node has applied, a bounded part at a time: repeat the request with `cursor`
-/// until `next` is null, and add up the folders. Keys without a further `/` are in the folder that
-/// is the prefix itself.
+/// Reads this node's local state one page at a time. Repeat the request with `cursor` until `next`
+/// is null, and add up the results for each folder. Keys with no further `/` are counted under the
+/// prefix itself.
 #[utoipa::path(
     get, path = "/v1/space", tag = "data",
     params(
-        ("prefix" = Option<String>, Query, description = "Counts the keys that begin with this. Default: all keys."),
-        ("cursor" = Option<String>, Query, description = "Where to continue: `next` of the previous response."),
+        ("prefix" = Option<String>, Query, description = "Counts the keys that begin with this prefix. Default: all keys."),
+        ("cursor" = Option<String>, Query, description = "Where to continue. Pass `next` from the previous response."),
     ),
-    responses((status = 200, description = "The folders of this part.", body = Space<'_>), SpaceProblems),
+    responses((status = 200, description = "The folders in this page.", body = Space<'_>), SpaceProblems),
 )]
 pub(crate) async fn space(call: Arc<Call>, request: Request) -> Answer {
     let mut params = Params::parse(request.uri().query())?;
     let prefix = params.bytes("prefix")?.unwrap_or_default();
     let decode = |cursor: &str| BASE64_URL_SAFE_NO_PAD.decode(cursor);
-    let after = params.parsed("cursor", decode, "`next` of the previous response")?;
+    let after = params.parsed("cursor", decode, "the `next` value from the previous response")?;
     params.finish()?;
 
     let mut range = KeyRange::prefix(&prefix);

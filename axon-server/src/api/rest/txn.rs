@@ -12,7 +12,7 @@ problems! {
     TxnProblems = [Code::BadCompare, Code::DuplicateKey, Code::LeaseNotFound, Code::NotANumber, Code::Overflow], BODY, IDEMPOTENT, WRITE, QUORUM;
 }
 
-/// Compares keys and applies one of two lists of operations, atomically and under one revision.
+/// Compares keys and applies one of two lists of operations, atomically and in a single revision.
 #[utoipa::path(
     post, path = "/v1/txn", tag = "data", operation_id = "transact",
     params(
@@ -28,7 +28,7 @@ problems! {
         "failure": [{"get": {"key": "t1"}}],
     })),
     responses(
-        (status = 200, description = "Whether the compares held, and the results of the operations.", body = txn::TxnAnswer<'_>,
+        (status = 200, description = "Whether the comparisons succeeded, and the results of the operations.", body = txn::TxnAnswer<'_>,
             headers(("X-Axon-Revision" = u64, description = "The revision of the store after the transaction."))),
         TxnProblems,
     ),

@@ -27,26 +27,26 @@ problems! {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 struct UndoQuery {
-    /// Selects the changes of this revision. Either this or `since` is required.
+    /// Selects the changes made in this revision. Either this or `since` is required.
     #[param(value_type = Option<u64>)]
     revision: Option<Revision>,
     /// Selects the changes from this time on: milliseconds since 1970, or RFC 3339.
     #[param(value_type = Option<String>)]
     since: Option<SystemTime>,
-    /// The last selected revision. With `since`, `POST` requires it: pass the `revision` of the
-    /// plan.
+    /// The last revision to select. Required for a `POST` with `since`: pass the `revision` from
+    /// the plan.
     #[param(value_type = Option<u64>)]
     until: Option<Revision>,
     /// The caller needs permission for all of these keys.
     #[param(ignore, value_type = String)]
     keys: KeyRange,
-    /// Selects only the changes of this user.
+    /// Selects only the changes made by this user.
     #[param(min_length = 1)]
     user: Option<String>,
     /// Restores each key that can be restored, even if that undoes only a part of a revision.
     #[param(required = false)]
     partial: bool,
-    /// The most keys in each list of the response. Default 1,000.
+    /// The maximum number of keys in each list of the response. Default 1,000.
     #[param(required = false)]
     limit: usize,
 }
@@ -101,7 +101,7 @@ impl UndoQuery {
     }
 }
 
-/// Returns what an undo would restore, and which keys it would skip. Changes nothing.
+/// Previews an undo: returns the keys that it would restore or skip, without changing anything.
 #[utoipa::path(
     get, path = "/v1/undo", tag = "data", operation_id = "plan_undo",
     params(RangeParams, UndoQuery),
@@ -116,12 +116,12 @@ pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
     Ok(call.cluster.scan(move || json(&wire::undo::Undo::new(&plan, limit))).await)
 }
 
-/// Restores keys to what they were before the selected changes.
+/// Restores keys to their state before the selected changes.
 ///
-/// Needs `read` and `write`, and permission to use the leases that keys get back. It never
-/// overwrites a change that is not selected, and undoes a revision whole or not at all unless
-/// `partial` is set. Up to 512 keys are restored under one revision. After an error, repeat the
-/// request to restore the rest.
+/// Requires `read` and `write`, and permission to use any leases that the restored keys are
+/// reattached to. An undo never overwrites a change that you did not select. Each revision is
+/// undone completely or not at all, unless `partial` is set. Up to 512 keys are restored in a
+/// single revision. After an error, repeat the request to restore the rest.
 #[utoipa::path(
     post, path = "/v1/undo", tag = "data", operation_id = "undo",
     params(RangeParams, UndoQuery),
@@ -143,7 +143,7 @@ pub(crate) async fn apply(call: Arc<Call>, request: Request) -> Answer {
         let reason = "is required with `since`: pass the `revision` that GET returns";
         return Err(invalid("until", reason));
     }
-    let error = "an undo takes no `Idempotency-Key`: it is safe to repeat without one";
+    let error = "undo does not support `Idempotency-Key`: it is safe to retry without one";
     conditions::reject_idempotency_key(request.headers(), error)?;
 
     let limit = selection.limit;

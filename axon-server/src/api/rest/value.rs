@@ -111,14 +111,14 @@ fn raw(key_value: &KeyValue) -> Response<Body> {
 
 /// Stores the body as the value.
 ///
-/// Acknowledged once a majority has it on disk.
+/// The write is acknowledged once a majority has it on disk.
 #[utoipa::path(
     put, path = "/v1/kv/{*key}", tag = "data", operation_id = "put_value",
     params(
         ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
-        ("ttl" = Option<u64>, Query, minimum = 1, maximum = 31_536_000, description = "Deletes the key after this many seconds, unless it is stored again before."),
+        ("ttl" = Option<u64>, Query, minimum = 1, maximum = 31_536_000, description = "Deletes the key after this many seconds, unless it is written again first."),
         ("expires_at" = Option<u64>, Query, description = "Deletes the key at this time, in milliseconds since 1970."),
-        ("lease" = Option<String>, Query, description = "Attaches the key to this lease, which deletes it on expiry. `keep` keeps the lease or the `ttl` that it has; by default a put removes them."),
+        ("lease" = Option<String>, Query, description = "Attaches the key to this lease, so that the key is deleted when the lease expires. Pass `keep` to preserve the key's current lease or `ttl`, which a put removes by default."),
         ("If-Match" = Option<String>, Header, description = "The entity tag that the key must have, or `*` if it must exist."),
         ("If-None-Match" = Option<String>, Header, description = "`*` if the key must not exist."),
         ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
@@ -127,13 +127,13 @@ fn raw(key_value: &KeyValue) -> Response<Body> {
     responses(
         (status = 200, description = "The value of an existing key was replaced.", body = kv::Put,
             headers(
-                ("ETag" = String, description = "The revision that stored it, in quotes."),
-                ("X-Axon-Revision" = u64, description = "The revision that stored it."),
+                ("ETag" = String, description = "The revision of the write, in quotes."),
+                ("X-Axon-Revision" = u64, description = "The revision of the write."),
             )),
         (status = 201, description = "The key was created.", body = kv::Put,
             headers(
-                ("ETag" = String, description = "The revision that stored it, in quotes."),
-                ("X-Axon-Revision" = u64, description = "The revision that stored it."),
+                ("ETag" = String, description = "The revision of the write, in quotes."),
+                ("X-Axon-Revision" = u64, description = "The revision of the write."),
             )),
         PutProblems,
     ),
@@ -171,7 +171,7 @@ pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
 fn parse_expiry(query: Option<&str>) -> Result<Expiry, Problem> {
     let mut params = Params::parse(query)?;
     let ttl = params.count("ttl", TTL_SECONDS_MAX as usize)?;
-    let expected = "`keep`, or the id of a lease: hexadecimal digits";
+    let expected = "`keep`, or a lease id in hexadecimal";
     let lease = params.parsed("lease", kv::key_lease, expected)?;
     let expires_at = params.number("expires_at")?;
     params.finish()?;
@@ -236,20 +236,20 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
     Ok(with_revision(revision, json(&document)))
 }
 
-/// Adds to the number under a key, atomically.
+/// Atomically adds to the number stored in a key.
 ///
-/// The number is decimal text, and 0 if the key is absent. The key keeps its expiry. Needs `read`
-/// and `write`.
+/// The number is stored as decimal text, and a missing key counts as 0. The key keeps its expiry.
+/// Requires `read` and `write`.
 #[utoipa::path(
     post, path = "/v1/add/{*key}", tag = "data", operation_id = "add",
     params(
         ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
-        ("amount" = i64, Query, description = "What to add; may be negative."),
+        ("amount" = i64, Query, description = "The amount to add; may be negative."),
         ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
     ),
     responses(
-        (status = 200, description = "The sum is stored.", body = kv::Added,
-            headers(("X-Axon-Revision" = u64, description = "The revision that stored it."))),
+        (status = 200, description = "The sum was stored.", body = kv::Added,
+            headers(("X-Axon-Revision" = u64, description = "The revision of the write."))),
         AddProblems,
     ),
 )]
@@ -312,7 +312,7 @@ fn precondition_failed(current: Option<Revision>) -> Problem {
             .detail("current_revision", None::<u64>);
     };
 
-    let error = format!("the key was last changed by revision {revision}");
+    let error = format!("the key was last changed at revision {revision}");
     Problem::new(Code::PreconditionFailed, error)
         .detail("current_revision", revision.0)
         .header(ETAG, conditions::etag(revision))

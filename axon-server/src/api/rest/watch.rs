@@ -63,10 +63,10 @@ problems! {
 
 /// Streams changes, in order and without gaps, until the client disconnects.
 ///
-/// The range is a `prefix`, a `key`, the keys from `start` to before `end`, or everything. The
-/// stream starts with the changes of revision `from`, or with new changes by default. With
-/// `initial` it starts with the existing key-values, as `change` events without an id, up to the
-/// first `progress`.
+/// The range is a `prefix`, a `key`, the keys from `start` up to but not including `end`, or
+/// everything. The stream starts with the changes of revision `from`, or with new changes by
+/// default. With `initial` it starts with the existing key-values, as `change` events without an
+/// id, up to the first `progress`.
 ///
 /// Events are `change` (one per revision), `progress`, `resync` (the changes from `from` to `to`
 /// were compacted before they could be sent, or exceed 64 MiB) and `error` (a problem document; the
@@ -171,7 +171,7 @@ pub(crate) struct WatchParams {
     /// The first revision to send. Default: the next one.
     #[param(value_type = Option<u64>, minimum = 1)]
     from: Option<Revision>,
-    /// Starts with the existing key-values.
+    /// Sends the existing keys and values first.
     #[param(required = false)]
     initial: bool,
     /// Adds the previous key-value to each change.
@@ -183,10 +183,10 @@ pub(crate) struct WatchParams {
     /// Adds the time of the changes.
     #[param(required = false)]
     time: bool,
-    /// The interval of `progress` events while nothing changes, in seconds. Default 10.
+    /// The interval between `progress` events while nothing changes, in seconds. Default 10.
     #[param(value_type = Option<u64>, minimum = 1, maximum = 60)]
     progress: Option<Duration>,
-    /// The same in milliseconds, instead of `progress`.
+    /// The same interval in milliseconds, as an alternative to `progress`.
     #[param(minimum = 100, maximum = 60_000)]
     progress_ms: Option<usize>,
 }
@@ -206,7 +206,10 @@ impl WatchParams {
         params.finish()?;
 
         if progress_ms.is_some_and(|millis| millis < PROGRESS_MILLIS_MIN || progress.is_some()) {
-            return Err(invalid("progress_ms", "must be at least 100, and excludes `progress`"));
+            return Err(invalid(
+                "progress_ms",
+                "must be at least 100, and cannot be combined with `progress`",
+            ));
         }
 
         let range = match key {

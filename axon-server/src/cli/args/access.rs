@@ -60,7 +60,7 @@ pub fn token(
 
     let (Some(token), Some(other)) = (BearerToken::new(first), BearerToken::new(second)) else {
         return usage(format!(
-            "{source}: a token must have {} to {} printable ASCII characters, without spaces: \
+            "{source}: a token must be {} to {} printable ASCII characters, without spaces: \
              generate one with openssl rand -hex 32",
             BearerToken::BYTES_MIN,
             BearerToken::BYTES_MAX

@@ -14,10 +14,10 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 
 const RESTORE_HELP: &str = "\
-The directory must be empty or missing. It stays so after an error; after an
-interruption, repeat the command. The new cluster has one member: start it with
-`run`, then join others with empty directories. Replicas of the original cluster
-cannot join it.
+The directory must be empty or missing, and is left that way if the restore
+fails. If the command is interrupted, run it again. The new cluster has one
+member: start it with `run`, then join other nodes with empty directories.
+Replicas of the original cluster cannot join the new one.
 
   axon-server restore --name node1 --data-dir ./data --at latest \\
       --archive s3://backups/axon --archive-key-file archive.key
@@ -27,7 +27,7 @@ cannot join it.
 Exit codes:
   0  success: prints the revision and time reached, the new cluster's id and
      revision, the number of keys, and the users and tokens that are valid
-  1  failed with one line of explanation; nothing was changed
+  1  failure: prints a one-line explanation; nothing was changed
   2  invalid command line";
 
 const RECOVER_HELP: &str = "\
@@ -40,13 +40,13 @@ what may be lost.
   axon-server recover --data-dir ./node1 --data-dir ./node3 --yes CLUSTER_ID
 
 The best survivor becomes the only member of a new cluster. It keeps its name
-and all entries of its log, and gets a new id. Its old files are moved to
+and all of its log entries, and gets a new id. Its old files are moved to
 before-recovery-N in its directory. If the command is interrupted, run it again
-to finish. All other replicas join again with empty directories.
+to finish. All other replicas must rejoin with empty directories.
 
 Exit codes:
   0  success
-  1  failed with one line of explanation
+  1  failure: prints a one-line explanation
   2  invalid command line";
 
 /// The options of `restore`.
@@ -86,12 +86,11 @@ pub enum RestoreSource {
 /// The flags of `restore` that are not settings.
 #[derive(Args)]
 struct RestoreArgs {
-    /// Backup file or snapshot file of etcd, or `-` for standard input, which is the default
-    /// without --archive
+    /// Backup file or etcd snapshot, or `-` for standard input (the default without --archive)
     #[arg(long, value_name = "FILE", conflicts_with_all = ["archive", "at", "from_cluster", "users"])]
     from: Option<PathBuf>,
 
-    /// Moment of the archive: `latest`, a revision, or a time such as 10m (ago) or
+    /// Point in the archive to restore: `latest`, a revision, or a time such as 10m (ago) or
     /// 2030-01-31T14:05:00Z
     #[arg(long, value_name = "REV|TIME")]
     at: Option<RestorePoint>,
@@ -104,7 +103,7 @@ struct RestoreArgs {
     #[arg(long, value_name = "WHEN", value_parser = ["then", "latest"])]
     users: Option<String>,
 
-    /// Drop all named and login tokens, so that none that was revoked since is valid again
+    /// Drop all named and login tokens, so that revoked tokens do not become valid again
     #[arg(long)]
     drop_tokens: bool,
 }
@@ -135,7 +134,7 @@ impl RestoreArgs {
 /// The options of `recover`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct Recover {
-    /// Data directory of a surviving replica; repeat for each
+    /// Data directory of a surviving replica; repeat for each survivor
     #[arg(long = "data-dir", value_name = "DIR")]
     pub data_dirs: Vec<PathBuf>,
 
@@ -164,9 +163,7 @@ impl RestoreCommand {
             .mut_arg("archive", |arg| {
                 arg.help("Archive to restore: s3://BUCKET/PATH or a directory")
             })
-            .mut_arg("archive-key-file", |arg| {
-                arg.help("Key of the archive, or of an encrypted backup")
-            })
+            .mut_arg("archive-key-file", |arg| arg.help("Encryption key for the archive or backup"))
             .after_help(RESTORE_HELP)
     }
 

@@ -447,8 +447,8 @@ impl ServerSettings {
         // mistake would show only at the next election.
         let needs_advertise = |wildcard: &HostPort| {
             format!(
-                "{wildcard} is a wildcard address: set --advertise HOST, the name or address at \
-                 which others reach this node"
+                "{wildcard} is a wildcard address: set --advertise HOST, the name or address that \
+                 others use to reach this node"
             )
         };
         if listen.is_wildcard() && self.advertise.is_none() {
@@ -511,7 +511,7 @@ impl ServerSettings {
             return Ok(());
         };
         Err(format!(
-            "{credential} alone protects nothing, because any process on this machine could join \
+            "{credential} alone is not enough, because any process on this machine could join \
              the cluster at {peer_listen}: use --secret-file FILE as well {HOW_TO_GENERATE}"
         ))
     }

@@ -96,7 +96,7 @@ pub(super) fn optional_size() -> Syntax<Option<usize>> {
 fn parse_size<T: TryFrom<u64>>(text: &OsStr) -> Result<T, String> {
     let invalid = || {
         let text = text.to_string_lossy();
-        format!("{text:?} is not a size: use for example 4096, 64KiB, 8MiB or 1GiB")
+        format!("{text:?} is not a size: use a value such as 4096, 64KiB, 8MiB or 1GiB")
     };
     let ByteSize(bytes) = from_str(text).map_err(|_| invalid())?;
 
@@ -129,7 +129,7 @@ pub(super) fn optional_duration() -> Syntax<Option<Duration>> {
 }
 
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("{text:?} is not a duration: use for example 500ms, 5s, 1m or 1h");
+    let invalid = || format!("{text:?} is not a duration: use a value such as 500ms, 5s, 1m or 1h");
 
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);

@@ -54,17 +54,17 @@ settings! {
         /// Client API address.
         /// Serves HTTP, HTTPS and etcd's gRPC API.
         "listen": text("HOST:PORT") => listen, common();
-        /// Peer address; by default --listen with its port + 1.
+        /// Peer address. Defaults to the --listen address with the next port number.
         "peer-listen": optional("HOST:PORT") => peer_listen;
         /// Address that clients and peers connect to, if not --listen.
         /// Needed with a wildcard such as 0.0.0.0, in a container or behind NAT. HOST alone keeps
         /// the listen ports. With PORT, clients connect to PORT and peers to PORT + 1.
         "advertise": optional("HOST[:PORT]") => advertise, common();
-        /// Address that peers connect to; by default derived from --advertise.
+        /// Address that peers connect to. Derived from --advertise by default.
         "peer-advertise": optional("HOST:PORT") => peer_advertise;
-        /// Further names and addresses by which clients reach this node, such as a load balancer's.
-        /// They are accepted in `Host`, and are in the certificate that a node with --secret-file
-        /// issues.
+        /// Additional names and addresses that clients use, such as a load balancer's.
+        /// The node accepts them in the `Host` header and, with --secret-file, includes them in the
+        /// certificate that it issues.
         "public-hosts": hosts() => options.public_hosts;
         /// Serve the dashboard at /ui, keep its history and send alerts.
         "dashboard": switch() => options.dashboard;
@@ -83,26 +83,27 @@ settings! {
         /// A node with an empty directory uses it to get certificates for its own key, and joins.
         /// Ignored once the node has certificates.
         "join-token": optional("TOKEN") => join_token, conflicts_with(&["join", "members", "secret-file"]);
-        /// When joining, replace an unreachable member with the same --name and another peer
-        /// address. That member must never return. Not needed if only the data directory was lost.
+        /// When joining, replace an unreachable member with the same --name and a different peer
+        /// address. The old member must never be started again. Not needed if only the data
+        /// directory was lost.
         "replace": switch() => config.replace;
         /// Number of voters of a new cluster; by default the number of --members, and at least 3.
-        /// Further nodes are standbys: they serve requests, and take over the vote of a node that
-        /// stops or fails. Change it later with `axon config set voters`.
+        /// Additional nodes are standbys: they serve requests, and take over the vote of a node
+        /// that stops or fails. Change it later with `axon config set voters`.
         "voters": optional("N") => config.voters;
         /// Failure domain of this node, such as its availability zone.
-        /// The cluster spreads its votes over the zones.
+        /// The cluster spreads its voters across zones.
         "zone": text("NAME") => config.zone;
-        /// Get a vote only through `axon member promote`, like a learner in etcd.
+        /// Become a voter only through `axon member promote`, like a learner in etcd.
         "learner": switch() => learner;
         /// Serve reads and watches and forward writes, but never vote.
         "read-replica": switch() => read_replica, conflicts_with(&["learner", "prefer-follower"]);
-        /// Vote, but hand leadership to another voter once that has caught up: for a small or
-        /// distant machine.
+        /// Vote, but hand leadership to another voter once that voter has caught up. Useful for a
+        /// small or distant machine.
         "prefer-follower": switch() => config.prefer_follower;
-        /// Remove a member without a vote once it has been gone for this long, at least 5s.
-        /// By default 10m for standbys, and never for other learners and invited nodes. The
-        /// leader's setting applies.
+        /// Remove a non-voting member once it has been unreachable for this long (at least 5s).
+        /// By default, standbys are removed after 10m, and other learners and invited nodes are
+        /// never removed. The leader's setting applies.
         "remove-after": optional_duration() => config.remove_after;
         /// Id of the new cluster, 32 hexadecimal digits; random by default.
         "cluster-id": optional("ID") => cluster_id, hidden();
@@ -117,14 +118,14 @@ settings! {
         /// Bearer token that clients must send.
         /// 16 to 1024 printable ASCII characters without spaces, in a file that other users cannot
         /// read. A second line holds the other token during a rotation. Required if --listen is not
-        /// a loopback address, unless there is a --tls-client-ca. Reloaded on change.
+        /// a loopback address, unless --tls-client-ca is set. Reloaded on change.
         "token-file": path("FILE") => token_file, common(), never_empty();
         /// Token of the launcher that manages this node.
         "launcher-token-file": path("FILE") => launcher_token_file, hidden();
-        /// PEM certificate chain of the API; reloaded on change.
+        /// PEM certificate chain for the API; reloaded on change.
         /// By default the cluster's CA issues the certificate: see `axon-server ca`.
         "tls-cert": path("FILE") => tls_cert, never_empty();
-        /// PEM private key of --tls-cert.
+        /// PEM private key for --tls-cert.
         "tls-key": path("FILE") => tls_key, never_empty();
         /// CA bundle for client certificates (mTLS).
         /// Every client then needs a certificate, except health probes, invited nodes and
@@ -134,21 +135,21 @@ settings! {
         /// They are required by default. With `optional`, a token or a password is enough.
         "tls-client-auth": dependent_choice("MODE") => options.client_auth;
         /// Certificate revocation lists for --tls-client-ca, in PEM or DER.
-        /// Reloaded on change, which closes the connections of revoked certificates.
+        /// Reloaded on change, which closes any connections that use a revoked certificate.
         "tls-client-crl": path("FILE") => tls_client_crl, never_empty();
-        /// Oldest version of TLS that clients may use: `1.3` or `1.2`. Peers always use 1.3.
+        /// Minimum TLS version for clients: `1.3` or `1.2`. Peers always use 1.3.
         "tls-version-min": choice("VERSION") => tls_version_min;
         /// Networks whose clients are served without TLS, such as `10.0.0.0/8`.
         /// Their tokens, passwords and data cross the network unencrypted. They still need
         /// credentials, but no certificate.
         "plaintext-clients": networks() => options.plaintext_clients;
-        /// Addresses or networks of HTTP proxies that append their client to `X-Forwarded-For`.
+        /// Addresses or networks of HTTP proxies that append the client IP to `X-Forwarded-For`.
         /// Sign-in limits, budgets and logs then use the client's address. Do not list a TCP load
         /// balancer: its clients could forge the header.
         "trusted-proxies": networks() => options.trusted_proxies;
         /// Minimum length of a new password, in characters.
         "password-length-min": text("N") => options.password_length_min;
-        /// Serve other machines without --token-file.
+        /// Allow clients on other machines to connect without --token-file.
         "insecure": switch() => options.insecure;
     }
 
@@ -158,35 +159,35 @@ settings! {
         /// The log goes to standard error. `openraft`, `h2` and `object_store` log only if the
         /// filter names them.
         "log": text("FILTER") => log, common();
-        /// `text` or `json`.
+        /// Log format: `text` or `json`.
         "log-format": choice("FORMAT") => log_format;
-        /// Log requests that take longer, and where a slow write spent its time.
+        /// Log requests that take longer than this, with a timing breakdown for slow writes.
         "slow-request": duration() => config.slow_request;
         /// Log every request.
         "access-log": switch() => options.access_log;
     }
 
     "Limits" {
-        /// Maximum size of a key in a new cluster. Later, `axon config set` changes it.
+        /// Maximum size of a key in a new cluster. Change it later with `axon config set`.
         "key-bytes-max": size() => config.limits.key_bytes_max;
-        /// Maximum size of a value in a new cluster. Later, `axon config set` changes it.
+        /// Maximum size of a value in a new cluster. Change it later with `axon config set`.
         "value-bytes-max": size() => config.limits.value_bytes_max;
         /// How long a request may wait for the cluster before it fails with 503 or 504.
         "request-timeout": duration() => config.request_timeout;
-        /// Maximum number of client connections; further ones get 503.
+        /// Maximum number of client connections. Additional connections get a 503 response.
         /// The default is lowered to fit --client-memory-bytes.
         "connections-max": text("N") => options.connections_max;
         /// Memory budget for client connections, requests, responses and watches.
-        /// The default is lowered to half of the machine's or the container's memory.
+        /// The default is capped at half of the machine's or the container's memory.
         "client-memory-bytes": size() => options.client_memory_bytes;
     }
 
     "History" {
-        /// Maximum size of the history in a new cluster. Later, `axon config set` changes it.
-        /// The history serves watches, undo and reads at older revisions. The oldest revisions are
-        /// compacted first.
+        /// Maximum size of the history in a new cluster. Change it later with `axon config set`.
+        /// The history is used for watches, undo and reads at older revisions. The oldest revisions
+        /// are compacted first.
         "history-bytes": size() => history_bytes;
-        /// Maximum age of the history in a new cluster. Later, `axon config set` changes it.
+        /// Maximum age of the history in a new cluster. Change it later with `axon config set`.
         /// With `0s`, only the latest version of each key is kept.
         "history-age": duration() => history_age;
     }
@@ -207,21 +208,21 @@ settings! {
 
     "Storage" {
         /// Size of the Raft log retained on disk for lagging members.
-        /// For one that responds, the leader retains more, up to the size of the state. The log is
-        /// deleted in segments of 32MiB.
+        /// If a lagging member is still responding, the leader retains more, up to the size of the
+        /// state. The log is deleted in segments of 32MiB.
         "log-retention-bytes": size() => config.log_retention_bytes;
         /// Memory budget for recent changes and for caches of the state.
         /// The default is a sixteenth of the machine's or the container's memory, between 32MiB and
-        /// 256MiB. With millions of keys, its upper bound grows to 416MiB.
+        /// 256MiB. With millions of keys, the upper bound grows to 416MiB.
         "memory-bytes": optional_size() => config.memory_bytes;
         /// Free disk space below which the replica rejects writes; at most 5% of the disk.
-        /// It is raised to what a delete needs, up to 36MiB.
+        /// If necessary, the threshold is raised to leave room for a delete, up to 36MiB.
         "disk-low-bytes": size() => config.disk_low_bytes;
     }
 
     "Archive" {
         /// Back up continuously to `s3://BUCKET/PATH` or a directory.
-        /// Use the same on every node. Credentials, region and endpoint come from the `AWS_`
+        /// Use the same value on every node. Credentials, region and endpoint come from the `AWS_`
         /// variables, the profile in `~/.aws`, or the role of the pod, task or instance.
         "archive": optional("URL") => archive, common(), never_empty();
         /// Key that encrypts the archive.
@@ -230,14 +231,14 @@ settings! {
         "archive-key-file": path("FILE") => archive_key_file, common(), never_empty();
         /// Use an archive without encryption, instead of --archive-key-file.
         "archive-plaintext": switch() => archive_plaintext;
-        /// Interval between uploads of the log. If all nodes are lost, so are the writes of this
-        /// time and of one upload.
+        /// Interval between log uploads. If all nodes are lost, you can lose the writes made during
+        /// this interval plus the time that one upload takes.
         "archive-interval": duration() => config.archive_interval;
         /// Interval between base backups, and between test restores.
         "archive-base-backup-interval": duration() => config.archive_base_backup_interval;
-        /// How far the archive reaches back at least. Use the same on every node.
+        /// Minimum period that the archive covers. Use the same value on every node.
         "archive-retention": duration() => config.archive_retention;
-        /// Size of the Raft log retained on disk until it is archived, unless disk space is short.
+        /// Size of the Raft log retained on disk until it is archived, unless disk space is low.
         "archive-backlog-bytes": size() => config.archive_backlog_bytes;
     }
 

@@ -288,8 +288,8 @@ fn rejects_secret_files_that_are_accessible_to_others_or_have_a_wrong_length() {
         (long.to_owned(), 0o620, "mode 620"),
         (String::new(), 0o600, "is empty: generate a value with openssl"),
         ("\n".into(), 0o600, "is empty"),
-        ("0123456789abcde\n".into(), 0o600, "has 15 bytes, at least 16"),
-        ("x".repeat(5000), 0o600, "more than "),
+        ("0123456789abcde\n".into(), 0o600, "has 15 bytes, but at least 16"),
+        ("x".repeat(5000), 0o600, "larger than "),
     ] {
         let file = file(&content, mode);
         let path = file.path().to_str().unwrap();
@@ -318,7 +318,7 @@ fn addresses_that_other_machines_reach_need_a_token_and_a_secret() {
     assert!(rejected(&token_alone).contains("connect to 10.0.0.1:9001 could join"));
     let secret_alone = ["--listen", "10.0.0.1:9000", "--secret-file", path];
     assert!(rejected(&secret_alone).contains("connect to 10.0.0.1:9000 could read"));
-    assert!(rejected(&["--token-file", path]).contains("the token alone protects nothing"));
+    assert!(rejected(&["--token-file", path]).contains("the token alone is not enough"));
 
     let insecure = ["--listen", "10.0.0.1:9000", "--insecure"];
     assert!(rejected(&insecure).contains("connect to 10.0.0.1:9001 could join"));

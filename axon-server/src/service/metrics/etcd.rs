@@ -60,7 +60,7 @@ impl ScrapeOutput {
             self.alias(alias, name);
         }
 
-        let help = "The version of etcd whose API is served.";
+        let help = "The etcd API version that this node serves.";
         self.info("etcd_server_version", help, "server_version", ETCD_VERSION.into());
 
         let Ok(status) = node.cluster.status() else { return };
@@ -79,7 +79,7 @@ impl ScrapeOutput {
         let Some(mut copy) = original.cloned() else { return };
 
         copy.set_name(alias.into());
-        copy.set_help(format!("The same as `{name}`."));
+        copy.set_help(format!("Alias for `{name}`."));
         self.families.push(copy);
     }
 

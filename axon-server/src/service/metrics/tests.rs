@@ -20,14 +20,18 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from axon-server/src/service/metrics.rs and axon-core/src/status/metrics.rs. Do not edit. -->
 
-Each node serves its metrics at `GET /metrics`, in Prometheus' text format. If the cluster has users, the request needs
+Each node serves its metrics at `GET /metrics`, in the Prometheus text format. If the cluster has users, the request needs
 the `monitor` permission. Times are in seconds and sizes in bytes. Counters start at zero when the node starts.
 
-A metric is absent while it has no value: replication lag on a follower or before the member has acknowledged an entry,
-the age of a scrub before the first one, the metrics of TLS and of the archive without these, the requests of a route before
-its first one. The `process_` metrics exist only on Linux.
+A metric is omitted when it has no value:
 
-The `etcd_` and `grpc_server_` metrics are for dashboards and alerts that were made for etcd.
+- Replication lag is reported only by the leader, and only after the member has acknowledged an entry.
+- The scrub age appears after the first scrub.
+- TLS and archive metrics appear only if those features are enabled.
+- A route's request metrics appear after its first request.
+- The `process_` metrics exist only on Linux.
+
+The `etcd_` and `grpc_server_` metrics let you reuse dashboards and alerts that were built for etcd.
 
 | Metric | Type | Labels | Description |
 |---|---|---|---|

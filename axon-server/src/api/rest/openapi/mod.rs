@@ -28,11 +28,12 @@ use utoipa::openapi::{self, Components, RefOr, Required};
 #[openapi(
     info(
         title = "Axon",
-        description = "A strongly consistent replicated key-value store. Every node serves all requests. \
-            Every error, except for a malformed request head, is a problem document: `code` identifies the error, `retryable` tells whether the \
-            same request may succeed later, and `outcome` whether a write may have happened. If there are users, \
-            or a node has a token of its own, a request must carry one, unless its operation has an \
-            empty `security`.",
+        description = "A strongly consistent replicated key-value store. Every node serves all \
+            requests. Every error, except for a malformed request head, is a problem document: \
+            `code` identifies the error, `retryable` indicates whether the same request may \
+            succeed later, and `outcome` indicates whether a write may have been applied. If there \
+            are users, or a node has a token of its own, requests must include a token, unless the \
+            operation has an empty `security`.",
     ),
     tags(
         (name = "simple", description = "Text keys and values, in JSON."),
@@ -40,7 +41,7 @@ use utoipa::openapi::{self, Components, RefOr, Required};
         (name = "coordination", description = "Leases, and the locks and elections built on them. Times are in seconds."),
         (name = "cluster", description = "Status and administration of the cluster."),
         (name = "access", description = "Users, roles and tokens."),
-        (name = "migration", description = "The steps of `axon migrate`, which moves the data of etcd into the cluster."),
+        (name = "migration", description = "The steps of `axon migrate`, which moves data from etcd into the cluster."),
         (name = "process", description = "Health, metrics and version."),
     ),
 )]
@@ -134,7 +135,7 @@ fn request_id() -> Parameter {
         .name("X-Request-Id")
         .parameter_in(ParameterIn::Header)
         .required(Required::False)
-        .description(Some("Returned in the response if it is short and has no special characters."))
+        .description(Some("Echoed in the response if it is short and has no special characters."))
         .schema(Some(Object::with_type(Type::String)))
         .build()
 }

@@ -137,7 +137,7 @@ pub(super) fn describe(name: &str) -> Response {
 
 /// Adds the headers that every response has.
 pub(super) fn add_common_headers(response: &mut Response) {
-    let id = header(Type::String, "The request id: the client's, or a generated one.");
+    let id = header(Type::String, "The request id sent by the client, or a generated id.");
     response.headers.insert("X-Request-Id".into(), id);
     let node = header(Type::String, "The name of the node that answered.");
     response.headers.insert("X-Axon-Served-By".into(), node);

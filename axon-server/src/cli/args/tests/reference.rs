@@ -11,23 +11,24 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from axon-server/src/cli/args/table.rs. Do not edit. -->
 
-The settings of `axon-server run`. `axon-server help run` prints the same list.
+This page lists the settings for `axon-server run`. `axon-server help run` prints the same list.
 
-Each setting can be given in three ways. Flags override the environment, which overrides the file.
+You can specify each setting in three ways. Flags override the environment, which overrides the file.
 
 | Source | Example |
 |---|---|
 | Flag | `--history-bytes 4GiB` |
 | Environment variable | `AXON_HISTORY_BYTES=4GiB` |
-| Key in the TOML file of `--config` | `history_bytes = \"4GiB\"` |
+| Key in the `--config` TOML file | `history_bytes = \"4GiB\"` |
 
-- A `SIZE` is a number of bytes, or has a unit: `4096`, `64KiB`, `8MiB`, `1GiB`. `KB`, `MB` and `GB` are powers of 1000.
+- A `SIZE` is a number of bytes with an optional unit: `4096`, `64KiB`, `8MiB`, `1GiB`. `KB`, `MB` and `GB` are powers of 1000.
 - A `DURATION` is a whole number with a unit: `500ms`, `5s`, `10m`, `12h`, `7d`.
-- A flag without a value is off by default. It also accepts `=true` and `=false`, the values of its variable and its key.
+- A flag that takes no value is off unless a default is shown. It also accepts `=true` and `=false`. In the environment or the
+  file, use `true` or `false`.
 - An empty variable counts as unset, but is an error for `--config`, tokens, secrets, certificates and the archive.
 - An unknown variable is ignored, unless it differs from a known one by only a letter or two.
 - A list is comma-separated; in the file it can also be an array.
-- The token can be given as `AXON_TOKEN` instead of `--token-file`, but never as a flag or a key.
+- You can set `AXON_TOKEN` instead of using `--token-file`. The token itself cannot be passed as a flag or in the `--config` file.
 ";
 
 fn reference() -> String {
