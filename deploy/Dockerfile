@@ -1,5 +1,5 @@
 # After `make dist`: docker build -f deploy/Dockerfile -t axon:0.1.0 target/release/dist
-# The C library of BASE must not be older than that of the machine that built the programs.
+# The C library in BASE must be at least as new as the one that the binaries were built against.
 ARG BASE=debian:stable-slim
 
 FROM $BASE AS files

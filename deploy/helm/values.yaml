@@ -1,37 +1,37 @@
 image: axon:0.1.0
 imagePullSecrets: []
 
-# Replicas beyond the voters are standbys. You can change their number at any time.
+# Replicas beyond the number of voters are standbys. You can add or remove standbys at any time.
 replicas: 3
-# The voters of a new cluster. To change them later, also run `axon config set voters`.
+# The number of voters in a new cluster. To change it later, also run `axon config set voters`.
 voters: 3
 
-# A Secret with the keys `secret` and `token`. If empty, the chart creates one, which needs `helm install`: tools that only render
-# the templates would replace it each time.
+# A Secret with the keys `secret` and `token`. If empty, the chart creates one. That requires
+# `helm install`, because tools that only render the templates would replace the Secret each time.
 existingSecret: ""
 
-# The port for clients; etcd's is 2379. Peers use the next one.
+# The client port (etcd uses 2379). Peers use the next port number.
 port: 9000
 
-# Listen on IPv6, too. Needed if that is the only or the first address family of the pods.
+# Also listen on IPv6. Required if IPv6 is the pods' only or primary address family.
 ipv6: false
 
 # Networks whose clients are served without TLS, such as 10.244.0.0/16. They still need credentials, which they send unencrypted.
 plaintextClients: []
 
-# A Secret with the key `ca.crt`. Clients then need a certificate of that CA.
+# A Secret with the key `ca.crt`. Clients then need a certificate signed by that CA.
 clientCASecret: ""
 # With `optional`, the token or a password is accepted instead of a certificate.
 clientAuth: required
-# A Secret with the key `ca.crl`: the revocation list of that CA.
+# A Secret with the key `ca.crl`, which holds that CA's revocation list.
 clientCRLSecret: ""
 
-# The first user, who may do everything. A job creates it if the cluster has no users.
+# The first user, who has full access. A job creates this user if the cluster has no users.
 admin:
   name: ""
   # A Secret with the key `password`.
   passwordSecret: ""
-  # The job needs a shell: an image with a statically linked /bin/busybox.
+  # The job needs a shell, so this image must contain a statically linked /bin/busybox.
   shellImage: busybox:1.37-musl
 
 storage:
@@ -52,10 +52,11 @@ archive:
 
 serviceAccountName: ""
 
-# No two pods share a value of this label. Empty for a Kubernetes with a single node.
+# Each pod is scheduled on a node with a different value for this label. Leave it empty on a
+# single-node Kubernetes cluster.
 topologyKey: kubernetes.io/hostname
 
 clusterDomain: cluster.local
 
-# Further flags of `axon-server run`.
+# Additional flags for `axon-server run`.
 extraArgs: []

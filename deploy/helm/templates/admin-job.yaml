@@ -1,6 +1,6 @@
 {{- if or .Values.admin.name .Values.admin.passwordSecret }}
 {{- if and .Values.clientCASecret (ne .Values.clientAuth "optional") }}
-{{- fail "the job of admin.name has no client certificate: set clientAuth=optional, or create the user yourself" }}
+{{- fail "the job that creates admin.name has no client certificate: set clientAuth=optional, or create the user yourself" }}
 {{- end }}
 apiVersion: batch/v1
 kind: Job

@@ -10,7 +10,7 @@
 {{- end }}
 {{- if not $members }}{{ fail "replicas and voters must be positive numbers" }}{{ end }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 }}
-{{- if lt (int .Values.replicas) (min $running .Values.voters) }}{{ fail "fewer replicas than voters could lose the quorum: first lower voters, also with `axon config set voters`" }}{{ end }}
+{{- if lt (int .Values.replicas) (min $running .Values.voters) }}{{ fail "fewer replicas than voters could lose the quorum: first lower voters, both in the chart's values and with `axon config set voters`" }}{{ end }}
 {{- if or (lt $port 1024) (gt $port 65534) }}{{ fail "port must be between 1024 and 65534" }}{{ end }}
 {{- if not (kindIs "string" .Values.image) }}{{ fail "image must be NAME:TAG" }}{{ end }}
 {{- if and .Values.archive.keySecret (not .Values.archive.url) }}{{ fail "archive.keySecret needs archive.url" }}{{ end }}
@@ -90,7 +90,7 @@ spec:
           ports:
             - { name: api, containerPort: {{ $port }} }
             - { name: peer, containerPort: {{ $peerPort }} }
-          # A large store takes long to recover after a crash.
+          # A large store can take a long time to recover after a crash.
           startupProbe:
             httpGet: { path: /livez, port: api, scheme: HTTPS }
             periodSeconds: 2
