@@ -70,11 +70,32 @@ pub fn escaped(bytes: impl AsRef<[u8]>) -> String {
     escaped_except(bytes.as_ref(), &[])
 }
 
+/// Reports whether `character` cannot be seen, or could be mistaken for an ordinary space.
+fn is_invisible(character: char) -> bool {
+    let is_unusual_space = character.is_whitespace() && character != ' ';
+    let has_no_width =
+        matches!(character, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
+    controls_terminal(character) || is_unusual_space || has_no_width
+}
+
+/// Formats a key for display. Like `ls`, this quotes only the keys that would be ambiguous
+/// otherwise, such as a key with a trailing space.
+pub fn key_text(key: impl AsRef<[u8]>) -> String {
+    let key = key.as_ref();
+    let needs_quotes =
+        |character: char| matches!(character, ' ' | '\'' | '"') || is_invisible(character);
+
+    match std::str::from_utf8(key) {
+        Ok(text) if !text.contains(needs_quotes) => text.to_owned(),
+        _ => quoted(key),
+    }
+}
+
 /// Returns `bytes` as one word for a shell. Bytes that are not printable are written as `$'...'`,
 /// which not every shell knows.
 pub fn quoted(bytes: &[u8]) -> String {
     if let Ok(text) = std::str::from_utf8(bytes)
-        && !text.contains(controls_terminal)
+        && !text.contains(is_invisible)
         && let Ok(word) = shlex::try_quote(text)
     {
         return word.into();

@@ -293,3 +293,21 @@ async fn a_benchmark_warns_of_an_unoptimised_server() {
     let bench = "axon bench --tasks 1 --duration 10ms --yes";
     Shell::new(server.address).expect(bench, 0, "the server is an unoptimised build").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn similar_keys_look_different() {
+    let server = Server::start().await;
+    let shell = Shell::new(server.address);
+    for key in ["port", "port ", "port\u{a0}"] {
+        server.cluster.store().put(key, "1").await.unwrap();
+    }
+
+    for command in
+        ["ls", "du", "get p --prefix", "diff p --prefix --from 1", "rm p --prefix --dry-run"]
+    {
+        let (_, printed) = shell.start_in_terminal(&format!("axon {command}")).end().await;
+        assert!(printed.contains("'port '"), "{command}: {printed}");
+        assert!(printed.contains(r"$'port\xc2\xa0'"), "{command}: {printed}");
+    }
+    shell.expect("axon ls", 0, "port\nport \n").await;
+}

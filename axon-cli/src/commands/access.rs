@@ -3,7 +3,7 @@
 use crate::connection::Axon;
 use crate::failure::{Failure, FailureCode, Result};
 use crate::terminal::{self, Table, cell};
-use crate::values::{encoded, escaped, timestamp};
+use crate::values::{encoded, escaped, key_text, timestamp};
 use axon_core::wire::kv::time;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -27,17 +27,19 @@ fn joined(list: &Value, describe: fn(&Value) -> String) -> String {
 fn describe_permission(permission: &Value) -> String {
     let allow = text(&permission["allow"]);
     if let Some(key) = permission["key"].as_str() {
-        return format!("{allow} {key}");
+        return format!("{allow} {}", key_text(key));
     }
     if let Some(prefix) = permission["prefix"].as_str() {
-        return format!("{allow} {prefix}*");
+        return format!("{allow} {}*", key_text(prefix));
     }
 
     match (permission["start"].as_str(), permission["end"].as_str()) {
         (None, None) if allow == "read" || allow == "write" => format!("{allow} *"),
         (None, None) => allow,
         (start, end) => {
-            format!("{allow} {}..{}", start.unwrap_or_default(), end.unwrap_or_default())
+            let start = key_text(start.unwrap_or_default());
+            let end = key_text(end.unwrap_or_default());
+            format!("{allow} {start}..{end}")
         }
     }
 }

@@ -5,7 +5,7 @@ use super::cluster::ClusterReport;
 use super::history::Difference;
 use crate::connection::{Axon, Consent};
 use crate::failure::{Failure, FailureCode, Result};
-use crate::values::{Raw, counted, duration, escaped, timestamp};
+use crate::values::{Raw, counted, duration, escaped, key_text, timestamp};
 use crate::{interrupt, terminal};
 use axon_core::archive::{ArchiveError, ArchivedStore, RestorePoint, Selection};
 use axon_core::status::{self, ArchiveWindow};
@@ -330,7 +330,7 @@ impl RestorePrefix {
         if axon.json {
             difference.print_json()?;
         } else if self.consent.dry_run || plan.keys() <= SHOWN_KEYS {
-            terminal::line(style(format!("{verb} {}", escaped(key))).bold())?;
+            terminal::line(style(format!("{verb} {}", key_text(key))).bold())?;
             difference.print_values()?;
         }
         Ok(())

@@ -6,7 +6,7 @@ use super::bulk::{
 use super::scope::{absent_without_prefix, none_below};
 use crate::connection::{Axon, Consent};
 use crate::failure::{FailureCode, Result};
-use crate::values::{self, Moment, Raw, counted, escaped};
+use crate::values::{self, Moment, Raw, counted, key_text};
 use crate::{interrupt, terminal};
 use axon_core::limits::{LIMIT_MAX, OPERATIONS_MAX};
 use axon_core::wire::kv;
@@ -57,7 +57,7 @@ impl Remove {
 
         let query = axon.store.prefix(prefix);
         let count =
-            preview_query(query.clone().read_only(), none_below(prefix), |key| escaped(key))
+            preview_query(query.clone().read_only(), none_below(prefix), |key| key_text(key))
                 .await?;
         if !self.consent.confirm(axon, format_args!("delete {}", counted(count, "key")))? {
             return Ok(());
@@ -280,7 +280,7 @@ impl CopyArgs {
 
         let query = values::snapshot(&axon.store, at).await?.prefix(source);
         let renamed = |key: &[u8]| Bytes::from([destination, &key[source.len()..]].concat());
-        let describe = |key: &[u8]| format!("{} -> {}", escaped(key), escaped(renamed(key)));
+        let describe = |key: &[u8]| format!("{} -> {}", key_text(key), key_text(renamed(key)));
         let count = preview_query(query.clone(), none_below(source), describe).await?;
         warn_of_existing(axon, destination).await;
 

@@ -6,7 +6,7 @@ use crate::connection::{Axon, ConsistencyArgs};
 use crate::failure::Result;
 use crate::interrupt;
 use crate::terminal::{self, NewFile};
-use crate::values::{self, Moment, counted, escaped};
+use crate::values::{self, Moment, counted, key_text};
 use axon_core::wire::kv;
 use clap::Args;
 use futures_util::TryStreamExt;
@@ -42,7 +42,7 @@ impl ExportArgs {
         let query = snapshot.range(self.scope.range()?);
 
         if self.dry_run {
-            let count = preview_query(query, self.scope.absent(), |key| escaped(key)).await?;
+            let count = preview_query(query, self.scope.absent(), |key| key_text(key)).await?;
             terminal::say(format_args!("would export {} of {}", counted(count, "key"), axon.label));
             return Ok(());
         }

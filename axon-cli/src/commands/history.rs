@@ -5,7 +5,9 @@ use crate::connection::{Axon, Consent, ConsistencyArgs};
 use crate::failure::{FailureCode, Result};
 use crate::interrupt;
 use crate::terminal::{self, Table, cell};
-use crate::values::{self, Moment, Raw, counted, escaped, escaped_except, size, timestamp};
+use crate::values::{
+    self, Moment, Raw, counted, escaped, escaped_except, key_text, size, timestamp,
+};
 use axon_core::wire::{self, kv};
 use axon_core::{Error, KeyValue, KeyVersion, Revision, SkipReason, Undo, UndoPlan};
 use clap::Args;
@@ -163,12 +165,12 @@ impl Difference<'_> {
         }
 
         let heading = match (self.from, self.to) {
-            (Some(old), None) => format!("{} (deleted)", escaped(&old.key)),
+            (Some(old), None) => format!("{} (deleted)", key_text(&old.key)),
             (None, Some(new)) => {
-                format!("{} (created at revision {})", escaped(&new.key), new.create_revision)
+                format!("{} (created at revision {})", key_text(&new.key), new.create_revision)
             }
             (Some(_), Some(new)) => {
-                format!("{} (changed at revision {})", escaped(&new.key), new.mod_revision)
+                format!("{} (changed at revision {})", key_text(&new.key), new.mod_revision)
             }
             (None, None) => return Ok(()),
         };
@@ -364,10 +366,10 @@ fn print_plan(plan: &UndoPlan, limit: usize) -> Result {
         } else {
             format!("restore as of revision {}", restore.to)
         };
-        [escaped(&restore.key), action]
+        [key_text(&restore.key), action]
     });
     let skipped = plan.skipped.iter().take(limit).map(|skipped| {
-        [escaped(&skipped.key), format!("skip: {}", describe_skip(&skipped.reason))]
+        [key_text(&skipped.key), format!("skip: {}", describe_skip(&skipped.reason))]
     });
 
     let table = Table::new(["KEY", "PLAN"], restored.chain(skipped));

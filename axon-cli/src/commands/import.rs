@@ -4,7 +4,7 @@ use super::bulk::{BulkWriter, PREVIEW_KEYS, preview, report_skipped};
 use super::scope::ScopeArgs;
 use crate::connection::{Axon, Consent};
 use crate::failure::{Failure, FailureCode, Result, malformed};
-use crate::values::{counted, escaped};
+use crate::values::{counted, key_text};
 use crate::{interrupt, terminal};
 use axon_core::limits::OPERATIONS_MAX;
 use axon_core::wire::NDJSON;
@@ -144,7 +144,7 @@ impl ImportPlan {
             if self.first_keys.len() < PREVIEW_KEYS {
                 let note =
                     if imported.action == ImportAction::Overwrite { " (overwritten)" } else { "" };
-                self.first_keys.push(format!("{}{note}", escaped(&key)));
+                self.first_keys.push(format!("{}{note}", key_text(&key)));
             }
 
             self.bounds = Some(match self.bounds.take() {

@@ -3,7 +3,7 @@
 use super::scope::{absent_without_prefix, none_below};
 use crate::connection::{Axon, ConsistencyArgs};
 use crate::failure::{FailureCode, Result};
-use crate::values::{self, Moment, Raw, escaped};
+use crate::values::{self, Moment, Raw, escaped, key_text};
 use crate::{interrupt, terminal};
 use axon_core::wire::{kv, txn};
 use axon_core::{Bytes, Expect, Expiry, KeyValue, LeaseId, Op, OpResult, Revision, Swap, Written};
@@ -58,7 +58,7 @@ impl Get {
             if axon.json {
                 terminal::json(&kv::Envelope::new(&found))?;
             } else if terminal::is_terminal() {
-                terminal::line(style(escaped(&found.key)).bold())?;
+                terminal::line(style(key_text(&found.key)).bold())?;
                 terminal::value(&found.value)?;
             } else {
                 terminal::write(&[&found.key[..], b"\n", &found.value, b"\n"].concat())?;

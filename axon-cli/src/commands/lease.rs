@@ -4,7 +4,7 @@ use crate::connection::Axon;
 use crate::failure::{FailureCode, Result};
 use crate::interrupt;
 use crate::terminal::{self, Table};
-use crate::values::{self, counted, escaped};
+use crate::values::{self, counted, key_text};
 use axon_core::limits::LEASE_LIMIT_MAX;
 use axon_core::wire::{kv, lease};
 use axon_core::{Error, LeaseId, Rejection};
@@ -76,7 +76,7 @@ async fn list(axon: &Axon) -> Result {
                 continue;
             }
 
-            let mut names: Vec<_> = keys.iter().take(KEYS_SHOWN).map(escaped).collect();
+            let mut names: Vec<_> = keys.iter().take(KEYS_SHOWN).map(key_text).collect();
             if keys.len() > KEYS_SHOWN {
                 names.push("...".into());
             }

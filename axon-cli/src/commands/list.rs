@@ -4,7 +4,7 @@ use super::scope::{ImpliedPrefix, none_below};
 use crate::connection::{Axon, ConsistencyArgs};
 use crate::failure::{Result, malformed};
 use crate::terminal::{self, Table, cell};
-use crate::values::{Moment, Raw, counted, encoded, escaped, size, timestamp};
+use crate::values::{Moment, Raw, counted, encoded, escaped, key_text, size, timestamp};
 use axon_core::wire::kv::{Envelope, Folder, Page};
 use axon_core::{Bytes, Child, KeyValue};
 use clap::Args;
@@ -91,7 +91,7 @@ impl ListLine {
             return terminal::write(&[self.columns.as_bytes(), &self.name, b"\n"].concat());
         }
 
-        let mut name = style(escaped(&self.name));
+        let mut name = style(key_text(&self.name));
         if self.is_folder {
             name = name.blue().bold();
         }
@@ -279,7 +279,7 @@ impl DuArgs {
 
         let row = |UsageEntry { bytes, keys, name }| {
             let share = format!("{:.0}%", 100.0 * bytes as f64 / total.bytes as f64);
-            [size(bytes), share, keys.to_string(), escaped(name)]
+            [size(bytes), share, keys.to_string(), key_text(name)]
         };
         Table::new(["SIZE", "SHARE", "KEYS", "NAME"], entries.map(row)).print()?;
         terminal::say(format_args!("{} in {}", size(total.bytes), counted(total.keys, "key")));

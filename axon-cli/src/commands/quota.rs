@@ -4,7 +4,7 @@ use super::scope::ImpliedPrefix;
 use crate::connection::Axon;
 use crate::failure::{Result, malformed};
 use crate::terminal::{self, Table, cell};
-use crate::values::{self, Raw, counted, encoded, escaped, size};
+use crate::values::{self, Raw, counted, encoded, key_text, size};
 use axon_server::wire::settings::{self as wire, QuotaRequest, Quotas};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
@@ -66,7 +66,7 @@ impl QuotaScope {
     }
 
     fn name(&self) -> String {
-        self.prefix.as_ref().map_or_else(|| "the store".into(), escaped)
+        self.prefix.as_ref().map_or_else(|| "the store".into(), key_text)
     }
 }
 
@@ -105,7 +105,7 @@ async fn list(axon: &Axon) -> Result {
 
 fn row(quota: wire::Quota<'_>) -> Result<[String; 6]> {
     let prefix = quota.prefix.decode("prefix", quota.key_encoding).map_err(malformed)?;
-    let name = if prefix.is_empty() { "(the store)".into() } else { escaped(prefix) };
+    let name = if prefix.is_empty() { "(the store)".into() } else { key_text(prefix) };
 
     let percent = (100.0 * quota.share).floor();
     let full = if quota.counting { "counting".into() } else { format!("{percent}%") };

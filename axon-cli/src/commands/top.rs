@@ -4,7 +4,7 @@ use super::cluster::{ClusterReport, ask};
 use crate::connection::Axon;
 use crate::failure::Result;
 use crate::terminal::{self, Table, cell};
-use crate::values::{escaped, size};
+use crate::values::{escaped, key_text, size};
 use axon_core::NodeId;
 use axon_server::wire::counters::{Counters, Latencies};
 use axon_server::wire::usage::{Consumer, Load, Usage};
@@ -210,9 +210,9 @@ impl LoadSample {
         heaviest.truncate(CONSUMER_ROWS);
 
         let rows = heaviest.into_iter().map(|(name, rates)| {
-            let name = if name.is_empty() { "(all keys)" } else { name };
+            let name = if name.is_empty() { "(all keys)".into() } else { key_text(name) };
             [
-                name.into(),
+                name,
                 format!("{:.1}", rates.requests),
                 format!("{:.1}", rates.errors),
                 size(rates.received_bytes as u64),

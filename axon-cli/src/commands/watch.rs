@@ -5,7 +5,7 @@ use crate::connection::Axon;
 use crate::failure::{Failure, FailureCode, Result};
 use crate::interrupt::{self, TakenOver};
 use crate::terminal;
-use crate::values::{self, Moment, Raw, escaped};
+use crate::values::{self, Moment, Raw, escaped, key_text};
 use axon_core::wire::watch::EventLine;
 use axon_core::{Bytes, Revision, WatchChange, WatchEvent, Watcher};
 use clap::Args;
@@ -98,7 +98,7 @@ impl WatchArgs {
 
 fn print_change(revision: Revision, user: Option<&str>, change: &WatchChange) -> Result {
     let user = escaped(user.unwrap_or("-"));
-    let key = escaped(change.key());
+    let key = key_text(change.key());
     terminal::line(match change {
         WatchChange::Put { key_value, .. } => {
             let value = escaped(&key_value.value);
