@@ -150,7 +150,7 @@ pub fn bar(total: u64, template: &str) -> ProgressBar {
 }
 
 /// Shows `text` and reads a line. Without a terminal it fails, with `alternative` as the hint.
-fn prompt(text: &str, alternative: &str) -> Result<String> {
+pub fn prompt(text: &str, alternative: &str) -> Result<String> {
     if !io::stdin().is_terminal() {
         let message =
             format!("cannot ask without a terminal: {}", text.trim_end_matches([':', ' ']));

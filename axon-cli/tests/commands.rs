@@ -83,6 +83,12 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ("axon lock l -- sh -c 'exit 9'", 9, ""),
     ("axon lock l -- axon lock l --wait 0s -- true", 4, "the command was not run"),
     ("axon lock l -- missing; axon ls l/", 3, "missing: No such file"),
+    ("VISUAL='echo a: [ >' TMPDIR=. axon edit e.yml", 2, "not valid YAML"),
+    ("cat axon-*.yml && axon get e.yml", 3, "a: ["),
+    (r#"VISUAL='printf "a: &x 1\nb: *x\n---\nc: 2" >' axon edit e.yml"#, 0, "stored"),
+    ("TMPDIR=. axon edit e.toml", 2, "not valid TOML"),
+    ("axon put e {} && TMPDIR=. axon edit e", 2, "not valid JSON"),
+    ("axon edit e --no-check && axon get e", 0, "{}edited"),
     ("axon get k -e 127.0.0.1:1", 6, "TCP connection failed"),
     ("axon get k -e https://127.0.0.1:9000", 6, "TLS handshake failed"),
     ("axon get k --ca v", 2, "no PEM certificate"),
@@ -310,4 +316,17 @@ async fn similar_keys_look_different() {
         assert!(printed.contains(r"$'port\xc2\xa0'"), "{command}: {printed}");
     }
     shell.expect("axon ls", 0, "port\nport \n").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invalid_edit_can_be_corrected() {
+    let server = Server::start().await;
+    let shell = Shell::new(server.address);
+
+    // Each run of this editor adds one quotation mark, so the second run completes a string.
+    let mut job = shell.start_in_terminal(r#"VISUAL='printf \" >>' axon edit k.json"#);
+    job.until_printed("edit again").await;
+    job.press("e\n");
+    assert_eq!(job.end().await.0, 0);
+    assert_eq!(shell.expect("axon get k.json", 0, "").await, "\"\"");
 }

@@ -118,7 +118,8 @@ async fn run(shell: &Shell, example: &str, line: &str) {
     let endless = ENDLESS.iter().find(|(command, _)| *command == example);
     until(example, async || {
         let printed = job.printed();
-        let prompts = [("[y/N] ", "y\n".into()), (": ", format!("{PASSWORD}\n"))];
+        let prompts =
+            [("[y/N] ", "y\n".into()), ("[e/s/Q] ", "s\n".into()), (": ", format!("{PASSWORD}\n"))];
         let last = printed.rsplit('\n').next().unwrap();
         let prompt = prompts
             .iter()

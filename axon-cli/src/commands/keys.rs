@@ -1,16 +1,15 @@
-//! `get`, `put`, `edit`, `add` and `txn`.
+//! `get`, `put`, `add` and `txn`.
 
 use super::scope::{absent_without_prefix, none_below};
 use crate::connection::{Axon, ConsistencyArgs};
 use crate::failure::{FailureCode, Result};
-use crate::values::{self, Moment, Raw, escaped, key_text};
-use crate::{interrupt, terminal};
+use crate::terminal;
+use crate::values::{self, Moment, Raw, key_text};
 use axon_core::wire::{kv, txn};
-use axon_core::{Bytes, Expect, Expiry, KeyValue, LeaseId, Op, OpResult, Revision, Swap, Written};
+use axon_core::{Bytes, Expect, Expiry, LeaseId, Op, OpResult, Revision, Swap, Written};
 use clap::Args;
 use console::style;
 use futures_util::TryStreamExt;
-use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -123,7 +122,7 @@ impl PutArgs {
 }
 
 /// Reports a put, or fails if its condition did not hold.
-fn report_put(axon: &Axon, key: &Raw, swap: Swap) -> Result {
+pub fn report_put(axon: &Axon, key: &Raw, swap: Swap) -> Result {
     let state = match swap {
         Swap::Done(Written { revision, previous }) => {
             let document = kv::Put { revision, previous_revision: previous };
@@ -135,82 +134,6 @@ fn report_put(axon: &Axon, key: &Raw, swap: Swap) -> Result {
         Swap::Conflict(None) => "does not exist".into(),
     };
     Err(FailureCode::Condition.because(format!("not stored: {key} {state}")))
-}
-
-/// Change a value in your editor
-///
-/// The editor is $VISUAL or $EDITOR. The key keeps its expiry. If somebody else changes it
-/// meanwhile, nothing is stored, and your text stays in a file.
-#[derive(Args)]
-pub struct EditArgs {
-    /// The key; it may be new
-    key: Raw,
-}
-
-impl EditArgs {
-    pub async fn run(self, axon: &Axon) -> Result {
-        let found = axon.store.get(&self.key).await?;
-        let (expected, old) = match found {
-            Some(KeyValue { mod_revision, value, .. }) => {
-                (Expect::ModRevision(mod_revision), value)
-            }
-            None => (Expect::Absent, Bytes::new()),
-        };
-
-        let suffix = file_suffix(&self.key);
-        let mut file = tempfile::Builder::new().prefix("axon-").suffix(&suffix).tempfile()?;
-        file.write_all(&old)?;
-        run_editor(file.path())?;
-
-        // Editors end a file with a newline. It is removed unless the old value had one.
-        let mut new = terminal::read(file.path())?;
-        if new.ends_with(b"\n") && !old.ends_with(b"\n") {
-            new.pop();
-        }
-        if new == old {
-            terminal::say("unchanged");
-            return Ok(());
-        }
-
-        // The file stays until its text is known to be stored.
-        file.disable_cleanup(true);
-        interrupt::set_state(format!("your text is in {}", file.path().display()));
-        let advice = "the value may have been stored: check with `axon history`";
-        let swap = interrupt::writing(advice, axon.store.put_if(&self.key, expected, new)).await?;
-        if matches!(swap, Swap::Done(_)) {
-            file.disable_cleanup(false);
-        }
-        report_put(axon, &self.key, swap)
-    }
-}
-
-/// Returns the extension of `key` with its dot, or `.txt`. Editors choose their syntax by it.
-fn file_suffix(key: &[u8]) -> String {
-    let extension = key.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
-    let is_plausible = extension.len() <= 8 && extension.iter().all(u8::is_ascii_alphanumeric);
-    if is_plausible { format!(".{}", escaped(extension)) } else { ".txt".into() }
-}
-
-fn run_editor(path: &Path) -> Result {
-    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let editor = match variable("VISUAL").or_else(|| variable("EDITOR")) {
-        Some(editor) => editor,
-        None if std::io::stdin().is_terminal() => "vi".into(),
-        None => return Err(FailureCode::Usage.because("no terminal, and EDITOR is not set")),
-    };
-
-    // Ctrl-C in the editor must not end this process.
-    let _signals = interrupt::take_over()?;
-
-    // A shell runs the editor, because the variable may include arguments.
-    let script = format!("{editor} \"$0\"");
-    let status = std::process::Command::new("sh").args(["-c", &script]).arg(path).status()?;
-
-    if !status.success() {
-        let message = format!("{editor} has failed ({status}); nothing was changed");
-        return Err(FailureCode::Failed.because(message));
-    }
-    Ok(())
 }
 
 /// Add to a counter, and print the sum

@@ -11,6 +11,7 @@ mod config;
 mod contexts;
 mod copy;
 mod doctor;
+mod edit;
 mod export;
 mod history;
 mod import;
@@ -75,7 +76,7 @@ enum CliCommand {
     Rm(copy::Remove),
     Ls(list::ListArgs),
     Du(list::DuArgs),
-    Edit(keys::EditArgs),
+    Edit(edit::EditArgs),
     Cp(copy::Copy),
     Mv(copy::Move),
     Watch(watch::WatchArgs),

@@ -1,0 +1,173 @@
+//! `edit`: opens a value in an editor, and checks its syntax before saving it.
+
+use super::keys::report_put;
+use crate::connection::Axon;
+use crate::failure::{FailureCode, Result};
+use crate::values::{Raw, escaped};
+use crate::{interrupt, terminal};
+use axon_core::{Bytes, Expect, KeyValue, Swap};
+use clap::Args;
+use serde::de::IgnoredAny;
+use std::error::Error;
+use std::io::{IsTerminal, Write};
+use std::path::Path;
+
+/// Edit a value in your editor
+///
+/// Opens the value in $VISUAL or $EDITOR. The key keeps its TTL or lease.
+///
+/// If the key ends in .json, .yaml, .yml or .toml, or already holds a JSON object or array, the
+/// syntax is checked before saving. After a syntax error, you can edit again, save anyway, or quit.
+///
+/// If you quit, or someone else changes the key while you are editing, the value is not saved and
+/// your edit is kept in a temporary file.
+#[derive(Args)]
+pub struct EditArgs {
+    /// The key to edit or create
+    key: Raw,
+    /// Save the value without checking its syntax
+    #[arg(long)]
+    no_check: bool,
+}
+
+impl EditArgs {
+    pub async fn run(self, axon: &Axon) -> Result {
+        let found = axon.store.get(&self.key).await?;
+        let (expected, old) = match found {
+            Some(KeyValue { mod_revision, value, .. }) => {
+                (Expect::ModRevision(mod_revision), value)
+            }
+            None => (Expect::Absent, Bytes::new()),
+        };
+
+        let suffix = file_suffix(&self.key);
+        let mut file = tempfile::Builder::new().prefix("axon-").suffix(&suffix).tempfile()?;
+        file.write_all(&old)?;
+        let format = if self.no_check { None } else { ValueFormat::detect(&suffix, &old) };
+
+        let new = loop {
+            run_editor(file.path())?;
+
+            // Editors end a file with a newline. It is removed unless the old value had one.
+            let mut new = terminal::read(file.path())?;
+            if new.ends_with(b"\n") && !old.ends_with(b"\n") {
+                new.pop();
+            }
+            if new == old {
+                file.disable_cleanup(false);
+                terminal::say("unchanged");
+                return Ok(());
+            }
+
+            // Keep the file until the edit is known to be saved.
+            file.disable_cleanup(true);
+            interrupt::set_state(format!("your edit was kept in {}", file.path().display()));
+            if should_save(format, &new)? {
+                break new;
+            }
+        };
+
+        let advice = "the value may have been stored: check with `axon history`";
+        let swap = interrupt::writing(advice, axon.store.put_if(&self.key, expected, new)).await?;
+        if matches!(swap, Swap::Done(_)) {
+            file.disable_cleanup(false);
+        }
+        report_put(axon, &self.key, swap)
+    }
+}
+
+/// Returns the extension of `key` with its dot, or `.txt`. Editors choose their syntax by it.
+fn file_suffix(key: &[u8]) -> String {
+    let extension = key.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
+    let is_plausible = extension.len() <= 8 && extension.iter().all(u8::is_ascii_alphanumeric);
+    if is_plausible { format!(".{}", escaped(extension)) } else { ".txt".into() }
+}
+
+fn run_editor(path: &Path) -> Result {
+    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let editor = match variable("VISUAL").or_else(|| variable("EDITOR")) {
+        Some(editor) => editor,
+        None if std::io::stdin().is_terminal() => "vi".into(),
+        None => return Err(FailureCode::Usage.because("no terminal, and EDITOR is not set")),
+    };
+
+    // Ctrl-C in the editor must not end this process.
+    let _signals = interrupt::take_over()?;
+
+    // A shell runs the editor, because the variable may include arguments.
+    let script = format!("{editor} \"$0\"");
+    let status = std::process::Command::new("sh").args(["-c", &script]).arg(path).status()?;
+
+    if !status.success() {
+        let message = format!("{editor} has failed ({status}); nothing was changed");
+        return Err(FailureCode::Failed.because(message));
+    }
+    Ok(())
+}
+
+/// Checks the syntax of `value`, and asks what to do if it is invalid. Returns `false` if the user
+/// wants to edit it again, and fails if the user quits.
+fn should_save(format: Option<ValueFormat>, value: &[u8]) -> Result<bool> {
+    let Some(format) = format else { return Ok(true) };
+    let Err(error) = format.check(value) else { return Ok(true) };
+    terminal::say(format_args!("the value is not valid {}: {error}", format.name()));
+
+    let question = "edit again, save anyway, or quit? [e/s/Q] ";
+    let answer = terminal::prompt(question, "pass --no-check to save the value anyway")?;
+    match answer.trim().to_lowercase().as_str() {
+        "e" | "edit" => Ok(false),
+        "s" | "save" => Ok(true),
+        _ => Err(FailureCode::Failed.because("cancelled; nothing was changed")),
+    }
+}
+
+/// A format whose syntax can be checked.
+#[derive(Clone, Copy)]
+enum ValueFormat {
+    Json,
+    Yaml,
+    Toml,
+}
+
+impl ValueFormat {
+    /// Detects the format from the key's `suffix`, or else from its `current` value.
+    fn detect(suffix: &str, current: &[u8]) -> Option<Self> {
+        // Almost any text is valid YAML, so only JSON can be recognized by its content.
+        let opens_collection = matches!(current.trim_ascii_start().first(), Some(b'{' | b'['));
+
+        match suffix.to_lowercase().as_str() {
+            ".json" => Some(Self::Json),
+            ".yaml" | ".yml" => Some(Self::Yaml),
+            ".toml" => Some(Self::Toml),
+            _ if opens_collection && Self::Json.check(current).is_ok() => Some(Self::Json),
+            _ => None,
+        }
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Json => "JSON",
+            Self::Yaml => "YAML",
+            Self::Toml => "TOML",
+        }
+    }
+
+    fn check(self, value: &[u8]) -> Result<(), Box<dyn Error>> {
+        let text = std::str::from_utf8(value)?;
+        match self {
+            Self::Json => {
+                serde_json::from_str::<IgnoredAny>(text)?;
+            }
+            Self::Yaml => {
+                // Reading events never expands an alias, so nested aliases cannot exhaust memory.
+                for event in saphyr_parser::Parser::new_from_str(text) {
+                    event?;
+                }
+            }
+            Self::Toml => {
+                text.parse::<toml::Table>()?;
+            }
+        }
+        Ok(())
+    }
+}
