@@ -290,6 +290,16 @@ impl Axon {
         get(&self.client, target).await
     }
 
+    /// Returns the [`label`](Self::label), preceded by the cluster's name if that is known.
+    async fn describe_cluster(&self) -> String {
+        if let Ok(me) = self.get::<Value>("/v1/me").await
+            && let Some(name) = me["cluster"]["name"].as_str()
+        {
+            return format!("cluster \"{name}\" at {}", self.label);
+        }
+        self.label.clone()
+    }
+
     /// Returns the parameter of a query that reads as [`store`](Self::store) does.
     pub const fn consistency(&self) -> &'static str {
         if self.is_local { "consistency=local" } else { "consistency=linearizable" }
@@ -362,16 +372,17 @@ pub struct Consent {
 impl Consent {
     /// Asks the user to confirm `action`, such as "delete 3 keys", unless `--yes` was passed. Fails
     /// if the user declines. A dry run only prints the action, and returns `false`.
-    pub fn confirm(&self, axon: &Axon, action: impl Display) -> Result<bool> {
-        let action = format!("{action} in {}", axon.label);
-        if self.dry_run {
-            terminal::say(format_args!("would {action}"));
-            return Ok(false);
+    pub async fn confirm(&self, axon: &Axon, action: impl Display) -> Result<bool> {
+        if self.yes && !self.dry_run {
+            return Ok(true);
         }
 
-        if !self.yes {
-            terminal::confirm(&format!("{action}?"))?;
+        let cluster = axon.describe_cluster().await;
+        if self.dry_run {
+            terminal::say(format_args!("would {action} in {cluster}"));
+            return Ok(false);
         }
+        terminal::confirm(&format!("{action} in {cluster}?"))?;
         Ok(true)
     }
 }

@@ -89,6 +89,7 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ("TMPDIR=. axon edit e.toml", 2, "not valid TOML"),
     ("axon put e {} && TMPDIR=. axon edit e", 2, "not valid JSON"),
     ("axon edit e --no-check && axon get e", 0, "{}edited"),
+    ("axon config set name prod && axon rm --prefix k", 2, r#"1 key in cluster "prod" at"#),
     ("axon get k -e 127.0.0.1:1", 6, "TCP connection failed"),
     ("axon get k -e https://127.0.0.1:9000", 6, "TLS handshake failed"),
     ("axon get k --ca v", 2, "no PEM certificate"),

@@ -234,7 +234,7 @@ impl RestorePrefix {
         let RestorePlan { created, changed, deleted, .. } = plan;
         let action =
             format!("create {created}, change {changed} and delete {}", counted(deleted, "key"));
-        if !self.consent.confirm(axon, action)? {
+        if !self.consent.confirm(axon, action).await? {
             return Ok(());
         }
         self.apply(axon, &plan, &archived).await

@@ -42,7 +42,7 @@ impl Bench {
     pub async fn run(self, axon: &Axon) -> Result {
         let total = humantime::format_duration(self.duration * 2);
         let action = format!("run {} tasks at full speed for {total}", self.tasks);
-        if !self.consent.confirm(axon, action)? {
+        if !self.consent.confirm(axon, action).await? {
             return Ok(());
         }
         warn_of_debug_build(axon).await?;

@@ -407,7 +407,7 @@ async fn remove(axon: &Axon, member: &str, consent: Consent) -> Result {
     if consent.dry_run {
         check_removal(axon, &name).await?;
     }
-    if !consent.confirm(axon, format_args!("remove {name} ({state})"))? {
+    if !consent.confirm(axon, format_args!("remove {name} ({state})")).await? {
         return Ok(());
     }
 

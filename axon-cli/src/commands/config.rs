@@ -143,7 +143,7 @@ async fn set(
     let effect = if shortens_history { ", and delete the history beyond that" } else { "" };
     let action = format!("set {name} to {}{effect}", escaped(value));
     // Other changes need no confirmation, but `confirm` also prints a dry run and ends it.
-    if (shortens_history || consent.dry_run) && !consent.confirm(axon, action)? {
+    if (shortens_history || consent.dry_run) && !consent.confirm(axon, action).await? {
         return Ok(());
     }
 

@@ -46,7 +46,10 @@ impl Remove {
             // Single keys need no confirmation. In a dry run, `confirm` only prints the action.
             keys if self.consent.dry_run => {
                 let names: Vec<_> = keys.iter().map(Raw::to_string).collect();
-                self.consent.confirm(axon, format_args!("delete {}", names.join(" "))).map(drop)
+                self.consent
+                    .confirm(axon, format_args!("delete {}", names.join(" ")))
+                    .await
+                    .map(drop)
             }
             _ => remove_keys(axon, self.keys).await,
         }
@@ -59,7 +62,7 @@ impl Remove {
         let count =
             preview_query(query.clone().read_only(), none_below(prefix), |key| key_text(key))
                 .await?;
-        if !self.consent.confirm(axon, format_args!("delete {}", counted(count, "key")))? {
+        if !self.consent.confirm(axon, format_args!("delete {}", counted(count, "key"))).await? {
             return Ok(());
         }
 
@@ -257,7 +260,7 @@ impl CopyArgs {
 
         // A single key needs no confirmation. In a dry run, `confirm` only prints the action.
         if self.consent.dry_run {
-            self.consent.confirm(axon, format_args!("store {source} as {destination}"))?;
+            self.consent.confirm(axon, format_args!("store {source} as {destination}")).await?;
             return Ok(());
         }
 
@@ -285,7 +288,7 @@ impl CopyArgs {
         warn_of_existing(axon, destination).await;
 
         let action = format!("{} {}", mode.verb(), counted(count, "key"));
-        if !self.consent.confirm(axon, action)? {
+        if !self.consent.confirm(axon, action).await? {
             return Ok(());
         }
 

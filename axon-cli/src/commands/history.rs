@@ -275,7 +275,7 @@ impl UndoChanges {
         };
         if plan.restore.is_empty() {
             terminal::say("nothing to restore");
-        } else if self.consent.confirm(axon, action)? {
+        } else if self.consent.confirm(axon, action).await? {
             plan = apply(axon, plan).await?;
         }
 

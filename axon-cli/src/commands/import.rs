@@ -48,7 +48,7 @@ impl ImportArgs {
         }
 
         preview(plan.first_keys.iter().cloned(), plan.keys);
-        if !self.consent.confirm(axon, plan.action())? {
+        if !self.consent.confirm(axon, plan.action()).await? {
             return Ok(());
         }
         self.write(axon, &file, &plan).await

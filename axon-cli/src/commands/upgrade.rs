@@ -54,7 +54,10 @@ async fn finish(axon: &Axon, status: &wire::Upgrade, consent: &Consent) -> Resul
         return Err(FailureCode::Condition.because(describe(status)));
     }
 
-    if !consent.confirm(axon, format_args!("raise the cluster version to {target} for good"))? {
+    if !consent
+        .confirm(axon, format_args!("raise the cluster version to {target} for good"))
+        .await?
+    {
         return Ok(());
     }
     let done = axon.send("POST", "/v1/upgrade", None).await?;

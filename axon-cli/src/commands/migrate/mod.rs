@@ -231,7 +231,7 @@ async fn abort(axon: &Axon, consent: &Consent) -> Result {
     };
 
     let action = format!("stop following etcd, and take writes with {keys}");
-    if !consent.confirm(axon, action)? {
+    if !consent.confirm(axon, action).await? {
         return Ok(());
     }
     axon.migrate(Step::Abort).await?;

@@ -50,7 +50,7 @@ impl Prefix {
         let fate = if self.delete { "overwrite or delete" } else { "overwrite" };
         let action =
             format!("copy {} from etcd, and {fate} up to {existing}", counted(count, "key"));
-        if (existing > 0 || self.consent.dry_run) && !self.consent.confirm(axon, action)? {
+        if (existing > 0 || self.consent.dry_run) && !self.consent.confirm(axon, action).await? {
             return Ok(());
         }
 
