@@ -84,7 +84,7 @@ async fn a_full_restore_asks_about_users_and_changes_nothing_on_an_error() {
     let users = format!(
         "set -e; echo correct horse battery > password; axon role add admins --allow read,write,operator,admin
          axon user add ada --roles admins --password-file password; axon login --user ada --password-file password
-         axon user add bob; axon put k 2; axon user rm bob; axon put k 3; axon put k 4; {WAIT}
+         axon user add bob; axon put k 2; axon user rm bob -y; axon put k 3; axon put k 4; {WAIT}
          axon backup save sealed --archive-key-file key"
     );
     shell.expect(&users, 0, "").await;

@@ -285,12 +285,12 @@ axon user set root --password-file new-password
 with_job "helm upgrade store deploy/helm --reuse-values"
 axon login --user root --password-file new-password >/dev/null
 axon user add ada --roles admin --password-file new-password
-axon user rm root
+axon user rm root --yes
 with_job "helm upgrade store deploy/helm --reuse-values"
 [ "$(axon user ls --json | jq -r '.users[].name')" = ada ]
 
 # At an installation, the job waits for the replicas. Their volumes have the role but no user, as after an interrupted job.
-axon user rm ada
+axon user rm ada --yes
 helm get values store -o yaml >values.yaml
 for pod in store-{0,1,2}; do stop TERM $pod; done
 helm uninstall store --cascade foreground --wait >/dev/null

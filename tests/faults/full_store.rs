@@ -44,7 +44,7 @@ pub async fn run(run: &TestRun) -> Check<String> {
 
         let lease = store.leases().grant(None, Duration::from_hours(1)).await.map_err(text)?;
         let megabytes = fill(&store, WRITE_BYTES / 10, lease.into()).await?;
-        let took = remedy(cluster, &["lease", "revoke", &lease.to_string()]).await?;
+        let took = remedy(cluster, &["lease", "revoke", &lease.to_string(), "--yes"]).await?;
         figures.push(format!("{megabytes} MB with a lease: writable after {took:.1?}"));
 
         cluster.until_equal().await?;

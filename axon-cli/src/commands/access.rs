@@ -1,6 +1,6 @@
 //! `user`, `role`, `token` and `whoami`.
 
-use crate::connection::Axon;
+use crate::connection::{Axon, Consent};
 use crate::failure::{Failure, FailureCode, Result};
 use crate::terminal::{self, Table, cell};
 use crate::values::{encoded, escaped, key_text, timestamp};
@@ -105,8 +105,12 @@ impl Collection {
         }
     }
 
-    async fn remove(&self, axon: &Axon, name: &str) -> Result {
+    async fn remove(&self, axon: &Axon, name: &str, consent: &Consent) -> Result {
         let kind = self.kind;
+        if !consent.confirm(axon, format!("permanently delete {kind} {name}")).await? {
+            return Ok(());
+        }
+
         let answer = axon.send("DELETE", &format!("/v1/{kind}s/{}", encoded(name)), None).await?;
         axon.done(&answer, format_args!("removed {kind} {name}"))
     }
@@ -134,6 +138,8 @@ pub enum UserCommand {
     Rm {
         /// The user
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -164,7 +170,7 @@ impl UserCommand {
             }
             Self::Add(settings) => settings.store(axon, Verb::Add).await,
             Self::Set(settings) => settings.store(axon, Verb::Set).await,
-            Self::Rm { name } => Collection::USERS.remove(axon, &name).await,
+            Self::Rm { name, consent } => Collection::USERS.remove(axon, &name, &consent).await,
         }
     }
 }
@@ -215,6 +221,8 @@ pub enum RoleCommand {
     Rm {
         /// The role
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -247,7 +255,7 @@ impl RoleCommand {
             Self::Ls => Collection::ROLES.print(axon, ["NAME", "PERMISSIONS"], role_row).await,
             Self::Add(permissions) => permissions.store(axon, Verb::Add).await,
             Self::Set(permissions) => permissions.store(axon, Verb::Set).await,
-            Self::Rm { name } => Collection::ROLES.remove(axon, &name).await,
+            Self::Rm { name, consent } => Collection::ROLES.remove(axon, &name, &consent).await,
         }
     }
 }
@@ -301,7 +309,12 @@ pub enum TokenCommand {
     /// Replace a token, and print the new one. The old one stays valid for an hour
     Set(NewTokenArgs),
     /// Revoke a token
-    Rm(TokenName),
+    Rm {
+        #[command(flatten)]
+        token: TokenName,
+        #[command(flatten)]
+        consent: Consent,
+    },
 }
 
 #[derive(Args)]
@@ -333,7 +346,7 @@ impl TokenCommand {
             }
             Self::Add(token) => token.create(axon, Verb::Add).await,
             Self::Set(token) => token.create(axon, Verb::Set).await,
-            Self::Rm(token) => token.revoke(axon).await,
+            Self::Rm { token, consent } => token.revoke(axon, &consent).await,
         }
     }
 }
@@ -369,12 +382,15 @@ impl NewTokenArgs {
 }
 
 impl TokenName {
-    async fn revoke(self, axon: &Axon) -> Result {
+    async fn revoke(self, axon: &Axon, consent: &Consent) -> Result {
         let Self { name, user } = self;
         let me: Value = axon.get("/v1/me").await?;
         let Some(user) = user.as_deref().or(me["user"].as_str()) else {
             return Err(FailureCode::Usage.because("you are not signed in as a user: pass --user"));
         };
+        if !consent.confirm(axon, format!("revoke {user}'s token {name}")).await? {
+            return Ok(());
+        }
 
         let target = format!("/v1/tokens/{}/{}", encoded(user), encoded(&name));
         let answer = axon.send("DELETE", &target, None).await?;

@@ -1,6 +1,6 @@
 //! `lease`.
 
-use crate::connection::Axon;
+use crate::connection::{Axon, Consent};
 use crate::failure::{FailureCode, Result};
 use crate::interrupt;
 use crate::terminal::{self, Table};
@@ -41,6 +41,8 @@ pub enum LeaseCommand {
     Revoke {
         /// The lease
         id: LeaseId,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -51,7 +53,7 @@ impl LeaseCommand {
             Self::Grant { ttl, id } => grant(axon, id, ttl).await,
             Self::Keep { id, once: true } => renew(axon, id).await.map(drop),
             Self::Keep { id, once: false } => keep_alive(axon, id).await,
-            Self::Revoke { id } => revoke(axon, id).await,
+            Self::Revoke { id, consent } => revoke(axon, id, &consent).await,
         }
     }
 }
@@ -132,7 +134,11 @@ async fn keep_alive(axon: &Axon, id: LeaseId) -> Result {
     }
 }
 
-async fn revoke(axon: &Axon, id: LeaseId) -> Result {
+async fn revoke(axon: &Axon, id: LeaseId, consent: &Consent) -> Result {
+    if !consent.confirm(axon, format!("revoke lease {id} and delete its keys")).await? {
+        return Ok(());
+    }
+
     let advice = "the lease may have been revoked; the command is safe to repeat";
     let done = interrupt::writing(advice, axon.store.leases().revoke(id)).await?;
 
