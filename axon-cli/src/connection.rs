@@ -9,7 +9,7 @@ use crate::values::{self, quoted};
 use crate::{interrupt, terminal};
 use axon_core::client::{Client, Connect};
 use axon_core::{ClusterId, Error, ReadConsistency, Store};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -51,14 +51,23 @@ pub struct GlobalArgs {
     timeout: Duration,
     /// Print JSON, as /v1 does; lists and streams have a document on each line
     #[arg(long, global = true)]
-    pub json: bool,
+    json: bool,
+    /// The output format; -o json is the same as --json
+    #[arg(short = 'o', long = "output", global = true, value_name = "FORMAT")]
+    output_format: Option<OutputFormat>,
     /// Repeat a write of unknown outcome, so that it is applied once
     #[arg(long, global = true, value_name = "KEY", hide = true)]
     idempotency_key: Option<String>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum OutputFormat {
+    Text,
+    Json,
+}
+
 /// The option of commands that only read.
-#[derive(Args)]
+#[derive(Args, Default)]
 #[command(about = None, long_about = None)]
 pub struct ConsistencyArgs {
     /// Read from one node, also without a quorum. It may lack the newest writes
@@ -74,6 +83,11 @@ pub struct TargetCluster {
 }
 
 impl GlobalArgs {
+    /// Reports whether the user asked for JSON output.
+    pub fn wants_json(&self) -> bool {
+        self.json || self.output_format == Some(OutputFormat::Json)
+    }
+
     /// Returns a variable of the environment, unless a flag has chosen a context.
     fn variable(&self, name: &str) -> Option<String> {
         std::env::var(name).ok().filter(|value| !value.is_empty() && self.context.is_none())
@@ -214,7 +228,7 @@ impl GlobalArgs {
             client,
             label,
             command: self.command(),
-            json: self.json,
+            json: self.wants_json(),
             is_local: false,
             idempotency_key: self.idempotency_key.clone(),
         }

@@ -19,6 +19,7 @@ pub fn parser() -> Command {
 /// Lets `command` and its subcommands be called by the names that other tools have for them.
 fn with_aliases(command: Command) -> Command {
     let aliases: &[&str] = match command.get_name() {
+        "put" => &["set"],
         "ls" => &["list"],
         "rm" => &["remove", "delete", "del"],
         "remove" => &["rm", "delete", "del"],

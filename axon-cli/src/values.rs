@@ -153,11 +153,12 @@ pub fn time(text: &str) -> Result<SystemTime, String> {
     }
 }
 
-/// Parses a duration of up to ten years.
+/// Parses a duration of up to ten years. A number without a unit is in seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
     const TEN_YEARS: Duration = Duration::from_hours(10 * 366 * 24);
 
-    match humantime::parse_duration(text) {
+    let seconds = text.parse::<u64>().map(Duration::from_secs);
+    match seconds.or_else(|_| humantime::parse_duration(text)) {
         Ok(duration) if duration <= TEN_YEARS => Ok(duration),
         _ => Err("expected a duration such as 500ms, 30s or 2h, of up to ten years".into()),
     }

@@ -104,7 +104,7 @@ fn inspect(options: &GlobalArgs, path: &Path, key: Option<Key>) -> Result {
     let Contents { cluster_id, revision, keys, users, .. } = contents;
     let cluster_id = cluster_id.map(|id| id.to_string());
 
-    if options.json {
+    if options.wants_json() {
         return terminal::json(
             &json!({ "cluster_id": cluster_id, "revision": revision, "keys": keys, "users": users }),
         );

@@ -89,6 +89,11 @@ impl SettingName {
             Self::ValueBytesMax => change.value_bytes_max = Some(values::bytes(text)? as usize),
             Self::HistoryBytes => change.history_bytes = Some(values::bytes(text)?),
             Self::HistoryAge => {
+                // Taking 7 as seconds when days were meant would delete the history.
+                if text.parse::<u64>().is_ok_and(|number| number > 0) {
+                    return Err("add a unit, as in 12h or 7d".into());
+                }
+
                 // Rounded up, so that only 0 means no history.
                 let millis = values::duration(text)?.as_millis() as u64;
                 change.history_age_seconds = Some(millis.div_ceil(1_000));

@@ -246,7 +246,7 @@ fn list(options: &GlobalArgs) -> Result {
     let Contexts { current, contexts } = Contexts::load()?;
     let is_current = |name: &str| current.as_deref() == Some(name);
 
-    if options.json {
+    if options.wants_json() {
         for (name, context) in &contexts {
             terminal::json(&json!({
                 "name": name,

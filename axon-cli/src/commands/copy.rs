@@ -25,7 +25,7 @@ pub struct Remove {
     #[arg(value_name = "KEY", required_unless_present = "all")]
     keys: Vec<Raw>,
     /// Delete all keys that begin with KEY
-    #[arg(long)]
+    #[arg(short = 'r', long, alias = "recursive")]
     prefix: bool,
     /// Delete all keys, if there is no KEY or the prefix is empty
     #[arg(long)]
@@ -190,7 +190,7 @@ struct CopyArgs {
     /// Its new name
     destination: Raw,
     /// Take all keys that begin with SOURCE
-    #[arg(long)]
+    #[arg(short = 'r', long, alias = "recursive")]
     prefix: bool,
     /// Allow an empty prefix
     #[arg(long, requires = "prefix")]

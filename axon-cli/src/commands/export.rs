@@ -24,7 +24,7 @@ pub struct ExportArgs {
     #[command(flatten)]
     scope: ScopeArgs,
     /// The file; - for standard output
-    #[arg(short, long, value_name = "FILE", default_value = "-")]
+    #[arg(short = 'f', long = "file", value_name = "FILE", default_value = "-")]
     output: PathBuf,
     /// Export the keys as they were at a revision or a time
     #[arg(long, value_name = "REV|TIME")]

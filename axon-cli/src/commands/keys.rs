@@ -1,5 +1,6 @@
 //! `get`, `put`, `add` and `txn`.
 
+use super::list::ListArgs;
 use super::scope::{absent_without_prefix, none_below};
 use crate::connection::{Axon, ConsistencyArgs};
 use crate::failure::{FailureCode, Result};
@@ -24,6 +25,9 @@ pub struct Get {
     /// Take all keys that begin with KEY
     #[arg(long)]
     prefix: bool,
+    /// Print only the keys, like `axon ls -r`
+    #[arg(long, requires = "prefix")]
+    keys_only: bool,
     /// Read the value that it had at a revision or a time
     #[arg(long, value_name = "REV|TIME")]
     at: Option<Moment>,
@@ -33,6 +37,9 @@ pub struct Get {
 
 impl Get {
     pub async fn run(&self, axon: &Axon) -> Result {
+        if self.keys_only {
+            return ListArgs::all_keys(self.key.clone(), self.at).run(axon).await;
+        }
         if self.prefix {
             return self.print_prefix(axon).await;
         }

@@ -56,7 +56,7 @@ impl ListedKey {
 /// List keys and folders
 ///
 /// A folder is a common prefix up to the next /. All of a listing is of one revision.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub struct ListArgs {
     /// List only the keys that begin with this
     prefix: Option<Raw>,
@@ -66,7 +66,7 @@ pub struct ListArgs {
     #[arg(short)]
     long: bool,
     /// List all keys instead of folders
-    #[arg(short)]
+    #[arg(short, long, alias = "keys-only")]
     recursive: bool,
     /// List the keys that existed at a revision or a time
     #[arg(long, value_name = "REV|TIME")]
@@ -100,6 +100,11 @@ impl ListLine {
 }
 
 impl ListArgs {
+    /// Returns the arguments that list every key under `prefix`.
+    pub fn all_keys(prefix: Raw, at: Option<Moment>) -> Self {
+        Self { prefix: Some(prefix), recursive: true, at, ..Self::default() }
+    }
+
     pub async fn run(&self, axon: &Axon) -> Result {
         let parameters = self.parameters(axon).await?;
         let prefix = self.prefix.clone().unwrap_or_default();

@@ -130,6 +130,8 @@ enum CliCommand {
         /// The shell
         shell: clap_complete::Shell,
     },
+    /// Print the version of this program
+    Version,
     #[command(hide = true)]
     Watchdog(lock::Watchdog),
 }
@@ -195,7 +197,16 @@ impl Cli {
                 clap_complete::generate(shell, &mut parser(), "axon", &mut script);
                 terminal::write(&script)
             }
+            CliCommand::Version => print_version(&options),
             CliCommand::Watchdog(args) => args.run(),
         }
     }
+}
+
+fn print_version(options: &GlobalArgs) -> Result {
+    let version = env!("CARGO_PKG_VERSION");
+    if options.wants_json() {
+        return terminal::json(&serde_json::json!({ "version": version }));
+    }
+    terminal::line(format_args!("axon {version}"))
 }

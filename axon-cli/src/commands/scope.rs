@@ -48,7 +48,7 @@ impl ScopeArgs {
 }
 
 /// Lets a command that takes nothing but a prefix accept `--prefix`, like all others.
-#[derive(Args)]
+#[derive(Args, Default)]
 #[command(about = None, long_about = None)]
 pub struct ImpliedPrefix {
     #[arg(long = "prefix", hide = true)]
