@@ -100,6 +100,11 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ("axon get h/ --prefix --keys-only | cmp - <(echo h/a/b)", 0, ""),
     ("axon rm -r h/ -y", 0, "deleted 1 key"),
     ("axon config set history-age 7 -y", 2, "add a unit"),
+    (
+        "axon put w a; axon watch w --initial -- sh -c 'grep a && axon put w b || exit 9'",
+        9,
+        "a\nstored",
+    ),
     ("axon get k -e 127.0.0.1:1", 6, "TCP connection failed"),
     ("axon get k -e https://127.0.0.1:9000", 6, "TLS handshake failed"),
     ("axon get k --ca v", 2, "no PEM certificate"),

@@ -17,8 +17,8 @@ const ENDLESS: [(&str, &str); 5] = [
     ("axon watch app/color", "put app/color"),
     ("axon watch --prefix app/ --from 2 --json", "changes"),
     (
-        r#"axon watch --prefix app/ --from 2 -- sh -c 'echo "$AXON_WATCH_KEY is now $(cat)"'"#,
-        "app/color is now x",
+        r#"axon watch --prefix app/ --initial -- sh -c 'echo "$AXON_WATCH_KEY is now $(cat)"'"#,
+        "app/color is now blue",
     ),
     ("axon lease keep 2a", "renewed"),
     ("axon events -n 5 --follow", "node"),

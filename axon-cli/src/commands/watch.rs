@@ -41,6 +41,9 @@ pub struct WatchArgs {
     /// Begin with this revision, or with the changes after this time
     #[arg(long, value_name = "REV|TIME")]
     from: Option<Moment>,
+    /// Start with the current values, reported as puts, and then watch for changes
+    #[arg(long, conflicts_with = "from")]
+    initial: bool,
     /// The command and its arguments
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -51,15 +54,23 @@ impl WatchArgs {
         let store = &axon.store;
         let watch =
             if self.prefix { store.prefix(&self.key).watch() } else { store.watch(&self.key) };
+
+        // The revision to resume from. There is none until all current values have been delivered,
+        // which the first progress event marks.
         let mut next = match self.from {
-            Some(Moment::Revision(revision)) => revision,
-            from => values::snapshot(store, from).await?.revision().next(),
+            None if self.initial => None,
+            Some(Moment::Revision(revision)) => Some(revision),
+            from => Some(values::snapshot(store, from).await?.revision().next()),
         };
-        let mut watcher = watch.from(next).start().await?;
+        let watch = match next {
+            Some(revision) => watch.from(revision),
+            None => watch.with_initial_state(),
+        };
+        let mut watcher = watch.start().await?;
         let mut handler = ExecHandler::new(self.command)?;
 
         loop {
-            interrupt::set_state(format!("to resume, pass --from {next}"));
+            set_resume_advice(next);
             let event = match &mut handler {
                 Some(handler) => handler.next_event(&mut watcher).await?,
                 None => watcher.try_next().await?,
@@ -67,7 +78,7 @@ impl WatchArgs {
             let Some(event) = event else { return Ok(()) };
 
             match &event {
-                WatchEvent::Progress(revision) => next = next.max(revision.next()),
+                WatchEvent::Progress(revision) => next = next.max(Some(revision.next())),
                 WatchEvent::Resync { from, to } => {
                     interrupt::set_state(format!("to skip them, pass --from {}", to.next()));
                     return Err(FailureCode::Failed.because(format!(
@@ -77,7 +88,7 @@ impl WatchArgs {
                 }
                 WatchEvent::Batch { revision, changes, user, .. } => {
                     if let Some(handler) = &mut handler {
-                        interrupt::set_state(format!("to resume, pass --from {revision}"));
+                        set_resume_advice(next.and(Some(*revision)));
                         for change in changes {
                             handler.run(*revision, user.as_deref(), change).await?;
                         }
@@ -88,11 +99,20 @@ impl WatchArgs {
                             print_change(*revision, user.as_deref(), change)?;
                         }
                     }
-                    next = revision.next();
+                    if next.is_some() {
+                        next = Some(revision.next());
+                    }
                 }
             }
             terminal::flush()?;
         }
+    }
+}
+
+fn set_resume_advice(next: Option<Revision>) {
+    match next {
+        Some(revision) => interrupt::set_state(format!("to resume, pass --from {revision}")),
+        None => interrupt::set_state("to start over, run the command again with --initial"),
     }
 }
 
