@@ -105,6 +105,8 @@ const SCRIPT: &[(&str, i32, &str)] = &[
         9,
         "a\nstored",
     ),
+    ("axon elect vote host1 -- axon leader vote", 0, "host1"),
+    ("axon leader vote", 3, "election vote has no leader"),
     ("axon get k -e 127.0.0.1:1", 6, "TCP connection failed"),
     ("axon get k -e https://127.0.0.1:9000", 6, "TLS handshake failed"),
     ("axon get k --ca v", 2, "no PEM certificate"),

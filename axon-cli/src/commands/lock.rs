@@ -1,4 +1,4 @@
-//! `lock` and `elect`: run a job while a lease lasts, and never longer.
+//! `lock` and `elect`: run a job while a lease lasts, and never longer. `leader` shows who won.
 //!
 //! When the lease cannot be renewed, the job's processes get SIGTERM. A second process, the
 //! [watchdog](Watchdog), sends SIGKILL before the lease can end. It is a process of its own because
@@ -9,6 +9,7 @@ use crate::failure::{Failure, FailureCode, Result};
 use crate::interrupt::{self, Signals};
 use crate::terminal;
 use crate::values::{self, Raw};
+use axon_core::wire::kv;
 use axon_core::{Error, Lease, LockGuard, Revision};
 use clap::Args;
 use rustix::process::{Pid, Signal, getpgid, kill_process, kill_process_group};
@@ -84,6 +85,30 @@ impl Elect {
             election.campaign_within(value.0.clone(), wait).await.map(LockGuard::from)
         };
         job.run(axon, acquire).await
+    }
+}
+
+/// Show the current leader of an election
+///
+/// Prints the value that the leader published. Exits with code 3 if the election has no leader. To
+/// see which node leads the cluster itself, use `axon status`.
+#[derive(Args)]
+pub struct LeaderArgs {
+    /// The name of the election
+    election: Raw,
+}
+
+impl LeaderArgs {
+    pub async fn run(self, axon: &Axon) -> Result {
+        let name = &self.election;
+        let Some(leader) = axon.store.election(name).leader().await? else {
+            return Err(FailureCode::Absent.because(format!("election {name} has no leader")));
+        };
+
+        if axon.json {
+            return terminal::json(&kv::Envelope::new(&leader));
+        }
+        terminal::value(&leader.value)
     }
 }
 

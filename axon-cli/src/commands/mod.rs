@@ -89,6 +89,7 @@ enum CliCommand {
     Undo(history::UndoChanges),
     Lock(lock::LockArgs),
     Elect(lock::Elect),
+    Leader(lock::LeaderArgs),
     #[command(subcommand)]
     Lease(lease::LeaseCommand),
     /// Show the members, their roles and their health
@@ -173,6 +174,7 @@ impl Cli {
             CliCommand::Undo(args) => args.run(&connect().await?).await,
             CliCommand::Lock(args) => args.run(&connect().await?).await,
             CliCommand::Elect(args) => args.run(&connect().await?).await,
+            CliCommand::Leader(args) => args.run(&connect().await?).await,
             CliCommand::Lease(args) => args.run(&connect().await?).await,
             CliCommand::Status => cluster::status(&connect().await?).await,
             CliCommand::Doctor => doctor::run(&connect().await?).await,
