@@ -107,6 +107,8 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ),
     ("axon elect vote host1 -- axon leader vote", 0, "host1"),
     ("axon leader vote", 3, "election vote has no leader"),
+    ("axon put u old; axon put u new --json > rev", 0, ""),
+    ("axon undo $(cut -d, -f1 rev | cut -d: -f2) --dry-run | xargs", 0, " new old\n"),
     ("axon get k -e 127.0.0.1:1", 6, "TCP connection failed"),
     ("axon get k -e https://127.0.0.1:9000", 6, "TLS handshake failed"),
     ("axon get k --ca v", 2, "no PEM certificate"),

@@ -9,15 +9,17 @@ use crate::values::{
     self, Moment, Raw, counted, escaped, escaped_except, key_text, size, timestamp,
 };
 use axon_core::wire::{self, kv};
-use axon_core::{Error, KeyValue, KeyVersion, Revision, SkipReason, Undo, UndoPlan};
+use axon_core::{Error, KeyRange, KeyValue, KeyVersion, Revision, SkipReason, Undo, UndoPlan};
 use clap::Args;
 use console::style;
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use similar::{ChangeTag, TextDiff};
 use std::time::{Duration, SystemTime};
 
 /// How many keys of a plan are shown, unless it is a dry run.
 const PLAN_KEYS: usize = 20;
+/// How many of a plan's values are read at the same time.
+const CONCURRENT_READS: usize = 16;
 
 /// Show who changed a key, when, and to what
 ///
@@ -265,7 +267,7 @@ impl UndoChanges {
         };
         if !axon.json {
             let limit = if self.consent.dry_run { usize::MAX } else { PLAN_KEYS };
-            print_plan(&plan, limit)?;
+            print_plan(axon, &plan, limit).await?;
         }
 
         let keys = counted(plan.restore.len() as u64, "key");
@@ -359,20 +361,25 @@ fn check_complete(plan: &UndoPlan) -> Result {
 }
 
 /// Shows at most `limit` keys to restore, and as many to skip.
-fn print_plan(plan: &UndoPlan, limit: usize) -> Result {
-    let restored = plan.restore.iter().take(limit).map(|restore| {
+async fn print_plan(axon: &Axon, plan: &UndoPlan, limit: usize) -> Result {
+    let reads = stream::iter(plan.restore.iter().take(limit)).map(|restore| async move {
         let action = if restore.deletes {
-            "delete".into()
+            "delete".to_owned()
         } else {
             format!("restore as of revision {}", restore.to)
         };
-        [key_text(&restore.key), action]
+        let current = value_cell(axon, &restore.key, plan.revision).await?;
+        let restored = value_cell(axon, &restore.key, restore.to).await?;
+        Ok::<_, Error>([key_text(&restore.key), action, current, restored])
     });
-    let skipped = plan.skipped.iter().take(limit).map(|skipped| {
-        [key_text(&skipped.key), format!("skip: {}", describe_skip(&skipped.reason))]
-    });
+    let mut rows: Vec<[String; 4]> = reads.buffered(CONCURRENT_READS).try_collect().await?;
 
-    let table = Table::new(["KEY", "PLAN"], restored.chain(skipped));
+    for skipped in plan.skipped.iter().take(limit) {
+        let action = format!("skip: {}", describe_skip(&skipped.reason));
+        rows.push([key_text(&skipped.key), action, String::new(), String::new()]);
+    }
+
+    let table = Table::new(["KEY", "PLAN", "CURRENT VALUE", "AFTER UNDO"], rows);
     if !table.rows.is_empty() {
         table.print()?;
     }
@@ -382,6 +389,15 @@ fn print_plan(plan: &UndoPlan, limit: usize) -> Result {
         terminal::say(format_args!("and {more} more; --dry-run lists all"));
     }
     Ok(())
+}
+
+/// Returns the beginning of the value that `key` had at `revision`.
+async fn value_cell(axon: &Axon, key: &[u8], revision: Revision) -> Result<String, Error> {
+    let page = axon.store.range(KeyRange::key(key)).at(revision).page().await?;
+    Ok(match page.items.first() {
+        Some(found) => terminal::preview(&found.value),
+        None => "(none)".into(),
+    })
 }
 
 fn describe_skip(reason: &SkipReason) -> String {
