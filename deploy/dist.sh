@@ -28,6 +28,10 @@ rm -rf "$stage" "$target/dist"
 mkdir -p "$target/dist" "$stage/bin" "$share"/{man/man1,doc/axon,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
 for program in axon axon-server axon-launcher; do
     strip -o "$stage/bin/$program" "$target/lto/$program"
+done
+"$stage/bin/axon" man "$share/man/man1"
+gzip -9n "$share"/man/man1/*.1
+for program in axon-server axon-launcher; do
     summary=$("$stage/bin/$program" --help | sed -n 1p)
     { printf '.TH %s 1 "" "Axon %s"\n.SH NAME\n%s \\- %s\n' "${program^^}" "$version" "$program" "$summary"; sections "$program"; } |
         gzip -9n >"$share/man/man1/$program.1.gz"

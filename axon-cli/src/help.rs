@@ -1,11 +1,8 @@
 //! Makes the help of each command: a summary, examples, arguments, details. Adds the aliases.
 
-use crate::commands::{Cli, GROUPS};
+use crate::commands::{Cli, GROUPS, examples_of};
 use clap::{Command, CommandFactory};
 use std::fmt::Write;
-
-/// A paragraph for each command: its name and a colon on the first line, and then its examples.
-const EXAMPLES: &str = include_str!("examples.txt");
 
 /// Returns the parser of the command line.
 pub fn parser() -> Command {
@@ -80,10 +77,4 @@ fn grouped(root: &Command) -> String {
             .expect("writing to a string succeeds");
     }
     format!("{}\n{heading}Options of all commands:{heading:#}\n{{options}}", text.trim_start())
-}
-
-fn examples_of(path: &str) -> Option<&'static str> {
-    let mut sections = EXAMPLES.split("\n\n").filter_map(|section| section.split_once(":\n"));
-    let (_, examples) = sections.find(|(name, _)| *name == path)?;
-    Some(examples)
 }

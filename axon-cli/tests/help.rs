@@ -60,6 +60,19 @@ pub fn needs_etcd(example: &str) -> bool {
 }
 
 #[test]
+fn every_command_has_a_man_page() {
+    let directory = tempfile::tempdir().unwrap();
+    let status = Command::new(env!("CARGO_BIN_EXE_axon")).arg("man").arg(directory.path()).status();
+    assert!(status.unwrap().success());
+
+    for (command, _) in pages("axon") {
+        let path = directory.path().join(format!("{}.1", command.replace(' ', "-")));
+        let page = std::fs::read_to_string(path).expect(&command);
+        assert!(page.contains(".SH EXAMPLES"), "{command}: {page}");
+    }
+}
+
+#[test]
 fn the_reference_of_commands_is_current() {
     let mut text =
         "# The `axon` command\n\nThis is the text of `axon help`. `make run` builds the command.\n"

@@ -19,6 +19,7 @@ mod keys;
 mod lease;
 mod list;
 mod lock;
+mod man;
 mod migrate;
 mod quota;
 mod scope;
@@ -26,10 +27,12 @@ mod top;
 mod upgrade;
 mod watch;
 
+pub use man::examples_of;
+
 use crate::connection::GlobalArgs;
 use crate::failure::Result;
 use crate::terminal;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 /// Read, write and operate an Axon cluster
 ///
@@ -134,6 +137,8 @@ enum CliCommand {
     /// Print the version of this program
     Version,
     #[command(hide = true)]
+    Man(man::ManArgs),
+    #[command(hide = true)]
     Watchdog(lock::Watchdog),
 }
 
@@ -200,6 +205,7 @@ impl Cli {
                 terminal::write(&script)
             }
             CliCommand::Version => print_version(&options),
+            CliCommand::Man(args) => args.run(<Self as CommandFactory>::command()),
             CliCommand::Watchdog(args) => args.run(),
         }
     }
