@@ -386,6 +386,17 @@ async fn back_keeps_leases_alive_and_waits_at_what_etcd_cannot_take() {
 
 #[tokio::test]
 #[ignore = "needs etcd"]
+async fn a_value_over_the_limit_fails_the_copy() {
+    let stores = TestStores::start(&["--max-request-bytes=5000000"]).await;
+    stores.put("first", "1").await;
+    let mirror = stores.follow("copy").await;
+
+    stores.put("large", &"v".repeat(2_000_000)).await;
+    expect_end(mirror, 1, "2000000 bytes").await;
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
 async fn an_abort_leaves_etcd_alone() {
     let stores = TestStores::start(&[]).await;
     stores.put("first", "1").await;

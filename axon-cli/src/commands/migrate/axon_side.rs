@@ -2,7 +2,7 @@
 
 use super::mirror::{MirrorSide, Ttls, compacted};
 use crate::connection::Axon;
-use crate::failure::{Failure, FailureCode, Result};
+use crate::failure::{Failure, Result};
 use crate::interrupt;
 use axon_core::limits::LEASE_LIMIT_MAX;
 use axon_core::migration::{Batcher, SourceChange, Step};
@@ -66,7 +66,7 @@ impl Axon {
                 Err(_) if unknown.is_some() => break,
                 Err(error @ (Error::Rejected(_) | Error::InvalidRequest { .. })) => {
                     let message = format!("Axon: {error}");
-                    return Err(Failure { exit: FailureCode::Condition, message, ..error.into() });
+                    return Err(Failure { message, ..error.into() });
                 }
                 Err(error) => return Err(error.into()),
             }
