@@ -26,36 +26,36 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The options of all commands.
 #[derive(Args)]
 #[allow(clippy::doc_markdown, rustdoc::bare_urls, reason = "help is plain text")]
-#[command(next_help_heading = "Options of all commands", about = None, long_about = None)]
+#[command(next_help_heading = "Global options", about = None, long_about = None)]
 pub struct GlobalArgs {
-    /// Addresses of nodes: HOST:PORT, http://HOST:PORT or https://HOST:PORT. Env: AXON_ENDPOINTS
+    /// Node addresses, as HOST:PORT, http://HOST:PORT or https://HOST:PORT. Env: AXON_ENDPOINTS
     #[arg(short, long, global = true, value_name = "ADDRESS,...", value_delimiter = ',')]
     pub endpoints: Vec<String>,
     /// Use this context instead of the current one. Env: AXON_CONTEXT
     #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
-    /// The cluster's CA, in PEM. Env: AXON_CA
+    /// The cluster's CA certificate, in PEM format. Env: AXON_CA
     #[arg(long, global = true, value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// A client certificate, in PEM
+    /// A client certificate, in PEM format
     #[arg(long, global = true, value_name = "FILE", requires = "cert_key")]
     cert: Option<PathBuf>,
-    /// The private key of --cert
+    /// The private key for --cert
     #[arg(long, global = true, value_name = "FILE", requires = "cert")]
     cert_key: Option<PathBuf>,
-    /// A file with a token; - for standard input. Env: AXON_TOKEN, the token itself
+    /// Read a token from this file, or - for standard input. Env: AXON_TOKEN (the token itself)
     #[arg(long, global = true, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// How long each request may take
+    /// The timeout for each request
     #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
     timeout: Duration,
-    /// Print JSON, as /v1 does; lists and streams have a document on each line
+    /// Print JSON in the format of the /v1 API. Lists and streams have one document per line
     #[arg(long, global = true)]
     json: bool,
     /// The output format; -o json is the same as --json
     #[arg(short = 'o', long = "output", global = true, value_name = "FORMAT")]
     output_format: Option<OutputFormat>,
-    /// Repeat a write of unknown outcome, so that it is applied once
+    /// Retry a write whose outcome is unknown, without applying it twice
     #[arg(long, global = true, value_name = "KEY", hide = true)]
     idempotency_key: Option<String>,
 }
@@ -70,7 +70,7 @@ enum OutputFormat {
 #[derive(Args, Default)]
 #[command(about = None, long_about = None)]
 pub struct ConsistencyArgs {
-    /// Read from one node, also without a quorum. It may lack the newest writes
+    /// Read from a single node, even without a quorum. The result may be stale
     #[arg(long)]
     local: bool,
 }
@@ -195,8 +195,8 @@ impl GlobalArgs {
 
         let revision = store.snapshot().await?.revision();
         terminal::say(format_args!(
-            "warning: reading only from {node}, which is at revision {revision}; it may lack newer \
-             writes"
+            "warning: reading only from {node}, which is at revision {revision}; the result may \
+             be stale"
         ));
         Ok(Axon { store, is_local: true, ..self.axon(&target, client) })
     }
@@ -246,7 +246,8 @@ impl GlobalArgs {
 
         for answer in join_all(attempts).await {
             if let Err(error @ Error::OtherCluster { .. }) = answer {
-                return Err(Failure::from(error).hint("give the addresses of one cluster only"));
+                return Err(Failure::from(error)
+                    .hint("make sure that all endpoints belong to the same cluster"));
             }
         }
         Ok(())
@@ -335,7 +336,7 @@ impl Axon {
         let body = body.map(Value::to_string).unwrap_or_default();
         let request = self.client.request_with(method, target, headers, body.into());
 
-        let advice = "the change may have been made: check that before you repeat it";
+        let advice = "the change may have been applied; check before you try again";
         let answer = interrupt::writing(advice, request).await?;
         serde_json::from_slice(&answer).map_err(malformed)
     }
@@ -357,7 +358,7 @@ impl Axon {
         };
 
         let advice =
-            format!("this repeats the write unless it was applied:\n  axon {}", words.join(" "));
+            format!("to retry without applying the write twice, run:\n  axon {}", words.join(" "));
         interrupt::writing(advice, write(self.store.with_idempotency_key(key)?)).await
     }
 
@@ -378,7 +379,7 @@ pub struct Consent {
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Only show what would be done
+    /// Show what would happen without changing anything
     #[arg(long)]
     pub dry_run: bool,
 }

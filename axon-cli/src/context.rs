@@ -116,7 +116,7 @@ impl Contexts {
     /// Applies `change` to the file, unless it fails. Other updates wait meanwhile.
     pub fn update(change: impl FnOnce(&mut Self) -> Result) -> Result {
         let path = path().ok_or_else(|| {
-            FailureCode::Failed.because("no home directory: set AXON_CONTEXTS_FILE")
+            FailureCode::Failed.because("cannot find your home directory; set AXON_CONTEXTS_FILE")
         })?;
 
         // If the file is a link, replace its target.
@@ -158,8 +158,8 @@ impl Contexts {
     pub fn get(&mut self, name: &str) -> Result<&mut ClusterContext> {
         let absent = || {
             FailureCode::Absent
-                .because(format!("no context {name}"))
-                .hint("`axon context ls` lists them")
+                .because(format!("context {name} not found"))
+                .hint("run `axon context ls` to list your contexts")
         };
         self.contexts.get_mut(name).ok_or_else(absent)
     }

@@ -122,33 +122,38 @@ fn hint(error: &Error) -> Option<&'static str> {
     Some(match error {
         Error::Unreachable { stage, reason, .. } => connection_hint(*stage, reason),
         Error::OtherCluster { .. } => {
-            "check the address; after a restore or a recovery, `axon context rm` the context and `axon context add` it again"
+            "check the address; after a restore or recovery, recreate the context with `axon \
+             context rm` and `axon context add`"
         }
         Error::CertificateRequired => {
-            "pass --cert and --cert-key, and --ca for the node's certificate"
+            "pass --cert and --cert-key, and --ca to verify the node's certificate"
         }
         Error::Unauthenticated { .. } => {
             "sign in with `axon login --user NAME`, or pass a token with --token-file or AXON_TOKEN"
         }
         Error::Forbidden { .. } | Error::Rejected(Rejection::NotAuthorized) => {
-            "`axon whoami` shows your permissions"
+            "run `axon whoami` to see your permissions"
         }
         Error::NoQuorum { .. } | Error::NoLeader { .. } => {
-            "`axon doctor` shows what is wrong with the cluster; with --local, `get`, `ls`, \
-             `export` and `backup save` read from one node without a quorum"
+            "run `axon doctor` to diagnose the cluster; to read without a quorum, pass --local to \
+             `get`, `ls`, `export` or `backup save`"
         }
-        Error::NotReady { .. } => "`axon doctor` shows what is wrong with the cluster",
+        Error::NotReady { .. } => "run `axon doctor` to diagnose the cluster",
         Error::DiskFull => {
-            "`axon du` shows what takes the space; `axon rm` works unless another program has filled the disks"
+            "run `axon du` to see what is using the space; `axon rm` still works unless another \
+             program has filled the disks"
         }
         Error::Rejected(Rejection::Migrating) => {
-            "use etcd until `axon migrate switch`, or read Axon's copy with `axon get --local`"
+            "keep using etcd until you run `axon migrate switch`, or read Axon's copy with `axon \
+             get --local`"
         }
         Error::Rejected(Rejection::QuotaExceeded { .. }) => {
-            "`axon quota ls` shows the usage, and `axon rm` still works"
+            "run `axon quota ls` to see the usage; you can still free space with `axon rm`"
         }
-        Error::Timeout { .. } => "`axon doctor` looks for the cause; --timeout allows more time",
-        Error::Compacted { .. } => "`axon backup restore` reads older revisions from the archive",
+        Error::Timeout { .. } => "run `axon doctor` to find the cause, or increase --timeout",
+        Error::Compacted { .. } => {
+            "use `axon backup restore` to get older revisions from the archive"
+        }
         Error::Indeterminate { cause } | Error::PartlyApplied { cause, .. } => return hint(cause),
         _ => return None,
     })
@@ -159,17 +164,17 @@ fn connection_hint(stage: Stage, reason: &str) -> &'static str {
     match stage {
         Stage::Dns => "check the host name in --endpoints, AXON_ENDPOINTS or `axon context ls`",
         Stage::Tcp => {
-            "start a node at that address, or name another one with --endpoints HOST:PORT"
+            "start a node at that address, or choose another node with --endpoints HOST:PORT"
         }
         Stage::Tls if reason.contains("not valid for name") => {
-            "connect with a name that the certificate has"
+            "connect with a host name that is listed in the certificate"
         }
         Stage::Tls if reason.contains("certificate") => {
             "pass the cluster's CA with --ca FILE; `axon-server ca --secret-file FILE` prints it"
         }
-        Stage::Tls => "if the node has no TLS, use http://HOST:PORT",
+        Stage::Tls => "if the node does not use TLS, use http://HOST:PORT",
         Stage::Http => {
-            "check that the node runs, that this is the port of its API, and whether it needs \
+            "check that the node is running, that this is its API port, and whether it requires \
              https:// or --cert"
         }
     }

@@ -76,5 +76,5 @@ fn grouped(root: &Command) -> String {
         writeln!(text, "  {literal}{name:width$}{literal:#}  {about}")
             .expect("writing to a string succeeds");
     }
-    format!("{}\n{heading}Options of all commands:{heading:#}\n{{options}}", text.trim_start())
+    format!("{}\n{heading}Global options:{heading:#}\n{{options}}", text.trim_start())
 }

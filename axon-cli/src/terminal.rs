@@ -30,7 +30,7 @@ pub fn is_terminal() -> bool {
 fn output_error(error: io::Error) -> Failure {
     let failure = Failure::from(error);
     let message = format!("cannot write the output: {}", failure.message);
-    Failure { message, ..failure }.hint("what the command has changed stays changed")
+    Failure { message, ..failure }.hint("any changes that the command made are still in effect")
 }
 
 /// Writes `bytes` as they are. They are buffered until [`flush`].
@@ -153,7 +153,7 @@ pub fn bar(total: u64, template: &str) -> ProgressBar {
 pub fn prompt(text: &str, alternative: &str) -> Result<String> {
     if !io::stdin().is_terminal() {
         let message =
-            format!("cannot ask without a terminal: {}", text.trim_end_matches([':', ' ']));
+            format!("cannot prompt without a terminal: {}", text.trim_end_matches([':', ' ']));
         return Err(FailureCode::Usage.because(message).hint(alternative));
     }
 
@@ -167,7 +167,7 @@ pub fn prompt(text: &str, alternative: &str) -> Result<String> {
 
 /// Fails unless the user answers `question` with yes.
 pub fn confirm(question: &str) -> Result {
-    let answer = prompt(&format!("{question} [y/N] "), "pass --yes")?;
+    let answer = prompt(&format!("{question} [y/N] "), "pass --yes to confirm")?;
     match answer.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(FailureCode::Failed.because("cancelled; nothing was changed")),
@@ -188,7 +188,7 @@ pub fn password(file: Option<&Path>, question: &str) -> Result<String> {
         tcsetattr(io::stdin(), OptionalActions::Now, &quiet).map_err(io::Error::from)?;
     }
 
-    let answer = prompt(&format!("{question}: "), "pass it in a file; see --help");
+    let answer = prompt(&format!("{question}: "), "pass the password in a file; see --help");
     if let Some(settings) = lock(&TERMINAL).take() {
         tcsetattr(io::stdin(), OptionalActions::Now, &settings).map_err(io::Error::from)?;
     }
@@ -197,9 +197,9 @@ pub fn password(file: Option<&Path>, question: &str) -> Result<String> {
 
 /// Asks twice for a new password of `user`.
 pub fn new_password(user: &str) -> Result<String> {
-    let new = password(None, &format!("New password of {user}"))?;
-    if new != password(None, "Repeat the password")? {
-        return Err(FailureCode::Failed.because("the passwords differ; nothing was changed"));
+    let new = password(None, &format!("New password for {user}"))?;
+    if new != password(None, "Confirm the password")? {
+        return Err(FailureCode::Failed.because("the passwords do not match; nothing was changed"));
     }
     Ok(new)
 }

@@ -160,7 +160,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let seconds = text.parse::<u64>().map(Duration::from_secs);
     match seconds.or_else(|_| humantime::parse_duration(text)) {
         Ok(duration) if duration <= TEN_YEARS => Ok(duration),
-        _ => Err("expected a duration such as 500ms, 30s or 2h, of up to ten years".into()),
+        _ => Err("expected a duration such as 500ms, 30s or 2h (at most ten years)".into()),
     }
 }
 
@@ -198,7 +198,7 @@ impl Moment {
 /// the `error` is a guess: it means nothing to the user, and must not be read instead.
 pub fn failure_at_time(error: Error) -> Failure {
     if matches!(error, Error::Compacted { .. }) {
-        return Failure { message: "the history begins after that time".into(), ..error.into() };
+        return Failure { message: "the history does not go back that far".into(), ..error.into() };
     }
     error.into()
 }

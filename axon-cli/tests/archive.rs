@@ -47,7 +47,7 @@ async fn a_prefix_comes_back_without_touching_leases_or_newer_changes() {
         (
             &format!("{restore} --dry-run"),
             0,
-            "create app/a\n+ 1\nchange app/b\n- 20\n+ 2\ndelete app/d\n- 4\nleft out 2",
+            "create app/a\n+ 1\nchange app/b\n- 20\n+ 2\ndelete app/d\n- 4\nskipped 2",
         ),
         (restore, 2, "pass --yes"),
         (&restore.replace("file key", "file other"), 1, "wrong key"),

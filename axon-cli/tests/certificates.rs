@@ -31,10 +31,16 @@ async fn the_check_reports_a_target_that_admits_more_than_etcd() {
         etcdctl user grant-role root root; etcdctl auth enable; export ETCDCTL_USER=root:secret";
 
     for (etcd_has_ca, client_auth, setup, code, parts) in [
-        (true, ClientAuth::Optional, "", 4, &["etcd requires a client certificate, and"][..]),
+        (true, ClientAuth::Optional, "", 4, &["etcd requires a client certificate, but"][..]),
         (true, ClientAuth::Required, "", 0, &["from 10.0.0.0/8", "has no revocation list"]),
-        (false, ClientAuth::Required, "", 0, &["its clients will need one"]),
-        (true, ClientAuth::Required, USERS, 4, &["\"app\" has an empty password", "takes no user"]),
+        (false, ClientAuth::Required, "", 0, &["your clients will need certificates"]),
+        (
+            true,
+            ClientAuth::Required,
+            USERS,
+            4,
+            &["\"app\" has an empty password", "does not derive a user"],
+        ),
     ] {
         let directory = tempfile::tempdir().unwrap();
         let axon = start_server(directory.path(), client_auth).await;

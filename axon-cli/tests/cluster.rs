@@ -28,7 +28,7 @@ async fn one_node_serves_reads_and_backups_without_a_quorum() {
     cluster.kill(1).await.unwrap();
     until("the survivor misses the quorum", async || {
         let (code, printed) = shell.start("axon get a/k").end().await;
-        (code == 6 && printed.contains("with --local")).then_some(())
+        (code == 6 && printed.contains("pass --local")).then_some(())
     })
     .await;
 
@@ -43,7 +43,7 @@ async fn one_node_serves_reads_and_backups_without_a_quorum() {
         ("axon history a/k --local", 0, "old"),
         ("axon diff a/ --prefix --from 2 --local", 0, "- old\n+ new"),
         ("axon export --local", 0, "exported 1 key at revision 3"),
-        ("axon backup save b", 6, "with --local"),
+        ("axon backup save b", 6, "pass --local"),
         ("axon backup save b --local && axon backup inspect b", 0, "revision  3\nkeys      1"),
         ("axon backup save b --local --token-file bob", 5, "whoami"),
         ("axon export --local --token-file bob", 5, "whoami"),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// A command, its exit code, and a part of what it prints. Each builds on those before.
 const SCRIPT: &[(&str, i32, &str)] = &[
-    ("axon get k", 3, "no key k"),
+    ("axon get k", 3, "key k not found"),
     ("axon member remove 1 --dry-run", 1, "is the last node"),
     (
         "axon migrate prefix k --etcd 0.0.0.0:1 --etcd-user root --etcd-password-file <(echo x)",
@@ -32,8 +32,8 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ("axon undo 4 --yes", 4, "skip: changed at revision 5"),
     ("axon diff k --from 3", 0, "- v\n+ theirs"),
     ("axon add k 1", 4, "not a decimal"),
-    ("axon rm --prefix k t", 2, "takes one KEY"),
-    ("axon rm --prefix --all --yes", 2, "takes one KEY"),
+    ("axon rm --prefix k t", 2, "requires exactly one KEY"),
+    ("axon rm --prefix --all --yes", 2, "requires exactly one KEY"),
     ("axon rm k --all", 2, "cannot be used with"),
     ("axon rm --prefix --yes", 2, "required"),
     ("axon rm k --dry-run && axon get k", 0, "would delete k in"),
@@ -54,9 +54,9 @@ const SCRIPT: &[(&str, i32, &str)] = &[
         3,
         "1300\n",
     ),
-    ("axon del a/ -y", 3, "no key a/\nhint: --prefix takes"),
+    ("axon del a/ -y", 3, "key a/ not found\nhint: pass --prefix"),
     ("axon export a/130", 2, "--prefix"),
-    ("axon diff a/ --from 1", 3, "no key a/\nhint: --prefix takes"),
+    ("axon diff a/ --from 1", 3, "key a/ not found\nhint: pass --prefix"),
     ("axon get a/130 --prefix | xargs", 0, "a/130 v a/1300 v\n"),
     ("axon get --prefix b/", 3, "no keys begin with b/"),
     ("axon get a/130 --json | axon import - --dry-run", 0, "would store 1 key"),
@@ -64,7 +64,7 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ("axon import all --prefix a/130 --dry-run", 0, "would store 2 keys"),
     ("axon undo --since 1h a/130 --partial --dry-run", 0, "would restore 1 key"),
     ("axon undo 2 a/130 --until now --prefix --partial --dry-run", 0, "would restore 2 keys"),
-    ("axon undo --since 1h --prefix -y", 2, "needs a KEY"),
+    ("axon undo --since 1h --prefix -y", 2, "requires a KEY"),
     ("axon undo --since 1h '' -y", 2, "must not be empty"),
     ("axon undo a/ --prefix", 2, "expected a revision"),
     ("axon backup restore a/ --at 1 --archive-plaintext", 2, "--prefix"),
@@ -76,7 +76,7 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ("axon member list && axon member rm 1 --dry-run", 1, "is the last node"),
     // The same time of day is in the future in the west, and in the past in the east.
     ("axon get k --at $(date -u +%FT%T)-01:00", 0, "theirs"),
-    ("axon get k --at $(date -u +%FT%T)+01:00", 3, "no key k"),
+    ("axon get k --at $(date -u +%FT%T)+01:00", 3, "key k not found"),
     ("axon get k --at $(date -u +%FT%T)", 2, "+01:00"),
     ("axon export | head -c 1", 0, "{"),
     ("axon backup save b && head -c -9 b | axon backup inspect -", 1, "truncated"),
@@ -144,9 +144,9 @@ async fn every_version_in_the_history_can_be_read() {
         ("axon cp k k --at 3 && axon get k", 0, "kept"),
         ("axon get k --at 2", 1, "compacted"),
         ("axon get other --at 3", 1, "compacted"),
-        ("axon get k --at 1h", 1, "the history begins after that time"),
-        ("axon history k --at 1h", 1, "the history begins after that time"),
-        ("axon undo k --since 1h", 1, "the history begins after that time"),
+        ("axon get k --at 1h", 1, "the history does not go back that far"),
+        ("axon history k --at 1h", 1, "the history does not go back that far"),
+        ("axon undo k --since 1h", 1, "the history does not go back that far"),
     ] {
         shell.expect(line, code, part).await;
     }
@@ -183,7 +183,7 @@ async fn a_watch_runs_a_command_for_each_change() {
     let script = r#"echo "$AXON_WATCH_REVISION $AXON_WATCH_EVENT $AXON_WATCH_USER"
         printenv AXON_WATCH_KEY; cat >> values; test $AXON_WATCH_KEY != w/last || exit 9"#;
     let printed = "3 put ada\nw/a\\0b\n4 delete \nw/a\\0b\n5 put \nw/last\n\
-        error: the command has failed for w/last (exit status: 9)\nnote: to resume, pass --from 5";
+        error: the command failed for w/last (exit status: 9)\nnote: to resume, pass --from 5";
     shell.expect(&format!("{watch} sh -c '{script}'"), 9, printed).await;
     assert_eq!(std::fs::read(shell.directory.path().join("values")).unwrap(), binary);
     shell.expect(&format!("{watch} missing"), 1, "missing: No such file").await;
@@ -317,7 +317,7 @@ async fn no_value_controls_a_terminal() {
 async fn a_benchmark_warns_of_an_unoptimised_server() {
     let server = Server::start().await;
     let bench = "axon bench --tasks 1 --duration 10ms --yes";
-    Shell::new(server.address).expect(bench, 0, "the server is an unoptimised build").await;
+    Shell::new(server.address).expect(bench, 0, "the server is a slow debug build").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

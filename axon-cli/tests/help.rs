@@ -32,10 +32,9 @@ pub fn pages(command: &str) -> Vec<(String, String)> {
     let help = String::from_utf8(output.stdout).unwrap();
 
     // The groups of commands are between the usage and the first arguments or options.
-    let listed = help
-        .lines()
-        .skip_while(|line| !line.starts_with("Usage:"))
-        .take_while(|line| !line.starts_with("Arguments") && !line.starts_with("Options"));
+    let listed = help.lines().skip_while(|line| !line.starts_with("Usage:")).take_while(|line| {
+        !["Arguments", "Options", "Global"].iter().any(|end| line.starts_with(end))
+    });
     let names = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let below = names
         .filter(|name| !["", "help"].contains(name))
@@ -75,7 +74,7 @@ fn every_command_has_a_man_page() {
 #[test]
 fn the_reference_of_commands_is_current() {
     let mut text =
-        "# The `axon` command\n\nThis is the text of `axon help`. `make run` builds the command.\n"
+        "# The `axon` command\n\nThis page contains the output of `axon help` for every command.\n"
             .to_owned();
     for (command, help) in pages("axon") {
         let level = if command.matches(' ').count() > 1 { "###" } else { "##" };
@@ -141,7 +140,7 @@ async fn run(shell: &Shell, example: &str, line: &str) {
             answered = printed.len();
             job.press(answer);
         }
-        if example == "axon top" && printed.contains("quits") && answered == 0 {
+        if example == "axon top" && printed.contains("quit") && answered == 0 {
             answered = printed.len();
             job.press("q");
         }

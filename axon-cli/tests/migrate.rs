@@ -54,7 +54,7 @@ impl TestStores {
     /// Starts `copy` or `back`, and waits until it has caught up.
     async fn follow(&self, command: &str) -> ShellJob {
         let job = self.shell.start(&self.line(command));
-        job.until_printed(" follows ").await;
+        job.until_printed(" is following ").await;
         job
     }
 
@@ -62,7 +62,7 @@ impl TestStores {
     async fn switch(&self) {
         let copy = self.follow("copy").await;
         self.expect("switch --yes", 0, "point the clients to Axon").await;
-        expect_end(copy, 0, "Axon takes writes now").await;
+        expect_end(copy, 0, "Axon now accepts writes").await;
     }
 
     /// Calls etcd, which must succeed.
@@ -146,7 +146,7 @@ async fn the_examples_move_etcd_to_axon_and_back() {
     stores.shell.expect(check, 0, "revision 42, 2 leases").await;
     stores.shell.expect(status, 0, "none   -").await;
     let mirror = stores.shell.start(copy_and_back);
-    mirror.until_printed("Axon follows etcd").await;
+    mirror.until_printed("Axon is following etcd").await;
 
     // The history is kept, and changes follow.
     assert_eq!(
@@ -165,8 +165,8 @@ async fn the_examples_move_etcd_to_axon_and_back() {
     stores.shell.expect("axon put key value", 6, "is following etcd").await;
 
     stores.shell.expect(switch, 0, "switched at revision 43").await;
-    stores.shell.expect(switch, 0, "Axon takes the writes already").await;
-    mirror.until_printed("etcd follows Axon").await;
+    stores.shell.expect(switch, 0, "Axon is already accepting writes").await;
+    mirror.until_printed("etcd is following Axon").await;
 
     // These have more operations than one list of a transaction takes.
     let lease = store.leases().grant(Some(LeaseId(9)), LEASE_TTL).await.unwrap();
@@ -186,7 +186,7 @@ async fn the_examples_move_etcd_to_axon_and_back() {
     let mirror = stores.shell.start(back);
     stores.shell.expect("echo 'axon put last 1' > drain.sh; chmod +x drain.sh", 0, "").await;
     stores.shell.expect(switch_back, 0, "switched at revision 53: point the clients to etcd").await;
-    expect_end(mirror, 0, "etcd takes writes now").await;
+    expect_end(mirror, 0, "etcd now accepts writes").await;
     stores.until_equal().await;
     expect_only_local_reads(&stores).await;
 
@@ -237,13 +237,13 @@ async fn the_check_names_all_that_does_not_fit() {
         let printed = stores.expect(&command, 4, "6 problems found; nothing was changed").await;
 
         for part in [
-            "kkk at revision 2: the key has 5000 bytes, key-bytes-max is 4096",
-            "key large at revision 3: the value has 2000000 bytes",
+            "kkk at revision 2: the key is 5000 bytes, but key-bytes-max is 4096",
+            "key large at revision 3: the value is 2000000 bytes",
             "key twice at revision 5: the revision changes the key twice",
-            "quota '': etcd has 2 keys, the limit is 1",
+            "quota '': etcd has 2 keys, but the limit is 1",
             "user \"system:node\": the user name must be",
-            "etcd requires users, and Axon has none",
-            "transactions of more than 128 operations",
+            "etcd requires authentication, but Axon has no users",
+            "transactions with more than 128 operations",
         ] {
             assert!(printed.contains(part), "{part}: {printed}");
         }
@@ -268,7 +268,7 @@ async fn a_copy_resumes_unless_etcd_has_lost_what_it_needs() {
     let migration = Migration { source, start_revision: Revision(4) };
     let begin = Step::Begin { migration, revision: Revision::INITIAL };
     stores.axon.cluster.migrate(Authorization::TRUSTED, begin).await.unwrap();
-    stores.expect("switch --yes", 4, "not copied yet").await;
+    stores.expect("switch --yes", 4, "not been copied yet").await;
 
     let copy = stores.follow("copy").await;
     stores.etcd.restart(&[]).await;
@@ -296,7 +296,7 @@ async fn a_copy_resumes_unless_etcd_has_lost_what_it_needs() {
         .expect(&format!("copy --etcd {}", other.address), 4, "was copied from the etcd cluster")
         .await;
 
-    stores.expect("abort --yes", 0, "Axon takes writes from revision 6 on").await;
+    stores.expect("abort --yes", 0, "Axon is accepting writes as of revision 6").await;
     assert_eq!(stores.store().put("own", "1").await.unwrap().revision, Revision(7));
 }
 
@@ -304,7 +304,7 @@ async fn a_copy_resumes_unless_etcd_has_lost_what_it_needs() {
 #[ignore = "needs etcd"]
 async fn a_switch_refuses_while_etcd_changes_or_differs() {
     let stores = TestStores::start(&[]).await;
-    stores.expect("switch --yes", 4, "no migration has begun").await;
+    stores.expect("switch --yes", 4, "no migration has been started").await;
     stores.put("first", "1").await;
     let copy = stores.follow("copy").await;
 
@@ -314,10 +314,10 @@ async fn a_switch_refuses_while_etcd_changes_or_differs() {
         }
     };
     tokio::select! {
-        _ = stores.expect("switch --yes", 4, "etcd still changes") => {}
+        _ = stores.expect("switch --yes", 4, "etcd is still receiving writes") => {}
         () = writer => {}
     }
-    stores.expect("switch", 2, "cannot ask without a terminal").await;
+    stores.expect("switch", 2, "cannot prompt without a terminal").await;
     stores.expect("switch --stop-clients false", 1, "nothing was switched").await;
     stores.expect("back", 4, "Axon has not taken over").await;
     stores.until_equal().await;
@@ -336,7 +336,7 @@ async fn a_switch_refuses_while_etcd_changes_or_differs() {
     let change = json!({"key": encoded("right"), "revision": revision + 1, "put": put});
     let step = json!({"after": revision, "upto": revision + 1, "changes": [change]});
     stores.axon.call("POST", "/v1/migration/changes", &step.to_string()).await;
-    stores.expect("switch --yes", 4, "differ in the key wrong").await;
+    stores.expect("switch --yes", 4, "disagree on key wrong").await;
 }
 
 #[tokio::test]
@@ -368,7 +368,7 @@ async fn back_keeps_leases_alive_and_waits_at_what_etcd_cannot_take() {
 
     let large = ["one", "two"].map(|key| Op::put(key, vec![0; 1 << 20]));
     store.txn().then(large).commit().await.unwrap();
-    back.until_printed("error: etcd cannot take revision 7, which changes 2 keys").await;
+    back.until_printed("error: etcd cannot accept revision 7, which changes 2 keys").await;
 
     stores.etcd.restart(&["--max-request-bytes=3000000"]).await;
     stores.until_equal().await;
@@ -405,7 +405,7 @@ async fn an_abort_leaves_etcd_alone() {
     stores.expect("switch --stop-clients 'axon migrate abort --yes'", 4, "no migration").await;
     expect_end(mirror, 4, "the migration was aborted").await;
     stores.expect("back", 4, "Axon has not taken over").await;
-    stores.expect("switch --yes", 4, "no migration has begun").await;
+    stores.expect("switch --yes", 4, "no migration has been started").await;
 }
 
 #[tokio::test]
@@ -447,7 +447,7 @@ async fn a_lease_that_is_granted_again_gets_its_new_time() {
 
     stores.expect("switch --stop-clients 'sh grant.sh'", 0, "switched").await;
     stores.until_equal().await;
-    stores.expect("status", 0, "no `axon migrate back` keeps the rollback window open").await;
+    stores.expect("status", 0, "`axon migrate back` is not running").await;
 
     // etcd cannot change a lease that has keys.
     let leases = stores.store().leases();
@@ -456,7 +456,7 @@ async fn a_lease_that_is_granted_again_gets_its_new_time() {
     stores.store().txn().then([Op::put_expiring("key", "1", lease)]).commit().await.unwrap();
 
     let _back = stores.follow("back").await;
-    stores.expect("switch --back --yes", 4, "lasts 3600s in Axon, and 600s in etcd").await;
+    stores.expect("switch --back --yes", 4, "3600s in Axon, but 600s in etcd").await;
 
     // Nor can it expire a key by itself. But it follows until Axon has done so.
     leases.revoke(lease).await.unwrap();

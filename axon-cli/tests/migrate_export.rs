@@ -128,7 +128,7 @@ async fn a_new_etcd_continues_above_every_revision_of_axon() {
     let other = Server::start().await;
     let copy = Shell::new(other.address);
     let mirror = copy.start(&format!("axon migrate copy --etcd {address}"));
-    mirror.until_printed("Axon follows etcd").await;
+    mirror.until_printed("Axon is following etcd").await;
     let is_copied = async || (contents(other.address).await == expected).then_some(());
     until("the copy has the same keys and leases", is_copied).await;
     drop(mirror);

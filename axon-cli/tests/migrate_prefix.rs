@@ -67,7 +67,7 @@ async fn copies(from: SocketAddr) {
     put(&mut client, "lock", "held", 7).await;
     put(&mut client, "key5", "changed", 0).await;
     call(&mut client, "kv/deleterange", &json!({"key": encoded("key6")})).await;
-    import("''", 4, "Axon has the key key6").await;
+    import("''", 4, "key key6 exists in Axon").await;
     import("'' --delete", 0, "done").await;
     let mut expected = pairs(from).await;
     expected.retain(|pair| pair[0] != encoded("lock"));

@@ -99,8 +99,12 @@ impl Collection {
     fn suggest(&self, failure: Failure) -> Failure {
         let kind = self.kind;
         match failure.exit {
-            FailureCode::Condition => failure.hint(format!("`axon {kind} set` changes it")),
-            FailureCode::Absent => failure.hint(format!("`axon {kind} ls` lists those that exist")),
+            FailureCode::Condition => {
+                failure.hint(format!("use `axon {kind} set` to change an existing {kind}"))
+            }
+            FailureCode::Absent => {
+                failure.hint(format!("run `axon {kind} ls` to list the {kind}s"))
+            }
             _ => failure,
         }
     }
@@ -125,18 +129,19 @@ enum Verb {
 
 /// Manage users
 ///
-/// With the first user, each request needs one. Give it a role with admin, then run `axon login`.
+/// Once you create the first user, every request must be authenticated. Give that user a role with
+/// the admin permission, and then run `axon login`.
 #[derive(Subcommand)]
 pub enum UserCommand {
     /// List the users
     Ls,
     /// Create a user
     Add(UserSettings),
-    /// Change the roles or the password of a user
+    /// Change a user's roles or password
     Set(UserSettings),
-    /// Delete a user and its tokens
+    /// Delete a user and revoke their tokens
     Rm {
-        /// The user
+        /// The user name
         name: String,
         #[command(flatten)]
         consent: Consent,
@@ -146,18 +151,18 @@ pub enum UserCommand {
 #[derive(Args)]
 #[command(about = None, long_about = None)]
 pub struct UserSettings {
-    /// The user
+    /// The user name
     name: String,
-    /// All its roles
+    /// The complete list of the user's roles
     #[arg(long, value_name = "ROLE,...", value_delimiter = ',')]
     roles: Option<Vec<String>>,
-    /// Ask for its password. A user without one needs tokens
+    /// Prompt for a password. A user without a password can use tokens
     #[arg(long, group = "secret")]
     password: bool,
-    /// Read its password from a file; - for standard input
+    /// Read the password from a file, or - for standard input
     #[arg(long, value_name = "FILE", group = "secret")]
     password_file: Option<PathBuf>,
-    /// Remove its password
+    /// Remove the user's password
     #[arg(long, group = "secret")]
     no_password: bool,
 }
@@ -208,18 +213,18 @@ impl UserSettings {
     }
 }
 
-/// Manage roles: named sets of permissions
+/// Manage roles, which are named sets of permissions
 #[derive(Subcommand)]
 pub enum RoleCommand {
     /// List the roles
     Ls,
     /// Create a role
     Add(Permissions),
-    /// Replace all permissions of a role
+    /// Replace all of a role's permissions
     Set(Permissions),
     /// Delete a role
     Rm {
-        /// The role
+        /// The role name
         name: String,
         #[command(flatten)]
         consent: Consent,
@@ -229,22 +234,22 @@ pub enum RoleCommand {
 #[derive(Args)]
 #[command(about = None, long_about = None)]
 pub struct Permissions {
-    /// The role
+    /// The role name
     name: String,
-    /// Allow reading the keys with this prefix; may be repeated
+    /// Allow reading keys with this prefix (can be repeated)
     #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
     read: Vec<String>,
-    /// Allow changing the keys with this prefix; may be repeated
+    /// Allow writing keys with this prefix (can be repeated)
     #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
     write: Vec<String>,
-    /// Allow reading this key alone; may be repeated
+    /// Allow reading this exact key (can be repeated)
     #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
     read_key: Vec<String>,
-    /// Allow changing this key alone; may be repeated
+    /// Allow writing this exact key (can be repeated)
     #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
     write_key: Vec<String>,
-    /// Allow reading or writing all keys, seeing the status (monitor), changing members (operator),
-    /// or managing users (admin)
+    /// Allow reading or writing all keys, viewing the cluster's status (monitor), changing the
+    /// membership (operator), or managing users (admin)
     #[arg(long, value_name = "WHAT,...", value_delimiter = ',', value_parser = ["read", "write", "monitor", "operator", "admin"])]
     allow: Vec<String>,
 }
@@ -295,18 +300,18 @@ impl Permissions {
     }
 }
 
-/// Manage the tokens with which programs sign in
+/// Manage the tokens that applications authenticate with
 #[derive(Subcommand)]
 pub enum TokenCommand {
     /// List named tokens and login tokens
     Ls {
-        /// Those of another user; '*' for all
+        /// List another user's tokens, or '*' for all users
         #[arg(long)]
         user: Option<String>,
     },
-    /// Create a token, and print it
+    /// Create a token and print it
     Add(NewTokenArgs),
-    /// Replace a token, and print the new one. The old one stays valid for an hour
+    /// Rotate a token and print the new one. The old token remains valid for an hour
     Set(NewTokenArgs),
     /// Revoke a token
     Rm {
@@ -322,7 +327,7 @@ pub enum TokenCommand {
 pub struct TokenName {
     /// The name of the token
     name: String,
-    /// Its user. Default: you
+    /// The user who owns the token. Default: the current user
     #[arg(long)]
     user: Option<String>,
 }
@@ -332,7 +337,8 @@ pub struct TokenName {
 pub struct NewTokenArgs {
     #[command(flatten)]
     token: TokenName,
-    /// After how many days it expires. Default: 90, or as many as the token that it replaces
+    /// Number of days until the token expires. Default: 90, or the lifetime of the token being
+    /// replaced
     #[arg(long, value_name = "N")]
     days: Option<u16>,
 }
@@ -394,7 +400,7 @@ impl TokenName {
 
         let target = format!("/v1/tokens/{}/{}", encoded(user), encoded(&name));
         let answer = axon.send("DELETE", &target, None).await?;
-        axon.done(&answer, format_args!("revoked token {name} of {user}"))
+        axon.done(&answer, format_args!("revoked {user}'s token {name}"))
     }
 }
 

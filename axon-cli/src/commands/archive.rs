@@ -63,12 +63,12 @@ fn no_archive() -> Failure {
     FailureCode::Absent.because("no member has an archive").hint("start the nodes with --archive")
 }
 
-/// Show what the archive can restore, its lag, and when a test restore last succeeded
+/// Show the archive's restore window, lag and last successful test restore
 ///
-/// Exits with 1 if the archive has a problem, and with 3 if there is no archive.
+/// Exits with code 1 if the archive has a problem, or 3 if no archive is configured.
 #[derive(Args)]
 pub struct ArchiveStatusArgs {
-    /// First wait, at most so long, until all earlier writes are archived
+    /// Wait up to this long for all earlier writes to be archived
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     wait: Option<Duration>,
 }
@@ -111,39 +111,42 @@ impl ArchiveStatusArgs {
     }
 }
 
-/// Bring a prefix back as it was at an archived moment
+/// Restore a prefix to an earlier point in time from the archive
 ///
-/// Shows the difference first. Keys that were created since are deleted. Keys that have or had a
-/// lease, or whose deadline has passed, stay as they are. It writes in batches, and exits with 4
-/// instead of overwriting a change that is made meanwhile; it may be repeated.
+/// Shows the differences before changing anything. Keys created after the restore point are
+/// deleted. Keys that have or had a lease, and keys that have expired, are skipped.
 ///
-/// This machine reads the archive itself, and needs space for the whole store below TMPDIR.
+/// Keys are written in batches. If someone changes a key during the restore, the command exits with
+/// code 4 instead of overwriting the change. It is safe to run the command again.
+///
+/// The archive is read on this machine, which needs enough space in TMPDIR for the entire store.
 #[derive(Args)]
 pub struct RestorePrefix {
-    /// Restore the keys that began with this
+    /// The prefix to restore
     prefix: Raw,
-    /// Required, because this command has no form for a single key
+    /// Required, because this command only restores prefixes
     #[arg(long = "prefix", required = true)]
     _is_prefix: bool,
-    /// Store them under this prefix instead, where no key is deleted
+    /// Restore the keys under this prefix instead, without deleting any keys there
     #[arg(long, value_name = "PREFIX")]
     to: Option<Raw>,
-    /// The moment: a revision, a time, or latest
+    /// The restore point: a revision, a time, or latest
     #[arg(long, value_name = "REV|TIME")]
     at: RestorePoint,
     /// Allow an empty prefix
     #[arg(long)]
     all: bool,
-    /// The archive. Default: that of the cluster
+    /// The archive to read. Default: the cluster's archive
     #[arg(long, value_name = "URL")]
     archive: Option<String>,
-    /// The key of the archive
+    /// The file containing the archive's encryption key
     #[arg(long, value_name = "FILE", required_unless_present = "archive_plaintext")]
     archive_key_file: Option<PathBuf>,
-    /// The archive is not encrypted
+    /// Read an unencrypted archive
     #[arg(long)]
     archive_plaintext: bool,
-    /// Take the keys from another cluster in the archive, such as the one before a restore or a recovery
+    /// Restore from another cluster in the archive, such as the one that existed before a restore
+    /// or recovery
     #[arg(long, value_name = "ID")]
     from_cluster: Option<ClusterId>,
     #[command(flatten)]
@@ -218,13 +221,13 @@ impl RestorePrefix {
         let archived = self.read_archive(axon, scratch.path()).await?;
         let revision = archived.contents().revision;
         let time = timestamp(archived.contents().time);
-        terminal::say(format_args!("read revision {revision} of {time} from the archive"));
+        terminal::say(format_args!("read revision {revision} ({time}) from the archive"));
 
         let plan = self.plan(axon, &axon.store.snapshot().await?, &archived).await?;
         let shows_all = self.consent.dry_run || axon.json;
         if plan.keys() > SHOWN_KEYS && !shows_all {
             let more = plan.keys() - SHOWN_KEYS;
-            terminal::say(format_args!("and {more} more; --dry-run lists all"));
+            terminal::say(format_args!("and {more} more; pass --dry-run to list them all"));
         }
         report_skipped(plan.skipped);
         if plan.keys() == 0 {
@@ -249,7 +252,7 @@ impl RestorePrefix {
             Some(url) => url.clone(),
             None => archive_url(axon)
                 .await
-                .map_err(|failure| failure.hint("name the archive with --archive URL"))?,
+                .map_err(|failure| failure.hint("specify the archive with --archive URL"))?,
         };
         let archive = open(&url, self.archive_key_file.as_deref(), self.archive_plaintext)
             .map_err(|line| FailureCode::Usage.because(line))?;
@@ -261,9 +264,8 @@ impl RestorePrefix {
         read.map_err(|error| {
             let failure = FailureCode::Failed.because(explain(&error));
             if matches!(error, ArchiveError::OutsideWindow(_)) && self.from_cluster.is_none() {
-                return failure.hint(
-                    "for a moment before a restore or a recovery, add --from-cluster OLD_ID",
-                );
+                return failure
+                    .hint("to go back to before a restore or recovery, add --from-cluster OLD_ID");
             }
             failure
         })

@@ -14,30 +14,31 @@ use futures_util::TryStreamExt;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-/// Save and check backups, and restore keys from the archive
+/// Save and verify backups, and restore keys from the archive
 ///
-/// `axon-server restore` creates a cluster from a backup or from the archive.
+/// To create a new cluster from a backup or from the archive, use `axon-server restore`.
 #[derive(Subcommand)]
 pub enum BackupCommand {
     Status(ArchiveStatusArgs),
     Restore(RestorePrefix),
-    /// Save the whole store at one revision, with its users and without its history
+    /// Save a consistent snapshot of the store, including users but not history
     Save {
-        /// The file, which is replaced only by a complete backup; - for standard output
+        /// The output file, or - for standard output. An existing file is only replaced once the
+        /// backup is complete
         file: PathBuf,
-        /// Encrypt it with this key
+        /// Encrypt the backup with the key in this file
         #[arg(long, value_name = "FILE")]
         archive_key_file: Option<PathBuf>,
         #[command(flatten)]
         consistency: ConsistencyArgs,
     },
-    /// Verify a backup, and show what it contains
+    /// Verify a backup and show what it contains
     ///
-    /// Nothing is written, and no cluster is contacted.
+    /// This command doesn't write anything or connect to a cluster.
     Inspect {
-        /// The file; - for standard input
+        /// The file to read, or - for standard input
         file: PathBuf,
-        /// Its key, if it is encrypted
+        /// The file containing the encryption key, if the backup is encrypted
         #[arg(long, value_name = "FILE")]
         archive_key_file: Option<PathBuf>,
     },
@@ -51,7 +52,9 @@ impl BackupCommand {
             Self::Save { file, archive_key_file, consistency } => {
                 let key_file = archive_key_file.as_deref();
                 if key_file.is_some_and(|key_file| is_same_file(key_file, &file)) {
-                    return Err(FailureCode::Usage.because("the backup would replace its own key"));
+                    return Err(
+                        FailureCode::Usage.because("the backup would overwrite its own key file")
+                    );
                 }
                 save(&options.connect_to_read(&consistency).await?, &file, read_key(key_file)?)
                     .await
@@ -74,7 +77,9 @@ fn read_key(file: Option<&Path>) -> Result<Option<Key>> {
 
 async fn save(axon: &Axon, path: &Path, key: Option<Key>) -> Result {
     if path == "-" && terminal::is_terminal() {
-        return Err(FailureCode::Usage.because("a backup is not for a terminal: name a file"));
+        return Err(
+            FailureCode::Usage.because("cannot write a backup to a terminal; specify a file")
+        );
     }
     let mut file = NewFile::create(path)?;
     interrupt::set_state(file.state_if_interrupted());
@@ -95,7 +100,7 @@ async fn save(axon: &Axon, path: &Path, key: Option<Key>) -> Result {
     let bytes = bar.position();
     drop(bar);
     let encrypted = if encryptor.is_some() { "encrypted" } else { "not encrypted" };
-    terminal::say(format_args!("saved {} of {}, {encrypted}", size(bytes), axon.label));
+    terminal::say(format_args!("saved {} from {}, {encrypted}", size(bytes), axon.label));
     Ok(())
 }
 

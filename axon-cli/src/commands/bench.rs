@@ -11,19 +11,19 @@ use hdrhistogram::Histogram;
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
-/// Measure puts and gets a second
+/// Measure the throughput and latency of puts and gets
 ///
-/// Each task writes its own key below axon-bench/, then reads it. The keys are deleted afterwards,
-/// but the writes push older changes out of the history.
+/// Each task writes its own key under axon-bench/ and then reads it. The keys are deleted
+/// afterwards, but the writes push older changes out of the history.
 #[derive(Args)]
 pub struct Bench {
-    /// Calls at the same time
+    /// Number of concurrent requests
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=4_096))]
     tasks: u16,
-    /// How long to run the puts, and the gets
+    /// How long to run each phase (first puts, then gets)
     #[arg(long, default_value = "5s", value_parser = values::duration)]
     duration: Duration,
-    /// The size of a value
+    /// The size of each value
     #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = clap::value_parser!(u32).range(..=16 << 20))]
     size: u32,
     #[command(flatten)]
@@ -48,7 +48,7 @@ impl Bench {
         warn_of_debug_build(axon).await?;
 
         let lease = axon.store.lease(Duration::from_secs(30)).await?;
-        interrupt::set_state("the keys below axon-bench/ expire within 30 s");
+        interrupt::set_state("the keys under axon-bench/ will expire within 30 seconds");
         let value = Bytes::from(vec![b'v'; self.size as usize]);
         let key = |task| format!("axon-bench/{}/{task}", lease.id());
 
@@ -130,7 +130,8 @@ async fn warn_of_debug_build(axon: &Axon) -> Result {
     };
 
     terminal::say(format_args!(
-        "{program} is an unoptimised build, and slow; to measure, use `make run BUILD=release` and its `axon`"
+        "{program} is a slow debug build; for meaningful results, use the binaries from `make run \
+         BUILD=release`"
     ));
     Ok(())
 }

@@ -119,14 +119,14 @@ impl<'a> BulkWriter<'a> {
     /// Commits what was written since the last flush. If that fails, those writes are discarded.
     pub async fn flush(&mut self) -> Result {
         let Some(first_key) = self.next.ops.keys().next() else { return Ok(()) };
-        let keys = format!("{} from {} on", counted(self.next.keys, "key"), quoted(first_key));
+        let keys = format!("{} starting at {}", counted(self.next.keys, "key"), quoted(first_key));
 
         let batch = std::mem::take(&mut self.next);
         let txn = self.axon.store.txn().when(batch.compares).then(batch.ops.into_values());
         let done = self.attempt(&keys, txn.commit()).await?;
         if !done.succeeded {
             return Err(
-                FailureCode::Condition.because(format!("one of {keys} was changed meanwhile"))
+                FailureCode::Condition.because(format!("one of {keys} was modified concurrently"))
             );
         }
 
@@ -187,7 +187,7 @@ impl<'a> BulkWriter<'a> {
         let undo = self.undo_advice(outcome);
 
         interrupt::set_state(format!(
-            "{} {keys} {when}; the command may be repeated for the rest{undo}",
+            "{} {keys} {when}; run the command again to finish{undo}",
             self.verb
         ));
     }
@@ -221,9 +221,10 @@ impl<'a> BulkWriter<'a> {
             return lines;
         }
         let whose =
-            if self.user.is_some() { "your other changes" } else { "the changes of others" };
+            if self.user.is_some() { "your other changes" } else { "other clients' changes" };
         format!(
-            "{lines}\nthat also selects {whose} there in that time: check its plan with --dry-run"
+            "{lines}\nthis also selects {whose} to the prefix during that time, so preview it \
+             with --dry-run"
         )
     }
 
@@ -251,8 +252,8 @@ fn narrow(prefix: &mut Option<Bytes>, key: &Bytes) {
 pub fn check_scope(prefix: &Raw, all: bool) -> Result {
     if prefix.is_empty() && !all {
         return Err(FailureCode::Usage
-            .because("an empty prefix means all keys")
-            .hint("pass --all if you mean that"));
+            .because("an empty prefix matches all keys")
+            .hint("pass --all if that is what you intend"));
     }
     Ok(())
 }
@@ -270,7 +271,7 @@ pub fn is_past_deadline(key_value: &KeyValue) -> bool {
 pub fn report_skipped(keys: u64) {
     if keys > 0 {
         terminal::say(format_args!(
-            "left out {} with a lease or a past deadline",
+            "skipped {} that had a lease or had expired",
             counted(keys, "key")
         ));
     }

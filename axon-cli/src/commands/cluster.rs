@@ -30,7 +30,7 @@ pub async fn ask<T: DeserializeOwned>(
     target: &str,
 ) -> Result<T> {
     if member.address.is_empty() {
-        return Err(FailureCode::Failed.because("it has no API"));
+        return Err(FailureCode::Failed.because("the member does not serve an API"));
     }
     get(&axon.client.member(&member.address)?.with_timeout(MEMBER_TIMEOUT), target).await
 }
@@ -66,7 +66,9 @@ impl ClusterReport {
             let answer: NodeStatus = ask(axon, member, "/v1/status").await?;
             let id = answer.status.node_id;
             if id != member.id {
-                return Err(FailureCode::Failed.because(format!("id {id} answers at its address")));
+                return Err(FailureCode::Failed.because(format!(
+                    "a different node (id {id}) responded at this member's address"
+                )));
             }
             Ok(answer)
         };
@@ -104,7 +106,7 @@ impl ClusterReport {
         match &view.status {
             Ok(status) if is_alive => status.raft_state.as_str().into(),
             Ok(_) => "cut off".into(),
-            Err(_) if is_alive => "no answer".into(),
+            Err(_) if is_alive => "no response".into(),
             Err(_) => "down".into(),
         }
     }
@@ -183,7 +185,7 @@ pub async fn status(axon: &Axon) -> Result {
     }
 
     if cluster.health.state != HealthState::Healthy {
-        terminal::say("something is wrong: `axon doctor` says what to do");
+        terminal::say("the cluster is not healthy; run `axon doctor` for details");
     }
     Ok(())
 }
@@ -201,10 +203,10 @@ fn status_row(cluster: &ClusterReport, view: &MemberInfo) -> [String; 8] {
 
 /// Show elections, membership changes, disk errors and other events
 ///
-/// Each member remembers its last 1,024 events since its start.
+/// Each member keeps its last 1,024 events until it restarts.
 #[derive(Args)]
 pub struct EventsArgs {
-    /// How many to show
+    /// Maximum number of entries to show
     #[arg(short = 'n', long, value_name = "N", default_value_t = 30)]
     limit: usize,
     /// Keep printing new events
@@ -300,48 +302,49 @@ impl MemberEvent {
 
 /// Add, remove and replace members
 ///
-/// To replace a dead member, start an empty node with its name and flags, and with --join and
-/// --replace. For a node without the secret, run `axon member remove NAME`, and then `axon member
-/// invite`, which prints how to start it. Change one member at a time, and wait until `axon status`
-/// shows the new one as a voter.
+/// To replace a failed member, start a node with an empty data directory and the same name and
+/// flags, and add --join and --replace. If the new node doesn't have the cluster secret, run `axon
+/// member remove NAME` followed by `axon member invite`, which prints the command to start it.
+///
+/// Change one member at a time, and wait until `axon status` shows the new member as a voter.
 #[derive(Subcommand)]
 pub enum MemberCommand {
     /// List the members
     Ls,
-    /// Prepare the start of a new member, and print its command line
+    /// Print the command that starts a new member
     ///
-    /// If the cluster has a secret, that includes an invitation for one node and one hour. The node
-    /// becomes a voter when it has caught up.
+    /// If the cluster has a secret, the command includes a single-use invitation that is valid for
+    /// one hour. The node becomes a voter once it has caught up.
     Invite {
-        /// The name or address that the new node advertises. Default: the address from which it
-        /// connects
+        /// The host name or address that the new node advertises. Default: the address it connects
+        /// from
         #[arg(long)]
         host: Option<String>,
     },
-    /// List the invitations that can still be used, and the nodes that have yet to join
+    /// List open invitations and the nodes that haven't finished joining
     Invitations,
     /// Revoke an invitation
     Uninvite {
-        /// Its id
+        /// The invitation id
         id: String,
     },
-    /// Make a learner or a standby an additional voter
+    /// Promote a learner or standby to an additional voter
     Promote {
-        /// The name or the id
+        /// The member's name or id
         member: String,
     },
     /// Remove a member permanently
     ///
-    /// It is refused if the other voters would have no quorum.
+    /// The cluster rejects the removal if the remaining voters would not have a quorum.
     Remove {
-        /// The name or the id
+        /// The member's name or id
         member: String,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Hand the leadership to another voter
+    /// Transfer leadership to another voter
     Lead {
-        /// The name or the id. Default: the voter with the smallest lag
+        /// The member's name or id. Default: the most up-to-date voter
         member: Option<String>,
     },
 }
@@ -368,7 +371,7 @@ async fn uninvite(axon: &Axon, id: &str) -> Result {
 async fn promote(axon: &Axon, member: &str) -> Result {
     let target = format!("/v1/members/{}/promote", encoded(member));
     let answer = axon.send("POST", &target, None).await?;
-    axon.done(&answer, format_args!("{member} is a voter"))
+    axon.done(&answer, format_args!("{member} is now a voter"))
 }
 
 async fn transfer_leadership(axon: &Axon, member: Option<&str>) -> Result {
@@ -412,7 +415,10 @@ async fn remove(axon: &Axon, member: &str, consent: Consent) -> Result {
     }
 
     let answer = axon.send("DELETE", &format!("/v1/members/id:{id}"), None).await?;
-    axon.done(&answer, format_args!("removed {name}; `axon member invite` adds another member"))
+    axon.done(
+        &answer,
+        format_args!("removed {name}; to add another member, run `axon member invite`"),
+    )
 }
 
 /// Fails if the cluster would reject the removal of `name`.
@@ -447,10 +453,10 @@ async fn find(axon: &Axon, member: &str) -> Result<MemberStatus> {
     match &members[..] {
         [one] => Ok(one.clone()),
         [] => Err(FailureCode::Absent
-            .because(format!("no member {member}"))
-            .hint("`axon member ls` lists them")),
+            .because(format!("member {member} not found"))
+            .hint("run `axon member ls` to list the members")),
         _ => Err(FailureCode::Usage
-            .because(format!("{member} means several members: name one by its id, as in id:3"))),
+            .because(format!("{member} matches several members; specify an id, such as id:3"))),
     }
 }
 
@@ -482,8 +488,8 @@ async fn invite(axon: &Axon, host: Option<String>) -> Result {
             return terminal::json(&invitation);
         }
         terminal::say(
-            "start the new node within an hour; on another machine, or if the others have a token, \
-             add --token-file FILE:",
+            "start the new node within an hour; add --token-file FILE if it runs on another \
+             machine or the other nodes use a token:",
         );
         let token = escaped(invitation["token"].as_str().unwrap_or_default());
         return terminal::line(format_args!("{start} --join-token {token}"));
@@ -503,7 +509,7 @@ async fn invite(axon: &Axon, host: Option<String>) -> Result {
         return terminal::json(&json!({ "join": peers }));
     }
     terminal::say(
-        "no running member has a secret, so there is no invitation; start the new node with:",
+        "no running member has a secret, so no invitation was created; start the new node with:",
     );
     terminal::line(format_args!("{start} --join {peers}"))
 }
@@ -542,7 +548,8 @@ async fn invitations(axon: &Axon) -> Result {
     let Invitations { invitations, joining } = axon.get("/v1/invitations").await?;
     for id in joining {
         terminal::say(format_args!(
-            "id {id} is admitted, and has not joined yet; `axon member remove {id}` revokes it"
+            "id {id} was admitted but has not joined yet; to revoke its admission, run `axon \
+             member remove {id}`"
         ));
     }
 

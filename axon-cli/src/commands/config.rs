@@ -11,24 +11,25 @@ use serde::Deserialize;
 use serde_json::json;
 use std::time::Duration;
 
-/// Show and change the settings of the cluster
+/// Show and change cluster settings
 ///
-/// They are the same on all members, and take effect at once. The flags of axon-server only give a
-/// new cluster its first ones.
+/// These settings apply to all members and take effect immediately. The corresponding axon-server
+/// flags only set the initial values for a new cluster.
 #[derive(Subcommand)]
 pub enum ConfigCommand {
-    /// Show one setting, or all
+    /// Show one or all settings
     Get {
-        /// The setting
+        /// The name of the setting
         setting: Option<SettingName>,
     },
     /// Change a setting
     ///
-    /// It asks before it shortens the history, because that cannot be undone.
+    /// Asks for confirmation before shortening the history, because deleted history cannot be
+    /// recovered.
     Set {
-        /// The setting
+        /// The name of the setting
         setting: SettingName,
-        /// Its new value
+        /// The new value
         value: String,
         #[command(flatten)]
         consent: Consent,
@@ -37,7 +38,7 @@ pub enum ConfigCommand {
 
 #[derive(Clone, Copy, ValueEnum)]
 pub enum SettingName {
-    /// What people call the cluster
+    /// The cluster's display name
     Name,
     /// Maximum size of a new key
     KeyBytesMax,
@@ -47,13 +48,13 @@ pub enum SettingName {
     HistoryBytes,
     /// Maximum age of the history; 0 keeps only the latest version of each key
     HistoryAge,
-    /// Maximum size of all idempotency keys; beyond it, the user who has most loses some early
+    /// Maximum total size of idempotency keys; above it, the heaviest user's keys are evicted early
     IdempotencyBytes,
-    /// Maximum number of leases of one user
+    /// Maximum number of leases per user
     LeasesPerUser,
-    /// Whether a node without an archive warns of it: true or false
+    /// Whether to warn when a node has no archive: true or false
     ArchiveExpected,
-    /// Number of members that vote; further nodes are standbys
+    /// Number of voting members; additional nodes become standbys
     Voters,
 }
 
@@ -145,7 +146,7 @@ async fn set(
     let lowers_age = change.history_age_seconds.is_some_and(|age| age < before.history_age_seconds);
     let shortens_history = lowers_bytes || lowers_age;
 
-    let effect = if shortens_history { ", and delete the history beyond that" } else { "" };
+    let effect = if shortens_history { " and delete any history beyond that limit" } else { "" };
     let action = format!("set {name} to {}{effect}", escaped(value));
     // Other changes need no confirmation, but `confirm` also prints a dry run and ends it.
     if (shortens_history || consent.dry_run) && !consent.confirm(axon, action).await? {

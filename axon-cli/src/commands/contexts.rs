@@ -18,10 +18,11 @@ fn discover(client: &Client, context: &mut ClusterContext) {
     context.set_members(client.members());
 }
 
-/// Sign in, and make the cluster the current context
+/// Sign in to a cluster and make it the current context
 ///
-/// The context has the addresses of all members, the cluster's id, the CA, and a token: that of
-/// --token-file, or a login token that expires after 12 idle hours. The password is not stored.
+/// The context stores the members' addresses, the cluster id, the CA certificate and a token. The
+/// token is either read from --token-file, or is a login token that expires after 12 hours of
+/// inactivity. Your password is not stored.
 #[derive(Args)]
 pub struct LoginArgs {
     /// The address of a node. Default: the cluster that other commands would use
@@ -29,13 +30,13 @@ pub struct LoginArgs {
     /// Sign in as this user, with a password
     #[arg(long)]
     user: Option<String>,
-    /// Read the password from a file instead of asking; - for standard input
+    /// Read the password from a file instead of prompting, or - for standard input
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
-    /// Also ask for a new password, and set it. That signs you out elsewhere
+    /// Change your password after signing in. This signs you out of your other sessions
     #[arg(long, requires = "user", conflicts_with = "password_file")]
     change_password: bool,
-    /// The name of the context. Default: the one that the cluster has, or its address
+    /// The name of the context. Default: the cluster's existing context, or else its address
     #[arg(long)]
     name: Option<String>,
 }
@@ -82,7 +83,7 @@ async fn sign_in(
         return Err(error.into());
     }
 
-    let password = terminal::password(password_file, &format!("Password of {user}"))?;
+    let password = terminal::password(password_file, &format!("Password for {user}"))?;
     let credentials = json!({ "user": user, "password": password });
     let client = request.password(user, &password).client().await?;
     discover(&client, context);
@@ -111,7 +112,7 @@ async fn change_password(
 
     let changing = client.request("PUT", "/v1/me/password", Some(&body));
     let answer = interrupt::writing("the password may have been changed", changing).await?;
-    terminal::say(format_args!("changed the password of {user}"));
+    terminal::say(format_args!("changed the password for {user}"));
 
     let issued: NewToken = serde_json::from_slice(&answer).map_err(malformed)?;
     Contexts::update(|all| {
@@ -138,7 +139,7 @@ fn store_as_current(all: &mut Contexts, name: Option<String>, context: ClusterCo
     {
         return Err(FailureCode::Condition
             .because(format!("context {name} is for another cluster"))
-            .hint("choose another --name, or `axon context rm` it"));
+            .hint("choose another --name, or remove the context with `axon context rm`"));
     }
 
     terminal::say(format_args!("signed in; the current context is {name}"));
@@ -156,7 +157,7 @@ pub async fn logout(options: &GlobalArgs) -> Result {
         all.get(&name)?.token = None;
         Ok(())
     })?;
-    terminal::say(format_args!("context {name} has no token any more"));
+    terminal::say(format_args!("removed the token from context {name}"));
 
     let request = options.request(&context)?;
     let sign_out = async { request.client().await?.request("POST", "/v1/logout", None).await };
@@ -170,19 +171,20 @@ pub async fn logout(options: &GlobalArgs) -> Result {
     }
 }
 
-/// Name clusters, and switch between them
+/// Save connections to clusters and switch between them
 ///
-/// A context remembers the id of its cluster: commands fail if another one answers at its
-/// addresses. Contexts are in ~/.config/axon/contexts.json, or in the file that AXON_CONTEXTS_FILE
-/// names.
+/// A context records the cluster id, so commands fail if a different cluster responds at the same
+/// address. Contexts are stored in ~/.config/axon/contexts.json, or in the file named by
+/// AXON_CONTEXTS_FILE.
 ///
-/// Besides the addresses that you gave it, a context has those of the current members, which each
-/// command without -e updates. So it follows a cluster whose members are replaced one by one. It
-/// uses TLS for a member, unless that is on this machine and was reported without TLS. If none of
-/// its addresses works any more, run `axon login ADDRESS --context NAME`.
+/// In addition to the addresses you provide, a context stores the addresses of the current members.
+/// Every command that you run without -e updates them, so the context keeps working as members are
+/// replaced. Connections to members use TLS, except for members on this machine that advertise a
+/// plaintext address. If none of the addresses work any more, run `axon login ADDRESS --context
+/// NAME`.
 #[derive(Subcommand)]
 pub enum ContextCommand {
-    /// Connect to a cluster, and store it with --ca, --cert and --token-file
+    /// Connect to a cluster and save it as a context, along with any --ca, --cert and --token-file
     Add {
         /// The name of the context
         name: String,
@@ -190,14 +192,14 @@ pub enum ContextCommand {
         #[arg(value_name = "ADDRESS", required = true, value_delimiter = ',')]
         addresses: Vec<String>,
     },
-    /// Make a context the current one
+    /// Switch to a context
     Use {
         /// The name of the context
         name: String,
     },
     /// List the contexts
     Ls,
-    /// Forget a context
+    /// Remove a context
     Rm {
         /// The name of the context
         name: String,
@@ -232,13 +234,15 @@ async fn add(options: &GlobalArgs, name: &str, endpoints: Vec<String>) -> Result
 
     Contexts::update(|all| {
         if all.contexts.contains_key(name) {
-            return Err(FailureCode::Condition.because(format!("context {name} exists")));
+            return Err(FailureCode::Condition.because(format!("context {name} already exists")));
         }
         all.contexts.insert(name.to_owned(), context);
         Ok(())
     })?;
 
-    terminal::say(format_args!("added; `axon context use {name}` makes it the current one"));
+    terminal::say(format_args!(
+        "added the context; to switch to it, run `axon context use {name}`"
+    ));
     Ok(())
 }
 

@@ -18,16 +18,17 @@ use std::ops::Bound;
 
 /// Delete keys
 ///
-/// A prefix is deleted atomically up to about 40,000 keys, and in batches beyond that.
+/// A prefix with up to about 40,000 keys is deleted atomically. Larger prefixes are deleted in
+/// batches.
 #[derive(Args)]
 pub struct Remove {
-    /// The keys
+    /// The keys to delete
     #[arg(value_name = "KEY", required_unless_present = "all")]
     keys: Vec<Raw>,
     /// Delete all keys that begin with KEY
     #[arg(short = 'r', long, alias = "recursive")]
     prefix: bool,
-    /// Delete all keys, if there is no KEY or the prefix is empty
+    /// Delete every key in the store if KEY is omitted or the prefix is empty
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -38,10 +39,12 @@ impl Remove {
     pub async fn run(self, axon: &Axon) -> Result {
         match &self.keys[..] {
             [prefix] if self.prefix => self.remove_prefix(axon, prefix).await,
-            _ if self.prefix => Err(FailureCode::Usage.because("--prefix takes one KEY")),
+            _ if self.prefix => {
+                Err(FailureCode::Usage.because("--prefix requires exactly one KEY"))
+            }
             [] => self.remove_prefix(axon, &Raw::default()).await,
             _ if self.all => {
-                Err(FailureCode::Usage.because("--all cannot be used with single keys"))
+                Err(FailureCode::Usage.because("--all cannot be used with individual keys"))
             }
             // Single keys need no confirmation. In a dry run, `confirm` only prints the action.
             keys if self.consent.dry_run => {
@@ -148,14 +151,16 @@ fn report_deleted(axon: &Axon, deleted: u64, revision: Revision) -> Result {
 
 /// Copy a key or a prefix
 ///
-/// Existing keys are overwritten. A copy gets the lease or the deadline of its source. With --at,
-/// keys that had a lease or have expired are left out of a prefix, and keys that were created since
-/// stay. A prefix is read at one revision, and written in batches.
+/// Existing keys are overwritten. Each copy has the same lease or expiry time as the original. A
+/// prefix is read at a single revision and written in batches.
+///
+/// When you copy a prefix with --at, keys that had a lease or have expired are skipped, and keys
+/// created since then are not deleted.
 #[derive(Args)]
 pub struct Copy {
     #[command(flatten)]
     transfer: CopyArgs,
-    /// Copy what the source was at a revision or a time
+    /// Copy the source as it was at this revision or time
     #[arg(long, value_name = "REV|TIME")]
     at: Option<Moment>,
 }
@@ -168,8 +173,8 @@ impl Copy {
 
 /// Rename a key or a prefix
 ///
-/// Existing keys are overwritten. Each key moves atomically and keeps its expiry; a prefix moves in
-/// batches.
+/// Existing keys are overwritten. Each key is moved atomically and keeps its TTL or lease. A prefix
+/// is moved in batches.
 #[derive(Args)]
 pub struct Move {
     #[command(flatten)]
@@ -185,11 +190,11 @@ impl Move {
 #[derive(Args)]
 #[command(about = None, long_about = None)]
 struct CopyArgs {
-    /// The key or the prefix
+    /// The source key or prefix
     source: Raw,
-    /// Its new name
+    /// The destination key or prefix
     destination: Raw,
-    /// Take all keys that begin with SOURCE
+    /// Include all keys that begin with SOURCE
     #[arg(short = 'r', long, alias = "recursive")]
     prefix: bool,
     /// Allow an empty prefix
@@ -278,7 +283,9 @@ impl CopyArgs {
         let overlap = source.starts_with(destination) || destination.starts_with(source);
         if overlap && at.is_none() {
             let message = format!("{source} and {destination} overlap");
-            return Err(FailureCode::Usage.because(message).hint("go through a third prefix"));
+            return Err(FailureCode::Usage
+                .because(message)
+                .hint("use a temporary prefix as an intermediate step"));
         }
 
         let query = values::snapshot(&axon.store, at).await?.prefix(source);

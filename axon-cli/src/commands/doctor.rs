@@ -46,7 +46,9 @@ fn print_finding(finding: &Finding) -> Result {
 
 fn print_archive(cluster: &ClusterReport) -> Result {
     let Some(archive) = archive::most_recent(cluster) else {
-        return terminal::line("archive   off: --archive turns continuous backup on");
+        return terminal::line(
+            "archive   off: start the nodes with --archive to enable continuous backup",
+        );
     };
 
     terminal::line(format_args!("archive   {}", escaped(&archive.url)))?;

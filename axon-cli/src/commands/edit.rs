@@ -88,7 +88,10 @@ fn run_editor(path: &Path) -> Result {
     let editor = match variable("VISUAL").or_else(|| variable("EDITOR")) {
         Some(editor) => editor,
         None if std::io::stdin().is_terminal() => "vi".into(),
-        None => return Err(FailureCode::Usage.because("no terminal, and EDITOR is not set")),
+        None => {
+            return Err(FailureCode::Usage
+                .because("cannot open an editor: there is no terminal and EDITOR is not set"));
+        }
     };
 
     // Ctrl-C in the editor must not end this process.
@@ -99,7 +102,7 @@ fn run_editor(path: &Path) -> Result {
     let status = std::process::Command::new("sh").args(["-c", &script]).arg(path).status()?;
 
     if !status.success() {
-        let message = format!("{editor} has failed ({status}); nothing was changed");
+        let message = format!("{editor} failed ({status}); nothing was changed");
         return Err(FailureCode::Failed.because(message));
     }
     Ok(())

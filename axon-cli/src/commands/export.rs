@@ -13,23 +13,23 @@ use futures_util::TryStreamExt;
 use indicatif::ProgressBar;
 use std::path::{Path, PathBuf};
 
-/// Write keys and values to a file
+/// Export keys and values to a file
 ///
-/// The file has a JSON object for each key on a line, all of one revision. Unlike a backup, it has
-/// no leases or users. For a single key, `axon get KEY --json` prints such a line.
+/// Writes one JSON object per line, with all keys read at the same revision. Unlike a backup, an
+/// export doesn't include leases or users. To export a single key, use `axon get KEY --json`.
 #[derive(Args)]
 // A job that has forgotten the flag would save one key, and nobody would notice.
 #[command(mut_arg("key", |key| key.requires("prefix").help("The prefix. Default: all keys")))]
 pub struct ExportArgs {
     #[command(flatten)]
     scope: ScopeArgs,
-    /// The file; - for standard output
+    /// The output file, or - for standard output
     #[arg(short = 'f', long = "file", value_name = "FILE", default_value = "-")]
     output: PathBuf,
-    /// Export the keys as they were at a revision or a time
+    /// Export the keys as they were at this revision or time
     #[arg(long, value_name = "REV|TIME")]
     at: Option<Moment>,
-    /// Only show what would be exported
+    /// Show what would be exported without writing anything
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -43,7 +43,11 @@ impl ExportArgs {
 
         if self.dry_run {
             let count = preview_query(query, self.scope.absent(), |key| key_text(key)).await?;
-            terminal::say(format_args!("would export {} of {}", counted(count, "key"), axon.label));
+            terminal::say(format_args!(
+                "would export {} from {}",
+                counted(count, "key"),
+                axon.label
+            ));
             return Ok(());
         }
 

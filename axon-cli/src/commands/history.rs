@@ -21,20 +21,20 @@ const PLAN_KEYS: usize = 20;
 /// How many of a plan's values are read at the same time.
 const CONCURRENT_READS: usize = 16;
 
-/// Show who changed a key, when, and to what
+/// Show a key's versions, with who changed it and when
 ///
-/// Users are known only if the cluster has users. `axon undo REV` takes a change back.
+/// User names are only recorded if the cluster has users. To revert a change, run `axon undo REV`.
 #[derive(Args)]
 pub struct HistoryArgs {
     /// The key
     key: Raw,
-    /// How many versions to show, newest first
+    /// Maximum number of versions to show, newest first
     #[arg(short = 'n', long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
     limit: u16,
-    /// Show only the changes after a revision or a time
+    /// Show only changes made after this revision or time
     #[arg(long, value_name = "REV|TIME")]
     since: Option<Moment>,
-    /// Begin with the version that was current at a revision or a time
+    /// Start with the version that was current at this revision or time
     #[arg(long, value_name = "REV|TIME")]
     at: Option<Moment>,
     #[command(flatten)]
@@ -47,7 +47,9 @@ impl HistoryArgs {
         let limit = usize::from(self.limit);
         let mut versions = values::versions_at(&axon.store, &self.key, self.at, limit + 1).await?;
         if versions.is_empty() {
-            return Err(absent(&self.key).hint("the history has no version of it"));
+            return Err(
+                absent(&self.key).hint("the history has no earlier versions of this key either")
+            );
         }
 
         versions.retain(|version| match self.since {
@@ -83,18 +85,18 @@ fn version_row(version: KeyVersion) -> [String; 4] {
     [revision.to_string(), cell(time.map(timestamp)), cell(user), value]
 }
 
-/// Show how a key or a prefix differs between two moments
+/// Show how a key or prefix changed between two revisions or times
 #[derive(Args)]
 pub struct Diff {
     /// The key
     key: Raw,
-    /// Take all keys that begin with KEY
+    /// Include all keys that begin with KEY
     #[arg(long)]
     prefix: bool,
     /// The earlier revision or time
     #[arg(long, value_name = "REV|TIME")]
     from: Moment,
-    /// The later one. Default: now
+    /// The later revision or time. Default: now
     #[arg(long, value_name = "REV|TIME")]
     to: Option<Moment>,
     #[command(flatten)]
@@ -221,37 +223,38 @@ fn print_changed_lines(old: &str, new: &str) -> Result {
     Ok(())
 }
 
-/// Take back a revision, or the changes since a time
+/// Revert a revision, or all changes since a given time
 ///
-/// Shows its plan first. It never overwrites a later change that is not part of the selection, and
-/// undoes a revision whole or not at all; it exits with 4 if it skips a key for these reasons. An
-/// undo is a change like any other, and can be undone.
+/// Shows a preview first. An undo never overwrites a later change that you haven't selected, and it
+/// reverts each revision either completely or not at all. If a key is skipped for one of these
+/// reasons, the command exits with code 4. An undo is an ordinary change, so you can undo it too.
 #[derive(Args)]
 #[command(
     override_usage = "axon undo [OPTIONS] <REV> [KEY]\n       axon undo [OPTIONS] --since <TIME> [KEY]"
 )]
 pub struct UndoChanges {
-    /// The revision, as `axon history` shows it
+    /// The revision to revert, as shown by `axon history`
     #[arg(value_name = "REV", required_unless_present = "since")]
     first: Option<Raw>,
-    /// Select only the changes of this key
+    /// Revert only changes to this key
     #[arg(value_name = "KEY", conflicts_with = "since")]
     second: Option<Raw>,
-    /// Take all keys that begin with KEY
+    /// Include all keys that begin with KEY
     #[arg(long)]
     prefix: bool,
-    /// Select all changes since this time
+    /// Revert all changes since this time
     #[arg(long, value_name = "TIME", value_parser = values::time)]
     since: Option<SystemTime>,
-    /// Select the changes up to this revision or time
+    /// Revert changes up to this revision or time
     #[arg(long, value_name = "REV|TIME")]
     until: Option<Moment>,
-    /// Select only the changes of this user
+    /// Revert only changes made by this user
     #[arg(long)]
     user: Option<String>,
-    /// Restore each key that can be restored, even if that undoes only a part of a revision
+    /// Restore as many keys as possible, even if that reverts only part of a revision
     ///
-    /// A revision of more than 512 keys needs it, because it is restored in several batches.
+    /// Required for a revision that changed more than 512 keys, because they are restored in
+    /// several batches.
     #[arg(long)]
     partial: bool,
     #[command(flatten)]
@@ -273,7 +276,7 @@ impl UndoChanges {
         let keys = counted(plan.restore.len() as u64, "key");
         let action = match plan.restore.iter().filter(|restore| restore.deletes).count() {
             0 => format!("restore {keys}"),
-            deletes => format!("restore {keys}, which deletes {deletes},"),
+            deletes => format!("restore {keys} ({deletes} will be deleted)"),
         };
         if plan.restore.is_empty() {
             terminal::say("nothing to restore");
@@ -295,7 +298,7 @@ impl UndoChanges {
             None => (Undo::revision(self.revision()?), &self.second),
         };
         if self.prefix && key.is_none() {
-            return Err(FailureCode::Usage.because("--prefix needs a KEY"));
+            return Err(FailureCode::Usage.because("--prefix requires a KEY"));
         }
 
         undo = undo.range(ScopeArgs { key: key.clone(), prefix: self.prefix }.range()?);
@@ -322,7 +325,8 @@ impl UndoChanges {
 /// Applies `plan`, and reports and returns what was done.
 async fn apply(axon: &Axon, plan: UndoPlan) -> Result<UndoPlan> {
     let planned_at = plan.revision;
-    let advice = "some of the keys may have been restored: run the command again for the rest";
+    let advice =
+        "some of the keys may have been restored; run the command again to restore the rest";
     let done = interrupt::writing::<_, Error>(advice, plan.apply()).await?;
 
     let revision = done.revision;
@@ -349,13 +353,16 @@ fn check_complete(plan: &UndoPlan) -> Result {
     if inseparable > 0 {
         let keys = counted(inseparable, "key");
         return Err(FailureCode::Condition
-            .because(format!("{keys} stayed as is, because a revision cannot be undone whole"))
-            .hint("--partial restores what it can"));
+            .because(format!("skipped {keys} because a revision cannot be reverted completely"))
+            .hint("pass --partial to restore as many keys as possible"));
     }
     if changed > 0 {
         return Err(FailureCode::Condition
-            .because(format!("{} changed again later, and stayed as is", counted(changed, "key")))
-            .hint("--until REV includes the later changes; `axon cp KEY KEY --at REV` restores any version"));
+            .because(format!("skipped {} that changed again later", counted(changed, "key")))
+            .hint(
+                "pass --until REV to include the later changes, or restore a specific version \
+                 with `axon cp KEY KEY --at REV`",
+            ));
     }
     Ok(())
 }
@@ -386,7 +393,7 @@ async fn print_plan(axon: &Axon, plan: &UndoPlan, limit: usize) -> Result {
 
     let more = plan.restore.len() + plan.skipped.len() - table.rows.len();
     if more > 0 {
-        terminal::say(format_args!("and {more} more; --dry-run lists all"));
+        terminal::say(format_args!("and {more} more; pass --dry-run to list them all"));
     }
     Ok(())
 }
@@ -408,7 +415,7 @@ fn describe_skip(reason: &SkipReason) -> String {
         }
         SkipReason::Linked => "changed together with a key that has changed again".into(),
         SkipReason::TooLarge => "changed together with too many keys for one transaction".into(),
-        SkipReason::Expired => "it would have expired by now".into(),
+        SkipReason::Expired => "the key would have expired by now".into(),
         SkipReason::Lock => "part of a lock".into(),
     }
 }

@@ -20,14 +20,15 @@ const PART_BYTES_MAX: usize = 1 << 20;
 /// Where a line is cut off. That of the largest key-value is shorter.
 const LINE_BYTES_MAX: u64 = 128 << 20;
 
-/// Store the keys of an export
+/// Import keys from an export file
 ///
-/// The whole file is checked before anything is written. A line needs only "key" and "value".
-/// Existing keys are overwritten, and keep their expiry unless the line has a deadline. Keys that
-/// had a lease or have expired are left out. You need permission to read the keys, too.
+/// The entire file is validated before anything is written. Each line only needs "key" and "value".
+/// Existing keys are overwritten, and keep their TTL or lease unless the line has an expiry time.
+/// Keys that had a lease or have expired are skipped. You need both read and write permission for
+/// the keys.
 #[derive(Args)]
 pub struct ImportArgs {
-    /// The file; - for standard input
+    /// The file to read, or - for standard input
     file: PathBuf,
     #[command(flatten)]
     scope: ScopeArgs,
@@ -160,7 +161,7 @@ impl ImportPlan {
         let keys = counted(self.keys, "key");
         match self.overwritten {
             0 => format!("store {keys}"),
-            values => format!("store {keys}, which overwrites {}", counted(values, "value")),
+            values => format!("store {keys} (overwriting {})", counted(values, "value")),
         }
     }
 }

@@ -14,21 +14,22 @@ use futures_util::TryStreamExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Print the value of a key, or the keys and values of a prefix
+/// Print a key's value, or all keys and values under a prefix
 ///
-/// Into a pipe or a file, it writes the exact bytes. With --prefix, each key and each value is
-/// followed by a newline, and all are of one revision. If they may contain newlines, use --json.
+/// When the output is a pipe or a file, the value is written byte for byte. With --prefix, all keys
+/// are read at the same revision, and each key and value is followed by a newline. Use --json if
+/// your keys or values can contain newlines.
 #[derive(Args)]
 pub struct Get {
     /// The key
     key: Raw,
-    /// Take all keys that begin with KEY
+    /// Include all keys that begin with KEY
     #[arg(long)]
     prefix: bool,
     /// Print only the keys, like `axon ls -r`
     #[arg(long, requires = "prefix")]
     keys_only: bool,
-    /// Read the value that it had at a revision or a time
+    /// Read the value as it was at this revision or time
     #[arg(long, value_name = "REV|TIME")]
     at: Option<Moment>,
     #[command(flatten)]
@@ -75,29 +76,29 @@ impl Get {
     }
 }
 
-/// Store a value
+/// Set a key's value
 ///
-/// Without --ttl or --lease, the key becomes permanent.
+/// Unless you pass --ttl or --lease, the key never expires, even if it had a TTL or lease before.
 #[derive(Args)]
 pub struct PutArgs {
     /// The key
     key: Raw,
-    /// The value; - for standard input
+    /// The value, or - to read it from standard input
     #[arg(required_unless_present = "file", allow_negative_numbers = true)]
     value: Option<Raw>,
     /// Read the value from a file
     #[arg(short, long, conflicts_with = "value")]
     file: Option<PathBuf>,
-    /// Delete the key after this time
+    /// Delete the key after this long, such as 60 (seconds) or 10m
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     ttl: Option<Duration>,
-    /// Delete the key when this lease ends
+    /// Delete the key when this lease expires or is revoked
     #[arg(long, value_name = "ID", conflicts_with = "ttl")]
     lease: Option<LeaseId>,
-    /// Only if the key does not exist
+    /// Write only if the key does not exist
     #[arg(long)]
     if_absent: bool,
-    /// Only if this revision has made the last change to the key
+    /// Write only if the key was last changed at this revision
     #[arg(long, value_name = "REV", conflicts_with = "if_absent")]
     if_revision: Option<u64>,
 }
@@ -143,12 +144,12 @@ pub fn report_put(axon: &Axon, key: &Raw, swap: Swap) -> Result {
     Err(FailureCode::Condition.because(format!("not stored: {key} {state}")))
 }
 
-/// Add to a counter, and print the sum
+/// Add to a counter and print the new value
 #[derive(Args)]
 pub struct AddArgs {
-    /// The key; an absent one counts as 0
+    /// The counter's key. A missing key counts as 0
     key: Raw,
-    /// The amount, which may be negative
+    /// The amount to add, which can be negative
     #[arg(allow_negative_numbers = true)]
     amount: i64,
 }
@@ -158,7 +159,7 @@ impl AddArgs {
         let add = Op::add(&self.key, self.amount);
         let done = axon.write_once(async |store| store.txn().then([add]).commit().await).await?;
         let [OpResult::Add { value }] = done.results[..] else {
-            return Err(crate::failure::malformed("not a sum"));
+            return Err(crate::failure::malformed("expected a counter value"));
         };
 
         if axon.json {
@@ -171,13 +172,13 @@ impl AddArgs {
 
 /// Run a transaction
 ///
-/// The input and the output are the JSON of POST /v1/txn. Exits with 4 if the compares do not hold.
-/// For example:
+/// The input and output use the same JSON format as POST /v1/txn. Exits with code 4 if a comparison
+/// fails. For example:
 ///
 /// {"success": [{"add": {"key": "a", "amount": -5}}, {"add": {"key": "b", "amount": 5}}]}
 #[derive(Args)]
 pub struct Transact {
-    /// The transaction; - for standard input
+    /// The file containing the transaction, or - for standard input
     #[arg(short, long)]
     file: PathBuf,
 }
@@ -197,9 +198,8 @@ impl Transact {
         terminal::json(&txn::TxnAnswer::from(&done))?;
 
         if !done.succeeded {
-            return Err(
-                FailureCode::Condition.because("the compares do not hold; `failure` was applied")
-            );
+            return Err(FailureCode::Condition
+                .because("a comparison failed, so the `failure` branch was applied"));
         }
         Ok(())
     }

@@ -15,31 +15,31 @@ use std::time::{Duration, Instant};
 /// The keys that are shown of each lease.
 const KEYS_SHOWN: usize = 3;
 
-/// Manage leases, which delete their keys when they end
+/// Manage leases, which delete their keys when they expire
 #[derive(Subcommand)]
 pub enum LeaseCommand {
-    /// List the leases with their first keys
+    /// List the leases and the first few keys attached to each
     Ls,
-    /// Create a lease, and print its id
+    /// Create a lease and print its id
     Grant {
-        /// How long it lasts without being kept alive
+        /// How long the lease lasts unless it is renewed
         #[arg(value_parser = values::duration)]
         ttl: Duration,
-        /// Its id, in hexadecimal digits. Default: a new one
+        /// The lease id, in hexadecimal. Default: a generated id
         #[arg(long)]
         id: Option<LeaseId>,
     },
-    /// Keep a lease alive until Ctrl-C
+    /// Keep a lease alive until you press Ctrl-C
     Keep {
-        /// The lease
+        /// The lease id
         id: LeaseId,
-        /// Renew it once, and exit
+        /// Renew the lease once and exit
         #[arg(long)]
         once: bool,
     },
-    /// End a lease, and delete its keys
+    /// Revoke a lease and delete its keys
     Revoke {
-        /// The lease
+        /// The lease id
         id: LeaseId,
         #[command(flatten)]
         consent: Consent,
@@ -116,7 +116,10 @@ async fn keep_alive(axon: &Axon, id: LeaseId) -> Result {
     // A TTL counts from before its request was sent.
     let mut renewed = Instant::now();
     let ttl = renew(axon, id).await?;
-    interrupt::set_state(format!("the lease ends within {}, unless it is renewed", seconds(ttl)));
+    interrupt::set_state(format!(
+        "the lease will expire within {} unless it is renewed",
+        seconds(ttl)
+    ));
 
     let leases = axon.store.leases();
     let period = ttl / 4;
@@ -127,7 +130,7 @@ async fn keep_alive(axon: &Axon, id: LeaseId) -> Result {
             Ok(_) => renewed = begun,
             Err(error) if error.is_retryable() && renewed.elapsed() < ttl => {}
             Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {
-                return Err(FailureCode::Absent.because("the lease has ended"));
+                return Err(FailureCode::Absent.because("the lease has expired or was revoked"));
             }
             Err(error) => return Err(error.into()),
         }
@@ -139,9 +142,12 @@ async fn revoke(axon: &Axon, id: LeaseId, consent: &Consent) -> Result {
         return Ok(());
     }
 
-    let advice = "the lease may have been revoked; the command is safe to repeat";
+    let advice = "the lease may have been revoked; it is safe to run the command again";
     let done = interrupt::writing(advice, axon.store.leases().revoke(id)).await?;
 
     let document = kv::Delete { deleted: done.deleted, revision: done.revision };
-    axon.done(&document, format_args!("revoked, and deleted {}", counted(done.deleted, "key")))
+    axon.done(
+        &document,
+        format_args!("revoked the lease and deleted {}", counted(done.deleted, "key")),
+    )
 }

@@ -55,20 +55,21 @@ impl ListedKey {
 
 /// List keys and folders
 ///
-/// A folder is a common prefix up to the next /. All of a listing is of one revision.
+/// Keys that share a prefix up to the next / are shown as a folder. The entire listing is read at
+/// the same revision. In a terminal, keys that contain spaces or invisible characters are quoted.
 #[derive(Args, Default)]
 pub struct ListArgs {
-    /// List only the keys that begin with this
+    /// List only keys with this prefix
     prefix: Option<Raw>,
     #[command(flatten)]
     _implied: ImpliedPrefix,
-    /// Show sizes, revisions, and leases or deadlines
+    /// Show sizes, revisions, and leases or expiry times
     #[arg(short)]
     long: bool,
-    /// List all keys instead of folders
+    /// List every key instead of grouping keys into folders
     #[arg(short, long, alias = "keys-only")]
     recursive: bool,
-    /// List the keys that existed at a revision or a time
+    /// List the keys that existed at this revision or time
     #[arg(long, value_name = "REV|TIME")]
     at: Option<Moment>,
     #[command(flatten)]
@@ -121,7 +122,7 @@ impl ListArgs {
             if needs_headings {
                 needs_headings = false;
                 terminal::line(
-                    style(columns("SIZE", "REVISION", "LEASE OR DEADLINE") + "KEY").bold(),
+                    style(columns("SIZE", "REVISION", "LEASE OR EXPIRY") + "KEY").bold(),
                 )?;
             }
             self.print(page.items, folders)
@@ -184,16 +185,16 @@ fn columns(size: &str, revision: &str, expiry: &str) -> String {
     format!("{size:>12}  {revision:>10}  {expiry:>24}  ")
 }
 
-/// Show which folders and keys take the most space
+/// Show which folders and keys use the most space
 ///
-/// Counts the bytes of current keys and values, without their history.
+/// Sizes include the current keys and values, but not their history.
 #[derive(Args)]
 pub struct DuArgs {
-    /// Count only the keys that begin with this
+    /// Count only keys with this prefix
     prefix: Option<Raw>,
     #[command(flatten)]
     _implied: ImpliedPrefix,
-    /// How many to show
+    /// Maximum number of entries to show
     #[arg(short = 'n', long, value_name = "N", default_value_t = 20)]
     limit: u16,
     #[command(flatten)]

@@ -37,15 +37,18 @@ const FOREVER: Duration = Duration::from_hours(100 * 365 * 24);
 /// What the watchdog is told instead of a process group, before the job has one.
 const NO_GROUP: i32 = 0;
 
-/// Run a command on one machine at a time
+/// Run a command while holding a lock
 ///
-/// Waits for the lock, runs the command, releases the lock, and exits with the command's code. The
-/// command gets AXON_FENCING_TOKEN, which grows with each holder, and no input from a terminal.
+/// Waits for the lock, runs your command, releases the lock, and exits with the command's exit
+/// code. The command receives a fencing token in AXON_FENCING_TOKEN, which increases with each new
+/// holder. The command cannot read from the terminal.
 ///
-/// If the lock cannot be renewed, the command and all that it has started get SIGTERM, and SIGKILL
-/// before anybody else can get the lock. Then the exit code is 1. Nothing helps if the whole
-/// machine is paused, or if both processes of axon get SIGKILL: let what the command changes check
-/// the token.
+/// If the lock cannot be renewed, the command and its child processes receive SIGTERM, followed by
+/// SIGKILL before anyone else can acquire the lock. axon then exits with code 1.
+///
+/// The command cannot be stopped in time if the whole machine is paused, or if both axon and its
+/// watchdog process receive SIGKILL. To be safe in those cases, have the protected resource check
+/// the fencing token.
 #[derive(Args)]
 pub struct LockArgs {
     /// The name of the lock
@@ -63,15 +66,15 @@ impl LockArgs {
     }
 }
 
-/// Run a command while this machine is the leader
+/// Join an election and run a command while this machine is the leader
 ///
-/// Like `axon lock`, with a value that others can read, such as the leader's address. It is that of
-/// the oldest key below NAME/, and GET /v1/elections/NAME returns it.
+/// Works like `axon lock`, but also publishes a value, such as the leader's address. Other clients
+/// can read the value with `axon leader NAME` or GET /v1/elections/NAME.
 #[derive(Args)]
 pub struct Elect {
     /// The name of the election
     name: Raw,
-    /// What the others learn about the leader
+    /// The value to publish while this machine is the leader
     value: Raw,
     #[command(flatten)]
     job: JobArgs,
@@ -115,10 +118,10 @@ impl LeaderArgs {
 #[derive(Args)]
 #[command(about = None, long_about = None)]
 struct JobArgs {
-    /// How long the others wait if this machine dies
+    /// How long others have to wait if this machine fails
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = values::duration)]
     ttl: Duration,
-    /// Exit with 4 after waiting this long; 0s: do not wait
+    /// Give up and exit with code 4 after this long. Use 0 to fail immediately
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     wait: Option<Duration>,
     /// The command and its arguments
@@ -160,7 +163,7 @@ impl JobArgs {
         };
         if !is_released {
             let ttl = humantime::format_duration(self.ttl);
-            terminal::say(format_args!("cannot release the lock; it ends within {ttl}"));
+            terminal::say(format_args!("cannot release the lock; it will expire within {ttl}"));
         }
         result
     }
@@ -216,7 +219,8 @@ impl JobArgs {
         watchdog.disarm().await;
 
         if is_lost {
-            let message = "the lock was lost, or could not be renewed; the command was ended";
+            let message =
+                "the lock was lost or could not be renewed, so the command was terminated";
             return Err(FailureCode::Failed.because(message));
         }
         exit_like(status)

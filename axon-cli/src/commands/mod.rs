@@ -34,24 +34,25 @@ use crate::failure::Result;
 use crate::terminal;
 use clap::{CommandFactory, Parser, Subcommand};
 
-/// Read, write and operate an Axon cluster
+/// Read, write and manage an Axon cluster
 ///
-/// An argument names one key, even if it ends with /. With the switch --prefix, it names all
-/// keys that begin with it. Only ls, du, quota and migrate prefix do not need the flag, because
-/// they take nothing but a prefix.
+/// A key argument refers to a single key, even if it ends with /. Add --prefix to include all keys
+/// that begin with it. The ls, du, quota and migrate prefix commands always take a prefix, so they
+/// don't need the flag.
 ///
-/// Every ls is also called list, and every rm or remove is also called delete or del.
+/// You can also type set for put, list for ls, and delete or del for rm and remove.
 ///
-/// The cluster is that of --endpoints or --context, else of AXON_ENDPOINTS or AXON_CONTEXT, else
-/// the current context, else 127.0.0.1:9000. The credentials of the current context go only to its
-/// own addresses. An address without a scheme uses TLS, unless it is on this machine and there is
-/// no CA.
+/// axon connects to the first of these that is set: --endpoints or --context, AXON_ENDPOINTS or
+/// AXON_CONTEXT, or the current context. The default is 127.0.0.1:9000. The current context's
+/// credentials are only sent to that context's addresses. An address without a scheme uses TLS,
+/// unless it is on this machine and no CA is configured.
 ///
-/// A time is now, a duration ago, such as 10m, or has an offset, such as 2030-01-31T14:05:00Z or
-/// 2030-01-31T15:05:00+01:00. Times are printed in UTC.
+/// A duration is a number of seconds, or has a unit, such as 500ms or 2h. A time can be "now", a
+/// relative time such as 10m (ten minutes ago), or a timestamp with a time zone, such as
+/// 2030-01-31T14:05:00Z or 2030-01-31T15:05:00+01:00. Times are printed in UTC.
 ///
-/// Exit codes: 0 done; 1 failed; 2 usage; 3 absent; 4 a condition does not hold; 5 denied; 6
-/// cluster unavailable, not applied; 7 outcome unknown; 130 interrupted.
+/// Exit codes: 0 success; 1 failure; 2 invalid usage; 3 not found; 4 condition not met; 5 access
+/// denied; 6 cluster unavailable, write not applied; 7 outcome unknown; 130 interrupted.
 #[derive(Parser)]
 #[command(name = "axon", version)]
 pub struct Cli {
@@ -97,10 +98,10 @@ enum CliCommand {
     Lease(lease::LeaseCommand),
     /// Show the members, their roles and their health
     Status,
-    /// Find what is wrong with the cluster, and say what to do
+    /// Diagnose cluster problems and suggest fixes
     ///
-    /// Prints whether the cluster takes writes, how many failures it tolerates, and each finding
-    /// with its remedy. Exits with 1 if a finding is a warning or critical.
+    /// Shows whether the cluster is accepting writes, how many failures it can tolerate, and how to
+    /// resolve each finding. Exits with code 1 if there are any warnings or critical findings.
     Doctor,
     Top(top::Top),
     Events(cluster::EventsArgs),
@@ -123,15 +124,15 @@ enum CliCommand {
     #[command(subcommand)]
     Token(access::TokenCommand),
     Login(contexts::LoginArgs),
-    /// Sign out of a context, and forget its token
+    /// Sign out of a context and remove its token
     Logout,
-    /// Show the cluster, your user and its permissions
+    /// Show the current cluster, user and permissions
     Whoami,
     #[command(subcommand)]
     Context(contexts::ContextCommand),
     /// Print the completion script for a shell
     Completion {
-        /// The shell
+        /// The shell to generate the script for
         shell: clap_complete::Shell,
     },
     /// Print the version of this program

@@ -9,13 +9,14 @@ use axon_server::wire::settings::{self as wire, QuotaRequest, Quotas};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
 
-/// Limit the size of a prefix, or of the whole store
+/// Limit the size of a prefix or of the whole store
 ///
-/// A quota counts keys and their current values, but no history. A write that would exceed it fails
-/// with exit code 4. Deletes always pass. From 80 %, `axon doctor` and the dashboard warn of it.
+/// A quota counts keys and their current values, but not their history. A write that would exceed a
+/// quota fails with exit code 4. Deletes are always allowed. `axon doctor` and the dashboard warn
+/// you when a quota is 80% full.
 #[derive(Subcommand)]
 pub enum QuotaCommand {
-    /// List the quotas, and how full they are
+    /// List the quotas and their usage
     Ls,
     /// Create or replace a quota
     #[command(group(ArgGroup::new("limit").required(true).multiple(true)))]
@@ -24,10 +25,10 @@ pub enum QuotaCommand {
         subject: QuotaScope,
         #[command(flatten)]
         _implied: ImpliedPrefix,
-        /// The most bytes of keys and values
+        /// Maximum total size of keys and values
         #[arg(long, value_name = "SIZE", value_parser = values::bytes, group = "limit")]
         bytes: Option<u64>,
-        /// The most keys
+        /// Maximum number of keys
         #[arg(long, value_name = "N", group = "limit")]
         keys: Option<u64>,
     },
@@ -44,10 +45,10 @@ pub enum QuotaCommand {
 #[command(about = None, long_about = None)]
 #[group(required = true, multiple = false)]
 pub struct QuotaScope {
-    /// The prefix
+    /// The prefix that the quota applies to
     #[arg(value_parser = non_empty)]
     prefix: Option<Raw>,
-    /// The whole store
+    /// Select the quota for the whole store
     #[arg(long)]
     all: bool,
 }
@@ -55,7 +56,7 @@ pub struct QuotaScope {
 /// An empty variable in a script must not limit the whole store.
 fn non_empty(prefix: &str) -> Result<Raw, &'static str> {
     if prefix.is_empty() {
-        return Err("the prefix is empty: --all means the whole store");
+        return Err("the prefix is empty; pass --all to select the whole store");
     }
     Ok(std::ffi::OsString::from(prefix).into())
 }
@@ -82,12 +83,12 @@ impl QuotaCommand {
                 let keys = keys.map_or("any number of keys".into(), |keys| counted(keys, "key"));
                 axon.done(
                     &answer,
-                    format_args!("set the quota of {}: {bytes}, {keys}", subject.name()),
+                    format_args!("set the quota for {}: {bytes}, {keys}", subject.name()),
                 )
             }
             Self::Rm { subject, .. } => {
                 let answer = axon.send("DELETE", &subject.target(), None).await?;
-                axon.done(&answer, format_args!("removed the quota of {}", subject.name()))
+                axon.done(&answer, format_args!("removed the quota for {}", subject.name()))
             }
         }
     }
@@ -100,7 +101,7 @@ async fn list(axon: &Axon) -> Result {
     }
 
     let rows = quotas.into_iter().map(row).collect::<Result<Vec<_>>>()?;
-    Table::new(["FULL", "SIZE", "SIZE MAX", "KEYS", "KEYS MAX", "PREFIX"], rows).print()
+    Table::new(["FULL", "SIZE", "MAX SIZE", "KEYS", "MAX KEYS", "PREFIX"], rows).print()
 }
 
 fn row(quota: wire::Quota<'_>) -> Result<[String; 6]> {

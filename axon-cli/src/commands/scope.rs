@@ -11,9 +11,9 @@ use clap::Args;
 #[derive(Args)]
 #[command(about = None, long_about = None)]
 pub struct ScopeArgs {
-    /// Only this key. Default: all keys
+    /// Include only this key. Default: all keys
     pub key: Option<Raw>,
-    /// Take all keys that begin with KEY
+    /// Include all keys that begin with KEY
     #[arg(long, requires = "key")]
     pub prefix: bool,
 }
@@ -56,13 +56,13 @@ pub struct ImpliedPrefix {
 }
 
 pub fn absent(key: &Raw) -> Failure {
-    FailureCode::Absent.because(format!("no key {key}"))
+    FailureCode::Absent.because(format!("key {key} not found"))
 }
 
 /// Like [`absent`], for a command that has `--prefix`. Points to it if `key` looks like a prefix.
 pub fn absent_without_prefix(key: &Raw) -> Failure {
     if key.ends_with(b"/") {
-        return absent(key).hint("--prefix takes all keys that begin with it");
+        return absent(key).hint("pass --prefix to include all keys with this prefix");
     }
     absent(key)
 }

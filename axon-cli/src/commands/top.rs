@@ -27,13 +27,13 @@ const CONSUMER_ROWS: usize = 5;
 /// The number of rates that are kept for the chart: more than a terminal has columns.
 const CHART_POINTS: usize = 1_000;
 
-/// Show live rates of the members, and which users, clients and prefixes cause the load
+/// Show live request rates by member, user, client and prefix
 ///
-/// The rates of members are those of the last second; the others are averages of the last minute. q
-/// quits.
+/// Member rates cover the last second. The other rates are averaged over the last minute. Press q
+/// to quit.
 #[derive(Args)]
 pub struct Top {
-    /// Print one sample and exit, as it does without a terminal
+    /// Print one sample and exit. This is the default when the output is not a terminal
     #[arg(long)]
     once: bool,
 }
@@ -261,7 +261,7 @@ impl Screen {
                     last = sample;
                 }
                 Err(failure) => {
-                    view.headline = format!("NOT CURRENT: {}", escaped(failure.message));
+                    view.headline = format!("STALE: {}", escaped(failure.message));
                     view.rate = 0;
                 }
             }
@@ -300,7 +300,7 @@ fn draw(frame: &mut Frame, view: &TopView, rates: &VecDeque<u64>) {
         frame.render_widget(widget, *area);
     }
 
-    let title = format!("{} requests/s; q quits ", view.rate);
+    let title = format!("{} requests/s; press q to quit ", view.rate);
     let chart = Sparkline::default()
         .data(rates.iter().copied())
         .direction(widgets::RenderDirection::RightToLeft)

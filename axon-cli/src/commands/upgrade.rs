@@ -7,15 +7,15 @@ use crate::values::escaped;
 use axon_server::wire::{self, Members};
 use clap::Subcommand;
 
-/// Follow and finish an upgrade
+/// Monitor and finish a rolling upgrade
 ///
-/// Restart the nodes with the new program, one at a time. Until the upgrade is finished, each can
-/// go back to the old one.
+/// Restart the nodes with the new binary, one at a time. You can roll any node back to the old
+/// binary until you finish the upgrade.
 #[derive(Subcommand)]
 pub enum UpgradeCommand {
-    /// Show what each member runs, and what holds the upgrade up
+    /// Show each member's version and anything that is blocking the upgrade
     Status,
-    /// Let the cluster use new formats; no node can go back afterwards
+    /// Enable the new data formats. After this, nodes can no longer be rolled back
     Finish(Consent),
 }
 
@@ -55,7 +55,7 @@ async fn finish(axon: &Axon, status: &wire::Upgrade, consent: &Consent) -> Resul
     }
 
     if !consent
-        .confirm(axon, format_args!("raise the cluster version to {target} for good"))
+        .confirm(axon, format_args!("permanently raise the cluster version to {target}"))
         .await?
     {
         return Ok(());
@@ -69,9 +69,9 @@ fn summary(status: &wire::Upgrade) -> String {
     if current == target {
         format!("cluster version {current}: there is nothing to finish")
     } else if obstacles.is_empty() {
-        format!("cluster version {current}: `axon upgrade finish` raises it to {target}")
+        format!("cluster version {current}: run `axon upgrade finish` to raise it to {target}")
     } else {
-        format!("cluster version {current}: {target} is held up")
+        format!("cluster version {current}: the upgrade to {target} is blocked")
     }
 }
 

@@ -19,18 +19,18 @@ use std::process::Stdio;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-/// Print changes as they happen, or run a command for each
+/// Print changes as they happen, or run a command for each change
 ///
-/// It continues on another node if one fails, and misses nothing.
+/// If a node fails, the watch continues on another node without missing any changes.
 ///
-/// The command runs for one change at a time, in order. It gets the exact value on standard input,
-/// which is empty for a delete, and these variables: AXON_WATCH_KEY, with \0 for a NUL byte;
-/// AXON_WATCH_EVENT, put or delete; AXON_WATCH_REVISION; and AXON_WATCH_USER, empty if unknown.
-/// It cannot read from the terminal.
+/// Your command runs once per change, in order, and cannot read from the terminal. It receives the
+/// exact value on standard input (nothing for a delete) and these environment variables:
+/// AXON_WATCH_KEY (a NUL byte is written as \0), AXON_WATCH_EVENT (put or delete),
+/// AXON_WATCH_REVISION, and AXON_WATCH_USER (empty if unknown).
 ///
-/// If the command fails, the watch ends with its exit code. A signal is passed on to the command,
-/// and ends the watch when the command has exited. Either way, axon prints the --from that resumes
-/// with the unfinished revision, so a command may see a change twice.
+/// If the command fails, axon exits with the same code. If axon receives a signal, it forwards the
+/// signal and waits for the command to exit. In both cases, axon prints how to resume. Resuming
+/// repeats the unfinished revision, so your command may see a change twice.
 #[derive(Args)]
 pub struct WatchArgs {
     /// The key
@@ -38,7 +38,7 @@ pub struct WatchArgs {
     /// Watch all keys that begin with KEY
     #[arg(long)]
     prefix: bool,
-    /// Begin with this revision, or with the changes after this time
+    /// Start at this revision, or with the first change after this time
     #[arg(long, value_name = "REV|TIME")]
     from: Option<Moment>,
     /// Start with the current values, reported as puts, and then watch for changes
@@ -204,7 +204,7 @@ impl ExecHandler {
         }
         exit_like(status).map_err(|failure| {
             let key = values::quoted(change.key());
-            failure.exit.because(format!("the command has failed for {key} ({status})"))
+            failure.exit.because(format!("the command failed for {key} ({status})"))
         })
     }
 }

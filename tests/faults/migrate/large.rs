@@ -30,7 +30,7 @@ pub async fn run(run: &TestRun) -> Check<String> {
 
         let start = Instant::now();
         let copy = shell.start("copy", "exec axon migrate copy")?;
-        until_printed(&copy, "Axon follows etcd").await?;
+        until_printed(&copy, "Axon is following etcd").await?;
         let copy_time = start.elapsed();
         let copy_mib = proc::peak_memory_mib(copy.id().ok_or("copy has ended")?)?;
 

@@ -126,18 +126,21 @@ impl MigrationTest<'_> {
             self.until_revision_above(1).await?;
             self.kill_leader().await?;
             mirror.kill();
-            ensure!(!mirror.output().contains("follows"), "the copy was done before it was killed");
+            ensure!(
+                !mirror.output().contains("is following"),
+                "the copy was done before it was killed"
+            );
             mirror = self.shell.start("mirror", FOLLOW)?;
         }
 
-        let mirror = self.follow(mirror, "Axon follows etcd").await?;
+        let mirror = self.follow(mirror, "Axon is following etcd").await?;
         let (pause, _) = self.switch("", &[self.etcd], &self.cluster.addresses()).await?;
         Ok((pause, mirror))
     }
 
     /// Follows and switches back. Returns the pause, and the revision of the switch.
     async fn move_to_etcd(&mut self, back: Process) -> Check<(Duration, u64)> {
-        let back = self.follow(back, "etcd follows Axon").await?;
+        let back = self.follow(back, "etcd is following Axon").await?;
         let switched = self.switch("--back", &self.cluster.addresses(), &[self.etcd]).await?;
 
         ensure!(back.wait(WAIT_MAX).await?.success(), "back: {}", back.output());

@@ -17,8 +17,8 @@ pub async fn compare(etcd: &Etcd, accounts: &Accounts, axon: &Axon) -> Result<Ve
     for (name, user) in &accounts.users {
         if user.password.as_deref().is_some_and(is_empty_password) {
             warn(&format!(
-                "user {name:?} has an empty password, which Axon refuses: it will need a \
-                 certificate or a new password"
+                "user {name:?} has an empty password, which Axon does not allow; the user will \
+                 need a certificate or a new password"
             ));
         }
     }
@@ -26,8 +26,8 @@ pub async fn compare(etcd: &Etcd, accounts: &Accounts, axon: &Axon) -> Result<Ve
     let etcd_requires = requires_certificate(etcd).await;
     if etcd_requires && ignores_common_name(etcd).await {
         warn(
-            "etcd takes no user from --etcd-cert. In Axon, a certificate needs no password to act \
-             as the user in its common name",
+            "etcd does not derive a user from --etcd-cert. In Axon, a certificate authenticates \
+             as the user in its common name, without a password",
         );
     }
 
@@ -36,20 +36,20 @@ pub async fn compare(etcd: &Etcd, accounts: &Accounts, axon: &Axon) -> Result<Ve
     for name in members.iter().map(|member| &member.name) {
         // A migration goes on while a member is down, and an embedded replica may have no server.
         let Ok(node) = axon.get::<NodeStatus>(&format!("/v1/status?node={name}")).await else {
-            warn(&format!("{name} does not respond, so its TLS settings were not checked"));
+            warn(&format!("{name} did not respond, so its TLS settings were not checked"));
             continue;
         };
 
         let required = node.client_certificates.filter(|certificates| certificates.required);
         match (etcd_requires, required) {
             (true, None) => problems.push(format!(
-                "certificates: etcd requires a client certificate, and {name} does not: set \
-                 --tls-client-ca, without --tls-client-auth optional"
+                "certificates: etcd requires a client certificate, but {name} does not; set \
+                 --tls-client-ca, and don't use --tls-client-auth optional"
             )),
             (true, Some(certificates)) => warn_of_exceptions(name, &certificates),
             (false, Some(_)) => warn(&format!(
-                "{name} requires a client certificate with TLS, and etcd does not: its clients \
-                 will need one"
+                "{name} requires a client certificate with TLS but etcd does not, so your clients \
+                 will need certificates"
             )),
             (false, None) => {}
         }
@@ -61,11 +61,13 @@ pub async fn compare(etcd: &Etcd, accounts: &Accounts, axon: &Axon) -> Result<Ve
 fn warn_of_exceptions(name: &str, certificates: &ClientCertificates) {
     if !certificates.plaintext_clients.is_empty() {
         let networks = certificates.plaintext_clients.join(", ");
-        warn(&format!("{name} requires no certificate from {networks} (--plaintext-clients)"));
+        warn(&format!(
+            "{name} does not require a certificate from {networks} (--plaintext-clients)"
+        ));
     }
     if !certificates.revocation_list {
         warn(&format!(
-            "{name} has no revocation list: if etcd has --client-crl-file, set --tls-client-crl"
+            "{name} has no revocation list; if etcd uses --client-crl-file, set --tls-client-crl"
         ));
     }
 }

@@ -156,8 +156,10 @@ impl MirrorSide for Axon {
         from: Revision,
     ) -> Result<LocalBoxStream<'_, Result<Vec<SourceChange>>>> {
         let lost = |revision| {
-            compacted(Self::NAME, revision)
-                .hint("the rollback window has closed; `axon migrate export` moves to a new etcd")
+            compacted(Self::NAME, revision).hint(
+                "the rollback window has closed; use `axon migrate export` to move to a new \
+                     etcd cluster",
+            )
         };
         let watcher = match self.store.range(KeyRange::all()).watch().from(from).start().await {
             Err(Error::Compacted { .. }) => return Err(lost(from)),

@@ -33,8 +33,8 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
     verify_source(etcd, &status).await?;
 
     interrupt::set_state(
-        "etcd no longer follows Axon; repeat the command before one of etcd's leases expires, or \
-         the rollback window closes",
+        "etcd no longer follows Axon; run the command again before one of etcd's leases expires, \
+         or the rollback window closes",
     );
 
     // etcd's leases are renewed even before this command is the writer. Otherwise a short one could
@@ -47,7 +47,7 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
     };
     Box::pin(axon.follow_during(MigrationPhase::Switched, mirroring)).await?;
 
-    axon.done(&json!({ "primary": "etcd" }), "etcd takes writes now, and no longer follows Axon")
+    axon.done(&json!({ "primary": "etcd" }), "etcd now accepts writes and no longer follows Axon")
 }
 
 /// Becomes the only writer of etcd, and applies Axon's revisions and compactions.
@@ -72,9 +72,8 @@ async fn become_writer(etcd: &Etcd) -> Result {
 
     while !etcd.grant(WRITER_LEASE, WRITER_TTL).await? {
         if Instant::now() >= deadline {
-            return Err(
-                FailureCode::Condition.because("another `axon migrate back` writes to this etcd")
-            );
+            return Err(FailureCode::Condition
+                .because("another `axon migrate back` is already writing to this etcd cluster"));
         }
         sleep(LEASE_INTERVAL).await;
     }

@@ -31,7 +31,9 @@ pub async fn check(snapshot: &EtcdSnapshot, etcd: &Etcd, axon: &Axon) -> Result 
 
     let settings: ClusterSettings = axon.get("/v1/settings").await?;
     if settings.history_age_seconds == 0 {
-        check.report("setting history-age: it is 0, so no watch could resume")?;
+        check.report(
+            "setting history-age: the value is 0, so watches would not be able to resume",
+        )?;
     }
 
     let bytes = check.changes(snapshot, &settings)?;
@@ -53,7 +55,8 @@ pub async fn check(snapshot: &EtcdSnapshot, etcd: &Etcd, axon: &Axon) -> Result 
     warn_of_alarms(etcd).await?;
     if takes_longer_transactions(etcd).await? {
         terminal::say(format_args!(
-            "warning: etcd takes transactions of more than {TXN_OPS_MAX} operations, and Axon does not"
+            "warning: etcd allows transactions with more than {TXN_OPS_MAX} operations, but Axon \
+             does not"
         ));
     }
     check.finish()
@@ -69,7 +72,7 @@ pub async fn check_accounts(accounts: &Accounts, axon: &Axon) -> Result {
 pub async fn warn_of_alarms(etcd: &Etcd) -> Result {
     for alarm in etcd.alarms().await? {
         terminal::say(format_args!(
-            "warning: etcd has the alarm {alarm}, so it cannot follow Axon after a switch"
+            "warning: etcd has an active {alarm} alarm, so it cannot follow Axon after a switch"
         ));
     }
     Ok(())
@@ -77,7 +80,7 @@ pub async fn warn_of_alarms(etcd: &Etcd) -> Result {
 
 /// Returns the error for a cluster that has been written to.
 pub fn not_empty(revision: Revision) -> Failure {
-    let text = format!("Axon is not empty: it has been written to, up to revision {revision}");
+    let text = format!("Axon is not empty: it is already at revision {revision}");
     FailureCode::Condition
         .because(text)
         .hint("use a new cluster, or `axon migrate prefix` to copy keys without their revisions")
@@ -128,12 +131,13 @@ impl Preflight<'_> {
             let mut reasons = Vec::new();
             if key_bytes > settings.key_bytes_max {
                 let limit = settings.key_bytes_max;
-                reasons.push(format!("the key has {key_bytes} bytes, key-bytes-max is {limit}"));
+                reasons.push(format!("the key is {key_bytes} bytes, but key-bytes-max is {limit}"));
             }
             if value_bytes > settings.value_bytes_max {
                 let limit = settings.value_bytes_max;
-                reasons
-                    .push(format!("the value has {value_bytes} bytes, value-bytes-max is {limit}"));
+                reasons.push(format!(
+                    "the value is {value_bytes} bytes, but value-bytes-max is {limit}"
+                ));
             }
             reasons.extend(current.add(&change, snapshot.compacted_revision()).map(Into::into));
 
@@ -153,7 +157,7 @@ impl Preflight<'_> {
 
         match status.disk {
             Some(disk) if disk.free < bytes => self.report(&format!(
-                "disk: the keys and their history have {}, and {} has {} free",
+                "disk: the keys and their history need {}, but {} only has {} free",
                 size(bytes),
                 status.name,
                 size(disk.free)
@@ -182,7 +186,7 @@ impl Preflight<'_> {
                 if let Some(limit) = limit.filter(|limit| used > *limit) {
                     let prefix = quoted(&prefix);
                     self.report(&format!(
-                        "quota {prefix}: etcd has {used} {what}, the limit is {limit}"
+                        "quota {prefix}: etcd has {used} {what}, but the limit is {limit}"
                     ))?;
                 }
             }
@@ -205,12 +209,14 @@ impl Preflight<'_> {
         let etcd_has_users = !accounts.users.is_empty();
         match (etcd_has_users, enforced) {
             // The keys would be open to everybody until the switch.
-            (true, false) => {
-                self.report("users: etcd requires users, and Axon has none: add an administrator")
-            }
+            (true, false) => self.report(
+                "users: etcd requires authentication, but Axon has no users; add an \
+                     administrator",
+            ),
             (false, true) => {
                 terminal::say(
-                    "warning: Axon requires users, and etcd does not: its clients will need one",
+                    "warning: Axon requires authentication but etcd does not, so your clients \
+                     will need credentials",
                 );
                 Ok(())
             }
@@ -222,12 +228,12 @@ impl Preflight<'_> {
     async fn names(&mut self, accounts: &Accounts) -> Result {
         let users = self.axon.users().await?;
         for name in users.keys().filter(|name| accounts.users.contains_key(*name)) {
-            self.report(&format!("user {name:?}: Axon has a user of this name already"))?;
+            self.report(&format!("user {name:?}: Axon already has a user with this name"))?;
         }
 
         let roles = self.axon.roles().await?;
         for name in roles.keys().filter(|name| accounts.roles.contains_key(*name)) {
-            self.report(&format!("role {name:?}: Axon has a role of this name already"))?;
+            self.report(&format!("role {name:?}: Axon already has a role with this name"))?;
         }
         Ok(())
     }
@@ -251,14 +257,16 @@ impl RevisionCheck {
 
         self.size.add(change);
         if !self.size.fits() {
-            return Some("the revision changes more than one write of Axon can: compact it");
+            return Some(
+                "the revision is too large for a single write in Axon; compact etcd past it",
+            );
         }
 
         // Up to the compacted revision only the resulting keys are copied, so a key that is changed
         // twice is no problem there.
         let is_repeated = !self.keys.insert(change.key().clone());
         (is_repeated && self.revision > compacted)
-            .then_some("the revision changes the key twice: compact it")
+            .then_some("the revision changes the key twice; compact etcd past it")
     }
 }
 

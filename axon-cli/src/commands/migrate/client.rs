@@ -289,7 +289,7 @@ impl From<Status> for Failure {
         if is_denied || is_token_stale(&status) {
             FailureCode::Denied
                 .because(text)
-                .hint("pass --etcd-user or --etcd-cert, of a user with the role root")
+                .hint("pass --etcd-user or --etcd-cert for a user with the root role")
         } else if message_contains(&status, "database space exceeded") {
             let hint = "compact and defragment etcd, and run `etcdctl alarm disarm`";
             FailureCode::NotApplied.because(text).hint(hint)
@@ -344,7 +344,7 @@ fn connect(endpoint: &str, tls: Option<&ClientTlsConfig>) -> Result<Grpc<Channel
         (Some("https"), Some(tls)) => settings
             .tls_config(tls.clone())
             .map_err(|error| invalid(&cause(&Status::from_error(error.into()))))?,
-        (Some("https"), None) => return Err(invalid("needs --etcd-ca")),
+        (Some("https"), None) => return Err(invalid("https:// requires --etcd-ca")),
         _ => return Err(invalid("unknown scheme")),
     };
 

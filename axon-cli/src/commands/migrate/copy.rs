@@ -19,7 +19,8 @@ use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-const RESUME: &str = "repeat the command to resume; `axon migrate abort` ends the migration";
+const RESUME: &str =
+    "run the command again to resume, or run `axon migrate abort` to cancel the migration";
 
 /// Returns once Axon has taken over.
 pub async fn run(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
@@ -29,7 +30,7 @@ pub async fn run(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
     // The file is kept after an interruption. A new snapshot could not continue the copy if etcd
     // has been compacted further by then.
     let path = directory.join(format!("axon-migrate-{}.snapshot", axon.client.cluster_id()));
-    interrupt::set_state(format!("{RESUME}\netcd's snapshot stays in {}", path.display()));
+    interrupt::set_state(format!("{RESUME}\netcd's snapshot was kept in {}", path.display()));
     let loaded = retry_transient(async || load(etcd, axon, &path).await).await;
 
     // A signal never gets here. After success or a final error, the file is no longer needed.
@@ -49,7 +50,7 @@ pub async fn run(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
     if phase != MigrationPhase::Switched {
         return Err(FailureCode::Condition.because("the migration was aborted"));
     }
-    axon.done(&json!({ "primary": "axon" }), "Axon takes writes now, and no longer follows etcd")
+    axon.done(&json!({ "primary": "axon" }), "Axon now accepts writes and no longer follows etcd")
 }
 
 /// Checks that `etcd` is the cluster that Axon was copied from. Returns the migration, or `None` if
@@ -61,12 +62,12 @@ pub async fn verify_source(etcd: &Etcd, status: &MigrationStatus) -> Result<Opti
     let id = etcd.header().await?.cluster_id;
     if id != migration.source {
         let text = format!(
-            "Axon was copied from the etcd cluster {:x}, and this is {id:x}",
+            "Axon was copied from the etcd cluster {:x}, but this cluster is {id:x}",
             migration.source
         );
         return Err(FailureCode::Condition
             .because(text)
-            .hint("check --etcd; a restored etcd is another cluster"));
+            .hint("check --etcd; a restored etcd cluster counts as a different cluster"));
     }
     Ok(Some(migration))
 }
@@ -99,7 +100,7 @@ async fn load(etcd: &Etcd, axon: &Axon, path: &Path) -> Result {
         (None, Some(start_revision)) => {
             let snapshot = save(etcd, path).await?;
             if snapshot.compacted_revision() != start_revision {
-                let hint = "start again, with a new Axon cluster";
+                let hint = "start again with a new Axon cluster";
                 return Err(compacted(Etcd::NAME, start_revision).hint(hint));
             }
             snapshot

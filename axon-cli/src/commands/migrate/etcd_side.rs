@@ -62,7 +62,7 @@ impl MirrorSide for Etcd {
             if !is_compacted(&status) {
                 return Failure::from(status);
             }
-            compacted(Self::NAME, next).hint("start again, with a new Axon cluster")
+            compacted(Self::NAME, next).hint("start again with a new Axon cluster")
         };
         let watch = self.watch(from).await.map_err(|status| failure(status, from))?;
 
@@ -271,7 +271,7 @@ fn is_over_limit(status: &Status) -> bool {
 
 fn cannot_take(changes: &[SourceChange], status: Status) -> Failure {
     let text = format!(
-        "etcd cannot take revision {}, which changes {} ({})",
+        "etcd cannot accept revision {}, which changes {} ({})",
         changes[0].revision(),
         counted(changes.len() as u64, "key"),
         Failure::from(status).message

@@ -28,15 +28,17 @@ const DEADLINE_LEASE_IDS: u64 = 0x7a0f << 48;
 /// A key that is deleted this close to its deadline counts as expired, because clocks differ.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
 
-/// Write all keys and leases to a snapshot file, from which you restore a new etcd
+/// Export all keys and leases to a snapshot that a new etcd cluster can be restored from
 ///
-/// Stop all clients first. Keys keep their revisions, versions and leases. etcd continues at a
-/// higher revision, so watches fail as compacted and their clients list again. The history, users,
-/// roles, tokens, quotas, settings and idempotency keys are not exported. A key with a time to live
-/// gets a lease with the time that it has left.
+/// Stop all clients first. Keys keep their revisions, versions and leases. A key with a TTL is
+/// attached to a lease for its remaining time. etcd starts at a higher revision, so resumed watches
+/// fail with a compaction error and their clients reload the keys.
+///
+/// History, users, roles, tokens, quotas, settings and idempotency keys are not exported.
 #[derive(Args)]
 pub struct EtcdExportArgs {
-    /// The file for `etcdutl snapshot restore`, which is replaced only by a complete snapshot
+    /// The output file for `etcdutl snapshot restore`. An existing file is only replaced once the
+    /// snapshot is complete
     file: PathBuf,
 }
 
@@ -160,5 +162,5 @@ impl DeadlineLeases {
 fn changed() -> Failure {
     FailureCode::Condition
         .because("Axon changed during the export: a client wrote to it, or a lease expired")
-        .hint("stop all clients, and repeat the command")
+        .hint("stop all clients, and run the command again")
 }

@@ -135,7 +135,7 @@ impl<'a, Source: MirrorSide, Target: MirrorSide> Mirror<'a, Source, Target> {
             if !has_caught_up && position >= revision_at_start {
                 has_caught_up = true;
                 let text = format!(
-                    "{} follows {} from revision {position} on",
+                    "{} is following {} from revision {position}",
                     Target::NAME,
                     Source::NAME
                 );
@@ -233,13 +233,13 @@ impl<'a, Source: MirrorSide, Target: MirrorSide> Mirror<'a, Source, Target> {
             let found = self.target.ttl(lease).await?.unwrap_or(ttl);
             if found < ttl || found > ttl + TTL_ROUNDING {
                 let text = format!(
-                    "the lease {lease} lasts {ttl:?} in {}, and {found:?} in {}",
+                    "lease {lease} has a TTL of {ttl:?} in {}, but {found:?} in {}",
                     Source::NAME,
                     Target::NAME
                 );
                 return Err(FailureCode::Condition
                     .because(text)
-                    .hint("let its client use a new lease"));
+                    .hint("have the client that owns this lease create a new one"));
             }
         }
         Ok(())
@@ -249,7 +249,7 @@ impl<'a, Source: MirrorSide, Target: MirrorSide> Mirror<'a, Source, Target> {
     pub async fn compare_keys(&self, at: Revision) -> Result {
         let Some(key) = self.first_difference(at).await? else { return Ok(()) };
 
-        let text = format!("etcd and Axon differ in the key {} at revision {at}", quoted(&key));
+        let text = format!("etcd and Axon disagree on key {} at revision {at}", quoted(&key));
         Err(FailureCode::Condition.because(text).hint(Self::advice()))
     }
 
@@ -312,8 +312,8 @@ impl<'a, Source: MirrorSide, Target: MirrorSide> Mirror<'a, Source, Target> {
 
     fn advice() -> String {
         format!(
-            "either {} was restored, or a write or an expired lease has changed {}; after a switch, \
-             `axon migrate export` still leads back to etcd",
+            "either {} was restored, or a write or an expired lease has changed {}; after a \
+             switch, you can still return to etcd with `axon migrate export`",
             Source::NAME,
             Target::NAME
         )
@@ -323,7 +323,7 @@ impl<'a, Source: MirrorSide, Target: MirrorSide> Mirror<'a, Source, Target> {
 /// Returns the error for two stores that have made different revisions.
 pub fn diverged(revision: Revision) -> Failure {
     FailureCode::Condition
-        .because(format!("etcd and Axon have diverged at revision {revision} or before"))
+        .because(format!("etcd and Axon have diverged at revision {revision} or earlier"))
 }
 
 /// Returns the error for a source that no longer has a revision.

@@ -52,11 +52,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
-/// Move a running etcd cluster to Axon, roll that back, or export to a new etcd
+/// Migrate a running etcd cluster to Axon, roll back, or export to a new etcd cluster
 ///
-/// Revisions, versions, leases, roles, users and passwords are kept, so clients need no restart.
-/// Run `copy --back`, and `switch` beside it when you are ready.
-/// It needs the role root in etcd, and all permissions in Axon.
+/// Revisions, versions, leases, roles, users and passwords are preserved, so you don't have to
+/// restart your clients. Start `copy --back` and leave it running. When you are ready, run `switch`
+/// in another terminal. You need the root role in etcd and all permissions in Axon.
 #[derive(Args)]
 pub struct MigrateArgs {
     #[command(subcommand)]
@@ -67,27 +67,28 @@ pub struct MigrateArgs {
 
 #[derive(Subcommand)]
 enum MigrateCommand {
-    /// List what Axon could not take from etcd; changes nothing
+    /// Check for problems that would prevent a migration, without changing anything
     Check,
-    /// Copy etcd into a new cluster, and follow it until the switch
+    /// Copy etcd's data into a new cluster and keep it in sync until the switch
     ///
-    /// Meanwhile Axon serves only local reads, and no lease expires in it. After an interruption,
-    /// repeat the command.
+    /// Until the switch, Axon only serves local reads and doesn't expire leases. If the command is
+    /// interrupted, run it again to resume.
     Copy {
-        /// After the switch, go on as `axon migrate back`
+        /// After the switch, continue with `axon migrate back`
         #[arg(long)]
         back: bool,
     },
-    /// Show which store takes the writes, and how far the other one is behind
+    /// Show which store is accepting writes and how far behind the other is
     Status,
     Switch(switch::Switch),
-    /// Keep the rollback window open: repeat Axon's writes in etcd, until `switch --back`
+    /// Replicate Axon's writes to etcd so that you can roll back with `switch --back`
     ///
-    /// It also keeps etcd's leases alive. While it is not running, the window closes for good as
-    /// soon as a lease with keys expires in etcd, or Axon compacts a revision that etcd lacks. After
-    /// that, use `axon migrate export`.
+    /// This command also keeps etcd's leases alive. If it isn't running, the rollback window closes
+    /// permanently as soon as a lease with keys expires in etcd, or Axon compacts a revision that
+    /// etcd hasn't received. After that, use `axon migrate export` to return to etcd.
     Back,
-    /// Stop following etcd: Axon takes writes with what it has, without etcd's users
+    /// Stop following etcd and accept writes, keeping the data copied so far. etcd's users are not
+    /// copied
     Abort(Consent),
     Prefix(prefix::Prefix),
     Export(export::EtcdExportArgs),
@@ -96,11 +97,11 @@ enum MigrateCommand {
 #[derive(Args)]
 #[command(next_help_heading = "Options for etcd", about = None, long_about = None)]
 struct EtcdOptions {
-    /// The addresses of etcd: HOST:PORT or https://HOST:PORT
+    /// The etcd endpoints, as HOST:PORT or https://HOST:PORT
     #[arg(long, global = true, value_name = "ADDRESS,...", value_delimiter = ',')]
     #[arg(env = "ETCDCTL_ENDPOINTS", hide_env_values = true)]
     etcd: Vec<String>,
-    /// etcd's CA, in PEM
+    /// etcd's CA certificate, in PEM format
     #[arg(
         long,
         global = true,
@@ -109,19 +110,20 @@ struct EtcdOptions {
         hide_env_values = true
     )]
     etcd_ca: Option<PathBuf>,
-    /// A client certificate for etcd, in PEM
+    /// A client certificate for etcd, in PEM format
     #[arg(long, global = true, value_name = "FILE", env = "ETCDCTL_CERT", hide_env_values = true)]
     etcd_cert: Option<PathBuf>,
-    /// The private key of --etcd-cert
+    /// The private key for --etcd-cert
     #[arg(long, global = true, value_name = "FILE", env = "ETCDCTL_KEY", hide_env_values = true)]
     etcd_key: Option<PathBuf>,
-    /// Sign in to etcd as this user, or with USER:PASSWORD
+    /// The etcd user to sign in as: USER or USER:PASSWORD
     #[arg(long, global = true, value_name = "USER", env = "ETCDCTL_USER", hide_env_values = true)]
     etcd_user: Option<String>,
-    /// Read that password from a file instead of ETCDCTL_PASSWORD or a prompt; - for standard input
+    /// Read the etcd password from a file (- for standard input) instead of ETCDCTL_PASSWORD or a
+    /// prompt
     #[arg(long, global = true, value_name = "FILE")]
     etcd_password_file: Option<PathBuf>,
-    /// Where to store etcd's snapshot while it is read
+    /// The directory in which to store etcd's snapshot temporarily
     #[arg(long, global = true, value_name = "DIR", default_value = ".")]
     snapshot_dir: PathBuf,
 }
@@ -151,7 +153,7 @@ impl MigrateArgs {
 impl EtcdOptions {
     fn connect(&self) -> Result<Etcd> {
         if self.etcd.is_empty() {
-            let text = "etcd's addresses are missing";
+            let text = "no etcd endpoints were specified";
             return Err(FailureCode::Usage
                 .because(text)
                 .hint("pass --etcd, or set ETCDCTL_ENDPOINTS"));
@@ -173,8 +175,9 @@ impl EtcdOptions {
                 let identity = Identity::from_pem(terminal::read(cert)?, terminal::read(key)?);
                 Ok(Some(tls_with_ca(ca)?.identity(identity)))
             }
-            _ => Err(FailureCode::Usage
-                .because("--etcd-cert and --etcd-key need each other, and --etcd-ca")),
+            _ => Err(FailureCode::Usage.because(
+                "--etcd-cert and --etcd-key must be used together, and require --etcd-ca",
+            )),
         }
     }
 
@@ -186,9 +189,7 @@ impl EtcdOptions {
 
         let password = match (&self.etcd_password_file, std::env::var("ETCDCTL_PASSWORD")) {
             (None, Ok(password)) => password,
-            (file, _) => {
-                terminal::password(file.as_deref(), &format!("Password of {user} in etcd"))?
-            }
+            (file, _) => terminal::password(file.as_deref(), &format!("etcd password for {user}"))?,
         };
         Ok(Some(AuthenticateRequest { name: user.clone(), password }))
     }
@@ -212,7 +213,7 @@ async fn check(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
     let users = snapshot.accounts()?.users.len() as u64;
     let leases = snapshot.leases()?.len() as u64;
     let words = format!(
-        "everything fits: {} up to revision {}, {} and {}",
+        "ready to migrate: {} up to revision {}, {} and {}",
         size(snapshot.bytes()),
         snapshot.revision(),
         counted(leases, "lease"),
@@ -223,14 +224,15 @@ async fn check(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
 
 async fn abort(axon: &Axon, consent: &Consent) -> Result {
     let keys = match axon.migration().await?.phase {
-        MigrationPhase::Copying => "a part of etcd's keys",
+        MigrationPhase::Copying => "only some of etcd's keys",
         MigrationPhase::Following => "etcd's keys",
         MigrationPhase::None | MigrationPhase::Switched => {
-            return axon.done(&json!({ "primary": "axon" }), "Axon follows no etcd");
+            return axon
+                .done(&json!({ "primary": "axon" }), "Axon is not following an etcd cluster");
         }
     };
 
-    let action = format!("stop following etcd, and take writes with {keys}");
+    let action = format!("stop following etcd and accept writes with {keys}");
     if !consent.confirm(axon, action).await? {
         return Ok(());
     }
@@ -238,6 +240,6 @@ async fn abort(axon: &Axon, consent: &Consent) -> Result {
 
     let revision = axon.migration().await?.revision;
     let words =
-        format!("Axon takes writes from revision {revision} on; etcd's users were not copied");
+        format!("Axon is accepting writes as of revision {revision}; etcd's users were not copied");
     axon.done(&json!({ "primary": "axon", "revision": revision }), words)
 }

@@ -18,24 +18,25 @@ use futures_util::TryStreamExt;
 use std::cmp::Ordering;
 use tonic::Status;
 
-/// Copy the keys with a prefix into a cluster that is in use
+/// Copy a prefix from etcd into a cluster that is already in use
 ///
-/// It keeps keys and values, but no revisions, versions, leases or users. Programs that remember a
-/// revision, as Kubernetes does, must be restarted.
+/// Copies keys and values, but not revisions, versions, leases or users. You must restart
+/// applications that keep track of revisions, such as Kubernetes.
 ///
-/// Stop the programs that write these keys first: later changes are not copied. You can repeat the
-/// command until the programs use Axon. After that, it would overwrite their writes.
+/// First stop the applications that write these keys, because later changes are not copied. You can
+/// run the command again until the applications start using Axon. After that, it would overwrite
+/// their writes.
 #[derive(Args)]
 pub struct Prefix {
-    /// The prefix; '' for all keys. Axon's other keys are left alone
+    /// The prefix to copy, or '' for all keys. Other keys in Axon are not affected
     #[arg(value_name = "PREFIX")]
     keys: Raw,
     #[command(flatten)]
     _implied: ImpliedPrefix,
-    /// Delete keys that only Axon has. By default they are an error
+    /// Delete keys that exist only in Axon, instead of reporting an error
     #[arg(long)]
     delete: bool,
-    /// Also copy keys with a lease, as keys that never expire
+    /// Also copy keys that have a lease. The copies never expire
     #[arg(long)]
     leased: bool,
     #[command(flatten)]
@@ -103,7 +104,7 @@ impl PrefixImport<'_> {
     fn summary(&self, revision: Revision) -> String {
         let changes = counted(self.writer.written, "change");
         let with_lease = counted(self.with_lease, "key");
-        let fate = if self.options.leased { "copied without it" } else { "left out" };
+        let fate = if self.options.leased { "made permanent" } else { "skipped" };
         format!("copied revision {revision} with {changes}; {with_lease} with a lease {fate}")
     }
 
@@ -180,9 +181,8 @@ impl PrefixImport<'_> {
                 self.writer.write(present.key, None, Expiry::Never).await
             }
             (None, Some(present)) => {
-                let text =
-                    format!("Axon has the key {}, which etcd does not have", quoted(&present.key));
-                Err(FailureCode::Condition.because(text).hint("--delete removes such keys"))
+                let text = format!("key {} exists in Axon but not in etcd", quoted(&present.key));
+                Err(FailureCode::Condition.because(text).hint("pass --delete to remove such keys"))
             }
             (None, None) => Ok(()),
         }

@@ -50,7 +50,9 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
     etcd_revision?;
     verify_source(etcd, &status).await?;
     if status.phase == MigrationPhase::Switched && etcd.ttl(WRITER_LEASE).await?.is_none() {
-        terminal::say("warning: no `axon migrate back` keeps the rollback window open");
+        terminal::say(
+            "warning: `axon migrate back` is not running, so the rollback window may close",
+        );
     }
 
     // A lag means nothing if both have taken writes, so fail if the stores have diverged.

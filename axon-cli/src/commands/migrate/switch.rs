@@ -39,20 +39,21 @@ const SMALL_LAG: Duration = Duration::from_millis(500);
 const LAG_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Let Axon take the writes, or etcd again
+/// Switch writes from etcd to Axon, or back to etcd
 ///
-/// Compares all keys while the clients still run, and then asks you to stop them. It gives each
-/// lease its full time, and switches once the old store no longer changes: point the clients to
-/// the new store then. If it fails, `axon migrate status` shows which store takes the writes.
+/// Compares all keys while your clients are still running, and then asks you to stop the clients.
+/// The command renews every lease and switches once the old store has stopped changing. You can
+/// then point your clients to the new store. If the switch fails, run `axon migrate status` to see
+/// which store is accepting writes.
 #[derive(Args)]
 pub struct Switch {
-    /// Switch from Axon to etcd, which `axon migrate back` has kept current
+    /// Switch from Axon back to etcd. `axon migrate back` must have kept etcd up to date
     #[arg(long)]
     back: bool,
-    /// Stop the clients with this shell command, instead of asking
+    /// Run this shell command to stop the clients, instead of prompting
     #[arg(long, value_name = "COMMAND", conflicts_with = "yes")]
     stop_clients: Option<String>,
-    /// Do not ask: the clients are stopped already
+    /// Don't prompt, because the clients are already stopped
     #[arg(short, long)]
     yes: bool,
 }
@@ -63,18 +64,16 @@ impl Switch {
         if let MigrationPhase::None | MigrationPhase::Copying = status.phase {
             let has_begun = status.phase == MigrationPhase::Copying;
             let text = if has_begun {
-                "etcd's snapshot is not copied yet"
+                "etcd's snapshot has not been copied yet"
             } else {
-                "no migration has begun"
+                "no migration has been started"
             };
-            return Err(FailureCode::Condition
-                .because(text)
-                .hint("`axon migrate copy` comes first"));
+            return Err(FailureCode::Condition.because(text).hint("run `axon migrate copy` first"));
         }
 
         let is_on_axon = status.phase == MigrationPhase::Switched;
         let primary = if is_on_axon { "Axon" } else { "etcd" };
-        interrupt::set_state(format!("nothing was switched: {primary} takes the writes"));
+        interrupt::set_state(format!("nothing was switched: {primary} is still accepting writes"));
         verify_source(etcd, &status).await?;
 
         if self.back && is_on_axon {
@@ -93,7 +92,7 @@ impl Switch {
         }
 
         let document = json!({ "primary": primary.to_lowercase() });
-        axon.done(&document, format_args!("{primary} takes the writes already"))
+        axon.done(&document, format_args!("{primary} is already accepting writes"))
     }
 
     async fn to_axon(&self, etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
@@ -110,7 +109,8 @@ impl Switch {
             report_kept_users(&accounts, axon).await?;
             if etcd.auth_revision().await?.is_none() {
                 terminal::say(
-                    "warning: this etcd does not report changes of users: change none from now on",
+                    "warning: this version of etcd does not report changes to users, so don't \
+                     change any users until the switch is complete",
                 );
             }
         }
@@ -118,11 +118,11 @@ impl Switch {
         let revision = self.hand_over(Mirror::new(etcd, axon)).await?;
         // `accounts` was read before the hand-over. Axon would miss any change since then.
         if etcd.auth_revision().await?.is_some_and(|current| current != auth_revision) {
-            let text = "etcd's users or roles have changed meanwhile";
-            return Err(FailureCode::Condition.because(text).hint("repeat the command"));
+            let text = "etcd's users or roles changed during the switch";
+            return Err(FailureCode::Condition.because(text).hint("run the command again"));
         }
 
-        interrupt::set_state("`axon migrate status` shows whether it was switched");
+        interrupt::set_state("run `axon migrate status` to see whether the switch completed");
         let users = counted(accounts.users.len() as u64, "user");
         axon.migrate(Step::Finish { revision, accounts }).await?;
 
@@ -147,13 +147,13 @@ impl Switch {
 
         // Axon begins to follow etcd again. That step fails if Axon has taken a write after
         // `revision`, and makes it refuse all further ones.
-        interrupt::set_state("`axon migrate status` shows whether it was switched");
+        interrupt::set_state("run `axon migrate status` to see whether the switch completed");
         let migration = Migration { source, start_revision: revision };
         axon.migrate(Step::Begin { migration, revision }).await?;
 
         // A client that was not stopped may have renewed its lease in Axon until now. That lease
         // must not end in etcd while the client still relies on it.
-        interrupt::set_state("the switch was made: point the clients to etcd");
+        interrupt::set_state("the switch is complete: point the clients to etcd");
         etcd.renew_leases().await?;
 
         let words = format!("switched at revision {revision}: point the clients to etcd");
@@ -172,7 +172,7 @@ impl Switch {
         let compared = source.revision().await?;
         wait_for_revision(target, compared).await?;
         mirror.compare_keys(compared).await?;
-        terminal::say(format_args!("all keys are equal at revision {compared}"));
+        terminal::say(format_args!("all keys match at revision {compared}"));
 
         // Catch up with what was written meanwhile, so that little is left for the pause. Leases
         // are only added here: the mirror still applies revisions, which could attach a key to a
@@ -206,15 +206,15 @@ impl Switch {
             if self.yes {
                 return Ok(());
             }
-            return terminal::confirm(&format!(
-                "Stop all clients of {store} now. Are they stopped?"
-            ));
+            return terminal::confirm(&format!("Stop all {store} clients now. Have they stopped?"));
         };
 
-        interrupt::set_state(format!("nothing was switched: let the clients use {store} again"));
+        interrupt::set_state(format!("nothing was switched: point the clients back to {store}"));
         let status = Command::new("sh").args(["-c", command]).status().await?;
         if !status.success() {
-            return Err(FailureCode::Failed.because(format!("--stop-clients has failed: {status}")));
+            return Err(
+                FailureCode::Failed.because(format!("the --stop-clients command failed: {status}"))
+            );
         }
         Ok(())
     }
@@ -261,8 +261,8 @@ async fn check_no_deadlines(axon: &Axon) -> Result {
 /// Fails if `source` has left `revision`.
 async fn verify_unchanged<Source: MirrorSide>(source: &Source, revision: Revision) -> Result {
     if source.revision().await? != revision {
-        let text = format!("{} still changes", Source::NAME);
-        return Err(FailureCode::Condition.because(text).hint("stop all its clients"));
+        let text = format!("{} is still receiving writes", Source::NAME);
+        return Err(FailureCode::Condition.because(text).hint("stop all clients and try again"));
     }
     Ok(())
 }
@@ -285,7 +285,7 @@ async fn wait_for_small_lag<Source: MirrorSide, Target: MirrorSide>(
         }
     }
 
-    let text = format!("`{}` does not keep up with {}", Target::FOLLOW_COMMAND, Source::NAME);
+    let text = format!("`{}` cannot keep up with {}", Target::FOLLOW_COMMAND, Source::NAME);
     Err(FailureCode::Condition
         .because(text)
         .hint("switch when there are fewer writes, or stop the clients first"))
@@ -298,7 +298,7 @@ async fn wait_for_revision<Target: MirrorSide>(target: &Target, revision: Revisi
 
     while position < revision {
         if Instant::now() >= deadline {
-            let text = format!("{} stays at revision {position} of {revision}", Target::NAME);
+            let text = format!("{} is stuck at revision {position} of {revision}", Target::NAME);
             let hint = format!("`{}` must be running", Target::FOLLOW_COMMAND);
             return Err(FailureCode::Condition.because(text).hint(hint));
         }
