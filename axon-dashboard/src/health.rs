@@ -26,12 +26,15 @@ impl Node {
 
     /// Returns why the node does not take part in the cluster, if the launcher knows a reason.
     fn absence(&self) -> Option<String> {
-        let exit = self.exit.as_ref().map(|exit| exit.text.clone());
+        // After an exit, `error` also quotes the log, which is too much detail for a finding.
+        let exit = self.exit.as_ref().map(|exit| format!("its process {}", exit.text));
         Some(match self.state {
             State::Running | State::Decommissioning | State::Unreachable => return None,
             State::Stopped | State::Stopping | State::Removed => "it was stopped".into(),
             State::Unhealthy => "it is running, but not responding".into(),
-            State::Crashed => self.error.clone().or(exit).unwrap_or_else(|| "it has exited".into()),
+            State::Crashed => {
+                exit.or_else(|| self.error.clone()).unwrap_or_else(|| "it has exited".into())
+            }
             State::Starting if self.failures > 0 => exit.unwrap_or_else(|| "it is starting".into()),
             State::Starting => "it is starting".into(),
         })

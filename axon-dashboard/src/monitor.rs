@@ -636,8 +636,8 @@ impl Monitor {
 
     /// Sends a test alert. Cancel safe.
     pub async fn test_alert(&self) -> Delivery {
-        let causes = vec!["This is a test alert".to_owned()];
-        self.send(&Incident { causes, ..Incident::new("test", now()) }).await
+        let cause = "This is a test alert".to_owned();
+        self.send(&Incident { cause, ..Incident::new("test", now()) }).await
     }
 
     /// Returns the settings of alerts.
@@ -671,7 +671,7 @@ impl Monitor {
     pub fn acknowledge(&self, id: u64, actor: &str) -> Option<Incident> {
         let incident = self.incidents.lock().acknowledge(id, actor)?;
 
-        let text = format!("acknowledged an incident: {}", incident.causes.join("; "));
+        let text = format!("acknowledged an incident: {}", incident.cause);
         let event = Event::new(Severity::Info, "incident", text).actor(actor);
         self.events.record(Event { node: incident.node.clone(), ..event });
         self.update();

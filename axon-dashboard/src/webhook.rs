@@ -107,7 +107,7 @@ impl Webhook {
                 "incident": incident,
             }),
             WebhookFormat::Slack => {
-                // A cause may quote a log, and Slack reads `<!channel>` as a mention.
+                // A cause may quote an error, and Slack reads `<!channel>` as a mention.
                 let escaped = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
                 json!({ "text": escaped })
             }
@@ -138,21 +138,21 @@ async fn tls_config() -> Result<ClientConfig, BoxError> {
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
 
-/// Returns the causes of `incident`, with its duration or the next step.
+/// Returns the cause of `incident`, with its duration or the next step.
 fn describe(incident: &Incident) -> String {
-    let causes = incident.causes.join("; ");
+    let cause = &incident.cause;
     match (incident.ended, &incident.next_step) {
         (Some(ended), _) => {
             let seconds = ended.saturating_sub(incident.started) / 1_000;
-            format!("Resolved after {seconds} s: {causes}")
+            format!("Resolved after {seconds} s: {cause}")
         }
-        (None, Some(next_step)) => format!("{causes}. Next: {next_step}"),
-        (None, None) => causes,
+        (None, Some(next_step)) => format!("{cause}. Next: {next_step}"),
+        (None, None) => cause.clone(),
     }
 }
 
 fn alertmanager_message(cluster: &str, text: &str, incident: &Incident) -> Value {
-    let Incident { kind, node, started, ended, causes, .. } = incident;
+    let Incident { kind, node, started, ended, cause, .. } = incident;
     let firing_max = if kind == "test" { TEST_FIRING_MAX } else { FIRING_MAX };
     let ends = ended.unwrap_or(started.saturating_add(firing_max));
 
@@ -164,7 +164,7 @@ fn alertmanager_message(cluster: &str, text: &str, incident: &Incident) -> Value
                 "node": node.as_deref().unwrap_or_default(),
                 "severity": severity,
             },
-            "annotations": { "summary": causes.join("; "), "description": text },
+            "annotations": { "summary": cause, "description": text },
             "startsAt": rfc3339(*started),
             "endsAt": rfc3339(ends),
         })
@@ -201,7 +201,7 @@ mod tests {
             let fields = json!({
                 "id": 7, "kind": "no_quorum", "outage": true, "refuted": false,
                 "severity": "error", "started": 1_000, "ended": ended,
-                "causes": ["node2: <!channel>"], "failed_requests": 0, "next_step": "Read its log",
+                "cause": "node2: <!channel>", "failed_requests": 0, "next_step": "Read its log",
             });
             serde_json::from_value(fields).unwrap()
         };

@@ -386,8 +386,8 @@ pub struct Incident {
     pub started: u64,
     /// When it was resolved; null while it is ongoing.
     pub ended: Option<u64>,
-    /// What happened, a sentence each; the first is the cause.
-    pub causes: Vec<String>,
+    /// Why the incident began, in one sentence.
+    pub cause: String,
     /// Requests that failed with a 5xx status during the incident.
     pub failed_requests: u64,
     /// The suggested next step; null once it has ended.

@@ -121,6 +121,18 @@ fn a_process_that_has_ended_is_missing_before_the_members_notice() {
 }
 
 #[test]
+fn the_finding_of_a_crash_does_not_quote_the_log() {
+    let mut test = nodes(3, 0, 3, true);
+    let node = test.manage("node3", State::Crashed);
+    let text = "exited (code 9)".to_owned();
+    node.error = Some(format!("{text}: ERROR the last line of the log"));
+    node.exit = Some(crate::wire::Exit { code: Some(9), text, at: 0, lines: Vec::new() });
+
+    let cluster = test.assess().cluster;
+    assert_eq!(cluster.findings[1].text, "node3 is unreachable: its process exited (code 9)");
+}
+
+#[test]
 fn the_nodes_are_the_processes_and_all_other_members() {
     let mut test = nodes(4, 0, 3, true);
     test.manage("node2", State::Running);

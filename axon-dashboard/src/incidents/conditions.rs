@@ -14,7 +14,7 @@ pub(crate) struct Condition {
     pub(super) node: Option<String>,
     pub(super) is_outage: bool,
     pub(super) severity: Severity,
-    pub(super) causes: Vec<String>,
+    pub(super) cause: String,
     pub(super) next_step: String,
     /// How long the condition must hold before it opens an incident.
     pub(super) pending_for: u64,
@@ -32,10 +32,10 @@ pub(crate) fn conditions(observer: Option<&str>, cluster: &Cluster) -> Vec<Condi
 
         // The finding of an outage is named after the health state, such as `no_quorum`.
         let is_outage = finding.kind == cluster.health.as_str();
-        let causes = if is_outage {
-            outage_causes(observer, cluster, finding)
+        let cause = if is_outage && cluster.health == HealthState::NoQuorum {
+            lost_quorum_cause(observer, cluster)
         } else {
-            vec![finding.text.clone()]
+            finding.text.clone()
         };
 
         // Without a quorum, the outage names the missing members, so they open no incidents of
@@ -48,7 +48,7 @@ pub(crate) fn conditions(observer: Option<&str>, cluster: &Cluster) -> Vec<Condi
             node: finding.member.clone(),
             is_outage,
             severity,
-            causes,
+            cause,
             next_step: finding.remedy.clone(),
             pending_for: pending_seconds.saturating_mul(SECOND),
         });
@@ -60,23 +60,27 @@ fn is_missing_member(finding: &Finding) -> bool {
     finding.kind == "member_unreachable"
 }
 
-/// Returns the voters that are missing, and then the `outage` itself.
-fn outage_causes(observer: Option<&str>, cluster: &Cluster, outage: &Finding) -> Vec<String> {
-    let is_of_voter = |finding: &Finding| {
-        finding.member.as_ref().is_some_and(|name| cluster.voters.contains(name))
+/// Returns a sentence that names the voters whose absence cost the cluster its quorum.
+fn lost_quorum_cause(observer: Option<&str>, cluster: &Cluster) -> String {
+    let mut missing: Vec<&str> = Vec::new();
+    for finding in &cluster.findings {
+        if let Some(name) = &finding.member
+            && is_missing_member(finding)
+            && cluster.voters.contains(name)
+        {
+            missing.push(name);
+        }
+    }
+
+    let voters = match missing.as_slice() {
+        [] => "a majority of the voters".to_owned(),
+        [only] => (*only).to_owned(),
+        [others @ .., last] => format!("{} and {last}", others.join(", ")),
     };
-    let missing = cluster
-        .findings
-        .iter()
-        .filter(|finding| is_missing_member(finding) && is_of_voter(finding));
-    let mut causes: Vec<_> = missing.map(|finding| finding.text.clone()).collect();
 
     // A node that is cut off cannot know whether the others have a quorum.
-    causes.push(match observer {
-        Some(name) if cluster.health == HealthState::NoQuorum => {
-            format!("{}, as seen from {name}", outage.text)
-        }
-        _ => outage.text.clone(),
-    });
-    causes
+    match observer {
+        Some(name) => format!("{name} lost the quorum because it could not reach {voters}"),
+        None => format!("the cluster lost its quorum because {voters} became unreachable"),
+    }
 }

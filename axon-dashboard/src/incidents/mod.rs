@@ -27,7 +27,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 const INCIDENTS_MAX: usize = 100;
-const CAUSES_MAX: usize = 10;
 const CAUSE_BYTES_MAX: usize = 300;
 
 /// An incident ends when its condition has been absent for this long. If the condition returns
@@ -54,7 +53,7 @@ impl Incident {
             node: None,
             started,
             ended: None,
-            causes: Vec::new(),
+            cause: String::new(),
             failed_requests: 0,
             next_step: None,
             acknowledged_by: None,
@@ -112,7 +111,7 @@ impl Incident {
         let was_only_cut_off = outage_time <= GAP_MIN + SKEW && covered_time >= GAP_MIN;
         if was_only_cut_off {
             self.refuted = true;
-            self.causes = vec!["this node was cut off, while the others took writes".into()];
+            self.cause = "this node was cut off while the others kept accepting writes".into();
         } else if !uncovered.is_empty() {
             self.started = uncovered.start;
             self.ended = Some(uncovered.end);
@@ -123,16 +122,6 @@ impl Incident {
     fn extend(&mut self, condition: &Condition) {
         self.severity = self.severity.max(condition.severity);
         self.next_step = Some(condition.next_step.clone());
-
-        // Only an outage collects causes. The texts of other conditions contain numbers that change
-        // all the time, so the list would fill up with variants of one cause.
-        let limit = if self.outage { CAUSES_MAX } else { 1 };
-        for cause in &condition.causes {
-            let cause = cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned();
-            if self.causes.len() < limit && !self.causes.contains(&cause) {
-                self.causes.push(cause);
-            }
-        }
     }
 
     /// Adds what another monitor knows. Repeating it changes nothing.
@@ -149,9 +138,6 @@ impl Incident {
         self.severity = self.severity.max(other.severity);
         self.failed_requests = self.failed_requests.max(other.failed_requests);
         self.acknowledged_by = self.acknowledged_by.take().or(other.acknowledged_by);
-        if other.causes.len() > self.causes.len() {
-            self.causes = other.causes;
-        }
     }
 }
 
@@ -251,7 +237,7 @@ impl Incidents {
     /// Notes that `condition` holds `now`. Continues its incident, or opens one if the condition
     /// has held for long enough.
     fn hold(&mut self, now: u64, condition: &Condition) {
-        let Condition { kind, node, is_outage, .. } = condition.clone();
+        let Condition { kind, node, is_outage, cause, .. } = condition.clone();
         let first = ActiveCondition { since: now, is_outage, failed_requests: 0 };
         let holding = *self.holding.entry((kind.clone(), node.clone())).or_insert(first);
 
@@ -264,6 +250,7 @@ impl Incidents {
             None => self.push(Incident {
                 node,
                 outage: is_outage,
+                cause: cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned(),
                 failed_requests: holding.failed_requests,
                 ..Incident::new(&kind, holding.since)
             }),
@@ -316,7 +303,7 @@ impl Incidents {
             outage: true,
             severity: Severity::Error,
             ended: Some(gap.end),
-            causes: vec!["no majority of the voters was running".into()],
+            cause: "a majority of the voters was down".into(),
             ..Incident::new(HealthState::NoQuorum.as_str(), gap.start)
         };
         self.change(|this| this.push(outage));

@@ -60,7 +60,7 @@ fn a_restart_and_an_election_are_no_incident() {
 }
 
 #[test]
-fn a_lost_quorum_is_one_outage_with_its_causes() {
+fn a_lost_quorum_is_one_outage_with_one_cause() {
     let mut monitor = monitor();
     show(&mut monitor, 0..2, &up(2));
     show(&mut monitor, 2..3, &up(1));
@@ -77,8 +77,7 @@ fn a_lost_quorum_is_one_outage_with_its_causes() {
         (outage.severity, outage.failed_requests, &outage.next_step),
         (Severity::Error, 7, &None)
     );
-    let lost = "no quorum: 1 of 3 voters are reachable, 2 needed, as seen from node1";
-    assert_eq!(outage.causes, ["node2 is unreachable", "node3 is unreachable", lost]);
+    assert_eq!(outage.cause, "node1 lost the quorum because it could not reach node2 and node3");
 
     assert!(outage.is_open(), "until it is acknowledged");
     assert!(!monitor.acknowledge(outage.id, "ada").unwrap().is_open());

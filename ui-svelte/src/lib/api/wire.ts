@@ -534,9 +534,9 @@ export type Incident = {
 	 */
 	ended: number | null;
 	/**
-	 * What happened, a sentence each; the first is the cause.
+	 * Why the incident began, in one sentence.
 	 */
-	causes: Array<string>;
+	cause: string;
 	/**
 	 * Requests that failed with a 5xx status during the incident.
 	 */
