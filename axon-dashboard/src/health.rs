@@ -171,7 +171,10 @@ impl<'a> Reports<'a> {
         node.snapshot = Some(status.checkpoint_index.0);
         node.purged = Some(status.purged_index.0);
 
-        node.sync_p99_ms = Some(fractional_millis(status.sync_p99));
+        // A node that has not synced recently reports zero, which is not a measurement.
+        if !status.sync_p99.is_zero() {
+            node.sync_p99_ms = Some(fractional_millis(status.sync_p99));
+        }
         node.rss = own.rss;
         node.disk = Some(own.disk);
         node.disk_free = status.disk.map(|disk| disk.free);

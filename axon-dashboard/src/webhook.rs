@@ -201,7 +201,7 @@ mod tests {
             let fields = json!({
                 "id": 7, "kind": "no_quorum", "outage": true, "refuted": false,
                 "severity": "error", "started": 1_000, "ended": ended,
-                "cause": "node2: <!channel>", "failed_requests": 0, "next_step": "Read its log",
+                "cause": "node2: <!channel>", "next_step": "Read its log",
             });
             serde_json::from_value(fields).unwrap()
         };

@@ -388,8 +388,9 @@ pub struct Incident {
     pub ended: Option<u64>,
     /// Why the incident began, in one sentence.
     pub cause: String,
-    /// Requests that failed with a 5xx status during the incident.
-    pub failed_requests: u64,
+    /// A lower bound on the requests that failed during an outage, because only the nodes that
+    /// respond can count them. Null if none were counted.
+    pub failed_requests: Option<u64>,
     /// The suggested next step; null once it has ended.
     pub next_step: Option<String>,
     pub acknowledged_by: Option<String>,

@@ -124,9 +124,9 @@ fn a_process_that_has_ended_is_missing_before_the_members_notice() {
 fn the_finding_of_a_crash_does_not_quote_the_log() {
     let mut test = nodes(3, 0, 3, true);
     let node = test.manage("node3", State::Crashed);
-    let text = "exited (code 9)".to_owned();
-    node.error = Some(format!("{text}: ERROR the last line of the log"));
-    node.exit = Some(crate::wire::Exit { code: Some(9), text, at: 0, lines: Vec::new() });
+    let exited = "exited (code 9)".to_owned();
+    node.error = Some(format!("{exited}: ERROR the last line of the log"));
+    node.exit = Some(crate::wire::Exit { code: Some(9), text: exited, at: 0, lines: Vec::new() });
 
     let cluster = test.assess().cluster;
     assert_eq!(cluster.findings[1].text, "node3 is unreachable: its process exited (code 9)");
@@ -153,6 +153,15 @@ fn the_nodes_are_the_processes_and_all_other_members() {
         ]
     );
     assert_eq!((cluster.online, cluster.voters.len()), (3, 4));
+}
+
+#[test]
+fn the_sync_latency_of_an_idle_node_is_unknown() {
+    let mut test = nodes(3, 0, 3, true);
+    test.report("node1").status.sync_p99 = Duration::from_millis(2);
+
+    let nodes = test.assess().nodes;
+    assert_eq!((nodes[0].sync_p99_ms, nodes[1].sync_p99_ms), (Some(2.0), None));
 }
 
 #[test]

@@ -54,7 +54,7 @@ impl Incident {
             started,
             ended: None,
             cause: String::new(),
-            failed_requests: 0,
+            failed_requests: None,
             next_step: None,
             acknowledged_by: None,
             alerted: None,
@@ -251,7 +251,7 @@ impl Incidents {
                 node,
                 outage: is_outage,
                 cause: cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned(),
-                failed_requests: holding.failed_requests,
+                failed_requests: (holding.failed_requests > 0).then_some(holding.failed_requests),
                 ..Incident::new(&kind, holding.since)
             }),
         };
@@ -326,12 +326,18 @@ impl Incidents {
     /// The revision stays, so the other monitors learn the number with the next change, such as the
     /// end of the outage.
     pub(crate) fn count_failures(&mut self, failed: u64) {
+        // Nobody counts requests to a node that is down, so zero does not mean that none failed.
+        if failed == 0 {
+            return;
+        }
+
         for holding in self.holding.values_mut().filter(|holding| holding.is_outage) {
             holding.failed_requests += failed;
         }
         for incident in &mut self.shared.incidents {
             if incident.ended.is_none() && incident.outage {
-                incident.failed_requests = incident.failed_requests.saturating_add(failed);
+                let counted = incident.failed_requests.unwrap_or_default();
+                incident.failed_requests = Some(counted.saturating_add(failed));
             }
         }
     }

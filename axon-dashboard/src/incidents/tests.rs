@@ -75,7 +75,7 @@ fn a_lost_quorum_is_one_outage_with_one_cause() {
     let outage = monitor.shared.incidents[0].clone();
     assert_eq!(
         (outage.severity, outage.failed_requests, &outage.next_step),
-        (Severity::Error, 7, &None)
+        (Severity::Error, Some(7), &None)
     );
     assert_eq!(outage.cause, "node1 lost the quorum because it could not reach node2 and node3");
 
@@ -91,10 +91,12 @@ fn a_node_that_was_cut_off_withdraws_its_outage() {
     let mut other = monitor();
     show(&mut alone, 0..5, &up(3));
     show(&mut alone, 5..35, &up(1));
+    alone.count_failures(0);
     show(&mut other, 0..5, &up(3));
     show(&mut other, 5..35, &up(2));
 
     let [firing] = alone.due_alerts(35 * SECOND, 0).try_into().unwrap();
+    assert_eq!(firing.failed_requests, None);
     alone.mark_alerted(&firing);
 
     for second in 35..50 {
@@ -128,6 +130,7 @@ fn an_outage_in_which_no_monitor_ran_is_added_afterwards() {
     }
     for monitor in &monitors {
         assert_eq!(periods(monitor), [("no_quorum", 30, Some(75))]);
+        assert_eq!(monitor.shared.incidents[0].failed_requests, None);
     }
 }
 

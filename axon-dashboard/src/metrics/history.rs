@@ -106,9 +106,12 @@ impl MetricsHistory {
         self.latest.push_front(Second { reads: work.reads.clone(), writes: work.writes.clone() });
         self.latest.truncate(SECONDS_MAX);
 
-        let reads = sum_latest(self.latest.iter().map(|second| &second.reads));
-        let writes = sum_latest(self.latest.iter().map(|second| &second.writes));
-        set_percentiles(&mut work.tick, &reads, &writes);
+        // While no node responds, the latency is unknown. Earlier requests must not fill the gap.
+        if work.tick.writes.is_some() {
+            let reads = sum_latest(self.latest.iter().map(|second| &second.reads));
+            let writes = sum_latest(self.latest.iter().map(|second| &second.writes));
+            set_percentiles(&mut work.tick, &reads, &writes);
+        }
 
         let tick = work.tick.clone();
         add_to_tiers(&mut self.tiers, work);
@@ -299,6 +302,13 @@ mod tests {
             history.add(second(t * 1_000, 0, false));
         }
         assert_eq!(history.add(second(64_000, 0, false)).write_p99_ms, None);
+    }
+
+    #[test]
+    fn the_latency_is_unknown_while_no_node_responds() {
+        let mut history = history();
+        history.add(second(0, 600, false));
+        assert_eq!(history.add(Work::default()).write_p99_ms, None);
     }
 
     #[test]

@@ -70,8 +70,7 @@ async fn one_node_sends_each_alert_and_so_does_a_node_without_a_quorum() {
     assert_eq!(cluster.call("", "GET", "/ui/nodes", "").await.status, 200);
     // The first request of the Rust client for a write.
     assert_eq!(cluster.call("root", "POST", "/v1/sessions", "").await.status, 503);
-    let is_counted =
-        async || (cluster.get("/api/v1/incidents").await[0]["failed_requests"] != 0).then_some(());
+    let is_counted = async || cluster.get("/api/v1/incidents").await[0]["failed_requests"].as_u64();
     until("the outage counts the request", is_counted).await;
 }
 

@@ -538,9 +538,10 @@ export type Incident = {
 	 */
 	cause: string;
 	/**
-	 * Requests that failed with a 5xx status during the incident.
+	 * A lower bound on the requests that failed during an outage, because only the nodes that
+	 * respond can count them. Null if none were counted.
 	 */
-	failed_requests: number;
+	failed_requests: number | null;
 	/**
 	 * The suggested next step; null once it has ended.
 	 */
