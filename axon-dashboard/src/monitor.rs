@@ -667,17 +667,6 @@ impl Monitor {
         self.incidents.lock().shared().incidents.iter().rev().cloned().collect()
     }
 
-    /// Records that `actor` has acknowledged an incident; `None` when there is no such incident.
-    pub fn acknowledge(&self, id: u64, actor: &str) -> Option<Incident> {
-        let incident = self.incidents.lock().acknowledge(id, actor)?;
-
-        let text = format!("acknowledged an incident: {}", incident.cause);
-        let event = Event::new(Severity::Info, "incident", text).actor(actor);
-        self.events.record(Event { node: incident.node.clone(), ..event });
-        self.update();
-        Some(incident)
-    }
-
     /// Returns the metrics between two times, in intervals as short as they are stored.
     pub fn metrics(&self, since: u64, until: u64) -> MetricsPage {
         self.metrics.lock().page(now(), since, until)

@@ -180,7 +180,7 @@ impl Ring {
     pub(crate) fn snapshot(&self) -> Option<Snapshot> {
         let inner = self.lock();
         let cluster = inner.cluster.as_ref()?;
-        let open_incidents = inner.incidents.values().rev().filter(|incident| incident.is_open());
+        let ongoing = inner.incidents.values().rev().filter(|incident| incident.ended.is_none());
 
         Some(Snapshot {
             epoch: self.epoch,
@@ -191,7 +191,7 @@ impl Ring {
             nodes: inner.nodes.iter().map(|sent| sent.value.clone()).collect(),
             operations: inner.operations.values().rev().map(|sent| sent.value.clone()).collect(),
             events: inner.events.iter().cloned().collect(),
-            incidents: open_incidents.cloned().collect(),
+            incidents: ongoing.cloned().collect(),
             ticks: Vec::new(),
             served_by: None,
         })

@@ -393,7 +393,6 @@ pub struct Incident {
     pub failed_requests: Option<u64>,
     /// The suggested next step; null once it has ended.
     pub next_step: Option<String>,
-    pub acknowledged_by: Option<String>,
     /// The last alert about it that any monitor has sent.
     pub alerted: Option<Alert>,
 }
@@ -465,7 +464,7 @@ pub struct Snapshot {
     pub operations: Vec<Operation>,
     /// The latest 100 events.
     pub events: Vec<Event>,
-    /// The incidents that have not ended or are not acknowledged, newest first.
+    /// The ongoing incidents, newest first.
     pub incidents: Vec<Incident>,
     /// Up to 15 minutes of ticks, oldest first.
     pub ticks: Vec<Tick>,

@@ -5,8 +5,7 @@
 //! writes.
 //!
 //! * Each monitor decides by itself what is ongoing, and [merges](Incidents::merge) the lists of
-//!   the others. That is how it learns what happened while it was down, who has acknowledged an
-//!   incident, and which alerts were sent.
+//!   the others. That is how it learns what happened while it was down, and which alerts were sent.
 //! * Every monitor is prepared to send every alert, but first waits one [`ALERT_STAGGER`] for each
 //!   reachable monitor with a lower node id. So normally one monitor sends an alert, the next one
 //!   takes over if that fails, and each side of a partition sends its own.
@@ -56,14 +55,8 @@ impl Incident {
             cause: String::new(),
             failed_requests: None,
             next_step: None,
-            acknowledged_by: None,
             alerted: None,
         }
-    }
-
-    /// Returns whether the incident still needs attention: it is ongoing or unacknowledged.
-    pub(crate) fn is_open(&self) -> bool {
-        self.ended.is_none() || self.acknowledged_by.is_none()
     }
 
     /// Returns the alert that describes the incident now.
@@ -137,7 +130,6 @@ impl Incident {
 
         self.severity = self.severity.max(other.severity);
         self.failed_requests = self.failed_requests.max(other.failed_requests);
-        self.acknowledged_by = self.acknowledged_by.take().or(other.acknowledged_by);
     }
 }
 
@@ -387,26 +379,14 @@ impl Incidents {
         });
     }
 
-    /// Records who has acknowledged an incident; `None` when there is no such incident.
-    pub(crate) fn acknowledge(&mut self, id: u64, actor: &str) -> Option<Incident> {
-        self.edit(id, |incident| {
-            incident.acknowledged_by.get_or_insert_with(|| actor.to_owned());
-        })
-    }
-
     /// Records that the alert about `incident`, as it was, has been sent.
     pub(crate) fn mark_alerted(&mut self, incident: &Incident) {
-        self.edit(incident.id, |current| {
-            current.alerted = current.alerted.max(Some(incident.alert()));
-        });
-    }
-
-    fn edit(&mut self, id: u64, edit: impl FnOnce(&mut Incident)) -> Option<Incident> {
         self.change(|this| {
-            let incident = this.shared.incidents.iter_mut().find(|incident| incident.id == id)?;
-            edit(incident);
-            Some(incident.clone())
-        })
+            let incidents = &mut this.shared.incidents;
+            if let Some(current) = incidents.iter_mut().find(|known| known.id == incident.id) {
+                current.alerted = current.alerted.max(Some(incident.alert()));
+            }
+        });
     }
 
     /// Returns the incidents whose alerts this monitor should send `now`. The delay begins with the

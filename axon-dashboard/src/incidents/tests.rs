@@ -78,11 +78,6 @@ fn a_lost_quorum_is_one_outage_with_one_cause() {
         (Severity::Error, Some(7), &None)
     );
     assert_eq!(outage.cause, "node1 lost the quorum because it could not reach node2 and node3");
-
-    assert!(outage.is_open(), "until it is acknowledged");
-    assert!(!monitor.acknowledge(outage.id, "ada").unwrap().is_open());
-    assert_eq!(monitor.acknowledge(outage.id, "bob").unwrap().acknowledged_by.unwrap(), "ada");
-    assert!(monitor.acknowledge(9, "ada").is_none());
 }
 
 #[test]
@@ -147,7 +142,6 @@ fn monitors_agree_on_an_incident_whether_they_saw_all_of_it_a_part_or_nothing() 
     let [mut all, mut part, mut nothing] = [(); 3].map(|()| monitor());
     show(&mut all, 1..40, &up(2));
     show(&mut part, 0..15, &up(2));
-    part.acknowledge(0, "ada").unwrap();
     exchange(&mut all, &mut nothing);
     assert_eq!(periods(&nothing), [], "it is not ongoing there");
 
@@ -157,7 +151,6 @@ fn monitors_agree_on_an_incident_whether_they_saw_all_of_it_a_part_or_nothing() 
     exchange(&mut all, &mut nothing);
     for monitor in [&all, &part, &nothing] {
         assert_eq!(periods(monitor), [("member_unreachable", 0, Some(39))]);
-        assert!(!monitor.shared.incidents[0].is_open());
     }
 
     let revisions = (all.revision, nothing.revision);

@@ -45,6 +45,14 @@ fn a_snapshot_and_what_follows_it_add_up() {
 }
 
 #[test]
+fn a_snapshot_omits_resolved_incidents() {
+    let ring = Ring::default();
+    ring.update(Instant::now(), cluster(), Vec::new());
+    ring.send_incidents(&[Incident { ended: Some(9), ..Incident::new("no_quorum", 7) }]);
+    assert_eq!(ring.snapshot().unwrap().incidents, []);
+}
+
+#[test]
 fn a_withdrawn_incident_is_gone() {
     let ring = Ring::default();
     ring.update(Instant::now(), cluster(), Vec::new());

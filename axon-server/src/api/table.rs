@@ -249,8 +249,6 @@ monitor! {
     GET "/api/v1/events" => events::list: Monitor, Read;
     GET "/api/v1/metrics" => handlers::metrics: Monitor, Read;
     GET "/api/v1/incidents" => handlers::incidents: Monitor, Read;
-    // It changes nothing in the cluster, and must work without a quorum.
-    POST "/api/v1/incidents/{id}/acknowledge" => handlers::acknowledge: Operator, Read;
     GET "/api/v1/alerts" => handlers::settings: Operator, Read;
     PUT "/api/v1/alerts" => handlers::set_settings: Operator, Admin, "put_alerts";
     POST "/api/v1/alerts/test" => handlers::test_alert: Operator, Admin, "test_alerts";

@@ -77,15 +77,6 @@ pub(crate) async fn incidents(monitor: SharedMonitor) -> Json<Vec<Incident>> {
     Json(monitor.incidents())
 }
 
-pub(crate) async fn acknowledge(
-    monitor: SharedMonitor,
-    Id(id): Id<u64>,
-    Actor(actor): Actor,
-) -> Answer<Incident> {
-    let unknown = || Problem::new(Code::NotFound, format!("unknown incident {id}"));
-    monitor.acknowledge(id, &actor).map(Json).ok_or_else(unknown)
-}
-
 pub(crate) async fn settings(monitor: SharedMonitor) -> Json<AlertSettings> {
     Json(monitor.settings())
 }

@@ -546,7 +546,6 @@ export type Incident = {
 	 * The suggested next step; null once it has ended.
 	 */
 	next_step: string | null;
-	acknowledged_by: string | null;
 	/**
 	 * The last alert about it that any monitor has sent.
 	 */
@@ -623,7 +622,7 @@ export type Snapshot = {
 	 */
 	events: Array<Event>;
 	/**
-	 * The incidents that have not ended or are not acknowledged, newest first.
+	 * The ongoing incidents, newest first.
 	 */
 	incidents: Array<Incident>;
 	/**
