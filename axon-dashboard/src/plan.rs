@@ -63,7 +63,7 @@ impl NodeAction {
         }
     }
 
-    /// Returns the verb for messages such as "restarting node2 leaves 1 of 3 voters".
+    /// Returns the verb for messages such as "restarting node2 would leave 1 of 3 voters online".
     pub const fn doing(self) -> &'static str {
         match self {
             Self::Start => "starting",
@@ -212,7 +212,7 @@ impl ClusterState {
     }
 }
 
-const UNKNOWN: &str = "no node responds, so the voters are unknown";
+const UNKNOWN: &str = "no node is responding, so the voters are unknown";
 
 /// Decides on an action; `None` when there is no such node.
 pub fn decide(cluster: &ClusterState, action: NodeAction, name: &str) -> Option<Decision> {
@@ -317,7 +317,7 @@ fn check(
 
     let doing = format!("{} {name}", action.doing());
     let Some(effect) = effect else {
-        return Err(PlanRejection::Unavailable(format!("{UNKNOWN}: {doing} is not safe")));
+        return Err(PlanRejection::Unavailable(format!("{UNKNOWN} and {doing} is not safe")));
     };
     if let Some(reason) = why_inapplicable(action, node) {
         return reject(reason);
@@ -337,8 +337,8 @@ fn check(
     if !effect.has_quorum_before() {
         let Effect { voters_before, online_before, needed_before, .. } = effect;
         return reject(format!(
-            "the cluster has no quorum: {online_before} of {voters_before} voters online, \
-             {needed_before} are needed"
+            "the cluster has no quorum: {online_before} of {voters_before} voters are online, but \
+             {needed_before} are required"
         ));
     }
     Ok(())
@@ -372,11 +372,13 @@ fn why_inapplicable(action: NodeAction, node: &NodeState) -> Option<String> {
     Some(reason)
 }
 
-/// Returns a text such as `stopping node2 leaves 1 of 3 voters, 2 are needed`.
+/// Returns a sentence that compares the voters that remain online with the quorum.
 fn quorum_summary(doing: &str, effect: &Effect) -> String {
     let Effect { voters_after, online_after, needed_after, .. } = effect;
-    let are = if *needed_after == 1 { "is" } else { "are" };
-    format!("{doing} leaves {online_after} of {voters_after} voters, {needed_after} {are} needed")
+    format!(
+        "{doing} would leave {online_after} of {voters_after} voters online, but a quorum \
+         requires {needed_after}"
+    )
 }
 
 /// Returns what an operator should know before confirming an action.
@@ -387,23 +389,22 @@ fn warnings(
     effect: Option<&Effect>,
 ) -> Vec<String> {
     let Some(effect) = effect else {
-        let unknown = format!("{UNKNOWN}: the effect on the quorum cannot be determined");
+        let unknown = format!("{UNKNOWN} and the effect on the quorum cannot be determined");
         return if node.blank { Vec::new() } else { vec![unknown] };
     };
 
     let mut warnings = quorum_warnings(action, node, effect);
     let name = &node.name;
     match action {
-        NodeAction::Replace => warnings.push(format!(
-            "the data directory of {name} is deleted; the node is rebuilt from the leader"
-        )),
+        NodeAction::Replace => warnings
+            .push(format!("{name}'s data directory will be deleted and rebuilt from the leader")),
         NodeAction::Kill => {
             if node.is_leader {
-                let wait = "writes wait until a new leader is elected";
-                warnings.push(format!("{name} is the leader: {wait}"));
+                let wait = "writes will wait until a new leader is elected";
+                warnings.push(format!("{name} is the leader, so {wait}"));
             }
             if node.wanted {
-                warnings.push(format!("the launcher restarts {name} automatically"));
+                warnings.push(format!("the launcher will restart {name} automatically"));
             }
         }
         NodeAction::Transfer if node.is_leader => {
@@ -413,8 +414,7 @@ fn warnings(
             warnings.push("there is no leader; one must be elected first".to_owned());
         }
         NodeAction::Promote if !node.online => {
-            warnings
-                .push(format!("{name} is not responding: it counts as a voter but cannot vote"));
+            warnings.push(format!("{name} is not responding, so it will not be able to vote"));
         }
         _ => {}
     }
@@ -424,7 +424,7 @@ fn warnings(
 /// Returns the warnings that the quorum is lost after an action, or is one failure from it.
 fn quorum_warnings(action: NodeAction, node: &NodeState, effect: &Effect) -> Vec<String> {
     let is_temporary = matches!(action, NodeAction::Restart | NodeAction::Replace);
-    let meanwhile = if is_temporary { " while it is down" } else { "" };
+    let meanwhile = if is_temporary { " while the node is down" } else { "" };
     let takes_down =
         matches!(action, NodeAction::Kill | NodeAction::Stop) || (is_temporary && node.online);
 
@@ -432,18 +432,16 @@ fn quorum_warnings(action: NodeAction, node: &NodeState, effect: &Effect) -> Vec
     if !effect.has_quorum_after() {
         let summary = quorum_summary(&format!("{} {}", action.doing(), node.name), effect);
         if takes_down && node.membership == Membership::Voter {
-            let already = if effect.has_quorum_before() { "" } else { " already" };
-            warnings.push(format!(
-                "{summary}: the quorum is lost{already}{meanwhile}, so writes and linearizable \
-                 reads fail"
-            ));
+            let fail = if effect.has_quorum_before() { "fail" } else { "keep failing" };
+            let consequence = format!("writes and linearizable reads will {fail}{meanwhile}");
+            warnings.push(format!("{summary}, so {consequence}"));
         } else if action == NodeAction::Start {
             warnings.push(summary);
         }
     }
 
     if effect.reduces_redundancy() && effect.leaves_no_margin() {
-        warnings.push(format!("another failure{meanwhile} stops writes"));
+        warnings.push(format!("one more failure{meanwhile} will stop writes"));
     }
     warnings
 }
@@ -505,7 +503,7 @@ pub fn decide_rolling(cluster: &ClusterState) -> Decision {
 
     let mut warnings = Vec::new();
     if effect.as_ref().is_some_and(Effect::leaves_no_margin) {
-        warnings.push("another failure while one is down stops writes".to_owned());
+        warnings.push("one more failure during a restart will stop writes".to_owned());
     }
 
     let mut steps = Vec::new();
@@ -533,16 +531,16 @@ fn rolling_effect(view: &ClusterView, nodes: &[&NodeState]) -> Effect {
 fn check_rolling(nodes: &[&NodeState], effect: Option<&Effect>) -> Result<(), PlanRejection> {
     let reject = |reason: String| Err(PlanRejection::Unsafe { reason, effect: effect.cloned() });
     if nodes.is_empty() {
-        return reject("no node is set to run, so there is nothing to restart".to_owned());
+        return reject("all nodes are stopped, so there is nothing to restart".to_owned());
     }
 
     let Some(effect) = effect else {
         return Err(PlanRejection::Unavailable(format!(
-            "{UNKNOWN}: a rolling restart is not safe"
+            "{UNKNOWN} and a rolling restart is not safe"
         )));
     };
     if !effect.has_quorum_after() {
-        return reject(quorum_summary("restarting one at a time", effect));
+        return reject(quorum_summary("a rolling restart", effect));
     }
 
     let unready: Vec<&str> =

@@ -56,7 +56,7 @@ impl Webhook {
 
         if uri.authority().is_some_and(|authority| authority.as_str().contains('@')) {
             return Err(
-                "the webhook's URL must not contain a password: set the header Authorization",
+                "the webhook's URL must not contain a password: use an Authorization header",
             );
         }
         Ok(uri)

@@ -188,10 +188,16 @@ async fn an_action_that_would_lose_the_quorum_is_rejected_like_its_dry_run() {
     for (path, reason) in [
         (
             "nodes/node2/actions/decommission",
-            "decommissioning node2 leaves 1 of 2 voters, 2 are needed",
+            "decommissioning node2 would leave 1 of 2 voters online, but a quorum requires 2",
         ),
-        ("nodes/node2/actions/replace", "replacing node2 leaves 1 of 3 voters, 2 are needed"),
-        ("actions/rolling_restart", "restarting one at a time leaves 1 of 3 voters, 2 are needed"),
+        (
+            "nodes/node2/actions/replace",
+            "replacing node2 would leave 1 of 3 voters online, but a quorum requires 2",
+        ),
+        (
+            "actions/rolling_restart",
+            "a rolling restart would leave 1 of 3 voters online, but a quorum requires 2",
+        ),
     ] {
         let (status, dry) = launcher.api(Method::POST, &format!("{path}?dry_run=true"), "").await;
         assert_eq!((status, &dry["allowed"]), (200, &json!(false)), "{path}");
@@ -212,7 +218,12 @@ async fn an_action_that_would_lose_the_quorum_is_rejected_like_its_dry_run() {
     let (_, stop) = dry("nodes/node2/actions/stop?dry_run=true").await;
     assert_eq!(stop["allowed"], true);
     let warning = stop["warnings"][0].as_str().unwrap();
-    assert!(warning.starts_with("stopping node2 leaves 1 of 3 voters, 2 are needed"), "{warning}");
+    assert!(
+        warning.starts_with(
+            "stopping node2 would leave 1 of 3 voters online, but a quorum requires 2"
+        ),
+        "{warning}"
+    );
     let nodes = launcher.nodes().await;
     assert!(nodes["node2"]["status"] == "online" && nodes["node2"]["decommission"].is_null());
     assert_eq!(launcher.stop().await.code(), Some(0));

@@ -91,36 +91,36 @@ const TABLE: &str = "
     # The others must have the data, and a majority.
     Lvv replace node1 3/2/2
     Lvx replace node3 3/2/2
-    Lvx replace node2 3/1/2 replacing node2 leaves 1 of 3 voters, 2 are needed
-    L replace node1 1/0/1 replacing node1 leaves 0 of 1 voters, 1 is needed
+    Lvx replace node2 3/1/2 replacing node2 would leave 1 of 3 voters online, but a quorum requires 2
+    L replace node1 1/0/1 replacing node1 would leave 0 of 1 voters online, but a quorum requires 1
     Lvxl replace node4 3/2/2
-    vxx replace node2 3/1/2 replacing node2 leaves 1 of 3 voters, 2 are needed
+    vxx replace node2 3/1/2 replacing node2 would leave 1 of 3 voters online, but a quorum requires 2
     # A voter with a full disk stands in for no other, but may itself be replaced.
     Lvf stop node2 3/1/2
-    Lvf replace node2 3/1/2 replacing node2 leaves 1 of 3 voters, 2 are needed
+    Lvf replace node2 3/1/2 replacing node2 would leave 1 of 3 voters online, but a quorum requires 2
     Lff replace node2 3/2/2
     # Fewer voters need fewer.
     Lvv decommission node1 2/2/2
     Lvx decommission node3 2/2/2
-    Lvx decommission node2 2/1/2 decommissioning node2 leaves 1 of 2 voters, 2 are needed
-    Lvvxx decommission node3 4/2/3 decommissioning node3 leaves 2 of 4 voters, 3 are needed
+    Lvx decommission node2 2/1/2 decommissioning node2 would leave 1 of 2 voters online, but a quorum requires 2
+    Lvvxx decommission node3 4/2/3 decommissioning node3 would leave 2 of 4 voters online, but a quorum requires 3
     Lv decommission node2 1/1/1
-    Ll decommission node1 0/0/1 decommissioning node1 leaves 0 of 0 voters, 1 is needed
+    Ll decommission node1 0/0/1 decommissioning node1 would leave 0 of 0 voters online, but a quorum requires 1
     Lvl decommission node3 2/2/2
-    vxx decommission node3 2/1/2 decommissioning node3 leaves 1 of 2 voters, 2 are needed
-    vvxxl decommission node5 4/2/3 the cluster has no quorum: 2 of 4 voters online, 3 are needed
+    vxx decommission node3 2/1/2 decommissioning node3 would leave 1 of 2 voters online, but a quorum requires 2
+    vvxxl decommission node5 4/2/3 the cluster has no quorum: 2 of 4 voters are online, but 3 are required
     vxxb decommission node4 3/1/2
     L decommission node1 0/0/1 node1 is the last node; deleting it would delete the cluster and all its data
     # Votes.
     Lvvl promote node4 4/4/3
     Lvxl promote node4 4/3/3
-    Lvxy promote node4 4/2/3 promoting node4 leaves 2 of 4 voters, 3 are needed
+    Lvxy promote node4 4/2/3 promoting node4 would leave 2 of 4 voters online, but a quorum requires 3
     Lvv promote node2 3/3/2 node2 is already a voter
     Lvvn promote node4 3/3/2 node4 has not joined as a learner yet
     Lvv transfer node2 3/3/2
     Lvx transfer node3 3/2/2 node3 is not responding, so it cannot be the leader
     Lvl transfer node3 2/2/2 node3 is not a voter, so it cannot be the leader; promote it first
-    vxx transfer node1 3/1/2 the cluster has no quorum: 1 of 3 voters online, 2 are needed
+    vxx transfer node1 3/1/2 the cluster has no quorum: 1 of 3 voters are online, but 2 are required
 ";
 
 #[test]
@@ -189,30 +189,30 @@ fn a_costly_action_has_warnings() {
         |letters: &str, action, name: &str| decided(letters, action, name).warnings.join("; ");
     assert_eq!(
         warns("Lvx", NodeAction::Stop, "node2"),
-        "stopping node2 leaves 1 of 3 voters, 2 are needed: the quorum is lost, so writes and linearizable reads fail"
+        "stopping node2 would leave 1 of 3 voters online, but a quorum requires 2, so writes and linearizable reads will fail"
     );
-    assert!(warns("vxx", NodeAction::Stop, "node1").contains("the quorum is lost already"));
+    assert!(warns("vxx", NodeAction::Stop, "node1").contains("will keep failing"));
 
-    assert_eq!(warns("Lvv", NodeAction::Stop, "node2"), "another failure stops writes");
+    assert_eq!(warns("Lvv", NodeAction::Stop, "node2"), "one more failure will stop writes");
     assert_eq!(
         warns("Lvv", NodeAction::Restart, "node2"),
-        "another failure while it is down stops writes"
+        "one more failure while the node is down will stop writes"
     );
     assert_eq!(
         warns("L", NodeAction::Restart, "node1"),
-        "restarting node1 leaves 0 of 1 voters, 1 is needed: the quorum is lost while it is down, so writes and linearizable reads fail"
+        "restarting node1 would leave 0 of 1 voters online, but a quorum requires 1, so writes and linearizable reads will fail while the node is down"
     );
     assert!(
         warns("Lvv", NodeAction::Replace, "node2")
-            .contains("the data directory of node2 is deleted")
+            .contains("node2's data directory will be deleted")
     );
 
     assert_eq!(warns("Lvvvv", NodeAction::Stop, "node2"), "");
     assert!(
         warns("Lvv", NodeAction::Kill, "node1")
-            .contains("writes wait until a new leader is elected")
+            .contains("writes will wait until a new leader is elected")
     );
-    assert!(warns("Lvv", NodeAction::Kill, "node2").contains("the launcher restarts node2"));
+    assert!(warns("Lvv", NodeAction::Kill, "node2").contains("the launcher will restart node2"));
     assert_eq!(warns("Lvv", NodeAction::Transfer, "node1"), "node1 is already the leader");
 }
 
@@ -249,8 +249,8 @@ fn a_rolling_restart_ends_with_the_leader_and_needs_all_nodes() {
     assert_eq!(after(&decision), (3, 2, 2));
 
     for (letters, reason) in [
-        ("Lvx", "restarting one at a time leaves 1 of 3 voters, 2 are needed"),
-        ("L", "restarting one at a time leaves 0 of 1 voters, 1 is needed"),
+        ("Lvx", "a rolling restart would leave 1 of 3 voters online, but a quorum requires 2"),
+        ("L", "a rolling restart would leave 0 of 1 voters online, but a quorum requires 1"),
         ("Lvvvx", "node5 is not ready"),
     ] {
         let reason_given = rolling(letters).reason.unwrap();

@@ -125,7 +125,7 @@ test('a follower is restarted from its menu and keeps its data', async ({ page, 
 	await open(page);
 	// With three voters, another failure during the restart stops writes, so it needs a confirmation.
 	await choose(page, name, 'Restart');
-	await expect(dialog(page)).toContainText('Another failure while it is down stops writes');
+	await expect(dialog(page)).toContainText('One more failure while the node is down will stop writes');
 	await expectEffect(page, 'Online', 3, 2);
 	await dialog(page)
 		.getByRole('button', { name: `Restart ${name}` })
@@ -245,7 +245,7 @@ test('an action that would lose the quorum is rejected with the reason', async (
 	await expect(go).not.toHaveAttribute('aria-disabled', 'true');
 	await cluster.freeze(gone);
 	await expect(dialog(page).getByText('Rejected.')).toBeVisible();
-	await expect(dialog(page)).toContainText('leaves 1 of 2 voters, 2 are needed');
+	await expect(dialog(page)).toContainText('would leave 1 of 2 voters online, but a quorum requires 2');
 	await expect(go).toHaveAttribute('aria-disabled', 'true');
 	await page.keyboard.press('Escape');
 
@@ -258,7 +258,7 @@ test('an action that would lose the quorum is rejected with the reason', async (
 	}
 	// A restart is allowed wherever a stop is.
 	await choose(page, kept, 'Restart');
-	await expect(dialog(page)).toContainText('the quorum is lost while it is down');
+	await expect(dialog(page)).toContainText('will fail while the node is down');
 	await expect(dialog(page).getByRole('button', { name: `Restart ${kept}` })).toBeEnabled();
 	await page.keyboard.press('Escape');
 	checks.expectStatus(409, /decommission/);
@@ -283,7 +283,7 @@ test('a damaged node is replaced in one operation', async ({ page, cluster }) =>
 	await open(page, `/nodes/${name}`);
 	await expect(page.getByRole('main')).toContainText('is corrupt');
 	await page.getByRole('button', { name: 'Replace node' }).click();
-	await expect(dialog(page)).toContainText(`The data directory of ${name} is deleted`);
+	await expect(dialog(page)).toContainText(`${name}'s data directory will be deleted`);
 	await dialog(page)
 		.getByRole('button', { name: `Replace ${name}` })
 		.click();

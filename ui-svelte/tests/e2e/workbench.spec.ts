@@ -421,7 +421,7 @@ test.describe('a new cluster of one node', () => {
 		await page.goto('/nodes/node1');
 		await page.getByRole('button', { name: 'Restart', exact: true }).click();
 		const dialog = page.getByRole('dialog', { name: 'Restart node1?' });
-		await expect(dialog).toContainText('the quorum is lost while it is down');
+		await expect(dialog).toContainText('will fail while the node is down');
 		await dialog.getByRole('button', { name: 'Restart node1' }).click();
 		await until('it runs in another process', async () => {
 			const now = await cluster.node('node1').catch(() => null);
