@@ -146,7 +146,8 @@ fn two_keys_that_change_together_are_always_equal() {
             }
         });
         let done = AtomicBool::new(false);
-        let (looker, mut looks) = (fixture.store(1), 0_u64);
+        let looker = fixture.store(1);
+        let mut looks = 0_u64;
         let looking = async {
             while !done.load(Ordering::Relaxed) {
                 let snapshot = looker.snapshot().await.unwrap();

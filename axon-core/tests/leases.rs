@@ -230,7 +230,8 @@ fn a_lock_passes_on_in_order_with_growing_tokens() {
         let fixture = Arc::new(fixture);
         let order = Arc::new(std::sync::Mutex::new(Vec::new()));
         let clients = (0..6).map(|client| {
-            let (fixture, order) = (fixture.clone(), order.clone());
+            let fixture = fixture.clone();
+            let order = order.clone();
             async move {
                 tokio::time::sleep(Duration::from_millis(50 * client)).await;
                 let lock = fixture.store(client as usize % 3 + 1).lock("job").await.unwrap();
@@ -251,7 +252,8 @@ fn a_lock_passes_on_in_order_with_growing_tokens() {
 #[test]
 fn the_lock_of_a_killed_process_passes_on_and_its_writes_are_fenced() {
     simulate(|fixture| async move {
-        let (first, second) = (fixture.store(2), fixture.store(3));
+        let first = fixture.store(2);
+        let second = fixture.store(3);
         let lock = on(2, first.lock("job").ttl(TTL).into_future()).await.unwrap();
         assert!(matches!(second.try_lock("job").await, Err(Error::Held { .. })));
         // It stops, but does not know it: like a virtual machine that is moved.

@@ -34,7 +34,8 @@ async fn a_node_whose_state_differs_halts_and_joins_again_as_a_new_one() {
     for name in ["node1", "node2", "node3"] {
         launcher.until_node(name, is_complete).await;
     }
-    let (first, third) = (dir.base_port, dir.base_port + 20);
+    let first = dir.base_port;
+    let third = dir.base_port + 20;
     assert_eq!(dir.put(first, "a", "1").await, 200);
     let id = launcher.until_node("node3", is_complete).await["node_id"].clone();
 

@@ -311,7 +311,8 @@ async fn a_single_node_runs_as_an_orchestrator_starts_it() {
 #[test]
 fn a_restore_lists_the_tokens_that_it_brings_back_and_can_drop_them() {
     let hosts = TestHosts::new();
-    let (secret, backup) = (hosts.path("secret"), hosts.path("backup"));
+    let secret = hosts.path("secret");
+    let backup = hosts.path("backup");
     write_secret(secret.as_ref()).unwrap();
     hosts.init(1, "");
     let flags = format!("--secret-file {secret}");

@@ -236,7 +236,8 @@ async fn answers_are_those_of_etcd() {
     let sequences = number("AXON_ETCD_SEQUENCES").unwrap_or(SEQUENCES);
     let first = number("AXON_ETCD_SEED").unwrap_or(1);
     let directory = tempfile::tempdir().unwrap();
-    let (real, own) = (EtcdProcess::start().await, start_axon(directory.path()));
+    let real = EtcdProcess::start().await;
+    let own = start_axon(directory.path());
     let (etcd, axon) =
         tokio::join!(ComparedServer::prepare(real.address), ComparedServer::prepare(own.api));
     let mut comparison = ServerPair { etcd, axon, now: 1, compacted: 1, context: String::new() };

@@ -116,7 +116,8 @@ fn random(bytes: usize) -> Vec<u8> {
 
 /// A second voter joins a large store over a slow link, while much is written and little log is retained.
 pub async fn slow_join(run: &TestRun) -> Check<String> {
-    let (http, (_root, mut nodes)) = (HttpPool::default(), run.nodes(2)?);
+    let http = HttpPool::default();
+    let (_root, mut nodes) = run.nodes(2)?;
     let relay = nodes[1].relay()?;
     relay.set_bandwidth(LINK_BYTES_PER_SECOND);
     nodes[0].args.extend(["--log-retention-bytes", "8MiB"].map(Into::into));

@@ -21,7 +21,8 @@ pub async fn run(run: &TestRun) -> Check<String> {
     command("unshare", &["--mount", "true"]).map_err(skipped)?;
     let silent = Ipv4Addr::new(127, 53, 0, rand::rng().random_range(1..255));
     let _silent = UdpSocket::bind((silent, 53)).map_err(|error| skipped(error.to_string()))?;
-    let (http, (root, mut nodes)) = (HttpPool::default(), run.nodes(3)?);
+    let http = HttpPool::default();
+    let (root, mut nodes) = run.nodes(3)?;
     let write =
         |file, text: &str| fs::write(root.path().join(file), text).map_err(|it| it.to_string());
     write("resolv.conf", &format!("nameserver {silent}\n"))?;

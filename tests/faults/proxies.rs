@@ -23,7 +23,8 @@ pub async fn run(run: &TestRun) -> Check<String> {
     {
         command(program, &[flag]).map_err(|error| format!("{SKIPPED}{error}"))?;
     }
-    let (http, (root, mut nodes)) = (HttpPool::default(), run.nodes(1)?);
+    let http = HttpPool::default();
+    let (root, mut nodes) = run.nodes(1)?;
     let (node, secret) = (&mut nodes[0], root.path().join("secret"));
     write_secret(&secret)?;
     node.args = vec!["--secret-file".into(), secret.into()];

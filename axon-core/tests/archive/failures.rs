@@ -154,7 +154,8 @@ fn an_outage_beyond_the_backlog_leaves_a_gap_that_is_reported_and_refused() {
         assert_restores(&bucket, replica, before).await;
         assert_restores(&bucket, replica, after).await;
 
-        let (backups, without_new_backup) = (bucket.paths("/base/"), bucket.fork());
+        let backups = bucket.paths("/base/");
+        let without_new_backup = bucket.fork();
         without_new_backup.objects().retain(|path, _| !backups[1..].contains(path));
         let latest = read(&without_new_backup, RestorePoint::Latest).await;
         assert!(
@@ -301,7 +302,8 @@ fn verification_finds_damage_and_a_new_base_backup_covers_it() {
         simulate(1, async {
             let bucket = FaultyBucket::default();
             let replica =
-                &start(&[&bucket], |it| it.archive_base_backup_interval = 12 * INTERVAL).await[0];
+                &start(&[&bucket], |config| config.archive_base_backup_interval = 12 * INTERVAL)
+                    .await[0];
             archived(replica).await;
             let revision = put(replica).await;
             archived(replica).await;

@@ -74,9 +74,10 @@ fn a_time_is_restored_to_the_millisecond_and_only_within_the_window() {
 fn any_missing_damaged_or_swapped_object_is_named_or_not_needed() {
     simulate(1, async {
         let bucket = FaultyBucket::default();
-        let replica =
-            &start(&[&bucket], |it| it.archive_base_backup_interval = Duration::from_secs(18))
-                .await[0];
+        let replica = &start(&[&bucket], |config| {
+            config.archive_base_backup_interval = Duration::from_secs(18);
+        })
+        .await[0];
         for _ in 0..6 {
             archived(replica).await;
             put(replica).await;

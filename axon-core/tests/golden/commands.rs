@@ -351,7 +351,8 @@ async fn lifecycle(fixture: &mut ScriptCluster, words: &Words<'_>) -> String {
 }
 
 async fn member_change(fixture: &ScriptCluster, words: &Words<'_>) -> String {
-    let (replica, id) = (words.via(fixture), NodeId(words.number(1)));
+    let replica = words.via(fixture);
+    let id = NodeId(words.number(1));
     let cluster = &replica.cluster;
     let result = match words.word(0) {
         "remove" => replica.run(cluster.remove(id)).await.map(|()| "ok".into()),

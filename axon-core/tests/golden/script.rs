@@ -80,7 +80,9 @@ fn execute(text: &str, seed: u64) -> String {
 }
 
 fn parse(text: &str) -> Vec<ScriptBlock> {
-    let (mut blocks, mut input, mut line) = (Vec::<ScriptBlock>::new(), Vec::new(), 1);
+    let mut blocks = Vec::<ScriptBlock>::new();
+    let mut input = Vec::new();
+    let mut line = 1;
     let mut lines = text.lines().enumerate();
     while let Some((number, content)) = lines.next() {
         if content != "---" {

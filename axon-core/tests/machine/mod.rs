@@ -184,7 +184,8 @@ proptest! {
 
     #[test]
     fn puts_and_deletes_agree_with_a_map(ops in vec(any_op(), 1..120)) {
-        let (mut replica, mut model) = (TestMachine::default(), MachineModel::default());
+        let mut replica = TestMachine::default();
+        let mut model = MachineModel::default();
         for op in ops {
             prop_assert_eq!(replica.apply(None, op.clone()), model.run(&op));
         }
@@ -199,7 +200,8 @@ proptest! {
         arrivals in vec((0_u64..40, 0_u64..30, any_op()), 1..150),
         batch in 1_usize..20,
     ) {
-        let (mut replica, mut model) = (TestMachine::default(), MachineModel::default());
+        let mut replica = TestMachine::default();
+        let mut model = MachineModel::default();
         let session = replica.open_session();
         let mut first: BTreeMap<u64, Outcome> = BTreeMap::new();
         let mut floor = 0;

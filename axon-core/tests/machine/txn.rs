@@ -108,7 +108,8 @@ proptest! {
 
     #[test]
     fn transactions_agree_with_a_map(ops in vec(any_write(), 1..60), batch in 1_usize..9) {
-        let (mut replica, mut model) = (TestMachine::default(), MachineModel::default());
+        let mut replica = TestMachine::default();
+        let mut model = MachineModel::default();
         let session = replica.open_session();
         for (index, op) in ops.into_iter().enumerate() {
             // Idempotency keys are tested elsewhere.

@@ -168,7 +168,8 @@ proptest! {
             let commands: Vec<_> = ops.iter().cloned().map(logged).collect();
             let store = MemState::new();
             let mut replica = TestReplica::open(store.clone()).unwrap();
-            let (mut model, mut done) = (UncompactedModel::new(), 0);
+            let mut model = UncompactedModel::new();
+            let mut done = 0;
             for (count, event) in steps {
                 let batch = &commands[done..(done + count).min(commands.len())];
                 if batch.is_empty() {

@@ -273,7 +273,8 @@ proptest! {
     ) {
         simulate(async {
             simulation::set_shrink(shrink);
-            let (mut replica, mut model) = (TestReplica::open(MemState::new()).unwrap(), RevisionModel::new());
+            let mut replica = TestReplica::open(MemState::new()).unwrap();
+            let mut model = RevisionModel::new();
             let views = apply_steps(&mut replica, &mut model, &steps).await;
             assert_eq!(views[views.len() - 1].revision(), model.revision());
             for view in &views {

@@ -182,7 +182,8 @@ struct Scenario {
 
 impl Scenario {
     fn new(seed: u64) -> Self {
-        let (model, rng) = (WatchModel::new(), Rng::new(seed));
+        let model = WatchModel::new();
+        let rng = Rng::new(seed);
         Self { fixture: HubFixture::new(), model, watchers: Vec::new(), rng }
     }
 
@@ -296,7 +297,8 @@ impl Scenario {
             budget: None,
         };
         let view = self.fixture.replica.reader().view();
-        let (hub, rng) = (&self.fixture.hub, &mut self.rng);
+        let hub = &self.fixture.hub;
+        let rng = &mut self.rng;
         if rng.once_in(4) {
             let next = view.revision().0 + 1;
             let pairs =

@@ -126,7 +126,8 @@ async fn unfinished_sign_ins(cluster: &SecuredCluster) -> Vec<RawConnection> {
 }
 
 async fn large_heads(cluster: &SecuredCluster) -> Vec<Exchange> {
-    let (mut unauthenticated, padding) = (Http2::of(cluster, "", 0).await, "x".repeat(3_000));
+    let mut unauthenticated = Http2::of(cluster, "", 0).await;
+    let padding = "x".repeat(3_000);
     // The connection compresses each to a byte.
     unauthenticated.headers.extend([("padding", &*padding); 18]);
     let mut held = Vec::new();
@@ -179,7 +180,8 @@ async fn unread_responses(cluster: &SecuredCluster) -> Vec<hyper::Response<h2::R
 async fn unread_history(cluster: &SecuredCluster) -> Vec<Exchange> {
     // Watches `a/large` from revision 2.
     let create = field(1, &[field(1, b"a/large"), vec![0x18, 2]].concat());
-    let (reader, mut held) = (Http2::of(cluster, "reader", 0).await, Vec::new());
+    let reader = Http2::of(cluster, "reader", 0).await;
+    let mut held = Vec::new();
     for _ in 0..600 {
         held.extend(reader.send("POST", "/etcdserverpb.Watch/Watch", Some(&create)).await);
         reader.settle().await;
@@ -273,7 +275,8 @@ async fn assert_unharmed(cluster: &SecuredCluster, mebibytes: usize) {
     assert_eq!(head.status, 200);
     cluster.ok("other", "PUT", "/v1/kv/b/1", &json!("v".repeat(1_000_000))).await;
     assert_eq!(watch.skip_progress().await.name, "change");
-    let (peak, threads) = (status(cluster, "VmHWM:") >> 10, status(cluster, "Threads:"));
+    let peak = status(cluster, "VmHWM:") >> 10;
+    let threads = status(cluster, "Threads:");
     println!("{peak} MiB, {threads} threads");
     assert!(peak < mebibytes && threads < 64, "{peak} MiB, {threads} threads");
 }

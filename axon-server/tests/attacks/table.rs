@@ -51,7 +51,8 @@ impl PermissionRow {
 
     /// Returns the status of the response. etcd's errors have that of the same error in Axon's own API.
     async fn send(&self, cluster: &SecuredCluster, node: SocketAddr, client: &str) -> u16 {
-        let (method, headers) = (self.route.method.as_str(), cluster.headers(client));
+        let method = self.route.method.as_str();
+        let headers = cluster.headers(client);
         let mut http = Client::to(node);
         let is_endless =
             ["watch", "observe", "stream"].iter().any(|it| self.target.to_lowercase().contains(it));

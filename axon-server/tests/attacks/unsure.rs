@@ -91,7 +91,9 @@ async fn a_request_whose_body_arrives_after_its_user_was_deleted_changes_nothing
         ("POST /v3/auth/role/add", r#"{"name":"back"}"#),
         ("PUT /v1/kv/back", "{}"),
     ] {
-        let (token, length, begun) = (&cluster.tokens["eve"], body.len(), &body[..body.len() - 1]);
+        let token = &cluster.tokens["eve"];
+        let length = body.len();
+        let begun = &body[..body.len() - 1];
         let head = format!("host: localhost\r\nauthorization: {token}\r\ncontent-length: {length}");
         let mut client = RawConnection::to(cluster.node.api).await;
         client.send(format!("{request} HTTP/1.1\r\n{head}\r\n\r\n{begun}").as_bytes()).await;

@@ -51,7 +51,9 @@ impl AttackTarget {
         let output = directory.path().join("launcher.log");
         let mut process = Process::spawn("axon-launcher", &mut command, &output)?;
         process.terminate_on_drop();
-        let (http, pids, kept) = (HttpPool::default(), BTreeMap::new(), BTreeMap::new());
+        let http = HttpPool::default();
+        let pids = BTreeMap::new();
+        let kept = BTreeMap::new();
         let mut target = Self { http, process, port, directory, pids, kept };
         try_until("all nodes are voters", WAIT_MAX, async || {
             let voters = target.json("/v1/status").await?["voters"].as_array().map(Vec::len);

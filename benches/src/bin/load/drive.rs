@@ -393,8 +393,8 @@ mod tests {
 
     #[test]
     fn tallies_add_up() {
-        let (mut sum, mut one) = (LoadResults::default(), LoadResults::default());
-        one.operations = 2;
+        let mut sum = LoadResults::default();
+        let mut one = LoadResults { operations: 2, ..LoadResults::default() };
         one.record(true, Duration::from_millis(1));
         one.record(false, Duration::from_hours(1));
         one.errors.insert("deadline".into(), 1);

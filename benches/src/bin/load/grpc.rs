@@ -54,7 +54,8 @@ impl GrpcChannel {
     pub async fn unary_len(&self, path: PathAndQuery, message: impl Message) -> Check<usize> {
         let (response, mut requests) = self.open(path).await?;
         requests.send_data(encode([message]), true).map_err(broken)?;
-        let (mut responses, mut bytes) = (ResponseReceiver::new(response).await?, 0);
+        let mut responses = ResponseReceiver::new(response).await?;
+        let mut bytes = 0;
         while let Some(data) = responses.data().await? {
             bytes += data.len();
         }

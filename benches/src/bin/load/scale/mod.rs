@@ -173,7 +173,8 @@ async fn replicas(args: &ScaleArgs, directory: &Path, results: &mut Results) -> 
 /// The rate is fixed, and low enough for all processes to share the cores.
 async fn standbys(args: &ScaleArgs, directory: &Path, results: &mut Results) -> Check {
     const PUTS_PER_SECOND: f64 = 100.0;
-    let (work, server) = (RequestSettings::new(KEYS, VALUE_BYTES, 0), binary(None, "axon-server")?);
+    let work = RequestSettings::new(KEYS, VALUE_BYTES, 0);
+    let server = binary(None, "axon-server")?;
     for count in [1, 9, 27] {
         let mut cluster = Cluster::start(&server, directory, &Setup::default()).await?;
         for number in 0..count {
