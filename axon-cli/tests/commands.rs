@@ -222,6 +222,24 @@ async fn an_unknown_outcome_comes_with_a_command_that_is_safe() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bulk_commands_leave_locks_alone() {
+    let server = Server::start().await;
+    let shell = Shell::new(server.address);
+    let store = server.cluster.store();
+    let lock = store.lock("prod/job").await.unwrap();
+
+    for command in ["cp prod/ stage/ -y", "mv prod/ stage/ -y", "rm prod/ -y", "export prod/"] {
+        let line = format!("axon put prod/port 80 && axon {command} --prefix");
+        let printed = shell.expect(&line, 0, "skipping 1 lock key").await;
+
+        assert!(!printed.contains("prod/job/"), "{printed}");
+        assert!(lock.txn().commit().await.unwrap().succeeded, "{command}");
+        assert_eq!(store.lock_queue("stage/job").await.unwrap(), [], "{command}");
+    }
+    shell.expect(&format!("axon mv prod/job/{} x", lock.lease().id()), 2, "is a lock key").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_ends_before_its_lock() {
     let server = Server::start().await;
     let (store, proxy) = (server.cluster.store(), LossyProxy::start(server.address).await.unwrap());
