@@ -14,6 +14,7 @@ mod http2;
 mod migration;
 mod observed;
 mod openapi;
+mod pauses;
 mod permissions;
 mod process;
 mod recovery;
