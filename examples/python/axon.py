@@ -1,62 +1,544 @@
-"""Calls Axon's HTTP API, and fails over to the next node. Needs only the standard library."""
+"""A client for Axon, with failover, locks, elections and live configuration.
+
+Copy this file into your project. It needs Python 3.10 or later, and only the standard library.
+You can share a client between threads. All durations are in seconds.
+"""
+
+from __future__ import annotations
 
 import json
+import logging
+import math
 import os
+import re
+import ssl
+import threading
 import time
 import uuid
-from collections import deque
-from http.client import HTTPException
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass
+from http.client import HTTPException, HTTPResponse
+from types import MappingProxyType
+from typing import Any, TypeVar
 from urllib.error import HTTPError
-from urllib.request import Request, urlopen
+from urllib.parse import quote, urlsplit
+from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
-LOCAL = "http://127.0.0.1:9000,http://127.0.0.1:9010,http://127.0.0.1:9020"
+# How long a node may stay silent before the client tries the next node.
+_SILENCE_MAX = 3.0
+_RETRY_INTERVAL = 0.1
+_RETRYABLE_STATUSES = (408, 429, 502, 503, 504)
+# A connection that breaks in the middle of a line leaves incomplete JSON or UTF-8.
+_CONNECTION_ERRORS = (OSError, HTTPException, json.JSONDecodeError, UnicodeDecodeError)
 
-# The first node is used until it fails.
-nodes = deque(os.environ.get("AXON_URLS", LOCAL).split(","))
+# These are fractions of a lock's TTL. They leave time for several renewal attempts, and make the
+# holder give up shortly before the cluster can pass the lock on.
+_RENEW_AFTER = 0.25
+_ATTEMPT_FOR = 0.125
+_VALID_FOR = 0.9
+
+_log = logging.getLogger("axon")
+_T = TypeVar("_T")
 
 
-class Problem(Exception):
-    """An error that another attempt would not change."""
+class AxonError(Exception):
+    """A failed call. `code` is one of the server's error codes, or `unavailable`."""
 
-    def __init__(self, document):
-        super().__init__(document["error"])
-        self.code = document["code"]
+    def __init__(self, code: str, message: str) -> None:
+        super().__init__(message)
+        self.code = code
 
 
-def send(method, path, headers, data=None, read=lambda response: response):
-    """Returns what `read` makes of the response of an available node. Tries for a minute."""
-    if token := os.environ.get("AXON_TOKEN"):
-        headers = {**headers, "Authorization": f"Bearer {token}"}
+@dataclass(frozen=True)
+class Change:
+    """A change to a key. `value` is `None` if the key was deleted."""
 
-    deadline = time.monotonic() + 60
-    while time.monotonic() < deadline:
+    key: str
+    value: str | None
+    is_lock_key: bool
+
+
+@dataclass(frozen=True)
+class WatchEvent:
+    """The changes made in one revision, or the keys that existed when the watch started."""
+
+    revision: int
+    changes: list[Change]
+
+
+class Axon:
+    """A client for one cluster.
+
+    The arguments default to AXON_ENDPOINTS, AXON_TOKEN and AXON_CA (the path of a PEM file). A call
+    tries one node after another for up to `timeout`, and applies a write at most once.
+    """
+
+    def __init__(
+        self,
+        endpoints: Sequence[str] | None = None,
+        *,
+        token: str | None = None,
+        ca: str | None = None,
+        timeout: float = 15,
+    ) -> None:
+        endpoints = endpoints or os.environ.get("AXON_ENDPOINTS") or "127.0.0.1:9000"
+        if isinstance(endpoints, str):
+            endpoints = endpoints.split(",")
+
+        token = token or os.environ.get("AXON_TOKEN")
+        ca = ca or os.environ.get("AXON_CA")
+        self._nodes = _Nodes(endpoints, token, ca, timeout)
+
+    def get(self, key: str) -> str | None:
+        """Returns the value as text, or `None` if the key doesn't exist."""
+        value = self.get_bytes(key)
+        return None if value is None else value.decode(errors="replace")
+
+    def get_bytes(self, key: str) -> bytes | None:
+        """Returns the exact value, or `None` if the key doesn't exist."""
         try:
-            request = Request(nodes[0] + path, data, headers, method=method)
-            return read(urlopen(request, timeout=15))
+            return _decode(self.call("GET", f"/v1/kv/{quote(key)}"))
+        except AxonError as error:
+            if error.code == "not_found":
+                return None
+            raise
+
+    def put(self, key: str, value: str | bytes, *, ttl: int | None = None) -> int:
+        """Stores a value and returns the new revision. The key expires after `ttl`, if given."""
+        query = "" if ttl is None else f"?ttl={ttl}"
+        return int(self.call("PUT", f"/v1/kv/{quote(key)}{query}", value)["revision"])
+
+    def delete(self, key: str) -> bool:
+        """Deletes a key and returns whether it existed."""
+        return bool(self.call("DELETE", f"/v1/kv/{quote(key)}")["deleted"])
+
+    def call(
+        self, method: str, path: str, body: object = None, *, idempotency_key: str | None = None
+    ) -> Any:
+        """Calls any route that returns JSON. A body other than `str` or `bytes` is sent as JSON."""
+        return self._nodes.call(method, path, body, idempotency_key=idempotency_key)
+
+    def lock(
+        self, name: str, *, ttl: int = 10, wait: float = math.inf
+    ) -> AbstractContextManager[Lock]:
+        """Waits for a lock, and holds it until the `with` block ends.
+
+        If this process dies, the lock is released after `ttl`. Raises the error `held` if another
+        client still holds the lock after `wait`.
+        """
+        return self.elect(name, "", ttl=ttl, wait=wait)
+
+    @contextmanager
+    def elect(
+        self, name: str, value: str, *, ttl: int = 10, wait: float = math.inf
+    ) -> Iterator[Lock]:
+        """Waits to become the leader. Works like `lock`, and also publishes `value`."""
+        deadline = time.monotonic() + wait
+        while True:
+            lock = Lock(self._nodes, name, ttl)
+            try:
+                if lock._acquire(value, deadline):
+                    yield lock
+                    return
+            finally:
+                lock._release()
+
+    def leader(self, name: str) -> str | None:
+        """Returns the value that an election's leader published, or `None` if nobody leads."""
+        leader = self.call("GET", f"/v1/elections/{quote(name)}")["leader"]
+        return _text(leader) if leader else None
+
+    def live(self, prefix: str) -> Live:
+        """Loads the keys under `prefix` into memory, and keeps them up to date."""
+        return Live(self._nodes, prefix)
+
+    def watch(self, prefix: str, *, after: int | None = None) -> Iterator[WatchEvent]:
+        """Yields the existing keys and then every change, or the changes `after` a revision."""
+        return (event for event in _watch(self._nodes, prefix, after) if event.changes)
+
+
+class Lock:
+    """A lock or a leadership, renewed in the background. Once lost, it stays lost."""
+
+    token: int
+    """The fencing token, which increases with each new holder."""
+
+    def __init__(self, nodes: _Nodes, name: str, ttl: int) -> None:
+        self._nodes = nodes
+        self._name = name
+        self._ttl = ttl
+        self._lease = ""
+
+        # The condition guards the fields below it.
+        self._changed = threading.Condition()
+        self._valid_until = time.monotonic() + ttl * _VALID_FOR
+        self._holder_token: int | None = None
+        self._error: AxonError | None = None
+
+    @property
+    def held(self) -> bool:
+        """Whether you still hold the lock. Reads the clock, so it is correct after a pause."""
+        return self._remaining() > 0
+
+    def wait_lost(self, timeout: float = math.inf) -> bool:
+        """Waits up to `timeout` for the lock to be lost or released, and returns whether it was."""
+        self._wait_for(lambda: False, time.monotonic() + timeout)
+        return not self.held
+
+    def put(self, key: str, value: str | bytes) -> int:
+        """Stores a value only if you still hold the lock. Otherwise raises the error `not_held`."""
+        data = value.encode() if isinstance(value, str) else value
+        put = {"key": key, "value": b64encode(data).decode(), "encoding": "base64"}
+        return int(self.txn([{"put": put}])["revision"])
+
+    def txn(self, operations: Sequence[Mapping[str, Any]]) -> Any:
+        """Applies `/v1/txn` operations atomically, with the same check as `put`."""
+        lock_key = {"key": f"{self._name}/{self._lease}", "op": "="}
+        fence = [
+            {**lock_key, "target": "create_revision", "create_revision": self.token},
+            {**lock_key, "target": "lease", "lease": self._lease},
+        ]
+
+        if self.held:
+            result = self._call("POST", "/v1/txn", {"compare": fence, "success": operations})
+            if result["succeeded"]:
+                return result
+            self._end()
+        raise self._lost_error() from self._error
+
+    def _acquire(self, value: str, deadline: float) -> bool:
+        """Waits for the lock. Returns `False` if the caller should join the queue again."""
+        try:
+            self._join_queue(value)
+
+            # Even a caller who doesn't want to wait needs to find out who the holder is.
+            self._wait_for(lambda: self._holder_token is not None, math.inf)
+            self._wait_for(lambda: self._holder_token == self.token, deadline)
+            if not self.held:
+                raise self._error or AxonError("unavailable", "the lease was not renewed in time")
+        except AxonError as error:
+            is_temporary = error.code in ("unavailable", "lease_not_found", "not_held")
+            if not is_temporary or time.monotonic() >= deadline:
+                raise
+            _log.warning("still waiting for the lock %s: %s", self._name, error)
+            return False
+
+        if self._holder_token != self.token:
+            raise AxonError("held", f"another client holds the lock {self._name}")
+        return True
+
+    def _join_queue(self, value: str) -> None:
+        # With `POST /v1/locks`, the node would renew the lease during the wait, so a paused node
+        # would cost this client its place in the queue.
+        self._lease = self._call("POST", "/v1/leases", {"ttl": self._ttl})["id"]
+        self._repeat_in_background(self._renew)
+
+        path = f"/v1/kv/{quote(self._name)}/{self._lease}?lease={self._lease}"
+        self.token = self._call("PUT", path, value)["revision"]
+        self._repeat_in_background(self._observe_holder)
+
+    def _repeat_in_background(self, step: Callable[[], None]) -> None:
+        def repeat() -> None:
+            while self.held:
+                try:
+                    step()
+                except AxonError as error:
+                    if error.code != "unavailable":
+                        self._end(error)
+
+        threading.Thread(target=repeat, name=f"axon lock {self._name}", daemon=True).start()
+
+    def _renew(self) -> None:
+        if self.wait_lost(self._remaining() - self._ttl * (_VALID_FOR - _RENEW_AFTER)):
+            return
+
+        # The cluster counts the TTL from some later moment, so the lock expires here first.
+        sent_at = time.monotonic()
+        self._call("POST", f"/v1/leases/{self._lease}/keepalive")
+        with self._changed:
+            if self.held:
+                self._valid_until = sent_at + self._ttl * _VALID_FOR
+
+    def _observe_holder(self) -> None:
+        # A quiet stream looks the same as a paused node, so it times out and is opened again. If
+        # the node has failed, the renewals have moved the client to another node by then.
+        path = f"/v1/elections/{quote(self._name)}"
+        with self._nodes.stream(path, "text/event-stream") as lines, suppress(*_CONNECTION_ERRORS):
+            for line in lines:
+                event = json.loads(line[5:]) if line.startswith(b"data:") else {}
+                if "leader" in event:
+                    self._set_holder(event["leader"])
+                if not self.held:
+                    return
+        time.sleep(_RETRY_INTERVAL)
+
+    def _set_holder(self, holder: Any) -> None:
+        # The oldest key holds the lock, so a newer holder means that this client's key is gone.
+        if holder is None or holder["token"] > self.token:
+            self._end(self._lost_error())
+            return
+
+        with self._changed:
+            self._holder_token = holder["token"]
+            self._changed.notify_all()
+
+    def _release(self) -> None:
+        timeout = min(max(self._remaining(), 1), self._nodes.timeout)
+        self._end()
+
+        # If the lease can't be revoked, it expires.
+        if self._lease:
+            with suppress(AxonError):
+                self._call("DELETE", f"/v1/leases/{self._lease}", timeout=timeout)
+
+    def _call(self, method: str, path: str, body: object = None, timeout: float = 0) -> Any:
+        timeout = timeout or min(self._remaining(), self._nodes.timeout)
+        silence = min(self._ttl * _ATTEMPT_FOR, _SILENCE_MAX)
+        return self._nodes.call(method, path, body, timeout=timeout, silence=silence)
+
+    def _wait_for(self, condition: Callable[[], bool], deadline: float) -> None:
+        """Waits until `condition` is true, the deadline passes or the lock is lost."""
+        with self._changed:
+            while not condition():
+                timeout = min(deadline, self._valid_until) - time.monotonic()
+                if timeout <= 0:
+                    return
+                self._changed.wait(timeout)
+
+    def _remaining(self) -> float:
+        with self._changed:
+            return self._valid_until - time.monotonic()
+
+    def _end(self, error: AxonError | None = None) -> None:
+        with self._changed:
+            self._valid_until = -math.inf
+            self._error = self._error or error
+            self._changed.notify_all()
+
+    def _lost_error(self) -> AxonError:
+        return AxonError("not_held", f"the lock {self._name} was lost or released")
+
+
+class Live:
+    """An in-memory copy of the keys under a prefix. Key names don't include the prefix."""
+
+    def __init__(self, nodes: _Nodes, prefix: str) -> None:
+        self._nodes = nodes
+        self._prefix = prefix
+        self._changed = threading.Condition()
+        self._values: Mapping[str, str] = MappingProxyType({})
+        self._fresh_until = -math.inf
+        self._is_closed = False
+
+        events = self._load()
+        threading.Thread(target=self._follow, args=[events], name="axon live", daemon=True).start()
+
+    def __enter__(self) -> Live:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    @property
+    def values(self) -> Mapping[str, str]:
+        """An immutable snapshot of the latest values, all from the same revision."""
+        return self._values
+
+    @property
+    def stale(self) -> bool:
+        """Whether the values may be out of date, because no node has confirmed them recently."""
+        return self._is_closed or time.monotonic() > self._fresh_until
+
+    def updates(self) -> Iterator[Mapping[str, str]]:
+        """Yields the values now, and whenever they change. A slow reader skips to the latest."""
+        seen = None
+        while True:
+            with self._changed:
+                while self._values is seen and not self._is_closed:
+                    self._changed.wait()
+                if self._is_closed:
+                    return
+                seen = self._values
+            yield seen
+
+    def close(self) -> None:
+        """Stops following changes, and ends `updates`."""
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify_all()
+
+    def _load(self) -> Iterator[WatchEvent]:
+        # A watch starts with a linearizable read, so reloading never brings back older values.
+        events = _watch(self._nodes, self._prefix, None)
+        self._apply({}, next(events).changes)
+        return events
+
+    def _follow(self, events: Iterator[WatchEvent] | None) -> None:
+        while not self._is_closed:
+            try:
+                events = events or self._load()
+                if changes := next(events).changes:
+                    self._apply(dict(self._values), changes)
+                self._fresh_until = time.monotonic() + _SILENCE_MAX
+            except AxonError as error:
+                if events:
+                    _log.warning("reloading the live view of %s: %s", self._prefix, error)
+                events = None
+                self._fresh_until = -math.inf
+                time.sleep(1)
+
+    def _apply(self, values: dict[str, str], changes: list[Change]) -> None:
+        for change in changes:
+            name = change.key.removeprefix(self._prefix)
+            if change.value is None or change.is_lock_key:
+                values.pop(name, None)
+            else:
+                values[name] = change.value
+
+        with self._changed:
+            self._fresh_until = time.monotonic() + _SILENCE_MAX
+            if values != self._values:
+                self._values = MappingProxyType(values)
+                self._changed.notify_all()
+
+
+def _watch(nodes: _Nodes, prefix: str, after: int | None) -> Iterator[WatchEvent]:
+    """Like `Axon.watch`, but also yields an empty event every second while nothing changes."""
+    while True:
+        start = "initial=true" if after is None else f"from={after + 1}"
+        path = f"/v1/watch?prefix={quote(prefix)}&progress=1&{start}"
+        changes: list[Change] = []
+
+        with nodes.stream(path, "application/x-ndjson") as lines, suppress(*_CONNECTION_ERRORS):
+            for event in map(json.loads, lines):
+                if event["type"] == "resync":
+                    raise AxonError("compacted", "the watch has missed changes")
+                if event["type"] == "error":
+                    break  # If the error is permanent, reconnecting raises it.
+
+                # The existing keys arrive in parts, and are complete at the first `progress`.
+                changes.extend(map(_change, event.get("changes", [])))
+                if after is not None or event["type"] == "progress":
+                    after = event["revision"]
+                    yield WatchEvent(event["revision"], changes)
+                    changes = []
+
+        nodes.skip(lines.url.removesuffix(path))
+        time.sleep(_RETRY_INTERVAL)
+
+
+class _Nodes:
+    """Sends requests to one node until it fails, and then to the next."""
+
+    def __init__(
+        self, endpoints: Sequence[str], token: str | None, ca: str | None, timeout: float
+    ) -> None:
+        self.timeout = timeout
+        self._urls = [_url(endpoint.strip(), has_ca=bool(ca)) for endpoint in endpoints]
+        self._mutex = threading.Lock()
+        self._credentials = {"Authorization": f"Bearer {token.strip()}"} if token else {}
+
+        tls = HTTPSHandler(context=ssl.create_default_context(cafile=ca))
+        self._opener = build_opener(ProxyHandler({}), tls)
+
+    def skip(self, url: str) -> None:
+        # Concurrent calls that fail on the same node must move on by only one node.
+        with self._mutex:
+            if self._urls[0] == url:
+                self._urls = [*self._urls[1:], url]
+
+    def call(
+        self,
+        method: str,
+        path: str,
+        body: object,
+        *,
+        idempotency_key: str | None = None,
+        timeout: float | None = None,
+        silence: float = _SILENCE_MAX,
+    ) -> Any:
+        headers = {**self._credentials, "Accept": "application/json"}
+
+        # All attempts share one idempotency key, so a write is applied only once.
+        if method != "GET":
+            headers["Idempotency-Key"] = idempotency_key or str(uuid.uuid4())
+
+        if body is not None and not isinstance(body, (str, bytes)):
+            headers["Content-Type"] = "application/json"
+            body = json.dumps(body)
+        data = body.encode() if isinstance(body, str) else body
+
+        def attempt(url: str, limit: float) -> Any:
+            request = Request(url + path, data, headers, method=method)
+            with self._open(request, limit) as response:
+                return json.load(response)
+
+        return self._retry(attempt, self.timeout if timeout is None else timeout, silence)
+
+    def stream(self, path: str, accept: str) -> HTTPResponse:
+        def attempt(url: str, limit: float) -> HTTPResponse:
+            headers = {**self._credentials, "Accept": accept}
+            return self._open(Request(url + path, headers=headers), limit)
+
+        return self._retry(attempt, self.timeout, _SILENCE_MAX)
+
+    def _retry(self, attempt: Callable[[str, float], _T], timeout: float, silence: float) -> _T:
+        started = time.monotonic()
+        failures: dict[str, str] = {}
+
+        while (elapsed := time.monotonic() - started) < timeout:
+            url = self._urls[0]
+            try:
+                # Later attempts get more time, in case the cluster is slow rather than down.
+                return attempt(url, min(max(silence, elapsed / 2), timeout - elapsed))
+            except _CONNECTION_ERRORS as error:
+                failures[url] = f"; {url}: {error}"
+
+            self.skip(url)
+            time.sleep(_RETRY_INTERVAL)
+
+        reasons = "".join(failures.values())
+        raise AxonError("unavailable", f"no node completed the request in time{reasons}")
+
+    def _open(self, request: Request, timeout: float) -> HTTPResponse:
+        try:
+            response: HTTPResponse = self._opener.open(request, timeout=timeout)
+            return response
         except HTTPError as error:
-            if error.code not in (429, 503, 504):
-                raise Problem(json.load(error)) from None
-            cause = error
-        except (OSError, HTTPException) as error:
-            # The node is down, its certificate is not trusted, or the response was lost.
-            cause = error
+            with error:
+                if error.headers.get_content_type() != "application/problem+json":
+                    raise  # The response came from a proxy.
+                problem = json.load(error)
 
-        nodes.rotate(-1)
-        time.sleep(0.2)
-
-    raise TimeoutError("no node is available; a write may have been applied") from cause
+            if error.code in _RETRYABLE_STATUSES:
+                raise ConnectionError(problem["error"]) from None
+            raise AxonError(problem["code"], problem["error"]) from None
 
 
-def call(method, path, body=None, idempotency_key=None):
-    """Sends bytes as they are, and any other body as JSON. Returns the JSON of the response."""
-    headers = {"Accept": "application/json"}
+def _url(endpoint: str, *, has_ca: bool) -> str:
+    """Completes an address. It uses TLS by default, unless it is local and there is no CA."""
+    url = urlsplit(endpoint if "://" in endpoint else f"//{endpoint}")
+    is_local = re.fullmatch(r"localhost|127(\.\d+){3}|::1", url.hostname or "")
+    scheme = url.scheme or ("http" if is_local and not has_ca else "https")
+    port = "" if url.port else ":9000"
+    return f"{scheme}://{url.netloc}{port}"
 
-    # All attempts have the same key, so a write is applied once.
-    if method != "GET":
-        headers["Idempotency-Key"] = idempotency_key or str(uuid.uuid4())
 
-    if isinstance(body, dict):
-        headers["Content-Type"] = "application/json"
-        body = json.dumps(body).encode()
+def _change(entry: Any) -> Change:
+    key = _text(entry, "key", "key_encoding")
+    value = _text(entry) if entry["type"] == "put" else None
 
-    return send(method, path, headers, body, read=json.load)
+    # A lock key is named after the lease that it is attached to.
+    suffix = re.search(r"/([0-9a-f]+)(-[0-9a-f]{16})?\Z", key)
+    return Change(key, value, is_lock_key=suffix is not None and suffix[1] == entry.get("lease"))
+
+
+def _text(entry: Any, field: str = "value", encoding: str = "encoding") -> str:
+    return _decode(entry, field, encoding).decode(errors="replace")
+
+
+def _decode(entry: Any, field: str = "value", encoding: str = "encoding") -> bytes:
+    text: str = entry[field]
+    return b64decode(text) if entry.get(encoding) == "base64" else text.encode()

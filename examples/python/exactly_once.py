@@ -2,11 +2,13 @@
 
 import time
 
-from axon import call
+from axon import Axon
+
+axon = Axon()
 
 for order in range(1, 21):
     for _delivery in range(2):
-        sold = call("POST", "/v1/add/sold?amount=1", idempotency_key=f"order-{order}")
+        sold = axon.call("POST", "/v1/add/sold?amount=1", idempotency_key=f"order-{order}")
 
     print("sold", sold["value"])
     time.sleep(0.2)

@@ -1,38 +1,12 @@
-"""Runs a job under a lock. Its writes are applied only while it holds that lock."""
+"""Writes a report while holding a lock. If you start two copies, they take turns."""
 
 import time
 
-from axon import Problem, call
+from axon import Axon
 
-lock = call("POST", "/v1/locks/jobs/report", {"ttl": 10, "wait": 10})
-
-# The holder has the key NAME/LEASE, and its token is the revision that created that key.
-is_holder = {
-    "key": f"jobs/report/{lock['lease']}",
-    "target": "create_revision",
-    "op": "=",
-    "create_revision": lock["token"],
-}
-
-
-def write(value):
-    put = {"put": {"key": "report", "value": value}}
-    return call("POST", "/v1/txn", {"compare": [is_holder], "success": [put]})["succeeded"]
-
-
-try:
+axon = Axon()
+with axon.lock("jobs/report") as lock:
     for page in range(1, 21):
-        call("POST", f"/v1/leases/{lock['lease']}/keepalive")
-        if not write(f"page {page}"):
-            raise SystemExit("the lock is lost")
+        lock.put("report", f"page {page}")  # Raises an error if the lock was lost.
         print("page", page)
         time.sleep(0.2)
-finally:
-    try:
-        call("DELETE", f"/v1/locks/jobs/report?token={lock['token']}")
-    except Problem as problem:
-        # The lock is lost, or an earlier attempt has released it.
-        if problem.code != "not_held":
-            raise
-
-print("a late write is", "applied" if write("late") else "rejected")

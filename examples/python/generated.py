@@ -18,7 +18,8 @@ from axon_client.models import (
 )
 from axon_client.types import File
 
-client = Client(os.environ.get("AXON_URLS", "http://127.0.0.1:9000").split(",")[0])
+endpoint = os.environ.get("AXON_ENDPOINTS", "127.0.0.1:9000").split(",")[0]
+client = Client(endpoint if "://" in endpoint else f"http://{endpoint}")
 
 put_value.sync("shop/stock", client=client, body=File(BytesIO(b"41")))
 print("get", get_value.sync("shop/stock", client=client).payload.read().decode())

@@ -2,12 +2,14 @@
 
 import time
 
-from axon import call
+from axon import Axon
+
+axon = Axon()
 
 
-def transfer(source, target, amount):
+def transfer(source: str, target: str, amount: int) -> list[int]:
     while True:
-        account = call("GET", f"/v1/kv/{source}")
+        account = axon.call("GET", f"/v1/kv/{source}")
         if int(account["value"]) < amount:
             raise ValueError(f"{source} has only {account['value']}")
 
@@ -19,15 +21,15 @@ def transfer(source, target, amount):
         }
         debit = {"add": {"key": source, "amount": -amount}}
         credit = {"add": {"key": target, "amount": amount}}
-        done = call("POST", "/v1/txn", {"compare": [unchanged], "success": [debit, credit]})
+        done = axon.call("POST", "/v1/txn", {"compare": [unchanged], "success": [debit, credit]})
 
-        # Otherwise somebody has changed the account since it was read.
+        # If another client changed the account after the read, try again.
         if done["succeeded"]:
             return [result["add"]["value"] for result in done["results"]]
 
 
-call("PUT", "/v1/kv/accounts/ann", b"100")
-call("PUT", "/v1/kv/accounts/bob", b"0")
+axon.put("accounts/ann", "100")
+axon.put("accounts/bob", "0")
 
 for _ in range(20):
     ann, bob = transfer("accounts/ann", "accounts/bob", 5)

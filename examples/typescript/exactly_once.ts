@@ -1,10 +1,14 @@
 // Counts each order once, although it is delivered twice. A second run changes nothing.
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { call } from './axon';
+import { Axon } from './axon.ts';
+
+const axon = new Axon();
 
 function count(order: number): Promise<{ value: number }> {
-	return call('POST', '/v1/add/sold?amount=1', undefined, `order-${order}`);
+	return axon.call('POST', '/v1/add/sold?amount=1', undefined, {
+		idempotencyKey: `order-${order}`
+	});
 }
 
 for (let order = 1; order <= 20; order++) {

@@ -3,7 +3,8 @@
 import { acquireLock, getValue, putValue, releaseLock, transact } from './axon-client';
 import { client } from './axon-client/client.gen';
 
-client.setConfig({ baseUrl: (process.env.AXON_URLS ?? 'http://127.0.0.1:9000').split(',')[0] });
+const [endpoint] = (process.env.AXON_ENDPOINTS ?? '127.0.0.1:9000').split(',');
+client.setConfig({ baseUrl: endpoint.includes('://') ? endpoint : `http://${endpoint}` });
 
 const key = 'shop/stock';
 await putValue({ path: { key }, body: new Blob(['41']), throwOnError: true });

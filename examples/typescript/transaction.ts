@@ -1,28 +1,30 @@
 // Moves money between two accounts. Their sum never changes, whoever else does the same.
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { call } from './axon';
+import { Axon } from './axon.ts';
+
+const axon = new Axon();
 
 type Account = { value: string; mod_revision: number };
 type Done = { succeeded: boolean; results: { add: { value: number } }[] };
 
 async function transfer(source: string, target: string, amount: number): Promise<number[]> {
 	for (;;) {
-		const { value, mod_revision } = await call<Account>('GET', `/v1/kv/${source}`);
+		const { value, mod_revision } = await axon.call<Account>('GET', `/v1/kv/${source}`);
 		if (Number(value) < amount) throw new Error(`${source} has only ${value}`);
 
-		const done = await call<Done>('POST', '/v1/txn', {
+		const done = await axon.call<Done>('POST', '/v1/txn', {
 			compare: [{ key: source, target: 'mod_revision', op: '=', mod_revision }],
 			success: [{ add: { key: source, amount: -amount } }, { add: { key: target, amount } }]
 		});
 
-		// Otherwise somebody has changed the account since it was read.
+		// If another client changed the account after the read, try again.
 		if (done.succeeded) return done.results.map((result) => result.add.value);
 	}
 }
 
-await call('PUT', '/v1/kv/accounts/ann', '100');
-await call('PUT', '/v1/kv/accounts/bob', '0');
+await axon.put('accounts/ann', '100');
+await axon.put('accounts/bob', '0');
 
 for (let round = 0; round < 20; round++) {
 	const [ann, bob] = await transfer('accounts/ann', 'accounts/bob', 5);

@@ -11,6 +11,8 @@ from pathlib import Path
 from urllib.request import Request, urlopen
 
 WAIT_SECONDS_MAX = 90
+# The TTL of the locks in the fault tests, in seconds.
+TTL = 10
 
 
 def until(what, probe):
@@ -36,6 +38,7 @@ def free_ports(count):
 
 class Node:
     def __init__(self, directory, port, members):
+        self.port = port
         self.url = f"http://127.0.0.1:{port}"
         self.process = None
         self.command = [
@@ -107,7 +110,8 @@ class Program:
         self.stdout = Path(logs.name, "stdout")
         self.stderr = Path(logs.name, "stderr")
 
-        environment = {**os.environ, "AXON_URLS": ",".join(node.url for node in nodes)}
+        endpoints = ",".join(node.url for node in nodes)
+        environment = {**os.environ, "AXON_ENDPOINTS": endpoints, "TTL": str(TTL)}
         with self.stdout.open("w") as stdout, self.stderr.open("w") as stderr:
             self.process = subprocess.Popen(
                 command, cwd=directory, env=environment, stdout=stdout, stderr=stderr
@@ -116,7 +120,8 @@ class Program:
         test.addCleanup(self.process.kill)
 
     def lines(self):
-        return self.stdout.read_text().splitlines()
+        """Returns the complete lines that the program has printed."""
+        return self.stdout.read_text().split("\n")[:-1]
 
     def until(self, what, condition):
         """Waits for `condition`, and fails if the program has ended."""

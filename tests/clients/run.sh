@@ -19,8 +19,9 @@ if ! cmp -s tests/clients/requirements.txt "$directory/venv/installed.txt"; then
 fi
 
 mkdir -p "$directory"/{python,typescript}
-cp examples/python/*.py "$directory/python"
-cp examples/typescript/{*.ts,*.json,.npmrc} "$directory/typescript"
+rm -f "$directory"/python/*.py "$directory"/typescript/*.ts
+cp examples/python/*.py tests/clients/programs/*.py "$directory/python"
+cp examples/typescript/{*.ts,*.json,.npmrc} tests/clients/programs/*.ts "$directory/typescript"
 
 if ! cmp -s examples/typescript/package-lock.json "$directory/typescript/node_modules/installed.json"; then
     npm ci --prefix "$directory/typescript" --silent

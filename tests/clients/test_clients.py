@@ -1,13 +1,16 @@
 """Runs the programs of docs/clients.md against real nodes. run.sh installs what they need."""
 
+import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 import unittest
 from pathlib import Path
 
 from cluster import Program, start_cluster
+from faults import Faults
 
 EXAMPLES = Path(os.environ["EXAMPLES"])
 DOCUMENT = Path(__file__).parents[2] / "docs/clients.md"
@@ -56,9 +59,29 @@ class Examples:
         self.assertEqual(self.start("generated").finish(), expected)
         self.check_generated(report)
 
+    def test_the_methods_of_the_client(self):
+        self.start("api").finish()
+
     def test_reads_and_writes_fail_over(self):
-        lines = self.run_and_kill_the_leader("failover")
-        self.assertEqual(lines, [f"beat {number}" for number in ROUNDS])
+        self.leader.process.send_signal(signal.SIGSTOP)
+        self.assertEqual(self.start("hello").finish(), ["hello"])
+
+    def test_a_deposed_leader_campaigns_again(self):
+        program = self.start("election")
+        program.until("the program leads", program.lines)
+
+        leader = json.loads(self.leader.call("GET", "/v1/elections/scheduler"))["leader"]
+        self.assertEqual(leader["value"], f"worker-{program.process.pid}")
+
+        self.leader.call("DELETE", f"/v1/elections/scheduler?token={leader['token']}")
+        program.until("the program leads again", lambda: program.lines().count("leading") == 2)
+
+    def test_live_configuration_follows_a_setting(self):
+        program = self.start("live_config")
+        program.until("the default", program.lines)
+
+        self.leader.put("config/level", "debug")
+        program.until("the change", lambda: program.lines() == ["level info", "level debug"])
 
     def test_each_transfer_is_applied_whole_and_once(self):
         lines = self.run_and_kill_the_leader("transaction")
@@ -71,38 +94,26 @@ class Examples:
         self.assertEqual(self.start("exactly_once").finish(), lines)
         self.assertEqual(self.follower.get("sold"), "20")
 
-    def test_a_lock_outlasts_the_leader_and_fences_a_late_write(self):
+    def test_a_lock_outlasts_the_leader(self):
         lines = self.run_and_kill_the_leader("fenced_lock")
-        self.assertEqual(
-            lines, [*(f"page {number}" for number in ROUNDS), "a late write is rejected"]
-        )
+        self.assertEqual(lines, [f"page {number}" for number in ROUNDS])
         self.assertEqual(self.follower.get("report"), "page 20")
 
-    def start_watch(self, nodes):
-        """Starts the watch, and waits until it has printed an existing key and a change."""
+    def test_a_watch_misses_and_repeats_nothing(self):
         self.leader.put("config/a", "existing")
-        watch = self.start("watch", nodes)
+        watch = self.start("watch")
         watch.until("the existing key", watch.lines)
 
-        self.leader.put("config/a", "before")
-        watch.until("the first change", lambda: len(watch.lines()) > 1)
-        return watch
+        self.leader.process.send_signal(signal.SIGSTOP)
+        for number in ROUNDS:
+            self.follower.put("config/a", str(number))
 
-    def assert_watched(self, watch, values):
-        expected = [f"put config/a {value}" for value in ["existing", "before", *values]]
+        expected = [f"config/a {value}" for value in ["existing", *ROUNDS]]
         watch.until("the last change", lambda: expected[-1] in watch.lines())
         self.assertEqual(watch.lines(), expected)
 
-    def test_a_watch_misses_and_repeats_nothing(self):
-        watch = self.start_watch(self.nodes)
 
-        self.leader.kill()
-        for number in ROUNDS:
-            self.follower.put("config/a", str(number))
-        self.assert_watched(watch, ROUNDS)
-
-
-class Python(Examples, unittest.TestCase):
+class Python(Examples, Faults, unittest.TestCase):
     directory = EXAMPLES / "python"
     generator = "openapi-python-client generate"
     generated = "axon_client"
@@ -117,8 +128,11 @@ class Python(Examples, unittest.TestCase):
         )
         self.assertEqual(omitted, ["POST /v1/batch", "POST /v1/import"], report)
 
+    def test_the_types_are_correct(self):
+        self.shell("mypy --strict --python-version 3.10 --exclude 'generated|axon_client' .")
 
-class TypeScript(Examples, unittest.TestCase):
+
+class TypeScript(Examples, Faults, unittest.TestCase):
     directory = EXAMPLES / "typescript"
     generator = "npx @hey-api/openapi-ts"
     generated = "axon-client"
@@ -129,20 +143,6 @@ class TypeScript(Examples, unittest.TestCase):
 
     def check_generated(self, _report):
         self.shell("npx tsc")
-
-    def test_an_event_source_outlasts_the_loss_of_the_quorum(self):
-        survivor, *others = self.nodes
-        watch = self.start_watch([survivor])
-
-        # The first error ends the stream. The others answer attempts to reconnect.
-        for node in others:
-            node.kill()
-        watch.until("three errors", lambda: len(watch.stderr.read_text().splitlines()) >= 3)
-
-        for node in others:
-            node.start()
-        survivor.put("config/a", "after")
-        self.assert_watched(watch, ["after"])
 
 
 if __name__ == "__main__":

@@ -1,0 +1,70 @@
+"""Checks the client's methods against a healthy cluster."""
+
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from unittest.mock import patch
+
+from axon import Axon, AxonError
+
+axon = Axon()
+
+
+@contextmanager
+def fails_with(code: str) -> Iterator[None]:
+    try:
+        yield
+    except AxonError as error:
+        assert error.code == code, error
+    else:
+        raise AssertionError(f"expected the error {code}")
+
+
+# Keys and values are stored unchanged.
+for key in ["a b+c?d#e%f", "x/../y", "/é//"]:
+    for value in ["", "größe\n", "\0\1\2", "é" * 200_000]:
+        axon.put(key, value, ttl=600)
+        assert axon.get(key) == value
+        with axon.live(key) as view:
+            assert view.values == {"": value}
+    assert axon.delete(key)
+    assert axon.get(key) is None
+
+# A waiter that gives up leaves the queue, and a released lock can't write.
+with axon.elect("a job", "me", wait=0) as lock:
+    lock.put("bytes", b"\xff")
+    assert axon.get_bytes("bytes") == b"\xff"
+    assert axon.leader("a job") == "me"
+    for wait in (0, 0.2):
+        with fails_with("held"), axon.lock("a job", wait=wait):
+            pass
+assert axon.leader("a job") is None
+with fails_with("not_held"):
+    lock.put("bytes", "late")
+
+# The holder learns that its key was deleted long before the next renewal.
+with axon.lock("job", ttl=3600) as lock:
+    axon.call("DELETE", f"/v1/locks/job?token={lock.token}")
+    assert lock.wait_lost(60)
+
+    # The cluster also rejects the write of a holder that hasn't noticed yet.
+    with patch.object(lock, "_remaining", return_value=10), fails_with("not_held"):
+        lock.put("bytes", "late")
+
+# After a pause, `held` is false before any background thread has run.
+with axon.lock("job") as lock, patch("time.monotonic", return_value=time.monotonic() + 10):
+    assert not lock.held
+
+
+# Threads that share a client exclude each other.
+def increment(_: int) -> None:
+    with axon.lock("count"):
+        axon.put("count", str(int(axon.get("count") or 0) + 1))
+
+
+list(ThreadPoolExecutor(12).map(increment, range(12)))
+assert axon.get("count") == "12"
+
+with fails_with("unavailable"):
+    Axon(["127.0.0.1:1"], timeout=0.2).live("app/")

@@ -1,0 +1,69 @@
+// Checks the client's methods against a healthy cluster.
+
+import assert from 'node:assert/strict';
+import { mock } from 'node:test';
+import { Axon } from './axon.ts';
+
+const axon = new Axon();
+const unreachable = () => assert.fail('the lock has two holders');
+
+// Keys and values are stored unchanged.
+for (const key of ['a b+c?d#e%f', 'x/../y', '/é//']) {
+	for (const value of ['', 'größe\n', '\x00\x01\x02', 'é'.repeat(200_000)]) {
+		await axon.put(key, value, { ttl: 600 });
+		assert.equal(await axon.get(key), value);
+		const view = await axon.live(key);
+		assert.deepEqual([...view.values], [['', value]]);
+		view.close();
+	}
+	assert(await axon.delete(key));
+	assert.equal(await axon.get(key), undefined);
+}
+
+// A waiter that gives up leaves the queue, and a released lock can't write.
+const released = await axon.elect('a job', 'me', async (lock) => {
+	await lock.put('bytes', Uint8Array.of(255));
+	assert.deepEqual(await axon.getBytes('bytes'), Buffer.of(255));
+	assert.equal(await axon.leader('a job'), 'me');
+	for (const wait of [0, 0.2]) {
+		await assert.rejects(axon.lock('a job', unreachable, { wait }), { code: 'held' });
+	}
+
+	const signal = AbortSignal.timeout(200);
+	await assert.rejects(axon.lock('a job', unreachable, { signal }), { name: 'TimeoutError' });
+	return lock;
+});
+assert.equal(await axon.leader('a job'), undefined);
+await assert.rejects(released.put('bytes', 'late'), { code: 'not_held' });
+
+// The holder learns that its key was deleted long before the next renewal.
+await axon.lock(
+	'job',
+	async (lock) => {
+		await axon.call('DELETE', `/v1/locks/job?token=${lock.token}`);
+		assert(await lock.waitLost(60));
+
+		// The cluster also rejects the write of a holder that hasn't noticed yet.
+		const held = mock.getter(lock, 'held', () => true);
+		const late = lock.put('bytes', 'late');
+		held.mock.restore();
+		await assert.rejects(late, { code: 'not_held' });
+	},
+	{ ttl: 3600, wait: 0 }
+);
+
+// After a pause, `held` is false before any timer has fired.
+await axon.lock('job', (lock) => {
+	const later = performance.now() + 10_000;
+	const clock = mock.method(performance, 'now', () => later);
+	assert(!lock.held);
+	clock.mock.restore();
+});
+
+// Tasks that share a client exclude each other.
+const increment = async () => axon.put('count', String(Number((await axon.get('count')) ?? 0) + 1));
+await Promise.all(Array.from({ length: 12 }, () => axon.lock('count', increment)));
+assert.equal(await axon.get('count'), '12');
+
+const offline = new Axon(['127.0.0.1:1'], { timeout: 0.2 });
+await assert.rejects(offline.live('app/'), { code: 'unavailable' });
