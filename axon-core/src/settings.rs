@@ -220,7 +220,7 @@ impl QuotaStatus {
         share(self.bytes, self.quota.bytes).max(share(self.keys, self.quota.keys))
     }
 
-    /// Reports whether it is at least 80 % full. That is the finding `quota_nearly_full`.
+    /// Reports whether it is at least 80% full. That is the finding `quota_nearly_full`.
     #[must_use]
     pub fn is_nearly_full(&self) -> bool {
         self.share() >= QUOTA_WARNING_SHARE

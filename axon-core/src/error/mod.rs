@@ -206,7 +206,7 @@ pub enum Error {
         retry_after: Duration,
     },
     /// No majority has disk space for this write. Reads and deletes still work.
-    #[error("not enough disk space for this write: delete keys or enlarge the disks, then retry")]
+    #[error("not enough disk space for this write: delete keys or expand the disks, then retry")]
     DiskFull,
     /// The request's session is unknown or expired, so the write may or may not have been applied.
     #[error(

@@ -339,7 +339,7 @@ impl MeasurementList {
 
     fn write_phases(&mut self, phases: &WritePhases) {
         for (phase, micros) in phases.histograms() {
-            let help = "Time that writes spent in each phase.";
+            let help = "Time spent by writes in each phase.";
             let labels = vec![("phase", phase.as_str().to_owned())];
             self.add("axon_write_phase_duration_seconds", help, labels, seconds(micros));
         }
@@ -391,7 +391,7 @@ impl MeasurementList {
         measure! { self:
             counter "axon_log_appended_entries_total", log.appended_entries, "Log entries appended.";
             counter "axon_log_appended_bytes_total", log.appended_bytes, "Log bytes appended.";
-            counter "axon_log_syncs_total", log.syncs, "Syncs of the log.";
+            counter "axon_log_syncs_total", log.syncs, "Log syncs.";
             histogram "axon_log_sync_duration_seconds", seconds(&log.sync_durations), "Duration of each log sync.";
             histogram "axon_log_group_entries", counts(&log.group_entries), "Log entries per sync.";
             gauge "axon_log_sync_p99_seconds", log.sync_p99_micros as f64 / MICROS_PER_SECOND, "99th percentile of recent syncs.";

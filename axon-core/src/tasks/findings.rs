@@ -152,7 +152,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             alert_after_seconds: 3,
             meaning: "A member has no space for a checkpoint, or for the second copy of the state \
                       that it needs to catch up or to shrink its file.",
-            remedy: "free up space on NAME or enlarge its disk; if the other members are healthy \
+            remedy: "free up space on NAME or expand its disk; if the other members are healthy \
                      and one copy of the state fits, NAME discards its files and rejoins \
                      automatically",
         },
@@ -165,7 +165,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             alert_after_seconds: 60,
             meaning: "A member's free disk space is below both 10% of the disk and the size of its \
                       state plus 1 GiB.",
-            remedy: "enlarge the disk on NAME, or free up space; `axon du` shows what is using \
+            remedy: "expand the disk on NAME, or free up space; `axon du` shows what is using \
                      space in the store",
         },
         ReplicaCheck::Myself(disk_nearly_full),
@@ -176,7 +176,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             severity: Warning,
             alert_after_seconds: 30,
             meaning: "A member's log syncs take longer than `sync-p99-max`.",
-            remedy: "move the data directory of NAME to an SSD that is not busy with other work",
+            remedy: "move NAME's data directory to an SSD that is not busy with other work",
         },
         ReplicaCheck::Myself(slow_disk),
     ),
@@ -185,7 +185,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "quota_nearly_full",
             severity: Warning,
             alert_after_seconds: 10,
-            meaning: "A quota is at least 80 % full.",
+            meaning: "A quota is at least 80% full.",
             remedy: "delete keys or raise the quota; `axon quota ls` shows the usage, and `axon du \
                      PREFIX` shows what is using the space",
         },

@@ -135,7 +135,7 @@ codes! {
     Migrating = SERVICE_UNAVAILABLE, "migrating", "Migrating";
     /// The node has reached its connection limit. Reuse connections, or try another node.
     TooManyConnections = SERVICE_UNAVAILABLE, "too_many_connections", "Too many connections";
-    /// The cluster did not answer in time. Check `outcome` before you repeat a write.
+    /// The cluster did not respond in time. Check `outcome` before you repeat a write.
     Timeout = GATEWAY_TIMEOUT, "timeout", "Timeout";
     /// The request's session has expired, so it is unknown whether the request was applied. Read
     /// the key to find out.

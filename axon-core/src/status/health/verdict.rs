@@ -136,7 +136,7 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             severity: Critical,
             alert_after_seconds: 3,
             meaning: "A member does not have enough disk space for writes.",
-            remedy: "enlarge the disk on NAME, free up space, or delete keys; `axon du` shows what \
+            remedy: "expand the disk on NAME, free up space, or delete keys; `axon du` shows what \
                      is using space in the store",
         },
         ClusterCheck::EachMember(disk_full),
