@@ -101,7 +101,8 @@ class Axon:
         try:
             return _decode(self.call("GET", f"/v1/kv/{quote(key)}"))
         except AxonError as error:
-            if error.code == "not_found":
+            # An endpoint with a wrong path prefix causes the same error code.
+            if error.code == "not_found" and str(error) != "no such path":
                 return None
             raise
 
@@ -522,8 +523,8 @@ def _url(endpoint: str, *, has_ca: bool) -> str:
     url = urlsplit(endpoint if "://" in endpoint else f"//{endpoint}")
     is_local = re.fullmatch(r"localhost|127(\.\d+){3}|::1", url.hostname or "")
     scheme = url.scheme or ("http" if is_local and not has_ca else "https")
-    port = "" if url.port else ":9000"
-    return f"{scheme}://{url.netloc}{port}"
+    port = "" if url.scheme or url.port else ":9000"
+    return f"{scheme}://{url.netloc}{port}{url.path.rstrip('/')}"
 
 
 def _change(entry: Any) -> Change:

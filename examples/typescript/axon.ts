@@ -92,7 +92,8 @@ export class Axon {
 		try {
 			return decode(await this.call<WireValue>('GET', keyPath(key)));
 		} catch (error) {
-			if (hasCode(error, 'not_found')) return undefined;
+			// An endpoint with a wrong path prefix causes the same error code.
+			if (hasCode(error, 'not_found') && !String(error).endsWith('no such path')) return undefined;
 			throw error;
 		}
 	}
@@ -543,8 +544,12 @@ class Nodes {
 	// This doesn't use `fetch`, which has no options for a CA or an idle timeout.
 	async #open(url: string, { signal, body, ...rest }: Outgoing, limit: number) {
 		signal?.throwIfAborted();
-		const options = { ...rest, ca: this.#ca, timeout: Math.ceil(limit * 1000) };
-		const request = (url.startsWith('https:') ? https : http).request(url, options);
+
+		// The path is appended after parsing, because `URL` would resolve a key such as `..`.
+		const { protocol, pathname } = new URL(url);
+		const path = pathname.replace(/\/$/, '') + rest.path;
+		const options = { ...rest, path, ca: this.#ca, timeout: Math.ceil(limit * 1000) };
+		const request = (protocol === 'https:' ? https : http).request(url, options);
 
 		// The listener must not outlive the request, because another call may reuse the socket.
 		const cancel = () => request.destroy();
@@ -586,11 +591,12 @@ async function* readLines(response: http.IncomingMessage): AsyncGenerator<string
 /** Completes an address. It uses TLS by default, unless it is local and there is no CA. */
 function toUrl(endpoint: string, ca?: string): string {
 	const address = endpoint.replace(/\/+$/, '');
-	const withPort = /:\d+$/.test(address) ? address : `${address}:9000`;
-	if (withPort.includes('://')) return withPort;
+	if (address.includes('://')) return address;
 
+	const [host = '', ...path] = address.split('/');
+	const withPort = /:\d+$/.test(host) ? host : `${host}:9000`;
 	const isLocal = /^(localhost|127(\.\d+){3}|\[::1\]):\d+$/.test(withPort);
-	return `${isLocal && !ca ? 'http' : 'https'}://${withPort}`;
+	return [`${isLocal && !ca ? 'http' : 'https'}://${withPort}`, ...path].join('/');
 }
 
 function toChange(entry: WireChange): Change {

@@ -10,11 +10,13 @@ def spawn(target, *args):
 
 
 class Proxy:
-    def __init__(self, test, node):
+    def __init__(self, test, node, prefix=""):
+        """With a `prefix`, the proxy serves the API only under that path."""
         self.node = node
+        self.prefix = prefix
         self.is_cut = False
         self.listener = socket.create_server(("127.0.0.1", 0))
-        self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
+        self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}{prefix}"
 
         test.addCleanup(self.listener.close)
         spawn(self.accept)
@@ -38,5 +40,11 @@ class Proxy:
             while data := source.recv(65536):
                 has_lost_data |= self.is_cut
                 if not has_lost_data:
-                    target.sendall(data)
+                    target.sendall(self.strip_prefix(data))
             target.shutdown(socket.SHUT_RDWR)
+
+    def strip_prefix(self, data):
+        if not self.prefix:
+            return data
+        data = data.replace(b" /v1/", b" /unknown/")
+        return data.replace(f" {self.prefix}/v1/".encode(), b" /v1/")

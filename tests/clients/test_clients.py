@@ -11,6 +11,7 @@ from pathlib import Path
 
 from cluster import Program, start_cluster
 from faults import Faults
+from proxy import Proxy
 
 EXAMPLES = Path(os.environ["EXAMPLES"])
 DOCUMENT = Path(__file__).parents[2] / "docs/clients.md"
@@ -65,6 +66,13 @@ class Examples:
     def test_reads_and_writes_fail_over(self):
         self.leader.process.send_signal(signal.SIGSTOP)
         self.assertEqual(self.start("hello").finish(), ["hello"])
+
+    def test_a_url_can_have_a_path_prefix(self):
+        proxy = Proxy(self, self.leader, prefix="/axon")
+        self.assertEqual(self.start("hello", [proxy]).finish(), ["hello"])
+
+        program = self.start("live_config", [proxy])
+        program.until("the view is loaded", program.lines)
 
     def test_a_deposed_leader_campaigns_again(self):
         program = self.start("election")

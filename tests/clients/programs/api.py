@@ -1,5 +1,6 @@
 """Checks the client's methods against a healthy cluster."""
 
+import os
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -12,11 +13,12 @@ axon = Axon()
 
 
 @contextmanager
-def fails_with(code: str) -> Iterator[None]:
+def fails_with(code: str, message: str = "") -> Iterator[None]:
     try:
         yield
     except AxonError as error:
         assert error.code == code, error
+        assert message in str(error), error
     else:
         raise AssertionError(f"expected the error {code}")
 
@@ -68,3 +70,17 @@ assert axon.get("count") == "12"
 
 with fails_with("unavailable"):
     Axon(["127.0.0.1:1"], timeout=0.2).live("app/")
+
+# Only an address without a scheme defaults to port 9000.
+for endpoint, url in [
+    ("https://axon.invalid", "https://axon.invalid"),
+    ("http://axon.invalid/axon/", "http://axon.invalid/axon"),
+    ("axon.invalid/axon", "https://axon.invalid:9000/axon"),
+    ("[::1]:1", "http://[::1]:1"),
+]:
+    with fails_with("unavailable", f"; {url}: "):
+        Axon([endpoint], timeout=0.1).get("count")
+
+# A wrong path prefix must not look like a missing key.
+with fails_with("not_found"):
+    Axon([os.environ["AXON_ENDPOINTS"].split(",")[0] + "/v1"]).get("count")

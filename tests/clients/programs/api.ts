@@ -67,3 +67,18 @@ assert.equal(await axon.get('count'), '12');
 
 const offline = new Axon(['127.0.0.1:1'], { timeout: 0.2 });
 await assert.rejects(offline.live('app/'), { code: 'unavailable' });
+
+// Only an address without a scheme defaults to port 9000.
+for (const [endpoint, url] of [
+	['https://axon.invalid', 'https://axon.invalid'],
+	['http://axon.invalid/axon/', 'http://axon.invalid/axon'],
+	['axon.invalid/axon', 'https://axon.invalid:9000/axon'],
+	['[::1]:1', 'http://[::1]:1']
+] as const) {
+	const read = new Axon([endpoint], { timeout: 0.1 }).get('count');
+	await assert.rejects(read, (error) => String(error).includes(`; ${url}: `));
+}
+
+// A wrong path prefix must not look like a missing key.
+const misdirected = new Axon([`${process.env.AXON_ENDPOINTS?.split(',')[0]}/v1`]);
+await assert.rejects(misdirected.get('count'), { code: 'not_found' });
