@@ -238,7 +238,7 @@ class Lock:
 
         path = f"/v1/kv/{quote(self._name)}/{self._lease}?lease={self._lease}"
         self.token = self._call("PUT", path, value)["revision"]
-        self._repeat_in_background(self._observe_holder)
+        self._repeat_in_background(self._follow_queue)
 
     def _repeat_in_background(self, step: Callable[[], None]) -> None:
         def repeat() -> None:
@@ -246,7 +246,7 @@ class Lock:
                 try:
                     step()
                 except AxonError as error:
-                    if error.code != "unavailable":
+                    if error.code not in ("unavailable", "compacted"):
                         self._end(error)
 
         threading.Thread(target=repeat, name=f"axon lock {self._name}", daemon=True).start()
@@ -262,28 +262,27 @@ class Lock:
             if self.held:
                 self._valid_until = sent_at + self._ttl * _VALID_FOR
 
-    def _observe_holder(self) -> None:
-        # A quiet stream looks the same as a paused node, so it times out and is opened again. If
-        # the node has failed, the renewals have moved the client to another node by then.
-        path = f"/v1/elections/{quote(self._name)}"
-        with self._nodes.stream(path, "text/event-stream") as lines, suppress(*_CONNECTION_ERRORS):
-            for line in lines:
-                event = json.loads(line[5:]) if line.startswith(b"data:") else {}
-                if "leader" in event:
-                    self._set_holder(event["leader"])
-                if not self.held:
-                    return
-        time.sleep(_RETRY_INTERVAL)
+    def _follow_queue(self) -> None:
+        # A waiter watches only the key ahead of it, so a release wakes one client instead of all.
+        lease = self._read_queue()
+        for number, event in enumerate(_watch(self._nodes, f"{self._name}/{lease}", None)):
+            # The queue may also have moved before the watch started.
+            may_have_moved = number == 0 or event.changes
+            if not self.held or (may_have_moved and self._read_queue() != lease):
+                return
 
-    def _set_holder(self, holder: Any) -> None:
-        # The oldest key holds the lock, so a newer holder means that this client's key is gone.
-        if holder is None or holder["token"] > self.token:
-            self._end(self._lost_error())
-            return
+    def _read_queue(self) -> str:
+        """Records the holder. Returns the lease ahead of this client's, or its own if first."""
+        lock = self._call("GET", f"/v1/locks/{quote(self._name)}")
+        queue = [lock["holder"], *lock["queue"]] if lock["holder"] else []
+        tokens = [entry["token"] for entry in queue]
+        if self.token not in tokens:
+            raise self._lost_error()
 
         with self._changed:
-            self._holder_token = holder["token"]
+            self._holder_token = tokens[0]
             self._changed.notify_all()
+        return str(queue[max(tokens.index(self.token) - 1, 0)]["lease"])
 
     def _release(self) -> None:
         timeout = min(max(self._remaining(), 1), self._nodes.timeout)
@@ -412,7 +411,7 @@ def _watch(nodes: _Nodes, prefix: str, after: int | None) -> Iterator[WatchEvent
         path = f"/v1/watch?prefix={quote(prefix)}&progress=1&{start}"
         changes: list[Change] = []
 
-        with nodes.stream(path, "application/x-ndjson") as lines, suppress(*_CONNECTION_ERRORS):
+        with nodes.stream(path) as lines, suppress(*_CONNECTION_ERRORS):
             for event in map(json.loads, lines):
                 if event["type"] == "resync":
                     raise AxonError("compacted", "the watch has missed changes")
@@ -478,9 +477,9 @@ class _Nodes:
 
         return self._retry(attempt, self.timeout if timeout is None else timeout, silence)
 
-    def stream(self, path: str, accept: str) -> HTTPResponse:
+    def stream(self, path: str) -> HTTPResponse:
         def attempt(url: str, limit: float) -> HTTPResponse:
-            headers = {**self._credentials, "Accept": accept}
+            headers = {**self._credentials, "Accept": "application/x-ndjson"}
             return self._open(Request(url + path, headers=headers), limit)
 
         return self._retry(attempt, self.timeout, _SILENCE_MAX)

@@ -53,6 +53,8 @@ type Work<T> = (lock: Lock) => T | Promise<T>;
 type RetryOptions = CallOptions & { silence?: number };
 type Outgoing = http.RequestOptions & { body?: string | Uint8Array };
 type Written = { revision: number };
+type QueueEntry = { token: number; lease: string };
+type WireLock = { holder: QueueEntry | null; queue: QueueEntry[] };
 type WireValue = { value: string; encoding?: 'base64' };
 type WireChange = WireValue & {
 	type: string;
@@ -265,7 +267,7 @@ class Lock {
 
 		const path = `${keyPath(this.#name)}/${this.#lease}?lease=${this.#lease}`;
 		this.#token = (await this.#call<Written>('PUT', path, value, { signal })).revision;
-		void this.#repeat(() => this.#observeHolder());
+		void this.#repeat(() => this.#followQueue());
 
 		// This aborts the signal on time even if the holder never reads `held`.
 		void this.waitLost();
@@ -276,7 +278,7 @@ class Lock {
 			try {
 				await step();
 			} catch (error) {
-				if (!hasCode(error, 'unavailable')) this.#end(error);
+				if (!hasCode(error, 'unavailable', 'compacted')) this.#end(error);
 			}
 		}
 	}
@@ -290,23 +292,31 @@ class Lock {
 		if (this.held) this.#validUntil = sentAt + this.#ttl * VALID_FOR;
 	}
 
-	async #observeHolder(): Promise<void> {
-		// A quiet stream looks the same as a paused node, so it times out and is opened again. If
-		// the node has failed, the renewals have moved the client to another node by then.
-		const path = electionPath(this.#name);
-		const { lines } = await this.#nodes.stream(path, 'text/event-stream', this.signal);
+	async #followQueue(): Promise<void> {
+		// A waiter watches only the key ahead of it, so a release wakes one client instead of all.
+		const lease = await this.#readQueue();
+		const events = watch(this.#nodes, `${this.#name}/${lease}`, { signal: this.signal });
+		let isFirst = true;
 
-		for await (const line of lines) {
-			if (!line.startsWith('data:')) continue;
-			const { leader }: { leader?: { token: number } | null } = JSON.parse(line.slice(5));
-			if (leader === undefined) break;
-
-			// The oldest key holds the lock, so a newer holder means that this client's key is gone.
-			if (leader === null || leader.token > this.#token) return this.#end();
-			this.#holderToken = leader.token;
-			this.#events.emit('change');
+		for await (const { changes } of events) {
+			// The queue may also have moved before the watch started.
+			const mayHaveMoved = isFirst || changes.length > 0;
+			if (mayHaveMoved && (await this.#readQueue()) !== lease) return;
+			isFirst = false;
 		}
-		await sleep(RETRY_INTERVAL);
+	}
+
+	/** Records the holder. Returns the lease ahead of this client's, or its own if first. */
+	async #readQueue(): Promise<string> {
+		const path = `/v1/locks/${encodeURIComponent(this.#name)}`;
+		const lock = await this.#call<WireLock>('GET', path, '', { signal: this.signal });
+		const queue = lock.holder ? [lock.holder, ...lock.queue] : [];
+		const position = queue.findIndex(({ token }) => token === this.#token);
+		if (position < 0) throw this.#lostError();
+
+		this.#holderToken = lock.holder?.token;
+		this.#events.emit('change');
+		return queue[position - 1]?.lease ?? this.#lease;
 	}
 
 	async #release(): Promise<void> {
@@ -449,7 +459,7 @@ async function* watch(
 	for (;;) {
 		const start = after === undefined ? 'initial=true' : `from=${after + 1}`;
 		const path = `/v1/watch?prefix=${encodeURIComponent(prefix)}&progress=1&${start}`;
-		const { url, lines } = await nodes.stream(path, 'application/x-ndjson', signal);
+		const { url, lines } = await nodes.stream(path, signal);
 		let changes: Change[] = [];
 
 		for await (const line of lines) {
@@ -510,7 +520,8 @@ class Nodes {
 		});
 	}
 
-	stream(path: string, accept: string, signal?: AbortSignal) {
+	stream(path: string, signal?: AbortSignal) {
+		const accept = 'application/x-ndjson';
 		const outgoing = { path, headers: { ...this.#credentials, accept }, signal };
 		return this.#retry({ signal }, async (url, limit) => {
 			return { url, lines: readLines(await this.#open(url, outgoing, limit)) };

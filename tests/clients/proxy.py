@@ -15,6 +15,7 @@ class Proxy:
         self.node = node
         self.prefix = prefix
         self.is_cut = False
+        self.traffic = []
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}{prefix}"
 
@@ -40,6 +41,7 @@ class Proxy:
             while data := source.recv(65536):
                 has_lost_data |= self.is_cut
                 if not has_lost_data:
+                    self.traffic.append(data)
                     target.sendall(self.strip_prefix(data))
             target.shutdown(socket.SHUT_RDWR)
 

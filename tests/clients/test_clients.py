@@ -84,6 +84,31 @@ class Examples:
         self.leader.call("DELETE", f"/v1/elections/scheduler?token={leader['token']}")
         program.until("the program leads again", lambda: program.lines().count("leading") == 2)
 
+    def test_a_waiter_is_not_woken_by_every_change_of_holder(self):
+        headers = {"Content-Type": "application/json"}
+        grant = json.loads(self.leader.call("POST", "/v1/leases", b'{"ttl":600}', headers))
+        other = json.loads(self.leader.call("POST", "/v1/leases", b'{"ttl":600}', headers))
+
+        # Lock keys with a suffix can share a lease, as they do in the Rust client.
+        leases = [grant["id"]] * 30 + [other["id"]] * 2
+        paths = [f"/v1/kv/scheduler/{lease}-{number:016x}" for number, lease in enumerate(leases)]
+        for path, lease in zip(paths, leases):
+            self.leader.call("PUT", f"{path}?lease={lease}", b"")
+
+        proxy = Proxy(self, self.leader)
+        program = self.start("election", [proxy])
+
+        def queue_reads():
+            return sum(b'"token"' in data for data in proxy.traffic)
+
+        program.until("the program waits", queue_reads)
+        for path in paths:
+            self.assertEqual(program.lines(), [])
+            self.leader.call("DELETE", path)
+
+        program.until("the program leads", program.lines)
+        self.assertLess(queue_reads(), 10)
+
     def test_live_configuration_follows_a_setting(self):
         program = self.start("live_config")
         program.until("the default", program.lines)
