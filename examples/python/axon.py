@@ -167,6 +167,9 @@ class Lock:
     """The fencing token, which increases with each new holder."""
 
     def __init__(self, nodes: _Nodes, name: str, ttl: int) -> None:
+        if ttl < 1:
+            raise AxonError("bad_request", "the TTL must be at least one second")
+
         self._nodes = nodes
         self._name = name
         self._ttl = ttl

@@ -163,6 +163,10 @@ class Lock {
 	readonly signal = this.#ended.signal;
 
 	private constructor(nodes: Nodes, name: string, ttl: number) {
+		if (!Number.isInteger(ttl) || ttl < 1) {
+			throw new AxonError('bad_request', 'the TTL must be a positive whole number of seconds');
+		}
+
 		this.#nodes = nodes;
 		this.#name = name;
 		this.#ttl = ttl;

@@ -84,3 +84,6 @@ for endpoint, url in [
 # A wrong path prefix must not look like a missing key.
 with fails_with("not_found"):
     Axon([os.environ["AXON_ENDPOINTS"].split(",")[0] + "/v1"]).get("count")
+
+with fails_with("bad_request"), axon.lock("job", ttl=0, wait=0):
+    pass

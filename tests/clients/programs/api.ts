@@ -82,3 +82,7 @@ for (const [endpoint, url] of [
 // A wrong path prefix must not look like a missing key.
 const misdirected = new Axon([`${process.env.AXON_ENDPOINTS?.split(',')[0]}/v1`]);
 await assert.rejects(misdirected.get('count'), { code: 'not_found' });
+
+for (const ttl of [0, NaN]) {
+	await assert.rejects(axon.lock('job', unreachable, { ttl, wait: 0 }), { code: 'bad_request' });
+}
