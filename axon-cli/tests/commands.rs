@@ -267,8 +267,8 @@ async fn an_import_is_checked_first_and_its_undo_spares_others() {
     let (shell, store) = (Shell::new(server.address), server.cluster.store());
     let lines = r#"seq 1300 | sed 's|.*|{"key":"a/&","value":"v"}|'"#;
     for (last, part) in [
-        (r#"printf '{"key":"z","value":"%2000000s"}' x"#, "line 1301: value has 2000000 bytes"),
-        (r#"printf '{"key":"%5000s","value":""}' x"#, "line 1301: key has 5000 bytes"),
+        (r#"printf '{"key":"z","value":"%2000000s"}' x"#, "line 1301: value is 2000000 bytes"),
+        (r#"printf '{"key":"%5000s","value":""}' x"#, "line 1301: key is 5000 bytes"),
         (r#"echo '{"key":"z","value":"","encodng":"base64"}'"#, "unknown field"),
     ] {
         shell.expect(&format!("({lines}; {last}) | axon import - -y"), 1, part).await;

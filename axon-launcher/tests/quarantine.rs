@@ -64,7 +64,7 @@ async fn a_node_whose_state_differs_halts_and_joins_again_as_a_new_one() {
     until("the states are equal", async || (hash(first).await == hash(third).await).then_some(()))
         .await;
 
-    let back = format!("node3 was quarantined as id {id}, and rejoined as id");
+    let back = format!("node3 was quarantined as id {id} and rejoined as id");
     until("its return is recorded", async || {
         let found = events(&launcher, "quarantined").await;
         found.iter().any(|event| event["text"].as_str().unwrap().starts_with(&back)).then_some(())

@@ -348,7 +348,7 @@ async fn a_token_that_expires_is_a_finding() {
 
     until("the status names the token", async || {
         let status = guarded.call("reader", "GET", "/v1/status", "").await;
-        status.text().contains("the token ci of writer has expired").then_some(())
+        status.text().contains("token ci of user writer has expired").then_some(())
     })
     .await;
 }

@@ -215,7 +215,7 @@ mod tests {
             ("node3", "quarantined", "node3 was quarantined as id 3, and rejoined as id 4", 3_000),
         ]);
         let back = "node3 was quarantined as id 3, and rejoined as id 4";
-        let halts = pair("node3", "node3 halts: quarantined");
+        let halts = pair("node3", "node3 is halting: quarantined");
         assert_eq!(got, [pair("node1", differs), halts, pair("node3", back)]);
     }
 

@@ -480,7 +480,9 @@ mod tests {
         assert!(error.to_string().contains("the marker refers to cluster"), "{error}");
         let other: NodeName = "node2".parse().unwrap();
         fs::rename(data.node(&name), data.node(&other)).unwrap();
-        assert!(data.move_to_trash(&other, id).unwrap_err().to_string().contains("names node1"));
+        assert!(
+            data.move_to_trash(&other, id).unwrap_err().to_string().contains("refers to node1")
+        );
         fs::write(data.node(&other).join("launcher.json"), "{").unwrap();
         assert!(data.move_to_trash(&other, id).unwrap_err().to_string().contains("malformed"));
         fs::write(data.node(&name), "a file").unwrap();

@@ -125,7 +125,7 @@ async fn a_transaction_that_fails_changes_nothing_and_leaves_its_idempotency_key
         };
         once.transact(body).await.unwrap_err().to_string()
     };
-    let causes = ["key not found", "not a decimal", "512 operations", "result has"];
+    let causes = ["key not found", "not a decimal", "512 operations", "result is"];
     for (case, cause) in causes.into_iter().enumerate() {
         assert!(failing(case).await.contains(cause), "{cause}");
     }

@@ -391,7 +391,7 @@ mod tests {
         }
 
         let large = vec![0; Limits::COMMAND_BYTES_MAX + 1];
-        assert!(check(&large, CLUSTER_VERSION).unwrap_err().contains("command has"));
+        assert!(check(&large, CLUSTER_VERSION).unwrap_err().contains("command is"));
     }
 
     #[test]
