@@ -17,7 +17,7 @@ pub struct ImportLine {
     pub value: String,
     /// The encoding of `value` if it is not text.
     pub encoding: Option<Encoding>,
-    /// The lease that the key had. A line with one is left out.
+    /// The lease that the key had. Lines with a lease are skipped.
     pub lease: Option<String>,
     /// When the key expires, in milliseconds since 1970. The line is skipped if that time has
     /// passed.
@@ -31,6 +31,9 @@ pub struct ImportLine {
     /// Ignored.
     #[schema(value_type = Option<u64>)]
     pub version: Option<IgnoredAny>,
+    /// Ignored.
+    #[schema(value_type = Option<u64>)]
+    pub queue_bytes: Option<IgnoredAny>,
 }
 
 /// What an import has done, or would do. The keys are compared just before they are written.
@@ -44,7 +47,7 @@ pub struct Imported<'a> {
     pub overwritten: usize,
     /// The number of keys that had the same value.
     pub unchanged: usize,
-    /// The number of lines that are left out because they have a lease, or have expired.
+    /// The number of lines that were skipped because they have a lease or have expired.
     pub skipped: usize,
     /// The keys that are written, in order.
     pub keys: Vec<ImportedKey<'a>>,

@@ -6,7 +6,7 @@ use serde_json::json;
 const LINES: &str = r#"{"key":"a/leased","value":"new"}
 {"key":"a/same","value":"old","mod_revision":9}
 
-{"key":"a/session","value":"v","lease":"7"}
+{"key":"a/lock/7","value":"v","lease":"7","queue_bytes":6}
 {"key":"YS//","key_encoding":"base64","value":"first"}
 {"key":"YS//","key_encoding":"base64","value":"last"}
 {"key":"b/outside","value":"v"}
