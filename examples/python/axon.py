@@ -236,7 +236,7 @@ class Lock:
     def _join_queue(self, value: str) -> None:
         # With `POST /v1/locks`, the node would renew the lease during the wait, so a paused node
         # would cost this client its place in the queue.
-        self._lease = self._call("POST", "/v1/leases", {"ttl": self._ttl})["id"]
+        self._lease = self._call("POST", "/v1/leases", {"ttl": self._ttl, "for_lock": True})["id"]
         self._repeat_in_background(self._renew)
 
         path = f"/v1/kv/{quote(self._name)}/{self._lease}?lease={self._lease}"

@@ -265,7 +265,7 @@ class Lock {
 
 		// With `POST /v1/locks`, the node would renew the lease during the wait, so a paused node
 		// would cost this client its place in the queue.
-		const grant = { ttl: this.#ttl };
+		const grant = { ttl: this.#ttl, for_lock: true };
 		this.#lease = (await this.#call<{ id: string }>('POST', '/v1/leases', grant, { signal })).id;
 		void this.#repeat(() => this.#renew());
 

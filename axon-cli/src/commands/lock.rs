@@ -61,7 +61,7 @@ impl LockArgs {
     pub async fn run(self, axon: &Axon) -> Result {
         let Self { name, job } = self;
         let acquire =
-            async |lease: &Lease, wait| axon.store.lock_within(&name, wait).lease(lease).await;
+            async |lease: &Lease, wait| axon.store.lock_within(&name, wait).reentrant(lease).await;
         job.run(axon, acquire).await
     }
 }
@@ -84,7 +84,7 @@ impl Elect {
     pub async fn run(self, axon: &Axon) -> Result {
         let Self { name, value, job } = self;
         let acquire = async |lease: &Lease, wait| {
-            let election = axon.store.election(&name).lease(lease);
+            let election = axon.store.election(&name).reentrant(lease);
             election.campaign_within(value.0.clone(), wait).await.map(LockGuard::from)
         };
         job.run(axon, acquire).await
@@ -139,7 +139,7 @@ impl JobArgs {
         // An unknown outcome leaves at most a lease behind, which ends by itself.
         interrupt::set_state("the command was not run");
         let not_run = |error| Failure::from(error).not_applied();
-        let lease = axon.store.lease(self.ttl).await.map_err(not_run)?;
+        let lease = axon.store.lock_lease(self.ttl).await.map_err(not_run)?;
 
         // From here on a signal must not end this process before it has revoked the lease.
         let mut taken_over = interrupt::take_over()?;

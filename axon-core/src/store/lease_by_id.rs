@@ -71,10 +71,19 @@ impl Leases {
         self.create(Write::GrantLease { id, ttl_millis: ttl_millis(ttl), for_lock: false }).await
     }
 
-    /// Creates a lease that ends with its lock key.
-    pub(super) async fn grant_for_lock(&self, ttl: Duration) -> Result<LeaseId, Error> {
-        self.create(Write::GrantLease { id: None, ttl_millis: ttl_millis(ttl), for_lock: true })
-            .await
+    /// Like [`grant`](Self::grant), but the lease also ends when its lock key, `NAME/LEASE`, is
+    /// deleted or detached.
+    ///
+    /// Not cancel safe: if the future is dropped, the lease may still be created.
+    ///
+    /// # Errors
+    /// As [`grant`](Self::grant).
+    pub async fn grant_for_lock(
+        &self,
+        id: Option<LeaseId>,
+        ttl: Duration,
+    ) -> Result<LeaseId, Error> {
+        self.create(Write::GrantLease { id, ttl_millis: ttl_millis(ttl), for_lock: true }).await
     }
 
     async fn create(&self, grant: Write) -> Result<LeaseId, Error> {

@@ -95,9 +95,16 @@ impl Store {
         self.own_lease(ttl, self.leases().grant(None, ttl)).await
     }
 
-    /// Like [`lease`](Self::lease), but the lease ends with its lock key.
-    pub(super) async fn lock_lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        self.own_lease(ttl, self.leases().grant_for_lock(ttl)).await
+    /// Like [`lease`](Self::lease), but the lease also ends with the lock that you acquire with it
+    /// through [`reentrant`](super::LockRequest::reentrant). A lock creates such a lease by
+    /// default, so you need this only to have the handle while you are still waiting.
+    ///
+    /// Not cancel safe: if the future is dropped, a lease may exist until `ttl` has passed.
+    ///
+    /// # Errors
+    /// As [`lease`](Self::lease).
+    pub async fn lock_lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        self.own_lease(ttl, self.leases().grant_for_lock(None, ttl)).await
     }
 
     /// Returns the handle that owns the lease that `grant` creates.
@@ -132,7 +139,7 @@ impl Store {
     /// An earlier call may have left little of its time, or none. So the handle's expiry holds only
     /// once [`Lease::renew`] has succeeded.
     pub(super) async fn joint_lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        let id = self.leases().grant_for_lock(ttl).await?;
+        let id = self.leases().grant_for_lock(None, ttl).await?;
         let now = self.runtime().poll(runtime::now);
         Ok(self.keep(id, ttl, now, Keeping::Joint))
     }

@@ -34,14 +34,25 @@ pub(crate) struct GrantRequest {
     /// The id, in hexadecimal digits. By default the cluster chooses one.
     #[schema(pattern = "^[0-9a-f]{1,16}$")]
     id: Option<String>,
+    /// Whether the lease also ends when its lock key, `NAME/LEASE`, is deleted.
+    #[serde(default)]
+    for_lock: bool,
+}
+
+/// A valid [`GrantRequest`].
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct RequestedLease {
+    pub(crate) id: Option<LeaseId>,
+    pub(crate) ttl: Duration,
+    pub(crate) for_lock: bool,
 }
 
 impl GrantRequest {
-    pub(crate) fn parse(body: &[u8]) -> Result<(Option<LeaseId>, Duration), String> {
+    pub(crate) fn parse(body: &[u8]) -> Result<RequestedLease, String> {
         let expected = r#"{"ttl":SECONDS}"#;
-        let Self { ttl, id } = parse_object(body, expected)?;
+        let Self { ttl, id, for_lock } = parse_object(body, expected)?;
         let id = id.map(|id| id.parse()).transpose()?;
-        Ok((id, checked_ttl(ttl)?))
+        Ok(RequestedLease { id, ttl: checked_ttl(ttl)?, for_lock })
     }
 }
 
@@ -232,6 +243,6 @@ mod tests {
             assert!(GrantRequest::parse(wrong.as_bytes()).is_err(), "{wrong}");
         }
         let granted = GrantRequest::parse(br#"{"ttl":5,"id":"ff"}"#).unwrap();
-        assert_eq!(granted, (Some(LeaseId(255)), Duration::from_secs(5)));
+        assert_eq!((granted.id, granted.ttl), (Some(LeaseId(255)), Duration::from_secs(5)));
     }
 }

@@ -140,3 +140,17 @@ async fn a_request_with_an_idempotency_key_waits_for_longer_than_its_ttl() {
     let (acquired, ()) = tokio::join!(waiting, releasing);
     assert_eq!(acquired.status, 200, "{acquired:?}");
 }
+
+#[tokio::test]
+async fn only_a_lease_that_was_granted_for_a_lock_ends_with_it() {
+    let server = Server::start().await;
+    for (id, for_lock, status) in [("a", true, 404), ("b", false, 200)] {
+        let grant = json!({"id": id, "ttl": 60, "for_lock": for_lock}).to_string();
+        assert_eq!(server.call("POST", "/v1/leases", &grant).await.status, 201);
+        server.call("PUT", &format!("/v1/kv/job/{id}?lease={id}"), "").await;
+        server.call("DELETE", &format!("/v1/kv/job/{id}"), "").await;
+
+        let renewed = server.call("POST", &format!("/v1/leases/{id}/keepalive"), "").await;
+        assert_eq!(renewed.status, status);
+    }
+}

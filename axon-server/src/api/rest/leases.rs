@@ -45,9 +45,13 @@ problems! {
 )]
 pub(crate) async fn grant(call: Arc<Call>, request: Request) -> Answer {
     let store = conditions::idempotent(&call.store, request.headers())?;
-    let (id, ttl) =
+    let lease::RequestedLease { id, ttl, for_lock } =
         receive_json(&call, request, BODY_BYTES_MAX, lease::GrantRequest::parse).await?;
-    let id = store.leases().grant(id, ttl).await?;
+    let id = if for_lock {
+        store.leases().grant_for_lock(id, ttl).await?
+    } else {
+        store.leases().grant(id, ttl).await?
+    };
 
     let mut response = json(&lease::Granted { id: id.to_string(), ttl: ttl.as_secs() });
     *response.status_mut() = StatusCode::CREATED;
