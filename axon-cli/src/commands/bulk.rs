@@ -287,9 +287,14 @@ pub async fn preview_query(
     let Counted { count, revision, .. } = query.clone().skip_locks().count().await?;
 
     // The note is not worth failing for: on a full disk, the revision may be compacted already.
-    if let Ok(all) = query.clone().at(revision).count().await {
-        report_skipped_locks(all.count - count);
+    let lock_keys = query.clone().at(revision).count().await.map_or(0, |all| all.count - count);
+    if count == 0 && lock_keys > 0 {
+        return Err(FailureCode::Absent
+            .because("the only matching keys belong to locks or elections")
+            .hint("to break a lock, find its key with `axon ls`, and delete that key by name"));
     }
+    report_skipped_locks(lock_keys);
+
     if count == 0 {
         return Err(absent);
     }

@@ -19,7 +19,7 @@ use std::ops::Bound;
 /// Delete keys
 ///
 /// A prefix with up to about 40,000 keys is deleted atomically. Larger prefixes are deleted in
-/// batches.
+/// batches. The keys of locks and elections are deleted only if you name them individually.
 #[derive(Args)]
 pub struct Remove {
     /// The keys to delete
