@@ -177,11 +177,20 @@ impl SimLeaseClient {
 
         // The task of a write that was aborted may still have a reference.
         let Some(lock) = Arc::into_inner(lock) else { return };
-        if self.rng.once_in(2) {
-            let _ = instance.run(CALL_DEADLINE, lock.release()).await;
-        } else {
+        match self.rng.below(3) {
+            0 => drop(instance.run(CALL_DEADLINE, Box::pin(lock.release())).await),
+            // Removing the lock key ends its lease.
+            1 => {
+                let store = instance.cluster.store();
+                let token = lock.token();
+                lock.detach();
+                let unlock = async move { store.unlock("lock", token).await };
+                drop(instance.run(CALL_DEADLINE, Box::pin(unlock)).await);
+            }
             // The lock is released when its lease expires.
-            lock.detach();
+            _ => {
+                lock.detach();
+            }
         }
     }
 
