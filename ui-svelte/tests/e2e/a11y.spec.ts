@@ -9,10 +9,8 @@ const TAGS = ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa'];
 
 const PAGES = [
 	'/',
-	'/nodes',
 	'/nodes/node1',
 	'/nodes/node1/logs',
-	'/nodes/node1/raft',
 	'/nodes/nobody',
 	'/data',
 	'/data?prefix=config/&key=config/a',
@@ -22,8 +20,6 @@ const PAGES = [
 	'/access',
 	'/events',
 	'/metrics',
-	'/incidents',
-	'/alerts',
 	'/usage',
 	'/settings',
 	'/reference',
@@ -70,7 +66,7 @@ async function scanDialogs(page: Page): Promise<string[]> {
 		await page.keyboard.press('Escape');
 		await expect(page.getByRole('dialog')).toHaveCount(0);
 	};
-	await page.goto('/nodes');
+	await page.goto('/');
 	await isLive(page);
 	await expect(page.getByRole('main').getByRole('button', { name: 'Add node' })).toBeEnabled();
 	await open('the palette', 'Control+k');
@@ -78,6 +74,7 @@ async function scanDialogs(page: Page): Promise<string[]> {
 	await open('add node', 'n');
 	await page.goto('/events');
 	await open('an event', page.getByRole('list', { name: 'Events' }).getByRole('button').first());
+	await open('the alerts', page.getByRole('button', { name: 'Alerts' }));
 	await open('the kinds', page.getByRole('button', { name: 'All kinds' }));
 	await page.goto('/data');
 	await isLive(page);
@@ -103,7 +100,7 @@ async function regainQuorum(cluster: Cluster): Promise<void> {
 
 test('axe finds no violations on the main pages @smoke', async ({ page }) => {
 	await page.emulateMedia({ reducedMotion: 'reduce' });
-	expect(await scan(page, ['/', '/nodes', '/data', '/access'])).toEqual([]);
+	expect(await scan(page, ['/', '/events', '/data', '/access'])).toEqual([]);
 });
 
 // Each theme, device and state is covered once without `@deep`. All combinations take minutes.
@@ -182,9 +179,6 @@ test.describe('keyboard only', () => {
 		await page.keyboard.press('Escape');
 		await expect(dialog).toHaveCount(0);
 
-		await page.keyboard.press('g');
-		await page.keyboard.press('n');
-		await expect(page.getByRole('heading', { level: 1 })).toHaveText('Nodes');
 		await tabTo(page, page.getByRole('main').getByRole('button', { name: 'Add node' }));
 		await page.keyboard.press('Enter');
 		await expect(dialog.getByLabel('Name')).toBeFocused();

@@ -330,7 +330,7 @@ test.describe('invitations', () => {
 				return members.some(({ name }) => name === 'guest');
 			});
 			// The launcher does not run it, and lists it all the same.
-			await page.getByRole('link', { name: /^Nodes/ }).click();
+			await page.getByRole('link', { name: /^Overview/ }).click();
 			await expect(page.locator('tbody[data-node="guest"]')).toContainText('Online');
 			await expect(cluster.json('POST', '/api/control/add', { node_id: 'guest' })).rejects.toThrow(
 				'already exists'

@@ -73,7 +73,7 @@ test('eight tabs share one stream, and a ninth page still loads', async ({ conte
 	const tabs: Page[] = [];
 	for (let tab = 0; tab < 8; tab++) {
 		const page = await context.newPage();
-		await page.goto('/nodes');
+		await page.goto('/');
 		await expect(connection(page)).toHaveText(LIVE);
 		tabs.push(page);
 	}
@@ -199,7 +199,7 @@ test.describe('failures', () => {
 		await expect(page.getByText('from before')).toBeVisible();
 		await expect(page.getByRole('main')).toContainText(/local read from node\d/);
 
-		for (const path of ['/', '/nodes', '/events', '/metrics']) {
+		for (const path of ['/', '/nodes/node1', '/events', '/metrics']) {
 			await page.goto(path);
 			await expect(banner).toContainText('1 of 3 voters online, 2 needed');
 		}
@@ -224,7 +224,7 @@ test.describe('failures', () => {
 		await expect(page.getByText(/^Launcher not responding since \d/)).toBeVisible();
 		await expect(row(page, 'node1')).toBeVisible();
 		// Every page can still be opened.
-		for (const name of ['Nodes', 'Metrics', 'Events', 'Data', 'Overview']) {
+		for (const name of ['Metrics', 'Events', 'Data', 'Overview']) {
 			const link = page.getByRole('link', { name: new RegExp(`^${name}`) });
 			await link.filter({ visible: true }).first().click();
 			await expect(page.getByRole('heading', { level: 1, name })).toBeVisible();
@@ -260,7 +260,7 @@ test.describe('failures', () => {
 	}) => {
 		const other = await (await openContext()).newPage();
 		for (const each of [page, other]) {
-			await each.goto('/nodes');
+			await each.goto('/');
 			await expect(row(each, 'node3')).toBeVisible();
 		}
 		await page.getByRole('button', { name: 'Add node' }).first().click();
@@ -283,7 +283,7 @@ test.describe('behind a token', () => {
 		checks
 	}) => {
 		checks.expectStatus(401, /./);
-		await page.goto('/nodes');
+		await page.goto('/');
 		await useToken(page, token);
 		await expect(connection(page)).toHaveText(LIVE);
 

@@ -3,7 +3,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Locator, Page } from '@playwright/test';
-import type { DryRun, Members, Operation } from '../../src/lib/api/types';
+import type { DryRun, Operation } from '../../src/lib/api/types';
 import { firewallMissing } from './firewall';
 import { expect, test, until, type Cluster } from './fixtures';
 
@@ -15,7 +15,7 @@ const WRITE_PAUSE_MAX_MS = 3_000;
 const row = (page: Page, name: string) => page.locator(`tbody[data-node="${name}"]`);
 const dialog = (page: Page) => page.getByRole('dialog');
 
-async function open(page: Page, path = '/nodes') {
+async function open(page: Page, path = '/') {
 	await page.goto(path);
 	await expect(page.getByText('Connection: Live').filter({ visible: true })).toHaveCount(1);
 }
@@ -49,7 +49,10 @@ async function membersOfEach(cluster: Cluster): Promise<string[][]> {
 	const nodes = (await cluster.nodes()).filter((node) => node.role !== null);
 	return Promise.all(
 		nodes.map(async ({ id }) => {
-			const { members } = await cluster.json<Members>('GET', `/v1/members?node=${id}`);
+			const { members } = await cluster.json<{ members: { name: string }[] }>(
+				'GET',
+				`/v1/members?node=${id}`
+			);
 			return members.map((member) => member.name).sort();
 		})
 	);
@@ -125,7 +128,9 @@ test('a follower is restarted from its menu and keeps its data', async ({ page, 
 	await open(page);
 	// With three voters, another failure during the restart stops writes, so it needs a confirmation.
 	await choose(page, name, 'Restart');
-	await expect(dialog(page)).toContainText('One more failure while the node is down will stop writes');
+	await expect(dialog(page)).toContainText(
+		'One more failure while the node is down will stop writes'
+	);
 	await expectEffect(page, 'Online', 3, 2);
 	await dialog(page)
 		.getByRole('button', { name: `Restart ${name}` })
@@ -208,17 +213,8 @@ test('a node is decommissioned after its name was typed', async ({ page, cluster
 		const all = await membersOfEach(cluster);
 		return all.length === 2 && all.every((members) => !members.includes(name));
 	});
-	const removed = page.locator('details', { hasText: 'Removed' });
-	await removed.locator('summary').click();
-	await expect(removed.locator(`[data-removed="${name}"]`)).toBeVisible();
-
-	await page.reload();
-	await removed.locator('summary').click();
-	await expect(removed.locator(`[data-removed="${name}"]`)).toContainText(name);
-	await expect(row(page, name)).toHaveCount(0);
 
 	// Two of two voters survive no failure: amber, with the next step.
-	await page.goto('/');
 	const health = page.getByTestId('health');
 	await expect(health.getByText('Degraded')).toHaveClass(/text-warn/);
 	await expect(health).toContainText('2 of 2 voters online; writes continue, but one more');
@@ -245,7 +241,9 @@ test('an action that would lose the quorum is rejected with the reason', async (
 	await expect(go).not.toHaveAttribute('aria-disabled', 'true');
 	await cluster.freeze(gone);
 	await expect(dialog(page).getByText('Rejected.')).toBeVisible();
-	await expect(dialog(page)).toContainText('would leave 1 of 2 voters online, but a quorum requires 2');
+	await expect(dialog(page)).toContainText(
+		'would leave 1 of 2 voters online, but a quorum requires 2'
+	);
 	await expect(go).toHaveAttribute('aria-disabled', 'true');
 	await page.keyboard.press('Escape');
 
@@ -253,7 +251,7 @@ test('an action that would lose the quorum is rejected with the reason', async (
 	for (const label of ['Replace node', 'Decommission']) {
 		const rejected = await item(page, kept, label);
 		await expect(rejected).toHaveAttribute('aria-disabled', 'true');
-		await expect(rejected).toContainText('are needed');
+		await expect(rejected).toContainText('a quorum requires 2');
 		await page.keyboard.press('Escape');
 	}
 	// A restart is allowed wherever a stop is.
@@ -308,24 +306,6 @@ test('an unexpected exit is shown with the last log lines', async ({ page, clust
 	await cluster.ready(3);
 });
 
-test('a node’s view is compared with the cluster’s', async ({ page, cluster }) => {
-	const [name, leader] = [await cluster.follower(), await cluster.leader()];
-	await open(page, `/nodes/${name}/raft`);
-	await expect(page.getByText('Agrees with the cluster')).toBeVisible();
-	await expect(page.getByRole('row', { name: /^Leader / }).getByRole('cell')).toHaveText([
-		leader,
-		leader
-	]);
-	await expect(page.getByRole('region', { name: 'Members seen by this node' })).toContainText(
-		'self'
-	);
-
-	await cluster.freeze(name);
-	await expect(page.getByText(`${name} is no longer responding`)).toBeVisible();
-	await cluster.thaw(name);
-	await expect(page.getByText('Agrees with the cluster')).toBeVisible();
-});
-
 test('a partitioned leader has its own view of the leader until the partition heals', async ({
 	page,
 	cluster
@@ -345,15 +325,10 @@ test('a partitioned leader has its own view of the leader until the partition he
 		await expect(row(page, next)).toContainText('Leader');
 		const differs = new RegExp(`${was} (considers itself the leader|sees no leader) in term \\d+`);
 		await expect(row(page, was)).toContainText(differs);
-		await row(page, was).getByRole('link', { name: was }).click();
-		await page.getByRole('link', { name: 'Raft view' }).click();
-		await expect(page.getByText(/\d differences? from the cluster/)).toBeVisible();
 		await cluster.put('while/partitioned', 'by the majority');
 	} finally {
 		heal();
 	}
-	await expect(page.getByText('Agrees with the cluster')).toBeVisible();
-	await page.getByRole('link', { name: 'Nodes' }).first().click();
 	await expect(row(page, was)).toContainText('Online');
 	await expect(row(page, was)).not.toContainText('in term');
 	// A local read: the node may follow the leader before it has caught up.
@@ -363,13 +338,8 @@ test('a partitioned leader has its own view of the leader until the partition he
 });
 
 test('a node is added, opened and restarted with the keyboard only', async ({ page, cluster }) => {
-	await open(page, '/');
-	// The second key must follow quickly, which may fail on a busy machine.
-	await expect(async () => {
-		await page.keyboard.press('g');
-		await page.keyboard.press('n');
-		await expect(page.getByRole('heading', { level: 1 })).toHaveText('Nodes', { timeout: 2_000 });
-	}).toPass();
+	await open(page);
+	await expect(row(page, 'node1')).toBeVisible();
 	await page.keyboard.press('n');
 	await expect(dialog(page).getByLabel('Name')).toBeFocused();
 	await page.keyboard.press('Enter');

@@ -50,19 +50,18 @@ test('a lost quorum alerts a webhook and a background tab, and is one incident',
 
 	await context.grantPermissions(['notifications']);
 	await page.clock.install();
-	await page.goto('/alerts');
+	await page.goto('/events');
+	await page.getByRole('button', { name: 'Alerts' }).click();
+	await page.getByLabel('Notify me in this browser').check();
 	await expect(page.locator('form')).not.toHaveAttribute('inert');
 	await page.getByLabel('URL').fill(`http://127.0.0.1:${(webhook.address() as AddressInfo).port}/`);
 	await page.getByRole('button', { name: 'Save and test' }).click();
 	await delivered('test alert');
-	await page.getByRole('link', { name: 'Incidents' }).click();
-	await page.getByLabel('Notify me in this browser').check();
-
 	const notifications = await hide(page);
 	const stopped = await followers(cluster);
 	for (const name of stopped) await cluster.act(name, 'stop');
 	await delivered('Next: start the voters');
-	expect(received.at(-1)).toContain('no quorum: 1 of 3');
+	expect(received.at(-1)).toContain('quorum because');
 	await expect.poll(() => page.title()).toMatch(/^No quorum/);
 	await expect
 		.poll(() => notifications.jsonValue())
@@ -76,30 +75,35 @@ test('a lost quorum alerts a webhook and a background tab, and is one incident',
 	await expect(access.getByText(/No (users|roles) yet/)).toHaveCount(0);
 	await access.close();
 
+	// Even below an incident, a low screen shows the nodes.
+	const overview = await (await openContext({ viewport: { width: 1280, height: 720 } })).newPage();
+	await overview.goto('/');
+	const incident = overview.getByRole('article').filter({ hasText: 'Outage' });
+	await expect(incident).toContainText('Ongoing for');
+	await expect(overview.locator('tbody[data-node]').first()).toBeInViewport();
+
 	// By now the tab has closed its stream, and still follows the cluster.
 	await page.clock.fastForward(MINUTE);
 	for (const name of stopped) await cluster.act(name, 'start');
 	await delivered('Resolved after');
 	webhook.close();
-	await expect.poll(() => page.title(), { timeout: 30_000 }).toMatch(/^Incidents/);
+	await expect.poll(() => page.title(), { timeout: 30_000 }).toMatch(/^Events/);
 
-	const overview = await (await openContext({ viewport: { width: 1280, height: 720 } })).newPage();
-	await overview.goto('/');
-	const incident = overview.getByRole('article').filter({ hasText: 'no quorum' });
-	await expect(incident).toContainText(
-		/Outage at .*\d\d:\d\d:\d\d, resolved after .*, \d+ requests? failed/
+	// The resolved incident leaves the Overview, and stays on the Events page.
+	await expect(incident).toBeHidden();
+	await overview.getByRole('link', { name: 'All events' }).click();
+	await expect(incident).toContainText(/Resolved after .* at least \d+ requests? failed/);
+	await expect(incident).not.toContainText('Start the voters');
+	await incident.getByRole('link', { name: 'Timeline' }).click();
+	await expect(overview).toHaveURL(/since=\d+&until=\d+/);
+	await overview.getByRole('searchbox').fill('asked to start');
+	await expect(overview).toHaveURL(/q=asked/);
+	await expect(overview.getByRole('list', { name: 'Events' })).toContainText(
+		`asked to start ${stopped[0]}`
 	);
-	await expect(incident).not.toContainText('Next:');
-	// Even below an incident, a low screen shows all nodes.
-	await expect(overview.locator('tbody[data-node]').last()).toBeInViewport({ ratio: 0.9 });
-	await incident.getByText('Timeline').click();
-	await expect(incident).toContainText(`asked to start ${stopped[0]}`);
-	await incident.getByRole('link', { name: `Log of ${stopped[0]}` }).click();
+	await incident.getByRole('link', { name: `${stopped[0]} log` }).click();
 	await expect(overview.getByText(/^From \d/)).toBeVisible();
 	await expect(overview.getByText(/^[1-9][\d,]* lines/)).toBeVisible();
-	await overview.goBack();
-	await incident.getByRole('button', { name: 'Acknowledge' }).click();
-	await expect(incident).toBeHidden();
 });
 
 test('the lag, the time as leader and the length of an outage are correct after failures', async ({

@@ -129,7 +129,7 @@ test('two clusters below one origin share nothing', async ({
 
 		// Each cluster has a tab that reads its stream.
 		const other = await context.newPage();
-		await other.goto(`${reverseProxy.origin}/production/nodes`);
+		await other.goto(`${reverseProxy.origin}/production/`);
 		await useToken(other, TOKEN);
 		await expect(other.getByRole('main')).toContainText((await cluster.node('node1')).address);
 		const { held = [] } = await other.evaluate(() => navigator.locks.query());

@@ -1,4 +1,4 @@
-// `make screenshots`: those of the documentation, and every page in both themes and three widths, to be looked
+// `make screenshots`: those of the documentation, and every page in both themes and four widths, to be looked
 // at after a change. The latter are in `test-results/pages`.
 
 import { expect, test, until } from './fixtures';
@@ -31,9 +31,7 @@ test('of the Overview under a light load @screenshots', async ({ cluster, openCo
 
 const PAGES = {
 	overview: '/',
-	nodes: '/nodes',
 	node: '/nodes/node1',
-	'node-raft': '/nodes/node1/raft',
 	'node-logs': '/nodes/node1/logs',
 	data: '/data?prefix=config%2F&key=config%2Fprod%2Flimits',
 	history: '/data?prefix=config%2F&key=config%2Fprod%2Flimits&view=history',
@@ -44,8 +42,6 @@ const PAGES = {
 	watch: '/data/watch?prefix=config%2F',
 	metrics: '/metrics',
 	events: '/events',
-	incidents: '/incidents',
-	alerts: '/alerts',
 	usage: '/usage',
 	settings: '/settings',
 	operations: '/operations',
@@ -56,7 +52,7 @@ const PAGES = {
 test.describe('of every page', () => {
 	test.use({ clusterOptions: { own: true } });
 
-	test('in both themes and three widths @screenshots', async ({ cluster, openContext }) => {
+	test('in both themes and four widths @screenshots', async ({ cluster, openContext }) => {
 		test.setTimeout(600_000);
 		for (const rate of [100, 200]) {
 			await cluster.put('config/prod/limits', JSON.stringify({ rate, hosts: ['a', 'b'] }));
@@ -75,6 +71,7 @@ test.describe('of every page', () => {
 		await cluster.ready(3);
 		await cluster.act(await cluster.follower(), 'transfer');
 		for (const [width, height] of [
+			[1920, 1080],
 			[1440, 900],
 			[1280, 720],
 			[390, 844]

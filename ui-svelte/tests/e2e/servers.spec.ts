@@ -108,7 +108,7 @@ test.describe('on three servers', () => {
 		await page.getByRole('searchbox').fill('checkout');
 		await expect(page.getByTestId('found')).toHaveText('3 matches in 4 keys');
 
-		await page.goto(`${servers.url('n3')}/ui/nodes`);
+		await page.goto(`${servers.url('n3')}/ui/nodes/n1`);
 		await expect(page.getByRole('heading', { level: 1 })).toHaveText('No permission');
 		await page.getByRole('button', { name: /^Sign out/ }).click();
 		await expect(signInPage(page)).toBeVisible();
@@ -118,7 +118,7 @@ test.describe('on three servers', () => {
 		await addUser(servers, 'watcher', [{ allow: 'monitor' }]);
 		await page.goto(servers.url('n1'));
 		await signIn(page, 'watcher');
-		const health = ['Overview', 'Nodes', 'Events', 'Metrics', 'Incidents', 'Usage'];
+		const health = ['Overview', 'Events', 'Metrics', 'Usage'];
 		await expect(pages(page)).toContainText([...health, 'Access', 'Settings']);
 		await expect(pages(page)).toHaveCount(health.length + 2);
 		for (const name of health) {
@@ -126,7 +126,7 @@ test.describe('on three servers', () => {
 			await expect(page.getByRole('heading', { level: 1 })).toHaveText(name);
 			await expect(page.getByRole('button', { name: /Add node|restart|backup/ })).toHaveCount(0);
 		}
-		await open(page, 'Nodes');
+		await open(page, 'Overview');
 		await expect(node(page, 'n2')).toBeVisible();
 		await expect(button(page, 'Actions on n2')).toHaveCount(0);
 	});
@@ -137,7 +137,7 @@ test.describe('on three servers', () => {
 			'ops',
 			['operator', 'read', 'write'].map((allow) => ({ allow }))
 		);
-		await page.goto(`${servers.url('n1')}/ui/nodes`);
+		await page.goto(servers.url('n1'));
 		await signIn(page, 'ops');
 		await button(page, 'Add node').click();
 		await expect(page.getByRole('dialog')).toContainText(`--join ${servers.address('n1', 1)}`);
@@ -160,8 +160,8 @@ test.describe('on three servers', () => {
 		await servers.kill('n4');
 
 		await node(page, 'n2').getByRole('link', { name: 'n2' }).click();
-		const tabs = page.getByRole('navigation', { name: 'Node n2' }).getByRole('link');
-		await expect(tabs).toHaveText(['Summary', 'Raft view']);
+		await expect(page.getByRole('heading', { level: 1 })).toHaveText('n2');
+		await expect(page.getByRole('link', { name: 'Logs' })).toHaveCount(0);
 	});
 
 	test('an operator loses the leader, then the quorum, and reads the incident', async ({
@@ -207,13 +207,13 @@ test.describe('on three servers', () => {
 			await page.keyboard.press('Escape');
 
 			const colleague = await (await browser.newContext({ ignoreHTTPSErrors: true })).newPage();
-			await colleague.goto(`${servers.url(here)}/ui/incidents`);
+			await colleague.goto(`${servers.url(here)}/ui/events`);
 			await enterPassword(colleague, 'ops');
 			await expect(signInPage(colleague)).toContainText('no quorum', { timeout: 30_000 });
 			await colleague.getByLabel('Token').fill(TOKEN);
 			await colleague.keyboard.press('Enter');
 			await expect(colleague.getByRole('article').filter({ hasText: 'Outage' })).toContainText(
-				'Next: start the voters'
+				'Start the voters'
 			);
 			await colleague.context().close();
 
@@ -227,16 +227,16 @@ test.describe('on three servers', () => {
 		await expect
 			.poll(() => servers.json(other, 'GET', '/api/v1/incidents').catch(() => []))
 			.toContainEqual(expect.objectContaining({ outage: true, ended: expect.any(Number) }));
-		await open(page, 'Incidents');
+		await open(page, 'Events');
 		const incident = page.getByRole('article').filter({ hasText: 'Outage' });
-		await expect(incident).toContainText(/resolved after .*, \d+ requests? failed/);
-		await expect(incident).not.toContainText('Next:');
+		await expect(incident).toContainText(/Resolved after .* at least \d+ requests? failed/);
+		await expect(incident).not.toContainText('Start the voters');
 		await incident.getByRole('button', { name: 'Changed keys' }).click();
 		const changed = page.getByRole('list', { name: 'Changed keys' });
 		await expect(changed).toContainText(/etcd\/during\s*Created .* by ops/);
 		await page.keyboard.press('Escape');
 		// Only a launcher has logs.
-		await expect(incident.getByRole('link')).toHaveText(['Charts']);
+		await expect(incident.getByRole('link')).toHaveText(['Timeline', 'Charts']);
 
 		await incident.getByRole('link', { name: 'Charts' }).click();
 		const chart = page.getByRole('figure').first();
@@ -278,7 +278,7 @@ test('embedded in a service, the pages are below its path @smoke', async ({ page
 		await page.goto(`http://${address}/axon`);
 		await useToken(page, TOKEN);
 		await expect(page.getByTestId('health')).toContainText('1 of 1');
-		await expect(pages(page)).toHaveCount(11);
+		await expect(pages(page)).toHaveCount(8);
 		for (const link of await pages(page).all()) {
 			await link.click();
 			await expect(link).toHaveAttribute('aria-current', 'page');

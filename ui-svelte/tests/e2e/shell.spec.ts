@@ -6,10 +6,8 @@ import { prefetched } from './prefetch';
 
 const ROUTES: { path: string; title: RegExp }[] = [
 	{ path: '/', title: /^Overview/ },
-	{ path: '/nodes', title: /^Nodes/ },
 	{ path: '/nodes/node1', title: /node1/ },
 	{ path: '/nodes/node1/logs', title: /node1/ },
-	{ path: '/nodes/node1/raft', title: /node1/ },
 	{ path: '/data', title: /^Data/ },
 	{ path: '/data?prefix=config%2F&read=local', title: /^Data/ },
 	{ path: '/data/watch', title: /Watch/ },
@@ -17,7 +15,6 @@ const ROUTES: { path: string; title: RegExp }[] = [
 	{ path: '/access', title: /^Access/ },
 	{ path: '/events', title: /^Events/ },
 	{ path: '/metrics', title: /^Metrics/ },
-	{ path: '/incidents', title: /^Incidents/ },
 	{ path: '/reference', title: /^API reference/ },
 	{ path: '/operations', title: /^Operations/ }
 ];
@@ -78,7 +75,7 @@ test('a phone reaches every page, the search, the theme and the shortcuts @phone
 }) => {
 	await page.setViewportSize({ width: 320, height: 740 });
 	await page.goto('/');
-	for (const name of ['Nodes', 'Data', 'Events', 'Metrics', 'Overview']) {
+	for (const name of ['Data', 'Events', 'Metrics', 'Overview']) {
 		await page.getByRole('navigation', { name: 'Main' }).getByRole('link', { name }).click();
 		await expect(heading(page)).toHaveText(name);
 		// The focus moves to the heading, for screen readers.
@@ -130,8 +127,8 @@ test('shortcuts open every page, and are ignored in text fields', async ({ page 
 	await page.goto('/');
 	await expect(heading(page)).toBeVisible();
 	await page.keyboard.press('g');
-	await page.keyboard.press('n');
-	await expect(heading(page)).toHaveText('Nodes');
+	await page.keyboard.press('m');
+	await expect(heading(page)).toHaveText('Metrics');
 	await page.keyboard.press('?');
 	const help = page.getByRole('dialog', { name: 'Shortcuts' });
 	await expect(help).toBeVisible();

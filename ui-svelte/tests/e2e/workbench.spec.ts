@@ -299,7 +299,7 @@ test('controls and wrapped JSON strings have the colours of the theme', async ({
 	await page.goto('/data?prefix=colours%2F&key=colours%2Fa');
 	await expect(detail(page).getByText('Ω')).toHaveClass(/text-ok/);
 	await expect(row(page, 'colours/a').getByRole('checkbox')).toHaveCSS('appearance', 'none');
-	await page.goto('/nodes');
+	await page.goto('/');
 	await page.getByRole('button', { name: 'Add node' }).click();
 	await expect(page.getByLabel('Learner only')).toHaveCSS('appearance', 'none');
 });

@@ -7,9 +7,6 @@ import type { AlertSettings, Incident } from './types';
 export const listIncidents = (signal?: AbortSignal) =>
 	request<Incident[]>('GET', '/api/v1/incidents', { signal });
 
-export const acknowledge = (id: number) =>
-	request<Incident>('POST', `/api/v1/incidents/${id}/acknowledge`);
-
 export const getAlerts = () => request<AlertSettings>('GET', '/api/v1/alerts');
 
 export const putAlerts = (settings: AlertSettings) =>

@@ -1,7 +1,7 @@
 // Nodes, the actions on them, and the operations that carry the actions out.
 
 import { request } from './client';
-import type { Cluster, DryRun, Members, Node, Operation, Status } from './types';
+import type { Cluster, DryRun, Node, Operation } from './types';
 
 export type Action =
 	'start' | 'stop' | 'restart' | 'kill' | 'promote' | 'transfer' | 'replace' | 'decommission';
@@ -48,11 +48,3 @@ export const operation = (id: number) => request<Operation>('GET', `/api/v1/oper
 
 export const cancelOperation = (id: number) =>
 	request<Operation>('POST', `/api/v1/operations/${id}/cancel`);
-
-/** The node's own status, and its view of the cluster. */
-export const nodeStatus = (id: string, signal?: AbortSignal) =>
-	request<Status>('GET', '/v1/status', { query: { node: id }, signal });
-
-/** The members as the node sees them, and the nodes that it can reach. */
-export const nodeMembers = (id: string, signal?: AbortSignal) =>
-	request<Members>('GET', '/v1/members', { query: { node: id }, signal });

@@ -3,7 +3,7 @@
 
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import type { History, KeyValue, Members, Page, Problem, Status, WatchChange } from './types';
+import type { History, KeyValue, Page, Problem, WatchChange } from './types';
 
 const EXAMPLES = '../axon-server/tests/fixtures';
 const example = (name: string): unknown =>
@@ -82,76 +82,5 @@ describe("the types of the servers' API match the fixtures", () => {
 			details: { alive: 1, needed: 2, voters: 3 }
 		};
 		expect(example('problem')).toEqual(problem);
-	});
-
-	it('of members', () => {
-		const node = {
-			id: 1,
-			name: 'node1',
-			address: '127.0.0.1:9000',
-			peer_address: '127.0.0.1:9001'
-		};
-		const reached = { ...node, alive: true, version: '0.1.0', applied_index: 40 };
-		const members: Members = {
-			members: [{ ...reached, membership: 'voter', leader: true }],
-			seen: [{ ...reached, raft_state: 'leader', last_heard_ms: 120 }]
-		};
-		expect(example('members')).toEqual(members);
-	});
-
-	it('of the status of a node', () => {
-		const status: Status = {
-			cluster_id: '9f000000000000000000000000000001',
-			node_id: 1,
-			name: 'node1',
-			raft_state: 'leader',
-			membership: 'voter',
-			leader: { id: 1, name: 'node1', address: '127.0.0.1:9000' },
-			term: 3,
-			revision: 17,
-			compacted_revision: 1,
-			last_log_index: 40,
-			committed_index: 40,
-			applied_index: 40,
-			checkpoint_index: 30,
-			purged_index: 10,
-			vote: 1,
-			quorum_ack_age_ms: 9.5,
-			sync_p99_ms: 1.25,
-			joint: false,
-			quorum: { alive: 2, needed: 2, voters: 3, lost: false },
-			peers: [
-				{
-					id: 2,
-					matched: 40,
-					lag: 0,
-					alive: true,
-					last_contact_ms: 12.5,
-					round_trip_ms: 0.25,
-					error: null
-				},
-				{
-					id: 3,
-					matched: null,
-					lag: null,
-					alive: false,
-					last_contact_ms: null,
-					round_trip_ms: null,
-					error: 'connection refused'
-				}
-			],
-			voters: [1, 2, 3],
-			learners: [],
-			state_hash: '0000000000000000000000000000abcd',
-			integrity: {
-				recorded_index: 35,
-				scrubbed_index: 30,
-				scrubbed_age_ms: 2_000.5,
-				corruption: null
-			},
-			disk: { free: 5_000, total: 9_000, low: false },
-			version: '0.1.0'
-		};
-		expect(example('status')).toMatchObject(status);
 	});
 });

@@ -97,6 +97,11 @@ class Live {
 	get incidents(): Incident[] {
 		return this.#incidents;
 	}
+	/** Newest first. */
+	get ongoingIncidents(): Incident[] {
+		return this.#incidents.filter(({ ended }) => ended === null);
+	}
+
 	/** The node that serves the dashboard; null: the launcher, or not known yet. */
 	get servedBy(): string | null {
 		return this.#servedBy;

@@ -1,16 +1,21 @@
 <script lang="ts">
+	import Bell from '@lucide/svelte/icons/bell';
 	import Download from '@lucide/svelte/icons/download';
 	import { page } from '$app/state';
 	import { ApiError } from '$lib/api/client';
 	import { exportEvents } from '$lib/api/events';
 	import EventsView from '$lib/features/events/EventsView.svelte';
 	import { parseFilter, toApi } from '$lib/features/events/filter';
+	import AlertsDialog from '$lib/features/incidents/AlertsDialog.svelte';
+	import IncidentsCard from '$lib/features/incidents/IncidentsCard.svelte';
+	import { zoneName } from '$lib/format/time';
 	import { clock } from '$lib/live/clock.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
 	import { save } from '$lib/ui/save';
 	import { toasts } from '$lib/ui/toasts.svelte';
 
+	let alerts = $state(false);
 	let exporting = $state(false);
 
 	async function download() {
@@ -28,9 +33,14 @@
 </script>
 
 <PageHeader title="Events">
-	{#snippet sub()}Changes in the cluster and requested actions{/snippet}
+	{#snippet sub()}Incidents, cluster changes and operator actions. Times are in {zoneName()}.{/snippet}
 	{#snippet actions()}
+		<Button icon={Bell} onclick={() => (alerts = true)}>Alerts</Button>
 		<Button icon={Download} busy={exporting} onclick={download}>Export JSONL</Button>
 	{/snippet}
 </PageHeader>
-<EventsView />
+<div class="grid items-start gap-4 xl:grid-cols-[minmax(23rem,1fr)_2fr]">
+	<IncidentsCard />
+	<div class="min-w-0 space-y-4"><EventsView /></div>
+</div>
+{#if alerts}<AlertsDialog onclose={() => (alerts = false)} />{/if}

@@ -40,7 +40,7 @@
 					>{next.action === 'start' ? 'Start' : 'Restart'} {next.name}</Button
 				>
 			{/if}
-			<Button variant="danger" href={resolve('/nodes')}>Show nodes</Button>
+			<Button variant="danger" href={resolve('/#nodes')}>Show nodes</Button>
 		{/snippet}
 	</Banner>
 {/if}

@@ -14,7 +14,7 @@
 		for (const incident of fresh) {
 			// All tabs see the incident; notifications with the same tag replace each other.
 			new Notification(`${session.clusterName}: ${incidentTitle(incident)}`, {
-				body: incident.causes.join('. '),
+				body: incident.cause,
 				tag: `axon-incident-${live.cluster?.id}-${incident.id}`
 			});
 		}

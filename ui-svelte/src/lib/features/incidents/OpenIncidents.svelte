@@ -1,13 +1,12 @@
 <script lang="ts">
-	// The incidents that need attention, on the Overview.
+	// The ongoing incidents, on the Overview.
 	import { resolve } from '$app/paths';
 	import { live } from '$lib/live/cluster.svelte';
 	import IncidentRow from './IncidentRow.svelte';
-	import { needingAttention } from './incidents';
 
 	const SHOWN = 3;
 
-	const open = $derived(needingAttention(live.incidents));
+	const open = $derived(live.ongoingIncidents);
 </script>
 
 {#if open.length > 0}
@@ -15,7 +14,7 @@
 		<div class="flex items-baseline gap-3 px-4 pt-3">
 			<h2 id="incidents" class="font-medium">Incidents</h2>
 			<a
-				href={resolve('/incidents')}
+				href={resolve('/events')}
 				class="ml-auto min-h-6 text-xs font-medium text-accent hover:underline"
 				>{open.length > SHOWN ? `${open.length - SHOWN} more` : 'All incidents'}</a
 			>

@@ -9,29 +9,26 @@ export function incidentTitle({ kind, outage }: Pick<Incident, 'kind' | 'outage'
 	return outage ? 'Outage' : sentence(kind.replaceAll('_', ' '));
 }
 
-/** Returns those that have not ended or are not acknowledged. */
-export function needingAttention(incidents: readonly Incident[]): Incident[] {
-	return incidents.filter((one) => one.ended === null || one.acknowledged_by === null);
-}
-
-/** Describes the length and the effect: `28 s, 14 requests failed`. */
+/** Describes the duration and, for an outage, the failed requests. */
 export function incidentEffect(incident: Incident, now: number): string {
 	const { started, ended, failed_requests: failed } = incident;
 	const length =
 		ended === null
-			? `for ${age(Math.max(0, now - started))}`
-			: `resolved after ${duration(ended - started)}`;
+			? `Ongoing for ${age(Math.max(0, now - started))}`
+			: `Resolved after ${duration(ended - started)}`;
 	if (!incident.outage) return length;
-	return `${length}, ${failed === 0 ? 'no request failed' : `${plural(failed, 'request')} failed`}`;
+	if (failed === null) return `${length} · failed requests unknown`;
+	return `${length} · at least ${plural(failed, 'request')} failed`;
 }
 
 /** The events around an incident: its causes and the response. */
 const BEFORE_MS = 5_000;
 const AFTER_MS = 30_000;
 
-export function eventsAround({ started, ended }: Incident): { since: number; until?: number } {
-	const since = started - BEFORE_MS;
-	return ended === null ? { since } : { since, until: ended + AFTER_MS };
+/** Returns the query string that filters the Events page to the time of an incident. */
+export function eventsAround({ started, ended }: Incident): string {
+	const since = `since=${started - BEFORE_MS}`;
+	return ended === null ? since : `${since}&until=${ended + AFTER_MS}`;
 }
 
 /** The charts, logs and changed keys of an incident begin this long before it, and end this long after it. */

@@ -11,7 +11,9 @@
 	import PageHeader from '$lib/ui/PageHeader.svelte';
 	import LogOut from '@lucide/svelte/icons/log-out';
 	import SearchX from '@lucide/svelte/icons/search-x';
-	import { REMOVAL_KINDS, removedNodes } from './removed';
+
+	/** A node is first removed from the membership, and then its data is deleted. */
+	const REMOVAL_KINDS = ['removed', 'decommissioned'];
 
 	let { name }: { name: string } = $props();
 
@@ -28,7 +30,9 @@
 	});
 
 	const removed = $derived(
-		removedNodes([...live.events, ...stored], []).find((node) => node.name === name)
+		[...live.events, ...stored].find(
+			({ kind, node }) => node === name && REMOVAL_KINDS.includes(kind)
+		)
 	);
 </script>
 
@@ -37,11 +41,11 @@
 	<Empty
 		icon={removed ? LogOut : SearchX}
 		title={removed ? removed.text : `The cluster has no node ${name}`}
-		text={removed ? `${ago(clock.now - removed.at)}. Its events are still available.` : undefined}
+		text={removed ? `${ago(clock.now - removed.t)}. Its events are still available.` : undefined}
 	>
 		{#if removed}
 			<Button href={resolve(`/events?node=${encodeURIComponent(name)}`)}>Events of {name}</Button>
 		{/if}
-		<Button variant="primary" href={resolve('/nodes')}>All nodes</Button>
+		<Button variant="primary" href={resolve('/#nodes')}>All nodes</Button>
 	</Empty>
 </div>

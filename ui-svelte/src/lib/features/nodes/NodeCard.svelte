@@ -21,13 +21,13 @@
 	const notes = $derived(
 		notesOf(node, live.cluster, live.operations, (id) => live.nameOf(id), clock.now)
 	);
-	const edge = $derived.by(() => {
-		if (hasFailed(node)) return 'border-crit-line';
-		return node.id === live.cluster?.leader ? 'border-accent-line' : '';
+	const tint = $derived.by(() => {
+		if (hasFailed(node)) return 'bg-crit-soft/35';
+		return node.id === live.cluster?.leader ? 'bg-accent-soft/35' : '';
 	});
 </script>
 
-<li class="card p-3.5 {edge}" data-node={node.id}>
+<li class="border-t border-line px-4 py-3 {tint}" data-node={node.id}>
 	<div class="flex flex-wrap items-center gap-x-2.5 gap-y-1">
 		<a href={resolve(`/nodes/${node.id}`)} class="py-1 num font-semibold hover:underline"
 			>{node.id}</a

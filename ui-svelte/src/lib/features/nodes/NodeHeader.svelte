@@ -43,10 +43,10 @@
 
 <div class="space-y-3">
 	<a
-		href={resolve('/nodes')}
+		href={resolve('/')}
 		class="-ml-1 inline-flex min-h-6 items-center gap-1 rounded-md pr-1.5 text-xs text-ink-3 hover:text-ink"
 	>
-		<ChevronLeft class="size-3.5" aria-hidden="true" />Nodes
+		<ChevronLeft class="size-3.5" aria-hidden="true" />Overview
 	</a>
 	<PageHeader title={node.id}>
 		{#snippet sub()}

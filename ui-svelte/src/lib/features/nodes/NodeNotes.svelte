@@ -77,7 +77,6 @@
 				<span class="font-medium text-warn">{differs}</span>; the cluster's leader is
 				<span class="num">{live.cluster?.leader}</span>
 				in term <span class="num">{live.cluster?.term}</span>.
-				<a class="text-accent underline" href={resolve(`/nodes/${node.id}/raft`)}>Compare</a>
 			</span>
 		</li>
 	{/if}

@@ -4,6 +4,7 @@
 	import { sync } from '$lib/charts/sync.svelte';
 	import { leadership, leadingSince, outageMarks } from '$lib/charts/timeline';
 	import Timeline from '$lib/charts/Timeline.svelte';
+	import { IncidentList } from '$lib/features/incidents/list.svelte';
 	import { openAddNode } from '$lib/features/nodes/actions.svelte';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
@@ -24,9 +25,10 @@
 	import Loading from './Loading.svelte';
 	import Nodes from './Nodes.svelte';
 
-	/** On a low screen, as below an incident, the charts would push the nodes out of sight. */
-	const low = new MediaQuery('(max-height: 50rem) and (min-width: 64rem)');
+	/** On a small screen, as below an incident, the charts would push the nodes out of sight. */
+	const small = new MediaQuery('(max-height: 50rem) and (min-width: 64rem), (max-width: 47.99rem)');
 	const history = new History();
+	const incidents = new IncidentList();
 	const keys = new Keys();
 
 	const cluster = $derived(live.cluster);
@@ -34,7 +36,7 @@
 	// The time of the last tick, so that it stops while the page is paused or disconnected.
 	const now = $derived(seconds.t[seconds.t.length - 1] ?? clock.now);
 	const events = $derived(history.events);
-	const marks = $derived([...events, ...outageMarks(live.incidents)]);
+	const marks = $derived([...events, ...outageMarks(incidents.all ?? live.incidents)]);
 	const leader = $derived(cluster?.leader ?? null);
 	const past = $derived(
 		leadership(marks, {
@@ -47,13 +49,11 @@
 	const gaps = $derived(past.gaps);
 	const gap = $derived(gaps.find((one) => one.to === null) ?? null);
 
-	/** Whether an incident has not ended or is not acknowledged. */
-	const attention = $derived(
-		live.incidents.some((one) => one.ended === null || one.acknowledged_by === null)
-	);
-	const nodesFirst = $derived(low.current || attention);
+	const attention = $derived(live.ongoingIncidents.length > 0);
+	const nodesFirst = $derived(small.current || attention);
 	const counts = $derived(live.nodes.length > 0 && session.may('read', ALL_KEYS));
 	$effect(() => history.follow());
+	$effect(() => incidents.follow());
 	$effect(() => (counts ? keys.start() : undefined));
 </script>
 
@@ -81,20 +81,22 @@
 				<OpenIncidents />
 			{/await}
 		{/if}
-		{#if nodesFirst}<Nodes {cluster} nodes={live.nodes} />{/if}
-		{#if keys.last?.count === 0}
+		{#if keys.last?.count === 0 && !attention}
 			{#await import('$lib/features/first-steps/FirstSteps.svelte') then { default: FirstSteps }}
 				<FirstSteps />
 			{/await}
 		{/if}
-		<div class="grid gap-4 lg:grid-cols-[336px_minmax(0,1fr)] xl:grid-rows-[auto_1fr]">
-			<div class="grid lg:row-span-2">
-				<Consensus {cluster} nodes={live.nodes} {events} {gap} leaderSince={leadingSince(past)} />
+		<!-- Reordered with CSS, so that an open menu survives the start or the end of an incident. -->
+		<div class="flex gap-4 {nodesFirst ? 'flex-col-reverse' : 'flex-col'}">
+			<div class="grid gap-4 lg:grid-cols-[336px_minmax(0,1fr)] xl:grid-rows-[auto_1fr]">
+				<div class="grid lg:row-span-2">
+					<Consensus {cluster} nodes={live.nodes} {events} {gap} leaderSince={leadingSince(past)} />
+				</div>
+				<Figures {cluster} {seconds} {keys} />
+				<Charts {cluster} {seconds} {events} {gaps} />
 			</div>
-			<Figures {cluster} {seconds} {keys} />
-			<Charts {cluster} {seconds} {events} {gaps} />
+			<Nodes {cluster} nodes={live.nodes} />
 		</div>
-		{#if !nodesFirst}<Nodes {cluster} nodes={live.nodes} />{/if}
 		{#if cluster.findings.length > 0}
 			{#await import('./Findings.svelte') then { default: Findings }}
 				<Findings findings={cluster.findings} />

@@ -7,7 +7,6 @@
 	import Banners from '$lib/features/banners/Banners.svelte';
 	import ActionDialogs from '$lib/features/nodes/ActionDialogs.svelte';
 	import Announcements from './Announcements.svelte';
-	import { errorsSeen } from './errors-seen.svelte';
 	import { allowedPages, isAllowed, PAGES } from './pages';
 	import Sidebar from './Sidebar.svelte';
 	import TabBar from './TabBar.svelte';
@@ -47,13 +46,6 @@
 	$effect(() => {
 		const [first] = allowedPages();
 		if (!allowed && page.route.id === '/' && first) void goto(first.href, { replaceState: true });
-	});
-
-	$effect(() => {
-		const { events } = live;
-		if (events.length === 0) return;
-		const looking = page.route.id === '/events';
-		untrack(() => (looking ? errorsSeen.markSeen(events) : errorsSeen.init(events)));
 	});
 
 	// Move the focus to the heading after a navigation, for screen readers.

@@ -10,15 +10,13 @@
 	import Kbd from '$lib/ui/Kbd.svelte';
 	import ClusterCard from './ClusterCard.svelte';
 	import Connection from './Connection.svelte';
-	import { errorsSeen } from './errors-seen.svelte';
 	import Logo from './Logo.svelte';
 	import { allowedPages, isWithin } from './pages';
 	import ThemeSwitch from './ThemeSwitch.svelte';
 
 	const ROW = 'press touch-y flex w-full items-center gap-2.5 rounded-ctl px-2.5 py-1.75 text-sm';
 
-	const errors = $derived(errorsSeen.count(live.events));
-	const ongoing = $derived(live.incidents.filter(({ ended }) => ended === null).length);
+	const ongoing = $derived(live.ongoingIncidents.length);
 </script>
 
 <aside
@@ -44,15 +42,9 @@
 			>
 				<Glyph class="size-3.5" aria-hidden="true" />
 				<span class="flex-1">{label}</span>
-				{#if route === '/nodes' && live.nodes.length > 0}
-					<span class="px-1.5 num text-2xs text-ink-3">{live.nodes.length}</span>
-				{:else if route === '/incidents' && ongoing > 0}
+				{#if route === '/events' && ongoing > 0}
 					<span class="rounded-full bg-warn-soft px-1.5 num text-2xs font-semibold text-warn">
-						{ongoing}<span class="sr-only"> ongoing</span>
-					</span>
-				{:else if route === '/events' && errors > 0}
-					<span class="rounded-full bg-crit-soft px-1.5 num text-2xs font-semibold text-crit">
-						{errors}<span class="sr-only"> new errors</span>
+						{ongoing}<span class="sr-only"> ongoing incidents</span>
 					</span>
 				{/if}
 			</a>

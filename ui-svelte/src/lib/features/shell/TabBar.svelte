@@ -1,10 +1,9 @@
 <script lang="ts">
 	import { page } from '$app/state';
 	import { live } from '$lib/live/cluster.svelte';
-	import { errorsSeen } from './errors-seen.svelte';
 	import { allowedPages, isWithin, TABS } from './pages';
 
-	const errors = $derived(errorsSeen.count(live.events));
+	const ongoing = $derived(live.ongoingIncidents.length);
 </script>
 
 <nav
@@ -22,11 +21,11 @@
 		>
 			<Glyph class="size-5" aria-hidden="true" />
 			{label}
-			{#if route === '/events' && errors > 0}
+			{#if route === '/events' && ongoing > 0}
 				<span
-					class="absolute top-0 right-1.5 rounded-full bg-crit px-1 num text-2xs leading-4 font-semibold text-surface"
+					class="absolute top-0 right-1.5 rounded-full bg-warn-soft px-1 num text-2xs leading-4 font-semibold text-warn"
 				>
-					{errors}<span class="sr-only"> new errors</span>
+					{ongoing}<span class="sr-only"> ongoing incidents</span>
 				</span>
 			{/if}
 		</a>

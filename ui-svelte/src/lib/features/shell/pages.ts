@@ -1,15 +1,12 @@
 // The pages, and who may see each.
 
-import Bell from '@lucide/svelte/icons/bell';
 import ChartLine from '@lucide/svelte/icons/chart-line';
 import ChartPie from '@lucide/svelte/icons/chart-pie';
 import Database from '@lucide/svelte/icons/database';
 import LayoutDashboard from '@lucide/svelte/icons/layout-dashboard';
 import ListTree from '@lucide/svelte/icons/list-tree';
 import LockKeyhole from '@lucide/svelte/icons/lock-keyhole';
-import Server from '@lucide/svelte/icons/server';
 import Settings from '@lucide/svelte/icons/settings';
-import TriangleAlert from '@lucide/svelte/icons/triangle-alert';
 import Users from '@lucide/svelte/icons/users';
 import { resolve } from '$app/paths';
 import { ALL_KEYS, session } from '$lib/state/session.svelte';
@@ -29,13 +26,10 @@ const reader = () => session.may('read');
 
 const TABLE = [
 	['/', 'Overview', LayoutDashboard, 'o', monitor],
-	['/nodes', 'Nodes', Server, 'n', monitor],
 	['/data', 'Data', Database, 'd', reader],
 	['/leases', 'Leases', LockKeyhole, 'l', () => session.may('read', ALL_KEYS)],
 	['/events', 'Events', ListTree, 'e', monitor],
 	['/metrics', 'Metrics', ChartLine, 'm', monitor],
-	['/incidents', 'Incidents', TriangleAlert, 'i', monitor],
-	['/alerts', 'Alerts', Bell, 'w', () => session.may('operator')],
 	['/usage', 'Usage', ChartPie, 'u', () => monitor() || reader()],
 	['/access', 'Access', Users, 'a', () => true],
 	['/settings', 'Settings', Settings, 's', () => true]
@@ -55,13 +49,13 @@ export const TABS = 6;
 
 export const allowedPages = () => PAGES.filter(({ allowed }) => allowed());
 
-/** Whether the route `current` is `route` or one below it. */
+/** Whether the route `current` is `route` or one below it. Nodes and operations are below the Overview. */
 export function isWithin(route: string, current: string | null): boolean {
+	if (route === '/' && /^\/(nodes|operations)\b/.test(current ?? '')) return true;
 	return current === route || (current?.startsWith(`${route}/`) ?? false);
 }
 
 /** Whether the user may see a route. */
 export function isAllowed(current: string | null): boolean {
-	if (isWithin('/operations', current)) return monitor();
 	return PAGES.find(({ route }) => isWithin(route, current))?.allowed() ?? true;
 }

@@ -18,7 +18,7 @@ export const LAZY = {
 };
 
 const OTHERS = [
-	...(['', '/logs', '/raft'] as const).map((tab) => resolve(`/nodes/any${tab}`)),
+	...(['', '/logs'] as const).map((tab) => resolve(`/nodes/any${tab}`)),
 	...(['/data/watch', '/reference', '/operations', '/operations/1'] as const).map((path) =>
 		resolve(path)
 	)

@@ -1,8 +1,6 @@
 // @vitest-environment jsdom
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import type { Event } from '$lib/api/types';
 import { Announcer, INTERVAL_MS } from './announcer';
-import { newErrors } from './errors-seen.svelte';
 import { cluster } from '$lib/testing/shapes';
 import { healthMark, titlePrefix } from './health';
 import { isWithin } from './pages';
@@ -40,16 +38,10 @@ describe('the health', () => {
 });
 
 describe('the navigation', () => {
-	it('includes subpages, except for Overview', () => {
-		expect(isWithin('/nodes', '/nodes/node1/logs')).toBe(true);
-		expect(isWithin('/nodes', '/nodesome')).toBe(false);
-		expect(isWithin('/', '/nodes')).toBe(false);
-	});
-
-	it('counts unseen errors', () => {
-		const event = (id: number, severity: Event['severity']) => ({ id, severity }) as Event;
-		const events = [event(4, 'error'), event(3, 'info'), event(2, 'error')];
-		expect(newErrors(events, 0)).toBe(2);
-		expect(newErrors(events, 2)).toBe(1);
+	it('includes subpages, and puts nodes below the Overview', () => {
+		expect(isWithin('/data', '/data/watch')).toBe(true);
+		expect(isWithin('/data', '/database')).toBe(false);
+		expect(isWithin('/', '/data')).toBe(false);
+		expect(isWithin('/', '/nodes/[id]/logs')).toBe(true);
 	});
 });

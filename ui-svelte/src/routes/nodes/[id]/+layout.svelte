@@ -15,14 +15,13 @@
 	const node = $derived(live.node(id));
 	const tabs = $derived([
 		{ href: resolve(`/nodes/${id}`), label: 'Summary' },
-		...(canOpenLog(node) ? [{ href: resolve(`/nodes/${id}/logs`), label: 'Logs' }] : []),
-		{ href: resolve(`/nodes/${id}/raft`), label: 'Raft view' }
+		{ href: resolve(`/nodes/${id}/logs`), label: 'Logs' }
 	]);
 </script>
 
 {#if node}
 	<NodeHeader {node} />
-	<Tabs label="Node {id}" {tabs} />
+	{#if canOpenLog(node)}<Tabs label="Node {id}" {tabs} />{/if}
 	{@render children()}
 {:else if live.cluster}
 	{#key id}<NoSuchNode name={id} />{/key}

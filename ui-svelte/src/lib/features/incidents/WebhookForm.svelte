@@ -1,15 +1,15 @@
 <script lang="ts">
-	// The webhook that is told of incidents.
+	// The webhook that is notified of incidents.
 	import { getAlerts, putAlerts, testAlerts } from '$lib/api/incidents';
 	import type { WebhookFormat } from '$lib/api/types';
 	import Button from '$lib/ui/Button.svelte';
-	import Card from '$lib/ui/Card.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
-	import PageHeader from '$lib/ui/PageHeader.svelte';
 	import Select from '$lib/ui/Select.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
+
+	let { onsaved }: { onsaved: () => void } = $props();
 
 	const FORMATS: { value: WebhookFormat; label: string; example: string }[] = [
 		{ value: 'json', label: 'JSON', example: 'https://example.com/hook' },
@@ -52,6 +52,7 @@
 			what = 'Saved, but the test message was not delivered';
 			if (test) await testAlerts();
 			toasts.add({ tone: 'ok', title: test ? 'Test message delivered' : 'Alert settings saved' });
+			onsaved();
 		} catch (error) {
 			failure = { error, what };
 		} finally {
@@ -60,50 +61,50 @@
 	}
 </script>
 
-<PageHeader title="Alerts">
-	{#snippet sub()}One node sends an alert when an incident begins, and when it ends{/snippet}
-</PageHeader>
 <form
-	class="max-w-3xl space-y-4"
+	class="space-y-4"
 	inert={!loaded && failure === null}
 	onsubmit={(event) => {
 		event.preventDefault();
 		if (reason === null) void save(false);
 	}}
 >
-	<Card title="Webhook" sub="Without a URL, no alerts are sent">
-		<div class="grid gap-3 sm:grid-cols-3">
-			<div class="sm:col-span-2">
-				<Field label="URL">
-					<Input
-						bind:value={hook.url}
-						mono
-						type="url"
-						placeholder={FORMATS.find(({ value }) => value === hook.format)?.example}
-						autocomplete="off"
-					/>
-				</Field>
-			</div>
-			<Field label="Format"><Select options={FORMATS} bind:value={hook.format} /></Field>
-			<div class="sm:col-span-3">
-				<label for={id} class="mb-1 block text-sm font-medium">Headers, one per line</label>
-				<textarea
-					{id}
-					class="control w-full num"
-					rows="2"
-					spellcheck="false"
-					placeholder="Authorization: Bearer …"
-					bind:value={hook.headers}></textarea>
-			</div>
+	<p class="text-sm text-ink-2">
+		Axon calls a webhook when an incident begins and when it is resolved. Leave the URL empty to
+		turn the webhook off.
+	</p>
+	<div class="grid gap-3 sm:grid-cols-3">
+		<div class="sm:col-span-2">
+			<Field label="Webhook URL">
+				<Input
+					bind:value={hook.url}
+					mono
+					type="url"
+					placeholder={FORMATS.find(({ value }) => value === hook.format)?.example}
+					autocomplete="off"
+				/>
+			</Field>
 		</div>
-	</Card>
+		<Field label="Format"><Select options={FORMATS} bind:value={hook.format} /></Field>
+		<div class="sm:col-span-3">
+			<label for={id} class="mb-1 block text-sm font-medium">Headers, one per line</label>
+			<textarea
+				{id}
+				class="control w-full num"
+				rows="2"
+				spellcheck="false"
+				placeholder="Authorization: Bearer …"
+				bind:value={hook.headers}></textarea>
+		</div>
+	</div>
+
 	{#if failure}<ErrorBanner {...failure} />{/if}
-	<div class="flex gap-2">
-		<Button variant="primary" type="submit" {busy} disabledReason={reason}>Save</Button>
+	<div class="flex justify-end gap-2">
 		<Button
 			{busy}
 			disabledReason={reason ?? (url === '' ? 'Enter a URL first' : null)}
 			onclick={() => void save(true)}>Save and test</Button
 		>
+		<Button variant="primary" type="submit" {busy} disabledReason={reason}>Save</Button>
 	</div>
 </form>

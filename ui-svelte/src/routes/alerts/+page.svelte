@@ -1,5 +1,0 @@
-<script lang="ts">
-	import AlertsPage from '$lib/features/incidents/AlertsPage.svelte';
-</script>
-
-<AlertsPage />
