@@ -134,6 +134,14 @@ test.describe('failures', () => {
 		await expect(page.getByRole('region', { name: 'Reads' })).toContainText(
 			'Only local reads are served'
 		);
+
+		// With all nodes down, the rates are unknown rather than zero.
+		await cluster.act(leader, 'stop');
+		for (const name of ['Writes', 'Reads', 'Write p99']) {
+			await expect(page.getByRole('region', { name }).getByTitle('Unknown')).toBeVisible();
+		}
+
+		await cluster.json('POST', `/api/v1/nodes/${leader}/actions/start`);
 		for (const name of others) await cluster.act(name, 'start');
 		await expect(health(page)).toContainText('Healthy', { timeout: 30_000 });
 		await expect(ring(page).locator('g[data-look="leader"]')).toHaveCount(1);

@@ -51,6 +51,7 @@
 	const last = $derived(t[t.length - 1]);
 	const span = $derived(sync.span(last ?? 0));
 	const grid = $derived(ticks(greatest(series.map((one) => one.values)), whole));
+	const empty = $derived(series.every((one) => one.values.every(Number.isNaN)));
 	const placed = $derived(placeMarks(marks, span.from, span.to, width));
 	const at = $derived(cursor !== null && cursor < t.length ? cursor : null);
 	/** As many labels as fit. */
@@ -168,10 +169,13 @@
 					>
 						<span
 							class="absolute right-full mr-2 -translate-y-1/2 num text-2xs whitespace-nowrap text-ink-3"
-							>{format(tick)}</span
+							>{empty ? '' : format(tick)}</span
 						>
 					</div>
 				{/each}
+				{#if empty}<p class="absolute inset-0 grid place-items-center text-xs text-ink-3">
+						No data in this range
+					</p>{/if}
 				{#each placed as mark (`${String(mark.t)} ${mark.text}`)}
 					<div
 						class="absolute -top-1 bottom-0 border-l border-dashed"
@@ -193,12 +197,10 @@
 					class="absolute inset-x-0 -inset-y-0.5 cursor-crosshair [&_.u-select]:bg-accent/15!"
 				></div>
 			</div>
-			<div class="mt-1.5 flex justify-between num text-2xs text-ink-3">
+			<div class="mt-1.5 flex h-4 justify-between num text-2xs text-ink-3">
 				{#if last !== undefined}
 					{#each times as time (time)}<span>{time}</span>{/each}
 					<span>{stale || sync.period ? clockTime(span.to) : 'now'}</span>
-				{:else}
-					<span>{sync.period ? 'No data in this range' : 'No data yet'}</span>
 				{/if}
 			</div>
 		</div>

@@ -32,8 +32,18 @@ describe('the charts', () => {
 	});
 
 	it('have one line for all nodes: the sum, or the maximum', () => {
-		expect(chart('all', 'CPU')).toEqual([['all nodes', 11, 2]]);
-		expect(chart('all', 'Replication lag')).toEqual([['max', 10, 2]]);
+		expect(chart('all', 'CPU')).toEqual([['responding nodes', 11, 2]]);
+		expect(chart('all', 'Replication lag')).toEqual([['max known', 10, 2]]);
+	});
+
+	it('do not round a short wait to zero', () => {
+		const waits = shown('node').find((one) => one.title === 'Where writes wait');
+		expect([0, 0.034, 1.94, 212.4].map((ms) => waits?.format(ms))).toEqual([
+			'0',
+			'0.034',
+			'1.9',
+			'212'
+		]);
 	});
 
 	it('have unique titles, and columns as long as the time axis', () => {

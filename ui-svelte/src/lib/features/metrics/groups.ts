@@ -3,7 +3,7 @@ import { combine, type LineSeries } from '$lib/charts/series';
 import { onlyWithLeader, type Gap } from '$lib/charts/timeline';
 import type { ChartTone } from '$lib/charts/tones';
 import { bytes } from '$lib/format/bytes';
-import { count, rate } from '$lib/format/count';
+import { millis, rate } from '$lib/format/count';
 import type { NodeColumn, Seconds } from '$lib/live/series.svelte';
 
 export type By = 'node' | 'all';
@@ -37,7 +37,6 @@ interface Input {
 /** The colours of the nodes. From the seventh node on, lines are dashed as well. None of them signals an error. */
 const TONES: readonly ChartTone[] = ['accent', 'series-2', 'warn', 'ok', 'peer', 'learn'];
 
-const ms = (value: number) => (value < 9.95 ? String(Math.round(value * 10) / 10) : count(value));
 const percent = (share: number) => `${String(Math.round(share * 100))}%`;
 
 export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
@@ -50,7 +49,8 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 	const lines = (how: 'sum' | 'max', column: (name: string) => Float64Array): LineSeries[] => {
 		const columns = names.map(column);
 		if (by === 'all') {
-			const label = how === 'sum' ? 'all nodes' : 'max';
+			// A node that is down adds nothing, so the label must not claim to cover it.
+			const label = how === 'sum' ? 'responding nodes' : 'max known';
 			return [{ label, tone: 'accent', values: combine(columns, t.length, how) }];
 		}
 		return columns.map((values, i) => ({
@@ -66,7 +66,7 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 	return [
 		{
 			name: 'Requests',
-			note: 'Aggregated over all nodes.',
+			note: 'Totals for all nodes that are responding.',
 			charts: [
 				{
 					title: 'Throughput',
@@ -86,7 +86,7 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 					title: 'Write latency',
 					sub: 'ms',
 					unit: 'ms',
-					format: ms,
+					format: millis,
 					series: [
 						cluster('write_p99_ms', 'p99', 'accent'),
 						{ ...cluster('write_p50_ms', 'p50', 'series-2'), dash: true }
@@ -96,7 +96,7 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 					title: 'Where writes wait',
 					sub: 'average ms',
 					unit: 'ms',
-					format: ms,
+					format: millis,
 					series: [
 						cluster('write_queue_ms', 'queue', 'warn'),
 						cluster('write_disk_ms', 'disk', 'accent'),
@@ -108,7 +108,7 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 					title: 'Read latency',
 					sub: 'ms',
 					unit: 'ms',
-					format: ms,
+					format: millis,
 					series: [cluster('read_p99_ms', 'p99', 'series-2')]
 				}
 			]
@@ -149,7 +149,7 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 					title: 'fsync p99',
 					sub: 'ms',
 					unit: 'ms',
-					format: ms,
+					format: millis,
 					series: streamed('max', 'sync_p99_ms')
 				},
 				{
@@ -183,7 +183,7 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 					title: 'Probe latency',
 					sub: 'ms',
 					unit: 'ms',
-					format: ms,
+					format: millis,
 					series: streamed('max', 'probe_rtt_ms')
 				}
 			]

@@ -5,7 +5,7 @@
 	import { combine, type LineSeries } from '$lib/charts/series';
 	import { onlyWithLeader, type Gap } from '$lib/charts/timeline';
 	import { bytes } from '$lib/format/bytes';
-	import { rate } from '$lib/format/count';
+	import { millis, rate } from '$lib/format/count';
 	import { live } from '$lib/live/cluster.svelte';
 	import type { Seconds } from '$lib/live/series.svelte';
 	import { clusterMarks, lastLeader, purgeMarks } from './figures';
@@ -39,7 +39,7 @@
 	const followers = $derived(cluster.voters.filter((name) => name !== cluster.leader));
 	const lag = $derived<LineSeries[]>([
 		{
-			label: 'max',
+			label: 'max known',
 			tone: 'accent',
 			values: onlyWithLeader(
 				t,
@@ -64,7 +64,6 @@
 		}
 	]);
 
-	const ms = (value: number) => (value < 9.95 ? String(Math.round(value * 10) / 10) : rate(value));
 	const stale = $derived(live.stale);
 </script>
 
@@ -87,13 +86,13 @@
 			unit="ms"
 			{t}
 			series={latency}
-			format={ms}
+			format={millis}
 			{marks}
 			{stale}
 		/>
 		<Line
 			title="Replication lag"
-			sub="entries, slowest voter"
+			sub="entries"
 			unit="entries"
 			whole
 			{t}

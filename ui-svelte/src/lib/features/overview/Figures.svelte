@@ -2,14 +2,14 @@
 	import type { Cluster } from '$lib/api/types';
 	import { lastKnown } from '$lib/charts/scale';
 	import { sync } from '$lib/charts/sync.svelte';
-	import { count, rate } from '$lib/format/count';
-	import { age, ago } from '$lib/format/duration';
+	import { count, millis, rate } from '$lib/format/count';
+	import { ago } from '$lib/format/duration';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
 	import type { Seconds } from '$lib/live/series.svelte';
 	import { ALL_KEYS, session } from '$lib/state/session.svelte';
 	import FigureCard from './FigureCard.svelte';
-	import { countSince, mean } from './figures';
+	import { mean } from './figures';
 	import type { Keys } from './keys.svelte';
 
 	interface Props {
@@ -32,12 +32,9 @@
 	const now = $derived(t[t.length - 1] ?? clock.now);
 
 	const lost = $derived(cluster.health === 'no_quorum');
-	const since = $derived(Math.max(cluster.since, t[0] ?? 0));
-	const rejected = $derived(lost ? countSince(t, errors, since) : null);
 	const failing = $derived(errors[errors.length - 1] ?? NaN);
 
 	const perSecond = (value: number) => (value < 10 ? rate(value) : count(value));
-	const ms = (value: number) => (value < 99.95 ? value.toFixed(1) : count(value));
 
 	/** Returns the last value of a column, its time, and whether it is out of date. */
 	function latest(values: Float64Array) {
@@ -54,12 +51,12 @@
 	const commit = $derived(latest(p99));
 	const commitP50 = $derived(latest(p50));
 	const readTime = $derived(latest(readP99));
-	const asOf = (at: number | null) => (at === null ? 'No data yet' : ago(clock.now - at));
+	const asOf = (at: number | null) =>
+		at === null ? 'No data' : `Last measured ${ago(clock.now - at)}`;
 
 	const writeSub = $derived.by(() => {
 		if (write.old) return asOf(write.at);
-		if (lost)
-			return rejected === null ? 'Rejected' : `Rejected: ${count(rejected)} in ${age(now - since)}`;
+		if (lost) return 'Writes are rejected';
 		if (failing > 0) return `${perSecond(failing)} failed requests/s`;
 		const usual = mean(writes);
 		return usual === null ? '' : `mean ${perSecond(usual)}/s over ${sync.range}`;
@@ -67,12 +64,15 @@
 	const readSub = $derived.by(() => {
 		if (read.old) return asOf(read.at);
 		if (lost) return 'Only local reads are served';
-		return readTime.value === null ? `No reads in ${sync.range}` : `p99 ${ms(readTime.value)} ms`;
+		return readTime.value === null
+			? `No reads in ${sync.range}`
+			: `p99 ${millis(readTime.value)} ms`;
 	});
 	const commitSub = $derived.by(() => {
+		if (write.old) return asOf(commit.at);
 		if (commit.value === null) return `No writes in ${sync.range}`;
-		if (commit.old) return `Last write ${asOf(commit.at)}`;
-		return commitP50.value === null ? '' : `p50 ${ms(commitP50.value)} ms`;
+		if (commit.old) return asOf(commit.at);
+		return commitP50.value === null ? '' : `p50 ${millis(commitP50.value)} ms`;
 	});
 	const keysSub = $derived.by(() => {
 		const { last, error } = keys;
@@ -87,27 +87,27 @@
 <div class="grid grid-cols-2 gap-3 sm:gap-4 xl:grid-cols-4">
 	<FigureCard
 		title="Writes"
-		value={write.value === null ? null : perSecond(write.value)}
+		value={write.value === null || write.old ? null : perSecond(write.value)}
 		unit="/s"
 		sub={writeSub}
-		subTone={lost || failing > 0 ? 'crit' : 'plain'}
+		subTone={!write.old && (lost || failing > 0) ? 'crit' : 'plain'}
 		old={write.old}
 		values={writes}
 		tone="accent"
 	/>
 	<FigureCard
 		title="Reads"
-		value={read.value === null ? null : perSecond(read.value)}
+		value={read.value === null || read.old ? null : perSecond(read.value)}
 		unit="/s"
 		sub={readSub}
-		subTone={lost ? 'warn' : 'plain'}
+		subTone={lost && !read.old ? 'warn' : 'plain'}
 		old={read.old}
 		values={reads}
 		tone="series-2"
 	/>
 	<FigureCard
 		title="Write p99"
-		value={commit.value === null ? null : ms(commit.value)}
+		value={commit.value === null || write.old ? null : millis(commit.value)}
 		unit=" ms"
 		sub={commitSub}
 		old={commit.old}

@@ -2,7 +2,6 @@ import type { Cluster, Event, Node } from '$lib/api/types';
 import { describe, expect, it } from 'vitest';
 import {
 	clusterMarks,
-	countSince,
 	greatestLag,
 	lastLeader,
 	mean,
@@ -37,11 +36,7 @@ describe('splitSentence', () => {
 });
 
 describe('columns', () => {
-	it('are counted and averaged without unknown values', () => {
-		const t = Float64Array.of(1_000, 2_000, 3_000);
-		expect(countSince(t, Float64Array.of(9, 4, 2.4), 1_000)).toBe(6);
-		expect(countSince(Float64Array.of(0, 10_000), Float64Array.of(9, 4), 5_000)).toBe(20);
-		expect(countSince(t, Float64Array.of(9, NaN, NaN), 1_000)).toBeNull();
+	it('are averaged without unknown values', () => {
 		expect(mean(Float64Array.of(1, NaN, 3))).toBe(2);
 		expect(mean(Float64Array.of(NaN))).toBeNull();
 	});
@@ -82,6 +77,8 @@ it('computes the maximum lag of the followers that vote', () => {
 		{ id: 'node3', lag: 9_000 }
 	] as Node[];
 	expect(greatestLag(cluster as Cluster, nodes)).toBe(7);
+	const three = { ...cluster, voters: ['node1', 'node2', 'node4'] } as Cluster;
+	expect(greatestLag(three, [...nodes, { id: 'node4', lag: null } as Node])).toBeNull();
 	expect(greatestLag(cluster as Cluster, [{ id: 'node1', lag: null }] as Node[])).toBeNull();
 	expect(greatestLag({ ...cluster, leader: null } as Cluster, nodes)).toBeNull();
 });

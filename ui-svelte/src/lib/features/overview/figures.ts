@@ -11,20 +11,6 @@ export function splitSentence(sentence: string): { head: string; rest: string } 
 		: { head: sentence.slice(0, end), rest: sentence.slice(end + 2) };
 }
 
-/** Adds up a column of rates per second since `since`; null if all are unknown. */
-export function countSince(t: Float64Array, values: Float64Array, since: number): number | null {
-	let sum = 0;
-	let known = false;
-	values.forEach((value, i) => {
-		const at = t[i] ?? 0;
-		if (at <= since || Number.isNaN(value)) return;
-		// A rate is that of the whole interval, which is longer than a second in long ranges.
-		sum += (value * (at - Math.max(t[i - 1] ?? at - 1_000, since))) / 1_000;
-		known = true;
-	});
-	return known ? Math.round(sum) : null;
-}
-
 /** Returns the mean of the known values; null if there are none. */
 export function mean(values: Float64Array): number | null {
 	const known = values.filter((value) => !Number.isNaN(value));
@@ -56,15 +42,15 @@ export function lastLeader(events: readonly Event[]): string | null {
 	return events.find((event) => event.kind === 'leader_elected')?.node ?? null;
 }
 
-/** Returns the lag of the slowest voter; null if unknown. */
+/** Returns the lag of the slowest voter; null if any voter's lag is unknown. */
 export function greatestLag(cluster: Cluster, nodes: readonly Node[]): number | null {
 	const leader = cluster.leader;
 	if (leader === null) return null;
 	let most: number | null = null;
 	for (const { id, lag } of nodes) {
-		if (id !== leader && lag !== null && cluster.voters.includes(id)) {
-			most = Math.max(most ?? 0, lag);
-		}
+		if (id === leader || !cluster.voters.includes(id)) continue;
+		if (lag === null) return null;
+		most = Math.max(most ?? 0, lag);
 	}
 	return most;
 }
