@@ -16,7 +16,7 @@ export const handleError: HandleClientError = async ({ error, event, status, mes
 			sessionStorage.setItem(RELOADED_AT, String(Date.now()));
 			location.assign(event.url);
 		}
-		return { message: 'A part of this page could not be loaded' };
+		return { message: 'Part of this page could not be loaded' };
 	}
 	// The page shows unknown addresses itself; only errors of the application are logged.
 	if (status !== 404) console.error(error);

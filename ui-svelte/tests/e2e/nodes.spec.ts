@@ -165,7 +165,7 @@ test('leadership moves before the leader stops, and writes continue', async ({ p
 	await until('the load runs', () => load.acknowledged.length > 10);
 	await open(page, `/nodes/${leader}`);
 	await page.getByRole('button', { name: 'Stop', exact: true }).click();
-	await expect(dialog(page)).toContainText('Leadership is transferred to another voter first');
+	await expect(dialog(page)).toContainText('Leadership will be transferred to another voter first');
 	await expectEffect(page, 'Online', 3, 2);
 	await expect(dialog(page)).toContainText(`Transfer leadership away from ${leader}`);
 	await dialog(page)
@@ -223,7 +223,7 @@ test('a node is decommissioned after its name was typed', async ({ page, cluster
 	await page.goto(`/nodes/${name}`);
 	await expect(page.getByRole('heading', { level: 1 })).toHaveText(`${name} was removed`);
 	await page.goto('/nodes/nobody');
-	await expect(page.getByText('The cluster has no node nobody')).toBeVisible();
+	await expect(page.getByText('The cluster has no node named nobody')).toBeVisible();
 });
 
 test('an action that would lose the quorum is rejected with the reason', async ({

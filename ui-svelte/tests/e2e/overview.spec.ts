@@ -37,7 +37,7 @@ test('shows the number of keys and when it was counted', async ({ page, cluster 
 	await page.goto('/');
 	const keys = page.getByRole('region', { name: 'Keys' });
 	await expect(keys).toContainText(count.toLocaleString('en'));
-	await expect(keys).toContainText(/counted (now|\d+ s ago)/);
+	await expect(keys).toContainText(/Counted (just now|\d+ s ago)/);
 });
 
 test('shows a chart as a table', async ({ page }) => {

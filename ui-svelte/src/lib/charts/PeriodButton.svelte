@@ -54,12 +54,17 @@
 	{/if}
 	<span class="text-xs font-normal text-ink-3">{zoneName()}</span>
 </Button>
-<Dialog bind:open title="Absolute range" description="Or drag across a chart to zoom in." size="sm">
+<Dialog
+	bind:open
+	title="Absolute range"
+	description="You can also drag across a chart to zoom in."
+	size="sm"
+>
 	<form id={form} class="space-y-3" onsubmit={submit}>
 		<Field label="From"><Input type="datetime-local" step="1" mono bind:value={typed.from} /></Field
 		>
 		<Field label="To"><Input type="datetime-local" step="1" mono bind:value={typed.to} /></Field>
-		<Field label="Time zone" hint="For all times on all pages">
+		<Field label="Time zone" hint="Applies to every page of the dashboard">
 			<Select options={ZONES} bind:value={() => prefs.zone, setZone} />
 		</Field>
 	</form>

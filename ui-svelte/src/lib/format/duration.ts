@@ -23,8 +23,8 @@ export function age(ms: MaybeNumber): string {
 	return ms < 60_000 ? `${Math.max(0, Math.floor(ms / 1000))} s` : duration(ms);
 }
 
-/** Formats how long ago something was: `now`, `4 s ago`, `2h 28m ago`. */
+/** Formats how long ago something was: `just now`, `4 s ago`, `2h 28m ago`. */
 export function ago(ms: MaybeNumber): string {
 	if (!known(ms)) return UNKNOWN;
-	return ms < 1000 ? 'now' : `${age(ms)} ago`;
+	return ms < 1000 ? 'just now' : `${age(ms)} ago`;
 }

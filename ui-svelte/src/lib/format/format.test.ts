@@ -59,7 +59,7 @@ describe('times', () => {
 		expect(age(-400)).toBe('0 s');
 		expect(age(4_900)).toBe('4 s');
 		expect(age(250_000)).toBe('4m 10s');
-		expect(ago(300)).toBe('now');
+		expect(ago(300)).toBe('just now');
 		expect(ago(4_900)).toBe('4 s ago');
 	});
 

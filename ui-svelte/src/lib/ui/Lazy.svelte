@@ -15,7 +15,7 @@
 		} catch {
 			toasts.add({
 				tone: 'crit',
-				title: 'A part of this page could not be loaded',
+				title: 'Part of this page could not be loaded',
 				text: 'Nothing was changed. Try again when the server is responding.'
 			});
 			onfail?.();

@@ -10,7 +10,7 @@
 <div {@attach (banner) => void banner.scrollIntoView({ block: 'nearest' })}>
 	{#if isConflict(error)}
 		<Banner tone="crit" title="The {kind} has changed since you opened it" role="alert" inline>
-			Cancel, and open the {kind} again to see the current version.
+			Cancel and reopen the {kind} to see the current version.
 		</Banner>
 	{:else}
 		<ErrorBanner {error} what="The {kind} {isUnknown(error) ? 'may have been' : 'was not'} saved" />

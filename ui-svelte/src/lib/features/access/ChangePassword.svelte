@@ -24,7 +24,7 @@
 
 	async function save() {
 		error = null;
-		mismatch = repeated === password ? null : 'The passwords differ.';
+		mismatch = repeated === password ? null : 'The passwords don’t match.';
 		if (mismatch !== null) return;
 
 		busy = true;

@@ -44,7 +44,7 @@
 			// The token is shown even if the list cannot be loaded.
 			invitations = [{ id, host: null, expires }, ...invitations.filter((one) => one.id !== id)];
 		} catch (reason) {
-			toasts.add({ tone: 'crit', ...problemText(reason, 'No invitation was created') });
+			toasts.add({ tone: 'crit', ...problemText(reason, 'The invitation could not be created') });
 		}
 		await load();
 	}

@@ -38,7 +38,8 @@
 	<Banner tone="crit" title="Writes are rejected">{live.cluster.findings[0]?.text}.</Banner>
 {:else if leaderlessMs >= ELECTION_MS}
 	<Banner tone="warn" role="status" title="Electing a leader">
-		No leader for <span class="num">{age(leaderlessMs)}</span>. Writes wait until one is elected.
+		The cluster has had no leader for <span class="num">{age(leaderlessMs)}</span>. Writes are on
+		hold until a new leader is elected.
 	</Banner>
 {/if}
 {#if session.me?.enforced}

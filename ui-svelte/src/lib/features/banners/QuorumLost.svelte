@@ -33,7 +33,7 @@
 			? '; local reads still work'
 			: ''}.
 		{remedy(cluster, live.nodes)}
-		{#if live.servedBy}If only {live.servedBy} is cut off, the others may have a quorum.{/if}
+		{#if live.servedBy}If only {live.servedBy} is cut off, the other nodes may still have a quorum.{/if}
 		{#snippet actions()}
 			{#if next && session.may('operator')}
 				<Button variant="critical" {busy} onclick={() => void openAction(next.action, next.name)}

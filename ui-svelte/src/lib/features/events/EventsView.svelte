@@ -155,7 +155,7 @@
 </div>
 
 {#if failed !== null}
-	<Banner tone="warn" title="The events could not be read" role="status" inline>
+	<Banner tone="warn" title="The events could not be loaded" role="status" inline>
 		{failed}
 		{#snippet actions()}
 			<Button size="sm" onclick={() => feed?.retry()}>Try again</Button>
@@ -185,8 +185,8 @@
 				icon={ListTree}
 				title={filtered ? 'No matching events' : 'No events yet'}
 				text={filtered
-					? 'No stored event matches. New matching events appear here.'
-					: 'Changes in the cluster and requested actions appear here.'}
+					? 'Try changing the filters. New events that match will appear here.'
+					: 'Cluster changes and operator actions will appear here.'}
 			/>
 		{:else}
 			<VirtualList
@@ -225,7 +225,9 @@
 		class="flex flex-wrap justify-between gap-x-4 border-t border-line px-4 py-2 text-xs text-ink-3"
 	>
 		{#if feed && feed.state !== 'loading'}
-			<span>{plural(feed.events.length, 'event')}{feed.more ? ', scroll for older ones' : ''}</span>
+			<span
+				>{plural(feed.events.length, 'event')}{feed.more ? ', scroll down to load more' : ''}</span
+			>
 			{#if live.paused}<span>Paused: new events are not shown</span>{/if}
 		{/if}
 	</div>
@@ -249,7 +251,7 @@
 		<EventDetails event={opened} />
 	{:else if missing}
 		<p class="text-ink-2">
-			Event {wanted} was not found. The latest 4 MiB of events are retained.
+			Event {wanted} was not found. Only the most recent 4 MiB of events are kept.
 		</p>
 	{:else}
 		<Skeleton class="h-24 w-full" />

@@ -62,7 +62,7 @@
 >
 	{#if open}
 		<div class="mb-2 flex items-center justify-between gap-2">
-			<span class="text-xs text-ink-3">Select none to show all kinds.</span>
+			<span class="text-xs text-ink-3">Clear the selection to show all kinds.</span>
 			<Button
 				size="sm"
 				variant="ghost"

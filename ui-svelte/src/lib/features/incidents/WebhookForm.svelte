@@ -38,8 +38,8 @@
 	const url = $derived(hook.url.trim());
 	const lines = $derived(hook.headers.split('\n').filter((line) => line.trim() !== ''));
 	const reason = $derived.by(() => {
-		if (!loaded) return 'The settings are not loaded yet';
-		return lines.every((line) => HEADER.test(line)) ? null : 'Write each header as Name: value';
+		if (!loaded) return 'The settings are still loading';
+		return lines.every((line) => HEADER.test(line)) ? null : 'Enter each header as “Name: value”';
 	});
 
 	async function save(test: boolean) {

@@ -48,6 +48,6 @@
 		<span class="h-px w-8 bg-line-strong" aria-hidden="true"></span>
 		{entry.dropped === null || entry.dropped === undefined
 			? 'Lines may be missing here'
-			: `${count(entry.dropped)} lines skipped: the log grew too fast`}
+			: `${count(entry.dropped)} lines skipped because the log grew too fast`}
 	</div>
 {/if}

@@ -167,7 +167,7 @@
 				<Empty
 					icon={ScrollText}
 					title={level !== ALL || q !== '' ? 'No matching lines' : 'No lines yet'}
-					text="New lines appear here."
+					text="New lines will appear here."
 				/>
 			{:else if !tail.error}
 				<div class="space-y-2 p-4" aria-busy="true">

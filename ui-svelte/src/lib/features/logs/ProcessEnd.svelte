@@ -41,7 +41,7 @@
 	</Banner>
 {:else if node.exit}
 	<p class="flex flex-wrap items-center gap-2 text-sm text-ink-2">
-		<span>The last process {node.exit.text} {age(clock.now - node.exit.at)} ago.</span>
+		<span>The previous process {node.exit.text} {age(clock.now - node.exit.at)} ago.</span>
 		<Button size="sm" onclick={() => (showing = true)}>Show exit details</Button>
 	</p>
 {/if}

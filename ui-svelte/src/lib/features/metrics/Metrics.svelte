@@ -57,7 +57,7 @@
 					Paused, <span class="num">{age(live.behindMs)}</span> behind
 				</p>
 			{:else}
-				<p>Retained for 24 hours. Drag across a chart to zoom in.</p>
+				<p>Metrics are kept for 24 hours. Drag across a chart to zoom in.</p>
 			{/if}
 		{/snippet}
 		{#snippet actions()}

@@ -16,7 +16,7 @@
 	<h2 id="prometheus" class="font-medium">Prometheus</h2>
 	<p class="mt-0.5 text-sm text-ink-2">
 		Each node exposes all its metrics, including histograms, for Prometheus to scrape.
-		{#if session.hasToken}It needs a token with the permission monitor.{/if}
+		{#if session.hasToken}Prometheus needs a token with the monitor permission.{/if}
 	</p>
 	<ul class="mt-2.5 flex flex-wrap gap-x-6 gap-y-1.5 text-sm">
 		{#each shown as node (node.id)}

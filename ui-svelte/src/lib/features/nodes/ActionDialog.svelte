@@ -23,17 +23,17 @@
 		},
 		stop: {
 			title: `Stop ${name}?`,
-			text: 'Stops the process; the launcher does not restart it. The data is kept.',
+			text: 'The node keeps its data and stays stopped until you start it again.',
 			confirm: `Stop ${name}`
 		},
 		restart: {
 			title: `Restart ${name}?`,
-			text: 'Stops the process and starts it again. The data is kept.',
+			text: 'Stops the process and starts it again. The node keeps its data.',
 			confirm: `Restart ${name}`
 		},
 		kill: {
-			title: `Kill the process of ${name}?`,
-			text: 'Sends SIGKILL to the process, without a graceful shutdown. The data is kept.',
+			title: `Kill the ${name} process?`,
+			text: 'Sends SIGKILL to the process, without a graceful shutdown. The node keeps its data.',
 			confirm: `Kill ${name}`
 		},
 		promote: {
@@ -48,7 +48,7 @@
 		},
 		replace: {
 			title: `Replace ${name}?`,
-			text: 'Deletes the node’s data and rejoins the node as a new member. Use this if its data is corrupt.',
+			text: 'Deletes the node’s data and adds the node back as a new member. Use this if its data is corrupt.',
 			confirm: `Replace ${name}`
 		},
 		decommission: {
@@ -66,7 +66,7 @@
 
 	const texts = $derived(TEXTS[action]);
 	const reason = $derived.by(() => {
-		if (!dry) return 'Waiting for the dry run';
+		if (!dry) return 'Checking the effect on the cluster';
 		return dry.allowed ? null : rejectionReason(dry);
 	});
 	const after = $derived(
@@ -74,8 +74,8 @@
 	);
 	const moves = $derived(
 		action === 'transfer'
-			? `Leadership is transferred to ${name}.`
-			: 'Leadership is transferred to another voter first, so that writes continue.'
+			? `Leadership will be transferred to ${name}.`
+			: 'Leadership will be transferred to another voter first, so that writes continue.'
 	);
 
 	async function confirm() {
@@ -118,7 +118,7 @@
 	>
 		<p class="text-ink-2">{texts.text}</p>
 		{#if name === live.servedBy}<p class="text-warn">
-				{name} serves this page. Open the dashboard of another node afterwards.
+				{name} serves this page. Afterwards, you will need to open the dashboard on another node.
 			</p>{/if}
 		{@render effect()}
 	</ConfirmType>

@@ -22,12 +22,15 @@
 		{#if HOST === 'service'}
 			<p>
 				The replicas are embedded in a service.
-				{node ? 'Restart that service' : 'Start another instance of it, and let its replica join'}.
+				{node
+					? 'Restart that service'
+					: 'To add a node, start another instance of the service and have it join the cluster'}.
 			</p>
 		{:else if node}
 			<p>
-				On the machine of {node.id}, use its service manager, or start it with the same settings as
-				before. A leader that is stopped transfers leadership first.
+				Use the service manager on the machine that runs {node.id}, or start the node manually with
+				the same settings as before. If the node is the leader, it transfers leadership before it
+				stops.
 			</p>
 			<Command text={restartCommand(node)} label="Copy command" />
 		{:else if peers.length === 0}
@@ -39,12 +42,18 @@
 				label="Copy command"
 			/>
 		{:else}
-			<p>Start the new node, with a copy of the cluster’s secret if it has one:</p>
+			<p>
+				Start the new node with this command. If the cluster has a secret, copy the secret file to
+				the new machine first.
+			</p>
 			<Command
 				text={joinCommand(live.nodes, `--secret-file FILE --join ${peers.join(',')}`)}
 				label="Copy command"
 			/>
-			<p>It appears here as a standby, and gets a vote whenever the cluster needs a voter.</p>
+			<p>
+				The node joins as a standby and is promoted automatically when the cluster needs another
+				voter.
+			</p>
 			{#if session.may('admin')}<Invitations />{/if}
 		{/if}
 	</div>

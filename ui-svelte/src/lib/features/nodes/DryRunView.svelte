@@ -16,7 +16,7 @@
 		moves?: string | undefined;
 	};
 
-	let { dry, after = 'After', moves = 'Leadership is transferred first' }: Props = $props();
+	let { dry, after = 'After', moves = 'Leadership will be transferred first' }: Props = $props();
 
 	const names = $derived(live.nodes.map((node) => node.id));
 	const toSentence = (text: string) => sentence(text, names);
@@ -96,7 +96,9 @@
 			</tbody>
 		</table>
 	{:else}
-		<p class="text-sm text-ink-2">The effect on the quorum is unknown: no node responds.</p>
+		<p class="text-sm text-ink-2">
+			The effect on the quorum is unknown because no node is responding.
+		</p>
 	{/if}
 	{#if dry.steps.length > 0}
 		<div>

@@ -62,14 +62,14 @@
 {#if dry}
 	<DryRunView {dry} {after} {moves} />
 {:else if error}
-	<Banner inline tone="crit" title="The dry run failed">
+	<Banner inline tone="crit" title="Could not check the effect on the cluster">
 		{error}
 		{#snippet actions()}
 			<Button size="sm" onclick={() => (tries += 1)}>Retry</Button>
 		{/snippet}
 	</Banner>
 {:else}
-	<div class="space-y-3" role="status" aria-label="Waiting for the dry run">
+	<div class="space-y-3" role="status" aria-label="Checking the effect on the cluster">
 		<Skeleton class="h-4 w-40" />
 		<Skeleton class="h-28 w-full" />
 		<Skeleton class="h-12 w-2/3" />

@@ -40,11 +40,13 @@
 <div class="card">
 	<Empty
 		icon={removed ? LogOut : SearchX}
-		title={removed ? removed.text : `The cluster has no node ${name}`}
-		text={removed ? `${ago(clock.now - removed.t)}. Its events are still available.` : undefined}
+		title={removed ? removed.text : `The cluster has no node named ${name}`}
+		text={removed
+			? `The node was removed ${ago(clock.now - removed.t)}. Its events are still available.`
+			: undefined}
 	>
 		{#if removed}
-			<Button href={resolve(`/events?node=${encodeURIComponent(name)}`)}>Events of {name}</Button>
+			<Button href={resolve(`/events?node=${encodeURIComponent(name)}`)}>Show events</Button>
 		{/if}
 		<Button variant="primary" href={resolve('/#nodes')}>All nodes</Button>
 	</Empty>

@@ -16,7 +16,7 @@
 	let started = $state.raw<Operation | null>(null);
 
 	const reason = $derived.by(() => {
-		if (!dry) return 'Waiting for the dry run';
+		if (!dry) return 'Checking the effect on the cluster';
 		return dry.allowed ? null : rejectionReason(dry);
 	});
 
@@ -44,7 +44,7 @@
 	title={started ? 'Rolling restart' : 'Restart all nodes, one at a time?'}
 	description={started
 		? undefined
-		: 'Each node is restarted once all others are ready. The leader is restarted last.'}
+		: 'Each node is restarted once all the other nodes are ready. The leader is restarted last.'}
 	footer={started ? undefined : footer}
 	{onclose}
 >

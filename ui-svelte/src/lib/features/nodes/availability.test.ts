@@ -44,7 +44,7 @@ describe('an unavailable action', () => {
 		const node = aNode({ state: 'stopped', pid: null, desired_running: false, role: null });
 		expect(unavailableReason('start', node, [])).toBeNull();
 		expect(unavailableReason('stop', node, [])).toBe('Already stopped');
-		expect(unavailableReason('restart', node, [])).toBe('Not running: use Start');
+		expect(unavailableReason('restart', node, [])).toBe('The node is stopped. Use Start instead');
 		expect(unavailableReason('kill', node, [])).toBe('Not running');
 	});
 

@@ -77,7 +77,7 @@ function stateReason(action: Action, node: Node): string | null {
 		case 'stop':
 			return !runs && !node.desired_running ? 'Already stopped' : null;
 		case 'restart':
-			return node.state === 'stopped' ? 'Not running: use Start' : null;
+			return node.state === 'stopped' ? 'The node is stopped. Use Start instead' : null;
 		case 'kill':
 			return runs ? null : 'Not running';
 		case 'promote':

@@ -61,7 +61,7 @@ it('names the signal of a kill, and says when the node is not restarted', () => 
 	});
 	expect(diagnose(node, 5_000)).toMatchObject({
 		text: 'Process was killed (signal 9)',
-		next: 'No automatic restart'
+		next: 'The node will not be restarted automatically'
 	});
 });
 

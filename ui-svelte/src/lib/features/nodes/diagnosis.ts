@@ -55,12 +55,12 @@ export function diagnose(node: Node, now: number): Diagnosis | null {
 			};
 		case 'unreachable':
 			return {
-				...notice('crit', 'Not responding: the process is down, or cut off'),
+				...notice('crit', 'The node is down or cut off from the network'),
 				next: node.error && sentence(node.error),
 				remedy: 'start'
 			};
 		case 'removed':
-			return notice('warn', 'Removed from the cluster; will not be restarted');
+			return notice('warn', 'The node was removed from the cluster and will not be restarted');
 		default:
 			return node.error ? notice('warn', node.error) : null;
 	}
@@ -90,7 +90,7 @@ function ended(node: Node): string {
 
 function restartText(node: Node, now: number): string {
 	const often = node.failures > 1 ? ` (${node.failures} consecutive failures)` : '';
-	if (node.next_start === null) return `No automatic restart${often}`;
+	if (node.next_start === null) return `The node will not be restarted automatically${often}`;
 	return `Restarting in ${age(Math.max(0, node.next_start - now))}${often}`;
 }
 

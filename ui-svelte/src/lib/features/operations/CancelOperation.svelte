@@ -54,7 +54,8 @@
 
 <Dialog bind:open size="sm" title="Cancel this operation?">
 	<p>
-		“{operationTitle(operation)}” stops before its next step. Completed steps are not undone.
+		“{operationTitle(operation)}” will stop before its next step. Completed steps will not be
+		undone.
 	</p>
 	{#if step}
 		<p class="mt-3 text-ink-2">

@@ -126,8 +126,8 @@
 	</PageHeader>
 	{#if lost}
 		<Banner tone="warn" title="The launcher was restarted" role="status" inline>
-			Operations do not survive a restart. This is the last known state; check the node for the
-			outcome.
+			Operations are not resumed after a restart. This page shows the last known state, so check the
+			node to see the outcome.
 		</Banner>
 	{/if}
 	<div class="grid items-start gap-4 lg:grid-cols-[minmax(0,7fr)_minmax(0,5fr)]">
@@ -163,7 +163,7 @@
 						/>{/each}
 				</div>
 			{:else if feed?.state === 'failed'}
-				<p class="text-sm text-ink-3">The events could not be read: {feed.error?.message}</p>
+				<p class="text-sm text-ink-3">The events could not be loaded: {feed.error?.message}</p>
 			{:else if feed?.state === 'ready'}
 				<p class="text-sm text-ink-3">No events.</p>
 			{:else}
@@ -177,7 +177,7 @@
 		<Empty
 			icon={ListChecks}
 			title="Operation {id} was not found"
-			text="The launcher retains all running operations and the latest 200. IDs restart at 1 when the launcher restarts. Earlier operations remain in the event log."
+			text="The launcher keeps all running operations and the 200 most recent ones. IDs restart at 1 when the launcher restarts. Earlier operations remain in the event log."
 		>
 			<Button variant="primary" href={resolve('/operations')}>All operations</Button>
 			<Button href={resolve(`/events?${mentions}`)}>Related events</Button>
@@ -185,7 +185,7 @@
 	</Card>
 {:else if error}
 	<PageHeader title="Operation {id}" />
-	<Banner tone="warn" title="The operation could not be read" role="status" inline>
+	<Banner tone="warn" title="The operation could not be loaded" role="status" inline>
 		{error.message}
 	</Banner>
 {:else}

@@ -22,7 +22,7 @@
 		<Empty
 			icon={ListChecks}
 			title="No operations yet"
-			text="Actions on nodes since the launcher started appear here."
+			text="When you add, restart or remove a node, you can follow the progress here."
 		/>
 	{:else}
 		<ul>

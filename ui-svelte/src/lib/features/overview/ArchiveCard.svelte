@@ -18,7 +18,7 @@
 			{#each archive.windows as [from, to], index (index)}
 				<dd class="mt-0.5 num text-sm">{dateTime(from)} to {dateTime(to)}</dd>
 			{:else}
-				<dd class="mt-0.5 text-sm">nothing</dd>
+				<dd class="mt-0.5 text-sm">nothing yet</dd>
 			{/each}
 		</div>
 		<div>

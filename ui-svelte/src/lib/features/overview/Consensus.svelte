@@ -107,8 +107,8 @@
 	</div>
 	{#if cluster.joint}
 		<p class="mt-3 text-xs font-medium text-warn">
-			A membership change is in progress (joint consensus): commits need a majority of both the old
-			and the new voters.
+			A membership change is in progress (joint consensus). Commits require a majority of both the
+			old and the new voters.
 		</p>
 	{/if}
 </section>

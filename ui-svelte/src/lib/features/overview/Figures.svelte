@@ -59,26 +59,26 @@
 		if (lost) return 'Writes are rejected';
 		if (failing > 0) return `${perSecond(failing)} failed requests/s`;
 		const usual = mean(writes);
-		return usual === null ? '' : `mean ${perSecond(usual)}/s over ${sync.range}`;
+		return usual === null ? '' : `Average ${perSecond(usual)}/s over ${sync.range}`;
 	});
 	const readSub = $derived.by(() => {
 		if (read.old) return asOf(read.at);
 		if (lost) return 'Only local reads are served';
 		return readTime.value === null
-			? `No reads in ${sync.range}`
+			? `No reads in the last ${sync.range}`
 			: `p99 ${millis(readTime.value)} ms`;
 	});
 	const commitSub = $derived.by(() => {
 		if (write.old) return asOf(commit.at);
-		if (commit.value === null) return `No writes in ${sync.range}`;
+		if (commit.value === null) return `No writes in the last ${sync.range}`;
 		if (commit.old) return asOf(commit.at);
 		return commitP50.value === null ? '' : `p50 ${millis(commitP50.value)} ms`;
 	});
 	const keysSub = $derived.by(() => {
 		const { last, error } = keys;
-		if (!session.may('read', ALL_KEYS)) return 'You may not read all keys';
-		if (last === null) return error === null ? 'Counting' : `Not counted: ${error}`;
-		const when = `counted ${ago(clock.now - last.at)}`;
+		if (!session.may('read', ALL_KEYS)) return 'Requires read access to all keys';
+		if (last === null) return error === null ? 'Counting…' : `Could not count: ${error}`;
+		const when = `Counted ${ago(clock.now - last.at)}`;
 		return last.consistency === 'local' ? `${when} on one node, may be stale` : when;
 	});
 	const keysOld = $derived(live.stale || keys.error !== null || keys.last?.consistency === 'local');

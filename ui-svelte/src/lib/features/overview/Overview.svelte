@@ -72,7 +72,7 @@
 	{:else if live.nodes.length === 0}
 		<div class="card">
 			<Empty icon={Server} title="No nodes yet" text="Add a node to create the cluster.">
-				<Button variant="primary" icon={Plus} onclick={openAddNode}>Add first node</Button>
+				<Button variant="primary" icon={Plus} onclick={openAddNode}>Add the first node</Button>
 			</Empty>
 		</div>
 	{:else}

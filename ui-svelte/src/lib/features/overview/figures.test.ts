@@ -86,7 +86,7 @@ it('computes the maximum lag of the followers that vote', () => {
 it('describes the members', () => {
 	const nodes = ['node1', 'node2', 'node3', 'node4'].map((id) => ({ id, state: 'running' }));
 	expect(membersText(cluster as Cluster, nodes as Node[])).toBe(
-		'2 voters, 1 learner, 1 not a member yet'
+		'2 voters, 1 learner, 1 waiting to join'
 	);
 	expect(membersText({ ...cluster, learners: [] } as unknown as Cluster, [])).toBe('2 voters');
 });

@@ -71,6 +71,6 @@ export function membersText(cluster: Cluster, nodes: readonly Node[]): string {
 		plural(cluster.voters.length, 'voter'),
 		...(standbys > 0 ? [plural(standbys, 'standby')] : []),
 		...(learners > 0 ? [plural(learners, 'learner')] : []),
-		...(others > 0 ? [`${String(others)} not a member yet`] : [])
+		...(others > 0 ? [`${String(others)} waiting to join`] : [])
 	].join(', ');
 }

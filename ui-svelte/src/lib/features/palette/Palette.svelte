@@ -148,7 +148,7 @@
 		{/if}
 		{#if keysError}
 			<p class="border-t border-line px-4 py-2 text-xs text-warn" role="status">
-				Keys could not be searched: the cluster is not responding.
+				Could not search keys because the cluster is not responding.
 			</p>
 		{/if}
 	</div>

@@ -102,8 +102,8 @@
 				<div class="card">
 					<Empty
 						icon={Lock}
-						title="Your roles do not allow this page"
-						text="An administrator can change them on the page Access."
+						title="You don’t have permission to view this page"
+						text="Ask an administrator to change your roles on the Access page."
 					/>
 				</div>
 			{/if}

@@ -53,19 +53,19 @@
 		</div>
 		{#if session.me !== null && !noQuorum}
 			<p class="text-sm text-ink-2">
-				Your session has expired, or the cluster now requires a sign-in.
+				Your session has expired, or the cluster now requires you to sign in.
 			</p>
 		{/if}
 		{#if noQuorum}
 			<Banner tone="warn" role="alert" inline title="The cluster has no quorum">
-				A password cannot start a session now. A token works: the node’s own, or one of your named
-				tokens.
+				You can’t sign in with a password until the quorum is restored. Use the node’s token or one
+				of your named tokens instead.
 			</Banner>
 		{/if}
 		{#if withToken}
 			<Field
 				label="Token"
-				hint="The content of the node’s --token-file or of launcher.token, or a user’s token. It is kept until this tab is closed."
+				hint="Paste a user token, or the contents of the node’s --token-file or launcher.token. The token is stored until you close this tab."
 				{error}
 			>
 				<Input bind:value={token} type="password" mono required autofocus autocomplete="off" />

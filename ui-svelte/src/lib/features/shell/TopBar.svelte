@@ -50,7 +50,7 @@
 <header
 	class="sticky top-0 z-10 flex items-center gap-2.5 border-b border-line bg-surface px-4 py-2 lg:hidden"
 >
-	<a href={resolve('/')} aria-label="Axon, first page" class="rounded-ctl"><Logo /></a>
+	<a href={resolve('/')} aria-label="Axon home" class="rounded-ctl"><Logo /></a>
 	<ClusterName />
 	{#if session.may('monitor')}<Connection />{/if}
 	<span class="-mr-2 flex">

@@ -15,10 +15,16 @@
 
 {#if !live.node(id)?.managed}
 	<div class="card">
-		<Empty icon={ScrollText} title="The log of {id} is on its machine" />
+		<Empty
+			icon={ScrollText}
+			title="Logs are not available for {id}"
+			text="The dashboard only shows logs for nodes that the launcher runs. Check the log on the node’s machine."
+		/>
 	</div>
 {:else if session.may('operator')}
 	{#key id}<LogsView {id} {since} {until} />{/key}
 {:else}
-	<div class="card"><Empty icon={ScrollText} title="Logs need the permission operator" /></div>
+	<div class="card">
+		<Empty icon={ScrollText} title="You need the operator permission to view logs" />
+	</div>
 {/if}
