@@ -16,8 +16,8 @@ pub(crate) struct Condition {
     pub(super) severity: Severity,
     pub(super) cause: String,
     pub(super) next_step: String,
-    /// How long the condition must hold before it opens an incident.
-    pub(super) pending_for: u64,
+    /// How long the condition must hold before it opens an incident; `None` if it opens none.
+    pub(super) pending_for: Option<u64>,
 }
 
 /// Returns what needs attention, as the monitor on the node `observer` sees it.
@@ -41,7 +41,7 @@ pub(crate) fn conditions(observer: Option<&str>, cluster: &Cluster) -> Vec<Condi
         // Without a quorum, the outage names the missing members, so they open no incidents of
         // their own. The condition still holds, so that an earlier incident continues.
         let is_explained = cluster.health == HealthState::NoQuorum && is_missing_member(finding);
-        let pending_seconds = if is_explained { u64::MAX } else { finding.alert_after_seconds };
+        let pending_for = finding.alert_after_seconds.saturating_mul(SECOND);
 
         conditions.push(Condition {
             kind: finding.kind.clone(),
@@ -50,7 +50,7 @@ pub(crate) fn conditions(observer: Option<&str>, cluster: &Cluster) -> Vec<Condi
             severity,
             cause,
             next_step: finding.remedy.clone(),
-            pending_for: pending_seconds.saturating_mul(SECOND),
+            pending_for: (!is_explained).then_some(pending_for),
         });
     }
     conditions

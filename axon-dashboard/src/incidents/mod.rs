@@ -118,7 +118,7 @@ impl Incident {
     }
 
     /// Adds what another monitor knows. Repeating it changes nothing.
-    fn merge(&mut self, other: Self) {
+    fn merge(&mut self, other: &Self) {
         // While the incident is ongoing here, this monitor has yet to announce its end, even if the
         // other one has announced its own.
         let sent_by_other = other.alerted.min(Some(self.alert()));
@@ -233,12 +233,19 @@ impl Incidents {
         let first = ActiveCondition { since: now, is_outage, failed_requests: 0 };
         let holding = *self.holding.entry((kind.clone(), node.clone())).or_insert(first);
 
+        // A member that was down during an outage gets the usual time to return after it.
+        if condition.pending_for.is_none() {
+            self.holding.remove(&(kind.clone(), node.clone()));
+        }
+        let held_for = now.saturating_sub(holding.since);
+        let is_pending = condition.pending_for.is_none_or(|pending_for| held_for < pending_for);
+
         let is_ongoing = |incident: &Incident| {
             incident.kind == kind && incident.node == node && incident.ended.is_none()
         };
         let at = match self.shared.incidents.iter().position(is_ongoing) {
             Some(at) => at,
-            None if now.saturating_sub(holding.since) < condition.pending_for => return,
+            None if is_pending => return,
             None => self.push(Incident {
                 node,
                 outage: is_outage,
@@ -283,11 +290,20 @@ impl Incidents {
         }
         self.unchecked_start = None;
 
+        if gap.end - gap.start < UNOBSERVED_MIN {
+            return;
+        }
+
+        // A node that started before the others has only seen the end of the outage.
         let overlaps = |incident: &Incident| {
             incident.started < gap.end && incident.ended.is_none_or(|ended| ended > gap.start)
         };
-        let is_known = self.shared.incidents.iter().any(|known| known.outage && overlaps(known));
-        if is_known || gap.end - gap.start < UNOBSERVED_MIN {
+        let seen = self.shared.incidents.iter().position(|known| known.outage && overlaps(known));
+        if let Some(at) = seen {
+            self.change(|this| {
+                let outage = &mut this.shared.incidents[at];
+                outage.started = outage.started.min(gap.start);
+            });
             return;
         }
 
@@ -367,7 +383,7 @@ impl Incidents {
             ours.ended = theirs.ended;
             ours.next_step = None;
         }
-        ours.merge(theirs);
+        ours.merge(&theirs);
     }
 
     pub(crate) fn set_settings(&mut self, now: u64, settings: AlertSettings) {

@@ -130,6 +130,18 @@ fn an_outage_in_which_no_monitor_ran_is_added_afterwards() {
 }
 
 #[test]
+fn an_outage_of_all_nodes_is_one_incident_if_they_return_one_by_one() {
+    let mut before = monitor();
+    show(&mut before, 0..31, &up(3));
+
+    let mut monitor = Incidents::new(before.shared, before.availability, 74 * SECOND);
+    show(&mut monitor, 75..95, &up(1));
+    show(&mut monitor, 95..97, &up(2));
+    show(&mut monitor, 97..110, &up(3));
+    assert_eq!(periods(&monitor), [("no_quorum", 30, Some(94))]);
+}
+
+#[test]
 fn a_jump_of_the_clock_is_no_outage() {
     let mut monitor = monitor();
     show(&mut monitor, 1..10, &up(3));
