@@ -123,7 +123,7 @@ test('the charts have a line per node, or one for all', async ({ page, cluster }
 		await expect(legend(page, 'Memory', id)).toHaveText(/MB/);
 	}
 	await page.getByText('All nodes', { exact: true }).click();
-	await expect(legend(page, 'Memory', 'responding nodes')).toHaveText(/MB/);
+	await expect(legend(page, 'Memory', 'online nodes')).toHaveText(/MB/);
 	await page.reload();
 	await expect(page.getByRole('radio', { name: 'All nodes' })).toBeChecked();
 });

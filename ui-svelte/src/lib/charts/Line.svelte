@@ -107,7 +107,7 @@
 	});
 </script>
 
-<figure class="relative min-w-0 card p-4" aria-labelledby={titleId}>
+<figure class="relative flex min-w-0 flex-col justify-between card p-4" aria-labelledby={titleId}>
 	<figcaption class="flex flex-wrap items-baseline gap-x-3 gap-y-0.5 pr-8">
 		<h3 id={titleId} class="font-medium whitespace-nowrap">{title}</h3>
 		<span class="min-w-0 flex-1 truncate text-xs text-ink-3 max-sm:basis-28">

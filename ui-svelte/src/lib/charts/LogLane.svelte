@@ -38,15 +38,15 @@
 	});
 </script>
 
-<div
-	role="img"
-	aria-label={text}
-	title={text}
-	class="lane relative h-2.5 min-w-16 overflow-hidden rounded-sm bg-inset {offline
-		? 'opacity-70'
-		: ''}"
->
-	{#if shown}
+{#if shown}
+	<div
+		role="img"
+		aria-label={text}
+		title={text}
+		class="lane relative h-2.5 min-w-16 overflow-hidden rounded-sm bg-inset {offline
+			? 'opacity-70'
+			: ''}"
+	>
 		<div
 			class="lane-part absolute inset-y-0 left-0 rounded-l-sm {solid}"
 			style:width="{shown.committed}%"
@@ -61,8 +61,11 @@
 		{#if shown.broken && shown.appended > BREAK_AT}
 			<div class="absolute inset-y-0 w-[5px] -skew-x-12 bg-surface" style:left="{BREAK_AT}%"></div>
 		{/if}
-	{/if}
-</div>
+	</div>
+{:else}
+	<!-- An empty lane would mean that every entry is missing. -->
+	<p class="text-xs text-ink-3">{text}</p>
+{/if}
 
 <style>
 	/* Forced colours remove fills. */

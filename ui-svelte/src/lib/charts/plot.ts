@@ -57,7 +57,8 @@ export class Plot {
 			const { top, height } = plot.bbox;
 			const gradient = plot.ctx.createLinearGradient(0, top, 0, top + height);
 			gradient.addColorStop(0, colour(tone, 16));
-			gradient.addColorStop(1, colour(tone, 0));
+			// At 0 % the colour would be transparent black, which turns the gradient grey.
+			gradient.addColorStop(1, colour(tone, 1));
 			return gradient;
 		};
 		const select = (plot: uPlot) => {

@@ -33,7 +33,7 @@
 </script>
 
 <PageHeader title="Events">
-	{#snippet sub()}Incidents, cluster changes and operator actions. Times are in {zoneName()}.{/snippet}
+	{#snippet sub()}Incidents and cluster activity. Times are in {zoneName()}.{/snippet}
 	{#snippet actions()}
 		<Button icon={Bell} onclick={() => (alerts = true)}>Alerts</Button>
 		<Button icon={Download} busy={exporting} onclick={download}>Export JSONL</Button>
@@ -41,6 +41,6 @@
 </PageHeader>
 <div class="grid items-start gap-4 xl:grid-cols-[minmax(23rem,1fr)_2fr]">
 	<IncidentsCard />
-	<div class="min-w-0 space-y-4"><EventsView /></div>
+	<div class="flex min-w-0 flex-col gap-4"><EventsView /></div>
 </div>
 {#if alerts}<AlertsDialog onclose={() => (alerts = false)} />{/if}

@@ -57,7 +57,7 @@
 					Paused, <span class="num">{age(live.behindMs)}</span> behind
 				</p>
 			{:else}
-				<p>Metrics are kept for 24 hours. Drag across a chart to zoom in.</p>
+				<p>Metrics are kept for 24 hours. Drag across a chart to zoom.</p>
 			{/if}
 		{/snippet}
 		{#snippet actions()}
@@ -86,7 +86,11 @@
 					<h2 id="group-{group.name}" class="text-lg font-semibold">{group.name}</h2>
 					{#if group.note}<p class="text-xs text-ink-3">{group.note}</p>{/if}
 				</div>
-				<div class="grid gap-4 md:grid-cols-2 {group.charts.length === 3 ? 'xl:grid-cols-3' : ''}">
+				<div
+					class="grid gap-4 md:grid-cols-2 {group.charts.length === 3
+						? 'xl:grid-cols-3'
+						: 'md:*:last:odd:col-span-2'}"
+				>
 					{#each group.charts as chart (chart.title)}
 						<Line {...chart} t={seconds.t} {marks} stale={live.stale} />
 					{/each}

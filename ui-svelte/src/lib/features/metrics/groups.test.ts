@@ -32,8 +32,8 @@ describe('the charts', () => {
 	});
 
 	it('have one line for all nodes: the sum, or the maximum', () => {
-		expect(chart('all', 'CPU')).toEqual([['responding nodes', 11, 2]]);
-		expect(chart('all', 'Replication lag')).toEqual([['max known', 10, 2]]);
+		expect(chart('all', 'CPU')).toEqual([['online nodes', 11, 2]]);
+		expect(chart('all', 'Replication lag')).toEqual([['max of online nodes', 10, 2]]);
 	});
 
 	it('do not round a short wait to zero', () => {

@@ -50,7 +50,7 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 		const columns = names.map(column);
 		if (by === 'all') {
 			// A node that is down adds nothing, so the label must not claim to cover it.
-			const label = how === 'sum' ? 'responding nodes' : 'max known';
+			const label = how === 'sum' ? 'online nodes' : 'max of online nodes';
 			return [{ label, tone: 'accent', values: combine(columns, t.length, how) }];
 		}
 		return columns.map((values, i) => ({
@@ -83,6 +83,13 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 					series: [cluster('errors', 'errors', 'crit')]
 				},
 				{
+					title: 'Read latency',
+					sub: 'ms',
+					unit: 'ms',
+					format: millis,
+					series: [cluster('read_p99_ms', 'p99', 'series-2')]
+				},
+				{
 					title: 'Write latency',
 					sub: 'ms',
 					unit: 'ms',
@@ -94,22 +101,15 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 				},
 				{
 					title: 'Where writes wait',
-					sub: 'average ms',
+					sub: 'average ms per write',
 					unit: 'ms',
 					format: millis,
 					series: [
 						cluster('write_queue_ms', 'queue', 'warn'),
 						cluster('write_disk_ms', 'disk', 'accent'),
 						cluster('write_quorum_ms', 'quorum', 'series-2'),
-						cluster('write_apply_ms', 'apply', 'ok')
+						cluster('write_apply_ms', 'apply', 'peer')
 					]
-				},
-				{
-					title: 'Read latency',
-					sub: 'ms',
-					unit: 'ms',
-					format: millis,
-					series: [cluster('read_p99_ms', 'p99', 'series-2')]
 				}
 			]
 		},
@@ -119,7 +119,7 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 			charts: [
 				{
 					title: 'Replication lag',
-					sub: by === 'all' ? 'entries behind, slowest node' : 'entries',
+					sub: 'entries',
 					unit: 'entries',
 					whole: true,
 					format: rate,

@@ -39,7 +39,7 @@
 	const followers = $derived(cluster.voters.filter((name) => name !== cluster.leader));
 	const lag = $derived<LineSeries[]>([
 		{
-			label: 'max known',
+			label: 'max',
 			tone: 'accent',
 			values: onlyWithLeader(
 				t,
@@ -92,7 +92,7 @@
 		/>
 		<Line
 			title="Replication lag"
-			sub="entries"
+			sub="entries, online voters"
 			unit="entries"
 			whole
 			{t}

@@ -1,6 +1,4 @@
 <script lang="ts">
-	import Plus from '@lucide/svelte/icons/plus';
-	import RefreshCw from '@lucide/svelte/icons/refresh-cw';
 	import { resolve } from '$app/paths';
 	import type { Cluster, Node } from '$lib/api/types';
 	import { laneScale, laneWindow } from '$lib/charts/lane';
@@ -43,9 +41,9 @@
 		{#snippet actions()}
 			{#if session.may('operator')}
 				{#if live.hasLauncher}
-					<Button size="sm" icon={RefreshCw} onclick={openRollingRestart}>Rolling restart</Button>
+					<Button size="sm" onclick={openRollingRestart}>Rolling restart</Button>
 				{/if}
-				<Button size="sm" icon={Plus} onclick={openAddNode}>Add node</Button>
+				<Button size="sm" onclick={openAddNode}>Add node</Button>
 			{/if}
 		{/snippet}
 		{#if clusterOperation}

@@ -51,6 +51,13 @@
 
 	const attention = $derived(live.ongoingIncidents.length > 0);
 	const nodesFirst = $derived(small.current || attention);
+	/** The findings that have not become incidents. */
+	const findings = $derived(
+		(cluster?.findings ?? []).filter(
+			({ kind, member }) =>
+				!live.ongoingIncidents.some((one) => one.kind === kind && one.node === member)
+		)
+	);
 	const counts = $derived(live.nodes.length > 0 && session.may('read', ALL_KEYS));
 	$effect(() => history.follow());
 	$effect(() => incidents.follow());
@@ -97,9 +104,9 @@
 			</div>
 			<Nodes {cluster} nodes={live.nodes} />
 		</div>
-		{#if cluster.findings.length > 0}
+		{#if findings.length > 0}
 			{#await import('./Findings.svelte') then { default: Findings }}
-				<Findings findings={cluster.findings} />
+				<Findings {findings} />
 			{/await}
 		{/if}
 		{#if cluster.archive}
