@@ -17,5 +17,7 @@ describe('the place of a menu', () => {
 		expect(place(low, size, view, 'start')).toEqual({ left: 212, top: 496 });
 		const left = { left: 0, top: 0, width: 20, height: 30 };
 		expect(place(left, size, view, 'end').left).toBe(8);
+		expect(place({ ...low, top: -300 }, size, view, 'end').top).toBe(8);
+		expect(place({ ...low, top: 1_500 }, size, view, 'end').top).toBe(592);
 	});
 });

@@ -19,7 +19,9 @@ export function place(
 	const below = anchor.top + anchor.height + gap;
 	const above = anchor.top - gap - size.height;
 	const fits = below + size.height <= view.height - MARGIN;
-	return { left, top: fits || above < MARGIN ? below : above };
+	const top = fits || above < MARGIN ? below : above;
+	// The anchor can leave the window while a menu is open, for example when an incident appears.
+	return { left, top: Math.max(MARGIN, Math.min(top, view.height - size.height - MARGIN)) };
 }
 
 /** Positions a shown popover beside its trigger. */
