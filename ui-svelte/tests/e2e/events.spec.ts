@@ -5,6 +5,9 @@ import type { Page } from '@playwright/test';
 import type { Event } from '../../src/lib/api/types';
 import { expect, test, until, type Cluster } from './fixtures';
 
+// These tests restart nodes. On a shared cluster, that would add up to a `repeated_restarts` finding.
+test.use({ clusterOptions: { own: true } });
+
 const rows = (page: Page) => page.getByRole('list', { name: /^Events/ }).getByRole('listitem');
 
 async function list(cluster: Cluster, query = ''): Promise<Event[]> {

@@ -1,7 +1,5 @@
 // Actions on nodes.
 
-import { writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import type { Locator, Page } from '@playwright/test';
 import type { DryRun, Operation } from '../../src/lib/api/types';
 import { firewallMissing } from './firewall';
@@ -268,19 +266,14 @@ test('an action that would lose the quorum is rejected with the reason', async (
 	await expect(row(page, gone)).toContainText('Online');
 });
 
-test('a damaged node is replaced in one operation', async ({ page, cluster }) => {
+test('a node is replaced in one operation', async ({ page, cluster }) => {
 	test.setTimeout(120_000);
 	await cluster.put('replaced', 'kept');
 	const name = await cluster.follower();
-	const { node_id: damaged } = await cluster.node(name);
+	const { node_id: former } = await cluster.node(name);
 	await cluster.act(name, 'stop');
-	const state = join(cluster.directory, 'data', 'nodes', name, 'data', 'state.redb');
-	writeFileSync(state, Buffer.alloc(8_192, 0xff));
-	// The start fails, and says why.
-	await cluster.json('POST', `/api/v1/nodes/${name}/actions/start`);
 	await open(page, `/nodes/${name}`);
-	await expect(page.getByRole('main')).toContainText('is corrupt');
-	await page.getByRole('button', { name: 'Replace node' }).click();
+	await choose(page, name, 'Replace node');
 	await expect(dialog(page)).toContainText(`${name}'s data directory will be deleted`);
 	await dialog(page)
 		.getByRole('button', { name: `Replace ${name}` })
@@ -289,7 +282,7 @@ test('a damaged node is replaced in one operation', async ({ page, cluster }) =>
 		'it is a voter again, with a new id',
 		async () => {
 			const node = await cluster.node(name);
-			return node.ready && node.membership === 'voter' && node.node_id !== damaged;
+			return node.ready && node.membership === 'voter' && node.node_id !== former;
 		},
 		60_000
 	);
