@@ -488,3 +488,29 @@ test('@phone a key is found, read and edited on a phone @smoke', async ({ page, 
 	);
 	expect(sideways).toBe(false);
 });
+
+test('rows stay in place when they are selected and when other keys change', async ({
+	page,
+	cluster
+}) => {
+	await fill(cluster, 'still/', 0, 100);
+	await page.goto('/data?prefix=still%2F');
+	const list = page.getByRole('list', { name: 'Keys', exact: true });
+	await expect(where(page)).toContainText('of 100');
+	await list.evaluate((element) => element.scrollTo(0, 1_000));
+	const watched = row(page, 'still/0000035');
+	await watched.click();
+	await expect(detail(page)).toBeVisible();
+	const before = await watched.boundingBox();
+
+	await watched.getByRole('checkbox').check();
+	await cluster.put('still/0', 'sorts first');
+	const refresh = page.getByRole('button', { name: 'a newer revision is available' });
+	await expect(refresh).toBeVisible();
+	expect(await watched.boundingBox()).toEqual(before);
+
+	await refresh.click();
+	await expect(where(page)).toContainText(/Rows 29–\d+\s+of 101/);
+	expect(await watched.boundingBox()).toEqual(before);
+	await expect(list.locator('.virtual-active')).toContainText('0000035');
+});

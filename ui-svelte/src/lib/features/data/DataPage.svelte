@@ -274,7 +274,7 @@
 
 <div class="flex flex-col gap-4 lg:h-[calc(100dvh-3.25rem-var(--banners))] lg:min-h-[30rem]">
 	<PageHeader title="Data">
-		{#snippet sub()}<ListStatus {list} onrefresh={refresh} />{/snippet}
+		{#snippet sub()}<ListStatus {list} />{/snippet}
 		{#snippet actions()}
 			<Segmented label="Read consistency" options={READS} bind:value={() => read, switchRead} />
 			<Button icon={Clock} onclick={() => (request = { kind: 'time' })}>Time travel</Button>
@@ -323,6 +323,7 @@
 			onsearchnow={searchNow}
 			onopen={(entry) => go({ key: entry.key })}
 			onedit={openAndEdit}
+			onrefresh={refresh}
 		>
 			{#if !treeFits.current}
 				<IconButton icon={FolderTree} label="Prefixes" onclick={() => (treeOpen = true)} />

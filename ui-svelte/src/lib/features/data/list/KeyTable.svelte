@@ -35,7 +35,13 @@
 	const coarse = new MediaQuery('pointer: coarse');
 
 	let rows = $state<VirtualList<Entry>>();
-	let active = $state<number | null>(null);
+	/** The focused row is tracked by its key, because its index changes as rows are loaded. */
+	let activeId = $state<string | null>(null);
+	const active = $derived.by(() => {
+		if (activeId === null) return null;
+		const at = list.rows.findIndex((row) => keyId(row.key) === activeId);
+		return at < 0 ? null : at;
+	});
 	const openId = $derived(openKey === null ? null : keyId(openKey));
 	const current = $derived(active === null ? null : (list.rows[active] ?? null));
 
@@ -54,7 +60,7 @@
 	/** Scrolls to the first or the last loaded row. */
 	export async function show(end: 'first' | 'last'): Promise<void> {
 		await tick();
-		active = null;
+		activeId = null;
 		rows?.scrollTo(end === 'first' ? 0 : list.rows.length - 1, end === 'first' ? 'start' : 'end');
 	}
 
@@ -69,12 +75,10 @@
 		else selection.toggle(current);
 	}
 
-	// The focus stays on its row when rows above it are added or removed.
-	$effect(() => {
-		list.onshift = (shift) => {
-			if (active !== null) active = Math.max(0, active + shift);
-		};
-	});
+	function activate(at: number | null | undefined) {
+		const row = list.rows[at ?? -1];
+		activeId = row === undefined ? null : keyId(row.key);
+	}
 
 	async function toEdge(end: 'first' | 'last') {
 		if (end === 'first' && !list.atStart) await list.refresh();
@@ -117,7 +121,7 @@
 >
 	<VirtualList
 		bind:this={rows}
-		bind:active
+		bind:active={() => active, activate}
 		bind:seen
 		items={list.rows}
 		rowHeight={coarse.current ? 44 : 36}
@@ -138,7 +142,7 @@
 				data-key={display(entry.key).text}
 				class={`${GRID} h-full cursor-pointer border-b border-line/70 text-xs ${open ? 'bg-accent-soft/60' : chosen ? 'bg-inset' : 'hover:bg-hover/60'}`}
 				onclick={() => {
-					active = at;
+					activate(at);
 					onopen(entry);
 				}}
 				ondblclick={() => onedit(entry)}

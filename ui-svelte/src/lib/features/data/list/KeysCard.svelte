@@ -46,6 +46,7 @@
 		onsearchnow: (prefix: Bytes) => void;
 		onopen: (entry: Entry) => void;
 		onedit: (entry: Entry) => void;
+		onrefresh: () => void;
 		/** Shown before the search field. */
 		children?: Snippet | undefined;
 	};
@@ -64,6 +65,7 @@
 		onsearchnow,
 		onopen,
 		onedit,
+		onrefresh,
 		children
 	}: Props = $props();
 
@@ -176,7 +178,7 @@
 </script>
 
 <section
-	class="flex h-[70dvh] min-h-0 min-w-0 flex-col overflow-hidden card lg:h-auto"
+	class="@container flex h-[70dvh] min-h-0 min-w-0 flex-col overflow-hidden card lg:h-auto"
 	aria-label="Keys"
 >
 	<div class="flex items-center gap-2 border-b border-line p-2.5">
@@ -212,20 +214,6 @@
 		/>
 		<Menu label="Key list actions" items={menu} />
 	</div>
-	{#if selection.size > 0}
-		<div class="flex items-center gap-3 border-b border-line bg-accent-soft px-3 py-1.5 text-xs">
-			<span class="flex-1" role="status">{plural(selection.size, 'key')} selected</span>
-			<Button size="sm" variant="ghost" onclick={() => selection.clear()}>Clear</Button>
-			<Button
-				size="sm"
-				variant="danger"
-				icon={Trash2}
-				disabledReason={writeReason}
-				onclick={() => onask({ kind: 'delete_selection', entries: selection.entries })}
-				>Delete</Button
-			>
-		</div>
-	{/if}
 	{#if find !== null && showsFind}
 		<FindResults {find} {openKey} {onopen} />
 	{:else if !list.permitted}
@@ -288,10 +276,26 @@
 			</div>
 		{/if}
 	{/if}
+	<!-- Below the rows, so that selecting a key does not move them. -->
+	{#if selection.size > 0}
+		<div class="flex items-center gap-3 border-t border-line bg-accent-soft px-3 py-1.5 text-xs">
+			<span class="flex-1" role="status">{plural(selection.size, 'key')} selected</span>
+			<Button size="sm" variant="ghost" onclick={() => selection.clear()}>Clear</Button>
+			<Button
+				size="sm"
+				variant="danger"
+				icon={Trash2}
+				disabledReason={writeReason}
+				onclick={() => onask({ kind: 'delete_selection', entries: selection.entries })}
+				>Delete</Button
+			>
+		</div>
+	{/if}
 	{#if !showsFind && list.permitted}<ListFooter
 			{list}
 			{seen}
 			onstart={toStart}
 			onend={toEnd}
+			{onrefresh}
 		/>{/if}
 </section>

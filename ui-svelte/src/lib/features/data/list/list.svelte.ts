@@ -15,16 +15,7 @@ import {
 import { isAborted } from '$lib/api/problem';
 import { prefixEnd, startsWith, successor, type Bytes } from '$lib/keys/range';
 import { session } from '$lib/state/session.svelte';
-import {
-	append,
-	begin,
-	located,
-	PAGE_ROWS,
-	prepend,
-	rowsIn,
-	type Moved,
-	type Window
-} from './window';
+import { append, begin, located, PAGE_ROWS, prepend, rowsIn, type Window } from './window';
 
 /** Bytes of each value to load. */
 const PREVIEW_BYTES = 96;
@@ -42,9 +33,6 @@ export interface Source {
 }
 
 export class KeyList {
-	/** Called when rows are added or removed at the start: by how many rows the others have moved. */
-	onshift: (rows: number) => void = () => {};
-
 	prefix = $state.raw<Bytes>(new Uint8Array());
 	read = $state.raw<Consistency>('linearizable');
 	/** The revision to show; null: the latest. */
@@ -195,9 +183,8 @@ export class KeyList {
 		this.#window = begin([], true, true);
 	}
 
-	#move({ window, shift }: Moved<Entry>): void {
+	#move(window: Window<Entry>): void {
 		this.#window = this.total.state === 'known' ? located(window, this.total.count) : window;
-		if (shift !== 0) this.onshift(shift);
 	}
 
 	/** The range of the prefix from `start` up to, not including, `end`. */

@@ -20,12 +20,6 @@ export interface Window<T> {
 	readonly offset: number | null;
 }
 
-/** A window, and by how many positions its remaining rows have moved. */
-export interface Moved<T> {
-	readonly window: Window<T>;
-	readonly shift: number;
-}
-
 export function begin<T>(rows: readonly T[], atStart: boolean, atEnd: boolean): Window<T> {
 	return { pages: rows.length === 0 ? [] : [rows], atStart, atEnd, offset: atStart ? 0 : null };
 }
@@ -35,25 +29,25 @@ export function rowsIn<T>(window: Window<T>): number {
 }
 
 /** Adds a page at the end; drops the first page if there are too many. */
-export function append<T>(window: Window<T>, rows: readonly T[], atEnd: boolean): Moved<T> {
-	if (rows.length === 0) return { window: { ...window, atEnd }, shift: 0 };
+export function append<T>(window: Window<T>, rows: readonly T[], atEnd: boolean): Window<T> {
+	if (rows.length === 0) return { ...window, atEnd };
 	const pages = [...window.pages, rows];
-	if (pages.length <= PAGES_MAX) return { window: { ...window, pages, atEnd }, shift: 0 };
+	if (pages.length <= PAGES_MAX) return { ...window, pages, atEnd };
 	const dropped = pages.shift()?.length ?? 0;
 	const offset = window.offset === null ? null : window.offset + dropped;
-	return { window: { pages, atStart: false, atEnd, offset }, shift: -dropped };
+	return { pages, atStart: false, atEnd, offset };
 }
 
 /** Adds a page at the start; drops the last page if there are too many. */
-export function prepend<T>(window: Window<T>, rows: readonly T[], atStart: boolean): Moved<T> {
+export function prepend<T>(window: Window<T>, rows: readonly T[], atStart: boolean): Window<T> {
 	const before = window.offset === null ? null : window.offset - rows.length;
 	const offset = atStart ? 0 : before;
-	if (rows.length === 0) return { window: { ...window, atStart, offset }, shift: 0 };
+	if (rows.length === 0) return { ...window, atStart, offset };
 	const pages = [rows, ...window.pages];
 	const tooMany = pages.length > PAGES_MAX;
 	if (tooMany) pages.pop();
 	const atEnd = window.atEnd && !tooMany;
-	return { window: { pages, atStart, atEnd, offset }, shift: rows.length };
+	return { pages, atStart, atEnd, offset };
 }
 
 /** Sets the offset of a window at the end of the list, given the total number of rows. */
