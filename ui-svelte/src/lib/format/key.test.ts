@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { display, escapes, fromEscapes, toBytes } from './key';
+import { display, escapes, fromEscapes, toBytes, visibleName } from './key';
 
 describe('keys', () => {
 	it.each(['config/a', '../x', '<script>', 'naïve 😀', ' ', '\\x00 as text'])(
@@ -16,6 +16,15 @@ describe('keys', () => {
 	])('%j is shown with escapes', (bytes, text) =>
 		expect(display(Uint8Array.from(bytes))).toEqual({ text, binary: true })
 	);
+
+	it.each([
+		['port ', 'port␣'],
+		[' a / b', '␣a␣/␣b'],
+		['two words', 'two words'],
+		['two  words', 'two␣␣words'],
+		['café\u00a0', 'café\\xc2\\xa0'],
+		['port␣', 'port\\xe2\\x90\\xa3']
+	])('%j is named %j', (key, name) => expect(visibleName(toBytes(key))).toBe(name));
 
 	it('escapes preserve all bytes', () => {
 		const every = Uint8Array.from({ length: 256 }, (_, byte) => byte);

@@ -4,9 +4,12 @@
 const encoder = new TextEncoder();
 const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
-// Invisible characters: control and format characters (including direction marks), separators, private and
-// unassigned ones.
-const INVISIBLE = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Co}\p{Cn}]/u;
+// Invisible characters: control and format characters (including direction marks), separators other
+// than the plain space, and private and unassigned ones. `␣` is included because it marks spaces.
+const INVISIBLE = /(?! )[\p{Cc}\p{Cf}\p{Z}\p{Co}\p{Cn}␣]/u;
+
+/** Spaces that are easy to miss: at either end of a path segment, or several in a row. */
+const HIDDEN_SPACE = /(?<=^|[/ ]) | (?=$|[/ ])/g;
 
 export type Shown = {
 	text: string;
@@ -26,8 +29,18 @@ export function asText(bytes: Uint8Array): string | null {
 /** Returns a key as text, or with escapes if it is binary or has invisible characters. */
 export function display(bytes: Uint8Array): Shown {
 	const plain = asText(bytes);
-	if (plain !== null && !INVISIBLE.test(plain)) return { text: plain, binary: false };
-	return { text: escapes(bytes), binary: true };
+	if (plain === null) return { text: escapes(bytes), binary: true };
+	if (!INVISIBLE.test(plain)) return { text: plain, binary: false };
+
+	const characters = [...plain].map((char) =>
+		char === '\\' || INVISIBLE.test(char) ? escapes(toBytes(char)) : char
+	);
+	return { text: characters.join(''), binary: true };
+}
+
+/** Like `display`, but shows hard-to-see spaces as `␣`. Not for text that is copied or edited. */
+export function visibleName(bytes: Uint8Array): string {
+	return display(bytes).text.replace(HIDDEN_SPACE, '␣');
 }
 
 /** Encodes text as UTF-8. */

@@ -3,7 +3,7 @@
 // Keys may differ in any segment, as `config/production/db/url` and `config/staging/db/url` do. So
 // segments lose their middles first, the leading ones last, and whole segments go only after that.
 
-import { display } from '$lib/format/key';
+import { visibleName } from '$lib/format/key';
 
 /** The most characters of a key in a title, a message or a paragraph. */
 export const LABEL_CHARACTERS_MAX = 80;
@@ -21,7 +21,7 @@ type Segment = readonly string[];
 
 /** Returns the name of a key or a prefix for a title or a message. */
 export function keyLabel(key: Uint8Array): string {
-	return shorten(display(key).text, LABEL_CHARACTERS_MAX);
+	return shorten(visibleName(key), LABEL_CHARACTERS_MAX);
 }
 
 /** Shortens a key to at most `columns` characters. */
@@ -88,8 +88,8 @@ export function keyParts(name: string): { above: string; own: string } {
  * last slash of their `prefix`.
  */
 export function nameBelow(key: Uint8Array, prefix?: Uint8Array): string {
-	const common = prefix === undefined ? '' : display(prefix).text.replace(/[^/]*$/, '');
-	const whole = display(key).text;
+	const common = prefix === undefined ? '' : visibleName(prefix).replace(/[^/]*$/, '');
+	const whole = visibleName(key);
 	const isBelow = whole.length > common.length && whole.startsWith(common);
 	return isBelow ? whole.slice(common.length) : whole;
 }
