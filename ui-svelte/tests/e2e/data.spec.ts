@@ -308,7 +308,7 @@ for (const { how, prefix, result } of [
 		await page.getByRole('menuitem', { name: /Delete all/ }).click();
 		const dialog = page.getByRole('dialog');
 		await expect(dialog).toContainText('10,000 keys will be deleted');
-		const remove = dialog.getByRole('button', { name: 'Delete 10,000 keys' });
+		const remove = dialog.getByRole('button', { name: 'Delete keys' });
 		await expect(remove).toHaveAttribute('aria-disabled', 'true');
 		await dialog.getByLabel('Type doomed/ to confirm').fill('doomed/');
 		await remove.click();
@@ -322,7 +322,7 @@ for (const { how, prefix, result } of [
 	});
 }
 
-test('a delete in batches spares a key that is created meanwhile', async ({
+test('a delete in batches spares locks and newly created keys', async ({
 	page,
 	cluster,
 	checks
@@ -336,18 +336,23 @@ test('a delete in batches spares a key that is created meanwhile', async ({
 		'/v1/kv?prefix=spared/&limit=2'
 	);
 	const between = `${items[0]?.key}-new`;
+	const { lease } = await cluster.json<{ lease: string }>('POST', '/v1/locks/spared%2Fjob', {
+		ttl: 600
+	});
 
 	await page.goto('/data?prefix=spared%2F');
 	await page.getByRole('button', { name: 'Key list actions' }).click();
 	await page.getByRole('menuitem', { name: /Delete all/ }).click();
 	const dialog = page.getByRole('dialog');
 	await dialog.getByLabel('Type spared/ to confirm').fill('spared/');
-	await expect(dialog).toContainText('5,000 keys will be deleted');
+	await expect(dialog).toContainText('Up to 5,001 keys will be deleted');
 	await cluster.put(between, 'new');
-	await dialog.getByRole('button', { name: 'Delete 5,000 keys' }).click();
+	await dialog.getByRole('button', { name: 'Delete keys' }).click();
 
 	await expect(dialog.getByText('Deleted 5,000 keys.')).toBeVisible({ timeout: 60_000 });
 	expect(await cluster.get(between)).toBe('new');
+	expect(await cluster.get(`spared/job/${lease}`)).not.toBeNull();
+	await cluster.json('DELETE', `/v1/leases/${lease}`);
 });
 
 test('keys are exported and imported, and an invalid line is reported', async ({
@@ -357,6 +362,10 @@ test('keys are exported and imported, and an invalid line is reported', async ({
 }) => {
 	await fill(cluster, 'lines/', 0, 500);
 	await cluster.send('PUT', '/v1/kv/lines%2F%FF', Uint8Array.of(0, 255));
+	// The key of this lock is not exported.
+	const { lease } = await cluster.json<{ lease: string }>('POST', '/v1/locks/lines%2Fjob', {
+		ttl: 600
+	});
 	await page.goto('/data?prefix=lines%2F');
 	await page.getByRole('button', { name: 'Key list actions' }).click();
 	await page.getByRole('menuitem', { name: 'Export' }).click();
@@ -368,6 +377,7 @@ test('keys are exported and imported, and an invalid line is reported', async ({
 	expect(text.trimEnd().split('\n')).toHaveLength(501);
 	await exporting.getByRole('button', { name: 'Close' }).last().click();
 
+	await cluster.json('DELETE', `/v1/leases/${lease}`);
 	await cluster.json('DELETE', '/v1/kv?prefix=lines/');
 	await page.getByRole('button', { name: 'Import' }).click();
 	const importing = page.getByRole('dialog', { name: 'Import keys' });

@@ -64,7 +64,6 @@ test('an undo neither releases a lock nor takes it again', async ({ page, cluste
 
 	await page.goto(`/data?key=${encodeURIComponent(key)}`);
 	await expect(page.getByRole('button', { name: 'Restore version 1' })).toBeDisabled();
-	await cluster.json('DELETE', `/v1/leases/${lease}`);
 });
 
 test('a restored version has the lease that it had', async ({ page, cluster }) => {

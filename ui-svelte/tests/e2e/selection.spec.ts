@@ -51,6 +51,20 @@ test('one undo brings back the selected keys, and changed ones are skipped', asy
 	expect(values).toEqual(['old', 'new', null, 'old']);
 });
 
+test('a selected lock key is skipped', async ({ page, cluster }) => {
+	// The key of this lock sorts first, so it is one of the three selected rows.
+	const { lease } = await cluster.json<{ lease: string }>('POST', '/v1/locks/locked%2F-job', {
+		ttl: 600
+	});
+	await select(page, cluster, 'locked/', 3);
+	await expect(page.getByRole('dialog')).toContainText('1 lock or election key will be skipped');
+
+	await button(page, 'Delete 2 keys').click();
+	await expect(page.getByText('Deleted 2 keys')).toBeVisible();
+	expect(await cluster.get(`locked/-job/${lease}`)).not.toBeNull();
+	await cluster.json('DELETE', `/v1/leases/${lease}`);
+});
+
 test('a large selection of long keys takes a revision for every 128 keys', async ({
 	page,
 	cluster

@@ -386,7 +386,7 @@ test('an import shows what it would overwrite', async ({ page, cluster }) => {
 		buffer: Buffer.from(lines.join('\n'))
 	});
 	await expect(dialog).toContainText('1 key would be created, 1 overwritten, 1 unchanged.');
-	await expect(dialog).toContainText('1 key with a lease or a past deadline would be left out.');
+	await expect(dialog).toContainText('1 key would be skipped');
 	await expect(dialog.getByRole('list', { name: 'Overwritten keys' })).toHaveText('import/other');
 });
 

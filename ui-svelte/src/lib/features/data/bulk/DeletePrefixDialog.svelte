@@ -66,9 +66,9 @@
 					{#if job.count === null}
 						Counting keys…
 					{:else}
-						<b class="num font-semibold">{plural(job.count, 'key')}</b>
-						{prefix.length === 0 ? 'in the whole store' : ''} will be deleted. Other keys are not affected.
-						Locks and elections among them are released.
+						Up to <b class="num font-semibold">{plural(job.count, 'key')}</b>
+						{prefix.length === 0 ? 'in the whole store' : ''} will be deleted. Keys that belong to a lock
+						or an election are skipped.
 					{/if}
 				</p>
 				<Field label={`Type ${word} to confirm`}>
@@ -85,7 +85,7 @@
 					batches={job.batches}
 					label="Keys deleted"
 					done={job.deleted}
-					total={job.count}
+					total={stage === 'done' ? job.deleted : job.count}
 					failure="Not all keys were deleted"
 				/>
 				{#if stage === 'done'}
@@ -94,12 +94,13 @@
 							? ''
 							: ` at revision ${count(job.deletedAt)}`}.
 						{#if job.left !== null && job.left > 0}
-							{plural(job.left, 'key')} with this prefix {job.left === 1 ? 'was' : 'were'} created during
-							the delete.
+							{plural(job.left, 'key')}
+							{job.left === 1 ? 'remains' : 'remain'}, because lock keys and newly created keys are
+							not deleted.
 						{/if}
 					</p>
 				{:else if finished && job.left !== null}
-					<p>{count(job.left)} keys remain.</p>
+					<p>{plural(job.left, 'key')} {job.left === 1 ? 'remains' : 'remain'}.</p>
 				{/if}
 			{/if}
 		</form>
@@ -112,7 +113,7 @@
 		{:else}
 			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
 			<Button variant="danger" type="submit" form="delete-prefix" disabledReason={reason}
-				>Delete {job?.count ? plural(job.count, 'key') : 'keys'}</Button
+				>Delete keys</Button
 			>
 		{/if}
 	{/snippet}

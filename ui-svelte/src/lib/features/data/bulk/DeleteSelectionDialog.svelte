@@ -27,12 +27,16 @@
 	const stage = $derived(job?.batches.stage ?? 'ready');
 	const finished = $derived(job?.batches.finished ?? false);
 	const chosen = $derived(job?.entries ?? []);
-	const locks = $derived(chosen.filter(({ queue }) => queue).length);
+	const locks = $derived(entries.filter(({ queue }) => queue).length);
 	/** The server would reject only the batch of such a key, after it has applied those before. */
 	const forbidden = $derived.by(() => {
 		const entry = chosen.find(({ key }) => !session.may('write', { key }));
 		return entry ? `You may not delete ${keyLabel(entry.key)}` : null;
 	});
+
+	const reason = $derived(
+		chosen.length === 0 ? 'There are no keys to delete' : (forbidden ?? live.canWrite.reason)
+	);
 
 	/** Names the revisions that an undo needs. */
 	function atRevisions(revisions: readonly number[]): string {
@@ -69,8 +73,8 @@
 				{#if chosen.length > BATCH_KEYS}Each batch of {BATCH_KEYS} keys is a separate revision.{/if}
 			</p>
 			{#if locks > 0}<p class="mt-2 font-medium text-warn">
-					{plural(locks, 'key')} of locks or elections: a lock would pass on while its holder may still
-					be working.
+					{plural(locks, 'lock or election key')} will be skipped. To break a lock, open its key and delete
+					it there.
 				</p>{/if}
 			{@render names(chosen.map(({ key }) => key))}
 			{#if forbidden}<p class="mt-2 text-crit">{forbidden}.</p>{/if}
@@ -100,7 +104,7 @@
 			<Button variant="primary" onclick={() => (open = false)}>Close</Button>
 		{:else if stage === 'ready'}
 			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
-			<Button variant="danger" disabledReason={forbidden ?? live.canWrite.reason} onclick={run}
+			<Button variant="danger" disabledReason={reason} onclick={run}
 				>Delete {plural(chosen.length, 'key')}</Button
 			>
 		{:else}

@@ -39,15 +39,15 @@
 		<div class="space-y-4">
 			<p class="text-ink-2">
 				{prefix.length === 0 ? 'All keys' : `The keys under ${keyLabel(prefix)}`} are exported to
-				<span class="num">{name}</span> as JSON Lines, from a single revision.
-				{#if job.count !== null}{plural(job.count, 'key')} to export.{/if}
+				<span class="num">{name}</span> as JSON Lines, from a single revision. Keys that belong to a lock
+				or an election are skipped.
 			</p>
 			{#if stage !== 'ready'}
 				<BatchProgress
 					batches={job.batches}
 					label="Keys exported"
 					done={job.lines}
-					total={job.count}
+					total={stage === 'done' ? job.lines : job.count}
 					failure="Not exported"
 				/>
 				{#if stage === 'done'}

@@ -96,8 +96,8 @@
 					<b class={plan.overwritten > 0 ? 'font-semibold text-warn' : 'font-normal'}
 						>{count(plan.overwritten)} overwritten</b
 					>, {count(plan.unchanged)} unchanged.
-					{#if plan.skipped > 0}{plural(plan.skipped, 'key')} with a lease or a past deadline would be
-						left out.{/if}
+					{#if plan.skipped > 0}{plural(plan.skipped, 'key')} would be skipped (leased, expired, or part
+						of a lock).{/if}
 					{#if plan.unchanged > 0}Unchanged keys get a new version too.{/if}
 				</p>
 				{#if plan.overwritten > 0}

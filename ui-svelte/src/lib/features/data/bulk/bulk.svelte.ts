@@ -101,10 +101,10 @@ function isTemporary(error: unknown): error is ApiError {
 	);
 }
 
-/** Deletes all keys with a prefix, as `axon rm` does: atomically, or else in batches. */
+/** Deletes the keys with a prefix, except lock keys: atomically, or else in batches. */
 export class PrefixDelete {
 	readonly batches = new Batches();
-	/** The number of keys; null: not counted yet. */
+	/** The number of keys, including lock keys; null: not counted yet. */
 	count = $state<number | null>(null);
 	countError = $state.raw<unknown>(null);
 	/** The number of keys that remain at the end; null: unknown. */
@@ -157,7 +157,10 @@ export class PrefixDelete {
 		while (!this.batches.cancelled) {
 			const page = await getPage({ start, end, limit: BATCH_KEYS, keysOnly: true });
 			const counted = (this.#revision ??= page.revision);
-			await this.#deleteKeys(page.items.filter((entry) => entry.create_revision <= counted));
+
+			// These keys are deleted by name, so the server would not skip the lock keys among them.
+			const data = page.items.filter((entry) => !entry.queue);
+			await this.#deleteKeys(data.filter((entry) => entry.create_revision <= counted));
 
 			const last = page.items.at(-1);
 			if (last === undefined || page.next === null) return;

@@ -1,9 +1,14 @@
 /** Exports the keys with a prefix as JSON lines. The response is streamed: the browser stores it on disk. */
-import { countKeys, exportLines, type Consistency } from '$lib/api/kv';
+import { countKeys, exportLines, parseKeyLine, type Consistency } from '$lib/api/kv';
+import { toBytes } from '$lib/format/key';
 import type { Bytes } from '$lib/keys/range';
+import { Lines } from '../list/lines';
 import { Batches } from './bulk.svelte';
 
-const LINE_BREAK = 0x0a;
+/** Whether a line holds the key of a lock or an election. Most lines need no parsing. */
+function isLockKey(line: string): boolean {
+	return line.includes('"queue_bytes"') && parseKeyLine(line).queue !== undefined;
+}
 
 export class Export {
 	readonly batches = new Batches();
@@ -36,16 +41,26 @@ export class Export {
 			const query = { prefix: this.prefix, consistency: this.read };
 			const { body, read } = await exportLines(query, this.#stop.signal);
 			this.revision = read.revision;
-			const counted = new TransformStream<Uint8Array<ArrayBuffer>, Uint8Array<ArrayBuffer>>({
-				transform: (part, controller) => {
-					if (this.batches.cancelled) return controller.terminate();
-					for (const byte of part) if (byte === LINE_BREAK) this.lines += 1;
-					this.bytes += part.length;
-					controller.enqueue(part);
-				}
-			});
-			file = await new Response(body.pipeThrough(counted)).blob();
+			const text = body.pipeThrough(new TextDecoderStream());
+			file = await new Response(text.pipeThrough(this.#withoutLockKeys())).blob();
 		});
 		return this.batches.stage === 'done' ? file : null;
+	}
+
+	/** Returns a stream that drops the lines of lock keys, and counts the other lines. */
+	#withoutLockKeys(): TransformStream<string, Uint8Array> {
+		const lines = new Lines();
+		return new TransformStream({
+			transform: (part, controller) => {
+				if (this.batches.cancelled) return controller.terminate();
+
+				// The server ends every line with a line break, so nothing is left to flush.
+				const kept = lines.add(part).filter((line) => !isLockKey(line));
+				const encoded = toBytes(kept.map((line) => `${line}\n`).join(''));
+				this.lines += kept.length;
+				this.bytes += encoded.length;
+				controller.enqueue(encoded);
+			}
+		});
 	}
 }

@@ -25,7 +25,12 @@ export class SelectionDelete {
 	/** Keys that others have changed or deleted since. */
 	changed = $state.raw<readonly Bytes[]>([]);
 
-	constructor(readonly entries: readonly Entry[]) {}
+	/** The selected keys without the lock keys, since deleting a lock key by name breaks the lock. */
+	readonly entries: readonly Entry[];
+
+	constructor(selected: readonly Entry[]) {
+		this.entries = selected.filter((entry) => !entry.queue);
+	}
 
 	run(): Promise<void> {
 		return this.batches.run(async () => {

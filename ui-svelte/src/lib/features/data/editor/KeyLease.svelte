@@ -42,11 +42,12 @@
 	<Timer class="size-3.5 text-ink-3" aria-hidden="true" />Lease <span class="num">{lease}</span>
 	{#if ends !== null}<span>expires in <span class="num">{age(ends - clock.now)}</span></span>{/if}
 </p>
-{#if queue}
+{#if queue && !past}
 	<div class="mt-2">
 		<Banner tone="warn" inline title="Part of a lock or an election">
-			Its client holds or awaits <span class="num break-all">{keyLabel(queue)}</span>. If the key is
-			deleted, the lock passes on while that client may still be working.
+			A client holds or is waiting for <span class="num break-all">{keyLabel(queue)}</span>.
+			Deleting this key ends the client's lease. If the client holds the lock, the next waiter
+			acquires it while the client may still be working.
 		</Banner>
 	</div>
 {/if}
