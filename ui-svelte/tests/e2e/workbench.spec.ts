@@ -290,14 +290,10 @@ test('a restore does not overwrite a newer version, and its toast covers no butt
 	await expect(toast).toBeVisible();
 });
 
-test('controls and wrapped JSON strings have the colours of the theme', async ({
-	page,
-	cluster
-}) => {
+test('controls have the colours of the theme', async ({ page, cluster }) => {
 	await page.emulateMedia({ colorScheme: 'dark' });
-	await cluster.put('colours/a', JSON.stringify({ text: `${'long '.repeat(30)}Ω` }));
+	await cluster.put('colours/a', '1');
 	await page.goto('/data?prefix=colours%2F&key=colours%2Fa');
-	await expect(detail(page).getByText('Ω')).toHaveClass(/text-ok/);
 	await expect(row(page, 'colours/a').getByRole('checkbox')).toHaveCSS('appearance', 'none');
 	await page.goto('/');
 	await page.getByRole('button', { name: 'Add node' }).click();

@@ -18,6 +18,9 @@ describe('a row of the key list', () => {
 		expect(valuePreview(entry(toBytes('abc'), 900))).toBe('abc…');
 		expect(valuePreview(entry(toBytes('')))).toBe('(empty)');
 		expect(valuePreview(entry(Uint8Array.of(0xff, 0)))).toBe('0xff 00');
+		expect(valuePreview(entry(toBytes('\x00\x05nginx\x12a\x07Zürich')))).toBe(
+			'(binary) nginx · Zürich'
+		);
 		expect(valuePreview(entry(new Uint8Array(20).fill(0xff)))).toMatch(/ff …$/);
 		expect(valuePreview(entry(toBytes('é'.repeat(99))))).toBe(`${'é'.repeat(80)}…`);
 		expect(valuePreview(entry(toBytes(`x${'é'.repeat(99)}`)))).toBe(`x${'é'.repeat(79)}…`);

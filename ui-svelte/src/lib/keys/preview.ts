@@ -2,14 +2,22 @@
 import type { Entry } from '$lib/api/kv';
 import { asText, display } from '$lib/format/key';
 import { hexDigits } from './hex';
+import { isMostlyStrings, readableStrings } from './strings';
 
 const HEX_BYTES = 12;
 
 /** Bytes of a value that fit on one line. */
 const LINE_BYTES = 160;
 
-/** Returns the start of a value. */
+/** Returns the start of a value, or the first strings of a binary value that has many. */
 export function valuePreview(entry: Entry): string {
+	const start = entry.value?.subarray(0, LINE_BYTES) ?? new Uint8Array();
+	const showsStrings = readable(start, true) === null && isMostlyStrings(start);
+	return showsStrings ? `(binary) ${readableStrings(start).join(' · ')}` : exactPreview(entry);
+}
+
+/** Returns the start of a value as text, or else as hexadecimal digits. */
+function exactPreview(entry: Entry): string {
 	const { size } = entry;
 	if (entry.value === null) return '';
 	if (size === 0) return '(empty)';
@@ -25,11 +33,11 @@ export function valuePreview(entry: Entry): string {
 /** Bytes that a preview shows before the first difference of two values. */
 const CONTEXT_BYTES = 24;
 
-/** Returns a value like `valuePreview`, but from shortly before it differs from `other`. */
+/** Returns a value like `exactPreview`, but from shortly before it differs from `other`. */
 export function differencePreview(entry: Entry, other: Entry | null): string {
 	const { value, size } = entry;
 	const compared = other?.value;
-	if (!value || !compared) return valuePreview(entry);
+	if (!value || !compared) return exactPreview(entry);
 
 	let same = 0;
 	while (same < value.length && value[same] === compared[same]) same += 1;
@@ -37,12 +45,12 @@ export function differencePreview(entry: Entry, other: Entry | null): string {
 	const isText = readable(value, value.length !== size) !== null;
 	const differs = same < Math.max(value.length, compared.length);
 	const isInView = same < (isText ? LINE_BYTES / 2 : HEX_BYTES);
-	if (!differs || isInView) return valuePreview(entry);
+	if (!differs || isInView) return exactPreview(entry);
 
 	// Text starts at a character, not at one of its continuation bytes.
 	let from = isText ? same - CONTEXT_BYTES : same - 1;
 	while (isText && ((value[from] ?? 0) & 0xc0) === 0x80) from -= 1;
-	return `…${valuePreview({ ...entry, value: value.subarray(from), size: size && size - from })}`;
+	return `…${exactPreview({ ...entry, value: value.subarray(from), size: size && size - from })}`;
 }
 
 /** Control characters: a value that contains one is shown as hex. */

@@ -24,8 +24,7 @@
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
-	import { prettyJson } from '../value/json';
-	import ValueView, { bestForm, type Form } from '../value/ValueView.svelte';
+	import ValueView, { formsOf, type Form } from '../value/ValueView.svelte';
 	import { PREVIEW_BYTES, type OpenKey } from './detail.svelte';
 	import DetailHead from './DetailHead.svelte';
 	import type { Draft } from './draft.svelte';
@@ -51,28 +50,22 @@
 
 	let props: Props = $props();
 
+	const LABELS = { json: 'JSON', text: 'Text', strings: 'Strings', hex: 'Hex', history: 'History' };
+
 	const open = $derived(props.open);
 	const opened = $derived(open.opened);
 	const isAbsent = $derived(opened === null && !open.loading && open.error === null);
 	const name = $derived(display(open.key));
 	const writeReason = $derived(readOnlyReason({ key: open.key }, open.past));
 	const text = $derived(opened === null ? null : asText(opened.value));
-	const forms = $derived.by(() => {
-		const json = text !== null && opened?.whole === true && prettyJson(text) !== null;
-		return [
-			...(json ? [{ value: 'json' as const, label: 'JSON' }] : []),
-			...(text !== null ? [{ value: 'text' as const, label: 'Text' }] : []),
-			{ value: 'hex' as const, label: 'Hex' },
-			{ value: 'history' as const, label: 'History' }
-		];
-	});
+	const forms = $derived(formsOf(opened?.value ?? new Uint8Array(), opened?.whole));
+	const tabs = $derived(
+		[...forms, 'history' as const].map((value) => ({ value, label: LABELS[value] }))
+	);
 	// svelte-ignore state_referenced_locally
 	let chosen = $state<Form | 'history' | null>(props.history ? 'history' : null);
 	/** The chosen form if the value has it, or else its best form. */
-	const form = $derived(
-		forms.find(({ value }) => value === chosen)?.value ??
-			(opened ? bestForm(opened.value, opened.whole) : 'hex')
-	);
+	const form = $derived(tabs.find(({ value }) => value === chosen)?.value ?? forms[0]);
 
 	async function wholeValue(): Promise<Uint8Array> {
 		const value = await open.loadRest();
@@ -137,7 +130,7 @@
 		<div class="flex flex-wrap items-center gap-1 border-b border-line px-3 py-1.5">
 			<Segmented
 				label="Show"
-				options={forms}
+				options={tabs}
 				bind:value={() => form, (value) => (chosen = value)}
 				onchange={(value) => props.onhistory(value === 'history')}
 			/>
@@ -158,7 +151,7 @@
 			{#if form === 'history'}
 				{#key opened.entry.mod_revision}{@render versions()}{/key}
 			{:else}
-				<ValueView value={opened.value} {form} />
+				<ValueView key={open.key} value={opened.value} {form} />
 			{/if}
 		</div>
 		{#if !opened.whole && form !== 'history'}

@@ -1,13 +1,14 @@
 <script lang="ts">
 	// Edits the value of an existing key in place.
+	import { onDestroy } from 'svelte';
 	import { expires } from '$lib/api/kv';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import ChangedBanner from './ChangedBanner.svelte';
 	import type { OpenKey } from './detail.svelte';
 	import type { Draft } from './draft.svelte';
-	import InvalidJson from './InvalidJson.svelte';
 	import SaveError from './SaveError.svelte';
+	import SyntaxWarning from './SyntaxWarning.svelte';
 	import TtlField from './TtlField.svelte';
 	import ValueEditor from './ValueEditor.svelte';
 
@@ -20,8 +21,6 @@
 
 	let { open, draft, onsaved, ondiscard }: Props = $props();
 
-	/** Whether a text that is not valid JSON was about to be saved. */
-	let stopped = $state(false);
 	const expiring = $derived(expires(open.entry));
 	const reason = $derived(live.canWrite.reason ?? draft.invalid);
 
@@ -30,10 +29,18 @@
 		if (revision !== null) onsaved(revision);
 	}
 
-	function save(asText = false) {
+	// The user may cancel the edit while the parser is still loading.
+	let isClosed = false;
+	onDestroy(() => (isClosed = true));
+
+	async function checkAndSave() {
+		const isValid = await draft.checkSyntax(open.key);
+		if (isValid && !isClosed) save();
+	}
+
+	function save() {
 		if (reason !== null || draft.saving.state === 'saving') return;
-		stopped = draft.jsonError !== null && !asText;
-		if (!stopped) void finish(draft.save(open.key));
+		void finish(draft.save(open.key));
 	}
 
 	function overwrite() {
@@ -43,12 +50,14 @@
 	}
 </script>
 
-<div class="min-h-28 flex-1"><ValueEditor {draft} focus onsave={save} /></div>
+<div class="min-h-28 flex-1">
+	<ValueEditor key={open.key} {draft} focus onsave={checkAndSave} />
+</div>
 <!-- Shrinks and scrolls, so that the buttons below stay in view. -->
 <div class="min-h-0 space-y-3 overflow-y-auto px-3 pt-3 empty:hidden">
 	{#if !open.entry?.queue}<TtlField {draft} {expiring} />{/if}
-	{#if stopped && draft.jsonError !== null}
-		<InvalidJson error={draft.jsonError} onsave={() => save(true)} />
+	{#if draft.failedCheck !== null}
+		<SyntaxWarning check={draft.failedCheck} onsave={save} />
 	{/if}
 	<SaveError
 		{expiring}
@@ -68,7 +77,7 @@
 		variant="primary"
 		busy={draft.saving.state === 'saving'}
 		disabledReason={reason}
-		onclick={() => save()}>Save</Button
+		onclick={checkAndSave}>Save</Button
 	>
 	<Button variant="ghost" onclick={ondiscard}>Cancel</Button>
 	{#if draft.restored}

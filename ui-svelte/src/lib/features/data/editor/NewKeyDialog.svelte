@@ -10,8 +10,8 @@
 	import Input from '$lib/ui/Input.svelte';
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import { Draft } from './draft.svelte';
-	import InvalidJson from './InvalidJson.svelte';
 	import SaveError from './SaveError.svelte';
+	import SyntaxWarning from './SyntaxWarning.svelte';
 	import TtlField from './TtlField.svelte';
 	import ValueEditor from './ValueEditor.svelte';
 
@@ -35,8 +35,6 @@
 	let form = $state<'text' | 'escapes'>('text');
 	let typed = $state('');
 	let touched = $state(false);
-	/** Whether a text that is not valid JSON was about to be saved. */
-	let stopped = $state(false);
 
 	$effect(() => {
 		if (!open) return;
@@ -44,7 +42,6 @@
 		form = shown.binary ? 'escapes' : 'text';
 		typed = shown.text;
 		touched = false;
-		stopped = false;
 		draft = new Draft(null, new Uint8Array());
 	});
 
@@ -66,11 +63,14 @@
 		onsaved(made, revision);
 	}
 
-	function save(asText = false) {
+	async function checkAndSave() {
 		touched = true;
+		const isValid = key !== null && (await draft.checkSyntax(key));
+		if (isValid && open) save();
+	}
+
+	function save() {
 		if (reason !== null || key === null || draft.saving.state === 'saving') return;
-		stopped = draft.jsonError !== null && !asText;
-		if (stopped) return;
 		draft.base = null;
 		void finish(draft.save(key), key);
 	}
@@ -108,12 +108,12 @@
 		<div>
 			<p class="mb-1 text-sm font-medium">Value</p>
 			<div class="h-64 overflow-hidden rounded-ctl border border-line">
-				{#key draft}<ValueEditor {draft} onsave={save} />{/key}
+				{#key draft}<ValueEditor key={key ?? start} {draft} onsave={checkAndSave} />{/key}
 			</div>
 		</div>
 		<TtlField {draft} expiring={false} />
-		{#if stopped && draft.jsonError !== null}
-			<InvalidJson error={draft.jsonError} onsave={() => save(true)} />
+		{#if draft.failedCheck !== null}
+			<SyntaxWarning check={draft.failedCheck} onsave={save} />
 		{/if}
 		<SaveError
 			{draft}
@@ -137,7 +137,7 @@
 			variant="primary"
 			busy={draft.saving.state === 'saving'}
 			disabledReason={reason}
-			onclick={() => save()}>Create key</Button
+			onclick={checkAndSave}>Create key</Button
 		>
 	{/snippet}
 </Dialog>

@@ -6,11 +6,12 @@
 	import Button from '$lib/ui/Button.svelte';
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import Editor from '../value/Editor.svelte';
+	import { jsonError } from '../value/json';
 	import type { Draft, DraftMode } from './draft.svelte';
 
-	type Props = { draft: Draft; focus?: boolean | undefined; onsave: () => void };
+	type Props = { key: Uint8Array; draft: Draft; focus?: boolean | undefined; onsave: () => void };
 
-	let { draft, focus = false, onsave }: Props = $props();
+	let { key, draft, focus = false, onsave }: Props = $props();
 
 	const OPTIONS: { value: DraftMode; label: string }[] = [
 		{ value: 'text', label: 'Text' },
@@ -19,9 +20,17 @@
 	];
 
 	let input = $state<HTMLInputElement>();
+	let editor = $state<Editor>();
 	let formatError = $state<string | null>(null);
 	const now = $derived(draft.bytes());
-	const invalid = $derived(draft.jsonError);
+	const syntax = $derived(draft.syntax(key));
+	/** JSON is fast enough to check on every keystroke. YAML is checked when it is saved. */
+	const invalid = $derived(syntax === 'JSON' ? jsonError(draft.text) : null);
+	const saveError = $derived(draft.failedCheck?.error);
+
+	$effect(() => {
+		if (saveError) editor?.reveal(saveError.at);
+	});
 
 	function setMode(mode: DraftMode) {
 		formatError = null;
@@ -46,7 +55,7 @@
 			options={OPTIONS}
 			bind:value={() => draft.mode, (mode) => setMode(mode)}
 		/>
-		{#if draft.expectsJson}
+		{#if syntax === 'JSON'}
 			<Button
 				size="sm"
 				variant="ghost"
@@ -61,7 +70,7 @@
 				{#if invalid}
 					<span class="text-crit">Line {invalid.line}: {invalid.message}</span>
 				{:else if draft.mode === 'text'}
-					{draft.expectsJson ? 'JSON' : 'Plain text'},
+					{syntax ?? 'Plain text'}{draft.crlf ? ', CRLF' : ''},
 				{/if}
 				<span class="num" title={`${count(now.bytes.length)} bytes`}>{bytes(now.bytes.length)}</span
 				>
@@ -94,10 +103,11 @@
 		{:else}
 			{#key draft.mode}
 				<Editor
+					bind:this={editor}
 					bind:text={draft.text}
 					label={draft.mode === 'hex' ? 'Value, hexadecimal' : 'Value'}
-					json={draft.expectsJson}
-					errorAt={invalid?.at ?? null}
+					{syntax}
+					errorAt={(invalid ?? saveError)?.at ?? null}
 					{focus}
 					{onsave}
 				/>

@@ -7,6 +7,7 @@
  *   applied once.
  * * A save keeps the key's expiry, and the layout of its value. Only JSON without whitespace is edited with
  *   indentation, and saved without it again.
+ * * A text with CRLF line endings is edited with LF, and saved with CRLF again.
  */
 import { decodeText, encodeText } from '$lib/api/base64';
 import { getKey, newIdempotencyKey, putKey, type PutOptions } from '$lib/api/kv';
@@ -16,7 +17,9 @@ import { hexText, parseHex } from '$lib/keys/hex';
 import { readable } from '$lib/keys/preview';
 import { equal, type Bytes } from '$lib/keys/range';
 import { outcomeOf, type StoredValue } from '../value/conflict';
-import { compactJson, jsonError, prettyJson, type JsonError } from '../value/json';
+import { compactJson, jsonError, prettyJson } from '../value/json';
+import { toCrlf, toLf, usesCrlf } from '../value/line-endings';
+import { guessSyntax, syntaxOfKey, type ParseError, type Syntax } from '../value/syntax';
 
 export type DraftMode = 'text' | 'hex' | 'file';
 
@@ -48,10 +51,16 @@ export interface SavedDraft {
 	readonly encoding: 'base64' | undefined;
 	readonly mode: DraftMode;
 	readonly text: string;
+	readonly crlf: boolean;
 }
 
-/** Whether a text is meant to be a JSON object or array, unlike `[section]` or `{{template}}`. */
-const looksLikeJson = (text: string) => /^\s*(\{(?![{%])|\[\s*[{"])/.test(text);
+/** A text that failed the syntax check. */
+export interface FailedCheck {
+	readonly text: string;
+	readonly syntax: Syntax;
+	/** Null if the parser could not be loaded. */
+	readonly error: ParseError | null;
+}
 
 const isJson = (text: string) => /^\s*[{[]/.test(text) && jsonError(text) === null;
 
@@ -61,6 +70,8 @@ export class Draft {
 	mode = $state<DraftMode>('text');
 	/** The edited text or hexadecimal digits. */
 	text = $state('');
+	/** Whether the lines of `text` are saved with CRLF endings. */
+	crlf = $state(false);
 	/** The new time to live in seconds; empty: the key keeps its expiry. */
 	ttl = $state('');
 	file = $state.raw<{ name: string; bytes: Bytes } | null>(null);
@@ -76,6 +87,7 @@ export class Draft {
 	/** If `original` is JSON without whitespace between its tokens: the whitespace after them. */
 	#compactEnd: string | null = null;
 	#attempt: Attempt | null = null;
+	#failedCheck = $state.raw<FailedCheck | null>(null);
 
 	constructor(
 		/** The revision of `value`; null: a new key. */
@@ -95,8 +107,13 @@ export class Draft {
 		this.#compactEnd = compact ? text.slice(trimmed.length) : null;
 		this.#shown = (compact ? prettyJson(text) : text) ?? '';
 		this.mode = text === null ? 'hex' : 'text';
-		this.text = text === null ? hexText(value) : this.#shown;
+		this.#setText(text === null ? hexText(value) : this.#shown);
 		this.file = null;
+	}
+
+	#setText(text: string): void {
+		this.crlf = usesCrlf(text);
+		this.text = this.crlf ? toLf(text) : text;
 	}
 
 	/** Whether there is something to lose. */
@@ -113,15 +130,46 @@ export class Draft {
 		return isTtl ? null : 'The time to live must be a number of seconds, up to a year';
 	}
 
-	/** Whether the text should be JSON: the original value was, or only the edit looks like it. */
-	get expectsJson(): boolean {
-		if (this.mode !== 'text') return false;
-		if (isJson(this.#shown) || isJson(this.text)) return true;
-		return looksLikeJson(this.text) && !looksLikeJson(this.#shown);
+	/** The syntax that the text should have, judging by the key, the original value and the edit. */
+	syntax(key: Bytes): Syntax | null {
+		if (this.mode !== 'text') return null;
+
+		const named = syntaxOfKey(key);
+		if (named !== null) return named;
+		if (isJson(this.#shown) || isJson(this.text)) return 'JSON';
+
+		// A stored value that only resembles JSON is in some other format.
+		const original = guessSyntax(this.#shown);
+		return original === 'JSON' ? null : (original ?? guessSyntax(this.text));
 	}
 
-	/** The first error, if the text should be JSON and is not. */
-	readonly jsonError: JsonError | null = $derived(this.expectsJson ? jsonError(this.text) : null);
+	/** The result of the last syntax check, if it failed and the text has not changed since. */
+	get failedCheck(): FailedCheck | null {
+		const isCurrent = this.mode === 'text' && this.#failedCheck?.text === this.text;
+		return isCurrent ? this.#failedCheck : null;
+	}
+
+	/** Checks JSON and YAML. Returns whether the text can be saved without asking the user. */
+	async checkSyntax(key: Bytes): Promise<boolean> {
+		const syntax = this.syntax(key);
+		this.#failedCheck = null;
+		if (syntax !== 'JSON' && syntax !== 'YAML') return true;
+
+		try {
+			const firstError = syntax === 'JSON' ? jsonError : (await import('../value/yaml')).yamlError;
+			const error = firstError(this.text);
+			if (error === null) return true;
+
+			// A value that never was valid YAML, such as a template, would be questioned on every save.
+			const isGuessedYaml = syntax === 'YAML' && syntaxOfKey(key) === null;
+			if (isGuessedYaml && firstError(this.#shown) !== null) return true;
+
+			this.#failedCheck = { text: this.text, syntax, error };
+		} catch {
+			this.#failedCheck = { text: this.text, syntax, error: null };
+		}
+		return false;
+	}
 
 	/** Indents the text, if it is JSON. */
 	format(): void {
@@ -132,14 +180,15 @@ export class Draft {
 	/** Returns the draft without its chosen file, which cannot be stored. */
 	saved(): SavedDraft {
 		const { text: original, encoding } = encodeText(this.original);
-		const { base, mode, text } = this;
-		return { base, original, encoding, mode: mode === 'file' ? 'text' : mode, text };
+		const { base, mode, text, crlf } = this;
+		return { base, original, encoding, mode: mode === 'file' ? 'text' : mode, text, crlf };
 	}
 
-	static restore({ base, original, encoding, mode, text }: SavedDraft): Draft {
+	static restore({ base, original, encoding, mode, text, crlf }: SavedDraft): Draft {
 		const draft = new Draft(base, decodeText(original, encoding));
 		draft.mode = mode;
 		draft.text = text;
+		draft.crlf = crlf;
 		draft.restored = true;
 		return draft;
 	}
@@ -150,7 +199,7 @@ export class Draft {
 		if (now.ok && mode === 'text') {
 			const text = asText(now.bytes);
 			if (text === null) return;
-			this.text = (this.#compactEnd === null ? null : prettyJson(text)) ?? text;
+			this.#setText((this.#compactEnd === null ? null : prettyJson(text)) ?? text);
 		}
 		if (now.ok && mode === 'hex') this.text = hexText(now.bytes);
 		this.mode = mode;
@@ -171,7 +220,9 @@ export class Draft {
 	}
 
 	#textBytes(): Bytes {
-		if (this.#compactEnd === null || !isJson(this.text)) return toBytes(this.text);
+		if (this.#compactEnd === null || !isJson(this.text)) {
+			return toBytes(this.crlf ? toCrlf(this.text) : this.text);
+		}
 		return toBytes(compactJson(this.text) + this.#compactEnd);
 	}
 
@@ -179,6 +230,7 @@ export class Draft {
 	async save(key: Bytes): Promise<number | null> {
 		const value = this.bytes();
 		if (!value.ok) return null;
+		this.#failedCheck = null;
 		const base = this.base;
 		const condition: PutOptions = base === null ? { ifNoneMatch: '*' } : { ifMatch: base };
 		const ttl = this.ttl === '' ? undefined : Number(this.ttl);

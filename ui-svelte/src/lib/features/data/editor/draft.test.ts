@@ -3,6 +3,8 @@ import { describe, expect, it } from 'vitest';
 import { asText, toBytes } from '$lib/format/key';
 import { Draft } from './draft.svelte';
 
+const KEY = toBytes('config');
+
 const textOf = (draft: Draft) => {
 	const now = draft.bytes();
 	return now.ok ? asText(now.bytes) : null;
@@ -19,30 +21,24 @@ describe('a draft of JSON', () => {
 
 	it.each(['{"a": 1}', '{"a":1}\n', '{\n\t"a": 1\n}\n', '{\r\n    "a": [1]\r\n}', '[a]\nb = 1\n'])(
 		'keeps the layout of %j',
-		(value) => {
+		async (value) => {
 			const draft = new Draft(7, toBytes(value));
 			draft.text = draft.text.replace('1', '2');
-			expect([textOf(draft), draft.jsonError]).toEqual([value.replace('1', '2'), null]);
+			expect([textOf(draft), await draft.checkSyntax(KEY)]).toEqual([
+				value.replace('1', '2'),
+				true
+			]);
 		}
 	);
 
 	it.each(['[section]', '[[table]]', '[2026-01-01] started', '{{name}}'])('is not %j', (text) => {
 		const draft = new Draft(null, new Uint8Array());
 		draft.text = text;
-		expect(draft.jsonError).toBeNull();
+		expect(draft.syntax(KEY)).toBeNull();
 	});
 
 	it('is edited as hex if it has control characters', () => {
 		expect(new Draft(7, Uint8Array.of(8, 1, 0)).mode).toBe('hex');
-	});
-
-	it('reports the first error', () => {
-		const draft = new Draft(7, toBytes('{"a":1}'));
-		draft.text = '{"a":}';
-		expect(draft.jsonError?.at).toBe(5);
-		draft.text = 'no longer JSON';
-		expect(draft.jsonError).not.toBeNull();
-		expect(new Draft(null, toBytes('plain {text')).jsonError).toBeNull();
 	});
 
 	it('survives a reload', () => {
@@ -58,3 +54,30 @@ describe('a draft of JSON', () => {
 		expect(again.original).toEqual(draft.original);
 	});
 });
+
+it.each([
+	['a', '{"a":1}', '{\n"a":}', 2],
+	['a', '{"a":1}', 'no longer JSON', 1],
+	['a', '', 'plain {text', undefined],
+	['a.json', '', 'plain', 1],
+	['a.yml', '', 'a: 1\na: 2', 2],
+	['a.yaml', '', 'a: 1\nhost: *.example.com', 2],
+	['a.yaml', '', '{a: &x 1, b: *x}\n---\nc: !Ref d', undefined],
+	['a', 'a:\n  b: 1', 'a:\n\tb: 1', 2],
+	['a', 'to: a: b\ncc: c', 'to: a: b\ncc: d', undefined]
+])('editing %s from %j to %j reports line %s', async (key, before, after, line) => {
+	const draft = new Draft(7, toBytes(before));
+	draft.text = after;
+	expect(await draft.checkSyntax(toBytes(key))).toBe(line === undefined);
+	expect(draft.failedCheck?.error?.line).toBe(line);
+});
+
+it.each(['a\r\nb\r\n', 'a\r\nb\n', 'a\r\r\n', 'a\rb'])(
+	'the line endings of %j are kept',
+	(value) => {
+		const draft = new Draft(7, toBytes(value));
+		draft.setMode('hex');
+		draft.setMode('text');
+		expect(textOf(Draft.restore(draft.saved()))).toBe(value);
+	}
+);

@@ -14,7 +14,7 @@
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Diff, { type Named } from '../value/Diff.svelte';
-	import ValueView, { bestForm } from '../value/ValueView.svelte';
+	import ValueView, { formsOf } from '../value/ValueView.svelte';
 	import { describeExpiry, hasSameExpiry, restore } from './restore';
 
 	type Props = {
@@ -224,7 +224,9 @@
 							{#if past.value === null}
 								<p class="px-3 py-2 text-ink-2">The key did not exist.</p>
 							{:else}
-								<div class="h-48"><ValueView value={past.value} form={bestForm(past.value)} /></div>
+								<div class="h-[40dvh]">
+									<ValueView {key} value={past.value} form={formsOf(past.value)[0]} />
+								</div>
 							{/if}
 						</section>
 					{/if}

@@ -7,6 +7,7 @@
 	// The difference between two values, in one column or side by side.
 	import { onMount } from 'svelte';
 	import { difference } from './conflict';
+	import { guessSyntax } from './syntax';
 
 	type Props = { before: Named; after: Named; columns?: boolean | undefined };
 
@@ -20,10 +21,14 @@
 		let destroy = () => {};
 		let gone = false;
 		import('./codemirror-merge').then(
-			({ compareTexts }) => {
-				if (gone || !parent || found.kind === 'same') return;
-				const isJson = found.kind === 'json';
-				const view = compareTexts(parent, { ...found, isJson, columns });
+			async ({ compareTexts, loadLanguage }) => {
+				if (found.kind === 'same') return;
+				const language = await loadLanguage(
+					found.kind === 'json' ? 'JSON' : guessSyntax(found.after)
+				);
+				if (gone || !parent) return;
+
+				const view = compareTexts(parent, { ...found, language, columns });
 				destroy = () => view.destroy();
 			},
 			() => (failed = true)

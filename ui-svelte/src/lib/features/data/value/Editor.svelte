@@ -3,25 +3,28 @@
 	import { onMount } from 'svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import type { TextEditor } from './codemirror';
+	import type { Syntax } from './syntax';
 
 	type Props = {
 		text: string;
 		label: string;
-		json?: boolean | undefined;
+		syntax: Syntax | null;
+		readonly?: boolean | undefined;
 		/** The offset of an error to mark. */
 		errorAt?: number | null | undefined;
 		/** Whether to focus the editor once it has loaded. */
 		focus?: boolean | undefined;
-		onsave: () => void;
+		onsave?: (() => void) | undefined;
 	};
 
 	let {
 		text = $bindable(),
 		label,
-		json = false,
+		syntax,
+		readonly = false,
 		errorAt = null,
 		focus = false,
-		onsave
+		onsave = () => {}
 	}: Props = $props();
 
 	let parent: HTMLDivElement;
@@ -34,7 +37,7 @@
 			({ edit }) => {
 				if (gone) return;
 				const onchange = (changed: string) => (text = changed);
-				editor = edit({ parent, text, json, label, onchange, onsave });
+				editor = edit({ parent, text, readonly, label, onchange, onsave });
 				if (focus) editor.focus();
 			},
 			() => (plain = true)
@@ -45,8 +48,10 @@
 		};
 	});
 
+	export const reveal = (at: number) => editor?.reveal(at);
+
 	$effect(() => editor?.setText(text));
-	$effect(() => editor?.setJson(json));
+	$effect(() => void editor?.setSyntax(syntax));
 	$effect(() => editor?.markError(errorAt));
 </script>
 
@@ -55,11 +60,12 @@
 		class="size-full control resize-none num text-xs"
 		aria-label={label}
 		spellcheck="false"
+		{readonly}
 		bind:value={text}></textarea>
 {:else if !editor}
 	<Skeleton class="m-3 h-4 w-1/2" />
 {/if}
 <div
 	bind:this={parent}
-	class={`h-full min-h-0 overflow-hidden focus-within:outline-2 focus-within:-outline-offset-2 focus-within:outline-accent ${plain ? 'hidden' : ''}`}
+	class={`relative h-full min-h-0 overflow-hidden after:pointer-events-none after:absolute after:inset-0 after:z-10 after:border-accent has-[.cm-content:focus-visible]:after:border-2 ${plain ? 'hidden' : ''}`}
 ></div>

@@ -1,43 +1,53 @@
 <script lang="ts" module>
+	import { asText } from '$lib/format/key';
 	import { readable } from '$lib/keys/preview';
+	import { isMostlyStrings, readableStrings } from '$lib/keys/strings';
 	import { prettyJson } from './json';
 
-	export type Form = 'json' | 'text' | 'hex';
+	export type Form = 'json' | 'text' | 'strings' | 'hex';
 
-	/** Returns the form in which a value is opened. `whole`: whether these are all its bytes. */
-	export function bestForm(value: Uint8Array, whole = true): Form {
-		const text = readable(value);
-		if (text === null) return 'hex';
-		return whole && prettyJson(text) !== null ? 'json' : 'text';
+	/** Returns the forms in which a value can be shown, best first. `whole`: whether it is complete. */
+	export function formsOf(value: Uint8Array, whole = true): [Form, ...Form[]] {
+		const text = readable(value, !whole);
+		if (text === null) {
+			// UTF-8 with control characters, such as coloured log output, can also be shown as text.
+			const rest: Form[] = asText(value) === null ? [] : ['text'];
+			return isMostlyStrings(value) ? ['strings', 'hex', ...rest] : ['hex', 'strings', ...rest];
+		}
+		return whole && prettyJson(text) !== null ? ['json', 'text', 'hex'] : ['text', 'hex'];
 	}
 </script>
 
 <script lang="ts">
 	// Shows a value. Only visible rows are in the DOM.
-	import { asText } from '$lib/format/key';
-	import { hexRow, hexRows } from '$lib/keys/hex';
-	import { tokens } from '$lib/ui/highlight';
+	import { hexRow, hexRows, ROW_BYTES } from '$lib/keys/hex';
 	import VirtualList from '$lib/ui/VirtualList.svelte';
-	import { rowsOf } from './lines';
+	import Editor from './Editor.svelte';
+	import { toLf, usesCrlf } from './line-endings';
+	import { guessSyntax, syntaxOfKey } from './syntax';
 
-	type Props = { value: Uint8Array; form: Form };
+	type Props = { key: Uint8Array; value: Uint8Array; form: Form };
 
-	let { value, form }: Props = $props();
+	let { key, value, form }: Props = $props();
 
-	const COLOUR = { plain: '', string: 'text-ok', number: 'text-warn', word: 'text-accent' };
-
-	/** The width of a character of the monospaced font at this size. */
-	const CHARACTER_PX = 7;
-	const HEX_ROW_BYTES = 8;
+	/** The width that a full row of the hex dump needs. */
+	const HEX_ROW_PX = 580;
 
 	let width = $state(0);
-	const text = $derived(form === 'hex' ? '' : (asText(value) ?? ''));
-	const shown = $derived(form === 'json' ? (prettyJson(text) ?? text) : text);
-	const digits = $derived(String(shown.split('\n', 100_000).length).length);
-	const columns = $derived(Math.max(24, Math.floor(width / CHARACTER_PX) - digits - 6));
-	const lines = $derived(form === 'hex' || width === 0 ? [] : rowsOf(shown, columns));
+	const text = $derived.by(() => {
+		if (form === 'strings') return readableStrings(value).join('\n');
+
+		const stored = asText(value) ?? readable(value, true) ?? '';
+		if (form === 'json') return prettyJson(stored) ?? stored;
+		return usesCrlf(stored) ? toLf(stored) : stored;
+	});
+	const syntax = $derived.by(() => {
+		if (form === 'strings') return null;
+		return form === 'json' ? 'JSON' : (syntaxOfKey(key) ?? guessSyntax(text));
+	});
+	const rowBytes = $derived(width < HEX_ROW_PX ? ROW_BYTES / 2 : ROW_BYTES);
 	const hex = $derived(
-		form === 'hex' ? Array.from({ length: hexRows(value, HEX_ROW_BYTES) }, (_, row) => row) : []
+		form === 'hex' ? Array.from({ length: hexRows(value, rowBytes) }, (_, row) => row) : []
 	);
 </script>
 
@@ -53,35 +63,17 @@
 			class="h-full overflow-x-auto! py-2"
 		>
 			{#snippet row(index)}
-				{@const line = hexRow(value, index, HEX_ROW_BYTES)}
-				<div class="flex gap-3 px-3 num text-xs leading-5 whitespace-pre">
+				{@const line = hexRow(value, index, rowBytes)}
+				<div class="flex gap-3 px-4 num text-xs leading-5 whitespace-pre">
 					<span class="text-ink-3 select-none">{line.offset}</span>
-					<span class="w-[24ch] shrink-0">{line.digits}</span>
+					<span class="shrink-0" style:width="{3 * rowBytes}ch">{line.digits}</span>
 					<span class="text-ink-2">{line.text}</span>
 				</div>
 			{/snippet}
 		</VirtualList>
+	{:else if text === ''}
+		<p class="p-4 text-sm text-ink-3">The value contains no readable strings.</p>
 	{:else}
-		<VirtualList
-			items={lines.map((row, at) => ({ ...row, at }))}
-			rowHeight={20}
-			key={(row) => row.at}
-			label={form === 'json' ? 'Value, as JSON' : 'Value, as text'}
-			class="h-full overflow-x-auto! py-2"
-		>
-			{#snippet row({ line, text: part, quoted })}
-				<div class="flex num text-xs leading-5 whitespace-pre">
-					<span
-						class="shrink-0 pr-3 pl-2 text-right text-ink-3 select-none"
-						style:width="{digits + 3}ch"
-						aria-hidden="true">{line ?? ''}</span
-					><span
-						>{#if form === 'json'}{#each tokens(part, quoted) as token, n (n)}<span
-									class={COLOUR[token.kind]}>{token.text}</span
-								>{/each}{:else}{part}{/if}</span
-					>
-				</div>
-			{/snippet}
-		</VirtualList>
+		<Editor {text} {syntax} label="Stored value" readonly />
 	{/if}
 </div>

@@ -1,9 +1,9 @@
 /** The configuration that the editor and the diff view share. */
-import { json } from '@codemirror/lang-json';
-import { HighlightStyle, syntaxHighlighting } from '@codemirror/language';
+import { HighlightStyle, StreamLanguage, syntaxHighlighting } from '@codemirror/language';
 import { EditorState, type Extension } from '@codemirror/state';
 import { EditorView, drawSelection, highlightSpecialChars, lineNumbers } from '@codemirror/view';
 import { tags } from '@lezer/highlight';
+import type { Syntax } from './syntax';
 
 const theme = EditorView.theme({
 	'&': { height: '100%', backgroundColor: 'var(--surface)', color: 'var(--text)' },
@@ -11,10 +11,12 @@ const theme = EditorView.theme({
 	'&.cm-focused': { outline: 'none' },
 	'.cm-scroller': {
 		fontFamily: 'var(--font-mono, ui-monospace, monospace)',
-		fontSize: '0.75rem',
+		fontSize: '0.8125rem',
+		fontVariantLigatures: 'none',
 		lineHeight: '1.25rem'
 	},
-	'.cm-content': { caretColor: 'var(--accent)' },
+	'.cm-content': { caretColor: 'var(--accent)', padding: '0.5rem 0' },
+	'.cm-lineNumbers .cm-gutterElement': { padding: '0 0.5rem 0 1rem' },
 	'.cm-cursor': { borderLeftColor: 'var(--accent)' },
 	'.cm-gutters': {
 		backgroundColor: 'var(--surface)',
@@ -24,8 +26,17 @@ const theme = EditorView.theme({
 	'.cm-selectionBackground, &.cm-focused > .cm-scroller > .cm-selectionLayer .cm-selectionBackground':
 		{ backgroundColor: 'var(--accent-soft)' },
 	'.cm-panels': { backgroundColor: 'var(--inset)', color: 'var(--text)' },
+	'.cm-panels-bottom': { borderColor: 'var(--line)' },
+	'.cm-textfield, .cm-button': {
+		background: 'var(--surface)',
+		border: '1px solid var(--line-strong)',
+		borderRadius: '0.375rem',
+		fontSize: '0.75rem'
+	},
+	'.cm-collapsedLines': { background: 'var(--inset)', color: 'var(--text-2)' },
+	'.cm-trailingSpace': { backgroundColor: 'var(--warn-line)' },
 	'.cm-specialChar': { color: 'var(--crit)' },
-	'.cm-json-error': {
+	'.cm-syntax-error': {
 		textDecoration: 'underline wavy var(--crit)',
 		backgroundColor: 'var(--crit-soft)'
 	},
@@ -52,13 +63,30 @@ const colours = syntaxHighlighting(
 	HighlightStyle.define([
 		{ tag: tags.string, color: 'var(--ok)' },
 		{ tag: tags.number, color: 'var(--warn)' },
-		{ tag: [tags.bool, tags.null], color: 'var(--accent)' },
-		{ tag: tags.propertyName, color: 'var(--text)' }
+		{
+			tag: [tags.bool, tags.null, tags.atom, tags.labelName, tags.typeName],
+			color: 'var(--learn)'
+		},
+		{ tag: tags.propertyName, color: 'var(--accent)' },
+		{ tag: [tags.comment, tags.meta], color: 'var(--text-3)' }
 	])
 );
 
-/** The colours of JSON, or none. */
-export const language = (isJson: boolean): Extension => (isJson ? json() : []);
+/** Where indentation has meaning, a wrapped line would look wrongly indented. */
+const noWrapping = EditorView.theme({
+	'.cm-content.cm-lineWrapping': { whiteSpace: 'pre', flexShrink: 0 }
+});
+
+const LANGUAGES: Record<Syntax, () => Promise<Extension>> = {
+	JSON: async () => (await import('@codemirror/lang-json')).json(),
+	YAML: async () => [(await import('@codemirror/lang-yaml')).yaml(), noWrapping],
+	TOML: async () => StreamLanguage.define((await import('@codemirror/legacy-modes/mode/toml')).toml)
+};
+
+/** Loads the highlighting for a syntax. If that fails, the text is shown without colours. */
+export async function loadLanguage(syntax: Syntax | null): Promise<Extension> {
+	return syntax === null ? [] : LANGUAGES[syntax]().catch(() => []);
+}
 
 export function common(label: string): Extension[] {
 	return [
@@ -70,6 +98,6 @@ export function common(label: string): Extension[] {
 		highlightSpecialChars(),
 		drawSelection(),
 		EditorView.lineWrapping,
-		EditorView.contentAttributes.of({ 'aria-label': label })
+		EditorView.contentAttributes.of({ 'aria-label': label, tabindex: '0' })
 	];
 }

@@ -1,14 +1,22 @@
-/** The text editor. It is large, and therefore loaded only when something is edited. */
-import { defaultKeymap, history, historyKeymap } from '@codemirror/commands';
+/** The text editor and viewer. It is large, so it is loaded when the first value is opened. */
+import { defaultKeymap, history, historyKeymap, selectAll } from '@codemirror/commands';
 import { bracketMatching } from '@codemirror/language';
-import { Compartment, StateEffect, StateField } from '@codemirror/state';
-import { Decoration, EditorView, keymap, type DecorationSet } from '@codemirror/view';
-import { common, language } from './codemirror-base';
+import { Compartment, EditorState, StateEffect, StateField } from '@codemirror/state';
+import {
+	Decoration,
+	EditorView,
+	highlightTrailingWhitespace,
+	keymap,
+	type DecorationSet
+} from '@codemirror/view';
+import { common, loadLanguage } from './codemirror-base';
+import { keepCrlfTogether } from './codemirror-crlf';
+import type { Syntax } from './syntax';
 
 export interface EditorOptions {
 	readonly parent: HTMLElement;
 	readonly text: string;
-	readonly json: boolean;
+	readonly readonly: boolean;
 	readonly label: string;
 	readonly onchange: (text: string) => void;
 	readonly onsave: () => void;
@@ -18,8 +26,10 @@ export interface TextEditor {
 	focus(): void;
 	/** Replaces the text, if it differs. */
 	setText(text: string): void;
-	/** Colours the text as JSON, or not. */
-	setJson(json: boolean): void;
+	/** Highlights the text, once the language has loaded. */
+	setSyntax(syntax: Syntax | null): Promise<void>;
+	/** Moves the cursor to an offset, and scrolls to it. */
+	reveal(at: number): void;
 	/** Marks the character at an offset; null: none. */
 	markError(at: number | null): void;
 	destroy(): void;
@@ -35,7 +45,7 @@ const errorMark = StateField.define<DecorationSet>({
 			if (!effect.is(setError)) continue;
 			// At the end there is no character to mark, so the last one is.
 			const at = Math.min(effect.value ?? 0, newDoc.length - 1);
-			const mark = Decoration.mark({ class: 'cm-json-error' });
+			const mark = Decoration.mark({ class: 'cm-syntax-error' });
 			now =
 				effect.value === null || at < 0
 					? Decoration.none
@@ -45,6 +55,20 @@ const errorMark = StateField.define<DecorationSet>({
 	},
 	provide: (field) => EditorView.decorations.from(field)
 });
+
+const viewing = [
+	EditorState.readOnly.of(true),
+	EditorView.editable.of(false),
+	keymap.of([{ key: 'Mod-a', run: selectAll }])
+];
+
+const editing = [
+	history(),
+	bracketMatching(),
+	keepCrlfTogether,
+	// Tab is not bound: it moves the focus out of the editor, as in any field.
+	keymap.of([...defaultKeymap, ...historyKeymap])
+];
 
 /** Loads and opens the search; does nothing if it cannot be loaded. */
 async function search(view: EditorView): Promise<void> {
@@ -56,6 +80,7 @@ async function search(view: EditorView): Promise<void> {
 export function edit(options: EditorOptions): TextEditor {
 	const { parent, text, label, onchange, onsave } = options;
 	let current = text;
+	let latestSyntax: Syntax | null = null;
 	const colours = new Compartment();
 	const view = new EditorView({
 		parent,
@@ -63,10 +88,9 @@ export function edit(options: EditorOptions): TextEditor {
 		extensions: [
 			errorMark,
 			...common(label),
-			colours.of(language(options.json)),
-			history(),
-			bracketMatching(),
-			// Tab is not bound: it moves the focus out of the editor, as in any field.
+			colours.of([]),
+			highlightTrailingWhitespace(),
+			options.readonly ? viewing : editing,
 			keymap.of([
 				{
 					key: 'Mod-s',
@@ -83,9 +107,7 @@ export function edit(options: EditorOptions): TextEditor {
 						void search(view);
 						return true;
 					}
-				},
-				...defaultKeymap,
-				...historyKeymap
+				}
 			]),
 			EditorView.updateListener.of((update) => {
 				if (!update.docChanged) return;
@@ -100,7 +122,17 @@ export function edit(options: EditorOptions): TextEditor {
 			if (wanted === current) return;
 			view.dispatch({ changes: { from: 0, to: view.state.doc.length, insert: wanted } });
 		},
-		setJson: (json) => view.dispatch({ effects: colours.reconfigure(language(json)) }),
+		async setSyntax(syntax) {
+			latestSyntax = syntax;
+			const language = await loadLanguage(syntax);
+			if (syntax === latestSyntax) view.dispatch({ effects: colours.reconfigure(language) });
+		},
+		reveal(at) {
+			view.dispatch({
+				selection: { anchor: at },
+				effects: EditorView.scrollIntoView(at, { y: 'center' })
+			});
+		},
 		markError: (at) => view.dispatch({ effects: setError.of(at) }),
 		destroy: () => view.destroy()
 	};

@@ -3,6 +3,8 @@
  * drop duplicate names.
  */
 
+import type { ParseError } from './syntax';
+
 const INDENT = '  ';
 
 /** Returns the indented text; null if it is not JSON. */
@@ -70,16 +72,6 @@ export function compactJson(text: string): string {
 	return tokensOf(text).join('');
 }
 
-/** The first error in a text that should be JSON. */
-export interface JsonError {
-	/** The offset in the text. */
-	readonly at: number;
-	/** The line, from 1. */
-	readonly line: number;
-	/** A sentence. */
-	readonly message: string;
-}
-
 class Invalid extends Error {
 	constructor(
 		readonly at: number,
@@ -95,7 +87,7 @@ const WORD = /(?:true|false|null)(?!\w)/y;
 const ESCAPE = /\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4})/y;
 
 /** Returns the first error of a text that is not JSON; null if it is. The browsers' own errors differ. */
-export function jsonError(text: string): JsonError | null {
+export function jsonError(text: string): ParseError | null {
 	try {
 		JSON.parse(text);
 		return null;
