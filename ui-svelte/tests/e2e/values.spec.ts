@@ -3,6 +3,7 @@
 import type { Page } from '@playwright/test';
 import { detail, editor, enterValue } from './editor';
 import { expect, test } from './fixtures';
+import { PASSWORD, signIn } from './sign-in';
 
 const click = (page: Page, name: string) =>
 	detail(page).getByRole('button', { name, exact: true }).click();
@@ -54,4 +55,51 @@ test('typing never splits a CRLF', async ({ page, cluster }) => {
 		await expect(editor(page)).toBeHidden();
 		expect(await cluster.get('crlf')).toBe(after);
 	}
+});
+
+test('the open key gets most of the window, and panes remember their size', async ({
+	page,
+	cluster
+}) => {
+	await cluster.put('panes/a', '1');
+	await page.goto('/data?key=panes/a');
+	const width = async () => (await detail(page).boundingBox())?.width ?? NaN;
+	await expect.poll(width).toBeGreaterThan(1440 / 2);
+
+	await page.setViewportSize({ width: 1920, height: 1080 });
+	const treeSplitter = page.getByRole('separator', { name: 'Width of the prefix tree' });
+	await expect(treeSplitter).toBeVisible();
+	const before = await width();
+	expect(before).toBeGreaterThan(1920 / 2);
+
+	await treeSplitter.press('ArrowLeft');
+	await expect.poll(width).toBe(before + 20);
+
+	await page.getByRole('separator', { name: 'Width of the key list' }).hover();
+	await page.mouse.down();
+	await page.mouse.move(1_200, 500);
+	await page.mouse.up();
+	const dragged = await width();
+	expect(dragged).toBeLessThan(before - 200);
+
+	await page.reload();
+	await expect.poll(width).toBe(dragged);
+});
+
+test.describe('with users', () => {
+	test.use({ clusterOptions: { nodes: 1, token: 'a-token-of-enough-letters' } });
+
+	test('a key shows when and by whom it was changed', async ({ page, cluster, checks }) => {
+		checks.expectStatus(401, /me$/);
+		const permissions = [{ allow: 'admin' }, { allow: 'read' }, { allow: 'write' }];
+		await cluster.json('PUT', '/v1/roles/editor', { permissions });
+		await cluster.json('PUT', '/v1/users/ada', { password: PASSWORD, roles: ['editor'] });
+		await cluster.put('authored', '1');
+		await page.goto('/data?key=authored');
+		await signIn(page, 'ada');
+
+		await click(page, 'Edit');
+		await click(page, 'Save');
+		await expect(page.getByTestId('last-change')).toContainText(/Changed .+ ago\s+by ada/);
+	});
 });

@@ -3,10 +3,6 @@ import { store, stored } from './stored';
 
 export const CHART_RANGES = ['1m', '5m', '15m', '1h', '6h', '24h'] as const;
 export type ChartRange = (typeof CHART_RANGES)[number];
-/** The share of the key column, of the width of keys and values together, in percent. */
-export const KEY_SHARE_MIN = 20;
-export const KEY_SHARE_MAX = 85;
-const KEY_SHARE = 64;
 
 function oneOf<T extends string>(name: string, choices: readonly T[], otherwise: T): T {
 	const found = stored(name);
@@ -38,16 +34,6 @@ class Prefs {
 	set zone(value: 'local' | 'utc') {
 		this.#zone = value;
 		store('zone', value);
-	}
-
-	#keyShare = $state(Number(stored('key-share')) || KEY_SHARE);
-
-	get keyShare(): number {
-		return this.#keyShare;
-	}
-	set keyShare(percent: number) {
-		this.#keyShare = Math.min(KEY_SHARE_MAX, Math.max(KEY_SHARE_MIN, percent));
-		store('key-share', String(this.#keyShare));
 	}
 
 	get readConsistency(): Consistency {

@@ -84,7 +84,9 @@
 				</div>
 				<IconButton icon={X} label="Close" hint={false} onclick={() => dialog.close()} />
 			</header>
-			<div class="min-h-0 flex-1 overflow-y-auto px-5 py-4 text-sm">{@render children?.()}</div>
+			<div class="relative min-h-0 flex-1 overflow-y-auto px-5 py-4 text-sm">
+				{@render children?.()}
+			</div>
 			{#if footer}
 				<footer
 					class="flex flex-wrap items-center justify-end gap-2 border-t border-line px-5 py-3 pb-[max(0.75rem,env(safe-area-inset-bottom))]"

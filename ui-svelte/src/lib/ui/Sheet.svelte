@@ -6,13 +6,15 @@
 	type Props = {
 		open: boolean;
 		title: string;
+		/** Whether it fills the window on tablets too. */
+		wide?: boolean | undefined;
 		description?: string | undefined;
 		children?: Snippet | undefined;
 		footer?: Snippet | undefined;
 		onclose?: (() => void) | undefined;
 	};
 
-	let { open = $bindable(), ...rest }: Props = $props();
+	let { open = $bindable(), wide = false, ...rest }: Props = $props();
 </script>
 
 <!-- On a phone it covers the top bar, which names the cluster. -->
@@ -20,5 +22,7 @@
 	bind:open
 	{...rest}
 	phoneCaption={session.clusterName}
-	look="mr-0! h-dvh max-h-dvh min-h-dvh w-screen max-w-none border-y-0 border-r-0 sm:w-[28rem]"
+	look="mr-0! h-dvh max-h-dvh min-h-dvh w-screen max-w-none border-y-0 border-r-0 {wide
+		? ''
+		: 'sm:w-[28rem]'}"
 />

@@ -25,7 +25,6 @@
 	import Sheet from '$lib/ui/Sheet.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
-	import Detail from './editor/Detail.svelte';
 	import { OpenKey } from './editor/detail.svelte';
 	import { Draft } from './editor/draft.svelte';
 	import { drafts } from './editor/drafts';
@@ -38,6 +37,8 @@
 	import PrefixTreeView from './list/PrefixTree.svelte';
 	import { Selection } from './list/selection.svelte';
 	import { PrefixTree } from './list/tree.svelte';
+	import Splitter from './Splitter.svelte';
+	import { listWidth, treeWidth } from './widths.svelte';
 
 	/** Time between two checks for a newer revision. */
 	const CHECK_EVERY_MS = 5_000;
@@ -52,6 +53,8 @@
 	/** Whether the window is wide enough for the tree, and for the open key, beside the list. */
 	const treeFits = new MediaQuery('min-width: 80rem');
 	const detailFits = new MediaQuery('min-width: 64rem');
+	/** In a narrower window, the tree is hidden to make room for the open key. */
+	const bothFit = new MediaQuery('min-width: 112rem');
 
 	let keys = $state<KeysCard>();
 	let treeOpen = $state(false);
@@ -70,6 +73,13 @@
 	const past = $derived(view.at);
 	const findText = $derived(view.find);
 	const writeReason = $derived(readOnlyReason(undefined, past));
+	const showsTree = $derived(openKey === null ? treeFits.current : bothFit.current);
+	/** The columns of the panes and their splitters. The last pane takes the remaining width. */
+	const columns = $derived.by(() => {
+		const widths = [...(showsTree ? [treeWidth] : []), ...(openKey === null ? [] : [listWidth])];
+		const panes = widths.map(({ range, value }) => `minmax(${range.min}px, ${value}px) auto`);
+		return [...panes, 'minmax(28rem, 1fr)'].join(' ');
+	});
 	/** Whether no key has the prefix. Then its last part is searched for inside the names. */
 	const missed = $derived(
 		keyId(list.prefix) === prefixId &&
@@ -250,29 +260,36 @@
 </script>
 
 {#snippet detail(open: OpenKey, bare: boolean)}
-	<Detail
-		{open}
-		{draft}
-		{bare}
-		history={view.history}
-		onhistory={(shown) => void go({ history: shown }, true)}
-		onclose={close}
-		onedit={edit}
-		onsaved={(revision) => saved(open.key, revision)}
-		ondiscard={discard}
-		onchanged={restored}
-		ondelete={() => {
-			if (open.entry !== null) request = { kind: 'delete', entry: open.entry };
-		}}
-		oncreate={() => (request = { kind: 'new', start: open.key })}
-	/>
+	{#await import('./editor/Detail.svelte') then { default: Detail }}
+		<Detail
+			{open}
+			{draft}
+			{bare}
+			history={view.history}
+			onhistory={(shown) => void go({ history: shown }, true)}
+			onclose={close}
+			onedit={edit}
+			onsaved={(revision) => saved(open.key, revision)}
+			ondiscard={discard}
+			onchanged={restored}
+			ondelete={() => {
+				if (open.entry !== null) request = { kind: 'delete', entry: open.entry };
+			}}
+			oncreate={() => (request = { kind: 'new', start: open.key })}
+		/>
+	{:catch error}
+		<div class="p-3"><ErrorBanner {error} what="The key could not be displayed" /></div>
+	{/await}
 {/snippet}
 
 {#snippet prefixes(bare: boolean)}
 	<PrefixTreeView {tree} {bare} prefix={view.prefix} onchoose={choosePrefix} />
 {/snippet}
 
-<div class="flex flex-col gap-4 lg:h-[calc(100dvh-3.25rem-var(--banners))] lg:min-h-[30rem]">
+<div
+	data-full-width
+	class="flex flex-col gap-4 lg:h-[calc(100dvh-3.25rem-var(--banners))] lg:min-h-[30rem]"
+>
 	<PageHeader title="Data">
 		{#snippet sub()}<ListStatus {list} />{/snippet}
 		{#snippet actions()}
@@ -300,13 +317,12 @@
 			onnow={() => void go({ at: null })}
 		/>
 	{/if}
-	<div
-		class={`grid min-h-0 flex-1 gap-4 ${openKey !== null ? 'lg:grid-cols-[minmax(0,1fr)_22rem] xl:grid-cols-[11.5rem_minmax(0,1fr)_22rem]' : 'xl:grid-cols-[11.5rem_minmax(0,1fr)]'}`}
-	>
-		{#if treeFits.current}
+	<div class="grid min-h-0 flex-1 lg:grid-cols-(--panes)" style:--panes={columns}>
+		{#if showsTree}
 			<section class="flex min-h-0 flex-col card p-2" aria-label="Key prefixes">
 				{@render prefixes(false)}
 			</section>
+			<Splitter label="Width of the prefix tree" width={treeWidth} />
 		{/if}
 		<KeysCard
 			bind:this={keys}
@@ -325,24 +341,25 @@
 			onedit={openAndEdit}
 			onrefresh={refresh}
 		>
-			{#if !treeFits.current}
+			{#if !showsTree}
 				<IconButton icon={FolderTree} label="Prefixes" onclick={() => (treeOpen = true)} />
 			{/if}
 		</KeysCard>
 		{#if openKey !== null && detailFits.current}
+			<Splitter label="Width of the key list" width={listWidth} />
 			<section class="min-h-0 overflow-hidden card" aria-label="Key details">
 				{#key openKey}{@render detail(openKey, false)}{/key}
 			</section>
 		{/if}
 	</div>
-	{#if !treeFits.current}
+	{#if !showsTree}
 		<Sheet bind:open={treeOpen} title="Prefixes">
 			<div class="flex h-full min-h-0 flex-col">{@render prefixes(true)}</div>
 		</Sheet>
 	{/if}
 	{#if openKey !== null && !detailFits.current}
 		<!-- The sheet also closes when the window grows. Then the key stays open, beside the list. -->
-		<Sheet open title={keyLabel(openKey.key)} onclose={() => detailFits.current || close()}>
+		<Sheet open wide title={keyLabel(openKey.key)} onclose={() => detailFits.current || close()}>
 			{#key openKey}{@render detail(openKey, true)}{/key}
 		</Sheet>
 	{/if}

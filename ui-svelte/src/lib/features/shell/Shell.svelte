@@ -90,7 +90,7 @@
 		<main
 			id="main"
 			tabindex="-1"
-			class="mx-auto w-full max-w-[1440px] flex-1 space-y-4 px-4 pt-5 pb-24 outline-none sm:px-6 lg:pb-8 {live.stale &&
+			class="mx-auto w-full max-w-[1440px] flex-1 space-y-4 px-4 pt-5 pb-24 outline-none has-data-full-width:max-w-none sm:px-6 lg:pb-8 {live.stale &&
 			live.cluster
 				? 'stale'
 				: ''}"

@@ -50,6 +50,8 @@
 
 	let props: Props = $props();
 
+	/** Keys can be several KiB long, which would leave no room for the value. */
+	const TITLE_CHARACTERS_MAX = 200;
 	const LABELS = { json: 'JSON', text: 'Text', strings: 'Strings', hex: 'Hex', history: 'History' };
 
 	const open = $derived(props.open);
@@ -90,19 +92,19 @@
 	{/await}
 {/snippet}
 
-<div class={`flex min-h-0 flex-col ${props.bare ? 'h-[calc(100dvh-6.5rem)]' : 'h-full'}`}>
-	<div class={`border-b border-line ${props.bare ? 'pb-3' : 'p-4'}`}>
+<div class={`flex min-h-0 flex-col ${props.bare ? 'absolute inset-0' : 'h-full'}`}>
+	<div class={`border-b border-line ${props.bare ? 'px-5 pt-2 pb-3' : 'px-4 py-3'}`}>
 		{#if !props.bare}
-			<div class="mb-3 flex items-start gap-1">
-				<h2 class="min-w-0 flex-1 text-sm font-semibold">
-					<KeyName bytes={open.key} wrap />
+			<div class="mb-1 flex items-start gap-1">
+				<h2 class="min-w-0 flex-1 pt-0.5 text-base font-semibold">
+					<KeyName bytes={open.key} wrap charactersMax={TITLE_CHARACTERS_MAX} />
 				</h2>
 				<Copy text={name.text} label="Copy key" />
 				<IconButton icon={X} label="Close" onclick={props.onclose} />
 			</div>
 		{/if}
 		{#if name.binary}
-			<p class="-mt-2 mb-2 text-2xs text-ink-3">
+			<p class="mb-2 text-2xs text-ink-3">
 				Shown with escapes: the key contains binary data or invisible characters.
 			</p>
 		{/if}

@@ -1,10 +1,11 @@
 <script lang="ts">
-	// The version, revisions and size of a key, and for a local read the node that served it.
+	// The metadata of a key, and for a local read the node that served it.
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
 	import type { OpenKey } from './detail.svelte';
 	import KeyDeadline from './KeyDeadline.svelte';
 	import KeyLease from './KeyLease.svelte';
+	import LastChange from './LastChange.svelte';
 
 	let { open }: { open: OpenKey } = $props();
 
@@ -13,19 +14,20 @@
 		const { entry, size } = open.opened;
 		return [
 			{ name: 'Version', text: count(entry.version) },
-			{ name: 'Modified at revision', text: count(entry.mod_revision) },
 			{ name: 'Size', text: bytes(size), title: `${count(size)} bytes` },
+			{ name: 'Revision', text: count(entry.mod_revision) },
 			{ name: 'Created at revision', text: count(entry.create_revision) }
 		];
 	});
 </script>
 
-{#if figures.length > 0}
-	<dl class="grid grid-cols-[auto_minmax(0,1fr)] gap-x-5 gap-y-0.5 text-xs">
+{#if open.entry !== null}
+	<LastChange key={open.key} revision={open.entry.mod_revision} read={open.read} />
+	<dl class="flex flex-wrap gap-x-4 gap-y-0.5 text-xs">
 		{#each figures as { name, text, title } (name)}
 			<div class="flex items-baseline gap-1.5" {title}>
 				<dt class="shrink-0 text-ink-3">{name}</dt>
-				<dd class="truncate num text-sm">{text}</dd>
+				<dd class="num">{text}</dd>
 			</div>
 		{/each}
 	</dl>

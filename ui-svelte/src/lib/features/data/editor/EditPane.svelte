@@ -54,8 +54,7 @@
 	<ValueEditor key={open.key} {draft} focus onsave={checkAndSave} />
 </div>
 <!-- Shrinks and scrolls, so that the buttons below stay in view. -->
-<div class="min-h-0 space-y-3 overflow-y-auto px-3 pt-3 empty:hidden">
-	{#if !open.entry?.queue}<TtlField {draft} {expiring} />{/if}
+<div class="min-h-0 space-y-3 overflow-y-auto px-3 has-[*]:pt-3">
 	{#if draft.failedCheck !== null}
 		<SyntaxWarning check={draft.failedCheck} onsave={save} />
 	{/if}
@@ -72,7 +71,7 @@
 		<ChangedBanner {open} changed={open.changed} {draft} />
 	{/if}
 </div>
-<div class="flex shrink-0 items-center gap-2 p-3">
+<div class="flex shrink-0 flex-wrap items-center gap-2 p-3">
 	<Button
 		variant="primary"
 		busy={draft.saving.state === 'saving'}
@@ -81,6 +80,9 @@
 	>
 	<Button variant="ghost" onclick={ondiscard}>Cancel</Button>
 	{#if draft.restored}
-		<p class="ml-auto text-2xs text-ink-3" role="status">Unsaved draft restored</p>
+		<p class="text-2xs text-ink-3" role="status">Unsaved draft restored</p>
 	{/if}
+	{#if !open.entry?.queue}<div class="max-sm:order-first max-sm:w-full sm:ml-auto">
+			<TtlField {draft} {expiring} />
+		</div>{/if}
 </div>

@@ -81,7 +81,7 @@
 		if (changed) event.preventDefault();
 	}}
 />
-<Dialog bind:open title="New key" size="lg">
+<Dialog bind:open title="New key" size="xl">
 	<div class="space-y-4">
 		<div class="flex items-end gap-3">
 			<div class="min-w-0 flex-1">
@@ -107,7 +107,7 @@
 		</div>
 		<div>
 			<p class="mb-1 text-sm font-medium">Value</p>
-			<div class="h-64 overflow-hidden rounded-ctl border border-line">
+			<div class="h-64 overflow-hidden rounded-ctl border border-line sm:h-[min(24rem,45dvh)]">
 				{#key draft}<ValueEditor key={key ?? start} {draft} onsave={checkAndSave} />{/key}
 			</div>
 		</div>

@@ -10,9 +10,9 @@
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import { valuePreview } from '$lib/keys/preview';
 	import { keyId, type Bytes } from '$lib/keys/range';
-	import { prefs } from '$lib/state/prefs.svelte';
 	import VirtualList from '$lib/ui/VirtualList.svelte';
-	import ColumnHandle from './ColumnHandle.svelte';
+	import Splitter from '../Splitter.svelte';
+	import { keyShare } from '../widths.svelte';
 	import type { KeyList } from './list.svelte';
 	import type { Selection } from './selection.svelte';
 
@@ -31,9 +31,11 @@
 	let { list, selection, openKey, seen = $bindable(), onopen, onedit, ondelete }: Props = $props();
 
 	const GRID =
-		'grid grid-cols-[1.5rem_minmax(0,1fr)_4rem] sm:grid-cols-[1.5rem_minmax(0,var(--keys))_minmax(0,var(--values))_4rem_2.75rem] items-center gap-x-3 px-3';
+		'grid grid-cols-[1rem_minmax(0,1fr)_auto] @xl:grid-cols-[1rem_minmax(0,var(--keys))_minmax(0,var(--values))_4rem_3.5rem] items-center gap-x-3 px-3';
 	const coarse = new MediaQuery('pointer: coarse');
 
+	let keyHeader: HTMLElement;
+	let valueHeader: HTMLElement;
 	let rows = $state<VirtualList<Entry>>();
 	/** The focused row is tracked by its key, because its index changes as rows are loaded. */
 	let activeId = $state<string | null>(null);
@@ -80,6 +82,12 @@
 		activeId = row === undefined ? null : keyId(row.key);
 	}
 
+	function shareAt(x: number): number {
+		const { left } = keyHeader.getBoundingClientRect();
+		const { right } = valueHeader.getBoundingClientRect();
+		return (100 * (x - left)) / (right - left);
+	}
+
 	async function toEdge(end: 'first' | 'last') {
 		if (end === 'first' && !list.atStart) await list.refresh();
 		if (end === 'last' && !list.atEnd) await list.toEnd();
@@ -103,20 +111,27 @@
 
 <div
 	class={`${GRID} border-b border-line bg-inset/50 py-1.5 text-xs font-medium text-ink-3`}
-	style:--keys="{prefs.keyShare}fr"
-	style:--values="{100 - prefs.keyShare}fr"
+	style:--keys="{keyShare.value}fr"
+	style:--values="{100 - keyShare.value}fr"
 >
-	<span></span><span aria-hidden="true">Key</span><span class="relative max-sm:hidden"
-		><ColumnHandle /><span aria-hidden="true">Value</span></span
+	<span></span><span bind:this={keyHeader} aria-hidden="true">Key</span><span
+		bind:this={valueHeader}
+		class="relative @max-xl:hidden"
+		><Splitter
+			label="Width of the key column"
+			width={keyShare}
+			widthAt={shareAt}
+			class="absolute inset-y-0 -left-3 after:h-full"
+		/><span aria-hidden="true">Value</span></span
 	><span class="text-right" aria-hidden="true">Size</span><span
-		class="text-right max-sm:hidden"
-		aria-hidden="true">Ver.</span
+		class="text-right @max-xl:hidden"
+		aria-hidden="true">Version</span
 	>
 </div>
 <div
 	class="min-h-0 flex-1"
-	style:--keys="{prefs.keyShare}fr"
-	style:--values="{100 - prefs.keyShare}fr"
+	style:--keys="{keyShare.value}fr"
+	style:--values="{100 - keyShare.value}fr"
 	onkeydowncapture={onkeydown}
 >
 	<VirtualList
@@ -170,11 +185,11 @@
 							aria-label="expires"
 						/>{/if}</span
 				>
-				<span class="truncate num whitespace-pre text-ink-2 max-sm:hidden"
+				<span class="truncate num whitespace-pre text-ink-2 @max-xl:hidden"
 					>{valuePreview(entry)}</span
 				>
-				<span class="text-right num">{bytes(entry.size)}</span>
-				<span class="text-right num text-ink-2 max-sm:hidden"
+				<span class="text-right num text-ink-2">{bytes(entry.size)}</span>
+				<span class="text-right num text-ink-2 @max-xl:hidden"
 					><span class="sr-only">version </span>{count(entry.version)}</span
 				>
 			</div>

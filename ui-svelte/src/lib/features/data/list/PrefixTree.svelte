@@ -109,7 +109,7 @@
 					onclick={() => onchoose(pinned)}
 				>
 					<Pin class="size-3.5 shrink-0 text-ink-3" aria-hidden="true" />
-					<KeyName bytes={pinned} />
+					<KeyName bytes={pinned} lines={2} />
 				</button>
 			</li>
 		{/each}
@@ -159,7 +159,7 @@
 				class={`size-4 shrink-0 ${branch.open ? 'text-accent' : 'text-ink-3'}`}
 				aria-hidden="true"
 			/>
-			<span class="min-w-0 flex-1 text-xs"><KeyName bytes={ownPart(branch)} /></span>
+			<span class="min-w-0 flex-1 text-xs"><KeyName bytes={ownPart(branch)} lines={2} /></span>
 			{#if branch.child}
 				<span class="num text-2xs text-ink-3"
 					>{count(branch.child.count)}{branch.child.more ? '+' : ''}</span
