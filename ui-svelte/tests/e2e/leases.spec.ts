@@ -26,9 +26,7 @@ test('a revoked lease passes its lock on @smoke', async ({ page, cluster }) => {
 
 	await page.getByRole('button', { name: `Revoke ${first.lease}` }).click();
 	const dialog = page.getByRole('dialog');
-	await expect(dialog).toContainText(
-		'The lease releases jobs/nightly to the next waiter (1 waiting).'
-	);
+	await expect(dialog).toContainText('This releases jobs/nightly to the next waiter (1 waiting).');
 	await dialog.getByRole('button', { name: 'Revoke lease' }).click();
 	const next = await second;
 	expect(waiting).toContain(next.lease);
@@ -80,7 +78,7 @@ test('a restored version has the lease that it had', async ({ page, cluster }) =
 
 	await page.getByRole('button', { name: 'Restore version 2' }).click();
 	await confirm.click();
-	await expect(page.getByText('To version 2, which does not expire')).toBeVisible();
+	await expect(page.getByText('Reverted to version 2, which does not expire')).toBeVisible();
 	await expect(page.getByTestId('lease')).toHaveCount(0);
 	await cluster.json('DELETE', `/v1/leases/${id}`);
 });

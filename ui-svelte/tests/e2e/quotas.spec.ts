@@ -29,21 +29,21 @@ test.describe('an operator', () => {
 		await expect(dialog).toContainText('This prefix already has a quota');
 		await dialog.getByRole('button', { name: 'Cancel' }).click();
 
-		await card.getByRole('button', { name: 'Edit the quota of shop/' }).click();
+		await card.getByRole('button', { name: 'Edit the quota for shop/' }).click();
 		await expect(dialog.getByLabel('Maximum number of keys')).toHaveValue('5');
 		await dialog.getByLabel('Maximum number of keys').fill('100');
 		await dialog.getByRole('button', { name: 'Save' }).click();
 		await expect(card).toContainText('28 B of 1,048,577 B, 4 of 100 keys');
 		await expect(card).not.toContainText('Nearly full');
 
-		await card.getByRole('button', { name: 'Edit the quota of shop/' }).click();
+		await card.getByRole('button', { name: 'Edit the quota for shop/' }).click();
 		await cluster.json('PUT', '/v1/quotas?prefix=shop/', { keys_max: 50 });
 		await dialog.getByRole('button', { name: 'Save' }).click();
 		await expect(dialog).toContainText('The quota has changed since you opened it');
 		await dialog.getByRole('button', { name: 'Cancel' }).click();
 		await expect(card).toContainText('4 of 50 keys');
 
-		await card.getByRole('button', { name: 'Remove the quota of shop/' }).click();
+		await card.getByRole('button', { name: 'Remove the quota for shop/' }).click();
 		await dialog.getByRole('button', { name: 'Remove quota' }).click();
 		await expect(card).toContainText('No quotas');
 	});
@@ -71,7 +71,7 @@ test.describe('a user with one prefix', () => {
 		await expect(card.getByRole('button')).toHaveCount(0);
 
 		await page.goto('/settings');
-		await expect(page.getByLabel('Value size')).not.toBeEditable();
+		await expect(page.getByLabel('Maximum value size')).not.toBeEditable();
 		await expect(page.getByRole('button', { name: 'Save' })).toHaveCount(0);
 
 		await page.goto('/data?prefix=shop%2F&key=shop%2Fa');

@@ -110,6 +110,8 @@ test.describe('with users', () => {
 
 		await select(page, cluster, 'mixed/', 2);
 		await expect(button(page, 'Delete 2 keys')).toBeDisabled();
-		await expect(page.getByRole('dialog')).toContainText('You may not delete mixed/1');
+		await expect(page.getByRole('dialog')).toContainText(
+			'You do not have permission to delete mixed/1'
+		);
 	});
 });

@@ -18,7 +18,7 @@ test('an operator changes settings, and confirms a shorter history @smoke', asyn
 	const save = page.getByRole('button', { name: 'Save' });
 	await page.goto('/settings');
 
-	const valueSize = page.getByLabel('Value size');
+	const valueSize = page.getByLabel('Maximum value size');
 	await valueSize.fill('1 GiB');
 	await save.click();
 	await expect(valueSize).toHaveAccessibleDescription(/Must be between/);

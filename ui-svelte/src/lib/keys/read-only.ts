@@ -6,8 +6,8 @@ import { session } from '$lib/state/session.svelte';
 export function readOnlyReason(keys?: Keys, past: number | null = null): string | null {
 	// Each change has a condition, which is a read.
 	if (!session.may('write', keys) || !session.may('read', keys)) {
-		if (keys === undefined) return 'You don’t have permission to change keys';
-		return `You don’t have permission to change ${'key' in keys ? 'this key' : 'all keys with this prefix'}`;
+		if (keys === undefined) return 'You do not have permission to change keys';
+		return `You do not have permission to change ${'key' in keys ? 'this key' : 'all keys with this prefix'}`;
 	}
 	return live.canWrite.reason ?? (past === null ? null : 'Past revisions are read-only');
 }

@@ -57,7 +57,7 @@
 							size="sm"
 							disabledReason={lease.keys.every((key) => session.may('write', { key }))
 								? null
-								: 'You may not write its keys'}
+								: 'You do not have permission to delete the keys of this lease'}
 							aria-label={`Revoke ${lease.id}`}
 							onclick={() => onrevoke(lease)}>Revoke</Button
 						>

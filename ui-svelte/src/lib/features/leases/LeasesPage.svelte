@@ -18,7 +18,7 @@
 </script>
 
 <PageHeader title="Leases">
-	{#snippet sub()}Keys that expire, and the locks and elections that depend on them{/snippet}
+	{#snippet sub()}Active leases and their keys, locks and elections{/snippet}
 </PageHeader>
 {#if list.error}<ErrorBanner error={list.error} what="The leases could not be read" />{/if}
 {#if list.page === null}
@@ -34,7 +34,7 @@
 		<Empty
 			icon={LockKeyhole}
 			title="No leases"
-			text="Keys with a TTL, locks and elections appear here."
+			text="Leases appear here when a client creates one, acquires a lock or joins an election."
 		/>
 	</Card>
 {:else}
@@ -46,7 +46,7 @@
 	<Card
 		flush
 		title="Leases"
-		sub={list.page.more ? `the first ${list.page.leases.length}` : undefined}
+		sub={list.page.more ? `showing the first ${list.page.leases.length}` : undefined}
 	>
 		<LeaseTable leases={list.page.leases} onrevoke={(lease) => (revoked = lease)} />
 	</Card>

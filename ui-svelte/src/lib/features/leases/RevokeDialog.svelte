@@ -50,7 +50,9 @@
 	{:else}
 		<p class="mt-1 text-ink-2">No keys are attached to this lease.</p>
 	{/if}
-	{#if error !== null}<div class="mt-3"><ErrorBanner {error} what="Not revoked" /></div>{/if}
+	{#if error !== null}<div class="mt-3">
+			<ErrorBanner {error} what="The lease was not revoked" />
+		</div>{/if}
 	{#snippet footer()}
 		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
 		<Button variant="danger" {busy} disabledReason={live.canWrite.reason} onclick={revoke}

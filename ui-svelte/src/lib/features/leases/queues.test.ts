@@ -29,13 +29,13 @@ describe('locks and elections', () => {
 		const name = toBytes('jobs');
 		const queue = { name, candidates: [candidate(3, 'a1'), candidate(5, 'b2')] };
 		expect(losses(lease('a1'), [queue])).toEqual([
-			'The lease releases jobs to the next waiter (1 waiting).'
+			'This releases jobs to the next waiter (1 waiting).'
 		]);
-		expect(losses(lease('b2'), [queue])).toEqual(['The lease leaves the queue for jobs.']);
+		expect(losses(lease('b2'), [queue])).toEqual(['The client will stop waiting for jobs.']);
 		expect(losses(lease('c3'), [queue])).toEqual([]);
 		const alone = { name, candidates: [candidate(3, 'a1')] };
 		expect(losses(lease('a1'), [alone])).toEqual([
-			'The lease releases jobs; no client is waiting.'
+			'This releases jobs. No other client is waiting.'
 		]);
 	});
 });

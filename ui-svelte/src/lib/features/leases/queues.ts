@@ -25,10 +25,10 @@ export function losses(lease: Lease, queues: readonly Queue[]): string[] {
 		const at = candidates.findIndex((candidate) => candidate.lease === lease.id);
 		if (at < 0) return [];
 		const shown = keyLabel(name);
-		if (at > 0) return [`The lease leaves the queue for ${shown}.`];
+		if (at > 0) return [`The client will stop waiting for ${shown}.`];
 		const waiting = candidates.length - 1;
 		return waiting === 0
-			? [`The lease releases ${shown}; no client is waiting.`]
-			: [`The lease releases ${shown} to the next waiter (${waiting} waiting).`];
+			? [`This releases ${shown}. No other client is waiting.`]
+			: [`This releases ${shown} to the next waiter (${waiting} waiting).`];
 	});
 }

@@ -33,9 +33,9 @@
 	{/snippet}
 	{#snippet actions()}
 		<Button
-			disabledReason={document ? null : 'Not loaded'}
+			disabledReason={document ? null : 'The document has not loaded yet'}
 			onclick={() => save(new Blob([JSON.stringify(document)]), 'openapi.json')}
-			>OpenAPI document</Button
+			>Download OpenAPI document</Button
 		>
 	{/snippet}
 </PageHeader>

@@ -43,7 +43,7 @@
 	const typed = $derived(readForm(form, saved));
 	const isValid = $derived(Object.keys(typed.errors).length === 0);
 	const isUnchanged = $derived(isValid && Object.keys(typed.change).length === 0);
-	const reason = $derived(isUnchanged ? 'Nothing has changed' : live.canWrite.reason);
+	const reason = $derived(isUnchanged ? 'There are no changes to save' : live.canWrite.reason);
 
 	async function submit() {
 		errors = typed.errors;
@@ -101,7 +101,7 @@
 >
 	<Card title="Cluster">
 		<div class="space-y-3">
-			<Field label="Name" hint="Shown on every page and in alerts" error={errors.name}>
+			<Field label="Name" hint="Shown on every page and in alerts." error={errors.name}>
 				<Input bind:value={form.name} {readonly} autocomplete="off" />
 			</Field>
 			<Checkbox
@@ -111,7 +111,7 @@
 			/>
 		</div>
 	</Card>
-	<Card title="History" sub="Old versions are retained up to both limits, if the disks allow">
+	<Card title="History" sub="Old versions are kept until a limit is reached or disk space runs low">
 		{@render limits(HISTORY_LIMITS)}
 	</Card>
 	<Card title="Limits">{@render limits(OTHER_LIMITS)}</Card>
@@ -131,8 +131,8 @@
 	<Dialog bind:open={confirming} title="Shorten the history?" size="sm">
 		{#each cuts as cut (cut)}<p class="font-medium">{cut}</p>{/each}
 		<p class="mt-2 text-ink-2">
-			The history beyond that is deleted at once, and this cannot be undone. Current values are
-			kept.
+			History that exceeds the new limit will be deleted immediately. This cannot be undone. Current
+			values are not affected.
 		</p>
 		{#snippet footer()}
 			<Button variant="ghost" onclick={() => (confirming = false)}>Cancel</Button>

@@ -11,8 +11,10 @@
 
 <PageHeader title="Settings">
 	{#snippet sub()}
-		The settings of the cluster, the same on all nodes.
-		{session.may('operator') ? 'Changes take effect at once.' : 'Only operators can change them.'}
+		These settings apply to every node in the cluster.
+		{session.may('operator')
+			? 'Changes take effect immediately.'
+			: 'Only operators can change them.'}
 	{/snippet}
 </PageHeader>
 {#await loading}

@@ -12,37 +12,37 @@ export type FieldErrors = Partial<Record<keyof Settings, string>>;
 export const LIMITS: Record<Limit, { label: string; hint: string; notation: Notation }> = {
 	history_age_seconds: {
 		label: 'History age',
-		hint: '0 keeps only the latest version of each key',
+		hint: 'Enter 0 to keep only the latest version of each key.',
 		notation: DURATION
 	},
 	history_bytes: {
 		label: 'History size',
-		hint: 'Beyond it, the oldest versions are deleted early',
+		hint: 'Above this size, the oldest versions are deleted.',
 		notation: SIZE
 	},
 	key_bytes_max: {
-		label: 'Key size',
-		hint: 'For new keys; existing ones stay readable',
+		label: 'Maximum key size',
+		hint: 'Applies to new keys. Existing keys can still be read.',
 		notation: SIZE
 	},
 	value_bytes_max: {
-		label: 'Value size',
-		hint: 'For new values; existing ones stay readable',
+		label: 'Maximum value size',
+		hint: 'Applies to new values. Existing values can still be read.',
 		notation: SIZE
 	},
 	idempotency_bytes: {
-		label: 'Size of all idempotency keys',
-		hint: 'Beyond it, the user with the most loses the oldest early',
+		label: 'Storage for idempotency keys',
+		hint: 'When full, the oldest keys of the heaviest user are evicted.',
 		notation: SIZE
 	},
 	leases_per_user: {
 		label: 'Leases per user',
-		hint: 'How many one user may hold at a time',
+		hint: 'The maximum number of leases each user can hold.',
 		notation: COUNT
 	},
 	voters: {
 		label: 'Voters',
-		hint: 'Further nodes stand by, and take over when a voter stops',
+		hint: 'Additional nodes are standbys that take over when a voter fails.',
 		notation: COUNT
 	}
 };

@@ -74,7 +74,7 @@
 
 <Dialog
 	bind:open
-	title={quota ? `Edit the quota of ${scopeOf(quota.prefix)}` : 'Add quota'}
+	title={quota ? `Edit the quota for ${scopeOf(quota.prefix)}` : 'Add quota'}
 	description="Writes that would exceed a limit are rejected. Existing keys are kept, and deletes always work."
 	{onclose}
 >
@@ -102,7 +102,7 @@
 			</div>
 		{/if}
 		<div class="grid gap-3 sm:grid-cols-2">
-			<Field label="Maximum size" hint="Such as 500 MB or 2 GiB" error={errors.size}>
+			<Field label="Maximum size" hint="For example, 500 MB or 2 GiB" error={errors.size}>
 				<Input bind:value={typedSize} mono placeholder="No limit" autocomplete="off" />
 			</Field>
 			<Field label="Maximum number of keys" error={errors.keys}>

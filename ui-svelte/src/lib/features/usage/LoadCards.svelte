@@ -73,7 +73,7 @@
 						</tr>
 					{:else}
 						<tr class="h-9 border-t border-line"
-							><td colspan="4" class="px-4 text-ink-3">None</td></tr
+							><td colspan="4" class="px-4 text-ink-3">No requests</td></tr
 						>
 					{/each}
 				</tbody>

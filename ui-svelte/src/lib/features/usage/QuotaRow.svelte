@@ -60,7 +60,7 @@
 		<p class="num text-ink-2">{size}, {keys}{quota.counting ? ' so far' : ''}</p>
 	</div>
 	{#if session.may('operator')}
-		<IconButton icon={Pencil} label="Edit the quota of {scope}" onclick={onedit} />
-		<IconButton icon={Trash} label="Remove the quota of {scope}" onclick={onremove} />
+		<IconButton icon={Pencil} label="Edit the quota for {scope}" onclick={onedit} />
+		<IconButton icon={Trash} label="Remove the quota for {scope}" onclick={onremove} />
 	{/if}
 </li>

@@ -52,7 +52,7 @@
 	}
 </script>
 
-<Card title="Quotas" sub="keys and their current values, without history">
+<Card title="Quotas" sub="history is not counted">
 	{#snippet actions()}
 		{#if session.may('operator')}
 			<Button size="sm" icon={Plus} onclick={() => (edited = null)}>Add quota</Button>
@@ -69,7 +69,7 @@
 			{:else}
 				<li class="text-sm text-ink-3">
 					{session.may('monitor') ? 'No quotas.' : 'No quotas on your prefixes.'}
-					A quota limits the size or the number of the keys with a prefix.
+					A quota limits the total size or number of keys under a prefix.
 				</li>
 			{/each}
 		</ul>

@@ -31,13 +31,13 @@
 	}
 </script>
 
-<Dialog bind:open title="Remove the quota of {scopeOf(prefix)}?" size="sm" {onclose}>
-	<p class="text-ink-2">Its limits no longer apply. No keys are deleted.</p>
+<Dialog bind:open title="Remove the quota for {scopeOf(prefix)}?" size="sm" {onclose}>
+	<p class="text-ink-2">The limits will no longer apply. No keys will be deleted.</p>
 	{#if error !== null}
 		<div class="mt-3">
 			<ErrorBanner
 				{error}
-				what={isUnknown(error) ? 'The quota may have been removed' : 'Not removed'}
+				what={isUnknown(error) ? 'The quota may have been removed' : 'The quota was not removed'}
 			/>
 		</div>
 	{/if}

@@ -42,17 +42,19 @@
 
 <Card
 	flush
-	title={prefix.length === 0 ? 'Space' : `Space under ${keyLabel(prefix)}`}
+	title={prefix.length === 0 ? 'Storage' : `Storage under ${keyLabel(prefix)}`}
 	sub="{plural(space.keys, 'key')}, {bytes(space.bytes)}{counting
 		? ' so far'
-		: ''}, without history"
+		: ''}, excluding history"
 >
 	{#snippet actions()}
 		{#if !top}<Button size="sm" href={usageHref(parent)}>Up</Button>{/if}
 		<Button size="sm" href={dataHref({ prefix })}>Show keys</Button>
 	{/snippet}
 	{#if error !== null}
-		<div class="px-4 pb-3"><ErrorBanner {error} what="The space could not be counted" /></div>
+		<div class="px-4 pb-3">
+			<ErrorBanner {error} what="Storage usage could not be calculated" />
+		</div>
 	{/if}
 	<table class="w-full table-fixed text-sm">
 		<thead class="text-xs text-ink-3">
@@ -68,7 +70,7 @@
 				<tr class="h-9 border-t border-line">
 					<th scope="row" class="pr-3 pl-4 text-left text-xs font-normal">
 						{#if equal(folder.prefix, prefix)}
-							<span class="text-ink-3">Keys without a further /</span>
+							<span class="text-ink-3">Keys at this level</span>
 						{:else}
 							<a href={usageHref(folder.prefix)} class="block py-1 text-accent hover:underline"
 								><KeyName bytes={folder.prefix} {prefix} /></a

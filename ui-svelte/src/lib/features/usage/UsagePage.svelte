@@ -33,9 +33,9 @@
 </script>
 
 <PageHeader title="Usage">
-	{#snippet sub()}What takes the space{session.may('monitor')
-			? ', and who causes the load'
-			: ''}{/snippet}
+	{#snippet sub()}{session.may('monitor')
+			? 'Quotas, request load and storage'
+			: 'Quotas and storage'}{/snippet}
 	{#snippet actions()}
 		{#if session.may('operator') && session.may('read', ALL_KEYS)}
 			<Button icon={Download} {busy} onclick={backup}>Download backup</Button>

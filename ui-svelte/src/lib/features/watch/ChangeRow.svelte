@@ -29,8 +29,8 @@
 	{#if row.kind === 'gap'}
 		<span class="col-span-2 flex items-center gap-1.5 text-warn sm:col-span-5">
 			<TriangleAlert class="size-3.5 shrink-0" aria-hidden="true" />
-			Revisions <span class="num">{count(row.from)}–{count(row.to)}</span> were compacted, or are too
-			large
+			Revisions <span class="num">{count(row.from)}–{count(row.to)}</span> were compacted or are too large
+			to show
 		</span>
 	{:else}
 		<span class="num text-ink-3 max-sm:hidden">{count(row.revision)}</span>

@@ -216,7 +216,7 @@
 			>
 			{#if feed.dropped > 0}
 				<span class="text-warn" role="status"
-					>{plural(feed.dropped, 'older row')} dropped: only {count(ROWS_MAX)} are kept</span
+					>{plural(feed.dropped, 'older row')} dropped. Only the latest {count(ROWS_MAX)} are kept</span
 				>
 			{/if}
 			{#if feed.progress !== null}

@@ -40,7 +40,7 @@
 			inline
 			title="Outcome unknown: the last batch may have been applied"
 		>
-			{problemText(batches.error, '').text} Retrying is safe: each batch is idempotent.
+			{problemText(batches.error, '').text} It is safe to retry, because a batch is never applied twice.
 			{#snippet actions()}
 				<Button size="sm" onclick={() => batches.retry()}>Retry</Button>
 			{/snippet}
@@ -50,8 +50,8 @@
 	{:else if batches.stage === 'cancelled'}
 		<p class="text-warn" role="status">
 			Cancelled. Completed batches are not undone.
-			{#if batches.error !== null}Although it is not counted, the last batch may have been applied
-				too.{/if}
+			{#if batches.error !== null}There was no response, so the last batch may have been applied
+				without being counted.{/if}
 		</p>
 	{/if}
 </div>

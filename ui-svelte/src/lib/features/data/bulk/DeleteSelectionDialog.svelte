@@ -31,7 +31,7 @@
 	/** The server would reject only the batch of such a key, after it has applied those before. */
 	const forbidden = $derived.by(() => {
 		const entry = chosen.find(({ key }) => !session.may('write', { key }));
-		return entry ? `You may not delete ${keyLabel(entry.key)}` : null;
+		return entry ? `You do not have permission to delete ${keyLabel(entry.key)}` : null;
 	});
 
 	const reason = $derived(
@@ -69,8 +69,8 @@
 	{#if job !== null}
 		{#if stage === 'ready'}
 			<p>
-				Keys modified since they were listed are skipped.
-				{#if chosen.length > BATCH_KEYS}Each batch of {BATCH_KEYS} keys is a separate revision.{/if}
+				Keys that have changed since the list was loaded will be skipped.
+				{#if chosen.length > BATCH_KEYS}Each batch of {BATCH_KEYS} keys is deleted in a separate revision.{/if}
 			</p>
 			{#if locks > 0}<p class="mt-2 font-medium text-warn">
 					{plural(locks, 'lock or election key')} will be skipped. To break a lock, open its key and delete

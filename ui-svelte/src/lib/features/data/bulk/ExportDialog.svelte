@@ -38,7 +38,7 @@
 	{#if job !== null}
 		<div class="space-y-4">
 			<p class="text-ink-2">
-				{prefix.length === 0 ? 'All keys' : `The keys under ${keyLabel(prefix)}`} are exported to
+				{prefix.length === 0 ? 'All keys' : `The keys under ${keyLabel(prefix)}`} will be exported to
 				<span class="num">{name}</span> as JSON Lines, from a single revision. Keys that belong to a lock
 				or an election are skipped.
 			</p>
@@ -48,7 +48,7 @@
 					label="Keys exported"
 					done={job.lines}
 					total={stage === 'done' ? job.lines : job.count}
-					failure="Not exported"
+					failure="The export failed"
 				/>
 				{#if stage === 'done'}
 					<p role="status">

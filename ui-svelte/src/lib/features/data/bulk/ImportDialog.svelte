@@ -28,8 +28,8 @@
 	const reason = $derived.by(() => {
 		if (live.canWrite.reason !== null) return live.canWrite.reason;
 		if (job === null) return 'Choose a file first';
-		if (!isChecked) return 'The file has not passed the check';
-		return job.plan.written === 0 ? 'The file has no key to import' : null;
+		if (!isChecked) return 'The file must pass validation first';
+		return job.plan.written === 0 ? 'The file contains no keys to import' : null;
 	});
 
 	function take(files: FileList | null) {
@@ -49,11 +49,11 @@
 <Dialog bind:open title="Import keys" onclose={() => job?.cancel()}>
 	<div class="space-y-4">
 		<p class="text-ink-2">
-			A JSON Lines file in the export format: <code class="num text-xs"
+			Choose a JSON Lines file with one key per line, such as <code class="num text-xs"
 				>{'{"key":"a","value":"b"}'}</code
-			>, with <code class="num text-xs">"key_encoding"</code> or
+			>. Add <code class="num text-xs">"key_encoding"</code> or
 			<code class="num text-xs">"encoding":"base64"</code> for binary data. Existing keys are overwritten,
-			and keep their expiry unless the line has a deadline.
+			but keep their expiry unless the file specifies one.
 		</p>
 		<div class="flex items-center gap-3">
 			<Button
@@ -98,11 +98,11 @@
 					>, {count(plan.unchanged)} unchanged.
 					{#if plan.skipped > 0}{plural(plan.skipped, 'key')} would be skipped (leased, expired, or part
 						of a lock).{/if}
-					{#if plan.unchanged > 0}Unchanged keys get a new version too.{/if}
+					{#if plan.unchanged > 0}Unchanged keys are also rewritten, which creates a new version.{/if}
 				</p>
 				{#if plan.overwritten > 0}
 					{@const more = plan.overwritten - plan.overwrittenKeys.length}
-					<p class="mb-1 text-xs text-ink-2" aria-hidden="true">Overwritten keys:</p>
+					<p class="mb-1 text-xs text-ink-2" aria-hidden="true">Keys that would be overwritten:</p>
 					<ul class="text-xs" aria-label="Overwritten keys">
 						{#each plan.overwrittenKeys as key (key)}<li>
 								<KeyName bytes={key} lines={2} />
@@ -121,8 +121,8 @@
 				{#if finished}
 					<p role="status">
 						Imported {plural(result.written, 'key')}.
-						{#if result.bytes < file.size}The lines from {count(result.line)} on remain. To import them,
-							import the file again.{/if}
+						{#if result.bytes < file.size}The import stopped at line {count(result.line)}. To finish
+							it, import the file again.{/if}
 					</p>
 				{/if}
 			{/if}

@@ -57,7 +57,8 @@
 			Version {count(changed.version)} was written {since} ago.
 		{/if}
 		{#if draft && shown}
-			Your edit is based on version {count(shown.entry.version)}, so saving it will conflict.
+			Your edit is based on version {count(shown.entry.version)}, so saving it will cause a
+			conflict.
 		{/if}
 	</p>
 	<div class="mt-1.5 flex flex-wrap gap-2">
@@ -75,7 +76,7 @@
 			<ThreeWay common={draft.original} theirs={values.now} mine={mine.bytes} />
 		{:else}
 			<Diff
-				before={{ name: 'the shown value', value: values.before }}
+				before={{ name: 'the value you opened', value: values.before }}
 				after={{ name: 'the stored value', value: values.now }}
 			/>
 		{/if}

@@ -77,8 +77,8 @@
 	<p class="font-medium"><KeyName bytes={entry.key} wrap /></p>
 	<p class="mt-1 text-ink-2">
 		{bytes(entry.size)}, version {count(entry.version)}, revision
-		<span class="num">{count(entry.mod_revision)}</span>. The delete fails if the key has been
-		modified since.
+		<span class="num">{count(entry.mod_revision)}</span>. The key will not be deleted if it has
+		changed in the meantime.
 	</p>
 	{#if entry.lease}<KeyLease queue={entry.queue} lease={entry.lease} />{/if}
 	{#if error !== null}
@@ -89,9 +89,9 @@
 				</ErrorBanner>
 				{#if checked}<p class="mt-2 text-xs text-ink-2" role="status">{checked}</p>{/if}
 			{:else if isConflict(error)}
-				<ErrorBanner {error} what="Not deleted: the key has been modified" tone="warn" />
+				<ErrorBanner {error} what="The key was not deleted because it has changed" tone="warn" />
 			{:else}
-				<ErrorBanner {error} what="Not deleted" />
+				<ErrorBanner {error} what="The key was not deleted" />
 			{/if}
 		</div>
 	{/if}

@@ -105,7 +105,7 @@
 		{/if}
 		{#if name.binary}
 			<p class="mb-2 text-2xs text-ink-3">
-				Shown with escapes: the key contains binary data or invisible characters.
+				This key contains binary data or invisible characters, which are shown as escape sequences.
 			</p>
 		{/if}
 		<DetailHead {open} />

@@ -47,8 +47,7 @@
 			Not saved.
 			{#if current === null}
 				The key no longer exists.
-				{#if expiring}It was set to expire: to recreate it, it needs a new time to live, or 0 for
-					none.{/if}
+				{#if expiring}To recreate it, enter a new time to live, or 0 if it should never expire.{/if}
 			{:else if draft.base === null}
 				The key already exists: version {count(current.version)}, revision
 				<span class="num">{count(current.modRevision)}</span>.

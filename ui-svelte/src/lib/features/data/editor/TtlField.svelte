@@ -12,6 +12,8 @@
 	<label for={id} class="font-medium">Time to live</label>
 	<Input {id} bind:value={draft.ttl} mono inputmode="numeric" placeholder="seconds" class="w-24" />
 	<span class="text-ink-3">
-		{expiring ? 'Empty keeps the expiry, 0 removes it' : 'Empty: it never expires'}
+		{expiring
+			? 'Leave empty to keep the expiry, or enter 0 to remove it'
+			: 'Leave empty for no expiry'}
 	</span>
 </div>

@@ -35,7 +35,7 @@
 	function setMode(mode: DraftMode) {
 		formatError = null;
 		if (mode === 'text' && !draft.isText()) {
-			formatError = 'The value is not valid UTF-8: edit it as hex, or choose a file.';
+			formatError = 'The value is not valid UTF-8. Edit it as hex, or upload a file.';
 			return;
 		}
 		draft.setMode(mode);
@@ -95,7 +95,7 @@
 						{#if draft.file}
 							<span class="num">{draft.file.name}</span>, {bytes(draft.file.bytes.length)}
 						{:else}
-							The content of the file becomes the value.
+							The file's contents will be stored as the value.
 						{/if}
 					</p>
 				</div>

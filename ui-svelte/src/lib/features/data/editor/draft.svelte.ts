@@ -127,7 +127,9 @@ export class Draft {
 		const now = this.bytes();
 		if (!now.ok) return now.reason;
 		const isTtl = /^\d*$/.test(this.ttl) && Number(this.ttl) <= TTL_SECONDS_MAX;
-		return isTtl ? null : 'The time to live must be a number of seconds, up to a year';
+		return isTtl
+			? null
+			: 'The time to live must be a whole number of seconds, and at most one year';
 	}
 
 	/** The syntax that the text should have, judging by the key, the original value and the edit. */

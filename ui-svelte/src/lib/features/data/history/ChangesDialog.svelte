@@ -115,7 +115,8 @@
 			{plural(rows.length, 'key')} changed.
 			{#if found.stage === 'too_many'}
 				<span class="text-warn"
-					>Only the first {count(CHANGES_MAX)} changes were read: choose a longer prefix.</span
+					>Only the first {count(CHANGES_MAX)} changes were loaded. Choose a more specific prefix to see
+					the rest.</span
 				>
 			{/if}
 		</p>

@@ -243,7 +243,7 @@
 			</div>
 		{:else if error === null && versions.length === 0}
 			<p class="px-3 py-2 text-2xs text-ink-3">
-				No versions: the key never existed, or its history has been compacted.
+				No versions were found. Either the key never existed, or its history has been compacted.
 			</p>
 		{:else if error === null && !isFirst}
 			<p class="px-3 py-2 text-2xs text-ink-3">Older versions have been compacted.</p>
@@ -271,7 +271,7 @@
 	>
 		<p class="text-ink-2">
 			{describeExpiry(confirming.old)}
-			To get only the value back, {confirming.now ? 'edit' : 'create'} the key instead.
+			To restore only the value, {confirming.now ? 'edit' : 'create'} the key instead.
 		</p>
 		{#snippet footer()}
 			<Button variant="ghost" onclick={() => (confirming = null)}>Cancel</Button>

@@ -35,7 +35,7 @@
 	title={`${what} as of ${at === null ? '' : `${moment(at, clock.now)}, `}revision ${count(revision)}`}
 >
 	{#snippet actions()}
-		<Button size="sm" onclick={onchanges}>Changes since</Button>
+		<Button size="sm" onclick={onchanges}>Changes since then</Button>
 		<Button size="sm" variant="primary" onclick={onnow}>Back to latest</Button>
 	{/snippet}
 </Banner>

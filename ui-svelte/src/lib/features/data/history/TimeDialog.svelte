@@ -53,7 +53,7 @@
 				if (signal.aborted) return;
 				missing =
 					first === null
-						? 'That time is no longer in the history.'
+						? 'The history does not go back that far.'
 						: `The earliest available time is ${moment(first, clock.now)}.`;
 			} else if (!isAborted(cause)) error = cause;
 		}

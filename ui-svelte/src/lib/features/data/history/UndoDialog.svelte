@@ -52,7 +52,7 @@
 	});
 
 	const title = $derived.by(() => {
-		if ('key' in keys) return `Undo changes of ${keyLabel(keys.key)}`;
+		if ('key' in keys) return `Undo changes to ${keyLabel(keys.key)}`;
 		if (keys.prefix.length === 0) return 'Undo changes';
 		return `Undo changes under ${keyLabel(keys.prefix)}`;
 	});
@@ -78,19 +78,19 @@
 
 	function preview(event?: SubmitEvent) {
 		event?.preventDefault();
-		void attempt('The undo could not be planned', async (selection) => {
+		void attempt('The preview could not be loaded', async (selection) => {
 			planned = { selection, plan: await planUndo(selection) };
 		});
 	}
 
 	const apply = (until: number) =>
-		attempt('The undo is incomplete, and safe to repeat', async (selection) => {
+		attempt('The undo did not finish and can safely be retried', async (selection) => {
 			const done = await applyUndo('since' in selection ? { ...selection, until } : selection);
 			open = false;
 			const text = `${count(done.skipped_count)} skipped. Revision ${count(done.revision)}`;
 			toasts.add({
 				tone: 'ok',
-				title: `Undid the changes of ${plural(done.restore_count, 'key')}`,
+				title: `Undid changes to ${plural(done.restore_count, 'key')}`,
 				text
 			});
 			ondone();
@@ -101,7 +101,7 @@
 	bind:open
 	size="lg"
 	{title}
-	description="Keys get back their values, leases and deadlines. A revision is skipped if one of its keys was changed again later."
+	description="Restores the previous values, leases and expiry times. A revision is skipped if any of its keys has changed again since."
 >
 	<form id={form} class="space-y-4" onsubmit={preview}>
 		{#if revisions}
@@ -123,15 +123,12 @@
 						><Input mono inputmode="numeric" bind:value={typed.revision} /></Field
 					>
 				{/if}
-				<Field label="User" hint="Empty: all users">
+				<Field label="User" hint="Leave empty to include all users">
 					<Input bind:value={typed.user} autocomplete="off" autocapitalize="off" />
 				</Field>
 			</div>
 		{/if}
-		<Checkbox
-			label="Restore what is possible, even if that undoes only a part of a revision"
-			bind:checked={partial}
-		/>
+		<Checkbox label="Allow a revision to be partially undone" bind:checked={partial} />
 		{#if failure}<ErrorBanner {...failure} />{/if}
 		{#if plan}
 			{#key plan}<UndoPlan {plan} />{/key}

@@ -47,7 +47,7 @@
 			{#if one.deletes}
 				{@render head(key, 'Delete', 'text-crit')}
 			{:else}
-				{@render head(key, `As of revision ${count(one.to)}`, 'text-ink-2')}
+				{@render head(key, `Restore to revision ${count(one.to)}`, 'text-ink-2')}
 			{/if}
 			<UndoValues {key} from={plan.revision} to={one.to} />
 		</li>

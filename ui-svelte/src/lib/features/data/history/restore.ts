@@ -15,11 +15,11 @@ export function hasSameExpiry(old: Entry, now: Entry | null): boolean {
 /** Says when the key will expire once the version `old` is restored. */
 export function describeExpiry({ lease, expires_at }: Entry): string {
 	if (lease !== null) {
-		return `That version had the lease ${lease}. The key will be deleted when that lease ends.`;
+		return `That version was attached to lease ${lease}. The key will be deleted when that lease ends.`;
 	}
 	return expires_at === undefined
 		? 'That version was permanent, so the key will no longer expire.'
-		: 'That version had a time to live. The key will be deleted at its original deadline.';
+		: 'That version had a time to live. The key will be deleted at its original expiry time.';
 }
 
 function expiryOptions(old: Entry, now: Entry | null): PutOptions {
@@ -32,12 +32,13 @@ function expiryOptions(old: Entry, now: Entry | null): PutOptions {
 }
 
 function failure(error: unknown): string {
-	if (isConflict(error)) return 'The key was modified concurrently and was left unchanged.';
+	if (isConflict(error))
+		return 'The key was modified concurrently. Review the latest version and try again.';
 	if (isUnknown(error)) {
 		return 'Outcome unknown: the key may have been restored. Check the key before you retry.';
 	}
 	if (error instanceof ApiError && error.code === 'lease_not_found') {
-		return 'The lease of that version has ended. Copy the old value, and edit or create the key.';
+		return 'The lease of that version has ended. To restore the value, copy it and save it to the key.';
 	}
 	return problemText(error, '').text;
 }
@@ -47,7 +48,7 @@ export async function restore(old: Entry, now: Entry | null, onchanged: () => vo
 	const { key } = old;
 	const name = keyLabel(key);
 	if (old.expires_at !== undefined && old.expires_at <= clock.now) {
-		const text = 'That version has expired. Copy the old value, and edit or create the key.';
+		const text = 'That version has expired. To restore the value, copy it and save it to the key.';
 		toasts.add({ tone: 'crit', title: `${name} was not restored`, text });
 		return;
 	}
@@ -61,7 +62,7 @@ export async function restore(old: Entry, now: Entry | null, onchanged: () => vo
 	try {
 		const { revision } = await putKey(key, old.value ?? new Uint8Array(), options);
 		const losesExpiry = !expires(old) && expires(now);
-		const text = `To version ${count(old.version)}${losesExpiry ? ', which does not expire' : ''}`;
+		const text = `Reverted to version ${count(old.version)}${losesExpiry ? ', which does not expire' : ''}`;
 		offerUndo({ title: `Restored ${name}`, text }, { key, revision }, onchanged);
 		onchanged();
 	} catch (error) {

@@ -56,6 +56,10 @@ async function undo({ key, revision }: Write, onundone: () => void): Promise<voi
 		onundone();
 	} catch (error) {
 		const action = { label: 'Retry', run: () => void undo({ key, revision }, onundone) };
-		toasts.add({ tone: 'crit', ...problemText(error, `The undo of ${name} failed`), action });
+		toasts.add({
+			tone: 'crit',
+			...problemText(error, `The change to ${name} could not be undone`),
+			action
+		});
 	}
 }

@@ -149,7 +149,9 @@
 	}
 
 	const prefixReason = $derived(readOnlyReason({ prefix }, list.past));
-	const readReason = $derived(list.permitted ? null : 'You may not read all keys with this prefix');
+	const readReason = $derived(
+		list.permitted ? null : 'You do not have permission to read all keys with this prefix'
+	);
 	const showsFind = $derived(
 		find !== null && (findText !== null || find.stage !== 'done' || find.matches.length > 0)
 	);
@@ -218,7 +220,7 @@
 		<FindResults {find} {openKey} {onopen} />
 	{:else if !list.permitted}
 		<div class="flex-1 overflow-y-auto">
-			<Empty icon={Database} title="You may read these keys">
+			<Empty icon={Database} title="You have access to these keys">
 				{#each session.readable as keys, at (at)}
 					<Button href={dataHref(keys)}
 						><span class="max-w-64"><KeyName bytes={'key' in keys ? keys.key : keys.prefix} /></span
@@ -235,8 +237,8 @@
 			</ErrorBanner>
 			{#if list.read === 'linearizable'}
 				<p class="mt-2 text-xs text-ink-2">
-					Local reads work without a leader: switch to Local above to read possibly stale data from
-					one node.
+					Local reads work without a leader. Select Local above to read from a single node, whose
+					data may be out of date.
 				</p>
 			{/if}
 		</div>
@@ -269,7 +271,11 @@
 		/>
 		{#if list.moreError !== null}
 			<div class="border-t border-line p-2">
-				<ErrorBanner error={list.moreError} what="More keys could not be read" tone="warn">
+				<ErrorBanner
+					error={list.moreError}
+					what="The next page of keys could not be loaded"
+					tone="warn"
+				>
 					{#snippet actions()}<Button size="sm" onclick={() => list.refresh(top())}>Refresh</Button
 						>{/snippet}
 				</ErrorBanner>

@@ -52,7 +52,7 @@
 		{:else if list.total.state === 'counting' && first !== undefined}
 			of … (counting)
 		{:else if list.total.state === 'unknown' && first !== undefined}
-			of unknown
+			(total unknown)
 		{/if}
 	</p>
 	<span class="hidden items-center gap-2 @3xl:flex" aria-hidden="true">
