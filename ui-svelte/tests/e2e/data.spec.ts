@@ -520,7 +520,7 @@ test('rows stay in place when they are selected and when other keys change', asy
 	expect(await watched.boundingBox()).toEqual(before);
 
 	await refresh.click();
-	await expect(where(page)).toContainText(/Rows 29–\d+\s+of 101/);
+	await expect(where(page)).toContainText(/Rows 27–\d+\s+of 101/);
 	expect(await watched.boundingBox()).toEqual(before);
 	await expect(list.locator('.virtual-active')).toContainText('0000035');
 });

@@ -20,7 +20,7 @@ test('a revoked lease passes its lock on @smoke', async ({ page, cluster }) => {
 	const waiters = row.getByRole('cell').last();
 	await expect(waiters).toHaveText(/[0-9a-f]{6}/);
 	const waiting = await waiters.innerText();
-	// On a phone the tables scroll, not the page.
+	// On a phone the page does not scroll sideways.
 	await page.setViewportSize({ width: 390, height: 844 });
 	await expect.poll(() => page.evaluate(() => document.documentElement.scrollWidth)).toBe(390);
 

@@ -13,7 +13,7 @@ async function revisionOf(cluster: Cluster): Promise<number> {
 /** Writes `count` keys, selects them all, and opens the dialog that deletes them. */
 async function select(page: Page, cluster: Cluster, prefix: string, count: number): Promise<void> {
 	for (let n = 0; n < count; n += 1) await cluster.put(`${prefix}${n}`, 'old');
-	await page.setViewportSize({ width: 1440, height: 900 + 36 * count });
+	await page.setViewportSize({ width: 1440, height: 900 + 40 * count });
 	await page.goto(`/data?prefix=${prefix}`);
 
 	const boxes = page.getByRole('checkbox', { name: /^Select / });

@@ -6,21 +6,13 @@
 		bytes: Uint8Array;
 		/** Whether it may take several lines. */
 		wrap?: boolean | undefined;
-		/** With `wrap`: the length beyond which the key is shortened. */
-		charactersMax?: number | undefined;
 		/** Without `wrap`: the most lines that it takes. A second one keeps similar keys apart. */
 		lines?: 1 | 2 | undefined;
 		/** The prefix of the list, which need not be repeated. */
 		prefix?: Uint8Array | undefined;
 	};
 
-	let {
-		bytes,
-		wrap = false,
-		charactersMax = LABEL_CHARACTERS_MAX,
-		lines = 1,
-		prefix
-	}: Props = $props();
+	let { bytes, wrap = false, lines = 1, prefix }: Props = $props();
 
 	/** Layout rounds widths to fractions of a pixel. */
 	const ROUNDING_PX = 0.5;
@@ -38,7 +30,7 @@
 		return Math.floor([...name].length * share);
 	});
 	const overflows = $derived([...name].length > columns);
-	const short = $derived(shorten(name, wrap ? charactersMax : lines * columns));
+	const short = $derived(shorten(name, wrap ? LABEL_CHARACTERS_MAX : lines * columns));
 	const isShortened = $derived(short !== name);
 	const whole = $derived(keyParts(name));
 	const shown = $derived(keyParts(short));

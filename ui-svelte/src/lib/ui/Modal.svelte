@@ -7,6 +7,8 @@
 	type Props = {
 		open: boolean;
 		title: string;
+		/** A formatted version of the title. */
+		heading?: Snippet | undefined;
 		description?: string | undefined;
 		/** A line above the title, on phones only. */
 		phoneCaption?: string | undefined;
@@ -19,6 +21,7 @@
 	let {
 		open = $bindable(),
 		title,
+		heading,
 		description,
 		phoneCaption,
 		look,
@@ -76,7 +79,7 @@
 						<p class="text-xs wrap-anywhere text-ink-3 sm:hidden">{phoneCaption}</p>
 					{/if}
 					<h2 id="{id}-title" class="text-lg font-semibold tracking-tight break-words">
-						{title}
+						{#if heading}{@render heading()}{:else}{title}{/if}
 					</h2>
 					{#if description}
 						<p id="{id}-text" class="mt-1 text-sm text-ink-2">{description}</p>

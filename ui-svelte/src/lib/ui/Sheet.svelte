@@ -6,6 +6,8 @@
 	type Props = {
 		open: boolean;
 		title: string;
+		/** A formatted version of the title. */
+		heading?: Snippet | undefined;
 		/** Whether it fills the window on tablets too. */
 		wide?: boolean | undefined;
 		description?: string | undefined;

@@ -28,6 +28,7 @@
 	import { OpenKey } from './editor/detail.svelte';
 	import { Draft } from './editor/draft.svelte';
 	import { drafts } from './editor/drafts';
+	import KeyTitle from './editor/KeyTitle.svelte';
 	import PastBanner from './history/PastBanner.svelte';
 	import type { DialogRequest } from './list/dialog-request';
 	import { Find } from './list/find.svelte';
@@ -288,7 +289,7 @@
 
 <div
 	data-full-width
-	class="flex flex-col gap-4 lg:h-[calc(100dvh-3.25rem-var(--banners))] lg:min-h-[30rem]"
+	class="flex h-[calc(100dvh-9rem-var(--banners))] min-h-[38rem] flex-col gap-4 lg:h-[calc(100dvh-3.25rem-var(--banners))] lg:min-h-[30rem]"
 >
 	<PageHeader title="Data">
 		{#snippet sub()}<ListStatus {list} />{/snippet}
@@ -360,6 +361,7 @@
 	{#if openKey !== null && !detailFits.current}
 		<!-- The sheet also closes when the window grows. Then the key stays open, beside the list. -->
 		<Sheet open wide title={keyLabel(openKey.key)} onclose={() => detailFits.current || close()}>
+			{#snippet heading()}{#if openKey}<KeyTitle key={openKey.key} />{/if}{/snippet}
 			{#key openKey}{@render detail(openKey, true)}{/key}
 		</Sheet>
 	{/if}

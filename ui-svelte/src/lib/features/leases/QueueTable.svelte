@@ -10,13 +10,16 @@
 	let { queues, leases }: { queues: readonly Queue[]; leases: readonly Lease[] } = $props();
 
 	const WAITERS_MAX = 3;
+	/** On a phone, each cell is a line of its own, labelled with the name of its column. */
+	const CELL =
+		'px-4 py-1 before:float-left before:-ml-24 before:font-sans before:text-xs/5 before:text-ink-3 max-sm:block max-sm:pl-28 max-sm:before:content-[attr(data-label)] sm:px-3';
 </script>
 
 <!-- A scrollable region must be focusable. -->
 <!-- svelte-ignore a11y_no_noninteractive_tabindex -->
 <div role="region" aria-label="Locks and elections" tabindex="0" class="overflow-x-auto">
-	<table class="w-full text-sm">
-		<thead class="text-xs text-ink-3">
+	<table class="w-full text-sm max-sm:block">
+		<thead class="text-xs text-ink-3 max-sm:sr-only">
 			<tr class="border-t border-line bg-inset/50">
 				<th scope="col" class="py-1.5 pr-3 pl-4 text-left font-medium">Name</th>
 				<th scope="col" class="px-3 text-left font-medium">Holder</th>
@@ -24,22 +27,23 @@
 				<th scope="col" class="px-3 pr-4 text-left font-medium">Waiters</th>
 			</tr>
 		</thead>
-		<tbody>
+		<tbody class="max-sm:block">
 			{#each queues as { name, candidates } (display(name).text)}
 				{@const [holder, ...waiters] = candidates}
-				<tr class="h-10 border-t border-line">
-					<th scope="row" class="max-w-60 pr-3 pl-4 text-left font-normal"
+				<tr class="border-t border-line max-sm:block max-sm:py-2 sm:h-10">
+					<th scope="row" class="pr-3 pl-4 text-left font-normal max-sm:block sm:max-w-60"
 						><KeyName bytes={name} lines={2} /></th
 					>
-					<td class="px-3"
+					<td data-label="Holder" class={CELL}
 						>{#if holder}{#key holder.token}<Candidate
 									{name}
 									candidate={holder}
 									{leases}
 								/>{/key}{/if}</td
 					>
-					<td class="px-3 text-right num">{count(holder?.token)}</td>
-					<td class="px-3 py-1.5 pr-4">
+					<td data-label="Fencing token" class="{CELL} num sm:text-right">{count(holder?.token)}</td
+					>
+					<td data-label="Waiters" class={CELL}>
 						{#each waiters.slice(0, WAITERS_MAX) as candidate (candidate.token)}<Candidate
 								{name}
 								{candidate}

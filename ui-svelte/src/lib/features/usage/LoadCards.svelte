@@ -41,7 +41,7 @@
 	});
 </script>
 
-<div class="grid items-start gap-4 xl:grid-cols-3">
+<div class="grid gap-4 xl:grid-cols-3">
 	{#each KINDS as [kind, name] (kind)}
 		<Card
 			flush

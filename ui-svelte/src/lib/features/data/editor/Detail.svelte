@@ -11,7 +11,6 @@
 	import { count } from '$lib/format/count';
 	import { asText, display } from '$lib/format/key';
 	import { curlOf, fileName } from '$lib/keys/download';
-	import KeyName from '$lib/keys/KeyName.svelte';
 	import { readOnlyReason } from '$lib/keys/read-only';
 	import { watchHref } from '$lib/keys/url';
 	import Banner from '$lib/ui/Banner.svelte';
@@ -28,6 +27,7 @@
 	import { PREVIEW_BYTES, type OpenKey } from './detail.svelte';
 	import DetailHead from './DetailHead.svelte';
 	import type { Draft } from './draft.svelte';
+	import KeyTitle from './KeyTitle.svelte';
 
 	type Props = {
 		open: OpenKey;
@@ -50,8 +50,6 @@
 
 	let props: Props = $props();
 
-	/** Keys can be several KiB long, which would leave no room for the value. */
-	const TITLE_CHARACTERS_MAX = 200;
 	const LABELS = { json: 'JSON', text: 'Text', strings: 'Strings', hex: 'Hex', history: 'History' };
 
 	const open = $derived(props.open);
@@ -96,9 +94,7 @@
 	<div class={`border-b border-line ${props.bare ? 'px-5 pt-2 pb-3' : 'px-4 py-3'}`}>
 		{#if !props.bare}
 			<div class="mb-1 flex items-start gap-1">
-				<h2 class="min-w-0 flex-1 pt-0.5 text-base font-semibold">
-					<KeyName bytes={open.key} wrap charactersMax={TITLE_CHARACTERS_MAX} />
-				</h2>
+				<h2 class="min-w-0 flex-1"><KeyTitle key={open.key} /></h2>
 				<Copy text={name.text} label="Copy key" />
 				<IconButton icon={X} label="Close" onclick={props.onclose} />
 			</div>

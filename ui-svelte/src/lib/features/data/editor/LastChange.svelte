@@ -19,11 +19,9 @@
 <p class="mb-1 min-h-4 text-xs text-ink-2" data-testid="last-change">
 	{#await version then found}
 		{#if found?.time}
-			Changed <Age at={found.time} /> ago
+			Changed <Age at={found.time} class="font-sans!" /> ago
 			{#if found.user}by <b class="font-medium wrap-anywhere text-ink">{found.user}</b>{/if}
-			<span class="whitespace-nowrap text-ink-3"
-				>· <span class="num">{dateTime(found.time)}</span></span
-			>
+			<span class="whitespace-nowrap text-ink-3">({dateTime(found.time)})</span>
 		{:else}
 			The time of the last change is not available.
 		{/if}

@@ -107,7 +107,7 @@
 		</div>
 		<div>
 			<p class="mb-1 text-sm font-medium">Value</p>
-			<div class="h-64 overflow-hidden rounded-ctl border border-line sm:h-[min(24rem,45dvh)]">
+			<div class="h-64 overflow-hidden rounded-ctl border border-line sm:h-72">
 				{#key draft}<ValueEditor key={key ?? start} {draft} onsave={checkAndSave} />{/key}
 			</div>
 		</div>

@@ -48,7 +48,7 @@
 	<div class="min-h-0 flex-1">
 		<VirtualList
 			items={find.matches}
-			rowHeight={36}
+			rowHeight={40}
 			key={(entry) => keyId(entry.key)}
 			label="Matching keys"
 			{onopen}

@@ -31,7 +31,7 @@
 	let { list, selection, openKey, seen = $bindable(), onopen, onedit, ondelete }: Props = $props();
 
 	const GRID =
-		'grid grid-cols-[1rem_minmax(0,1fr)_auto] @xl:grid-cols-[1rem_minmax(0,var(--keys))_minmax(0,var(--values))_4rem_3.5rem] items-center gap-x-3 px-3';
+		'grid grid-cols-[1rem_minmax(0,1fr)] @xl:grid-cols-[1rem_minmax(0,var(--keys))_minmax(0,var(--values))_4rem_3.5rem] items-center gap-x-3 px-3';
 	const coarse = new MediaQuery('pointer: coarse');
 
 	let keyHeader: HTMLElement;
@@ -123,7 +123,7 @@
 			widthAt={shareAt}
 			class="absolute inset-y-0 -left-3 after:h-full"
 		/><span aria-hidden="true">Value</span></span
-	><span class="text-right" aria-hidden="true">Size</span><span
+	><span class="text-right @max-xl:hidden" aria-hidden="true">Size</span><span
 		class="text-right @max-xl:hidden"
 		aria-hidden="true">Version</span
 	>
@@ -139,7 +139,7 @@
 		bind:active={() => active, activate}
 		bind:seen
 		items={list.rows}
-		rowHeight={coarse.current ? 44 : 36}
+		rowHeight={coarse.current ? 44 : 40}
 		key={(entry) => keyId(entry.key)}
 		label="Keys"
 		endless
@@ -188,7 +188,7 @@
 				<span class="truncate num whitespace-pre text-ink-2 @max-xl:hidden"
 					>{valuePreview(entry)}</span
 				>
-				<span class="text-right num text-ink-2">{bytes(entry.size)}</span>
+				<span class="text-right num text-ink-2 @max-xl:hidden">{bytes(entry.size)}</span>
 				<span class="text-right num text-ink-2 @max-xl:hidden"
 					><span class="sr-only">version </span>{count(entry.version)}</span
 				>

@@ -179,10 +179,7 @@
 	]);
 </script>
 
-<section
-	class="@container flex h-[70dvh] min-h-0 min-w-0 flex-col overflow-hidden card lg:h-auto"
-	aria-label="Keys"
->
+<section class="@container flex min-h-0 min-w-0 flex-col overflow-hidden card" aria-label="Keys">
 	<div class="flex items-center gap-2 border-b border-line p-2.5">
 		{@render children?.()}
 		<div class="relative min-w-0 flex-1">
@@ -191,7 +188,7 @@
 				icon={Search}
 				bind:value={typed}
 				mono
-				placeholder={inside ? 'Part of a key name' : 'Prefix, key, or part of a name'}
+				placeholder={inside ? 'Part of a name' : 'Search keys'}
 				aria-label={inside ? 'Part of a key name' : 'Prefix or exact key'}
 				autocomplete="off"
 				autocapitalize="off"
