@@ -41,6 +41,24 @@ test('invalid YAML is saved only after a confirmation', async ({ page, cluster }
 	await expect.poll(() => cluster.get('syntax/long')).toBe(invalid);
 });
 
+test('a long value keeps its scroll position when it is edited and saved', async ({
+	page,
+	cluster
+}) => {
+	await cluster.put('scrolled', Array.from({ length: 200 }, (_, n) => `line ${n}\n`).join(''));
+	await page.goto('/data?key=scrolled');
+	await page.locator('.cm-scroller').evaluate((element) => element.scrollTo(0, 2_800));
+	const viewer = page.getByRole('textbox', { name: 'Stored value' });
+	await expect(viewer.getByText('line 150')).toBeInViewport();
+
+	await click(page, 'Edit');
+	await expect(editor(page).getByText('line 150')).toBeInViewport();
+
+	await click(page, 'Save');
+	await expect(detail(page).locator('dl')).toContainText(/Version\s*2/);
+	await expect(viewer.getByText('line 150')).toBeInViewport();
+});
+
 test('typing never splits a CRLF', async ({ page, cluster }) => {
 	for (const { before, keys, after } of [
 		{ before: 'a=1\r\nb=2\r\n', keys: 'End 9 Enter c', after: 'a=19\r\nc\r\nb=2\r\n' },

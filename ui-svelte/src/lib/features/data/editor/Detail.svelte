@@ -149,7 +149,7 @@
 			{#if form === 'history'}
 				{#key opened.entry.mod_revision}{@render versions()}{/key}
 			{:else}
-				<ValueView key={open.key} value={opened.value} {form} />
+				<ValueView key={open.key} value={opened.value} {form} bind:topLine={open.topLine} />
 			{/if}
 		</div>
 		{#if !opened.whole && form !== 'history'}

@@ -51,7 +51,7 @@
 </script>
 
 <div class="min-h-28 flex-1">
-	<ValueEditor key={open.key} {draft} focus onsave={checkAndSave} />
+	<ValueEditor key={open.key} {draft} focus bind:topLine={open.topLine} onsave={checkAndSave} />
 </div>
 <!-- Shrinks and scrolls, so that the buttons below stay in view. -->
 <div class="min-h-0 space-y-3 overflow-y-auto px-3 has-[*]:pt-3">

@@ -9,9 +9,15 @@
 	import { jsonError } from '../value/json';
 	import type { Draft, DraftMode } from './draft.svelte';
 
-	type Props = { key: Uint8Array; draft: Draft; focus?: boolean | undefined; onsave: () => void };
+	type Props = {
+		key: Uint8Array;
+		draft: Draft;
+		topLine?: number;
+		focus?: boolean | undefined;
+		onsave: () => void;
+	};
 
-	let { key, draft, focus = false, onsave }: Props = $props();
+	let { key, draft, focus = false, topLine = $bindable(1), onsave }: Props = $props();
 
 	const OPTIONS: { value: DraftMode; label: string }[] = [
 		{ value: 'text', label: 'Text' },
@@ -105,6 +111,7 @@
 				<Editor
 					bind:this={editor}
 					bind:text={draft.text}
+					bind:topLine
 					label={draft.mode === 'hex' ? 'Value, hexadecimal' : 'Value'}
 					{syntax}
 					errorAt={(invalid ?? saveError)?.at ?? null}

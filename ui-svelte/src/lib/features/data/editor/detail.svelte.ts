@@ -43,6 +43,8 @@ export class OpenKey {
 	source = $state.raw<Source | null>(null);
 	error = $state.raw<unknown>(null);
 	changed = $state.raw<Changed | null>(null);
+	/** The first visible line of the value, which the viewer and the editor share. */
+	topLine = $state(1);
 	/** Resolves when the latest read has ended, successful or not. */
 	loaded: Promise<void> = Promise.resolve();
 	#request = new AbortController();

@@ -8,6 +8,8 @@
 	type Props = {
 		text: string;
 		label: string;
+		/** The first visible line. The editor opens there, and updates it as the user scrolls. */
+		topLine: number;
 		syntax: Syntax | null;
 		readonly?: boolean | undefined;
 		/** The offset of an error to mark. */
@@ -19,6 +21,7 @@
 
 	let {
 		text = $bindable(),
+		topLine = $bindable(),
 		label,
 		syntax,
 		readonly = false,
@@ -37,7 +40,8 @@
 			({ edit }) => {
 				if (gone) return;
 				const onchange = (changed: string) => (text = changed);
-				editor = edit({ parent, text, readonly, label, onchange, onsave });
+				const onscroll = (line: number) => (topLine = line);
+				editor = edit({ parent, text, topLine, readonly, label, onchange, onscroll, onsave });
 				if (focus) editor.focus();
 			},
 			() => (plain = true)

@@ -26,9 +26,9 @@
 	import { toLf, usesCrlf } from './line-endings';
 	import { guessSyntax, syntaxOfKey } from './syntax';
 
-	type Props = { key: Uint8Array; value: Uint8Array; form: Form };
+	type Props = { key: Uint8Array; value: Uint8Array; form: Form; topLine?: number };
 
-	let { key, value, form }: Props = $props();
+	let { key, value, form, topLine = $bindable(1) }: Props = $props();
 
 	/** The width that a full row of the hex dump needs. */
 	const HEX_ROW_PX = 580;
@@ -74,6 +74,6 @@
 	{:else if text === ''}
 		<p class="p-4 text-sm text-ink-3">The value contains no readable strings.</p>
 	{:else}
-		<Editor {text} {syntax} label="Stored value" readonly />
+		<Editor bind:topLine {text} {syntax} label="Stored value" readonly />
 	{/if}
 </div>

@@ -18,6 +18,8 @@ export interface EditorOptions {
 	readonly text: string;
 	readonly readonly: boolean;
 	readonly label: string;
+	readonly topLine: number;
+	readonly onscroll: (topLine: number) => void;
 	readonly onchange: (text: string) => void;
 	readonly onsave: () => void;
 }
@@ -76,6 +78,19 @@ async function search(view: EditorView): Promise<void> {
 	found?.search(view);
 }
 
+function topLineOf(view: EditorView): number {
+	return view.state.doc.lineAt(view.lineBlockAtHeight(view.scrollDOM.scrollTop).from).number;
+}
+
+function scrollToLine(view: EditorView, line: number): void {
+	const { doc } = view.state;
+	const anchor = doc.line(Math.min(line, doc.lines)).from;
+	view.dispatch({
+		selection: { anchor },
+		effects: EditorView.scrollIntoView(anchor, { y: 'start' })
+	});
+}
+
 /** Creates an editor in `parent`. */
 export function edit(options: EditorOptions): TextEditor {
 	const { parent, text, label, onchange, onsave } = options;
@@ -109,6 +124,7 @@ export function edit(options: EditorOptions): TextEditor {
 					}
 				}
 			]),
+			EditorView.domEventObservers({ scroll: (_, view) => options.onscroll(topLineOf(view)) }),
 			EditorView.updateListener.of((update) => {
 				if (!update.docChanged) return;
 				current = update.state.doc.toString();
@@ -116,11 +132,17 @@ export function edit(options: EditorOptions): TextEditor {
 			})
 		]
 	});
+	if (options.topLine > 1) scrollToLine(view, options.topLine);
+
 	return {
 		focus: () => view.focus(),
 		setText(wanted) {
 			if (wanted === current) return;
+
+			// Replacing the whole text loses the scroll position.
+			const line = topLineOf(view);
 			view.dispatch({ changes: { from: 0, to: view.state.doc.length, insert: wanted } });
+			if (line > 1) scrollToLine(view, line);
 		},
 		async setSyntax(syntax) {
 			latestSyntax = syntax;
