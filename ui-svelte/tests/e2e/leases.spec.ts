@@ -12,7 +12,7 @@ test('a revoked lease passes its lock on @smoke', async ({ page, cluster }) => {
 	const lock = (wait: number) =>
 		cluster.json<Lock>('POST', '/v1/locks/jobs%2Fnightly', { ttl: 600, wait });
 	const first = await lock(0);
-	const second = lock(9);
+	const second = lock(50);
 	await page.goto('/leases');
 	const locks = page.getByRole('region', { name: 'Locks and elections' });
 	const row = locks.getByRole('row', { name: /jobs\/\s?nightly/ });
