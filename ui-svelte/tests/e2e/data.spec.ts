@@ -345,7 +345,7 @@ test('a delete in batches spares locks and newly created keys', async ({
 	await page.getByRole('menuitem', { name: /Delete all/ }).click();
 	const dialog = page.getByRole('dialog');
 	await dialog.getByLabel('Type spared/ to confirm').fill('spared/');
-	await expect(dialog).toContainText('Up to 5,001 keys will be deleted');
+	await expect(dialog).toContainText('5,000 keys will be deleted');
 	await cluster.put(between, 'new');
 	await dialog.getByRole('button', { name: 'Delete keys' }).click();
 

@@ -38,6 +38,8 @@ export interface PageQuery extends Range, ReadOptions {
 	cursor?: string | undefined;
 	reverse?: boolean | undefined;
 	keysOnly?: boolean | undefined;
+	/** Skips the keys of locks and elections, as a range delete does. */
+	skipLocks?: boolean | undefined;
 	/** The most bytes of each value to return. */
 	preview?: number | undefined;
 }
@@ -150,7 +152,8 @@ function pageQuery(query: PageQuery) {
 	const { limit, cursor, reverse, preview, consistency, revision, node } = query;
 	const flags = {
 		reverse: reverse === true ? true : undefined,
-		keys_only: query.keysOnly === true ? true : undefined
+		keys_only: query.keysOnly === true ? true : undefined,
+		skip_locks: query.skipLocks === true ? true : undefined
 	};
 	const rest = { limit, cursor, preview, consistency, revision, node };
 	return { ...rangeQuery(query), ...rest, ...flags };
@@ -189,7 +192,7 @@ export interface Count {
 }
 
 export async function countKeys(
-	query: Range & ReadOptions = {},
+	query: Range & ReadOptions & Pick<PageQuery, 'skipLocks'> = {},
 	signal?: AbortSignal
 ): Promise<Count> {
 	const params = { ...pageQuery(query), count_only: true };
@@ -205,7 +208,7 @@ export interface ExportedLines {
 
 /** Streams all keys of a range, as of one revision. */
 export async function exportLines(
-	query: Range & ReadOptions & Pick<PageQuery, 'keysOnly'>,
+	query: Range & ReadOptions & Pick<PageQuery, 'keysOnly' | 'skipLocks'>,
 	signal: AbortSignal
 ): Promise<ExportedLines> {
 	const headers = { accept: 'application/x-ndjson' };

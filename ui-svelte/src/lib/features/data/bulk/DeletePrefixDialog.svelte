@@ -66,7 +66,7 @@
 					{#if job.count === null}
 						Counting keys…
 					{:else}
-						Up to <b class="num font-semibold">{plural(job.count, 'key')}</b>
+						<b class="num font-semibold">{plural(job.count, 'key')}</b>
 						{prefix.length === 0 ? 'in the whole store' : ''} will be deleted. Keys that belong to a lock
 						or an election are skipped.
 					{/if}
@@ -95,8 +95,7 @@
 							: ` at revision ${count(job.deletedAt)}`}.
 						{#if job.left !== null && job.left > 0}
 							{plural(job.left, 'key')}
-							{job.left === 1 ? 'remains' : 'remain'}, because lock keys and newly created keys are
-							not deleted.
+							{job.left === 1 ? 'remains' : 'remain'}, because newly created keys are not deleted.
 						{/if}
 					</p>
 				{:else if finished && job.left !== null}

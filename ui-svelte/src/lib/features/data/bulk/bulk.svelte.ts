@@ -104,7 +104,7 @@ function isTemporary(error: unknown): error is ApiError {
 /** Deletes the keys with a prefix, except lock keys: atomically, or else in batches. */
 export class PrefixDelete {
 	readonly batches = new Batches();
-	/** The number of keys, including lock keys; null: not counted yet. */
+	/** The number of keys; null: not counted yet. */
 	count = $state<number | null>(null);
 	countError = $state.raw<unknown>(null);
 	/** The number of keys that remain at the end; null: unknown. */
@@ -118,7 +118,7 @@ export class PrefixDelete {
 
 	async loadCount(): Promise<void> {
 		try {
-			const { count, revision } = await countKeys({ prefix: this.prefix });
+			const { count, revision } = await countKeys({ prefix: this.prefix, skipLocks: true });
 			this.count = count;
 			this.#revision = revision;
 		} catch (error) {
@@ -136,7 +136,7 @@ export class PrefixDelete {
 				if (!needsBatches) throw error;
 				await this.#deleteInBatches();
 			}
-			this.left = (await countKeys({ prefix: this.prefix })).count;
+			this.left = (await countKeys({ prefix: this.prefix, skipLocks: true })).count;
 		});
 	}
 
@@ -155,12 +155,15 @@ export class PrefixDelete {
 
 		// Each page is read at the latest revision. A cursor would fail once its own is compacted.
 		while (!this.batches.cancelled) {
-			const page = await getPage({ start, end, limit: BATCH_KEYS, keysOnly: true });
+			const page = await getPage({
+				start,
+				end,
+				limit: BATCH_KEYS,
+				keysOnly: true,
+				skipLocks: true
+			});
 			const counted = (this.#revision ??= page.revision);
-
-			// These keys are deleted by name, so the server would not skip the lock keys among them.
-			const data = page.items.filter((entry) => !entry.queue);
-			await this.#deleteKeys(data.filter((entry) => entry.create_revision <= counted));
+			await this.#deleteKeys(page.items.filter((entry) => entry.create_revision <= counted));
 
 			const last = page.items.at(-1);
 			if (last === undefined || page.next === null) return;

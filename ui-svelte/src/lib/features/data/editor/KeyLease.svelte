@@ -46,8 +46,8 @@
 	<div class="mt-2">
 		<Banner tone="warn" inline title="Part of a lock or an election">
 			A client holds or is waiting for <span class="num break-all">{keyLabel(queue)}</span>.
-			Deleting this key ends the client's lease. If the client holds the lock, the next waiter
-			acquires it while the client may still be working.
+			Deleting this key removes the client from the queue. If the client holds the lock, the next
+			waiter acquires it while the client may still be working.
 		</Banner>
 	</div>
 {/if}
