@@ -4,9 +4,10 @@
 use super::json::parse_object;
 use super::kv::{self, Envelope};
 use super::problem::ProblemDocument;
+use super::range::RangeRequest;
 use super::strict::{Convert, Strict, bounded_list};
 use super::text::{Encoding, Text, decode, encode};
-use super::txn::{KeyRequest, OpRequest, PutOp, PutOpRequest, RangeRequest, TxnAnswer, TxnRequest};
+use super::txn::{KeyRequest, OpRequest, PutOp, PutOpRequest, TxnAnswer, TxnRequest};
 use crate::error::Error;
 use crate::store::{
     Deleted, DeletedRange, IdempotencyKey, ReadConsistency, Write, WriteResult, Written,

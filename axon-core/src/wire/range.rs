@@ -1,11 +1,65 @@
 //! Ranges of keys in requests: a `prefix`, or the keys from `start` to before `end`.
 
+use super::json::present;
+use super::strict::Convert;
+use super::text::{EncodedBounds, Encoding, decode, encode_bounds};
 use crate::types::KeyRange;
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::ops::Bound;
+use utoipa::ToSchema;
 
 /// The lowest key.
 const FIRST: Bytes = Bytes::from_static(&[0]);
+
+/// The keys that begin with `prefix`, or those from `start` to before `end`.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RangeRequest {
+    /// The common prefix of the keys.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    prefix: Option<String>,
+    /// The first key.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    start: Option<String>,
+    /// The end of the range, which is not part of it.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    end: Option<String>,
+    /// The encoding of `prefix`, `start` and `end`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_encoding: Option<Encoding>,
+}
+
+impl Convert for RangeRequest {
+    type Output = KeyRange;
+
+    fn convert(self) -> Result<KeyRange, String> {
+        let encoding = self.key_encoding;
+        let decoded = |name, text: Option<String>| {
+            text.map(|text| decode(name, Cow::Owned(text), encoding)).transpose()
+        };
+        let prefix = decoded("prefix", self.prefix)?;
+        let start = decoded("start", self.start)?;
+        let end = decoded("end", self.end)?;
+
+        let range = range(prefix, start, end).map_err(|(_, reason)| reason)?;
+        if range == KeyRange::all() {
+            let reason = "a transaction cannot delete every key; use DELETE /v1/kv?confirm=all";
+            return Err(reason.into());
+        }
+        Ok(range)
+    }
+
+    fn of(range: &KeyRange) -> Self {
+        let (start, end) = bounds(range);
+        let EncodedBounds { start, end, encoding } = encode_bounds(&start, &end);
+        Self { prefix: None, start: Some(start), end: Some(end), key_encoding: encoding }
+    }
+}
 
 /// Returns the range of keys that begin with `prefix`, or of those from `start` to before `end`. A
 /// missing or empty bound is no limit.

@@ -5,18 +5,17 @@
 //! item more than a transaction may have, which is enough for the store to reject it. So a body of
 //! brackets does not need a hundred times its size in memory.
 
-use super::json::{Abridging, describe, present};
+use super::json::{Abridging, describe};
 use super::kv::{Envelope, key_lease};
-use super::range::{self, bounds, exclusive_end};
+use super::range::{RangeRequest, exclusive_end};
 use super::strict::{Convert, Strict, bounded_list};
-use super::text::{EncodedBounds, Encoding, decode, encode, encode_bounds};
+use super::text::{Encoding, decode, encode, encode_bounds};
 use crate::store::{OpResult, TxnResult};
 use crate::txn::{Compare, Expiry, Op, Relation, Target, Txn};
-use crate::types::{KeyRange, LeaseId, Revision};
+use crate::types::{LeaseId, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_path_to_error::{Path, Segment};
-use std::borrow::Cow;
 use std::ops::{Bound, Not};
 use utoipa::ToSchema;
 use utoipa::openapi::Ref;
@@ -484,54 +483,6 @@ impl Convert for AddRequest {
     fn of((key, amount): &Self::Output) -> Self {
         let (key, key_encoding) = encode(key);
         Self { key, key_encoding, amount: *amount }
-    }
-}
-
-/// The keys that begin with `prefix`, or those from `start` to before `end`.
-#[derive(Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct RangeRequest {
-    /// The common prefix of the keys.
-    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    prefix: Option<String>,
-    /// The first key.
-    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    start: Option<String>,
-    /// The end of the range, which is not part of it.
-    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    end: Option<String>,
-    /// The encoding of `prefix`, `start` and `end`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_encoding: Option<Encoding>,
-}
-
-impl Convert for RangeRequest {
-    type Output = KeyRange;
-
-    fn convert(self) -> Result<KeyRange, String> {
-        let encoding = self.key_encoding;
-        let decoded = |name, text: Option<String>| {
-            text.map(|text| decode(name, Cow::Owned(text), encoding)).transpose()
-        };
-        let prefix = decoded("prefix", self.prefix)?;
-        let start = decoded("start", self.start)?;
-        let end = decoded("end", self.end)?;
-
-        let range = range::range(prefix, start, end).map_err(|(_, reason)| reason)?;
-        if range == KeyRange::all() {
-            let reason = "a transaction cannot delete every key; use DELETE /v1/kv?confirm=all";
-            return Err(reason.into());
-        }
-        Ok(range)
-    }
-
-    fn of(range: &KeyRange) -> Self {
-        let (start, end) = bounds(range);
-        let EncodedBounds { start, end, encoding } = encode_bounds(&start, &end);
-        Self { prefix: None, start: Some(start), end: Some(end), key_encoding: encoding }
     }
 }
 
