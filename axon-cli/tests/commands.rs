@@ -236,6 +236,7 @@ async fn bulk_commands_leave_locks_alone() {
         assert!(lock.txn().commit().await.unwrap().succeeded, "{command}");
         assert_eq!(store.lock_queue("stage/job").await.unwrap(), [], "{command}");
     }
+    shell.expect("axon export --prefix prod/job/", 3, "no keys").await;
     shell.expect("axon rm -r prod/job/ -y", 3, "to break a lock").await;
     shell.expect(&format!("axon mv prod/job/{} x", lock.lease().id()), 2, "is a lock key").await;
 }

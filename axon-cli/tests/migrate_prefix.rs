@@ -68,7 +68,10 @@ async fn copies(from: SocketAddr) {
     put(&mut client, "key5", "changed", 0).await;
     call(&mut client, "kv/deleterange", &json!({"key": encoded("key6")})).await;
     import("''", 4, "key key6 exists in Axon").await;
+    let held = to.cluster.store().lock("job").await.unwrap();
     import("'' --delete", 0, "done").await;
+    assert!(held.txn().commit().await.unwrap().succeeded, "Axon's own locks stay");
+    held.release().await.unwrap();
     let mut expected = pairs(from).await;
     expected.retain(|pair| pair[0] != encoded("lock"));
     assert!(pairs(to.address).await == expected, "the copy has no lock");

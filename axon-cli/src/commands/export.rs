@@ -69,6 +69,11 @@ impl ExportArgs {
             bar.inc(1);
             exported += 1;
         }
+
+        // The count included lock keys.
+        if exported == 0 {
+            return Err(self.scope.absent());
+        }
         file.finish()?;
         drop(bar);
 

@@ -36,7 +36,7 @@ pub struct Prefix {
     /// Delete keys that exist only in Axon, instead of reporting an error
     #[arg(long)]
     delete: bool,
-    /// Also copy keys that have a lease. The copies never expire
+    /// Also copy keys that have a lease, except for lock keys. The copies never expire
     #[arg(long)]
     leased: bool,
     #[command(flatten)]
@@ -46,7 +46,7 @@ pub struct Prefix {
 impl Prefix {
     pub async fn run(&self, etcd: &Etcd, axon: &Axon) -> Result {
         let count = etcd.count_range(prefix_request(&self.keys, None)).await?;
-        let existing = axon.store.prefix(&self.keys).count().await?.count;
+        let existing = axon.store.prefix(&self.keys).skip_locks().count().await?.count;
 
         let fate = if self.delete { "overwrite or delete" } else { "overwrite" };
         let action =
@@ -129,7 +129,8 @@ impl PrefixImport<'_> {
         let prefix = &self.options.keys;
         let revision = self.etcd.revision().await?;
         let mut source = self.etcd.scan(prefix, revision);
-        let mut target = self.axon.store.prefix(prefix).stream().await.map_err(Failure::from)?;
+        let mut target =
+            self.axon.store.prefix(prefix).skip_locks().stream().await.map_err(Failure::from)?;
 
         // Both sides are in key order, so each round takes the smallest key from either or both.
         let mut next_in_etcd = self.next_wanted(&mut source).await?;
@@ -162,6 +163,10 @@ impl PrefixImport<'_> {
     /// Returns the next key of `source` that is not left out because of its lease.
     async fn next_wanted(&mut self, source: &mut EtcdScan<'_>) -> Result<Option<KeyValue>, Status> {
         while let Some(found) = source.next().await? {
+            if found.is_lock_key() {
+                continue;
+            }
+
             self.with_lease += u64::from(found.lease.is_some());
             if found.lease.is_none() || self.options.leased {
                 return Ok(Some(found));
