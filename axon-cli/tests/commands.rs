@@ -88,6 +88,7 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     (r#"VISUAL='printf "a: &x 1\nb: *x\n---\nc: 2" >' axon edit e.yml"#, 0, "stored"),
     ("TMPDIR=. axon edit e.toml", 2, "not valid TOML"),
     ("axon put e {} && TMPDIR=. axon edit e", 2, "not valid JSON"),
+    (r#"VISUAL='printf "\r\n" >>' axon edit e"#, 0, "unchanged"),
     ("axon edit e --no-check && axon get e", 0, "{}edited"),
     ("axon config set name prod && axon rm --prefix k", 2, r#"1 key in cluster "prod" at"#),
     ("axon user rm bob", 2, "permanently delete user bob in"),

@@ -52,6 +52,7 @@ impl EditArgs {
             let mut new = terminal::read(file.path())?;
             if new.ends_with(b"\n") && !old.ends_with(b"\n") {
                 new.pop();
+                new.pop_if(|last| *last == b'\r' && !old.ends_with(b"\r"));
             }
             if new == old {
                 file.disable_cleanup(false);
