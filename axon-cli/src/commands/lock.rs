@@ -121,7 +121,7 @@ struct JobArgs {
     /// How long others have to wait if this machine fails
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = values::duration)]
     ttl: Duration,
-    /// Give up and exit with code 4 after this long. Use 0 to fail immediately
+    /// Give up and exit with code 4 after this long. Use 0 to try once without waiting
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     wait: Option<Duration>,
     /// The command and its arguments

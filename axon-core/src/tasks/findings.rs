@@ -62,8 +62,8 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             meaning: "An address in `members` or `join` belongs to another cluster.",
             remedy: "keep the cluster that has the correct data: stop the other clusters' nodes, \
                      move their directories aside, and restart them with `members` listing a node \
-                     of the cluster you are keeping. Alternatively, remove their addresses from \
-                     the list",
+                     of the cluster you are keeping. Alternatively, remove the other clusters' \
+                     addresses from the list",
         },
         ReplicaCheck::Cluster(|facts| facts.replica.other_clusters()),
     ),
