@@ -24,7 +24,8 @@ test('JSON, YAML and TOML are highlighted, and binary values show their strings'
 	await expect(detail(page).locator('.cm-line')).toHaveText(['nginx', 'default']);
 });
 
-test('invalid YAML is saved only after a confirmation', async ({ page, cluster }) => {
+test('invalid YAML is saved only after a confirmation', async ({ page, cluster, checks }) => {
+	checks.expectStatus(412, /^\/v1\/kv\//);
 	const valid = Array.from({ length: 200 }, (_, n) => `key${n}: 1\n`).join('');
 	const invalid = `twice: 1\ntwice: 2\n${valid}`;
 	await cluster.put('syntax/long', valid);
@@ -36,6 +37,13 @@ test('invalid YAML is saved only after a confirmation', async ({ page, cluster }
 	await expect(detail(page).getByRole('alert')).toContainText(/not valid YAML\s*Line 2/);
 	await expect(page.locator('.cm-syntax-error')).toBeInViewport();
 	expect(await cluster.get('syntax/long')).toBe(valid);
+
+	// Overwriting a conflict asks too.
+	await cluster.put('syntax/long', 'theirs: 1');
+	await click(page, 'Save anyway');
+	await click(page, 'Overwrite version 2');
+	await expect(detail(page).getByRole('alert')).toHaveText([/not valid YAML/]);
+	expect(await cluster.get('syntax/long')).toBe('theirs: 1');
 
 	await click(page, 'Save anyway');
 	await expect.poll(() => cluster.get('syntax/long')).toBe(invalid);

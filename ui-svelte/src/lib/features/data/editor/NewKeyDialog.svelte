@@ -65,13 +65,13 @@
 
 	async function checkAndSave() {
 		touched = true;
+		draft.base = null;
 		const isValid = key !== null && (await draft.checkSyntax(key));
 		if (isValid && open) save();
 	}
 
 	function save() {
 		if (reason !== null || key === null || draft.saving.state === 'saving') return;
-		draft.base = null;
 		void finish(draft.save(key), key);
 	}
 </script>

@@ -241,10 +241,11 @@ export class Draft {
 		return this.#send(key);
 	}
 
-	/** Overwrites the conflicting version. */
-	overwrite(key: Bytes, current: Current): Promise<number | null> {
+	/** Overwrites the conflicting version, unless the syntax check asks the user first. */
+	async overwrite(key: Bytes, current: Current): Promise<number | null> {
 		this.base = current?.modRevision ?? null;
-		return this.save(key);
+		this.saving = { state: 'editing' };
+		return (await this.checkSyntax(key)) ? this.save(key) : null;
 	}
 
 	/** Retries the last save with the same request. */
