@@ -11,6 +11,7 @@ import {
 } from '@codemirror/view';
 import { common, loadLanguage } from './codemirror-base';
 import { keepCrlfTogether } from './codemirror-crlf';
+import { toLf } from './line-endings';
 import type { Syntax } from './syntax';
 
 export interface EditorOptions {
@@ -68,6 +69,11 @@ const editing = [
 	history(),
 	bracketMatching(),
 	keepCrlfTogether,
+	// A Windows clipboard has CRLF, which would give an LF value mixed line endings.
+	EditorView.clipboardInputFilter.of((text, { doc }) => {
+		const usesLf = doc.lines > 1 && !doc.toString().includes('\r');
+		return usesLf ? toLf(text) : text;
+	}),
 	// Tab is not bound: it moves the focus out of the editor, as in any field.
 	keymap.of([...defaultKeymap, ...historyKeymap])
 ];
