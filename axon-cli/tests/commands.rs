@@ -89,6 +89,8 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ("TMPDIR=. axon edit e.toml", 2, "not valid TOML"),
     ("axon put e {} && TMPDIR=. axon edit e", 2, "not valid JSON"),
     (r#"VISUAL='printf "\r\n" >>' axon edit e"#, 0, "unchanged"),
+    ("axon put e.yml 'a: ['", 0, "warning: the value is not valid YAML"),
+    ("echo v | axon put e", 2, "- to read standard input"),
     ("axon edit e --no-check && axon get e", 0, "{}edited"),
     ("axon config set name prod && axon rm --prefix k", 2, r#"1 key in cluster "prod" at"#),
     ("axon user rm bob", 2, "permanently delete user bob in"),

@@ -1,14 +1,13 @@
 //! `edit`: opens a value in an editor, and checks its syntax before saving it.
 
 use super::keys::report_put;
+use super::syntax::{ValueFormat, file_suffix};
 use crate::connection::Axon;
 use crate::failure::{FailureCode, Result};
-use crate::values::{Raw, escaped};
+use crate::values::Raw;
 use crate::{interrupt, terminal};
 use axon_core::{Bytes, Expect, KeyValue, Swap};
 use clap::Args;
-use serde::de::IgnoredAny;
-use std::error::Error;
 use std::io::{IsTerminal, Write};
 use std::path::Path;
 
@@ -77,13 +76,6 @@ impl EditArgs {
     }
 }
 
-/// Returns the extension of `key` with its dot, or `.txt`. Editors choose their syntax by it.
-fn file_suffix(key: &[u8]) -> String {
-    let extension = key.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
-    let is_plausible = extension.len() <= 8 && extension.iter().all(u8::is_ascii_alphanumeric);
-    if is_plausible { format!(".{}", escaped(extension)) } else { ".txt".into() }
-}
-
 fn run_editor(path: &Path) -> Result {
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let editor = match variable("VISUAL").or_else(|| variable("EDITOR")) {
@@ -122,56 +114,5 @@ fn should_save(format: Option<ValueFormat>, value: &[u8]) -> Result<bool> {
         "e" | "edit" => Ok(false),
         "s" | "save" => Ok(true),
         _ => Err(FailureCode::Failed.because("cancelled; nothing was changed")),
-    }
-}
-
-/// A format whose syntax can be checked.
-#[derive(Clone, Copy)]
-enum ValueFormat {
-    Json,
-    Yaml,
-    Toml,
-}
-
-impl ValueFormat {
-    /// Detects the format from the key's `suffix`, or else from its `current` value.
-    fn detect(suffix: &str, current: &[u8]) -> Option<Self> {
-        // Almost any text is valid YAML, so only JSON can be recognized by its content.
-        let opens_collection = matches!(current.trim_ascii_start().first(), Some(b'{' | b'['));
-
-        match suffix.to_lowercase().as_str() {
-            ".json" => Some(Self::Json),
-            ".yaml" | ".yml" => Some(Self::Yaml),
-            ".toml" => Some(Self::Toml),
-            _ if opens_collection && Self::Json.check(current).is_ok() => Some(Self::Json),
-            _ => None,
-        }
-    }
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Json => "JSON",
-            Self::Yaml => "YAML",
-            Self::Toml => "TOML",
-        }
-    }
-
-    fn check(self, value: &[u8]) -> Result<(), Box<dyn Error>> {
-        let text = std::str::from_utf8(value)?;
-        match self {
-            Self::Json => {
-                serde_json::from_str::<IgnoredAny>(text)?;
-            }
-            Self::Yaml => {
-                // Reading events never expands an alias, so nested aliases cannot exhaust memory.
-                for event in saphyr_parser::Parser::new_from_str(text) {
-                    event?;
-                }
-            }
-            Self::Toml => {
-                text.parse::<toml::Table>()?;
-            }
-        }
-        Ok(())
     }
 }

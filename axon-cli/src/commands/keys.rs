@@ -2,6 +2,7 @@
 
 use super::list::ListArgs;
 use super::scope::{absent_without_prefix, none_below};
+use super::syntax::warn_if_invalid;
 use crate::connection::{Axon, ConsistencyArgs};
 use crate::failure::{FailureCode, Result};
 use crate::terminal;
@@ -84,7 +85,7 @@ pub struct PutArgs {
     /// The key
     key: Raw,
     /// The value, or - to read it from standard input
-    #[arg(required_unless_present = "file", allow_negative_numbers = true)]
+    #[arg(allow_negative_numbers = true)]
     value: Option<Raw>,
     /// Read the value from a file
     #[arg(short, long, conflicts_with = "value")]
@@ -107,8 +108,16 @@ impl PutArgs {
     pub async fn run(self, axon: &Axon) -> Result {
         let value: Bytes = match self.value {
             Some(Raw(value)) if value != "-" => value,
+            // Reading standard input here would let an unset shell variable store an empty value.
+            None if self.file.is_none() => {
+                return Err(FailureCode::Usage
+                    .because("the value is missing")
+                    .hint("pass a VALUE, - to read standard input, or -f FILE"));
+            }
             _ => terminal::read(self.file.as_deref().unwrap_or(Path::new("-")))?.into(),
         };
+        warn_if_invalid(&self.key, &value);
+
         let expiry = match (self.ttl, self.lease) {
             (Some(ttl), _) => Expiry::after(ttl),
             (None, Some(lease)) => Expiry::Lease(lease),

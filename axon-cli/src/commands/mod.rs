@@ -23,6 +23,7 @@ mod man;
 mod migrate;
 mod quota;
 mod scope;
+mod syntax;
 mod top;
 mod upgrade;
 mod watch;
