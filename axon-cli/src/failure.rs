@@ -122,8 +122,8 @@ fn hint(error: &Error) -> Option<&'static str> {
     Some(match error {
         Error::Unreachable { stage, reason, .. } => connection_hint(*stage, reason),
         Error::OtherCluster { .. } => {
-            "check the address; after a restore or recovery, recreate the context with `axon \
-             context rm` and `axon context add`"
+            "check the address; if the cluster was recreated, restored or recovered, find the old \
+             context with `axon context ls` and remove it with `axon context rm`"
         }
         Error::CertificateRequired => {
             "pass --cert and --cert-key, and --ca to verify the node's certificate"

@@ -319,7 +319,7 @@ impl WatchdogInput {
     /// Starts a watchdog, in a process group of its own so that signals to `axon`'s group spare it.
     fn spawn(marker: &str) -> io::Result<Self> {
         let mut watchdog = Command::new(std::env::current_exe()?)
-            .args(["watchdog", marker])
+            .args(["kill-on-expiry", marker])
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())

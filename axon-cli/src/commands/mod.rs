@@ -140,7 +140,7 @@ enum CliCommand {
     Version,
     #[command(hide = true)]
     Man(man::ManArgs),
-    #[command(hide = true)]
+    #[command(hide = true, name = "kill-on-expiry")]
     Watchdog(lock::Watchdog),
 }
 
