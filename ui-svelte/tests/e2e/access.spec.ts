@@ -209,7 +209,7 @@ test.describe('with a user', () => {
 		// Without `monitor`, the page goes by the browser's clock.
 		await cluster.json('PUT', '/v1/roles/adas', { permissions: [{ allow: 'admin' }] });
 		await page.clock.setSystemTime(Date.now() + 24.5 * DAY_MS);
-		const warning = page.getByText('grace’s token ci expires in 5 days');
+		const warning = page.getByText('The token ci of grace expires in 5 days');
 
 		await page.goto('/settings');
 		await signIn(page, 'grace');

@@ -197,7 +197,7 @@ test.describe('failures', () => {
 
 		await page.getByRole('radio', { name: 'Local' }).check();
 		await expect(page.getByText('from before')).toBeVisible();
-		await expect(page.getByRole('main')).toContainText(/local read from node\d/);
+		await expect(page.getByRole('main')).toContainText(/Local read from node\d/);
 
 		for (const path of ['/', '/nodes/node1', '/events', '/metrics']) {
 			await page.goto(path);

@@ -1,6 +1,6 @@
 // The live log of a node.
 
-import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
+import { appendFileSync, renameSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Page } from '@playwright/test';
@@ -86,21 +86,22 @@ test('a crash shows the exit code and the last log lines', async ({ page, cluste
 	await cluster.act('node2', 'stop');
 	await page.goto('/nodes/node2/logs');
 	await expect(page.getByText(/^node2 stopped/)).toBeVisible();
-	const identity = join(cluster.directory, 'data', 'nodes', 'node2', 'data', 'identity');
-	const whole = readFileSync(identity);
-	writeFileSync(identity, 'truncated');
+	// A node repairs a damaged file, but not a missing one.
+	const state = join(cluster.directory, 'data', 'nodes', 'node2', 'data', 'state.redb');
+	const moved = join(cluster.directory, 'state.redb');
+	renameSync(state, moved);
 	await cluster.send('POST', '/api/v1/nodes/node2/actions/start');
 	await expect(page.getByText(/^node2 crashed/)).toBeVisible();
-	await expect(log(page)).toContainText('is corrupt');
+	await expect(log(page)).toContainText('cannot open');
 	await page.getByRole('button', { name: 'Show exit details' }).click();
 	const dialog = page.getByRole('dialog', { name: 'Last exit of node2' });
-	await expect(dialog).toContainText('code 3');
-	await expect(dialog.getByRole('region', { name: 'Last log lines' })).toContainText('is corrupt');
+	await expect(dialog).toContainText('code 1');
+	await expect(dialog.getByRole('region', { name: 'Last log lines' })).toContainText('cannot open');
 	await page.keyboard.press('Escape');
 
 	// The launcher gives up after a few crashes, so the node is started explicitly.
 	await cluster.act('node2', 'stop');
-	writeFileSync(identity, whole);
+	renameSync(moved, state);
 	await cluster.act('node2', 'start');
 	await cluster.ready(3);
 	await expect(page.getByText(/^node2 crashed/)).toBeHidden();

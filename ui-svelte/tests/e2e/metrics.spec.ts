@@ -84,9 +84,11 @@ test('long-range metrics are shown at once, and the range has a link', async ({ 
 	await expect(chart(page, 'CPU')).toContainText('last 6 hours');
 	for (const name of ['5m', '1h', '24h']) {
 		await range(page, name).check();
-		for (const title of ['Throughput', 'fsync p99', 'Data directory', 'Probe latency']) {
+		for (const title of ['Throughput', 'Data directory', 'Probe latency']) {
 			await expect(chart(page, title)).toContainText(/now \d/);
 		}
+		// An idle node doesn't sync, so it has no current value.
+		await expect(chart(page, 'fsync p99')).toContainText(/highest \d/);
 	}
 	await expect(chart(page, 'CPU')).toContainText('last 24 hours');
 	await expect(page).toHaveURL(/range=24h/);
