@@ -37,7 +37,7 @@ const fn applied_table(table: Table) -> Definition {
 }
 
 /// Returns the redb table with the [deferred](super::deferred) changes of `table`. It exists only
-/// while there are any. A row is stored with one more byte, and a removal as an empty row.
+/// while there are any.
 const fn deferred_table(table: Table) -> Definition {
     TableDefinition::new(match table {
         Table::Kv => "deferred_kv",
@@ -49,12 +49,32 @@ const fn deferred_table(table: Table) -> Definition {
     })
 }
 
-fn encode_deferred(row: Option<Bytes>) -> Bytes {
-    row.map(|row| [&row[..], &[0]].concat().into()).unwrap_or_default()
+/// Encodes a deferred change: the row and one more byte, or nothing for a removal, followed by a
+/// checksum. The checksum covers the key, so that a damaged removal cannot delete another row.
+fn encode_deferred(change: &RowChange) -> Bytes {
+    let mut stored = Vec::new();
+    if let Some(row) = &change.value {
+        stored.extend_from_slice(row);
+        stored.push(0);
+    }
+
+    let checksum = deferred_checksum(&change.key, &stored);
+    stored.extend_from_slice(&checksum);
+    stored.into()
 }
 
-fn decode_deferred(stored: &Bytes) -> Option<Bytes> {
-    Some(stored.slice(..stored.len().checked_sub(1)?))
+/// Verifies a deferred change, and returns its row, or `None` for a removal.
+fn decode_deferred(path: &Path, key: &[u8], stored: &Bytes) -> Result<Option<Bytes>> {
+    match stored.split_last_chunk::<4>() {
+        Some((body, checksum)) if *checksum == deferred_checksum(key, body) => {
+            Ok(body.len().checked_sub(1).map(|row_bytes| stored.slice(..row_bytes)))
+        }
+        _ => Err(StorageError::corrupt(path, "checksum mismatch in a deferred change")),
+    }
+}
+
+fn deferred_checksum(key: &[u8], body: &[u8]) -> [u8; 4] {
+    crc32c::crc32c_append(crc32c::crc32c(key), body).to_le_bytes()
 }
 
 /// Holds a value of redb, and catches a panic while that value is dropped.
@@ -248,8 +268,8 @@ impl RedbTransaction<'_> {
 
     /// Stores `changes` as [deferred](super::deferred) ones.
     pub(super) fn defer(&self, changes: impl Iterator<Item = RowChange>) -> Result<()> {
-        let mut encoded = changes
-            .map(|change| RowChange { value: Some(encode_deferred(change.value)), ..change });
+        let mut encoded =
+            changes.map(|change| RowChange { value: Some(encode_deferred(&change)), ..change });
         guarded(self.path, || apply(self.redb, deferred_table, &mut encoded))
     }
 
@@ -367,7 +387,10 @@ impl Tables {
             return Ok(Box::new(std::iter::empty()));
         };
         let rows = self.scan_table(deferred, start, end, direction)?;
-        Ok(Box::new(rows.map(|row| row.map(|(key, stored)| (key, decode_deferred(&stored))))))
+        Ok(Box::new(rows.map(move |found| {
+            let (key, stored) = found?;
+            decode_deferred(&self.database.path, &key, &stored).map(|row| (key, row))
+        })))
     }
 
     fn get_from(&self, table: &OpenTable, key: &[u8]) -> Result<Option<Bytes>> {
@@ -414,7 +437,7 @@ impl StateView for Tables {
         if let Some(deferred) = deferred
             && let Some(stored) = self.get_from(deferred, key)?
         {
-            return Ok(decode_deferred(&stored));
+            return decode_deferred(&self.database.path, key, &stored);
         }
         self.get_from(applied, key)
     }
@@ -467,6 +490,27 @@ mod tests {
         // Without quick repair, the whole file is read: the test detects it.
         database.commit(QuickRepair::Skip, |transaction| transaction.apply(row("b"))).unwrap();
         assert!(open(&disk.crash(1)).unwrap().was_repaired);
+    }
+
+    #[test]
+    fn a_deferred_removal_with_a_damaged_key_is_corrupt() {
+        let (disk, store) = created();
+        drop(store);
+
+        let removal = RowChange { table: Table::Kv, key: "a".into(), value: None };
+        let stored = encode_deferred(&removal);
+        let database = open(&disk).unwrap();
+        let transaction = database.redb.begin_write().unwrap();
+        let mut deferred = transaction.open_table(deferred_table(Table::Kv)).unwrap();
+        deferred.insert(&b"c"[..], &stored[..]).unwrap();
+        drop(deferred);
+        transaction.commit().unwrap();
+
+        let tables = Tables::open(Arc::new(database)).unwrap();
+        assert!(tables.get(Table::Kv, b"c").unwrap_err().is_corrupt());
+        let all = Bound::Unbounded;
+        let mut changes = tables.scan_deferred(Table::Kv, all, all, Direction::Forward).unwrap();
+        assert!(changes.next().unwrap().unwrap_err().is_corrupt());
     }
 
     #[test]
