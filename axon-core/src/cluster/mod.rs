@@ -84,11 +84,11 @@ impl Cluster {
         &self.inner
     }
 
-    /// Checks that no earlier build of Axon wrote the data directory `path`. Every start does so;
+    /// Checks that the data directory `path` has a supported format. Every start does so;
     /// call this before you store files of your own there.
     ///
     /// # Errors
-    /// [`Error::Storage`] if an earlier build wrote it. The directory is never changed.
+    /// [`Error::Storage`] if the format is too old or too new. The directory is never changed.
     #[cfg(feature = "serve")]
     pub fn check_data_dir(path: &Path) -> Result<(), Error> {
         Ok(DataDir::check_format(path)?)

@@ -61,7 +61,7 @@ struct Marker {
     cluster_id: ClusterId,
 }
 
-/// Rejects a directory that an earlier build wrote. Changes nothing.
+/// Rejects a directory of an unsupported format. Changes nothing.
 fn check_format(root: &Path) -> Result<(), FileError> {
     if let Err(FileError::EarlierBuild { .. }) = Manifest::load(&root.join("cluster.json")) {
         return Err(FileError::EarlierBuild { path: root.to_path_buf() });

@@ -23,9 +23,9 @@
 //! * empty;
 //! * not Axon's: it is rejected and left unchanged.
 //!
-//! Each of these files that holds a value names its [`FORMAT`]. Until a version is tagged, formats
-//! change in place: a directory of an older format is rejected before it is locked, and left
-//! unchanged. `tests/fixtures` has a data directory of each format.
+//! Each of these files that holds a value names its [`FORMAT`]. A directory of an unsupported
+//! format is rejected before it is locked, and left unchanged. `tests/fixtures` has a data
+//! directory of each supported format.
 
 pub(crate) mod quarantine;
 
@@ -95,9 +95,11 @@ const VACANT_FILES: [&str; 12] = [
 ];
 /// The directory of a temporary state, into which the archive is restored.
 pub(crate) const SCRATCH: &str = "scratch";
-/// The format of data directories and archives. Raise it with any change to the log or the state,
-/// so that older ones are refused before they are touched. If apply writes different rows, raise
-/// the version of the peer protocol too, or replicas with different state hashes form a cluster.
+/// The format of data directories and archives. Axon 0.1.0 writes format 12, and every later
+/// version must read it.
+///
+/// A new format may only be written once the cluster version allows it, and to the identity first.
+/// Otherwise an older binary mistakes the new state for corruption, and starts a repair.
 pub(crate) const FORMAT: u32 = 12;
 
 /// How a replica got into its cluster.
@@ -156,7 +158,7 @@ impl DataDir {
         matches!(path.join(IDENTITY_NAME).try_exists(), Ok(false))
     }
 
-    /// Rejects a directory of an older format. Changes nothing.
+    /// Rejects a directory of an unsupported format. Changes nothing.
     pub(crate) fn check_format(path: &Path) -> Result<(), StorageError> {
         for (name, earlier_magic) in FORMAT_FILES {
             // Other errors are reported when the file is needed.
@@ -168,8 +170,16 @@ impl DataDir {
                               supported; nothing was changed: use that build, or an empty directory";
                 return Err(StorageError::mismatch(path, reason));
             }
-            if FileEnvelope::parse(&bytes).is_ok_and(|file| file.format < FORMAT) {
-                return Err(StorageError::OlderFormat { path: path.display().to_string() });
+
+            let Ok(FileEnvelope { format: found, .. }) = FileEnvelope::parse(&bytes) else {
+                continue;
+            };
+            let path = path.display().to_string();
+            if found < FORMAT {
+                return Err(StorageError::OlderFormat { path });
+            }
+            if found > FORMAT {
+                return Err(StorageError::NewerFormat { path, found, supported: FORMAT });
             }
         }
         Ok(())
@@ -651,6 +661,12 @@ mod tests {
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
         let refused = parse::<Identity>(&bytes, IDENTITY_MAGIC, Path::new("identity")).unwrap_err();
         assert!(matches!(refused, StorageError::NewerFormat { supported: FORMAT, .. }));
+
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(IDENTITY_NAME), bytes).unwrap();
+        let refused = DataDir::lock(dir.path()).unwrap_err();
+        assert!(matches!(refused, StorageError::NewerFormat { supported: FORMAT, .. }));
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "nothing was created");
     }
 
     #[test]
