@@ -216,22 +216,21 @@ impl Database {
         Ok(Self { redb: PanicGuard::new(redb), file, path, was_repaired })
     }
 
+    /// The identity file has already shown that the directory's format is supported. Unlike that
+    /// file, this number has no checksum, so any other value means that it is damaged.
     fn check_format(&self) -> Result<()> {
         let found = guarded(&self.path, || {
             let about = self.redb.begin_read()?.open_table(ABOUT)?;
             Ok(about.get(FORMAT_KEY)?.map(|format| format.value()))
         })?;
 
-        match found {
-            Some(FORMAT) => Ok(()),
-            Some(found) if found > FORMAT => Err(StorageError::NewerFormat {
-                path: self.path.display().to_string(),
-                found,
-                supported: FORMAT,
-            }),
-            Some(_) => Err(StorageError::OlderFormat { path: self.path.display().to_string() }),
-            None => Err(StorageError::corrupt(&self.path, "the format version is missing")),
+        if found != Some(FORMAT) {
+            return Err(StorageError::corrupt(
+                &self.path,
+                "the format version is missing or wrong",
+            ));
         }
+        Ok(())
     }
 
     /// Runs `write` in a transaction, and commits that unless `write` fails.
@@ -514,17 +513,17 @@ mod tests {
     }
 
     #[test]
-    fn rejects_a_file_of_a_newer_format() {
+    fn a_flipped_bit_in_the_format_is_corruption() {
         let (disk, store) = created();
         drop(store);
 
         let database = open(&disk).unwrap();
         let transaction = database.redb.begin_write().unwrap();
-        transaction.open_table(ABOUT).unwrap().insert(FORMAT_KEY, FORMAT + 1).unwrap();
+        transaction.open_table(ABOUT).unwrap().insert(FORMAT_KEY, FORMAT ^ 1).unwrap();
         transaction.commit().unwrap();
         drop(database);
 
         let error = open(&disk).err().unwrap();
-        assert!(matches!(error, StorageError::NewerFormat { found: 3, supported: 2, .. }));
+        assert!(error.is_corrupt(), "{error}");
     }
 }
