@@ -7,7 +7,7 @@ use crate::wire::NDJSON;
 use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
+use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use hyper::http::uri::PathAndQuery;
 use hyper::{HeaderMap, Method, Response, StatusCode};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
@@ -32,6 +32,8 @@ const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 const UPLOAD_RATE_MIN: f64 = 65_536.0;
 /// The longest body or line: more than the largest revision takes as JSON.
 const DOCUMENT_BYTES_MAX: usize = 2 << 30;
+/// The `User-Agent` header. It lets a newer server avoid responses that this client cannot decode.
+const AGENT: &str = concat!("axon/", env!("CARGO_PKG_VERSION"));
 
 type Connector = HttpsConnector<HttpConnector>;
 type Pool = legacy::Client<Connector, Full<Bytes>>;
@@ -214,6 +216,7 @@ impl ConnectionPool {
 
         let header = if request.body.is_empty() { ACCEPT } else { CONTENT_TYPE };
         sent.headers_mut().insert(header, HeaderValue::from_static(request.media_type));
+        sent.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
         sent.headers_mut().extend(request.headers.clone());
 
         pool.request(sent).await.map_err(|error| self.endpoint.unanswered(&error))

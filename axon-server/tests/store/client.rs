@@ -125,6 +125,28 @@ async fn a_member_on_another_machine_gets_no_token_in_plain_text() {
     assert_eq!(first_byte, TLS_HANDSHAKE);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_names_the_version_of_the_client() {
+    let server = Server::start().await;
+    let client = request(&server).client().await.unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let member = client.member(&listener.local_addr().unwrap().to_string()).unwrap();
+
+    let read_head = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            head.push(char::from(stream.read_u8().await.unwrap()));
+        }
+        head
+    };
+    let head = tokio::select! {
+        head = read_head => head,
+        _ = member.request("GET", "/v1/status", None) => panic!("the request was not sent"),
+    };
+    assert!(head.contains(concat!("user-agent: axon/", env!("CARGO_PKG_VERSION"))), "{head}");
+}
+
 /// Behind a port-forward, the advertised address drops all packets, or leads to another cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_through_a_port_forward_survives_a_lost_connection() {
