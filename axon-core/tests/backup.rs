@@ -282,6 +282,22 @@ async fn the_first_backup_of_a_new_cluster_has_its_id() {
     assert!(builder.restore(&file[..], same).unwrap_err().to_string().contains("needs a new id"));
 }
 
+/// No checksum covers the format number, but the rows of one format are invalid in the others.
+#[tokio::test]
+async fn a_backup_with_a_damaged_format_number_is_rejected() {
+    const FORMAT_OFFSET: usize = 8;
+
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::open(dir.path()).await.unwrap();
+    let (_, file) = take_backup(&cluster).await;
+
+    for flip in 1..=u8::MAX {
+        let mut damaged = file.clone();
+        damaged[FORMAT_OFFSET] ^= flip;
+        assert!(backup::inspect(&damaged[..]).is_err(), "{flip:#b} was not detected");
+    }
+}
+
 /// The file was written by the first version of this format: `a` = `1`, then `2`, and `b` = all byte values.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_of_format_1_can_be_restored() {
