@@ -16,6 +16,9 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 /// The version of the protocol between replicas.
+///
+/// Axon 0.1.0 accepts only version 5, so raising this number alone breaks rolling upgrades. Append
+/// new messages instead, and send them only to peers that support them.
 pub const PROTOCOL: u16 = 5;
 
 /// The handshake message of a replica on a channel.
@@ -23,7 +26,7 @@ pub const PROTOCOL: u16 = 5;
 pub struct Hello {
     /// Its protocol version: [`PROTOCOL`].
     pub protocol: u16,
-    /// Its version of Axon, for display.
+    /// Its version of Axon, which tells a newer peer what messages it can decode.
     pub version: String,
     /// Its cluster; `None` if it has not joined one.
     pub cluster_id: Option<ClusterId>,
