@@ -501,7 +501,7 @@ mod tests {
     use proptest::prelude::*;
 
     /// A backup of format 1.
-    const VALID: &[u8] = include_bytes!("../tests/fixtures/backup-1.axon");
+    const VALID: &[u8] = include_bytes!("../tests/fixtures/0.1.0/backup.axon");
 
     fn loaded(bytes: &[u8]) -> Result<Option<ClusterId>, Error> {
         Ok(inspect(bytes)?.cluster_id)

@@ -1,4 +1,5 @@
-//! Data directories, backups and archives in `fixtures`: those of the current format are read, older ones are refused.
+//! Files from before the first release: backups are restored, and data directories and archives are
+//! refused. The `releases` module tests the current formats.
 //!
 //! The backups must restore in every later build. Never regenerate them.
 
@@ -7,7 +8,7 @@ use axon_core::archive::{Archive, Decryptor, Key, RestorePoint, Selection};
 use axon_core::backup::RestoreOptions;
 use axon_core::config::Origin;
 use axon_core::settings::Change;
-use axon_core::{Cluster, Config, Error, KeyRange, LeaseId, Revision};
+use axon_core::{Cluster, Config, Error, LeaseId, Revision};
 use axon_testkit::{ARCHIVE_KEY, fill};
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -20,9 +21,14 @@ use tempfile::TempDir;
 const BACKUP: &[u8] = include_bytes!("fixtures/backup-1.axon");
 const EARLIER_BACKUP: &[u8] = include_bytes!("fixtures/backup-earlier-build.axon");
 
-fn unpack(fixture: &str) -> TempDir {
+pub(crate) fn fixtures() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures")
+}
+
+/// Extracts a tar file, whose path is either absolute or relative to [`fixtures`].
+pub(crate) fn unpack(fixture: impl AsRef<Path>) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(fixture);
+    let archive = fixtures().join(fixture);
     let tar = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir.path()).status();
     assert!(tar.unwrap().success());
     dir
@@ -37,7 +43,7 @@ fn contents(path: &Path) -> BTreeMap<PathBuf, (Vec<u8>, SystemTime, Permissions)
     entries.flat_map(|entry| contents(&entry.unwrap().path())).chain([own]).collect()
 }
 
-fn restore(file: impl Read, path: &Path) -> Result<(), Error> {
+pub(crate) fn restore(file: impl Read, path: &Path) -> Result<(), Error> {
     let target = Cluster::builder().data_dir(path);
     target.restore(file, RestoreOptions::default()).map(drop)
 }
@@ -46,31 +52,6 @@ fn restore(file: impl Read, path: &Path) -> Result<(), Error> {
 fn assert_refused<T>(result: Result<T, Error>) {
     let error = result.map(drop).unwrap_err().to_string();
     assert!(error.contains("an earlier build of Axon"), "{error}");
-}
-
-/// In the fixture, revision N stored N under `even`, or N a thousand times under `odd`. The state has the revisions up
-/// to 20, and the log 10 more.
-#[tokio::test]
-async fn a_directory_of_format_12_keeps_its_history_and_continues_it() {
-    let dir = unpack("data-12.tar.gz");
-    let value = |revision: u64| {
-        revision.to_string().repeat(if revision.is_multiple_of(2) { 1 } else { 1_000 })
-    };
-    let key = |revision: u64| if revision.is_multiple_of(2) { "even" } else { "odd" };
-    for known in [30, 60] {
-        let cluster = Cluster::open(dir.path()).await.unwrap();
-        let store = cluster.store();
-        for revision in known + 1..=known + 30 {
-            store.put(key(revision), value(revision)).await.unwrap();
-        }
-        for revision in 2..=known + 30 {
-            let snapshot = store.snapshot_at(Revision(revision)).await.unwrap();
-            assert_eq!(snapshot.get(key(revision)).await.unwrap().unwrap().value, value(revision));
-        }
-        let member = &cluster.members().unwrap()[0].member;
-        assert_eq!(member.cluster_version, axon_core::serve::CLUSTER_VERSION);
-        cluster.shutdown().await.unwrap();
-    }
 }
 
 #[tokio::test]
@@ -175,24 +156,6 @@ async fn a_lock_in_a_backup_of_format_1_is_still_held() {
     Cluster::open(dir.path()).await.unwrap();
 }
 
-/// In the fixture, revision N stored N a thousand times under `key`. The base backup has the
-/// revisions up to 5, and the log 5 more.
-#[tokio::test]
-async fn an_archive_of_format_12_is_replayed() {
-    let dir = unpack("archive-12.tar.gz");
-    let scratch = tempfile::tempdir().unwrap();
-    let archive =
-        Archive::open(dir.path().to_str().unwrap(), Key::new(ARCHIVE_KEY).unwrap()).unwrap();
-    for (at, value) in [(RestorePoint::Revision(Revision(5)), "5"), (RestorePoint::Latest, "10")] {
-        let store =
-            archive.read(Selection { cluster_id: None, at }, scratch.path(), drop).await.unwrap();
-        assert_eq!(
-            store.range(&KeyRange::key("key")).unwrap().next().unwrap().unwrap().value,
-            value.repeat(1_000)
-        );
-    }
-}
-
 #[tokio::test]
 async fn an_archive_of_an_older_format_is_refused_with_the_way_out() {
     let dir = unpack("archive-11.tar.gz");
@@ -256,7 +219,7 @@ fn a_backup_of_an_earlier_build_is_refused_and_creates_nothing() {
 
 #[test]
 fn a_recovery_does_not_pass_over_a_directory_of_a_newer_axon() {
-    let dirs = ["data-12.tar.gz"; 2].map(unpack);
+    let dirs = ["0.1.0/data.tar.gz"; 2].map(unpack);
     let mut identity = [&b"AXONIDEN"[..], &u32::MAX.to_le_bytes()].concat();
     identity.extend(crc32c::crc32c(&identity).to_le_bytes());
     fs::write(dirs[1].path().join("identity"), identity).unwrap();

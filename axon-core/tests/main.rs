@@ -28,6 +28,7 @@ mod plugins;
 mod proposals;
 mod queries;
 mod recovery;
+mod releases;
 mod slow_disks;
 mod slow_log;
 mod standbys;

@@ -24,7 +24,7 @@ async fn until_status(replica: &Cluster, holds: impl Fn(&ArchiveStatus) -> bool)
 }
 
 /// Waits until `replica` has seen all writes in a verified archive.
-async fn archived(replica: &Cluster) -> ArchiveStatus {
+pub(crate) async fn archived(replica: &Cluster) -> ArchiveStatus {
     let revision = replica.store().snapshot().await.unwrap().revision();
     let is_complete =
         |it: &ArchiveStatus| it.windows.last().is_some_and(|it| it.to.revision >= revision);
