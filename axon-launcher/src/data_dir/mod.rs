@@ -353,6 +353,31 @@ mod tests {
         LauncherDir::open(&root).unwrap();
     }
 
+    /// Every later version must read these files, so never change their text.
+    #[test]
+    fn a_directory_of_version_0_1_0_opens() {
+        let manifest = r#"{"manifest_format":1,"cluster_id":"0123456789abcdef0123456789abcdef",
+            "formed":true,"base_port":9000,"rolling_restart":{"actor":"ada"},"nodes":[
+            {"name":"node1","api_port":9000,"peer_port":9001,"node_id":1,"desired":"running"},
+            {"name":"node2","api_port":9010,"peer_port":9011,"learner":true,"desired":"running",
+                "decommission":"removing"},
+            {"name":"node3","api_port":9020,"peer_port":9021,"desired":"stopped",
+                "decommission":"removed"}]}"#;
+        let marker = r#"{"node":"node1","cluster_id":"0123456789abcdef0123456789abcdef"}"#;
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir_all(directory.path().join("nodes/node1/data")).unwrap();
+        fs::write(directory.path().join("cluster.json"), manifest).unwrap();
+        fs::write(directory.path().join("nodes/node1/launcher.json"), marker).unwrap();
+
+        let data = LauncherDir::open(directory.path()).unwrap();
+        let manifest = Manifest::load(&data.manifest()).unwrap().unwrap();
+        assert_eq!(manifest.nodes.len(), 3);
+
+        let name = &manifest.nodes[0].name;
+        LauncherDir::check_marker(&data.node(name), name, manifest.cluster_id).unwrap();
+        assert!(data.replica(name).is_dir());
+    }
+
     #[test]
     fn a_directory_of_an_earlier_build_is_refused_untouched() {
         let manifest = r#"{"format":1,"cluster_id":"0123456789abcdef0123456789abcdef","formed":true,"base_port":9000,

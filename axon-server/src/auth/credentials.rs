@@ -250,6 +250,24 @@ mod tests {
     use super::*;
     use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 
+    /// Every later version must read this file, so never change its text.
+    #[test]
+    fn the_credentials_file_of_version_0_1_0_loads() {
+        let text = br#"{"private_key":"AQEB","received":1800000000,
+            "certificates":{"peer":"AgIC","https":"AwMD","authorities":["BAQE"]}}"#;
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        NodeCredentials::create_file(path).unwrap().write_all(text).unwrap();
+        fs::rename(path.join(NEW_FILE_NAME), path.join("credentials")).unwrap();
+
+        let loaded = NodeCredentials::load(path).unwrap().unwrap();
+        assert_eq!(loaded.private_key.0, [1; 3]);
+        assert_eq!(loaded.certificates.peer.0, [2; 3]);
+        assert_eq!(loaded.certificates.https.0, [3; 3]);
+        assert_eq!(loaded.certificates.authorities[0].0, [4; 3]);
+        assert_eq!(loaded.received, 1_800_000_000);
+    }
+
     #[test]
     fn no_node_gets_the_name_of_those_with_the_secret() {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap().subject_public_key_info();
