@@ -177,8 +177,9 @@ cross: ## Check that the library compiles for macOS and Windows
 	rustup target add $(SYSTEMS)
 	TARGET_CC=true TARGET_AR=true cargo check -p axon-core --features tcp $(addprefix --target ,$(SYSTEMS))
 
-deny: ## Check dependencies for licence problems and security advisories; needs cargo-deny
-	cargo deny check
+deny: ## Check dependencies for licence problems and security advisories; installs cargo-deny with micromamba
+	@scripts/need-conda.sh $(TARGET)/deny cargo-deny 'cargo-deny>=0.19'
+	PATH="$$PATH:$(TARGET)/deny/bin" cargo deny check
 
 
 # What the targets above need
