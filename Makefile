@@ -17,6 +17,11 @@ TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 export CHROMIUM ?= $(or $(shell command -v chromium),/usr/bin/chromium)
 export AXON_LAUNCHER_BIN ?= $(TARGET)/debug/axon-launcher
 
+# The other randomised tests read AXON_TEST_SEED themselves.
+ifdef AXON_TEST_SEED
+export PROPTEST_RNG_SEED := $(AXON_TEST_SEED)
+endif
+
 # Many tests mostly wait.
 CORES := $(shell getconf _NPROCESSORS_ONLN)
 export RUST_TEST_THREADS ?= $(shell echo $$(( $(CORES) + 3 )))
@@ -108,7 +113,7 @@ faults: release-harness ## Run the fault tests on real processes (ARGS="processe
 	@scripts/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy prometheus curl etcdctl=etcd-client || $(SKIP)
 	$(TARGET)/release/faults $(ARGS)
 
-fuzz: debug ## Test a running server against its /openapi.json; needs Python (FUZZ_SEED=2 FUZZ_EXAMPLES=100)
+fuzz: debug ## Test a running server against its /openapi.json; needs Python (AXON_TEST_SEED=2 FUZZ_EXAMPLES=100)
 	axon-server/tests/fuzz/run.sh $(TARGET)/debug/axon-server $(TARGET)
 
 clients: debug ## Generate clients for Python and TypeScript, and run their examples while nodes fail; needs Python (ARGS=TypeScript)
@@ -122,7 +127,7 @@ s3: release-harness ## Test the archive on a real S3 server; installs SeaweedFS 
 ## Compatibility with etcd
 
 etcd-diff: export AXON_ETCD_SEQUENCES ?= 10000
-etcd-diff: release $(TARGET)/etcd/etcd ## Compare responses from Axon and etcd 3.7; needs Go (AXON_ETCD_SEQUENCES=10000 AXON_ETCD_SEED=1)
+etcd-diff: release $(TARGET)/etcd/etcd ## Compare responses from Axon and etcd 3.7; needs Go (AXON_ETCD_SEQUENCES=10000 AXON_TEST_SEED=1)
 	PATH="$(TARGET)/etcd:$$PATH" AXON_SERVER_BIN=$(TARGET)/release/axon-server scripts/test.sh --test etcd -- --ignored --nocapture differential::
 
 etcd-suite: release etcd-clients ## Run etcd's own client tests against Axon (ARGS=TestWatch)

@@ -1,6 +1,6 @@
 //! Sends the same random requests to a real etcd and to Axon, and compares every answer.
 //!
-//! `make etcd-diff` does it at length: `AXON_ETCD_SEQUENCES` sets how many sequences of requests, `AXON_ETCD_SEED` the
+//! `make etcd-diff` does it at length: `AXON_ETCD_SEQUENCES` sets how many sequences of requests, `AXON_TEST_SEED` the
 //! first seed. A difference prints the seed that repeats it.
 //!
 //! What is not drawn, or not compared, is marked with "Differs" or "Undefined", and listed in `docs/etcd.md`.
@@ -234,15 +234,16 @@ impl ServerPair {
 async fn answers_are_those_of_etcd() {
     let number = |name: &str| env::var(name).ok().map(|number| number.parse::<u64>().unwrap());
     let sequences = number("AXON_ETCD_SEQUENCES").unwrap_or(SEQUENCES);
-    let first = number("AXON_ETCD_SEED").unwrap_or(1);
+    let seeds = axon_testkit::seeds(sequences);
+    let first = seeds.start;
     let directory = tempfile::tempdir().unwrap();
     let real = EtcdProcess::start().await;
     let own = start_axon(directory.path());
     let (etcd, axon) =
         tokio::join!(ComparedServer::prepare(real.address), ComparedServer::prepare(own.api));
     let mut comparison = ServerPair { etcd, axon, now: 1, compacted: 1, context: String::new() };
-    for seed in first..first + sequences {
-        comparison.context = format!("AXON_ETCD_SEED={first}, sequence {seed}");
+    for seed in seeds {
+        comparison.context = format!("AXON_TEST_SEED={first}, sequence {seed}");
         comparison.sequence(Random::new(seed)).await;
     }
     println!("{sequences} sequences from seed {first}: no difference");

@@ -68,7 +68,7 @@ struct FaultsArgs {
     #[arg(long)]
     only: Option<String>,
     /// The seed of faults and requests; printed with every run
-    #[arg(long)]
+    #[arg(long, env = "AXON_TEST_SEED")]
     seed: Option<u64>,
     /// The axon-server to test; by default the one beside this program
     #[arg(long)]

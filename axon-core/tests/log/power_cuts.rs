@@ -386,7 +386,7 @@ fn a_power_cut_at_any_operation_loses_no_acknowledged_record() {
     let seeds = requested.map_or(axon_testkit::size(2, 6), |seeds| seeds.parse().unwrap());
 
     let mut cuts = 0;
-    for seed in 1..=seeds {
+    for seed in axon_testkit::seeds(seeds) {
         let operations = simulate(seed, run_sessions(seed, None, 0));
         for cut in 0..operations {
             for crash_seed in 0..2 {
@@ -403,7 +403,7 @@ fn a_power_cut_at_any_operation_loses_no_acknowledged_record() {
 
 #[test]
 fn a_full_or_failing_disk_loses_no_acknowledged_record() {
-    for seed in 1..=120 {
+    for seed in axon_testkit::seeds(120) {
         simulate(seed, async {
             let mut rng = Rng::new(seed);
             let fault = if rng.once_in(2) { Fault::NoSpace } else { Fault::Io };

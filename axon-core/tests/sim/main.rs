@@ -72,9 +72,8 @@ fn requested_seeds(default_count: u64) -> Vec<u64> {
         return vec![seed];
     }
 
-    let first = env_number("SIM_FIRST").unwrap_or(1);
     let count = env_number("SIM_SEEDS").unwrap_or(default_count);
-    (first..first + count).collect()
+    axon_testkit::seeds(count).collect()
 }
 
 /// Calls `work` with each of `items`, on all processors.
@@ -268,7 +267,7 @@ fn a_distant_cluster_keeps_its_leader_and_loses_nothing() {
 #[test]
 #[ignore = "slow"]
 fn a_seed_replays_exactly() {
-    let seeds: Vec<u64> = (1..=env_number("SIM_TWICE").unwrap_or(1)).collect();
+    let seeds: Vec<u64> = axon_testkit::seeds(env_number("SIM_TWICE").unwrap_or(1)).collect();
     let originals = run_all(&seeds, run::run);
     let replays = run_all(&seeds, run::run);
 

@@ -4,7 +4,7 @@
 #
 #   usage: run.sh SERVER DIRECTORY     (the binary; the directory for the fuzzer's tools)
 #
-# FUZZ_SEED and FUZZ_EXAMPLES change the requests and their number. The fuzzer is Schemathesis, in a Python virtual
+# AXON_TEST_SEED and FUZZ_EXAMPLES change the requests and their number. The fuzzer is Schemathesis, in a Python virtual
 # environment in DIRECTORY. If Python or its venv is missing, apt installs it.
 set -euo pipefail
 
@@ -63,7 +63,7 @@ result=0
     cd "$scratch"
     timeout "$limit" "$tools/bin/schemathesis" --config-file "$here/schemathesis.toml" \
         run "http://$address/openapi.json" --wait-for-schema 20 \
-        ${FUZZ_SEED:+--seed "$FUZZ_SEED"} ${FUZZ_EXAMPLES:+--max-examples "$FUZZ_EXAMPLES"}
+        ${AXON_TEST_SEED:+--seed "$AXON_TEST_SEED"} ${FUZZ_EXAMPLES:+--max-examples "$FUZZ_EXAMPLES"}
 ) || result=$?
 if [ "$result" -eq 124 ]; then
     echo "fuzz: not finished within $limit s" >&2

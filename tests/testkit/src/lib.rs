@@ -62,6 +62,13 @@ pub fn size<T>(quick: T, deep: T) -> T {
     if std::env::var_os("AXON_DEEP").is_some() { deep } else { quick }
 }
 
+/// Returns `count` consecutive seeds. The first is `AXON_TEST_SEED`, or 1 if that is not set.
+pub fn seeds(count: u64) -> std::ops::Range<u64> {
+    let requested = std::env::var("AXON_TEST_SEED");
+    let first: u64 = requested.map_or(1, |seed| seed.parse().expect("AXON_TEST_SEED is a number"));
+    first..first + count
+}
+
 /// Asserts that the latency `took` is below `limit`, if the test has the machine to itself, as
 /// `AXON_TEST_ALONE` says. Only then does a latency measure Axon, and not the other tests.
 ///
