@@ -1,9 +1,10 @@
 //! Fault tests: Axon's promises, checked on real processes.
 //!
-//! Each test starts its own cluster of `axon-server` processes, breaks or loads it, and checks that it
-//! behaves as documented. It prints one line of figures. The first error ends the run with status 1 and keeps
-//! the cluster's directory. What lacks a privilege or a program is reported with `SKIPPED`, and fails where `CI`
-//! is set. The seed fixes the order of faults and requests, not their timing.
+//! Each test starts its own cluster of `axon-server` processes, breaks or loads it, and checks that
+//! it behaves as documented. It prints one line of figures. A test that fails keeps its cluster's
+//! directory; the remaining tests still run, and the program exits with status 1. A test that lacks
+//! a privilege or a program is reported with `SKIPPED`, and fails where `CI` is set. The seed fixes
+//! the order of faults and requests, not their timing.
 
 mod archive;
 mod cli;
@@ -298,18 +299,31 @@ async fn run(args: FaultsArgs) -> Check {
     let run = TestRun { args, server, seed };
     let all = Test::value_variants().to_vec();
     let tests = if run.args.tests.is_empty() { &all } else { &run.args.tests };
+
+    let mut failed = Vec::new();
     for test in tests {
         let value = test.to_possible_value().ok_or("a test without a name")?;
-        let (name, begun) = (value.get_name(), Instant::now());
-        match run.run_one(*test).await {
+        let name = value.get_name();
+        let begun = Instant::now();
+        let outcome = run.run_one(*test).await;
+        let seconds = begun.elapsed().as_secs();
+
+        let verdict = match outcome {
             Ok(figures) => {
-                println!("{name} ok in {:.0} s: {figures}", begun.elapsed().as_secs_f64());
+                println!("{name} ok in {seconds} s: {figures}");
+                Ok(())
             }
             Err(error) => match error.strip_prefix(SKIPPED) {
-                Some(reason) => skip(name, reason)?,
-                None => return Err(format!("{name}: {error}")),
+                Some(reason) => skip(name, reason),
+                None => Err(error),
             },
+        };
+        if let Err(error) = verdict {
+            eprintln!("{name} FAILED in {seconds} s: {error}");
+            failed.push(name.to_owned());
         }
     }
+
+    ensure!(failed.is_empty(), "{} (--seed {seed})", failed.join(", "));
     Ok(())
 }
