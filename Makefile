@@ -36,6 +36,14 @@ SUBMAKE    = $(MAKE) --no-print-directory $(MFLAGS)
 LATENCY_TESTS := restart_under_load decommissioned_under_load without_quorum_fails_until \
 	a_stopping_leader_transfers waits_for_no_other_lock do_not_block_their_client
 
+# `torture` runs these, so `large-tests` leaves them out.
+TORTURE_TESTS := log::corruption:: log::power_cuts:: state::
+
+# The targets that `test-deep` and the scheduled workflow run. Keep each under 40 minutes on two cores, excluding its build.
+DEEP_PARTS := large-tests test-e2e slow-tests torture browser-tests browser-deep downstream fuzz clients sim mutants \
+	faults-safety faults-operations faults-load steady upgrade-test s3 \
+	etcd-diff etcd-suite etcd-common etcd-migrate kubernetes-storage kubernetes
+
 # For what cannot run on this machine. That is an error where CI is set.
 SKIP := { echo 'Tests that need root or a missing program are skipped.' >&2; [ -z "$${CI-}" ]; }
 
@@ -86,13 +94,11 @@ clean: ## Remove all build output, but keep ./axon-data
 
 ## Reliability
 
-test-deep: test test-e2e ## Run test and test-e2e, followed by the slow tests
-	+@$(SUBMAKE) slow-tests browser-tests downstream torture fuzz clients sim mutants
-	+@$(SUBMAKE) faults ARGS="hostile paused removed processes network leases clocks flips slow-disk"
-	+@$(SUBMAKE) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join"
-	+@$(SUBMAKE) faults ARGS="--seconds 30 names scaling lost-voters proxies client findings cli"
-	+@$(SUBMAKE) faults ARGS="--seconds 30 limits large-values costly full-store tenants"
-	+@$(SUBMAKE) etcd-suite etcd-common kubernetes-storage etcd-migrate kubernetes s3
+test-deep: ## Run all tests with a new seed, which takes hours (PARTS="sim fuzz"; AXON_TEST_SEED=17 reuses a seed)
+	+@scripts/test-deep.sh "$(or $(PARTS),$(DEEP_PARTS))" $(SUBMAKE)
+
+deep-parts: ## List the parts of test-deep
+	@printf '%s\n' $(DEEP_PARTS)
 
 sim: tools ## Simulate clusters with faults, one cluster per seed (SEEDS=2000; SEED=17 replays a single seed)
 ifdef SEED
@@ -104,10 +110,8 @@ endif
 mutants: tools ## Inject known bugs into a copy of the source, and check that the simulation finds them all
 	SIM_MUTANTS=$(SEEDS) scripts/mutants.sh $(TARGET)
 
-torture: export AXON_FLIP_STEP ?= 97
-torture: export AXON_POWER_CUT_SEEDS ?= 6
 torture: ## Simulate power loss at every disk operation, and corrupt every file (full run: AXON_FLIP_STEP=1 AXON_POWER_CUT_SEEDS=60)
-	AXON_DEEP=1 scripts/test.sh --test integration -- log::corruption:: log::power_cuts:: state::
+	AXON_DEEP=1 scripts/test.sh --test integration -- $(TORTURE_TESTS)
 
 faults: release-harness ## Run the fault tests on real processes (ARGS="processes --seconds 600"; ARGS=--help)
 	@scripts/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy prometheus curl etcdctl=etcd-client || $(SKIP)
@@ -121,30 +125,30 @@ clients: debug ## Generate clients for Python and TypeScript, and run their exam
 
 s3: release-harness ## Test the archive on a real S3 server; installs SeaweedFS with micromamba
 	@scripts/need-conda.sh $(TARGET)/s3 weed seaweedfs || $(SKIP)
-	PATH="$$PATH:$(TARGET)/s3/bin" $(TARGET)/release/faults $(or $(ARGS),archive hanging-bucket)
+	PATH="$$PATH:$(TARGET)/s3/bin" $(TARGET)/release/faults $(or $(ARGS),--part $@)
 
 
 ## Compatibility with etcd
 
 etcd-diff: export AXON_ETCD_SEQUENCES ?= 10000
-etcd-diff: release $(TARGET)/etcd/etcd ## Compare responses from Axon and etcd 3.7; needs Go (AXON_ETCD_SEQUENCES=10000 AXON_TEST_SEED=1)
+etcd-diff: release-harness $(TARGET)/etcd/etcd ## Compare responses from Axon and etcd 3.7; needs Go (AXON_ETCD_SEQUENCES=10000 AXON_TEST_SEED=1)
 	PATH="$(TARGET)/etcd:$$PATH" AXON_SERVER_BIN=$(TARGET)/release/axon-server scripts/test.sh --test etcd -- --ignored --nocapture differential::
 
-etcd-suite: release etcd-clients ## Run etcd's own client tests against Axon (ARGS=TestWatch)
+etcd-suite: release-harness etcd-clients ## Run etcd's own client tests against Axon (ARGS=TestWatch)
 	tests/etcd/suite/run.sh $(TARGET)/release/axon-server $(TARGET)/etcd-suite $(ARGS)
 
-etcd-common: release $(TARGET)/etcd/etcd ## Run etcd's own end-to-end tests against Axon; needs Go (ARGS=TestLease)
+etcd-common: release-harness $(TARGET)/etcd/etcd ## Run etcd's own end-to-end tests against Axon; needs Go (ARGS=TestLease)
 	tests/etcd/common/run.sh $(TARGET)/release/axon-server $(TARGET)/etcd/etcdctl $(TARGET)/etcd-common $(ARGS)
 
-kubernetes-storage: release go ## Run the Kubernetes storage layer tests against Axon; needs Go (ARGS=TestWatch)
+kubernetes-storage: release-harness go ## Run the Kubernetes storage layer tests against Axon; needs Go (ARGS=TestWatch)
 	tests/etcd/kubernetes-storage/run.sh $(TARGET)/release/axon-server $(TARGET)/kubernetes-storage $(ARGS)
 
 kubernetes: release-harness kubernetes-programs ## Run a real Kubernetes control plane on Axon; installs Kubernetes with micromamba
-	PATH="$$PATH:$(TARGET)/kubernetes/bin" $(TARGET)/release/faults $(ARGS) kubernetes
+	PATH="$$PATH:$(TARGET)/kubernetes/bin" $(TARGET)/release/faults $(ARGS) --part $@
 
 etcd-migrate: release-harness kubernetes-programs $(TARGET)/etcd/etcd ## Migrate from etcd 3.7 to Axon and back, with and without Kubernetes running on top; needs Go
 	PATH="$(TARGET)/etcd:$$PATH" scripts/test.sh --test integration -- --ignored migrate
-	PATH="$(TARGET)/etcd:$$PATH:$(TARGET)/kubernetes/bin" $(TARGET)/release/faults $(or $(ARGS),migrate migrate-large)
+	PATH="$(TARGET)/etcd:$$PATH:$(TARGET)/kubernetes/bin" $(TARGET)/release/faults $(or $(ARGS),--part $@)
 
 
 ## Performance
@@ -220,7 +224,8 @@ test-programs: tools
 examples:
 	cargo build --workspace --examples
 
-# The optimised programs, with `faults` and `load`.
+# The optimised programs, with `faults` and `load`. These two enable the `testing` feature of axon-core, so Cargo cannot share
+# this build with `release`. All tests use this target, to avoid compiling Axon twice.
 release-harness: tools ui
 	cargo build --release $(PROGRAMS) -p axon-benches -p axon-tests --features axon-tests/faults \
 		-p axon-examples --bins --example scaled_service
@@ -260,16 +265,36 @@ ui-lints:
 	$(NPM) lint
 	$(NPM) size
 
-slow-tests: test-programs release
+# The same tests as `test`, at the larger size of `axon_testkit::size`.
+large-tests: export AXON_DEEP := 1
+large-tests: test-programs ui
+	scripts/test.sh --test integration -- $(addprefix --skip ,$(TORTURE_TESTS))
+	+@$(SUBMAKE) other-tests ui-tests
+
+slow-tests: test-programs release-harness
 	tests/etcd/clients/build-rust.sh $(TARGET)/etcd-clients
 	scripts/test-ignored.sh slow
-	AXON_DEEP=1 scripts/test.sh --tests
 	PROPTEST_CASES=20000 scripts/test.sh --lib -- any_
 	AXON_TEST_ALONE=1 AXON_SERVER_BIN=$(TARGET)/release/axon-server scripts/test.sh --test integration -- all_attacks_at_once
 
-browser-tests: test-programs examples release browser
+browser-tests: test-programs examples ui browser
 	$(NPM) test:e2e
+
+browser-deep: release-harness browser
 	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher $(NPM) test:e2e:deep
+
+# `Test::part` in tests/faults/main.rs assigns each fault test to a target.
+faults-safety:
+	+@$(SUBMAKE) faults ARGS="--part $@ --seconds 60"
+
+faults-operations:
+	+@$(SUBMAKE) faults ARGS="--part $@ --seconds 30"
+
+faults-load:
+	+@$(SUBMAKE) faults ARGS="--part $@ --seconds 30"
+
+steady:
+	+@$(SUBMAKE) faults ARGS="--part $@ --seconds 1800"
 
 downstream:
 	cargo check $(CLIENT)

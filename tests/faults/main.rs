@@ -57,6 +57,9 @@ struct FaultsArgs {
     /// The tests to run, in this order; by default all
     #[arg(value_enum)]
     tests: Vec<Test>,
+    /// Run the tests that belong to this part of `make test-deep`
+    #[arg(long, value_enum, conflicts_with = "tests")]
+    part: Option<DeepPart>,
     /// How long `processes`, `network`, `leases`, `client`, `distance`, `overload`, `costly`,
     /// `scaling`, `tenants`, `steady`, `hanging-bucket` and `archive-cost` take, each
     #[arg(long, default_value_t = 60)]
@@ -171,6 +174,64 @@ enum Test {
     HangingBucket,
     /// What archiving costs in puts and memory, and how fast a restore is
     ArchiveCost,
+}
+
+/// A part of `make test-deep` that runs fault tests, named after its target in the Makefile.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum DeepPart {
+    FaultsSafety,
+    FaultsOperations,
+    FaultsLoad,
+    Steady,
+    Kubernetes,
+    EtcdMigrate,
+    S3,
+    UpgradeTest,
+}
+
+impl Test {
+    /// Returns the part that runs this test. Each part must stay under 40 minutes on two cores.
+    fn part(self) -> DeepPart {
+        match self {
+            Self::Processes
+            | Self::Network
+            | Self::Leases
+            | Self::Paused
+            | Self::Hostile
+            | Self::Removed
+            | Self::SlowDisk
+            | Self::Pairs
+            | Self::Flips
+            | Self::Transactions
+            | Self::Watches
+            | Self::Pages
+            | Self::Clocks => DeepPart::FaultsSafety,
+            Self::Leaders
+            | Self::FailedSync
+            | Self::BlockedSync
+            | Self::Distance
+            | Self::SlowJoin
+            | Self::Names
+            | Self::Scaling
+            | Self::LostVoters
+            | Self::Proxies
+            | Self::Client
+            | Self::Findings => DeepPart::FaultsOperations,
+            Self::Restarts
+            | Self::Overload
+            | Self::Limits
+            | Self::LargeValues
+            | Self::Costly
+            | Self::FullStore
+            | Self::Tenants
+            | Self::Resources
+            | Self::Cli => DeepPart::FaultsLoad,
+            Self::Steady => DeepPart::Steady,
+            Self::Kubernetes => DeepPart::Kubernetes,
+            Self::Migrate | Self::MigrateLarge => DeepPart::EtcdMigrate,
+            Self::Archive | Self::HangingBucket | Self::ArchiveCost => DeepPart::S3,
+        }
+    }
 }
 
 /// What the tests of a run share.
@@ -297,15 +358,21 @@ async fn run(args: FaultsArgs) -> Check {
     println!("faults --seed {seed}");
     let server = binary(args.server.as_deref(), "axon-server")?;
     let run = TestRun { args, server, seed };
-    let all = Test::value_variants().to_vec();
-    let tests = if run.args.tests.is_empty() { &all } else { &run.args.tests };
+
+    let mut tests = run.args.tests.clone();
+    if tests.is_empty() {
+        tests = Test::value_variants().to_vec();
+    }
+    if let Some(part) = run.args.part {
+        tests.retain(|test| test.part() == part);
+    }
 
     let mut failed = Vec::new();
     for test in tests {
         let value = test.to_possible_value().ok_or("a test without a name")?;
         let name = value.get_name();
         let begun = Instant::now();
-        let outcome = run.run_one(*test).await;
+        let outcome = run.run_one(test).await;
         let seconds = begun.elapsed().as_secs();
 
         let verdict = match outcome {
@@ -326,4 +393,32 @@ async fn run(args: FaultsArgs) -> Check {
 
     ensure!(failed.is_empty(), "{} (--seed {seed})", failed.join(", "));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::{DeepPart, Test};
+    use clap::ValueEnum;
+
+    #[test]
+    fn the_deep_tests_include_every_part() {
+        let makefile = include_str!("../../Makefile");
+        let (_, rest) = makefile.split_once("\nDEEP_PARTS :=").unwrap();
+        let (list, _) = rest.split_once("\n\n").unwrap();
+
+        for part in DeepPart::value_variants() {
+            let value = part.to_possible_value().unwrap();
+            let name = value.get_name();
+            assert!(list.split_whitespace().any(|word| word == name), "DEEP_PARTS omits {name}");
+        }
+    }
+
+    #[test]
+    fn the_documentation_cites_only_tests_that_exist() {
+        for citation in include_str!("../../docs/reliability.md").split("**`").skip(1) {
+            let (name, _) = citation.split_once('`').unwrap();
+            assert!(Test::from_str(name, false).is_ok(), "there is no fault test {name}");
+        }
+    }
 }

@@ -363,19 +363,6 @@ fn monitoring_names_only_what_exists() {
     }
 }
 
-#[test]
-fn the_deep_tests_include_each_fault_test_that_the_documentation_cites() {
-    let makefile = read("Makefile");
-    let (_, recipe) = makefile.split_once("\ntest-deep:").unwrap();
-    let (recipe, _) = recipe.split_once("\n\n").unwrap();
-
-    let document = read("docs/reliability.md");
-    for citation in document.split("**`").skip(1) {
-        let (name, _) = citation.split_once('`').unwrap();
-        assert!(recipe.split([' ', '"']).any(|word| word == name), "test-deep omits {name}");
-    }
-}
-
 /// `scripts/test-ignored.sh` finds a test by its reason, and takes its name from the next line.
 #[test]
 fn every_ignored_test_is_run_by_some_target() {
