@@ -27,6 +27,9 @@ jobs:
         with:
           go-version: "1.26"
           cache-dependency-path: tests/etcd/clients/go/go.sum
+      # A release is built from scratch.
+      - if: github.ref_type != 'tag'
+        uses: Swatinem/rust-cache@v2
       - run: git config --global --add safe.directory "$PWD" && .ci/run
       - if: github.ref_type == 'tag'
         run: make dist && test "axon ${GITHUB_REF_NAME#v}" = "$(target/lto/axon --version)"
