@@ -13,7 +13,8 @@ scripts/need-conda.sh "$target/deploy" actionlint actionlint docker-compose kube
     debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,adduser,ca-certificates bookworm "$target/debian-root"
 PATH=$PATH:$target/deploy/bin
 
-# The rolling upgrade needs a server with the next cluster version.
+# Raising the cluster version needs a server that supports the next one. Compatibility between two
+# real builds is tested by `make upgrade-test`.
 scripts/copy-source.sh "$target/newer/source"
 (
     cd "$target/newer/source"

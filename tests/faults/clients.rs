@@ -177,7 +177,8 @@ impl RecordingClient {
     /// Puts with one idempotency key until the put is acknowledged, at most [`ATTEMPTS_MAX`] times.
     async fn put_with_key(&mut self, key: &str, node: usize) -> Check<bool> {
         let value = self.value();
-        let id = format!("once-{value}");
+        // Earlier clients of the same cluster have used the same values.
+        let id = format!("once-{value}-{:x}", rand::random::<u64>());
         for attempt in 0..ATTEMPTS_MAX {
             let action = ClientAction::Put { key: bytes(key), value: bytes(&value) };
             let call = v1::put(key, value.clone()).header("idempotency-key", id.as_str());

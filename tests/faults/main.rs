@@ -35,6 +35,7 @@ mod scaling;
 mod steady;
 mod tenants;
 mod transactions;
+mod upgrade;
 mod watches;
 
 use axon_testkit::ensure;
@@ -77,6 +78,9 @@ struct FaultsArgs {
     /// The axon-server to test; by default the one beside this program
     #[arg(long)]
     server: Option<PathBuf>,
+    /// The older axon-server that `upgrade` starts from
+    #[arg(long)]
+    from: Option<PathBuf>,
     /// The axon-launcher that `hostile` tests; by default the one beside this program
     #[arg(long)]
     launcher: Option<PathBuf>,
@@ -174,6 +178,8 @@ enum Test {
     HangingBucket,
     /// What archiving costs in puts and memory, and how fast a restore is
     ArchiveCost,
+    /// A cluster under load rolls from an older build to this one, back, and forward again
+    Upgrade,
 }
 
 /// A part of `make test-deep` that runs fault tests, named after its target in the Makefile.
@@ -227,6 +233,7 @@ impl Test {
             | Self::Resources
             | Self::Cli => DeepPart::FaultsLoad,
             Self::Steady => DeepPart::Steady,
+            Self::Upgrade => DeepPart::UpgradeTest,
             Self::Kubernetes => DeepPart::Kubernetes,
             Self::Migrate | Self::MigrateLarge => DeepPart::EtcdMigrate,
             Self::Archive | Self::HangingBucket | Self::ArchiveCost => DeepPart::S3,
@@ -325,6 +332,7 @@ impl TestRun {
             Test::Archive => archive::leaders(self).await,
             Test::HangingBucket => archive::hanging_bucket(self).await,
             Test::ArchiveCost => archive::cost(self).await,
+            Test::Upgrade => Box::pin(upgrade::run(self)).await,
         }
     }
 }

@@ -44,6 +44,8 @@ pub struct Setup {
     pub disk_mib: Option<usize>,
     /// Makes the nodes reach each other through relays, with this initial round-trip time.
     pub round_trip: Option<Duration>,
+    /// The bearer token that the harness sends, for nodes that require one.
+    pub token: Option<String>,
 }
 
 impl Setup {
@@ -103,8 +105,11 @@ impl Cluster {
             write_secret(&root.join("secret"))?;
         }
 
+        let mut http = HttpPool::default();
+        http.token.clone_from(&setup.token);
+
         Ok(Self {
-            http: HttpPool::default(),
+            http,
             nodes: Vec::new(),
             small_disk: None,
             disks: Vec::new(),

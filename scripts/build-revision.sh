@@ -1,0 +1,49 @@
+#!/usr/bin/env bash
+# Builds a debug axon-server from a git revision, unless it is cached, and prints its path. The
+# default revision is the newest release or, without one, the commit that added the 0.1.0 fixtures.
+#
+#   usage: build-revision.sh TARGET [REVISION]
+set -euo pipefail
+
+target=$1
+revision=${2:-$(git for-each-ref --count 1 --sort -version:refname --format='%(refname:short)' 'refs/tags/v*')}
+
+fail() {
+    echo "$1" >&2
+    exit 1
+}
+
+# In a shallow clone, the oldest fetched commit would appear to have added the fixtures.
+if [ -z "$revision" ] && [ "$(git rev-parse --is-shallow-repository)" = false ]; then
+    revision=$(git log --diff-filter=A --format=%h -- axon-core/tests/fixtures/0.1.0 | tail -n 1)
+fi
+[ -n "$revision" ] || fail 'There is no release to upgrade from. Fetch the full history, or set FROM.'
+commit=$(git rev-parse --quiet --verify --short=12 "$revision^{commit}") || fail "Unknown git revision: $revision"
+git log -1 --format='The old build is %h (%s).' "$commit" >&2
+
+server=$target/upgrade/$commit/axon-server
+if [ ! -x "$server" ]; then
+    copy=$target/upgrade/$commit/source
+    rm -rf "$copy"
+    mkdir -p "$copy"
+    git archive "$commit" | tar -xf - -C "$copy"
+
+    # Cargo identifies a crate by its name, version and path within the workspace. Without versions
+    # of their own, the copy's crates would be mistaken for those of the working tree.
+    sed -i.orig "s/^\(version = \"[^\"]*\)\"/\1+$commit\"/" "$copy/Cargo.toml"
+    crates=$(cargo tree --manifest-path "$copy/Cargo.toml" --workspace --depth 0 --edges normal)
+    if grep -v -e "+$commit " -e '^$' <<<"$crates" >&2; then
+        fail "These crates don't use the workspace's version, so they can't share the build directory."
+    fi
+
+    # Sharing the build directory reuses the compiled dependencies, and the separate target directory
+    # protects the current binaries. `--test tidy` selects the same features as `make debug`.
+    CARGO_BUILD_BUILD_DIR=${CARGO_BUILD_BUILD_DIR:-$target} CARGO_INCREMENTAL=0 cargo build \
+        --manifest-path "$copy/Cargo.toml" --target-dir "$copy/target" --bin axon-server --test tidy
+
+    built=$copy/target/debug/axon-server
+    [[ $("$built" --version) == *"+$commit"* ]] || fail "$built was not built from $commit."
+    mv "$built" "$server"
+    rm -rf "$copy"
+fi
+echo "$server"
