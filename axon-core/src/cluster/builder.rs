@@ -97,7 +97,8 @@ impl Builder {
     /// Sets the replica's name: any [host name](crate::config::validate_name), by default `node1`.
     ///
     /// The name belongs to the data directory. You can change only the default name, and only while
-    /// the replica is the single voter of its cluster. [`Cluster::open`] then no longer opens it.
+    /// the replica is the only voter of a cluster that it created. [`Cluster::open`] then no longer
+    /// opens the directory.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.config.name = name.into();
         self
