@@ -98,13 +98,12 @@ async fn a_test_cluster_can_advance_cluster_time() {
     let cluster = TestCluster::start().await.unwrap();
     let old = cluster.store(0).put("k", "old").await.unwrap().revision;
     cluster.store(0).put("k", "new").await.unwrap();
+    let read_error = async || cluster.store(0).snapshot_at(old).await.err();
+    assert_eq!(read_error().await, None);
+
     cluster.advance(Duration::from_hours(30)).await.unwrap();
-    let expired = async {
-        while cluster.store(0).snapshot_at(old).await.is_ok() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(DEADLINE, expired).await.unwrap();
+    let error = axon_testkit::until("the old revision expires", read_error).await;
+    assert!(matches!(error, Error::Compacted { requested, .. } if requested == old), "{error}");
 }
 
 #[tokio::test]

@@ -215,11 +215,31 @@ fn opening_returns_the_space_of_an_append_that_a_crash_has_interrupted() {
 #[test]
 fn a_copy_whose_file_cannot_be_created_is_postponed() {
     let (disk, store) = created();
-    let live_bytes = 0;
+    let change = |id: u64, value: Option<Bytes>| {
+        let key = id.to_be_bytes().to_vec().into();
+        RowChange { table: Table::Kv, key, value }
+    };
+
+    // Removing nine rows in ten leaves most of the file free.
+    let value = Bytes::from(vec![7; 3_000]);
+    store.commit(&mut (0..1_000).map(|id| change(id, Some(value.clone())))).unwrap();
+    let removed = (0..1_000_u64).filter(|id| !id.is_multiple_of(10));
+    store.commit(&mut removed.map(|id| change(id, None))).unwrap();
+
+    let live_bytes = 300_000;
     let file_min = 0;
+    let expected = values(&*store.view().unwrap());
+    let before = store.allocated_bytes();
 
     disk.exhaust_descriptors(true);
     store.shrink(live_bytes, file_min, u64::MAX).unwrap();
+    assert_eq!(store.allocated_bytes(), before);
+
+    disk.exhaust_descriptors(false);
+    store.shrink(live_bytes, file_min, u64::MAX).unwrap();
+    let after = store.allocated_bytes();
+    assert!(after < before / 2, "the file went from {before} to {after} bytes");
+    assert!(values(&*store.view().unwrap()) == expected);
 }
 
 #[test]
