@@ -7,7 +7,7 @@ use axon_testkit::harness::http::HttpPool;
 use axon_testkit::{DEADLINE, try_until, until};
 use hyper::Method;
 use serde_json::{Value, json};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -88,8 +88,18 @@ async fn all_there(dir: &ClusterDir, port: u16, written: &WriterReport) {
 }
 
 fn listens(port: u16) -> bool {
-    let address = SocketAddr::from(([127, 0, 0, 1], port));
-    TcpStream::connect_timeout(&address, Duration::from_millis(200)).is_ok()
+    TcpStream::connect_timeout(&local(port), DEADLINE).is_ok()
+}
+
+/// Counts the nodes that are down at the same moment.
+fn nodes_down(ports: &[u16]) -> usize {
+    // If this thread is descheduled between two probes, one node can come back and the next one
+    // stop. Nodes that are down in both passes were all down between the passes.
+    let mut down = ports.to_vec();
+    for _ in 0..2 {
+        down.retain(|port| !listens(*port));
+    }
+    down.len()
 }
 
 async fn until_all_vote(launcher: &TestLauncher<'_>, names: &[&str]) {
@@ -126,7 +136,7 @@ async fn a_rolling_restart_under_load_takes_one_node_down_at_a_time_and_loses_no
     let location = format!("operations/{}", begun["id"]);
     let mut most_down = 0;
     let ended = try_until("each of the five nodes is restarted", 5 * DEADLINE, async || {
-        most_down = most_down.max(ports.iter().filter(|port| !listens(**port)).count());
+        most_down = most_down.max(nodes_down(&ports));
         let operation = launcher.api(Method::GET, &location, "").await.1;
         Ok((operation["state"] != "running").then_some(operation))
     })

@@ -17,8 +17,8 @@ use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The longest wait for an answer; longer than the launcher's own deadlines.
-const ANSWER: Duration = Duration::from_secs(45);
+/// The longest wait for an answer; longer than the two minutes that `?wait=true` can take.
+const ANSWER: Duration = Duration::from_secs(150);
 
 /// A cluster has ports for this many nodes.
 const NODES_MAX: usize = 9;
