@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Runs the tests of the Go program DIRECTORY/tests that match TEST-REGEX, one at a time, and keeps
-# the output of each in DIRECTORY/logs. A run in which nothing passes is a failure.
+# the output of each in DIRECTORY/logs. A run that skips every test is a failure.
 #
 #   usage: run-go-tests.sh DIRECTORY TEST-REGEX [SKIPPED]
 #
-# Each line of the file SKIPPED begins with a test, or with TEST/SUBTEST, that is not run.
+# Each line of the file SKIPPED begins with a test, or with TEST/SUBTEST, that is not run. A test
+# with a skipped subtest counts as partly skipped, not as passed.
 set -euo pipefail
 
 usage="usage: run-go-tests.sh DIRECTORY TEST-REGEX [SKIPPED]"
@@ -28,7 +29,7 @@ export TMPDIR
 rm -rf "$directory/logs"
 mkdir "$directory/logs"
 
-passed=0 skipped=0 failed=0
+passed=0 partly_skipped=0 skipped=0 failed=0
 for test in $("$directory/tests" -test.list "$pattern" | grep ^Test); do
     log=$directory/logs/$test.log
 
@@ -39,6 +40,10 @@ for test in $("$directory/tests" -test.list "$pattern" | grep ^Test); do
         failed=$((failed + 1))
         echo "--- FAIL: $test; repeat it with ARGS=$test. Its output is in $log"
         grep --text -E -m 5 '^\s+(--- FAIL|Error):|^panic: ' "$log" | cut -c -300 || true
+    elif grep -q "^$test/" <<<"$listed" || grep -q -e "--- SKIP: $test/" "$log"; then
+        # Go reports such a test as passed, and doesn't log the subtests that -test.skip excludes.
+        partly_skipped=$((partly_skipped + 1))
+        echo "--- PARTLY SKIPPED: $test"
     elif grep --text -e "^--- PASS: $test " "$log"; then
         passed=$((passed + 1))
     else
@@ -47,5 +52,5 @@ for test in $("$directory/tests" -test.list "$pattern" | grep ^Test); do
     fi
 done
 
-echo "$passed passed, $failed failed, $skipped skipped"
-[ "$failed" -eq 0 ] && [ "$passed" -gt 0 ]
+echo "$passed passed, $failed failed, $partly_skipped partly skipped, $skipped skipped"
+[ "$failed" -eq 0 ] && [ $((passed + partly_skipped)) -gt 0 ]

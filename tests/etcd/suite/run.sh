@@ -47,7 +47,7 @@ mkdir "$directory/logs"
 printf '%s\n' "${tests[@]}" | xargs -r -n 1 -P "${JOBS:-3}" sh -c \
     '"$0/tests" -test.v -test.timeout 3m -test.run "^$1\$" >"$0/logs/$1.log" 2>&1 || touch "$0/logs/$1.failed"' "$directory"
 
-passed=0 failed=0
+passed=0 partly_skipped=0 failed=0
 skipped=$(comm -12 <(echo "$selected") <(echo "$listed") | wc -w)
 for test in "${tests[@]}"; do
     log=$directory/logs/$test.log
@@ -55,6 +55,9 @@ for test in "${tests[@]}"; do
         failed=$((failed + 1))
         echo "FAILED: $suite/run.sh $SERVER $directory '^$test\$'    # $log"
         grep -E -m 5 '^ +\w+\.go:[0-9]+: |^panic: ' "$log" | cut -c -300 || true
+    elif grep -q -e "--- SKIP: $test/" "$log"; then
+        # Go reports a test as passed even if its subtests skip themselves.
+        partly_skipped=$((partly_skipped + 1))
     elif grep -q -e "--- PASS: $test " "$log"; then
         passed=$((passed + 1))
     else
@@ -62,5 +65,5 @@ for test in "${tests[@]}"; do
         skipped=$((skipped + 1))
     fi
 done
-echo "etcd's client tests: $passed passed, $skipped skipped, $failed failed"
-[ "$failed" -eq 0 ] && [ "$passed" -gt 0 ]
+echo "etcd's client tests: $passed passed, $partly_skipped partly skipped, $skipped skipped, $failed failed"
+[ "$failed" -eq 0 ] && [ $((passed + partly_skipped)) -gt 0 ]
