@@ -28,7 +28,8 @@ async fn guards_with_one_lease_exclude_each_other() {
     let second = store.try_lock("account").lease(&session).await;
     assert_eq!(second.unwrap_err(), Error::Held { lease: session.id(), token: first.token() });
     let own = store.lock("own").await.unwrap();
-    assert!(store.try_lock("own").lease(own.lease()).await.is_err());
+    let error = store.try_lock("own").lease(own.lease()).await.unwrap_err();
+    assert!(matches!(error, Error::Held { .. }), "{error}");
 
     let election = store.election("boss").lease(&session);
     let _leadership = election.campaign("a").await.unwrap();

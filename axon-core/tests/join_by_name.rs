@@ -1,6 +1,7 @@
 //! Joining through one name that resolves to all processes of a service. Time is simulated.
 
 use async_trait::async_trait;
+use axon_core::Error;
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::transport::{Channel, Lane, Transport, TransportError};
 use axon_testkit::{replicas, simulate};
@@ -52,7 +53,10 @@ fn empty_replicas_wait_until_their_name_resolves_to_a_member() {
             cluster.push(builder.transport(named).start().await.unwrap());
         }
         tokio::time::sleep(Duration::from_secs(10)).await;
-        assert!(cluster[1..].iter().all(|replica| replica.status().is_err()), "no second cluster");
+        for replica in &cluster[1..] {
+            let error = replica.status().expect_err("no second cluster");
+            assert!(matches!(error, Error::NotReady { .. }), "{error}");
+        }
 
         records.lock().unwrap().push("n1".into());
         replicas::until_all_vote(&cluster).await;

@@ -121,7 +121,8 @@ async fn a_survivor_recovers_its_whole_log_including_unacknowledged_writes() {
         (recovered.revision, recovered.revision)
     );
     assert!(recovered.revision > before);
-    assert!(again.store().snapshot_at(before.next()).await.is_err());
+    let error = again.store().snapshot_at(before.next()).await.err();
+    assert!(matches!(error, Some(Error::Compacted { .. })), "{error:?}");
     assert_eq!(again.store().put("after", "v").await.unwrap().revision, recovered.revision.next());
 }
 

@@ -364,7 +364,8 @@ async fn replaced_files_are_taken_up_without_a_restart() {
     let new = issue();
     first.logged("reloaded --tls-cert");
     connect(first.api, new).await.unwrap();
-    connect(first.api, old).await.unwrap_err();
+    let error = connect(first.api, old).await.unwrap_err();
+    assert!(error.to_string().contains("invalid peer certificate"), "{error}");
 
     let status = |token: &str| Some(request_as(token, &first, "GET", "/v1/status")?.status);
     for (file, old) in [("token", TOKEN), ("launcher-token", LAUNCHER_TOKEN)] {

@@ -105,7 +105,8 @@ async fn the_authority_is_replaced_under_load_and_invited_nodes_follow() {
         }
         for node in nodes {
             put(node, &new, TOKEN).await.unwrap();
-            put(node, &old, TOKEN).await.unwrap_err();
+            let error = put(node, &old, TOKEN).await.unwrap_err();
+            assert!(error.contains("invalid peer certificate"), "{error}");
         }
     })
     .await;

@@ -2,11 +2,11 @@
 
 use super::failures::start;
 use super::*;
-use axon_core::KeyValue;
 use axon_core::access::Authorization;
 use axon_core::archive::{Archive, Decryptor, Encryption, Encryptor, Key};
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::migration::{Migration, SourceChange, Step};
+use axon_core::{Error, KeyValue, Rejection};
 use axon_testkit::bucket::Behaviour;
 use axon_testkit::{ARCHIVE_KEY, simulate};
 use futures_util::future::join_all;
@@ -381,7 +381,8 @@ fn a_step_of_a_migration_is_restored_whole_or_not_at_all() {
         let migration = Migration { source: 1, start_revision: Revision::INITIAL };
         step(Step::Begin { migration, revision: Revision::INITIAL }).await.unwrap();
         step(apply(vec![put(2), put(3)])).await.unwrap();
-        step(apply(vec![put(4), put(6)])).await.unwrap_err();
+        let error = step(apply(vec![put(4), put(6)])).await.unwrap_err();
+        assert!(matches!(error, Error::Rejected(Rejection::RevisionMissing { .. })), "{error}");
         step(Step::Abort).await.unwrap();
         replica.store().put("own", "1").await.unwrap();
         archived(replica).await;

@@ -66,7 +66,8 @@ fn a_log_waits_for_disk_space_and_continues() {
         log.save_vote("vote".into(), Box::new(move |result| drop(done.send(result))));
         receiver
     };
-    assert!(vote.recv_timeout(A_WHILE).is_err(), "later calls wait as well");
+    let waited = vote.recv_timeout(A_WHILE).err();
+    assert_eq!(waited, Some(mpsc::RecvTimeoutError::Timeout), "later calls wait as well");
     assert_eq!(log.read(LogIndex(1)..LogIndex(last), usize::MAX).unwrap().len() as u64, last - 1);
 
     disk.leave_free(4 << 20, TOTAL);

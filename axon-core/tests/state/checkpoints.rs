@@ -57,8 +57,9 @@ fn a_log_that_closes_early_fails_the_checkpoint() {
         let mut state = State::open(Arc::new(recording.clone()), receiver, config()).unwrap();
         state.apply(&[], position(4)).unwrap();
         drop(durable);
-        state.checkpointer().checkpoint_now().await.unwrap_err();
-        state.apply(&[], position(4)).unwrap_err();
+        let error = state.checkpointer().checkpoint_now().await.unwrap_err();
+        assert!(error.to_string().contains("the log was closed"), "{error}");
+        assert_eq!(state.apply(&[], position(4)).unwrap_err(), error);
         assert!(TestReplica::open(recording.store).unwrap().state.position().is_start());
     });
 }

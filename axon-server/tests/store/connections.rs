@@ -2,7 +2,7 @@
 
 use super::{request, request_through};
 use axon_core::testing::TestCluster;
-use axon_core::{Op, Store, WatchEvent, block_on};
+use axon_core::{Error, Op, Store, WatchEvent, block_on};
 use axon_server::Options;
 use axon_testkit::harness::relay::Relay;
 use axon_testkit::server::Server;
@@ -116,7 +116,8 @@ async fn a_lock_does_not_read_the_data_below_its_name() {
     let relay = Relay::to(server.address);
     let store = request_through(&relay).await.unwrap();
     let _held = store.election("orders").campaign("a").await.unwrap();
-    store.lock_within("orders", Duration::from_millis(50)).await.unwrap_err();
+    let error = store.lock_within("orders", Duration::from_millis(50)).await.unwrap_err();
+    assert!(matches!(error, Error::Held { .. }), "{error}");
     store.election("orders").leader().await.unwrap().unwrap();
 
     assert!(relay.bytes() < 30_000, "{} bytes", relay.bytes());

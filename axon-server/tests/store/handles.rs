@@ -7,7 +7,8 @@ use axon_core::access::{Edit, Permission};
 use axon_core::config::Secret;
 use axon_core::testing::TestCluster;
 use axon_core::{
-    Cluster, Error, KeyRange, Leadership, Lease, Live, LockGuard, NodeId, Store, WatchEvent, backup,
+    Cluster, Error, ErrorKind, KeyRange, Leadership, Lease, Live, LockGuard, NodeId, Store,
+    WatchEvent, backup,
 };
 use axon_server::Options;
 use axon_testkit::harness::relay::Relay;
@@ -121,8 +122,8 @@ async fn a_lock_does_not_outlast_its_guard_when_a_permission_is_missing_for_a_wh
 
     setup.begin(LifecycleEvent::Withdrawal).await;
     guard.release().await.unwrap_err();
-    store.put("k", "v").await.unwrap_err();
-    store.put("k", "v").await.unwrap_err();
+    assert_eq!(store.put("k", "v").await.unwrap_err().kind(), ErrorKind::Denied);
+    assert_eq!(store.put("k", "v").await.unwrap_err().kind(), ErrorKind::Denied);
     setup.end(LifecycleEvent::Withdrawal).await;
 
     store.lock_within("lock", Duration::from_secs(10)).await.unwrap().release().await.unwrap();

@@ -116,7 +116,7 @@ async fn a_page_respects_its_limits(store: Store) {
     let many = all().limit(10_001).page().await.unwrap_err();
     assert!(matches!(many, Error::Rejected(Rejection::TooMany { limit: 10_000, .. })), "{many}");
     assert!(all().limit(10_000).bytes_max(usize::MAX).page().await.is_ok(), "clamped");
-    assert!(all().limit(10_001).list("/").await.is_err());
+    assert_eq!(all().limit(10_001).list("/").await.err(), Some(many));
 
     let two = all().bytes_max(2_500).page().await.unwrap();
     assert_eq!((two.items.len(), two.next.is_some()), (2, true));

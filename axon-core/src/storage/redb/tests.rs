@@ -190,8 +190,8 @@ fn an_unfinished_append_returns_its_space() {
     };
     store.commit(&mut [change(1)].into_iter()).unwrap();
 
-    // The second id does not ascend.
-    store.commit(&mut [change(2), change(1)].into_iter()).unwrap_err();
+    let error = store.commit(&mut [change(2), change(1)].into_iter()).unwrap_err();
+    assert!(error.to_string().contains("does not ascend"), "{error}");
     assert_eq!(
         disk.contents(&value_files(&disk)[0]).unwrap().len(),
         100_000_usize.next_multiple_of(4_096)

@@ -289,13 +289,15 @@ async fn the_back_off_grows_to_200_ms() {
     let RpcPair { network, client, .. } = connect_in_memory(64);
     network.cut("a", "b", Some(Cut::Break));
     for round in 0..20 {
-        client.request(body("e"), DEADLINE).await.unwrap_err();
+        let error = client.request(body("e"), DEADLINE).await.unwrap_err();
+        assert!(matches!(error, TransportError::Unreachable { .. }), "{error}");
         let least = Duration::from_millis(25 << round.min(2));
         tokio::time::advance(least.saturating_sub(Duration::from_millis(1))).await;
         if round == 19 {
             network.heal();
         }
-        client.request(body("e"), DEADLINE).await.unwrap_err();
+        let error = client.request(body("e"), DEADLINE).await.unwrap_err();
+        assert!(matches!(error, TransportError::Unreachable { .. }), "{error}");
         let rest = Duration::from_millis(202).saturating_sub(least);
         tokio::time::advance(rest).await;
     }

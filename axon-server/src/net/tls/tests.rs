@@ -64,7 +64,8 @@ async fn certificates_are_replaced_between_connections() {
     connect(&tls, both(), "localhost").await.unwrap();
     tls.set(&cluster(NEW), None).unwrap();
     connect(&tls, both(), "localhost").await.unwrap();
-    assert!(connect(&tls, client_config(&Secret::new(OLD).unwrap()), "localhost").await.is_err());
+    let outdated = connect(&tls, client_config(&Secret::new(OLD).unwrap()), "localhost").await;
+    assert!(outdated.unwrap_err().contains("UnknownIssuer"));
 }
 
 #[tokio::test]
@@ -118,7 +119,8 @@ async fn an_operator_can_give_certificates_and_have_clients_show_theirs() {
 
     let joining = || client_config(&secret);
     assert_eq!(connect(&tls, joining(), MEMBER_SERVER_NAME).await, Ok(None), "a node that joins");
-    connect(&tls, joining(), "node1.example").await.unwrap_err();
+    let error = connect(&tls, joining(), "node1.example").await.unwrap_err();
+    assert!(error.contains("invalid peer certificate"), "{error}");
 
     fs::write(path("certificate"), "nonsense").unwrap();
     let error = tls.set(&files, None).unwrap_err();
