@@ -287,10 +287,10 @@ impl FaultTarget<'_> {
         self.cluster.kill(1).await?;
         fs::remove_dir_all(&directory).map_err(text)?;
         fs::rename(copy, directory).map_err(text)?;
-        self.cluster.start_node(1)
+        self.start_follower_without_repair()
     }
 
-    /// Restarts a node with a flipped bit in a value that only its scrub reads. It then halts.
+    /// Restarts a node with a flipped bit in a value that only its scrub reads.
     async fn corrupt_state(&mut self) -> Check {
         const VALUE: &str = "a value that will be damaged";
         self.put("damaged", VALUE).await?;
@@ -302,6 +302,15 @@ impl FaultTarget<'_> {
         fs::write(path, damaged).map_err(text)?;
 
         self.cluster.nodes[1].args.push("--scrub-bytes-max=0".into());
+        self.start_follower_without_repair()
+    }
+
+    /// Starts a damaged follower whose repair fails, so that it exits. A successful repair would
+    /// clear the finding before every observer has seen it.
+    fn start_follower_without_repair(&mut self) -> Check {
+        // The node with id 2 needs a directory with this name for its old files.
+        let obstacle = self.cluster.nodes[1].directory.join("quarantined-2");
+        fs::write(obstacle, "").map_err(text)?;
         self.cluster.start_node(1)
     }
 
