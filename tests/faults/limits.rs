@@ -119,9 +119,10 @@ impl Extreme {
                 commit(vec![(1..DEPTH_MAX).fold(Op::put("deep", "v"), nest)]).await?;
             }
             Self::Returned => {
-                let gets = |count| (0..count).map(|number| Op::get(large(number))).collect();
+                let get = |number| Op::get(large(number));
+                let gets = |count| (0..count).map(get).chain([small_put()]).collect();
                 commit(gets(10)).await?;
-                return Ok(is_too_costly(commit(gets(OPERATIONS_MAX)).await.err()));
+                return Ok(is_too_costly(commit(gets(OPERATIONS_MAX - 1)).await.err()));
             }
             Self::KeptValues => {
                 let keep = |number| Op::PutExpiring {
@@ -369,6 +370,11 @@ pub async fn add_users(cluster: &Cluster, users: [(&str, &str); 2]) -> Check<[Ve
     Ok(stores)
 }
 
+/// Returns a put that forces a transaction into the log, which read-only transactions bypass.
+fn small_put() -> Op {
+    Op::put("small", "v")
+}
+
 /// Sends one kind of costly request until `ends`. Returns how many have reached the limit or come close.
 async fn send_costly(store: &Store, kind: usize, ends: Instant) -> usize {
     let each = Target::Each { end: Bound::Unbounded, target: Box::new(Target::Version(0)) };
@@ -378,7 +384,7 @@ async fn send_costly(store: &Store, kind: usize, ends: Instant) -> usize {
     let (when, then) = match kind % 5 {
         0 => (
             vec![Compare { key: "many/".into(), target: each, relation: Relation::Greater }; 2],
-            Vec::new(),
+            vec![small_put()],
         ),
         1 => (Vec::new(), vec![Op::delete_range(axon_core::KeyRange::prefix("many/"))]),
         2 => (Vec::new(), (0..10).map(|number| Op::get(large(number))).collect()),
