@@ -82,7 +82,7 @@ async fn until_others_are_ready(actions: &Actions, name: &str) -> Result<(), Con
 
         if Instant::now() > deadline {
             return Err(ControlError::Rejected(format!(
-                "restart of {name} aborted: {} is not ready",
+                "restart of {name} aborted: timed out waiting for {} to be ready",
                 unready.join(", ")
             )));
         }
