@@ -27,15 +27,18 @@
 //! format is rejected before it is locked, and left unchanged. `tests/fixtures` has a data
 //! directory of each supported format.
 
+mod envelope;
 pub(crate) mod quarantine;
 
+pub(crate) use envelope::FORMAT;
+
 use crate::error::StorageError;
-use crate::runtime::codec::{self, DecodeError};
 use crate::runtime::system;
 use crate::storage::StorageEngine;
 use crate::storage::disk;
 use crate::storage::space::RESERVE_NAME;
 use crate::types::{ClusterId, NodeId, Revision};
+use envelope::FileEnvelope;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -95,12 +98,6 @@ const VACANT_FILES: [&str; 12] = [
 ];
 /// The directory of a temporary state, into which the archive is restored.
 pub(crate) const SCRATCH: &str = "scratch";
-/// The format of data directories and archives. Axon 0.1.0 writes format 12, and every later
-/// version must read it.
-///
-/// A new format may only be written once the cluster version allows it, and to the identity first.
-/// Otherwise an older binary mistakes the new state for corruption, and starts a repair.
-pub(crate) const FORMAT: u32 = 12;
 
 /// How a replica got into its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -379,7 +376,7 @@ impl DataDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(StorageError::io("cannot read", &path, &error)),
         };
-        parse(&bytes, magic, &path).map(Some)
+        envelope::decode(&bytes, magic, &path).map(Some)
     }
 
     /// Replaces the file `name` atomically. Durable when it returns.
@@ -389,11 +386,7 @@ impl DataDir {
         magic: [u8; 8],
         value: &T,
     ) -> Result<(), StorageError> {
-        let mut bytes = magic.to_vec();
-        bytes.extend_from_slice(&FORMAT.to_le_bytes());
-        bytes.extend_from_slice(&codec::encode(value));
-        bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
-
+        let bytes = envelope::encode(magic, value);
         let path = self.path.join(name);
         let unfinished = self.path.join(format!("{name}.new"));
         write_synced(&unfinished, &bytes).map_err(StorageError::wrap("cannot write", &path))?;
@@ -457,54 +450,6 @@ fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(bytes)?;
     file.sync_all()
-}
-
-/// The layout of each file: these fields, and a checksum of all of them.
-struct FileEnvelope<'a> {
-    magic: [u8; 8],
-    format: u32,
-    /// The encoded value.
-    body: &'a [u8],
-}
-
-impl<'a> FileEnvelope<'a> {
-    fn parse(bytes: &'a [u8]) -> Result<Self, &'static str> {
-        let truncated = "file is truncated";
-        let (checked, checksum) = bytes.split_last_chunk().ok_or(truncated)?;
-        let (magic, rest) = checked.split_first_chunk().ok_or(truncated)?;
-        let (format, body) = rest.split_first_chunk().ok_or(truncated)?;
-
-        if crc32c::crc32c(checked) != u32::from_le_bytes(*checksum) {
-            return Err("checksum mismatch");
-        }
-        Ok(Self { magic: *magic, format: u32::from_le_bytes(*format), body })
-    }
-}
-
-/// Decodes the value in a file.
-fn parse<T>(bytes: &[u8], magic: [u8; 8], path: &Path) -> Result<T, StorageError>
-where
-    T: for<'de> Deserialize<'de>,
-{
-    let corrupt = |reason: &str| StorageError::corrupt(path, reason);
-    let newer = |found: u32| StorageError::NewerFormat {
-        path: path.display().to_string(),
-        found,
-        supported: FORMAT,
-    };
-
-    let file = FileEnvelope::parse(bytes).map_err(corrupt)?;
-    if file.magic != magic {
-        return Err(corrupt("wrong magic number"));
-    }
-    if file.format > FORMAT {
-        return Err(newer(file.format));
-    }
-
-    codec::decode(file.body).map_err(|error| match error {
-        DecodeError::Newer { found } => newer(u32::from(found)),
-        DecodeError::Malformed(reason) => corrupt(&reason),
-    })
 }
 
 /// Returns the names of the files and directories in `path` that belong to `engine`.
@@ -659,7 +604,8 @@ mod tests {
         let mut bytes = IDENTITY_MAGIC.to_vec();
         bytes.extend_from_slice(&(FORMAT + 1).to_le_bytes());
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
-        let refused = parse::<Identity>(&bytes, IDENTITY_MAGIC, Path::new("identity")).unwrap_err();
+        let refused = envelope::decode::<Identity>(&bytes, IDENTITY_MAGIC, Path::new("identity"))
+            .unwrap_err();
         assert!(matches!(refused, StorageError::NewerFormat { supported: FORMAT, .. }));
 
         let dir = tempfile::tempdir().unwrap();
