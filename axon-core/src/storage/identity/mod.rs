@@ -28,6 +28,8 @@
 //! directory of each supported format.
 
 mod envelope;
+#[cfg(test)]
+mod format_tests;
 pub(crate) mod quarantine;
 
 pub(crate) use envelope::FORMAT;

@@ -50,7 +50,8 @@ const fn deferred_table(table: Table) -> Definition {
 }
 
 /// Encodes a deferred change: the row and one more byte, or nothing for a removal, followed by a
-/// checksum. The checksum covers the key, so that a damaged removal cannot delete another row.
+/// checksum. The extra byte distinguishes an empty row from a removal. The checksum covers the key,
+/// so that a damaged removal cannot delete another row.
 fn encode_deferred(change: &RowChange) -> Bytes {
     let mut stored = Vec::new();
     if let Some(row) = &change.value {
@@ -468,6 +469,7 @@ mod tests {
     use crate::storage::redb::FILE_NAME;
     use crate::storage::redb::tests::{DIRECTORY, created};
     use crate::testing::FaultyDisk;
+    use redb::TableHandle;
 
     fn open(disk: &FaultyDisk) -> Result<Database> {
         let path = Path::new(DIRECTORY).join(FILE_NAME);
@@ -489,6 +491,35 @@ mod tests {
         // Without quick repair, the whole file is read: the test detects it.
         database.commit(QuickRepair::Skip, |transaction| transaction.apply(row("b"))).unwrap();
         assert!(open(&disk.crash(1)).unwrap().was_repaired);
+    }
+
+    /// The release fixtures have no deferred changes. Never change these bytes or names.
+    #[test]
+    fn deferred_changes_keep_the_format_of_version_0_1_0() {
+        let cases: [(Option<&str>, &[u8]); 3] = [
+            (Some("row"), b"row\0\xcd\x48\x56\x07"),
+            (Some(""), b"\0\x95\x28\xd3\x8c"),
+            (None, b"\x6d\x75\xa4\x40"),
+        ];
+        for (row, stored) in cases {
+            let stored = Bytes::from_static(stored);
+            let change =
+                RowChange { table: Table::Kv, key: "key".into(), value: row.map(Bytes::from) };
+            assert_eq!(encode_deferred(&change), stored);
+            let decoded = decode_deferred(Path::new(FILE_NAME), b"key", &stored).unwrap();
+            assert_eq!(decoded, change.value);
+        }
+
+        for (table, name) in [
+            (Table::Kv, "deferred_kv"),
+            (Table::History, "deferred_history"),
+            (Table::Changes, "deferred_changes"),
+            (Table::System, "deferred_system"),
+            (Table::Meta, "deferred_meta"),
+            (Table::Values, "deferred_value_index"),
+        ] {
+            assert_eq!(deferred_table(table).name(), name);
+        }
     }
 
     #[test]
