@@ -63,8 +63,13 @@ struct Marker {
 
 /// Rejects a directory of an unsupported format. Changes nothing.
 fn check_format(root: &Path) -> Result<(), FileError> {
-    if let Err(FileError::EarlierBuild { .. }) = Manifest::load(&root.join("cluster.json")) {
-        return Err(FileError::EarlierBuild { path: root.to_path_buf() });
+    match Manifest::load(&root.join("cluster.json")) {
+        Err(FileError::EarlierBuild { .. }) => {
+            return Err(FileError::EarlierBuild { path: root.to_path_buf() });
+        }
+        // An I/O error is reported when the directory or the manifest is needed.
+        Ok(_) | Err(FileError::Io { .. }) => {}
+        Err(error) => return Err(error),
     }
     Cluster::check_data_dir(root)?;
 
@@ -77,8 +82,8 @@ fn check_format(root: &Path) -> Result<(), FileError> {
 }
 
 impl LauncherDir {
-    /// Creates the directory if needed, and locks it for this process. A directory of an earlier
-    /// build is rejected, and stays untouched.
+    /// Creates the directory if needed, and locks it for this process. A directory with an
+    /// unsupported format or an invalid manifest is rejected, and stays untouched.
     pub fn open(root: &Path) -> Result<Self, FileError> {
         check_format(root)?;
 
@@ -379,21 +384,24 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_an_earlier_build_is_refused_untouched() {
+    fn a_directory_of_an_unsupported_format_is_refused_untouched() {
         let manifest = r#"{"format":1,"cluster_id":"0123456789abcdef0123456789abcdef","formed":true,"base_port":9000,
             "nodes":[{"name":"node1","api_port":9000,"peer_port":9001,"desired":"running"}]}"#;
-        for (file, earlier) in [
-            ("cluster.json", manifest),
-            ("identity", "AXONIDv1"),
-            ("nodes/node1/data/identity", "AXONIDv1"),
+        let earlier = "an earlier build of Axon";
+        for (file, content, reason) in [
+            ("cluster.json", manifest, earlier),
+            ("cluster.json", r#"{"manifest_format":2}"#, "has format 2"),
+            ("cluster.json", "{", "not a valid manifest"),
+            ("identity", "AXONIDv1", earlier),
+            ("nodes/node1/data/identity", "AXONIDv1", earlier),
         ] {
             let directory = tempfile::tempdir().unwrap();
             fs::create_dir_all(directory.path().join(file).parent().unwrap()).unwrap();
-            fs::write(directory.path().join(file), earlier).unwrap();
+            fs::write(directory.path().join(file), content).unwrap();
             let error = LauncherDir::open(directory.path()).unwrap_err();
-            assert!(error.to_string().contains("an earlier build of Axon"), "{error}");
+            assert!(error.to_string().contains(reason), "{error}");
             assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
-            assert_eq!(fs::read_to_string(directory.path().join(file)).unwrap(), earlier);
+            assert_eq!(fs::read_to_string(directory.path().join(file)).unwrap(), content);
         }
     }
 
