@@ -56,6 +56,8 @@ const MAGIC: &[u8; 8] = b"AXONBKUP";
 const EARLIER_BUILD: &[u8; 8] = b"AXONBACK";
 /// The newest supported format.
 const FORMAT: u16 = 3;
+/// The newest format whose rows must be converted when they are loaded.
+const CONVERTED_FORMAT_MAX: u16 = 2;
 /// The magic bytes at the start of an encrypted backup.
 pub(crate) const ENCRYPTED: &[u8; 8] = b"AXONBENC";
 /// A backup that `etcdctl` has saved is padded to a multiple of this, before its digest.
@@ -224,7 +226,7 @@ pub(crate) fn restore(mut source: impl Read, target: RestoreTarget) -> Result<Re
 
     let sink = begin_load(&*restore.storage.state, format)?;
     load(sink, || next_chunk(&mut source))?;
-    if format < FORMAT {
+    if format <= CONVERTED_FORMAT_MAX {
         convert::system_rows(&*restore.storage.state, format)?;
     }
     restore.finish()
@@ -234,7 +236,7 @@ pub(crate) fn restore(mut source: impl Read, target: RestoreTarget) -> Result<Re
 fn begin_load(state: &dyn StateStore, format: u16) -> Result<SnapshotSink, StorageError> {
     let any_cluster = None;
     let sink = SnapshotSink::begin(state, any_cluster)?;
-    Ok(if format < FORMAT { sink.converting_meta(convert::meta_row) } else { sink })
+    Ok(if format <= CONVERTED_FORMAT_MAX { sink.converting_meta(convert::meta_row) } else { sink })
 }
 
 /// Returns the error for an unusable backup. Storage's own errors talk about replicas.
@@ -500,7 +502,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// A backup of format 1.
+    /// A backup of format 3.
     const VALID: &[u8] = include_bytes!("../tests/fixtures/0.1.0/backup.axon");
 
     fn loaded(bytes: &[u8]) -> Result<Option<ClusterId>, Error> {
