@@ -2,8 +2,8 @@
 //!
 //! Needs the `axon-server` binary, as `cluster.rs` does.
 
-use crate::support::{ClusterDir, TestLauncher, json_call, local};
-use axon_testkit::harness::http::HttpPool;
+use crate::support::{ClusterDir, TestLauncher, local};
+use axon_testkit::harness::http::{Call, HttpPool};
 use axon_testkit::{DEADLINE, try_until, until};
 use hyper::Method;
 use serde_json::{Value, json};
@@ -53,7 +53,7 @@ impl RetryingWriter {
                 let begun = Instant::now();
                 loop {
                     let port = ports[attempts % ports.len()];
-                    let put = json_call(Method::PUT, &path, &body.to_string()).wait_max(TRY);
+                    let put = Call::json(Method::PUT, &path, &body).wait_max(TRY);
                     if http.send(local(port), put).await.is_ok_and(|answer| answer.is_success()) {
                         break;
                     }

@@ -28,12 +28,6 @@ pub fn local(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
-/// Returns a request that sends and accepts JSON.
-pub fn json_call(method: Method, path: &str, body: &str) -> Call {
-    let headers = [("accept", "application/json"), ("content-type", "application/json")];
-    Call::new(method, path).headers(&headers).body(body.to_owned()).wait_max(ANSWER)
-}
-
 /// The number of clusters that tests are running.
 static CLUSTERS: Mutex<usize> = Mutex::new(0);
 static CLUSTER_ENDED: Condvar = Condvar::new();
@@ -172,7 +166,8 @@ impl ClusterDir {
     }
 
     pub async fn send(&self, method: Method, port: u16, path: &str, body: &str) -> Answer {
-        self.http.send(local(port), json_call(method, path, body)).await.unwrap()
+        let call = Call::json(method, path, body).header("accept", "application/json");
+        self.http.send(local(port), call.wait_max(ANSWER)).await.unwrap()
     }
 
     /// Writes through a node and returns the status.
@@ -190,7 +185,8 @@ impl ClusterDir {
 
     /// Returns the status of the node at `port`; `null` when it does not answer.
     pub async fn status(&self, port: u16) -> Value {
-        match self.http.send(local(port), json_call(Method::GET, "/v1/status", "")).await {
+        let call = Call::new(Method::GET, "/v1/status").wait_max(ANSWER);
+        match self.http.send(local(port), call).await {
             Ok(answer) => answer.try_json().unwrap_or_default(),
             Err(_) => Value::Null,
         }

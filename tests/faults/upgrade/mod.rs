@@ -17,7 +17,7 @@ use axon_testkit::harness::{Check, WAIT_MAX, binary, v1};
 use axon_testkit::{ARCHIVE_KEY, ensure, try_until};
 use hyper::Method;
 use restore::SavedState;
-use rounds::{Rounds, json_call};
+use rounds::Rounds;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -206,7 +206,7 @@ impl Rollout<'_> {
     }
 
     async fn transfer_leadership(&self, node: usize) -> Check {
-        let call = json_call(Method::POST, "/v1/leader/transfer", &json!({"to": self.ids[node]}));
+        let call = Call::json(Method::POST, "/v1/leader/transfer", &json!({"to": self.ids[node]}));
         try_until(&format!("node{} is the leader", node + 1), WAIT_MAX, async || {
             self.cluster.http.write(self.cluster.nodes[node].address(), &call).await?;
             Ok((self.cluster.leader().await == Some(node)).then_some(()))

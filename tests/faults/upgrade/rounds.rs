@@ -46,7 +46,7 @@ impl Rounds {
         let permissions = ["read", "write"].map(|kind| json!({"allow": kind, "prefix": "app/"}));
         rounds.app.token = Some(rounds.add_user("app", &json!(permissions)).await?);
 
-        let lock = json_call(Method::POST, LOCK_PATH, &json!({"ttl": 120}));
+        let lock = Call::json(Method::POST, LOCK_PATH, &json!({"ttl": 120}));
         rounds.lock = rounds.app.retry(&rounds.nodes, 0, &lock, "held").await?.try_json()?;
         Ok(rounds)
     }
@@ -54,11 +54,11 @@ impl Rounds {
     /// Creates a user, and returns a token for that user.
     async fn add_user(&self, name: &str, permissions: &Value) -> Check<String> {
         let role = json!({"permissions": permissions});
-        self.send(&json_call(Method::PUT, &format!("/v1/roles/{name}"), &role)).await?;
+        self.send(&Call::json(Method::PUT, &format!("/v1/roles/{name}"), &role)).await?;
         let user = json!({"password": "correct horse battery", "roles": [name]});
-        self.send(&json_call(Method::PUT, &format!("/v1/users/{name}"), &user)).await?;
+        self.send(&Call::json(Method::PUT, &format!("/v1/users/{name}"), &user)).await?;
 
-        let issue = json_call(Method::POST, "/v1/tokens", &json!({"user": name, "name": "job"}));
+        let issue = Call::json(Method::POST, "/v1/tokens", &json!({"user": name, "name": "job"}));
         let issued = self.send(&issue).await?.try_json()?;
         Ok(issued["token"].as_str().ok_or("no token was issued")?.to_owned())
     }
@@ -99,9 +99,8 @@ impl Rounds {
             return Err("the request is incomplete".into());
         };
 
-        let mut call = Call::new(Method::from_bytes(method.as_bytes()).map_err(text)?, *path)
-            .header("content-type", "application/json")
-            .body(body.join(" ").replace("$LARGE", &self.large));
+        let method = Method::from_bytes(method.as_bytes()).map_err(text)?;
+        let mut call = Call::json(method, path, &body.join(" ").replace("$LARGE", &self.large));
         let has_key = *key != "-";
         if has_key {
             call = call.header("idempotency-key", format!("{key}-{}", self.count));
@@ -169,7 +168,7 @@ impl Rounds {
         self.send(&Call::new(Method::PUT, "/v1/kv/expiring/ttl?ttl=1")).await?;
 
         // On a busy machine, the lease may expire before the key is attached.
-        let grant = json_call(Method::POST, "/v1/leases", &json!({"ttl": 2}));
+        let grant = Call::json(Method::POST, "/v1/leases", &json!({"ttl": 2}));
         try_until("a key is attached to a short lease", WAIT_MAX, async || {
             let granted = self.send(&grant).await?.try_json()?;
             let lease = granted["id"].as_str().ok_or("the lease has no id")?;
@@ -221,9 +220,4 @@ impl Rounds {
         })
         .await
     }
-}
-
-/// Returns a request with a JSON body.
-pub fn json_call(method: Method, path: &str, body: &Value) -> Call {
-    Call::new(method, path).header("content-type", "application/json").body(body.to_string())
 }

@@ -36,8 +36,7 @@ pub fn delete(key: &str) -> Call {
 
 /// Returns the request that commits the transaction `body`.
 pub fn txn(body: &Value) -> Call {
-    let call = Call::new(Method::POST, "/v1/txn");
-    call.header("content-type", "application/json").body(body.to_string())
+    Call::json(Method::POST, "/v1/txn", body)
 }
 
 /// Returns the revision in the body of an acknowledged write.

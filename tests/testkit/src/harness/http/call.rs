@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use hyper::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use std::fmt::Display;
 use std::time::Duration;
 
 /// How long a test waits for a server that is expected to respond. It allows for a busy machine.
@@ -40,6 +41,11 @@ impl Call {
             body: Bytes::new(),
             wait_max: DEFAULT_WAIT_MAX,
         }
+    }
+
+    /// Creates a request with a JSON body, which can be a value or text.
+    pub fn json(method: Method, path: &str, body: &(impl Display + ?Sized)) -> Self {
+        Self::new(method, path).headers(&[JSON]).body(body.to_string())
     }
 
     /// Creates a request to a server on this machine, with the deadline [`WAIT_MAX`].
