@@ -32,6 +32,8 @@ const LAST: usize = 2;
 const ROOT_TOKEN: &str = "5d1c7e90b3a846f2c09e4b7a61d83f25";
 /// How many writes the clients make before a change of leader, and again after it.
 const CLIENT_WRITES: u64 = 50;
+/// How often the test tries to make a node install a snapshot, if the leader keeps changing.
+const SNAPSHOT_ATTEMPTS_MAX: usize = 5;
 
 pub async fn run(run: &TestRun) -> Check<String> {
     ensure!(run.args.from.is_some(), "{SKIPPED}it needs --from; use `make upgrade-test`");
@@ -80,7 +82,7 @@ async fn upgrade_and_restore(
     for node in 0..NODES {
         ids.push(number(cluster, node, "node_id").await?);
     }
-    let rounds = Rounds::prepare(cluster).await?;
+    let rounds = Rounds::prepare(cluster, run.seed).await?;
     let mut rollout = Rollout { cluster, rounds, ids, seed: run.seed, operations: 0, replayed: 0 };
 
     rollout.exercise(SECOND).await?;
@@ -158,6 +160,20 @@ impl Rollout<'_> {
 
     /// Moves the second node to `build`, and makes it install a snapshot from the other build.
     async fn catch_up_from_snapshot(&mut self, build: &Path) -> Check {
+        for _ in 0..SNAPSHOT_ATTEMPTS_MAX {
+            if Box::pin(self.try_snapshot(build)).await? {
+                return Ok(());
+            }
+        }
+        Err("the leader kept changing before it could send a snapshot".into())
+    }
+
+    /// Returns whether a snapshot was installed. Only the last node purges its log, so after a
+    /// change of leader, the second node may catch up without one.
+    async fn try_snapshot(&mut self, build: &Path) -> Check<bool> {
+        self.transfer_leadership(LAST).await?;
+        let term = number(self.cluster, LAST, "term").await?;
+
         let stopped = self.cluster.nodes[SECOND].end(Signal::TERM);
         tokio::try_join!(stopped, self.rounds.send_round())?;
         let last_received = number(self.cluster, LAST, "last_log_index").await?;
@@ -174,10 +190,13 @@ impl Rollout<'_> {
         try_until("the restarted node has installed a snapshot", WAIT_MAX, async || {
             let node = self.cluster.nodes[SECOND].address();
             let metrics = self.cluster.http.get(node, "/metrics").await?;
-            Ok(metrics.metric("axon_snapshots_installed_total").filter(|count| *count > 0.0))
+            if metrics.metric("axon_snapshots_installed_total").is_some_and(|count| count > 0.0) {
+                return Ok(Some(true));
+            }
+            let has_term_changed = number(self.cluster, LAST, "term").await? != term;
+            Ok(has_term_changed.then_some(false))
         })
-        .await?;
-        Ok(())
+        .await
     }
 
     /// Makes `leader` the leader, sends it every kind of load, and compares the replicas.
@@ -278,7 +297,8 @@ async fn start(cluster: &mut Cluster, node: usize, build: &Path) -> Check {
     ready
 }
 
-/// Finishes the upgrade, and returns the cluster version.
+/// Finishes the upgrade, and returns the cluster version. While only one cluster version exists,
+/// finishing changes nothing.
 async fn finish(cluster: &Cluster) -> Check<Value> {
     let call = Call::new(Method::POST, "/v1/upgrade");
     let upgrade = cluster.http.write(cluster.nodes[FIRST].address(), &call).await?.try_json()?;

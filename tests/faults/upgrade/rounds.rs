@@ -6,7 +6,10 @@ use axon_testkit::harness::http::{Answer, Call, HttpPool};
 use axon_testkit::harness::{Check, WAIT_MAX, v1};
 use axon_testkit::{ensure, try_until};
 use hyper::Method;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
+use std::cell::RefCell;
 use std::net::SocketAddr;
 
 const SCRIPT: &str = include_str!("round.txt");
@@ -22,6 +25,8 @@ pub struct Rounds {
     lock: Value,
     large: String,
     count: u64,
+    /// Chooses the node that receives each request first.
+    rng: RefCell<StdRng>,
 }
 
 /// The first response to a request that did not ask for a retry.
@@ -32,7 +37,7 @@ struct FinalAnswer {
 
 impl Rounds {
     /// Creates the users, and acquires the lock.
-    pub async fn prepare(cluster: &Cluster) -> Check<Self> {
+    pub async fn prepare(cluster: &Cluster, seed: u64) -> Check<Self> {
         let mut rounds = Self {
             nodes: cluster.addresses(),
             root: cluster.http.clone(),
@@ -40,13 +45,14 @@ impl Rounds {
             lock: Value::Null,
             large: String::from_utf8_lossy(&noise(LARGE_BYTES)).into_owned(),
             count: 0,
+            rng: RefCell::new(StdRng::seed_from_u64(seed)),
         };
 
         rounds.add_user("admin", &json!([{"allow": "admin"}])).await?;
         let permissions = ["read", "write"].map(|kind| json!({"allow": kind, "prefix": "app/"}));
         rounds.app.token = Some(rounds.add_user("app", &json!(permissions)).await?);
 
-        let lock = Call::json(Method::POST, LOCK_PATH, &json!({"ttl": 120}));
+        let lock = Call::json(Method::POST, LOCK_PATH, &json!({"ttl": 86_400}));
         rounds.lock = rounds.app.retry(&rounds.nodes, 0, &lock, "held").await?.try_json()?;
         Ok(rounds)
     }
@@ -59,7 +65,17 @@ impl Rounds {
         self.send(&Call::json(Method::PUT, &format!("/v1/users/{name}"), &user)).await?;
 
         let issue = Call::json(Method::POST, "/v1/tokens", &json!({"user": name, "name": "job"}));
-        let issued = self.send(&issue).await?.try_json()?;
+        let FinalAnswer { mut answer, was_retried } =
+            self.until_answered(&self.root, &issue).await?;
+
+        // An attempt that timed out may have created the token, whose secret is then lost.
+        if was_retried && answer.code() == "already_exists" {
+            let rotate = json!({"user": name, "name": "job", "rotate": true});
+            answer = self.send(&Call::json(Method::POST, "/v1/tokens", &rotate)).await?;
+        }
+        ensure!(answer.is_success(), "creating a token: {}", answer.brief());
+
+        let issued = answer.try_json()?;
         Ok(issued["token"].as_str().ok_or("no token was issued")?.to_owned())
     }
 
@@ -208,7 +224,7 @@ impl Rounds {
 
     /// Tries one node after another, starting with a random one, until the request is decided.
     async fn until_answered(&self, http: &HttpPool, call: &Call) -> Check<FinalAnswer> {
-        let first = rand::random_range(0..self.nodes.len());
+        let first = self.rng.borrow_mut().random_range(0..self.nodes.len());
         let mut attempts: usize = 0;
         try_until(&format!("{} {} is answered", call.method, call.path), WAIT_MAX, async || {
             let node = self.nodes[(first + attempts) % self.nodes.len()];
