@@ -119,7 +119,7 @@ faults: release-harness ## Run the fault tests on real processes (ARGS="processe
 
 upgrade-test: tools ## Upgrade a cluster from an older revision under load, and restore its archive (FROM=v0.1.0)
 	cargo build --bin axon-server --bin faults --test tidy --features axon-tests/faults
-	old=$$(scripts/build-revision.sh $(TARGET) $(FROM)); $(TARGET)/debug/faults --from "$$old" $(ARGS) upgrade
+	old=$$(scripts/build-revision.sh $(TARGET) $(FROM)); $(TARGET)/debug/faults --from "$$old" $(ARGS) --part $@
 
 fuzz: debug ## Test a running server against its /openapi.json; needs Python (AXON_TEST_SEED=2 FUZZ_EXAMPLES=100)
 	axon-server/tests/fuzz/run.sh $(TARGET)/debug/axon-server $(TARGET)

@@ -55,7 +55,7 @@ const SKIPPED: &str = "SKIPPED: ";
 /// Tests Axon's promises on real processes.
 #[derive(Parser)]
 struct FaultsArgs {
-    /// The tests to run, in this order; by default all
+    /// The tests to run, in this order; by default all, but `upgrade` only with --from
     #[arg(value_enum)]
     tests: Vec<Test>,
     /// Run the tests that belong to this part of `make test-deep`
@@ -367,12 +367,13 @@ async fn run(args: FaultsArgs) -> Check {
     let server = binary(args.server.as_deref(), "axon-server")?;
     let run = TestRun { args, server, seed };
 
-    let mut tests = run.args.tests.clone();
-    if tests.is_empty() {
-        tests = Test::value_variants().to_vec();
-    }
-    if let Some(part) = run.args.part {
+    let mut tests = Test::value_variants().to_vec();
+    if !run.args.tests.is_empty() {
+        tests.clone_from(&run.args.tests);
+    } else if let Some(part) = run.args.part {
         tests.retain(|test| test.part() == part);
+    } else if run.args.from.is_none() {
+        tests.retain(|test| *test != Test::Upgrade);
     }
 
     let mut failed = Vec::new();
