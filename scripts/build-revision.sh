@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Builds a debug axon-server from a git revision, unless it is cached, and prints its path. The
-# default revision is the newest release or, without one, the commit that added the 0.1.0 fixtures.
+# default revision is the newest release or, without one, the last commit to the 0.1.0 fixtures.
 #
 #   usage: build-revision.sh TARGET [REVISION]
 set -euo pipefail
 
 target=$1
-revision=${2:-$(git for-each-ref --count 1 --sort -version:refname --format='%(refname:short)' 'refs/tags/v*')}
+revision=${2:-$(git -c versionsort.suffix=- for-each-ref --count 1 --sort -version:refname --format='%(refname:short)' 'refs/tags/v*')}
 
 fail() {
     echo "$1" >&2
@@ -15,7 +15,7 @@ fail() {
 
 # In a shallow clone, the oldest fetched commit would appear to have added the fixtures.
 if [ -z "$revision" ] && [ "$(git rev-parse --is-shallow-repository)" = false ]; then
-    revision=$(git log --diff-filter=A --format=%h -- axon-core/tests/fixtures/0.1.0 | tail -n 1)
+    revision=$(git log -1 --format=%h -- axon-core/tests/fixtures/0.1.0)
 fi
 [ -n "$revision" ] || fail 'There is no release to upgrade from. Fetch the full history, or set FROM.'
 commit=$(git rev-parse --quiet --verify --short=12 "$revision^{commit}") || fail "Unknown git revision: $revision"
