@@ -61,6 +61,7 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           shared-key: deep
+          cache-on-failure: true
           save-if: ${{ matrix.part == 'slow-tests' }}
       - run: git config --global --add safe.directory "$PWD" && make test-deep
         env:
