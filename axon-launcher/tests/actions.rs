@@ -144,7 +144,9 @@ async fn a_rolling_restart_under_load_takes_one_node_down_at_a_time_and_loses_no
     .unwrap();
     let written = writer.end().await;
     assert_eq!(ended["state"], "done", "{ended}");
-    assert_eq!(most_down, 1, "one node is down at a time");
+
+    // Polling can miss every restart, so the process ids prove that they happened.
+    assert!(most_down <= 1, "{most_down} nodes were down at once");
     let after = launcher.nodes().await;
     for name in names {
         assert_ne!(after[name]["pid"], before[name]["pid"], "{name} was restarted");

@@ -277,8 +277,7 @@ async fn a_first_start_killed_at_any_point_ends_in_one_cluster() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_first_start_killed_at_random_moments_ends_in_one_cluster() {
-    let seed = std::env::var("AXON_TEST_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed = seed.unwrap_or_else(rand::random::<u64>);
+    let seed = axon_testkit::seeds(1).start;
     println!("AXON_TEST_SEED={seed} draws the same moments");
     let mut random = StdRng::seed_from_u64(seed);
     let kills = std::env::var("AXON_TEST_KILLS").ok().and_then(|kills| kills.parse().ok());

@@ -387,6 +387,7 @@ async fn send_costly(store: &Store, kind: usize, ends: Instant) -> usize {
             vec![small_put()],
         ),
         1 => (Vec::new(), vec![Op::delete_range(axon_core::KeyRange::prefix("many/"))]),
+        // Deliberately read-only, to cover the costly requests that bypass the log.
         2 => (Vec::new(), (0..10).map(|number| Op::get(large(number))).collect()),
         3 => {
             // Stores long keys and deletes them in turn.

@@ -121,7 +121,7 @@ async fn a_lock_does_not_outlast_its_guard_when_a_permission_is_missing_for_a_wh
     let guard = store.lock("lock").lease(&session).await.unwrap();
 
     setup.begin(LifecycleEvent::Withdrawal).await;
-    guard.release().await.unwrap_err();
+    assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Denied);
     assert_eq!(store.put("k", "v").await.unwrap_err().kind(), ErrorKind::Denied);
     assert_eq!(store.put("k", "v").await.unwrap_err().kind(), ErrorKind::Denied);
     setup.end(LifecycleEvent::Withdrawal).await;

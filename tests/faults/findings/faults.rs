@@ -274,6 +274,7 @@ impl FaultTarget<'_> {
     }
 
     async fn roll_back(&mut self) -> Check {
+        let id = self.cluster.status_number(1, "node_id").await?;
         let directory = self.cluster.nodes[1].directory.display().to_string();
         let copy = format!("{directory}.copy");
 
@@ -287,12 +288,13 @@ impl FaultTarget<'_> {
         self.cluster.kill(1).await?;
         fs::remove_dir_all(&directory).map_err(text)?;
         fs::rename(copy, directory).map_err(text)?;
-        self.start_follower_without_repair()
+        self.start_follower_without_repair(id)
     }
 
     /// Restarts a node with a flipped bit in a value that only its scrub reads.
     async fn corrupt_state(&mut self) -> Check {
         const VALUE: &str = "a value that will be damaged";
+        let id = self.cluster.status_number(1, "node_id").await?;
         self.put("damaged", VALUE).await?;
         self.cluster.until_caught_up().await?;
         self.cluster.nodes[1].end(Signal::TERM).await?;
@@ -302,14 +304,14 @@ impl FaultTarget<'_> {
         fs::write(path, damaged).map_err(text)?;
 
         self.cluster.nodes[1].args.push("--scrub-bytes-max=0".into());
-        self.start_follower_without_repair()
+        self.start_follower_without_repair(id)
     }
 
     /// Starts a damaged follower whose repair fails, so that it exits. A successful repair would
     /// clear the finding before every observer has seen it.
-    fn start_follower_without_repair(&mut self) -> Check {
-        // The node with id 2 needs a directory with this name for its old files.
-        let obstacle = self.cluster.nodes[1].directory.join("quarantined-2");
+    fn start_follower_without_repair(&mut self, id: u64) -> Check {
+        // The node needs a directory with this name for its old files.
+        let obstacle = self.cluster.nodes[1].directory.join(format!("quarantined-{id}"));
         fs::write(obstacle, "").map_err(text)?;
         self.cluster.start_node(1)
     }
