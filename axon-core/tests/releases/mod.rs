@@ -1,7 +1,7 @@
 //! The data directory, the archive and the backups of every release open in this build.
 //!
 //! Each release has a directory in `fixtures`, which is named after its version. `recorder` creates
-//! it by running `scenario`. Never change the fixtures of a version that has been released.
+//! it by running `scenario`. Never change the fixtures of 0.1.0 or of a later release.
 
 mod recorder;
 mod scenario;

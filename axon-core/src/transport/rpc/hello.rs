@@ -17,8 +17,9 @@ use std::time::Duration;
 
 /// The version of the protocol between replicas.
 ///
-/// Axon 0.1.0 accepts only version 5, so raising this number alone breaks rolling upgrades. Append
-/// new messages instead, and send them only to peers that support them.
+/// Axon 0.1.0 accepts only version 5, so raising this number alone breaks rolling upgrades. New
+/// messages depend on the cluster version instead: see "Changing a format or a command" in
+/// `CONTRIBUTING.md`.
 pub const PROTOCOL: u16 = 5;
 
 /// The handshake message of a replica on a channel.
@@ -26,7 +27,7 @@ pub const PROTOCOL: u16 = 5;
 pub struct Hello {
     /// Its protocol version: [`PROTOCOL`].
     pub protocol: u16,
-    /// Its version of Axon, which tells a newer peer what messages it can decode.
+    /// Its version of Axon. The cluster version, not this field, decides what may be sent to it.
     pub version: String,
     /// Its cluster; `None` if it has not joined one.
     pub cluster_id: Option<ClusterId>,
