@@ -94,7 +94,7 @@ clean: ## Remove all build output, but keep ./axon-data
 
 ## Reliability
 
-test-deep: ## Run all tests with a new seed, which takes hours (PARTS="sim fuzz"; AXON_TEST_SEED=17 reuses a seed)
+test-deep: ## Run all tests, which takes hours (PARTS="sim fuzz"; AXON_TEST_SEED=17 reuses an earlier run's seed)
 	+@scripts/test-deep.sh "$(or $(PARTS),$(DEEP_PARTS))" $(SUBMAKE)
 
 deep-parts: ## List the parts of test-deep
@@ -229,7 +229,7 @@ examples:
 	cargo build --workspace --examples
 
 # The optimised programs, with `faults` and `load`. These two enable the `testing` feature of axon-core, so Cargo cannot share
-# this build with `release`. All tests use this target, to avoid compiling Axon twice.
+# this build with `release`. The deep tests that need optimised programs use this target, so that they share one build.
 release-harness: tools ui
 	cargo build --release $(PROGRAMS) -p axon-benches -p axon-tests --features axon-tests/faults \
 		-p axon-examples --bins --example scaled_service

@@ -113,7 +113,11 @@ async fn check_data_directory(release: &Path) {
     let names: Vec<&str> = survey.members().iter().map(|entry| &*entry.member.name).collect();
     assert_eq!(names, ["node1", "reader"]);
     drop(survey);
-    assert!(Cluster::data_dir_has_peers(dir.path()).unwrap());
+
+    // The `peers` file has a copy of the identity, which is only used if the original is damaged.
+    let damaged = unpack(release.join(DATA));
+    fs::write(damaged.path().join("identity"), "damaged").unwrap();
+    start(replica_at(damaged.path())).await.shutdown().await.unwrap();
 
     // Only a data directory has a history, because a restore drops it.
     let cluster = start(replica_at(dir.path())).await;
@@ -189,6 +193,7 @@ fn assert_has_every_kind_of_row(release: &Path) {
         assert!(has_row(table, b""), "the table {table:?} is empty: {advice}");
     }
 
+    // Version 0.1.0 has 15 prefixes. Finding fewer means that the search has stopped working.
     let prefixes = system_prefixes(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/machine"));
     assert!(prefixes.len() >= 15, "some prefixes were not found in the source: {prefixes:x?}");
     for prefix in prefixes {

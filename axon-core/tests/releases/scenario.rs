@@ -2,8 +2,8 @@
 //!
 //! Revisions, times and lease ids differ between recordings. So the build that writes the data also
 //! describes it, in keys under `expected/`, and every later build must produce the same text. To
-//! cover something new, add a description, and skip it for the releases that lack it. Don't change
-//! the existing descriptions or requests.
+//! cover something new, add a description under a new key, and check it only if that key exists,
+//! because older fixtures lack it. Don't change the existing descriptions or requests.
 //!
 //! The fixtures don't age. Leases, sessions, idempotency keys, invitations and the history expire
 //! only while a cluster runs. Tokens are compared without checking their expiry. Only the time to
