@@ -98,7 +98,8 @@ impl ArchiveFolder {
                 // The origin has the format of the folder. Any other object with an unsupported
                 // format does not belong here.
                 Err(ArchiveError::Local(Error::Storage(_))) if !is_origin => {
-                    return Err(ArchiveError::damaged(&path, "unsupported format"));
+                    let reason = "unsupported format (if a newer Axon wrote it, use that version)";
+                    return Err(ArchiveError::damaged(&path, reason));
                 }
                 decrypted => decrypted?,
             };
