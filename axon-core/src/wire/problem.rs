@@ -168,12 +168,13 @@ impl ProblemDocument<'_> {
         Rejection::deserialize(json!({ name: fields })).ok()
     }
 
-    /// Returns the error for a code without a variant of its own. The status decides its kind.
+    /// Returns the error for a code without a variant of its own, such as one from a newer server.
     fn generic_error(&self) -> Error {
         let kind = match self.status {
             404 => ErrorKind::NotFound,
             409 | 412 => ErrorKind::Conflict,
             408 | 500.. => ErrorKind::Unavailable,
+            _ if self.retryable => ErrorKind::Unavailable,
             _ => ErrorKind::InvalidInput,
         };
         Error::Server { code: self.code.to_string(), message: self.error.to_string(), kind }

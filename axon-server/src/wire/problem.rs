@@ -393,6 +393,13 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_code_stays_retryable() {
+        let problem = Problem::from(Error::Overloaded { retry_after: Duration::ZERO });
+        let newer = wire::ProblemDocument { code: "new_code".into(), ..problem.to_document() };
+        assert!(newer.into_error().is_retryable());
+    }
+
+    #[test]
     fn cluster_errors_have_their_documented_status_and_code() {
         let unknown = ErrorOutcome::Unknown;
         let reason = String::from("r");
