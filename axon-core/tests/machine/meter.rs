@@ -3,16 +3,19 @@
 use super::commands::{any_lease_write, any_write};
 use super::txn::{fill, key};
 use super::{TestMachine, put, request};
+use axon_core::access::{Author, Authorization, Edit, PasswordChange, Permission};
 use axon_core::internals::machine::commands::{
-    Command, DeleteRange, DeleteRangeOutcome, LoggedCommand, Outcome,
+    Authorized, Command, DeleteRange, DeleteRangeOutcome, EditAccess, LoggedCommand, Outcome,
 };
 use axon_core::internals::runtime::{codec, simulation};
 use axon_core::internals::sizes::{SHRINK_MAX, Sizes};
 use axon_core::internals::types::RequestId;
+use axon_core::serve::{Commit, Read};
 use axon_core::storage::Table;
-use axon_core::{Compare, KeyRange, Op, Rejection, Relation, Txn};
+use axon_core::{Compare, KeyRange, Op, Rejection, Relation, Revision, Target, Txn};
 use proptest::collection::vec;
 use proptest::prelude::*;
+use std::ops::Bound;
 
 impl TestMachine {
     fn apply_within(
@@ -136,4 +139,91 @@ fn forty_thousand_short_keys_are_deleted_atomically_however_large_their_values_a
         replica.apply(None, txn(Vec::new(), vec![Op::delete_range(KeyRange::all())]));
         assert_eq!(replica.count(Table::Kv), 0, "with values of {value_bytes} bytes");
     }
+}
+
+/// Returns a state machine with three keys, and a user `ada` who can write all keys.
+fn machine_with_keys_and_user() -> TestMachine {
+    let mut replica = TestMachine::default();
+    fill(&mut replica, 3, 10);
+
+    let permissions = vec![Permission::Admin, Permission::Write(KeyRange::all())];
+    let role = Edit::SetRole { name: "admin".into(), permissions };
+    let user = Edit::SetUser {
+        name: "ada".into(),
+        password: PasswordChange::Replace(Some("hash".into())),
+        roles: Some(["admin".to_owned()].into()),
+    };
+    for edit in [role, user] {
+        let command = EditAccess { edit, author: Author::Trusted };
+        assert_eq!(replica.apply(None, command.into()), Outcome::Done);
+    }
+    replica
+}
+
+/// Finds the smallest cost limit with which `command` succeeds, by binary search.
+fn cost_of(command: &Command) -> u64 {
+    let mut too_low = 0;
+    let mut enough = Sizes::DEFAULT.cost_max;
+
+    while too_low + 1 < enough {
+        let limit = u64::midpoint(too_low, enough);
+        let outcome = machine_with_keys_and_user().apply_within(limit, None, command.clone());
+        if is_over_budget(&outcome) {
+            too_low = limit;
+        } else {
+            assert!(!matches!(outcome, Outcome::Rejected(_) | Outcome::Conflict(_)), "{outcome:?}");
+            enough = limit;
+        }
+    }
+    enough
+}
+
+/// The log stores each command's cost limit. If a cost changed, one release would apply a command
+/// that another release rejects, so never update these numbers.
+#[test]
+fn commands_cost_the_same_in_every_release() {
+    let target = Target::Each { end: Bound::Unbounded, target: Box::new(Target::Version(1)) };
+    let compare = Compare { key: key(0), target, relation: Relation::Equal };
+    let commit = Commit {
+        revision: Revision(4),
+        reads: vec![
+            Read::Key { key: key(0), existed: true },
+            Read::Range { range: KeyRange::all(), keys: 3 },
+        ],
+        writes: vec![Op::put(key(0), "v")],
+        stored_result: "result".into(),
+    };
+
+    let author = Author::User { name: "ada".into(), token: None };
+    let needed = [KeyRange::key("k"), KeyRange::prefix("p")].map(Permission::Write);
+    let authorization = Authorization::new(author, needed.into());
+    let authorized = Authorized { authorization, command: Box::new(put(b"k", b"v")) };
+
+    let cases: [(&str, u64, Command); 9] = [
+        ("put", 407, put(b"k", b"v")),
+        ("large value", 1_545, put(b"k", &[b'v'; 1_000])),
+        ("long key", 7_869, put(&[b'k'; 1_000], b"v")),
+        ("very long key", 78_021, put(&[b'k'; 10_000], b"v")),
+        ("range compare and get", 1_172, txn(vec![compare], vec![Op::get(key(1))])),
+        ("commit", 2_073, commit.into()),
+        ("atomic range delete", 2_439, txn(vec![], vec![Op::delete_range(KeyRange::all())])),
+        ("batched range delete", 2_439, DeleteRange { range: KeyRange::all(), limit: 9 }.into()),
+        ("authorized put", 542, authorized.into()),
+    ];
+
+    let actual = cases.each_ref().map(|(name, _, command)| (*name, cost_of(command)));
+    let expected = cases.map(|(name, cost, _)| (name, cost));
+    assert_eq!(actual, expected);
+}
+
+/// These sizes determine a command's rows or outcome, so never update these numbers.
+#[test]
+fn the_sizes_used_to_apply_commands_are_the_same_in_every_release() {
+    let sizes = Sizes::DEFAULT;
+    assert_eq!(sizes.command_bytes_max, 16 << 20);
+    assert_eq!(sizes.answer_bytes, 4 << 20);
+    assert_eq!(sizes.inline_value_bytes_max, 512);
+    assert_eq!(sizes.small_store_keys_max, 512 << 10);
+    assert_eq!(sizes.cost_max, 64 << 20);
+    assert_eq!(sizes.batch_cost, 4 << 20);
 }
