@@ -6,40 +6,34 @@
 
 use super::support::{CLUSTER, TestReplica, logged, simulate};
 use axon_core::access::{
-    Amendment, Author, Authorization, Edit, Fingerprint, InvitationId, NewToken, PasswordChange,
-    Permission, Precondition, TokenDigest,
+    Account, Accounts, Amendment, Author, Authorization, Edit, Fingerprint, InvitationId, NewToken,
+    OpenInvitation, PasswordChange, Permission, Precondition, TokenDigest,
 };
+use axon_core::config::Promotion;
 use axon_core::internals::machine::commands::*;
 use axon_core::internals::runtime::codec;
 use axon_core::internals::storage::memory::MemState;
 use axon_core::migration::{self, Migration, Step};
-use axon_core::serve::{AdvisoryLock, Commit, RequestId, SessionId};
+use axon_core::serve::{AdvisoryLock, Commit, Read, RequestId, SessionId};
 use axon_core::settings::{Change, Quota, Settings};
 use axon_core::status::Member;
 use axon_core::{
-    ClusterId, Expiry, KeyRange, KeyValue, LeaseId, Limit, LogIndex, NodeId, Op, Rejection,
-    Revision, Txn,
+    ClusterId, Compare, Expiry, KeyRange, KeyValue, LeaseId, Limit, LogIndex, NodeId, Op,
+    Rejection, Relation, Revision, Target, Txn,
 };
 use base64::prelude::{BASE64_STANDARD, Engine};
 use std::fmt::Debug;
+use std::ops::Bound;
+use std::time::Duration;
 
 /// Each line has a command's name, its outcome's name, the state hash after it, and its encoding.
 const RECORDING: &str = include_str!("../fixtures/log.txt");
+const MIGRATION_RECORDING: &str = include_str!("../fixtures/log-migration.txt");
 const LEASE: LeaseId = LeaseId(9);
 
 #[test]
 fn a_log_with_every_command_and_rejection_replays_to_its_recorded_hashes() {
-    simulate(async {
-        let mut replica = TestReplica::open(MemState::new()).unwrap();
-        for line in RECORDING.lines() {
-            let encoded = BASE64_STANDARD.decode(line.rsplit(' ').next().unwrap()).unwrap();
-            assert_eq!(apply(&mut replica, &codec::decode(&encoded).unwrap()), line);
-        }
-
-        let unrecorded = script().into_iter().skip(RECORDING.lines().count());
-        let lines: Vec<_> = unrecorded.map(|command| apply(&mut replica, &command)).collect();
-        assert!(lines.is_empty(), "add these lines to the recording:\n{}", lines.join("\n"));
-    });
+    replay(RECORDING, script());
 
     for (column, names) in [Command::NAMES, Rejection::NAMES].into_iter().enumerate() {
         for name in names {
@@ -47,6 +41,12 @@ fn a_log_with_every_command_and_rejection_replays_to_its_recorded_hashes() {
             assert!(recorded.any(|recorded| recorded == *name), "the log has no {name}");
         }
     }
+}
+
+/// Only a new store can begin a migration, and the main log aborts its own.
+#[test]
+fn a_finished_migration_replays_to_its_recorded_hashes() {
+    replay(MIGRATION_RECORDING, finished_migration().into_iter().map(logged).collect());
 }
 
 /// Some limits take too many commands to reach, so the recording does not pin their numbers.
@@ -58,6 +58,29 @@ fn limits_keep_their_numbers() {
         Tokens Invitations LeasesPerUser RolesPerUser TokensPerUser PermissionsPerRole \
         PermissionBytes PasswordHashBytes HostBytes";
     assert_eq!(Limit::NAMES.join(" "), known);
+}
+
+/// Checks each line of `recording`, and fails with the missing lines if `script` is longer.
+fn replay(recording: &'static str, script: Vec<LoggedCommand>) {
+    simulate(async move {
+        let mut replica = TestReplica::open(MemState::new()).unwrap();
+        let mut script = script.into_iter();
+        for line in recording.lines() {
+            let encoded = BASE64_STANDARD.decode(line.rsplit(' ').next().unwrap()).unwrap();
+            let recorded: LoggedCommand = codec::decode(&encoded).unwrap();
+            assert_eq!(apply(&mut replica, &recorded), line);
+
+            // Swapping two variants can change a command's meaning without changing any hash.
+            // `Bootstrap` is exempt, because it contains the default settings, which may change.
+            let scripted = script.next().unwrap().command;
+            if !matches!(scripted, Command::Bootstrap(_)) {
+                assert_eq!(recorded.command, scripted);
+            }
+        }
+
+        let lines: Vec<_> = script.map(|command| apply(&mut replica, &command)).collect();
+        assert!(lines.is_empty(), "add these lines to the recording:\n{}", lines.join("\n"));
+    });
 }
 
 /// Applies `logged`, and returns its line of the recording.
@@ -78,7 +101,19 @@ fn variant_name(value: &impl Debug) -> String {
 
 /// Returns the log. Its commands belong to one session, which stores their outcomes in the state.
 fn script() -> Vec<LoggedCommand> {
-    let commands = [membership(), migration(), keys(), settings(), access(), housekeeping()];
+    let commands = [
+        membership(),
+        migration(),
+        keys(),
+        settings(),
+        access(),
+        housekeeping(),
+        member_variants(),
+        setting_variants(),
+        transaction_variants(),
+        account_variants(),
+        credential_variants(),
+    ];
     let mut log =
         vec![logged(OpenSession), LoggedCommand { cost_limit: 1, ..logged(put("a", "")) }];
     log.extend(commands.into_iter().flatten().map(logged));
@@ -265,5 +300,170 @@ fn housekeeping() -> Vec<Command> {
         RecordHash.into(),
         CompareHashes(HashComparison { index: LogIndex(1), reports: vec![] }).into(),
         RecordArchive { location: 7, id: 8 }.into(),
+    ]
+}
+
+fn member_variants() -> Vec<Command> {
+    let allocate = |nonce, promotion| {
+        let member = axon_testkit::fill!(Member { promotion });
+        Command::from(AllocateNode { nonce, member })
+    };
+    let reports = vec![
+        HashReport { id: NodeId(1), votes: true, recorded: RecordedHash::Hash(7) },
+        HashReport { id: NodeId(3), votes: false, recorded: RecordedHash::Nothing },
+    ];
+
+    vec![
+        allocate(5, Promotion::Manual),
+        allocate(6, Promotion::Never),
+        CompareHashes(HashComparison { index: LogIndex(1), reports }).into(),
+    ]
+}
+
+fn setting_variants() -> Vec<Command> {
+    let changes = vec![
+        Change::Name("renamed".into()),
+        Change::KeyBytesMax(100),
+        Change::HistoryBytes(2 << 20),
+        Change::HistoryAge(Duration::from_secs(90)),
+        Change::IdempotencyBytes(3 << 20),
+        Change::ArchiveExpected(true),
+        Change::RemoveQuota("q".into()),
+        Change::Voters(7),
+    ];
+    vec![ChangeSettings { changes }.into()]
+}
+
+fn transaction_variants() -> Vec<Command> {
+    let commit = |read| {
+        let reads = vec![read];
+        let writes = vec![Op::add("commits", 1)];
+        Command::from(Commit { revision: Revision(8), reads, writes, stored_result: "".into() })
+    };
+
+    vec![
+        commit(Read::Key { key: "a".into(), existed: true }),
+        commit(Read::Range { range: KeyRange::prefix("a"), keys: 1 }),
+        put("a", "3"),
+        // This one conflicts with the put.
+        commit(Read::Key { key: "a".into(), existed: true }),
+        compare_every_target(Relation::Equal),
+        compare_every_target(Relation::NotEqual),
+        compare_every_target(Relation::Less),
+        compare_every_target(Relation::Greater),
+        txn([Op::put_expiring("e", "1", Expiry::At { unix_millis: 60_000 })]),
+        txn([Op::put_expiring("e", "2", Expiry::Keep)]),
+        txn([Op::PutExpiring { key: "e".into(), value: None, expiry: Expiry::Never }]),
+        txn([Op::delete("e"), Op::delete_range(KeyRange::prefix("c"))]),
+    ]
+}
+
+/// Returns a transaction that stores the result of each comparison in a key of its own.
+fn compare_every_target(relation: Relation) -> Command {
+    // The key `a` has version 3. It was created before revision 3, and modified after it.
+    let targets = [
+        Target::Version(3),
+        Target::CreateRevision(Revision(3)),
+        Target::ModRevision(Revision(3)),
+        Target::Value("3".into()),
+        Target::Lease(Some(LEASE)),
+        Target::Each { end: Bound::Excluded("d".into()), target: Box::new(Target::Version(3)) },
+    ];
+
+    let mut ops = Vec::new();
+    for (number, target) in targets.into_iter().enumerate() {
+        let result_key = format!("result/{number}");
+        ops.push(Op::txn(Txn {
+            when: vec![Compare { key: "a".into(), target, relation }],
+            then: vec![Op::put(&result_key, "yes")],
+            or_else: vec![Op::put(&result_key, "no")],
+        }));
+    }
+    txn(ops)
+}
+
+fn account_variants() -> Vec<Command> {
+    let edit = |edit| Command::from(EditAccess { edit, author: Author::Trusted });
+    let amend = |amendment| edit(Edit::Amend(amendment));
+    let permissions = vec![Permission::Read(KeyRange::key("a")), Permission::Operator];
+
+    vec![
+        amend(Amendment::AddUser { name: "bob".into(), password: None }),
+        amend(Amendment::SetPassword { user: "bob".into(), password: "hash".into() }),
+        amend(Amendment::AddRole { name: "staff".into(), permissions }),
+        amend(Amendment::GrantRole { user: "bob".into(), role: "staff".into() }),
+        amend(Amendment::GrantRole { user: "bob".into(), role: "admin".into() }),
+        amend(Amendment::RevokeRole { user: "bob".into(), role: "admin".into() }),
+        amend(Amendment::ReplacePermissions {
+            role: "staff".into(),
+            old: vec![Permission::Operator],
+            new: vec![Permission::Monitor],
+        }),
+        amend(Amendment::Enforce(false)),
+        amend(Amendment::Enforce(true)),
+        edit(Edit::SetUser { name: "bob".into(), password: PasswordChange::Keep, roles: None }),
+        edit(Edit::RemoveRole("staff".into())),
+        amend(Amendment::RemoveUser("bob".into())),
+    ]
+}
+
+fn credential_variants() -> Vec<Command> {
+    let edit_as = |author, edit| Command::from(EditAccess { edit, author });
+    let digest = TokenDigest([2; 32]);
+    let with_password = || Author::Password { name: "ada".into(), hash: "hash".into() };
+    let with_token = || Author::User { name: "ada".into(), token: Some(digest) };
+
+    let login = NewToken { digest, user: "ada".into(), name: None, created: 1, seconds: 60 };
+    let rehash = || Edit::Rehash { user: "ada".into(), password: "new hash".into() };
+    let invitation = OpenInvitation { host: Some("node4".into()), expires: 60 };
+
+    vec![
+        edit_as(with_password(), Edit::AddToken(login)),
+        edit_as(with_password(), rehash()),
+        // This one is rejected, because the author's hash is out of date.
+        edit_as(with_password(), rehash()),
+        edit_as(Author::Trusted, Edit::RecordUse { digest, at: 2 }),
+        edit_as(with_token(), Edit::RemoveToken { user: "ada".into(), name: "ci".into() }),
+        edit_as(with_token(), Edit::Revoke(digest)),
+        edit_as(Author::Delegate { name: "ada".into() }, Edit::Invite(InvitationId(2), invitation)),
+    ]
+}
+
+fn finished_migration() -> Vec<Command> {
+    let migrate = |step| Command::from(Migrate { step });
+    let migration = Migration { source: 7, start_revision: Revision(5) };
+    let unused = LeaseId(8);
+
+    let created = |key: &'static str, revision, lease| {
+        migration::SourceChange::Put(KeyValue {
+            key: key.into(),
+            value: "text".into(),
+            create_revision: Revision(revision),
+            mod_revision: Revision(revision),
+            version: 1,
+            lease,
+            expires_at: None,
+        })
+    };
+    let changes = vec![
+        created("a", 3, None),
+        created("b", 6, Some(LEASE)),
+        migration::SourceChange::Delete { key: "a".into(), revision: Revision(7) },
+    ];
+
+    let ada = Account { password: Some("hash".into()), roles: ["admin".to_owned()].into() };
+    let accounts = Accounts {
+        users: [("ada".to_owned(), ada)].into(),
+        roles: [("admin".to_owned(), vec![Permission::Admin])].into(),
+    };
+
+    vec![
+        super::support::bootstrap().command,
+        migrate(Step::Begin { migration, revision: Revision(1) }),
+        migrate(Step::Apply { after: Revision(1), upto: Revision(7), changes }),
+        migrate(Step::Leases { granted: [(unused, 5_000)].into(), ended: [].into() }),
+        migrate(Step::Leases { granted: [(LEASE, 9_000)].into(), ended: [unused].into() }),
+        migrate(Step::Finish { revision: Revision(7), accounts }),
+        put("a", "again"),
     ]
 }
