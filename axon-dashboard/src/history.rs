@@ -157,6 +157,7 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use crate::wire::{Alert, Incident, Severity, Webhook, WebhookFormat};
 
     #[tokio::test(start_paused = true)]
     async fn incidents_that_could_not_be_saved_are_saved_later() {
@@ -178,5 +179,35 @@ mod tests {
         let due = history.take_due(&incidents, &metrics).unwrap();
         history.write(&due);
         assert!(directory.join(INCIDENTS_FILE).exists());
+    }
+
+    /// A file that can't be parsed counts as empty, so a format change would silently stop alerts.
+    #[test]
+    fn the_webhook_and_incidents_from_the_first_release_are_loaded() {
+        let directory = tempfile::tempdir().unwrap();
+        let saved = include_str!("../tests/fixtures/incidents.json");
+        std::fs::write(directory.path().join("incidents.json"), saved).unwrap();
+        let loaded = HistoryFiles::load(Some(directory.path().to_owned()), 0).incidents;
+
+        let webhook = Webhook {
+            url: "https://alerts.example/axon".into(),
+            format: WebhookFormat::Slack,
+            headers: [("X-Team".to_owned(), "storage".to_owned())].into(),
+        };
+        assert_eq!(loaded.shared().settings.webhook, Some(webhook));
+        assert_eq!(loaded.shared().settings_time, 1_000);
+
+        let incident = Incident {
+            id: 1,
+            severity: Severity::Warning,
+            node: Some("node2".into()),
+            ended: Some(9_000),
+            cause: "node2 is unreachable".into(),
+            failed_requests: Some(3),
+            next_step: Some("Restart node2.".into()),
+            alerted: Some(Alert::Resolved),
+            ..Incident::new("member_unreachable", 2_000)
+        };
+        assert_eq!(loaded.shared().incidents, [incident]);
     }
 }

@@ -245,6 +245,7 @@ impl fmt::Debug for Secret {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use base64::prelude::{BASE64_STANDARD, Engine};
 
     const ONE: &str = "86a3f7d0c1e95b24";
     const TWO: &str = "d1e0937ab5c2f846";
@@ -306,5 +307,21 @@ mod tests {
             assert_eq!(Secret::new(random(length)).is_ok(), fits, "{length} bytes");
         }
         assert_eq!(format!("{:?}", Secret::new(ONE).unwrap()), "Secret(..)");
+    }
+
+    /// An invited node keeps its certificate across upgrades, so never update this one.
+    #[test]
+    fn a_certificate_from_the_first_release_stays_valid() {
+        let encoded = "\
+            Af4qnjzCYH1aYphWfYVPiTxtBP6h6VkJrd3AYsXsdlq7Z6vLWzBZMBMGByqGSM49AgEGCCqGSM49AwEH\
+            A0IABGsESbRzK/c86Mv8ibiC6Zqe2+H16qAvQMBLjjAFfcvZb+u51F3M/IBDrifAucLZhRUFJd1SktFt\
+            R/hqV9Bp0R0JMTI3LjAuMC4xAVgBvdkfcUShzyCaYv487S1lnWAf6L4AnP7HyMMTJ6ZiQALFJDYFRf+D\
+            UnTsAcg9Wv8LfLOPtXJ8F82B0X0WqiyprzFvH3gYNb6txgFvgEmZujCwDznJWMtTYRCF8YPqNww=";
+        let bytes = BASE64_STANDARD.decode(encoded).unwrap();
+        let certificate = Certificate::from_bytes(&bytes).unwrap();
+
+        assert_eq!(certificate.node_id().0, 4);
+        assert_eq!(certificate.host(), "127.0.0.1");
+        assert_eq!(signer(&certificate), Some(Secret::new(ONE).unwrap().authorities()[0]));
     }
 }

@@ -161,3 +161,17 @@ async fn an_older_version_is_accepted_only_if_it_is_allowed() {
         assert_eq!(connect(&tls, client.clone(), "localhost").await.is_ok(), is_accepted);
     }
 }
+
+/// Clients keep the CA certificate across upgrades, and look it up by its name and key identifier.
+#[test]
+fn a_secret_yields_the_same_authority_in_every_release() {
+    let name = b"Axon cluster 914e015260ddc446";
+    let key_id =
+        b"\xe5\xfc\xf3\xf4\xae\x4a\x70\xe3\x5c\xf5\x5e\x3e\x4c\x96\x1b\x5d\x10\x92\xf9\x52";
+
+    let pem = Authority::issuer_of(&Secret::new(OLD).unwrap()).certificate();
+    let der = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+    let contains = |part: &[u8]| der.windows(part.len()).any(|window| window == part);
+    assert!(contains(name), "the name has changed:\n{pem}");
+    assert!(contains(key_id), "the subject key identifier has changed:\n{pem}");
+}
