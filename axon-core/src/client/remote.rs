@@ -8,7 +8,7 @@
 
 use super::failover::{CallAttempt, Idempotence, NodePool, Retried};
 use super::http::HttpRequest;
-use super::target::{RequestTarget, encoded};
+use super::target::{RequestTarget, encoded, time_parameter};
 use super::watch::Subscription;
 use crate::error::{Error, ErrorOutcome, Rejection};
 use crate::runtime::TaskRuntime;
@@ -611,15 +611,4 @@ impl Backend for Remote {
         keys.truncate(limit);
         Ok(keys)
     }
-}
-
-/// Converts `time` to milliseconds for a query.
-///
-/// A node rejects a small number other than 0, because it is probably in seconds by mistake. No
-/// revision is that old, so 0 selects the same.
-fn time_parameter(time: SystemTime) -> u64 {
-    const MILLIS_MIN: u64 = 100_000_000_000;
-
-    let millis = kv::millis(time);
-    if millis >= MILLIS_MIN { millis } else { 0 }
 }

@@ -3,10 +3,12 @@
 use super::http::HttpRequest;
 use crate::error::Error;
 use crate::types::KeyRange;
+use crate::wire::kv;
 use crate::wire::range::bounds;
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use std::fmt::{Display, Write};
+use std::time::SystemTime;
 
 /// A path with its query. Values are inserted as they are: pass keys through [`encoded`].
 #[derive(Clone)]
@@ -48,4 +50,15 @@ impl RequestTarget {
 /// Percent-encodes `bytes` for a path or a query.
 pub(super) fn encoded(bytes: &[u8]) -> impl Display {
     percent_encode(bytes, NON_ALPHANUMERIC)
+}
+
+/// Converts `time` to milliseconds for a query.
+///
+/// A node rejects a small number other than 0, because it is probably in seconds by mistake. No
+/// revision is that old, so 0 selects the same.
+pub(super) fn time_parameter(time: SystemTime) -> u64 {
+    const MILLIS_MIN: u64 = 100_000_000_000;
+
+    let millis = kv::millis(time);
+    if millis >= MILLIS_MIN { millis } else { 0 }
 }
