@@ -25,13 +25,14 @@ const RETRY_AFTER: Duration = Duration::from_mins(1);
 /// Scrubs the checkpoint repeatedly, until the replica stops or the checkpoint is damaged.
 pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let was_scrubbed = replica.reader().was_scrubbed_at_open();
-    let mut pause = if was_scrubbed { config.scrub_interval } else { FIRST_SCRUB_AFTER };
+    let soon = FIRST_SCRUB_AFTER.min(config.scrub_interval);
+    let mut pause = if was_scrubbed { config.scrub_interval } else { soon };
 
     loop {
         tokio::time::sleep(pause).await;
         pause = match scrub_once(&replica, config.scrub_bytes_per_second).await {
             // The rows that it read before the restart may have been damaged since.
-            Ok(Some(scrub)) if scrub.was_resumed() => FIRST_SCRUB_AFTER.min(config.scrub_interval),
+            Ok(Some(scrub)) if scrub.was_resumed() => soon,
             Ok(_) => config.scrub_interval,
             Err(error) if error.is_shortage() => RETRY_AFTER.min(config.scrub_interval),
             // The scrub has reported it.
