@@ -56,8 +56,10 @@ pub async fn run(run: &TestRun) -> Check<String> {
             }
             cluster.start_node(node)?;
             until_whole(cluster).await?;
-
             stream.end(&mut ledger).await?;
+
+            until_verified(cluster, node, id).await?;
+            until_whole(cluster).await?;
             cluster.until_complete(&ledger).await?;
             repairs += usize::from(cluster.status_number(node, "node_id").await? != id);
         }
@@ -67,6 +69,20 @@ pub async fn run(run: &TestRun) -> Check<String> {
         Ok(format!(
             "{flips} bits flipped, {repairs} nodes rejoined, {writes} writes kept; {hashes}"
         ))
+    })
+    .await
+}
+
+/// Waits until the node that had `id` has either rejoined or verified its whole state. Otherwise,
+/// undetected flips would add up until most voters are damaged, which needs a recovery.
+async fn until_verified(cluster: &Cluster, node: usize, id: u64) -> Check {
+    try_until("the node has rejoined or verified its state", WAIT_MAX, async || {
+        let has_rejoined = cluster.status_number(node, "node_id").await? != id;
+
+        // The first scrub may only finish the one that the restart interrupted.
+        let metrics = cluster.http.get(cluster.nodes[node].address(), "/metrics").await?;
+        let is_verified = metrics.metric("axon_scrubs_total").is_some_and(|scrubs| scrubs >= 2.0);
+        Ok((has_rejoined || is_verified).then_some(()))
     })
     .await
 }
