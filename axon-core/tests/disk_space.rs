@@ -363,8 +363,15 @@ fn a_replica_without_space_for_a_snapshot_warns_until_a_transfer_begins() {
         until("the refusal is forgotten", async || (!warns()).then_some(())).await;
         assert!(learner.status().revision < first.status().revision);
 
+        // Another process fills the disk during the transfer, and then frees most of the space.
+        learner.set_free(LOW).await;
         first.network.set_all_faults(Faults::default());
+        until("the transfer is aborted", async || warns().then_some(())).await;
+        learner.set_free(AMPLE / 2).await;
+
+        let freed_at = tokio::time::Instant::now();
         converge(&[first, learner]).await;
+        assert!(freed_at.elapsed() < Duration::from_secs(30), "the next transfer was refused");
     });
 }
 

@@ -129,6 +129,7 @@ async fn load(
 
         // Chunks lower the free space as they are written, so only the minimum is needed.
         if !attempt.has_space(replica, free_bytes(replica)) {
+            drop(sink.data);
             return Err(attempt.abort(replica));
         }
         bytes += chunk.len() as u64;
@@ -157,7 +158,7 @@ async fn load(
 struct FitAttempt {
     /// The bytes of the snapshot's rows. Its files may take more.
     bytes: u64,
-    /// The free space beyond `bytes`, before the first chunk.
+    /// The free space beyond `bytes`, while none of the snapshot's files exist.
     spare_bytes: u64,
 }
 
@@ -196,8 +197,14 @@ impl FitAttempt {
         fits && (is_smaller || !replica.disk_guard().policy().own.is_low())
     }
 
-    /// Refuses a snapshot that has run out of space during its transfer.
-    fn abort(self, replica: &Replica) -> TransportError {
+    /// Refuses a snapshot that has run out of space during its transfer. Its sink must have been
+    /// dropped, so that its files are gone.
+    fn abort(mut self, replica: &Replica) -> TransportError {
+        // Space that is still missing was taken by something else. The snapshot never had it, and
+        // may fit as soon as it is free again.
+        if let Some(free) = replica.state_store.free_bytes() {
+            self.spare_bytes = self.spare_bytes.min(free.saturating_sub(self.bytes));
+        }
         self.refuse(replica, Some(runtime::now()))
     }
 
