@@ -93,6 +93,8 @@ pub(crate) struct PeerConnection {
     /// The last entry that the peer has acknowledged on this connection, or had reported as durable
     /// before.
     acknowledged: Option<u64>,
+    /// Whether the peer is pinged after the next conflict, to learn where its log ends.
+    needs_log_check: bool,
     /// How many appends may be unacknowledged. After a failure it doubles with each round trip, as
     /// in TCP's slow start (RFC 5681, section 3.1).
     window: usize,
@@ -114,6 +116,7 @@ impl PeerConnection {
             lane,
             failed_snapshots: 0,
             acknowledged: (durable_index > 0).then_some(durable_index),
+            needs_log_check: durable_index > 0,
             window: PIPELINE_APPENDS_MAX,
             channel: Mutex::default(),
         }
@@ -266,6 +269,14 @@ where
             self.ended = true;
             self.unacknowledged.clear();
             self.connection.window = PIPELINE_APPENDS_MIN;
+        }
+
+        // A conflict does not say how many entries the peer lacks, and the next append may refill
+        // its log. A ping detects a rollback while the evidence is still there.
+        let is_conflict = matches!(answer, Ok(Err(AppendError::Conflict { .. })));
+        if is_conflict && self.connection.needs_log_check {
+            self.connection.needs_log_check = false;
+            self.connection.peers.ping_member(self.connection.id).await;
         }
         Some(answer)
     }
