@@ -172,8 +172,13 @@ pub(super) fn disk_delay() -> Duration {
 }
 
 pub(super) fn sync_delay() -> Duration {
-    let added = SYNC_TIMES.with_borrow(|times| times.get(&NODE.get()).copied());
-    disk_delay() + added.unwrap_or_default()
+    disk_delay() + added_sync_time()
+}
+
+/// Returns the time that [`slow_syncs`] adds to a sync, or zero outside of a simulation. A worker
+/// waits for it before it runs, so the sync itself cannot measure it.
+pub(crate) fn added_sync_time() -> Duration {
+    SYNC_TIMES.with_borrow(|times| times.get(&NODE.get()).copied()).unwrap_or_default()
 }
 
 pub(super) fn wall_clock_millis() -> u64 {

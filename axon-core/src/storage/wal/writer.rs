@@ -469,7 +469,9 @@ impl WalWriter {
     fn sync(&self) -> Result<()> {
         let started = runtime::now();
         let synced = self.segment.file.sync();
-        self.common.counters().count_sync(started.elapsed());
+        let took = started.elapsed() + runtime::simulation::added_sync_time();
+        self.common.counters().count_sync(took);
+
         let path = &self.segment.path;
         synced.map_err(StorageError::wrap("cannot sync", path))?;
 
