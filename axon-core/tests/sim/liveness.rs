@@ -289,6 +289,12 @@ impl LivenessRun {
         self.writes.put(&leader, LARGE_BYTES).await;
         sleep(Duration::from_secs(1)).await;
 
+        // Sometimes the log also ends with an entry that no ping has reported yet. A conflict at
+        // that entry does not prove a rollback to the next leader.
+        if self.rng.once_in(2) {
+            self.writes.put(&leader, LARGE_BYTES).await;
+        }
+
         self.sim.crash(number, ANY_CRASH_SEED).await;
         self.sim.with_replica(number, |replica| replica.disk = old_copy);
 
