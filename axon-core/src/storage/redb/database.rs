@@ -53,7 +53,8 @@ const fn deferred_table(table: Table) -> Definition {
 /// checksum. The extra byte distinguishes an empty row from a removal. The checksum covers the key,
 /// so that a damaged removal cannot delete another row.
 fn encode_deferred(change: &RowChange) -> Bytes {
-    let mut stored = Vec::new();
+    let body_bytes = change.value.as_ref().map_or(0, |row| row.len() + 1);
+    let mut stored = Vec::with_capacity(body_bytes + size_of::<u32>());
     if let Some(row) = &change.value {
         stored.extend_from_slice(row);
         stored.push(0);
