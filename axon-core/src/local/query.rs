@@ -1,6 +1,8 @@
 //! Reads ranges of this replica: pages, folders, counts and streams.
 
-use super::scan::{Capacity, Collected, Collector, FolderCollector, KeyCount, KeyValues, Scan};
+use super::scan::{
+    Capacity, Collected, Collector, FolderCollector, KeyCount, KeyValues, ScanOptions,
+};
 use super::{Local, LocalSnapshot, PageOptions, ScanPage};
 use crate::error::Error;
 use crate::runtime::{self, ScanPool};
@@ -40,11 +42,12 @@ impl Local {
         let revision = query.snapshot.revision();
         let Some(rest) = &query.rest else { return Ok(Counted { count: 0, revision }) };
 
-        // The counter is faster than a scan, but its cached sums include lock keys.
-        if read.skip_locks && query.snapshot.may_have_locks()? {
+        // The counter is faster than a scan, but it includes lock keys. So subtract those, and scan
+        // only if they cannot be counted cheaply.
+        let Some(skipped) = query.count_skipped_keys(rest).await? else {
             let KeyCount(count) = query.collect(KeyCount(0)).await?.collector;
             return Ok(Counted { count, revision });
-        }
+        };
 
         let mut counter = query.snapshot.counter(rest)?;
         loop {
@@ -54,7 +57,7 @@ impl Local {
             let count;
             (count, counter) = query.threads.run(move || (counter.advance(), counter)).await;
             if let Some(count) = count? {
-                return Ok(Counted { count, revision });
+                return Ok(Counted { count: count - skipped, revision });
             }
         }
     }
@@ -119,8 +122,7 @@ impl Local {
         Ok(StartedQuery {
             snapshot,
             rest,
-            reverse: *reverse,
-            skip_locks: read.skip_locks,
+            scan_options: ScanOptions { reverse: *reverse, skip_locks: read.skip_locks },
             cluster,
             fingerprint,
             threads: self.handle.short_scans.clone(),
@@ -134,8 +136,7 @@ struct StartedQuery {
     snapshot: LocalSnapshot,
     /// The part of the range that is left to read; `None` when it is empty.
     rest: Option<KeyRange>,
-    reverse: bool,
-    skip_locks: bool,
+    scan_options: ScanOptions,
     cluster: ClusterId,
     fingerprint: u64,
     threads: ScanPool,
@@ -177,11 +178,21 @@ impl StartedQuery {
         Ok(Listing { items, children, next, revision: self.snapshot.revision() })
     }
 
+    /// Counts the keys in `range` that the query skips. Returns `None` if that needs a scan.
+    async fn count_skipped_keys(&self, range: &KeyRange) -> Result<Option<u64>, Error> {
+        if !self.scan_options.skip_locks {
+            return Ok(Some(0));
+        }
+
+        let snapshot = self.snapshot.clone();
+        let range = range.clone();
+        self.threads.run(move || snapshot.count_lock_keys(&range)).await
+    }
+
     /// Reads until `collector` is full or the range ends.
     async fn collect<C: Collector>(&self, collector: C) -> Result<Collected<C>, Error> {
         let Some(rest) = &self.rest else { return Ok(Collected { collector, has_more: false }) };
-        let scan =
-            Scan { skip_locks: self.skip_locks, ..self.snapshot.scan(rest.clone(), self.reverse)? };
+        let scan = self.snapshot.scan(rest.clone(), self.scan_options)?;
         scan.collect(collector, &self.threads, self.deadline).await
     }
 

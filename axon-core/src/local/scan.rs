@@ -21,7 +21,7 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 
 /// The limits of a page: a few milliseconds of a thread.
-const SCAN_PAGE_ROWS: usize = 1_000;
+pub(super) const SCAN_PAGE_ROWS: usize = 1_000;
 const SCAN_PAGE_BYTES: usize = 256 << 10;
 
 /// Receives the key-values of a scan.
@@ -60,6 +60,12 @@ pub(super) struct Scan {
     pub(super) at: Revision,
     /// The part of the range that is left to read.
     pub(super) rest: KeyRange,
+    pub(super) options: ScanOptions,
+}
+
+/// Which keys a scan visits, and in which order. The default is all keys, in ascending order.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ScanOptions {
     pub(super) reverse: bool,
     pub(super) skip_locks: bool,
 }
@@ -105,7 +111,7 @@ impl Scan {
                 WalkEnd::EndOfRange => return Ok(PageEnd::EndOfRange),
             };
 
-            let Some(rest) = position.rest(&self.rest, self.reverse) else {
+            let Some(rest) = position.rest(&self.rest, self.options.reverse) else {
                 return Ok(PageEnd::EndOfRange);
             };
             self.rest = rest;
@@ -121,9 +127,10 @@ impl Scan {
         collector: &mut impl Collector,
         usage: &mut PageUsage,
     ) -> storage::Result<WalkEnd> {
+        let ScanOptions { reverse, skip_locks } = self.options;
         let keys_only = collector.keys_only();
 
-        let direction = if self.reverse { Direction::Reverse } else { Direction::Forward };
+        let direction = if reverse { Direction::Reverse } else { Direction::Forward };
         for found in self.view.walk(&self.rest, self.at, direction)? {
             // A key without a version is absent at this revision, but its row still takes time.
             let (key, version) = found?;
@@ -137,7 +144,7 @@ impl Scan {
             let last_key = if usage.is_over_budget() { Some(key.clone()) } else { None };
 
             if let Some(version) = &version
-                && !(self.skip_locks && version.is_lock_key(&key))
+                && !(skip_locks && version.is_lock_key(&key))
             {
                 match collector.take(&self.view, key, version)? {
                     Flow::Continue => {}

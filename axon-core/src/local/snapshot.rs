@@ -4,13 +4,13 @@
 //! older one that is not compacted. Writes never affect a snapshot. Compaction does only if the
 //! snapshot is held for so long that it loses its view ([`HeldView`]).
 
-use super::scan::{Capacity, KeyValues, PageEnd, Scan, ValueSizes};
+use super::scan::{Capacity, KeyValues, PageEnd, SCAN_PAGE_ROWS, Scan, ScanOptions, ValueSizes};
 use crate::error::{Error, Limit, Rejection, check_len};
 use crate::machine::rows::RevisionHeader;
 use crate::machine::{leases, lock_keys};
 use crate::migration::MigrationState;
 use crate::mvcc::{HeldView, KeyCounter, View};
-use crate::storage::Table;
+use crate::storage::{self, Table};
 use crate::store::cursor::CursorPosition;
 use crate::store::{KeyVersion, PAGE_BYTES_MAX, Page, history_end};
 use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision, key_bytes};
@@ -145,20 +145,13 @@ impl LocalSnapshot {
     /// [`Rejection::TooLarge`] if they take more than [`PAGE_BYTES_MAX`]; [`Error::Storage`].
     pub fn lock_keys(&self, name: &[u8]) -> Result<Page, Error> {
         let view = self.view()?;
-        let prefix = lock_keys::rows_of(name);
-        let rows = KeyRange::prefix(&prefix);
-        let start = rows.start.as_ref().map(AsRef::as_ref);
-        let end = rows.end.as_ref().map(AsRef::as_ref);
-
         let newest = Self::of(view.clone(), view.revision())?;
         let options = PageOptions { keys_only: true, ..PageOptions::default() };
         let mut items = Vec::new();
         let mut bytes = 0;
 
-        for row in view.rows(Table::System, start, end)? {
-            // The index has only the part of each key that follows the name.
-            let (row_key, _) = row?;
-            let key = [name, &row_key[prefix.len()..]].concat();
+        for key in indexed_lock_keys(&view, &lock_keys::rows_of(name))? {
+            let key = key?;
             bytes += size_of::<KeyValue>() + key.len();
             check_len(Limit::Queue, bytes, PAGE_BYTES_MAX)?;
 
@@ -206,7 +199,7 @@ impl LocalSnapshot {
         let capacity = Capacity { items: items_max, bytes: usize::MAX };
         let mut page = KeyValues { items: Vec::new(), capacity, keys_only };
 
-        let mut scan = Scan { skip_locks, ..self.scan(range.clone(), reverse)? };
+        let mut scan = self.scan(range.clone(), ScanOptions { reverse, skip_locks })?;
         let rest = match (scan.read_page(&mut page)?, page.items.last()) {
             (PageEnd::EndOfRange, _) => None,
             (PageEnd::CollectorFull, Some(last)) => {
@@ -226,8 +219,7 @@ impl LocalSnapshot {
         &self,
         range: &KeyRange,
     ) -> Result<impl Iterator<Item = Result<(Bytes, usize), Error>> + use<>, Error> {
-        let reverse = false;
-        let mut scan = self.scan(range.clone(), reverse)?;
+        let mut scan = self.scan(range.clone(), ScanOptions::default())?;
         let mut sizes = ValueSizes::default();
         let mut has_more = true;
 
@@ -335,16 +327,55 @@ impl LocalSnapshot {
         }
     }
 
-    /// Reports whether the snapshot may have lock keys. Their number has no history.
-    pub(super) fn may_have_locks(&self) -> Result<bool, Error> {
+    /// Counts the lock keys in `range` without scanning the range. Returns `None` if that would
+    /// read more rows than a scan page. May block on the disk.
+    pub(super) fn count_lock_keys(&self, range: &KeyRange) -> Result<Option<u64>, Error> {
         let view = self.view()?;
-        Ok(self.at < view.revision() || view.metadata().lock_keys > 0)
+        if view.metadata().lock_keys > SCAN_PAGE_ROWS as u64 {
+            return Ok(None);
+        }
+
+        // The index has no history, but a lock key of this revision is either still in the index
+        // or has changed since.
+        let indexed = indexed_lock_keys(&view, &[lock_keys::PREFIX])?;
+        let mut candidates = indexed.collect::<storage::Result<Vec<_>>>()?;
+        for found in view.changes(self.at.next())? {
+            let (_, changes) = found?;
+            candidates.extend(changes.into_iter().map(|change| change.key));
+            if candidates.len() > SCAN_PAGE_ROWS {
+                return Ok(None);
+            }
+        }
+
+        candidates.retain(|key| range.contains(key));
+        candidates.sort();
+        candidates.dedup();
+
+        let mut count = 0;
+        for key in &candidates {
+            let version = view.version_at(key, self.at)?;
+            count += u64::from(version.is_some_and(|version| version.is_lock_key(key)));
+        }
+        Ok(Some(count))
     }
 
     /// Returns a scan of `range`.
-    pub(super) fn scan(&self, range: KeyRange, reverse: bool) -> Result<Scan, Error> {
-        Ok(Scan { view: self.view()?, at: self.at, rest: range, reverse, skip_locks: false })
+    pub(super) fn scan(&self, range: KeyRange, options: ScanOptions) -> Result<Scan, Error> {
+        Ok(Scan { view: self.view()?, at: self.at, rest: range, options })
     }
+}
+
+/// Reads the lock keys whose index rows begin with `prefix`.
+fn indexed_lock_keys<'view>(
+    view: &'view View,
+    prefix: &[u8],
+) -> storage::Result<impl Iterator<Item = storage::Result<Bytes>> + use<'view>> {
+    let range = KeyRange::prefix(prefix);
+    let start = range.start.as_ref().map(AsRef::as_ref);
+    let end = range.end.as_ref().map(AsRef::as_ref);
+
+    let rows = view.rows(Table::System, start, end)?;
+    Ok(rows.map(|row| lock_keys::lock_key(&row?.0)))
 }
 
 #[cfg(feature = "testing")]

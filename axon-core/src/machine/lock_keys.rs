@@ -7,7 +7,9 @@
 //! The rows, in `system`: the key is `f8`, the escaped name, and the rest of the lock key. The
 //! row is `1`.
 
-use super::rows::put_escaped;
+use super::corrupt;
+use super::rows::{put_escaped, take_escaped};
+use crate::storage::Result;
 use crate::types::LeaseId;
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -22,6 +24,14 @@ pub fn row_key(lease: LeaseId, key: &[u8]) -> Option<Bytes> {
     let mut row_key = rows_of(name);
     row_key.put_slice(&key[name.len()..]);
     Some(row_key.freeze())
+}
+
+/// The inverse of [`row_key`]: returns the lock key that a row refers to.
+pub fn lock_key(row_key: &[u8]) -> Result<Bytes> {
+    let parts = row_key.strip_prefix(&[PREFIX]).and_then(take_escaped);
+    let (mut key, rest) = parts.ok_or_else(|| corrupt("a lock key", "invalid encoding"))?;
+    key.put_slice(rest);
+    Ok(key.freeze())
 }
 
 /// Returns what the keys of all rows of the queue `name` begin with.

@@ -335,6 +335,27 @@ pub fn put_escaped(out: &mut BytesMut, part: &[u8]) {
     out.extend_from_slice(&[0, 0]);
 }
 
+/// The inverse of [`put_escaped`]: returns the part at the start of `encoded`, and the bytes that
+/// follow it. Returns `None` if the encoding is invalid.
+pub(super) fn take_escaped(encoded: &[u8]) -> Option<(BytesMut, &[u8])> {
+    let mut part = BytesMut::with_capacity(encoded.len());
+    let mut rest = encoded;
+
+    loop {
+        let zero = rest.iter().position(|byte| *byte == 0)?;
+        part.extend_from_slice(&rest[..zero]);
+
+        // A zero begins either the terminator or an escaped zero.
+        let marker = *rest.get(zero + 1)?;
+        rest = &rest[zero + 2..];
+        match marker {
+            0 => return Some((part, rest)),
+            0xff => part.put_u8(0),
+            _ => return None,
+        }
+    }
+}
+
 /// Splits a history key into its escaped key, which sorts like the key, and its revision.
 pub fn split_history_key(encoded: &[u8]) -> Result<(&[u8], Revision)> {
     let (escaped, revision) = encoded
@@ -345,23 +366,10 @@ pub fn split_history_key(encoded: &[u8]) -> Result<(&[u8], Revision)> {
 
 /// Decodes a history key.
 pub fn decode_history_key(encoded: &[u8]) -> Result<(Bytes, Revision)> {
-    let malformed = || corrupt("a history key", "invalid encoding");
-    let (mut rest, revision) = split_history_key(encoded)?;
-    let mut key = BytesMut::with_capacity(rest.len());
-
-    loop {
-        let zero = rest.iter().position(|byte| *byte == 0).ok_or_else(malformed)?;
-        key.extend_from_slice(&rest[..zero]);
-
-        // A zero begins either the terminator or an escaped zero.
-        match rest[zero + 1..] {
-            [0] => return Ok((key.freeze(), revision)),
-            [0xff, ..] => {
-                key.put_u8(0);
-                rest = &rest[zero + 2..];
-            }
-            _ => return Err(malformed()),
-        }
+    let (escaped, revision) = split_history_key(encoded)?;
+    match take_escaped(escaped) {
+        Some((key, [])) => Ok((key.freeze(), revision)),
+        _ => Err(corrupt("a history key", "invalid encoding")),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Leases, locks and elections.
 
-use axon_core::{Error, Expiry, KeyRange, Op, Rejection, Store, WatchEvent};
+use axon_core::{Error, Expiry, KeyRange, Op, Rejection, Revision, Store, WatchEvent};
 use axon_testkit::until;
 use futures_util::StreamExt;
 use std::time::Duration;
@@ -18,6 +18,7 @@ on_both_backends! {
     a_detached_lock_key_is_entered_again_at_the_end,
     data_that_is_named_after_its_lease_is_not_hidden,
     range_deletes_skip_lock_keys,
+    a_count_skips_the_lock_keys_of_its_revision,
     the_lease_of_a_lock_ends_with_its_lock_key,
     a_provided_lease_outlives_its_locks,
     observers_get_each_leader,
@@ -162,6 +163,34 @@ async fn range_deletes_skip_lock_keys(store: Store) {
     });
     broken.await.unwrap();
     assert!(!lock.txn().commit().await.unwrap().succeeded);
+}
+
+async fn a_count_skips_the_lock_keys_of_its_revision(store: Store) {
+    let assert_counts_match_pages = async || {
+        let newest = store.prefix("").count().await.unwrap().revision;
+        for revision in 1..=newest.0 {
+            let query = store.prefix("prod/").at(Revision(revision)).skip_locks();
+            let listed = query.clone().page().await.unwrap().items.len();
+            assert_eq!(query.count().await.unwrap().count, listed as u64, "at {revision}");
+        }
+    };
+
+    store.put("prod/port", "1").await.unwrap();
+    let mut locks = Vec::new();
+    for name in ["prod", "prod/a\0b", "production", "prod/released", "prod/detached"] {
+        locks.push(store.lock(name).ttl(MINUTE).await.unwrap());
+    }
+    store.delete(locks[3].key()).await.unwrap();
+    store.put(locks[4].key(), "now data").await.unwrap();
+    store.put(locks[0].key(), "still a lock key").lease(locks[0].lease().id()).await.unwrap();
+    assert_counts_match_pages().await;
+
+    // After this many changes, a count at an older revision scans its range.
+    for _ in 0..9 {
+        let puts = (0..120).map(|number| Op::put(format!("other/{number}"), ""));
+        store.txn().then(puts).commit().await.unwrap();
+    }
+    assert_counts_match_pages().await;
 }
 
 async fn the_lease_of_a_lock_ends_with_its_lock_key(store: Store) {
