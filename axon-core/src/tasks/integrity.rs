@@ -249,8 +249,8 @@ fn rolled_back(replica: &Replica, witness: NodeId) -> HaltOrder {
     let myself = replica.id();
     HaltOrder {
         reason: format!(
-            "quarantined: id {witness} has found that id {myself} lacks entries which it had \
-             acknowledged, so its directory is an old copy"
+            "id {witness} has found that id {myself} lacks entries which it had acknowledged, so \
+             its directory is an old copy"
         ),
         resolution: rejoin_through_others(replica, &[myself]),
     }
@@ -326,8 +326,7 @@ fn check_comparison(
 
             Some(HaltOrder {
                 reason: format!(
-                    "quarantined: the state hash of id {myself} differs from the majority as of \
-                     entry {index}"
+                    "the state hash of id {myself} differs from the majority as of entry {index}"
                 ),
                 resolution: rejoin_through_others(replica, &differ),
             })
