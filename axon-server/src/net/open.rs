@@ -22,6 +22,8 @@ const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES_MAX: usize = 16 << 20;
 
 /// How long a client may take.
+///
+/// Later versions may add fields, so always end a struct expression with `..Timeouts::default()`.
 #[derive(Debug, Clone, Copy)]
 pub struct Timeouts {
     /// The time for a request head, from its first byte or from the start of the connection.

@@ -21,6 +21,8 @@ pub enum ClientAuth {
 }
 
 /// How requests are served.
+///
+/// Later versions may add fields, so always end a struct expression with `..Options::default()`.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The replica's name, returned in `X-Axon-Served-By`.
