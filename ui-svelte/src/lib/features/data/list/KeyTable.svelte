@@ -9,7 +9,7 @@
 	import { display } from '$lib/format/key';
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import { valuePreview } from '$lib/keys/preview';
-	import { keyId, type Bytes } from '$lib/keys/range';
+	import { equal, keyId, type Bytes } from '$lib/keys/range';
 	import VirtualList from '$lib/ui/VirtualList.svelte';
 	import Splitter from '../Splitter.svelte';
 	import { keyShare } from '../widths.svelte';
@@ -38,20 +38,19 @@
 	let valueHeader: HTMLElement;
 	let rows = $state<VirtualList<Entry>>();
 	/** The focused row is tracked by its key, because its index changes as rows are loaded. */
-	let activeId = $state<string | null>(null);
-	const active = $derived.by(() => {
-		if (activeId === null) return null;
-		const at = list.rows.findIndex((row) => keyId(row.key) === activeId);
-		return at < 0 ? null : at;
-	});
-	const openId = $derived(openKey === null ? null : keyId(openKey));
+	let activeKey = $state.raw<Bytes | null>(null);
+	const active = $derived(indexOf(activeKey));
 	const current = $derived(active === null ? null : (list.rows[active] ?? null));
+
+	function indexOf(key: Bytes | null): number | null {
+		const at = key === null ? -1 : list.rows.findIndex((row) => equal(row.key, key));
+		return at < 0 ? null : at;
+	}
 
 	/** Focuses the row of a key, or else the first visible row. */
 	export async function focus(key: Bytes | null = null): Promise<void> {
 		await tick();
-		const at = key === null ? -1 : list.rows.findIndex((row) => keyId(row.key) === keyId(key));
-		await rows?.focusRow(at >= 0 ? at : seen.from);
+		await rows?.focusRow(indexOf(key) ?? seen.from);
 	}
 
 	/** Moves the focus by a number of rows. */
@@ -62,7 +61,7 @@
 	/** Scrolls to the first or the last loaded row. */
 	export async function show(end: 'first' | 'last'): Promise<void> {
 		await tick();
-		activeId = null;
+		activeKey = null;
 		rows?.scrollTo(end === 'first' ? 0 : list.rows.length - 1, end === 'first' ? 'start' : 'end');
 	}
 
@@ -78,8 +77,7 @@
 	}
 
 	function activate(at: number | null | undefined) {
-		const row = list.rows[at ?? -1];
-		activeId = row === undefined ? null : keyId(row.key);
+		activeKey = list.rows[at ?? -1]?.key ?? null;
 	}
 
 	function shareAt(x: number): number {
@@ -149,7 +147,7 @@
 	>
 		{#snippet row(entry, at)}
 			{@const chosen = selection.has(entry)}
-			{@const open = keyId(entry.key) === openId}
+			{@const open = openKey !== null && equal(entry.key, openKey)}
 			<!-- The surrounding list handles the keyboard. -->
 			<!-- svelte-ignore a11y_click_events_have_key_events -->
 			<!-- svelte-ignore a11y_no_static_element_interactions -->
