@@ -1,11 +1,11 @@
 //! Nodes that are far apart, or connected by a slow link.
 
 use crate::TestRun;
-use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::http::{Call, HttpPool};
 use axon_testkit::harness::load::{Latencies, SteadyLoad};
-use axon_testkit::harness::{Check, v1};
+use axon_testkit::harness::{Check, WAIT_MAX, v1};
+use axon_testkit::{ensure, try_until};
 use hyper::Method;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -120,7 +120,9 @@ pub async fn slow_join(run: &TestRun) -> Check<String> {
     let (_root, mut nodes) = run.nodes(2)?;
     let relay = nodes[1].relay()?;
     relay.set_bandwidth(LINK_BYTES_PER_SECOND);
-    nodes[0].args.extend(["--log-retention-bytes", "8MiB"].map(Into::into));
+    // The log is purged only up to a checkpoint, and a small memtable makes those frequent.
+    let args = ["--log-retention-bytes", "8MiB", "--memory-bytes", "64MiB"];
+    nodes[0].args.extend(args.map(Into::into));
     nodes[0].init().await?;
     nodes[0].start(&[])?;
     let (first, peer) = (nodes[0].address(), nodes[0].peer_address());
@@ -129,6 +131,12 @@ pub async fn slow_join(run: &TestRun) -> Check<String> {
     for number in 0..megabytes {
         http.write(first, &v1::put(&format!("large/{number}"), random(1_000_000))).await?;
     }
+    try_until("the start of the log is purged", WAIT_MAX, async || {
+        let purged = http.get(first, "/metrics").await?.metric("axon_raft_purged_index");
+        Ok(purged.is_some_and(|index| index > 0.0).then_some(()))
+    })
+    .await?;
+
     let load = Measured::start(&http, first, 10, |_| v1::put("load", random(VALUE_BYTES)));
     let begun = Instant::now();
     nodes[1].start(&[peer])?;
@@ -139,6 +147,7 @@ pub async fn slow_join(run: &TestRun) -> Check<String> {
     let snapshots = metrics.metric("axon_snapshots_installed_total").unwrap_or_default();
     ensure!(snapshots <= 1.0, "the node got {snapshots} snapshots");
     joined?;
+    ensure!(snapshots > 0.0, "the node joined without a snapshot");
     ensure!(puts.at(1.0) <= PAUSE_MILLIS_MAX, "writes paused: {}", puts.summary());
     Ok(format!(
         "{megabytes} MB, voter after {seconds} s and {snapshots} snapshot; puts {}",
