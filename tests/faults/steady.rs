@@ -4,9 +4,12 @@
 use crate::TestRun;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
+use axon_testkit::harness::http::Call;
 use axon_testkit::harness::load::{Latencies, SteadyLoad};
 use axon_testkit::harness::proc::{disk_mib, memory_mib, open_files_without_clients, state_mib};
 use axon_testkit::harness::{Check, v1};
+use hyper::Method;
+use serde_json::json;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -16,6 +19,9 @@ const KEYS: u64 = 20_000;
 /// Small, so that the log is soon purged beyond what an absent follower needs.
 const LOG_RETENTION_BYTES: u64 = 8 << 20;
 const HISTORY_BYTES: u64 = 16 << 20;
+/// Each put stores an idempotency key. They reach this limit after about five minutes, whereas the
+/// default would let the state grow for over half an hour.
+const IDEMPOTENCY_BYTES: u64 = 16 << 20;
 /// How long a follower is away, and how long all nodes run.
 const AWAY: Duration = Duration::from_secs(30);
 const ALL_RUN: Duration = Duration::from_secs(30);
@@ -43,6 +49,10 @@ pub async fn run(run: &TestRun) -> Check<String> {
 }
 
 async fn steady(cluster: &mut Cluster, time: Duration) -> Check<String> {
+    let limit = json!({ "idempotency_bytes": IDEMPOTENCY_BYTES });
+    let change = Call::json(Method::PATCH, "/v1/settings", &limit);
+    cluster.http.write(cluster.nodes[0].address(), &change).await?;
+
     let latencies = Arc::<Mutex<Latencies>>::default();
     let load = load(cluster, Arc::clone(&latencies));
     let begun = Instant::now();
