@@ -213,8 +213,17 @@ impl ServerPair {
         self.call(ROOT, "kv/put", &json!({"key": encoded("d")})).await;
         self.call(ROOT, "kv/put", &json!({"key": encoded("d")})).await;
         let watch = random.watch(begin.max(self.compacted));
-        let (expected, mut found) =
+        let (mut expected, mut found) =
             tokio::join!(self.etcd.events(&watch, self.now), self.axon.events(&watch, self.now));
+
+        // etcd starts a watch just before it records `prev_kv`, so on a busy machine its first
+        // response can lack all previous values. The last event must have one, because it
+        // overwrites a key.
+        let last_event = expected.as_ref().ok().and_then(|events| events.last());
+        if watch["prev_kv"] == true && last_event.is_some_and(|event| event["prev_kv"].is_null()) {
+            expected = self.etcd.events(&watch, self.now).await;
+        }
+
         // Differs: etcd before 3.5.16 loses the deletes of the compacted revision.
         let is_lost = |event: &Value| {
             event["type"] == "DELETE"
