@@ -25,6 +25,8 @@ const MEGABYTES: usize = 50;
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// How long each store takes the load. Kubernetes compacts it meanwhile, and leases of events expire.
 const PHASE: Duration = Duration::from_secs(25);
+/// How long a mirror may take to catch up. Copying a large store takes minutes.
+const CATCH_UP_MAX: Duration = Duration::from_mins(10);
 const FOLLOW: &str = "exec axon migrate copy --back";
 /// Tells the test to stop the clients, and waits until it has.
 const STOP_CLIENTS: &str = "touch stop; while [ -e stop ]; do sleep 0.01; done";
@@ -257,6 +259,6 @@ impl MigrationTest<'_> {
 async fn until_printed(mirror: &Process, text: &str) -> Check {
     let has_news =
         async || Ok((mirror.output().contains(text) || mirror.id().is_none()).then_some(()));
-    try_until("the mirror has caught up", WAIT_MAX, has_news).await?;
+    try_until("the mirror has caught up", CATCH_UP_MAX, has_news).await?;
     mirror.check_running()
 }
