@@ -39,9 +39,12 @@ LATENCY_TESTS := restart_under_load decommissioned_under_load without_quorum_fai
 # `torture` runs these, so `large-tests` leaves them out.
 TORTURE_TESTS := log::corruption:: log::power_cuts:: state::
 
+# All simulations take too long for one part. `sim-workloads` runs these, and `sim-scenarios` the others.
+SIM_WORKLOADS := despite_faults bank_transfers
+
 # The targets that `test-deep` and the scheduled workflow run. Keep each under 40 minutes on two cores, excluding its build.
-DEEP_PARTS := large-tests test-e2e slow-tests torture browser-tests browser-deep downstream fuzz clients sim mutants \
-	faults-safety faults-operations faults-load steady upgrade-test s3 \
+DEEP_PARTS := large-tests test-e2e slow-tests torture browser-tests browser-deep downstream fuzz clients \
+	sim-workloads sim-scenarios mutants faults-safety faults-operations faults-load steady upgrade-test s3 \
 	etcd-diff etcd-suite etcd-common etcd-migrate kubernetes-storage kubernetes
 
 # For what cannot run on this machine. That is an error where CI is set.
@@ -104,7 +107,7 @@ sim: tools ## Simulate clusters with faults, one cluster per seed (SEEDS=2000; S
 ifdef SEED
 	SIM_SEED=$(SEED) SIM_VERBOSE=1 $(SIM) --include-ignored --skip mutants:: --skip a_seed_replays
 else
-	SIM_SEEDS=$(SEEDS) SIM_TWICE=20 $(SIM) --include-ignored --skip mutants::
+	SIM_SEEDS=$(SEEDS) SIM_TWICE=20 $(SIM) --include-ignored --skip mutants:: $(ARGS)
 endif
 
 mutants: tools ## Inject known bugs into a copy of the source, and check that the simulation finds them all
@@ -286,6 +289,12 @@ browser-tests: test-programs examples ui browser
 
 browser-deep: release-harness browser
 	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher $(NPM) test:e2e:deep
+
+sim-workloads:
+	+@$(SUBMAKE) sim ARGS="$(SIM_WORKLOADS)"
+
+sim-scenarios:
+	+@$(SUBMAKE) sim ARGS="$(addprefix --skip ,$(SIM_WORKLOADS))"
 
 # `Test::part` in tests/faults/main.rs assigns each fault test to a target.
 faults-safety:
