@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 const WRITERS: usize = 4;
 /// The pause of each writer between two objects. It keeps the load below what `axon migrate back`
-/// can replay on two cores: each round costs etcd five syncs, because an event with a short time
+/// can replay on two cores: each round costs etcd five writes, because an event with a short time
 /// to live gets a lease of its own.
 const WRITE_PAUSE: Duration = Duration::from_millis(150);
 /// How long the watch may take to deliver what is written already.
