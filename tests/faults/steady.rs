@@ -4,11 +4,9 @@
 use crate::TestRun;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
-use axon_testkit::harness::http::Call;
 use axon_testkit::harness::load::{Latencies, SteadyLoad};
 use axon_testkit::harness::proc::{disk_mib, memory_mib, open_files_without_clients, state_mib};
 use axon_testkit::harness::{Check, v1};
-use hyper::Method;
 use serde_json::json;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -49,9 +47,7 @@ pub async fn run(run: &TestRun) -> Check<String> {
 }
 
 async fn steady(cluster: &mut Cluster, time: Duration) -> Check<String> {
-    let limit = json!({ "idempotency_bytes": IDEMPOTENCY_BYTES });
-    let change = Call::json(Method::PATCH, "/v1/settings", &limit);
-    cluster.http.write(cluster.nodes[0].address(), &change).await?;
+    cluster.change_settings(&json!({ "idempotency_bytes": IDEMPOTENCY_BYTES })).await?;
 
     let latencies = Arc::<Mutex<Latencies>>::default();
     let load = load(cluster, Arc::clone(&latencies));

@@ -8,6 +8,7 @@ use axon_testkit::ensure;
 use axon_testkit::harness::Check;
 use axon_testkit::harness::cluster::{NODES, Setup, write_secret};
 use futures_util::future::join_all;
+use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// What the greedy user sends, over and over.
@@ -74,14 +75,12 @@ pub async fn run(run: &TestRun) -> Check<String> {
 
     run.on(Setup::with_args(&[&secret]), async |cluster| {
         // So that a short run meets these limits, too.
-        for change in [
-            ["quota", "set", "greedy/", "--bytes=50MiB"],
-            ["config", "set", "idempotency-bytes", "16MiB"],
-            ["config", "set", "leases-per-user", "10000"],
-        ] {
-            let output = axon(cluster.nodes[0].address(), &change)?.output().await.map_err(text)?;
-            ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        }
+        let limits = json!({ "idempotency_bytes": 16 << 20, "leases_per_user": 10_000 });
+        cluster.change_settings(&limits).await?;
+
+        let set_quota = ["quota", "set", "greedy/", "--bytes=50MiB"];
+        let output = axon(cluster.nodes[0].address(), &set_quota)?.output().await.map_err(text)?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 
         let [greedy, modest] =
             add_users(cluster, [("greedy", "greedy/"), ("modest", "modest/")]).await?;

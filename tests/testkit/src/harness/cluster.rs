@@ -10,7 +10,7 @@ use super::{Check, WAIT_MAX, clocks};
 use crate::{ensure, ports, try_until};
 use hyper::Method;
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write;
@@ -168,11 +168,14 @@ impl Cluster {
         self.nodes.push(self.describe(at, port, &[]));
         self.start_node(at)?;
 
-        let raise = Call::new(Method::PATCH, "/v1/settings")
-            .header("content-type", "application/json")
-            .body(format!(r#"{{"voters":{}}}"#, self.nodes.len()));
-        self.http.write(self.nodes[0].address(), &raise).await?;
+        self.change_settings(&json!({ "voters": self.nodes.len() })).await?;
         self.until_ready().await
+    }
+
+    /// Changes cluster settings. `changes` is the body of a `PATCH /v1/settings` request.
+    pub async fn change_settings(&self, changes: &Value) -> Check {
+        let call = Call::json(Method::PATCH, "/v1/settings", changes);
+        self.http.write(self.nodes[0].address(), &call).await.map(drop)
     }
 
     /// Sets the round trip between the nodes, if they have [relays](Setup::round_trip).
