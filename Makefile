@@ -260,9 +260,11 @@ other-tests:
 ui-tests:
 	$(NPM) test:unit -- --reporter dot
 
+# `--all-features` hides warnings about code that only tests use, so the server is also checked as users build it.
 rust-lints:
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --all-features -- -D warnings
+	cargo clippy -p axon-server -- -D warnings -A clippy::pedantic
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --all-features
 	cargo check -p axon-core
 	! cargo tree $(CLIENT) --edges normal | grep -E 'openraft|redb'

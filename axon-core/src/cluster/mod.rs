@@ -37,7 +37,6 @@ pub use builder::Builder;
 use crate::error::Error;
 use crate::lifecycle::handle::Handle;
 use crate::local::Local;
-use crate::raft::replica::StopMode;
 use crate::storage::identity::DataDir;
 use crate::store::{ReadConsistency, ReadOptions};
 use std::fmt;
@@ -167,7 +166,7 @@ impl Cluster {
     /// Cancel safe.
     #[doc(hidden)]
     pub async fn kill(&self) {
-        self.inner.request_stop(StopMode::Immediate);
+        self.inner.request_stop(crate::raft::replica::StopMode::Immediate);
         // Only the first request to stop counts, so this merely waits.
         let _ = self.shutdown().await;
     }
