@@ -39,7 +39,7 @@ done
 "$stage/bin/axon" completion bash >"$share/bash-completion/completions/axon"
 "$stage/bin/axon" completion zsh >"$share/zsh/vendor-completions/_axon"
 "$stage/bin/axon" completion fish >"$share/fish/vendor_completions.d/axon.fish"
-git ls-files README.md CHANGELOG.md "LICENSE-*" docs deploy | xargs cp --parents -t "$share/doc/axon"
+git ls-files ":(glob)*.md" "LICENSE-*" docs deploy examples | xargs cp --parents -t "$share/doc/axon"
 
 tar -czf "$target/dist/$name.tar.gz" -C "$stage" --owner=0 --group=0 --transform "s,^,$name/," bin share
 CARGO_TARGET_DIR=$target cargo deb -p axon-server --no-build --no-strip --output "$target/dist/"
