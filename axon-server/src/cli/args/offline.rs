@@ -32,12 +32,16 @@ Exit codes:
 
 const RECOVER_HELP: &str = "\
 Stop every replica first, and make sure that the lost ones never start again.
-Pass the directories of all surviving replicas. Without --yes this is a dry
-run: the command shows the state of each replica, which one is best, and
-what may be lost.
+Pass the directories of all surviving replicas, including damaged ones.
+Without --yes this is a dry run: the command shows the state of each replica,
+which one is best, and what may be lost.
 
   axon-server recover --data-dir ./node1 --data-dir ./node3
   axon-server recover --data-dir ./node1 --data-dir ./node3 --yes CLUSTER_ID
+
+If the directories are on different machines, do a dry run on each machine,
+and compare the last entries: first by term, then by index. A damaged replica
+may have acknowledged writes that the intact ones lack.
 
 The best survivor becomes the only member of a new cluster. It keeps its name
 and all of its log entries, and gets a new id. Its old files are moved to
