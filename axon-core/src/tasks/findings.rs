@@ -74,8 +74,9 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             alert_after_seconds: 0,
             meaning: "A member's state is damaged or differs from the state of the majority.",
             remedy: "check the disk and memory on NAME; it repairs itself once the other voters \
-                     form a majority without it. If it joined by invitation, move its directory \
-                     aside, remove the member, and invite it again",
+                     form a majority without it. If it joined by invitation, wait until the other \
+                     members are healthy, then move its directory aside, remove the member, and \
+                     invite it again",
         },
         ReplicaCheck::EachMember(state_corrupt),
     ),
@@ -86,9 +87,10 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             alert_after_seconds: 0,
             meaning: "A member has lost entries that it had acknowledged, for example after being \
                       restored from a VM snapshot. The other members ignore its votes.",
-            remedy: "NAME rejoins automatically. If it joined by invitation, move its directory \
-                     aside, remove the member, and invite it again. If it was not restored from a \
-                     snapshot, check that its disk honours fsync",
+            remedy: "NAME rejoins automatically. If it joined by invitation, wait until the other \
+                     members are healthy, then move its directory aside, remove the member, and \
+                     invite it again. If it was not restored from a snapshot, check that its disk \
+                     honours fsync",
         },
         ReplicaCheck::EachMember(rolled_back),
     ),

@@ -33,8 +33,8 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             severity: Critical,
             alert_after_seconds: 3,
             meaning: "Too few voters are reachable. Writes and linearizable reads fail.",
-            remedy: "start the voters that are down, or repair the network; if they are lost, see \
-                     `axon-server recover --help`",
+            remedy: "start the voters that are down, or repair the network; if they are lost, or \
+                     still corrupt after a restart, see `axon-server recover --help`",
         },
         ClusterCheck::Cluster(no_quorum),
     ),
