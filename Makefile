@@ -7,10 +7,11 @@ SHELL := /bin/bash
 # Cargo chooses its own number of jobs.
 unexport MAKEFLAGS MFLAGS
 
-BUILD ?= debug
-DATA  ?= ./axon-data
-NODES ?= 3
-SEEDS ?= 200
+BUILD  ?= debug
+DATA   ?= ./axon-data
+NODES  ?= 3
+SEEDS  ?= 200
+ROUNDS ?= 200
 
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
@@ -69,7 +70,7 @@ check: test-programs ## Check formatting and module layering, and run the tests 
 
 test: tools ## Run the tests that don't need external tools
 	+@$(SUBMAKE) -j2 ui test-programs
-	+@$(SUBMAKE) -j3 integration-tests other-tests ui-tests
+	+@$(SUBMAKE) -j3 --keep-going integration-tests other-tests ui-tests 2>&1 | scripts/test-summary.sh
 
 lint: tools ui ## Check formatting, run the linters and check the API documentation
 	@{ cargo fmt --version && cargo clippy --version; } &>/dev/null || rustup component add rustfmt clippy
@@ -102,6 +103,9 @@ test-deep: ## Run all tests, which takes hours (PARTS="sim fuzz"; AXON_TEST_SEED
 
 deep-parts: ## List the parts of test-deep
 	@printf '%s\n' $(DEEP_PARTS)
+
+test-repeat: test-programs ui ## Look for flaky tests: repeat `make test` in random order on a busy machine (ROUNDS=200 TEST=leases::)
+	@scripts/test-repeat.sh $(TARGET)/repeat $(ROUNDS) $(TEST) | scripts/test-summary.sh
 
 sim: tools ## Simulate clusters with faults, one cluster per seed (SEEDS=2000; SEED=17 replays a single seed)
 ifdef SEED
