@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 const TINY: WalConfig =
-    WalConfig { segment_bytes: 8 << 10, first_segment_bytes: 2 << 10, spare_segments: 2 };
+    WalConfig { segment_bytes: 9 << 10, first_segment_bytes: 5 << 10, spare_segments: 2 };
 
 fn wal(disk: Arc<dyn Disk>, directory: &Path, config: WalConfig) -> LogUnderTest {
     let directory = directory.to_owned();
@@ -90,11 +90,12 @@ fn a_log_that_is_purged_stays_small() {
         }
     }
     // One segment is being written, one may contain the last entries, one is prepared, two are spare.
-    let bytes = || -> u64 {
-        disk.paths().iter().map(|path| disk.contents(path).unwrap().len() as u64).sum()
-    };
     within(DEADLINE, "the segments are deleted", || {
-        (bytes() <= 5 * TINY.segment_bytes && log.metrics().disk_bytes == bytes()).then_some(())
+        // The log renames and deletes files in the background, so measure a copy of the disk.
+        let files = disk.fork();
+        let sizes = files.paths().into_iter().map(|path| files.contents(&path).unwrap().len());
+        let bytes = sizes.sum::<usize>() as u64;
+        (bytes <= 5 * TINY.segment_bytes && log.metrics().disk_bytes == bytes).then_some(())
     });
 }
 

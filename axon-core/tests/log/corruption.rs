@@ -7,13 +7,14 @@ use axon_core::storage::{
     Completion, LogRecord, LogState, LogStore, PurgePoint, Result, StorageError,
 };
 use axon_core::testing::FaultyDisk;
+use axon_testkit::{DEADLINE, within};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 const LOG_ID: u128 = 0x5EED;
 const CONFIG: WalConfig =
-    WalConfig { segment_bytes: 4 << 10, first_segment_bytes: 2 << 10, spare_segments: 1 };
+    WalConfig { segment_bytes: 4_608, first_segment_bytes: 4_608, spare_segments: 1 };
 
 fn directory() -> &'static Path {
     Path::new("/data/log")
@@ -225,6 +226,42 @@ fn a_zeroed_sector_is_rejected_or_harmless() {
     }
     println!("log: {detected} zeroed sectors rejected, 0 served");
     assert!(detected >= 10, "{detected} zeroed sectors detected");
+}
+
+/// The process is killed, so the log is not closed. Each count of entries ends the log at another
+/// place in a block, and some of them in the last block of a segment.
+#[test]
+fn the_loss_of_the_last_block_of_an_idle_log_is_not_taken_for_a_torn_write() {
+    const BLOCK_BYTES: u64 = 4 << 10;
+
+    let disk = new_log();
+    let several_blocks = WalConfig { segment_bytes: 3 * BLOCK_BYTES, ..CONFIG };
+    let log = Wal::open(Arc::new(disk.clone()), directory(), LOG_ID, several_blocks).unwrap();
+    wait(|done| log.save_vote("a vote".into(), done));
+
+    for last in 1..=80 {
+        append(&log, last..=last);
+
+        // The writer marks the end of the log only after it has acknowledged the entry.
+        within(DEADLINE, "the loss of the last block is detected", || {
+            let killed = disk.fork();
+            let payload = record(last).payload;
+            let (path, start) = all_files(&killed).into_iter().find_map(|(path, bytes)| {
+                let start = bytes.windows(payload.len()).position(|window| window == payload)?;
+                Some((path, start))
+            })?;
+
+            let block = (start + payload.len() - 1) as u64 / BLOCK_BYTES * BLOCK_BYTES;
+            let len = killed.contents(&path)?.len() as u64;
+            killed.zero(&path, block..len.min(block + BLOCK_BYTES));
+
+            let is_detected = match contents(&killed) {
+                Ok((state, read)) => state.last == Some(LogIndex(last)) && read.is_err(),
+                Err(error) => error.is_corrupt(),
+            };
+            is_detected.then_some(())
+        });
+    }
 }
 
 /// Returns the segments in use: the last one is only prepared and can be created again.

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 
 const LOG_ID: u128 = 0xA7;
 const CONFIG: WalConfig =
-    WalConfig { segment_bytes: 6 << 10, first_segment_bytes: 2 << 10, spare_segments: 1 };
+    WalConfig { segment_bytes: 9 << 10, first_segment_bytes: 5 << 10, spare_segments: 1 };
 
 fn directory() -> &'static Path {
     Path::new("/data/log")

@@ -1,10 +1,12 @@
-//! Disks that stay slow or flip bits. Nobody acts but a supervisor that restarts replicas.
+//! Disks that stay slow, flip bits or lose blocks. Nobody acts but a supervisor that restarts replicas.
 //!
 //! * **Slow syncs**: each replica's syncs take up to 5 s, and the leader crashes. Writes must resume
 //!   after a few elections.
 //! * **Flips**: one bit after the other flips in any file of any replica, running or not. After
 //!   each, all replicas must vote and serve again. A single replica gets flips in its old log and
 //!   its history.
+//! * **Lost blocks**: one voter lags, the processes of the other two are killed, and one of them
+//!   loses a block at the end of its log. The third voter returns last.
 //!
 //! In the end, every acknowledged write must be readable.
 
@@ -17,7 +19,7 @@ use crate::simulation::{CALL_DEADLINE, Simulation};
 use axon_core::Store;
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -28,6 +30,10 @@ const RESUME_DEADLINE: Duration = Duration::from_mins(1);
 /// The most terms until writes have resumed: split votes, and transfers to faster voters.
 const TERMS_MAX: u64 = 6;
 const FLIPS: usize = 4;
+/// The unit in which a disk loses data.
+const BLOCK_BYTES: usize = 4 << 10;
+/// The value of the last write before a block is lost. No earlier value is as long.
+const LAST_VALUE: [u8; 300] = [b'v'; 300];
 const SCRUB_INTERVAL: Duration = Duration::from_secs(2);
 /// Values with this text are overwritten at once.
 const OVERWRITTEN: &str = "overwritten";
@@ -49,6 +55,14 @@ pub fn run_with_flips(seed: u64) -> RunReport {
             }
         }
         run.end(FLIPS).await
+    })
+}
+
+pub fn run_with_a_lost_block(seed: u64) -> RunReport {
+    simulate(seed, async |seed| {
+        let mut run = BadDiskRun::start(seed, &[3]).await;
+        run.lose_a_block_while_a_voter_lags().await;
+        run.end(1).await
     })
 }
 
@@ -154,14 +168,63 @@ impl BadDiskRun {
         self.flip(number, is_single);
         sleep(millis_between(&mut self.rng, 0, 3_000)).await;
 
-        // A start reads what the caches have hidden so far. The process ends, but not its machine.
-        let files = self.sim.with_replica(number, |replica| replica.disk.fork());
-        self.sim.crash(number, self.rng.next_u64()).await;
-        self.sim.with_replica(number, |replica| replica.disk = files);
+        // A start reads what the caches have hidden so far.
+        self.kill_process(number).await;
 
         finish::keep_running_until(&self.sim, sleep(SCRUB_INTERVAL)).await;
         finish::wait_until_serving(&self.sim).await;
         load.abort();
+    }
+
+    /// Ends the process of a replica, but not its machine, so even unsynced writes survive.
+    async fn kill_process(&mut self, number: u64) {
+        let files = self.sim.with_replica(number, |replica| replica.disk.fork());
+        self.sim.crash(number, self.rng.next_u64()).await;
+        self.sim.with_replica(number, |replica| replica.disk = files);
+    }
+
+    async fn lose_a_block_while_a_voter_lags(&mut self) {
+        let mut voters = self.sim.all_replicas();
+        voters.rotate_left(self.rng.below(3) as usize);
+        let [lagging, damaged, intact] = voters[..] else { unreachable!("there are three voters") };
+
+        self.kill_process(lagging).await;
+        let Some(instance) = self.sim.instance(intact) else { return };
+        for _ in 0..=self.rng.below(40) {
+            self.writes.put(&instance, self.rng.below(300) as usize).await;
+        }
+        self.writes.put(&instance, LAST_VALUE.len()).await;
+        drop(instance);
+
+        self.kill_process(damaged).await;
+        self.kill_process(intact).await;
+        self.zero_last_written_block(damaged);
+
+        // These two are a majority, but neither has the last writes. The damaged replica may refuse
+        // to start until it can be repaired.
+        for number in [lagging, damaged] {
+            let _ = self.sim.start(number).await;
+        }
+        sleep(Duration::from_secs(10)).await;
+    }
+
+    /// Zeroes the block of the log in which the last value ends.
+    fn zero_last_written_block(&self, number: u64) {
+        let disk = self.sim.with_replica(number, |replica| replica.disk.clone());
+        let is_segment = |path: &PathBuf| path.extension().is_some_and(|found| found == "wal");
+
+        for path in disk.paths().into_iter().filter(is_segment) {
+            let bytes = disk.contents(&path).unwrap();
+            let Some(at) = bytes.windows(LAST_VALUE.len()).rposition(|found| found == LAST_VALUE)
+            else {
+                continue;
+            };
+
+            let start = (at + LAST_VALUE.len() - 1) / BLOCK_BYTES * BLOCK_BYTES;
+            let end = bytes.len().min(start + BLOCK_BYTES);
+            self.sim.trace.note(format!("FAULT: {} loses the block at {start}", path.display()));
+            disk.zero(&path, start as u64..end as u64);
+        }
     }
 
     /// Flips a bit of a byte that is in use; of an overwritten value if `spares_current_data`.

@@ -7,7 +7,7 @@
 //! production is exactly the code that is read.
 
 use crate::run::{RunReport, run, run_with_bankers, run_with_lessees};
-use crate::{liveness, scaling};
+use crate::{bad_disks, liveness, scaling};
 
 /// A bug to plant.
 pub struct Bug {
@@ -28,7 +28,7 @@ pub struct Patch {
 }
 
 /// Every bug.
-pub const BUGS: [Bug; 26] = [
+pub const BUGS: [Bug; 27] = [
     // The planner moves votes even if that improves nothing.
     Bug {
         name: "EndlessSwaps",
@@ -104,6 +104,16 @@ pub const BUGS: [Bug; 26] = [
             file: "raft/replica/mod.rs",
             code: "let Some(paused) = self.paused()",
             with: "if $BUG { return Ok(self.reader.view().position().index); } $CODE",
+        }],
+    },
+    // The sync marker after the last group is in the same block as that group.
+    Bug {
+        name: "MarkerInLastBlock",
+        run: bad_disks::run_with_a_lost_block,
+        edits: &[Patch {
+            file: "storage/wal/writer.rs",
+            code: "whole_blocks(self.offset);",
+            with: "if $BUG { self.offset } else { whole_blocks(self.offset) };",
         }],
     },
     // A command is applied again although its request id or idempotency key was used.

@@ -246,6 +246,11 @@ fn a_cluster_is_whole_again_after_each_flipped_bit() {
 }
 
 #[test]
+fn no_write_is_lost_with_the_last_block_of_a_log() {
+    check_all("with a lost block", 2, bad_disks::run_with_a_lost_block);
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_cluster_follows_its_service() {
     check_all("with scaling", 2, scaling::run);

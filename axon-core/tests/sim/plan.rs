@@ -268,7 +268,7 @@ fn random_config(rng: &mut Rng) -> Config {
 
 /// Returns a log with segments so small that they are recycled all the time.
 fn random_wal_config(rng: &mut Rng) -> WalConfig {
-    let first_segment_bytes = one_of(rng, &[4 << 10, 16 << 10, 64 << 10]);
+    let first_segment_bytes = one_of(rng, &[5 << 10, 16 << 10, 64 << 10]);
     let segment_bytes = first_segment_bytes * one_of(rng, &[1, 4]);
     WalConfig { segment_bytes, first_segment_bytes, spare_segments: 1 }
 }

@@ -24,8 +24,12 @@
 //! [`WalConfig::segment_bytes`]. So a first start writes little, and a busy log rarely changes
 //! files.
 //!
-//! The log has no cache and no lock file: the layers above provide both. One kind of damage is not
-//! detected: a change in the last group before a power failure, if nothing was written after it.
+//! The log has no cache and no lock file: the layers above provide both.
+//!
+//! Damage at the end of the log is taken for a torn write if no sync marker has survived after it.
+//! That needs a second fault: the process dies while the log is busy, or the machine fails before
+//! the system has written the last sync marker back. It affects the last group, and the groups
+//! that end in the same block.
 
 mod counters;
 mod index;
@@ -62,7 +66,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 /// The settings of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WalConfig {
-    /// The largest size of a segment, from 2 KiB to 1 GiB. Default 32 MiB: large enough that a
+    /// The largest size of a segment, from 4.5 KiB to 1 GiB. Default 32 MiB: large enough that a
     /// change of segments is rare, and small enough that a purge frees space soon.
     pub segment_bytes: u64,
     /// The size of the first segment; each next one is twice as large, up to `segment_bytes`.
@@ -79,7 +83,8 @@ impl Default for WalConfig {
 }
 
 impl WalConfig {
-    const BYTES_MIN: u64 = 2 << 10;
+    /// One block for groups, and a sector for the sync marker after them.
+    const BYTES_MIN: u64 = BLOCK_BYTES + SECTOR_BYTES;
     const BYTES_MAX: u64 = 1 << 30;
 
     /// Clamps the sizes to their ranges, and rounds them up to whole sectors.
@@ -102,6 +107,14 @@ const SECTOR_BYTES: u64 = 512;
 /// Rounds `bytes` up to whole sectors.
 const fn whole_sectors(bytes: u64) -> u64 {
     bytes.div_ceil(SECTOR_BYTES) * SECTOR_BYTES
+}
+
+/// The unit in which many disks lose data.
+const BLOCK_BYTES: u64 = 4 << 10;
+
+/// Rounds `bytes` up to whole blocks.
+const fn whole_blocks(bytes: u64) -> u64 {
+    bytes.next_multiple_of(BLOCK_BYTES)
 }
 
 /// A position in the files of the log.

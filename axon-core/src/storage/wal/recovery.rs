@@ -10,8 +10,8 @@
 //! **Torn or corrupt?** A power failure can tear only the last group, because everything before it
 //! was synced. So the log ends where no valid group follows, unless a sync marker anywhere after
 //! that position proves that more was durable: then the log is corrupt. (A valid record after an
-//! invalid one proves nothing, because any parts of an unsynced group may survive.) A change in the
-//! very last group before a power failure is not detected, because nothing was written after it.
+//! invalid one proves nothing, because any parts of an unsynced group may survive.) Damage that no
+//! surviving sync marker follows is therefore not detected.
 //!
 //! **After corruption**, reading continues at the position that this sync marker names. All entries
 //! before it are lost, which is harmless if the state has them. But the vote must not be lost.
@@ -262,7 +262,7 @@ impl WalReplay {
         };
 
         // All the rest is searched: a damaged group may hide where the next one starts, and a lone
-        // sync marker is written at the next sector, not right after its group.
+        // sync marker is written at the next block, not right after its group.
         let from = offset_of(end.position()) as usize;
         let marker = record::markers(bytes, from, segment.seed)
             .find(|marker| marker.durable > end.position())?;

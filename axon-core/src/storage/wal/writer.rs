@@ -3,7 +3,8 @@
 //!
 //! A group begins with a sync marker, which says how far the log was durable before it. While no
 //! group follows, a sync marker without records says the same. That lets recovery tell damage to
-//! the last group from a torn write.
+//! the last group from a torn write. This sync marker is in the next block, so it survives if the
+//! disk loses the whole block in which the last group ends.
 //!
 //! The writer is synchronous. Its caller (a worker thread, a simulated one, or `close`) holds its
 //! lock.
@@ -12,14 +13,14 @@
 //! * The index is updated after the sync of a group.
 //! * A segment starts with the purge point, the vote and the committed position, so that older
 //!   segments are not needed for them.
-//! * After the last group of a segment there is always space for a sync marker in the next sector.
+//! * After the last group of a segment there is always space for a sync marker in the next block.
 //! * After a failure, nothing is written any more.
 
 use super::index::{EntryLocation, LogBounds};
 use super::pool::SegmentJob;
 use super::record::{self, GroupBuilder, MARKER_BYTES, RecordLocation, WalRecord};
 use super::segment::{FIRST_GROUP_OFFSET, Fill, Segment};
-use super::{Common, FilePosition, read_lock, whole_sectors, write_lock};
+use super::{Common, FilePosition, read_lock, whole_blocks, write_lock};
 use crate::error::StorageError;
 use crate::runtime::{self, WorkerQueue};
 use crate::storage::disk;
@@ -33,8 +34,6 @@ use std::sync::Arc;
 pub(super) const GROUP_BYTES_MAX: usize = 4 << 20;
 /// From this average size of groups on, new segments are not filled with zeros.
 const LARGE_GROUP_BYTES: u64 = 64 << 10;
-/// The unit in which many disks lose data.
-const BLOCK_BYTES: u64 = 4 << 10;
 
 /// A call that waits for the writer.
 pub(super) struct WalRequest {
@@ -208,16 +207,12 @@ impl WalWriter {
         self.finish()
     }
 
-    /// Makes everything durable, and writes sync markers that confirm it.
+    /// Makes everything durable, and writes a sync marker that confirms it.
     pub(super) fn finish(&mut self) -> Result<()> {
         self.common.failure()?;
         self.stage_committed()?;
         self.flush()?;
-
-        // The second sync marker survives if the disk loses the whole block with the end of the
-        // group.
         self.write_marker()?;
-        self.write_marker_at(self.offset.next_multiple_of(BLOCK_BYTES))?;
         self.sync()
     }
 
@@ -323,7 +318,7 @@ impl WalWriter {
     fn fits(&self, bytes: usize) -> bool {
         // A group that has yet to begin needs space for its own sync marker.
         let group_bytes = self.group.len().max(MARKER_BYTES) + bytes;
-        self.segment.fits_marker(whole_sectors(self.offset + group_bytes as u64))
+        self.segment.fits_marker(whole_blocks(self.offset + group_bytes as u64))
     }
 
     fn invalid_call(&self, reason: String) -> StorageError {
@@ -344,7 +339,7 @@ impl WalWriter {
 
         let repeated_bytes: usize = repeated.iter().flatten().map(WalRecord::file_bytes).sum();
         let group_bytes = (MARKER_BYTES + repeated_bytes + bytes) as u64;
-        let needed = whole_sectors(FIRST_GROUP_OFFSET + group_bytes) + MARKER_BYTES as u64;
+        let needed = whole_blocks(FIRST_GROUP_OFFSET + group_bytes) + MARKER_BYTES as u64;
         let next = Arc::new(self.common.pool.take_after(&self.segment, needed, self.fill())?);
 
         self.offset = FIRST_GROUP_OFFSET;
@@ -373,7 +368,7 @@ impl WalWriter {
 
         let written = self.group.len() as u64;
         assert!(self.durable <= self.position(), "a group overwrites durable data");
-        let end = whole_sectors(self.offset + written);
+        let end = whole_blocks(self.offset + written);
         assert!(self.segment.fits_marker(end), "a group leaves no space for a sync marker");
 
         tracing::trace!(target: "axon_phases", bytes = written, "log write begins");
@@ -434,18 +429,14 @@ impl WalWriter {
         entries
     }
 
-    /// Writes a sync marker into the next sector. Even if the last sector of the last group is
-    /// damaged, the sync marker proves that there was a group.
+    /// Writes a sync marker without records into the next block. Even if the last block of the last
+    /// group is lost, the sync marker proves that there was a group.
     fn write_marker(&mut self) -> Result<()> {
-        self.write_marker_at(whole_sectors(self.offset))?;
-        self.marked = true;
-        Ok(())
-    }
-
-    /// Writes a sync marker without records at `offset`, if the segment has space for it there.
-    fn write_marker_at(&mut self, offset: u64) -> Result<()> {
         assert!(self.group.is_empty(), "a sync marker discards unwritten records");
-        assert!(offset >= self.offset, "a sync marker overwrites a group");
+        self.marked = true;
+
+        // Axon 0.1.0 also wrote groups into the last block of a segment.
+        let offset = whole_blocks(self.offset);
         if !self.segment.fits_marker(offset) {
             return Ok(());
         }
