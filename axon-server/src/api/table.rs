@@ -72,6 +72,9 @@ fn described(description: openapi::OpenApi, rules: Rules, handler: Handler) -> R
 
     let mut route = Route::new(&rest::API, method, vec![path.clone()], rules, handler);
     route.description = Some(description);
+    if rest::declared::has_parameter(&route, "Idempotency-Key") {
+        route.ignores_idempotency_key = false;
+    }
     route
 }
 

@@ -31,6 +31,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const SERVED_BY: HeaderName = HeaderName::from_static("x-axon-served-by");
+pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// Names a header of the request that had no effect.
+const IGNORED: HeaderName = HeaderName::from_static("x-axon-ignored");
 /// With the value `no`, nginx forwards each part of a response at once, instead of buffering it.
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// The most headers of a request: hyper's limit for HTTP/1.1.
@@ -104,6 +107,8 @@ impl Service {
         let exchange = Exchange {
             grpc: GrpcCall::start(&call),
             is_event_source: call.route.waits && event_source::is_sender_of(&request),
+            ignores_idempotency_key: call.route.ignores_idempotency_key
+                && request.headers().contains_key(IDEMPOTENCY_KEY),
             call: Arc::new(call),
             method: request.method().clone(),
             begun: Instant::now(),
@@ -204,6 +209,8 @@ struct Exchange {
     grpc: Option<GrpcCall>,
     /// Whether the request opens a stream for a client that stops at an error status.
     is_event_source: bool,
+    /// Whether the request has an `Idempotency-Key` that its route does not support.
+    ignores_idempotency_key: bool,
     method: Method,
     begun: Instant,
     /// The request id. A gRPC call has one only if its client chose it.
@@ -360,6 +367,10 @@ impl Exchange {
         let call = &self.call;
         if let Some(id) = &self.id {
             headers.insert(REQUEST_ID, id.clone());
+        }
+
+        if self.ignores_idempotency_key {
+            headers.insert(IGNORED, HeaderValue::from_static("Idempotency-Key"));
         }
 
         if let Some(name) = self.served_by.take() {

@@ -32,7 +32,7 @@ mod route;
 mod usage;
 
 pub(crate) use call::{BatchedCall, Call};
-pub(crate) use exchange::{Failed, Service};
+pub(crate) use exchange::{Failed, IDEMPOTENCY_KEY, Service};
 pub(crate) use members::Question;
 pub(crate) use node::Node;
 pub use options::{ClientAuth, Options};

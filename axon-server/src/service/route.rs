@@ -107,6 +107,8 @@ pub struct Route {
     pub needs_certificate: bool,
     /// The action in the audit log, if it is recorded there.
     pub audit: Option<&'static str>,
+    /// Whether it changes something, but does not support `Idempotency-Key`.
+    pub(crate) ignores_idempotency_key: bool,
     /// Its first path, as metrics and `OpenAPI` write it.
     pub(crate) label: String,
     /// The method and the label, for logs.
@@ -154,6 +156,7 @@ impl Route {
             waits,
             needs_certificate,
             audit,
+            ignores_idempotency_key: class != Class::Read && class != Class::Backup,
             label,
             name,
             api,

@@ -9,6 +9,7 @@
 //! rejected: ignoring it would do a write that the client wanted to prevent.
 
 use super::params::parse_digits;
+use crate::service::IDEMPOTENCY_KEY;
 use crate::wire;
 use crate::wire::problem::Problem;
 use axon_core::access::{Fingerprint, Precondition};
@@ -18,8 +19,6 @@ use axum::http::header::{ACCEPT, IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use std::borrow::Cow;
-
-const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// Returns the entity tag of a key that was last changed by `revision`.
 pub(crate) fn etag(revision: Revision) -> HeaderValue {

@@ -16,8 +16,7 @@ pub(crate) fn check(route: &Route, request: &Request) -> Result<(), Problem> {
     }
 
     for header in ["If-Match", "If-None-Match"] {
-        let is_declared = || parameters(route).any(|parameter| parameter.name == header);
-        if request.headers().contains_key(header) && !is_declared() {
+        if request.headers().contains_key(header) && !has_parameter(route, header) {
             let error = format!(
                 "`{header}` is not supported on this route; for a condition on keys, use a compare \
                  in POST /v1/txn"
@@ -34,6 +33,11 @@ pub(crate) fn check(route: &Route, request: &Request) -> Result<(), Problem> {
         Params::parse(Some(query))?.finish()?;
     }
     Ok(())
+}
+
+/// Reports whether a route that writes declares the parameter `name`.
+pub(crate) fn has_parameter(route: &Route, name: &str) -> bool {
+    parameters(route).any(|parameter| parameter.name == name)
 }
 
 /// Returns the declared parameters of a route that writes.
