@@ -336,6 +336,7 @@ async fn a_switch_refuses_while_etcd_changes_or_differs() {
     let change = json!({"key": encoded("right"), "revision": revision + 1, "put": put});
     let step = json!({"after": revision, "upto": revision + 1, "changes": [change]});
     stores.axon.call("POST", "/v1/migration/changes", &step.to_string()).await;
+    stores.expect("status", 4, "disagree on key wrong").await;
     stores.expect("switch --yes", 4, "disagree on key wrong").await;
 }
 

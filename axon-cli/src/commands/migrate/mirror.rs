@@ -93,8 +93,8 @@ impl<'a, Source: MirrorSide, Target: MirrorSide> Mirror<'a, Source, Target> {
         Self { source, target, copied_leases: BTreeSet::new() }
     }
 
-    /// Returns the target's revision. Fails if the stores have diverged: if the source has not made
-    /// that revision, or has made it with other changes.
+    /// Returns the target's revision. Fails if the source has not made that revision, or has made
+    /// it with other changes. Only [`compare_keys`](Self::compare_keys) finds every divergence.
     pub async fn verified_position(&self) -> Result<Revision> {
         // Read the target first. In the other order, a running mirror could make it seem ahead.
         let position = self.target.revision().await?;
@@ -105,8 +105,7 @@ impl<'a, Source: MirrorSide, Target: MirrorSide> Mirror<'a, Source, Target> {
             return Ok(position);
         }
 
-        // Stores that have diverged do not make the same revision again, so comparing the last one
-        // is enough. Its changes may also be missing or incomplete because a store has compacted
+        // The changes of the revision may be missing or incomplete because a store has compacted
         // it. So if they differ, a comparison of all keys decides.
         let (expected, found) =
             tokio::try_join!(changes_of(self.source, position), changes_of(self.target, position))?;

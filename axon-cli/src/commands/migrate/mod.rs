@@ -79,6 +79,8 @@ enum MigrateCommand {
         back: bool,
     },
     /// Show which store is accepting writes and how far behind the other is
+    ///
+    /// Then compares all keys, and fails if the stores have diverged.
     Status,
     Switch(switch::Switch),
     /// Replicate Axon's writes to etcd so that you can roll back with `switch --back`

@@ -57,8 +57,14 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
 
     // A lag means nothing if both have taken writes, so fail if the stores have diverged.
     match status.phase {
-        MigrationPhase::Following => Mirror::new(etcd, axon).verified_position().await.map(drop),
-        MigrationPhase::Switched => Mirror::new(axon, etcd).verified_position().await.map(drop),
+        MigrationPhase::Following => compare(&Mirror::new(etcd, axon)).await,
+        MigrationPhase::Switched => compare(&Mirror::new(axon, etcd)).await,
         MigrationPhase::None | MigrationPhase::Copying => Ok(()),
     }
+}
+
+/// Fails unless both stores have the same keys at the revision that the target has reached.
+async fn compare(mirror: &Mirror<'_, impl MirrorSide, impl MirrorSide>) -> Result {
+    let position = mirror.verified_position().await?;
+    mirror.compare_keys(position).await
 }
