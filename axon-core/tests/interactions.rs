@@ -197,15 +197,16 @@ async fn every_write_is_right_with_every_modifier() {
 }
 
 #[tokio::test]
-async fn a_failed_condition_does_not_use_up_an_idempotency_key() {
+async fn a_failed_condition_uses_up_its_idempotency_key() {
     let (_dir, store) = open().await;
     store.put("k", "1").await.unwrap();
     let once = store.with_idempotency_key("order").unwrap();
     let conflict = once.put_if("k", Expect::Absent, "2").await.unwrap();
     assert!(matches!(conflict, Swap::Conflict(Some(_))));
-    let done = once.put_if("k", Expect::Present, "2").await.unwrap();
-    assert!(matches!(done, Swap::Done(_)));
-    assert_eq!(once.put_if("k", Expect::Present, "2").await, Ok(done));
+    assert_eq!(
+        once.put_if("k", Expect::Present, "2").await,
+        Err(Error::Rejected(Rejection::IdempotencyMismatch))
+    );
     assert_eq!(
         once.typed::<u32>("").update("k", |_| {}).await,
         Err(Error::Rejected(Rejection::IdempotencyMismatch))

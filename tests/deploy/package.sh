@@ -69,14 +69,14 @@ switch() {
     done
 }
 switch new 1 2
-eventually prints "axon3 supports only cluster version 1" axon upgrade finish --yes
+eventually prints "axon3 supports only cluster version 2" axon upgrade finish --yes
 switch new 3
 eventually prints "raise it to 2" axon upgrade status
 switch old 1 2 3
-eventually prints "version 1: there is nothing to finish" axon upgrade status
+eventually prints "version 2: there is nothing to finish" axon upgrade status
 switch new 1 2 3
 eventually prints "raise it to 2" axon upgrade status
-prints "the cluster version is 2" axon upgrade finish --yes
+prints "the cluster version is 3" axon upgrade finish --yes
 
 on 3 "dpkg -i old.deb && systemctl restart axon" >>install.log 2>&1 || true
 eventually prints "use a newer version" on 3 "journalctl -u axon"

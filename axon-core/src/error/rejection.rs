@@ -61,7 +61,8 @@ rejections! {
     LimitReached { what: Limit, limit: u64 } =>
         InvalidInput("there can be at most {limit} {what}");
     /// The write would exceed the quota of `prefix`, which is empty for the whole store. Writes
-    /// that do not raise its usage still work.
+    /// that do not raise its usage still work. If the write had to be resent, a long prefix is
+    /// truncated.
     QuotaExceeded { prefix: Bytes, what: Limit, limit: u64 } =>
         Conflict("quota exceeded: {} is limited to {limit} {what}", quota_name(prefix));
 
@@ -170,6 +171,17 @@ rejections! {
     /// Replaying `revision` does not give the result that it had in the source.
     RevisionDiverged { revision: Revision } =>
         Conflict("revision {revision} does not follow from the earlier ones");
+
+    /// A put would detach a [lock key](crate::KeyValue::is_lock_key) from its lease, or make an
+    /// existing key a lock key.
+    LockKeyChanged => InvalidInput(
+        "a put cannot detach a lock key from its lease, or make an existing key a lock key: keep \
+         the key's lease, or delete the key first"
+    );
+    /// A transaction would create two lock keys of one lock or election, which would then have the
+    /// same fencing token.
+    QueueEnteredTwice =>
+        InvalidInput("a transaction can create only one lock key for each lock or election");
 }
 
 /// Declares [`Limit`]. Each line is `Variant => "words in a message",`.

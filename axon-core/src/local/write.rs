@@ -410,7 +410,7 @@ impl LocalSnapshot {
         let key = stored_key(user, key, batch_index);
 
         let row = |row: &Bytes| view.row(Table::System, row);
-        let Some(record) = idempotency::used(&key, view.metadata().clock, row)? else {
+        let Some(record) = idempotency::used(&key, view.metadata(), row)? else {
             return Ok(None);
         };
         match record.outcome {

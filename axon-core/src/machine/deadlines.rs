@@ -4,21 +4,28 @@
 //!   overwrite or a delete leaves nothing behind.
 //! * Deadlines are measured by the expiry clock, whose time leaders write into the log. It keeps
 //!   running while the cluster is down, and ignores jumps of a wall clock (`raft/expiry_clock.rs`).
-//! * A key exists until [`ExpireKeys`](super::commands::ExpireKeys) deletes it.
+//! * A key exists until it is deleted, which the leader does with
+//!   [`ExpireKeys`](super::commands::ExpireKeys). Until then, reads return the key.
+//! * No write sees a key whose deadline has passed. If a write meets one, the state machine first
+//!   deletes that key under a revision of its own, so that later reads agree with the write.
 //!
 //! The rows, in `system`: the key is `f6`, the deadline (big endian), and the key. The row is
 //! `1`.
 
-use super::rows::KeyDeadline;
+use super::metadata::VERSION_2;
+use super::rows::{KeyDeadline, VersionRow};
 use super::{Metadata, WriteBatch, corrupt};
 use crate::storage::{Result, Table};
 use bytes::Bytes;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 
 /// The first byte of the keys of its rows.
 pub const PREFIX: u8 = 0xf6;
 pub(super) const ROW: Bytes = Bytes::from_static(&[1]);
 
 /// A key in the index.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ExpiringKey {
     pub due_millis: u64,
     pub key: Bytes,
@@ -31,6 +38,53 @@ impl ExpiringKey {
             return Err(corrupt("a deadline", "truncated"));
         };
         Ok(Self { due_millis: u64::from_be_bytes(*due), key: row_key.slice_ref(key) })
+    }
+}
+
+/// Returns the time up to which deadlines have passed, if there may be such keys and writes must
+/// not see them.
+pub(super) fn hidden_upto(metadata: &Metadata) -> Option<u64> {
+    let may_be_due =
+        metadata.expiring_keys > 0 && metadata.next_due_millis <= metadata.expiry_millis;
+
+    // No key expires during a migration.
+    let hides_keys = metadata.cluster_version >= VERSION_2 && !metadata.is_migrating();
+    (may_be_due && hides_keys).then_some(metadata.expiry_millis)
+}
+
+/// Hides expired keys from a command, and records those that the command has met. The default
+/// hides nothing.
+#[derive(Default)]
+pub(super) struct ExpiredKeys {
+    upto_millis: Option<u64>,
+    met: RefCell<BTreeSet<ExpiringKey>>,
+}
+
+impl ExpiredKeys {
+    /// Hides the keys that writes must not see in the state with `metadata`.
+    pub fn of(metadata: &Metadata) -> Self {
+        Self { upto_millis: hidden_upto(metadata), met: RefCell::default() }
+    }
+
+    /// Reports whether this `version` of `key` is hidden, and records the key if so.
+    pub fn hides(&self, key: &Bytes, version: &VersionRow) -> bool {
+        let Some(KeyDeadline { due_millis, .. }) = version.deadline else { return false };
+
+        let is_hidden = self.upto_millis.is_some_and(|upto| due_millis <= upto);
+        if is_hidden {
+            self.met.borrow_mut().insert(ExpiringKey { due_millis, key: key.clone() });
+        }
+        is_hidden
+    }
+
+    /// Reports whether the command has met any hidden key.
+    pub fn has_met_any(&self) -> bool {
+        !self.met.borrow().is_empty()
+    }
+
+    /// Returns the hidden keys that the command has met.
+    pub fn into_met(self) -> BTreeSet<ExpiringKey> {
+        self.met.into_inner()
     }
 }
 

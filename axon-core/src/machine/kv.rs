@@ -20,9 +20,11 @@
 //! After a compaction, a sweep deletes the superseded versions and their values.
 
 use super::abort::Result;
+use super::metadata::VERSION_2;
 use super::meter::{MeteredRows, keyed_row_cost};
 use super::rows::{self, KeyChange, KeyDeadline, Value, ValueRef, VersionKind, VersionRow};
 use super::{Context, Metadata, WriteBatch, corrupt, deadlines, leases, values};
+use crate::error::Rejection;
 use crate::migration::SourceChange;
 use crate::storage::Table;
 use crate::types::{KeyRange, LeaseId, Revision};
@@ -202,6 +204,34 @@ impl KeyEdit {
         let old = inlined.or(self.before.map(|before| before.row));
         batch.change(Table::Kv, self.key, old, new);
     }
+}
+
+/// Rejects the `edits` of a client if they could give a lock two holders, or give a holder a
+/// fencing token that is not higher than the last one.
+///
+/// A token is the revision that created a lock key, and a guarded write compares only that
+/// revision. So a key must be a lock key either for its whole life or never, and a revision must
+/// not create two lock keys in one queue.
+pub(crate) fn check_lock_keys(metadata: &Metadata, edits: &[KeyEdit]) -> Result<()> {
+    if metadata.cluster_version < VERSION_2 {
+        return Ok(());
+    }
+
+    let mut entered = BTreeSet::new();
+    for edit in edits.iter().filter(|edit| edit.value != ValueEdit::Remove) {
+        let queue = edit.lease.and_then(|lease| lease.queue_of(&edit.key));
+
+        if let Some(before) = &edit.before {
+            if before.version.is_lock_key(&edit.key) != queue.is_some() {
+                return Err(Rejection::LockKeyChanged.into());
+            }
+        } else if let Some(name) = queue
+            && !entered.insert(name)
+        {
+            return Err(Rejection::QueueEnteredTwice.into());
+        }
+    }
+    Ok(())
 }
 
 /// Writes `edits` under one new revision and returns it. Without edits, the revision stays.
@@ -384,7 +414,8 @@ pub(crate) fn current(
     store: &MeteredRows,
     key: &Bytes,
 ) -> Result<Option<Current>> {
-    store.get(Table::Kv, key)?.map(|row| decode(metadata, row)).transpose()
+    let found = store.get(Table::Kv, key)?.map(|row| decode(metadata, row)).transpose()?;
+    Ok(found.filter(|current| !store.expired.hides(key, &current.version)))
 }
 
 /// Reads the keys of `range` in order, each with its current version.
@@ -394,10 +425,13 @@ pub(crate) fn scan<'a, 'rows>(
     range: &KeyRange,
 ) -> Result<impl Iterator<Item = Result<(Bytes, Current)>> + use<'a, 'rows>> {
     let rows = store.scan(Table::Kv, &range.start, &range.end)?;
-    Ok(rows.map(|row| {
+    let keys = rows.map(|row| {
         let (key, row) = row?;
         Ok((key, decode(metadata, row)?))
-    }))
+    });
+    Ok(keys.filter(
+        |found| !matches!(found, Ok((key, current)) if store.expired.hides(key, &current.version)),
+    ))
 }
 
 /// Like [`scan`], but skips lock keys.

@@ -11,8 +11,8 @@
 //!   permissions were enforced. Any user may use one while it has no keys.
 //! * All keys of a lease are removed under one revision. Only a lease with thousands of keys takes
 //!   several [batches](super::kv::RemovalBatch). After the first batch it accepts no more keys.
-//! * A lease that was created for a lock ends when its lock key is deleted or detached. The former
-//!   holder's next keepalive then fails.
+//! * A lease that was created for a lock ends with its lock key. The former holder's next
+//!   keepalive then fails.
 //!
 //! The rows, in `system`, with the lease in big endian and times as varints of milliseconds:
 //!

@@ -74,7 +74,11 @@ pub struct Metadata {
 }
 
 /// The newest cluster version that this Axon supports: the version of the replicated commands.
-pub const CLUSTER_VERSION: u16 = 1;
+pub const CLUSTER_VERSION: u16 = VERSION_2;
+
+/// The cluster version of Axon 0.2. Wherever a command does something else than at version 1, it
+/// compares the cluster's version with this constant, so a search finds every difference.
+pub(crate) const VERSION_2: u16 = 2;
 
 const METADATA_FORMAT: u8 = 5;
 

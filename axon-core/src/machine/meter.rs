@@ -15,6 +15,7 @@
 
 use super::ReadRows;
 use super::abort::Result;
+use super::deadlines::ExpiredKeys;
 use crate::error::Rejection;
 use crate::sizes::{COST_MAX, RETURNED_BYTES_MAX, Sizes};
 use crate::storage::{Row, Table};
@@ -70,11 +71,19 @@ pub(crate) struct MeteredRows<'a> {
     rows: &'a dyn ReadRows,
     cost: Cell<u64>,
     cost_limit: Cell<u64>,
+    /// The keys that [`kv`](super::kv) hides from the command. Their rows are still charged.
+    pub(super) expired: ExpiredKeys,
 }
 
 impl<'a> MeteredRows<'a> {
     pub(super) fn new(rows: &'a dyn ReadRows, cost_limit: u64) -> Self {
-        Self { rows, cost: Cell::new(0), cost_limit: Cell::new(cost_limit) }
+        let expired = ExpiredKeys::default();
+        Self { rows, cost: Cell::new(0), cost_limit: Cell::new(cost_limit), expired }
+    }
+
+    /// Hides the `expired` keys from the command.
+    pub(super) fn without(self, expired: ExpiredKeys) -> Self {
+        Self { expired, ..self }
     }
 
     /// Reads one row.
@@ -111,7 +120,7 @@ impl<'a> MeteredRows<'a> {
         Ok(self.rows)
     }
 
-    /// Returns the rows without a meter. Only for housekeeping that bounds these reads itself.
+    /// Returns the rows without a meter. Only for a command that bounds these reads itself.
     pub fn unmetered(&self) -> &'a dyn ReadRows {
         self.rows
     }

@@ -63,6 +63,7 @@ use crate::types::{KeyRange, LogIndex, Revision};
 use abort::Abort;
 use bytes::{Bytes, BytesMut};
 use clock::Stamp;
+use deadlines::ExpiredKeys;
 use key_queues::KeyQueues;
 use leases::LeaseCounts;
 use meter::{MeteredRows, RANGE_PERMISSION_COST, keyed_row_cost, row_cost};
@@ -385,20 +386,70 @@ impl StateMachine {
             return Ok(outcome);
         }
 
-        let result = self.execute(command, &MeteredRows::new(rows, cost_limit), batch, index)?;
+        let may_meet_expired_keys =
+            deadlines::hidden_upto(&self.metadata).is_some() && command.hides_expired_keys();
+        let result = if may_meet_expired_keys {
+            self.execute_after_expiry(command, rows, cost_limit, batch, index)?
+        } else {
+            let rows = MeteredRows::new(rows, cost_limit);
+            self.execute(&rows, batch, index, |context| command.apply(context))?
+        };
+
         if let Some(request) = request {
-            self.sessions.record(request, &result.outcome);
+            self.sessions.record(request, &result.outcome, &self.metadata);
         }
         Ok(result.into_first_response())
     }
 
-    /// Applies a command completely, or rejects it and changes nothing.
-    fn execute(
+    /// Applies a command that must not see expired keys. Those that it meets are deleted first,
+    /// even if the command is then rejected.
+    fn execute_after_expiry(
         &mut self,
         command: Command,
+        rows: &impl ReadRows,
+        cost_limit: u64,
+        batch: &mut WriteBatch,
+        index: LogIndex,
+    ) -> Result<CommandResult> {
+        let metered = || MeteredRows::new(rows, cost_limit);
+        let trial_rows = metered().without(ExpiredKeys::of(&self.metadata));
+        let final_rows = metered().without(ExpiredKeys::of(&self.metadata));
+
+        // Most commands meet no expired key, and then this trial is all that there is to do.
+        // Otherwise a rejection rolls it back.
+        let trial = self.execute(&trial_rows, batch, index, |context| {
+            let result = command.clone().apply(context)?;
+            if context.rows.expired.has_met_any() {
+                return Err(Rejection::KeyNotFound.into());
+            }
+            Ok(result)
+        })?;
+        let met = trial_rows.expired.into_met();
+        if met.is_empty() {
+            return Ok(trial);
+        }
+
+        let expiry = self
+            .execute(&metered(), batch, index, |context| commands::delete_met_keys(context, met))?;
+        if expiry.outcome.is_rejection() || batch.last_revision == Some(self.metadata.revision) {
+            return Ok(expiry);
+        }
+
+        // `rows` still has the deleted keys, so they are hidden again. The command then reads what
+        // it read in the trial. The deletes are set aside, so that a rollback leaves them.
+        let deletes = std::mem::take(&mut batch.changes);
+        let result = self.execute(&final_rows, batch, index, |context| command.apply(context))?;
+        batch.changes.splice(..0, deletes);
+        Ok(result)
+    }
+
+    /// Lets `apply` make all its changes, or none if it ends with a rejection.
+    fn execute(
+        &mut self,
         rows: &MeteredRows,
         batch: &mut WriteBatch,
         index: LogIndex,
+        apply: impl FnOnce(&mut Context<'_>) -> abort::Result<CommandResult>,
     ) -> Result<CommandResult> {
         // Save what a rollback restores. Sessions, joiners and quotas need no copy: a command is
         // never rolled back after it has changed them.
@@ -406,7 +457,7 @@ impl StateMachine {
         let access_before = self.access.clone();
         let settings_before = self.settings.clone();
 
-        match self.apply_within_limits(command, rows, batch, index) {
+        match self.apply_within_limits(rows, batch, index, apply) {
             Ok(result) => {
                 invariants::assert_transition(
                     &metadata_before,
@@ -430,13 +481,13 @@ impl StateMachine {
         }
     }
 
-    /// Applies a command, and then checks what it has written.
+    /// Calls `apply`, and then checks what it has written.
     fn apply_within_limits(
         &mut self,
-        command: Command,
         rows: &MeteredRows,
         batch: &mut WriteBatch,
         index: LogIndex,
+        apply: impl FnOnce(&mut Context<'_>) -> abort::Result<CommandResult>,
     ) -> abort::Result<CommandResult> {
         let mut context = Context {
             metadata: &mut self.metadata,
@@ -454,7 +505,7 @@ impl StateMachine {
             is_author_anonymous: false,
             is_migration_step: false,
         };
-        let result = command.apply(&mut context)?;
+        let result = apply(&mut context)?;
 
         let is_read_only = context.metadata.is_migrating() && !context.is_migration_step;
         if is_read_only && batch.changes_data() {
@@ -512,7 +563,8 @@ pub(crate) fn evaluate(
     let mut machine = StateMachine { metadata, access, ..StateMachine::default() };
 
     let rows = MeteredRows::new(rows, cost_limit);
-    let result = machine.execute(command, &rows, &mut batch, LogIndex::default())?;
+    let result = machine
+        .execute(&rows, &mut batch, LogIndex::default(), |context| command.apply(context))?;
     Ok(result.into_first_response())
 }
 

@@ -28,8 +28,9 @@
 
 use super::clock::ClusterTime;
 use super::commands::{OpOutcome, Outcome};
+use super::metadata::VERSION_2;
 use super::rows::{self, RowReader, put_varint};
-use super::{ReadRows, WriteBatch, corrupt};
+use super::{Metadata, ReadRows, WriteBatch, corrupt};
 use crate::error::Rejection;
 use crate::storage::{Result, Table};
 use crate::types::{RequestId, SessionId};
@@ -43,6 +44,8 @@ pub const SESSIONS_MAX: usize = 100_000;
 pub const CLIENTS_WEIGHT_MAX: u64 = 400_000;
 /// The weight of a client's session without outcomes.
 const SESSION_WEIGHT: u64 = 4;
+/// The bytes of a quota's prefix that weigh as much as a small outcome.
+const PREFIX_BYTES_PER_WEIGHT: usize = 64;
 /// Cluster time after which an idle session may expire.
 pub const IDLE_MAX: Duration = Duration::from_hours(1);
 /// The most sessions that expire when one opens. It is more than one so that a backlog shrinks, and
@@ -91,7 +94,9 @@ fn weight(outcome: &Outcome) -> u64 {
 
     match outcome {
         Outcome::Txn(done) => count(&done.results).max(1),
-        Outcome::Rejected(Rejection::QuotaExceeded { prefix, .. }) => 1 + prefix.len() as u64 / 64,
+        Outcome::Rejected(Rejection::QuotaExceeded { prefix, .. }) => {
+            1 + (prefix.len() / PREFIX_BYTES_PER_WEIGHT) as u64
+        }
         _ => 1,
     }
 }
@@ -175,14 +180,22 @@ impl Sessions {
     }
 
     /// Stores the outcome of a request that was admitted.
-    pub fn record(&mut self, request: RequestId, outcome: &Outcome) {
+    pub fn record(&mut self, request: RequestId, outcome: &Outcome, metadata: &Metadata) {
         let RequestId { session: id, sequence, .. } = request;
+
+        // A client cannot foresee the weight of a long prefix, so it would overrun its window.
+        let mut outcome = outcome.clone();
+        if let Outcome::Rejected(Rejection::QuotaExceeded { prefix, .. }) = &mut outcome
+            && metadata.cluster_version >= VERSION_2
+        {
+            prefix.truncate(PREFIX_BYTES_PER_WEIGHT - 1);
+        }
 
         self.update(id, |session| {
             assert!(sequence >= session.floor, "an expired request is applied");
             let position = session.find(sequence).expect_err("a request is applied twice");
-            session.outcomes.insert(position, StoredOutcome { sequence, outcome: outcome.clone() });
-            session.weight += weight(outcome);
+            session.weight += weight(&outcome);
+            session.outcomes.insert(position, StoredOutcome { sequence, outcome });
 
             // A client that keeps to the window loses nothing here. Any other gets `Expired` for a
             // request that drops out: an unknown outcome is correct, applying it twice is not.

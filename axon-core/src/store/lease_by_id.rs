@@ -72,7 +72,7 @@ impl Leases {
     }
 
     /// Like [`grant`](Self::grant), but the lease also ends when its lock key, `NAME/LEASE`, is
-    /// deleted or detached.
+    /// deleted.
     ///
     /// Not cancel safe: if the future is dropped, the lease may still be created.
     ///
@@ -126,8 +126,7 @@ impl Leases {
 
     /// Ends a lease: removes it and its keys.
     ///
-    /// Thousands of keys may be removed in batches. The leader then removes some of the batches,
-    /// and the result does not count their keys.
+    /// Thousands of keys may be removed in batches, each under its own revision.
     ///
     /// Not cancel safe: if the future is dropped, the lease may still be revoked.
     ///

@@ -8,7 +8,8 @@
 //! * Lock keys are ordered by the revisions that created them, and the first one holds the lock or
 //!   leads. That revision is the key's fencing token: it is higher for each new holder, and a
 //!   transaction that compares it fails once the lock is lost.
-//! * A lock key ends with its lease, or when it is deleted or detached from that lease.
+//! * A lock key ends with its lease, or when it is deleted. A put cannot detach it from its lease,
+//!   except in a migration or at cluster version 1, and then that ends it too.
 //! * A lease that was created for a lock ends with its lock key, unless the key is removed by an
 //!   attempt that gives up. The next attempt needs that lease.
 //! * The attempts of a request with an idempotency key get the same lease, on any replica, and
@@ -280,8 +281,8 @@ impl LockKey {
         }
 
         loop {
-            // A key that was detached from the lease must not get its old token back. Delete it
-            // first, so that the next round creates it anew.
+            // A key that exists without the lease would get its old revision as its token. Delete
+            // it first, so that the next round creates it anew.
             let is_detached = [Compare::present(key), self.compare_lease(Relation::NotEqual)];
             let txn = self.store.txn().when(is_detached).then([Op::delete(key)]);
             let done = txn.or_else([Op::get(key), put.clone()]).commit().await?;

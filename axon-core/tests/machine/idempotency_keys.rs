@@ -40,11 +40,6 @@ fn without_values(outcome: Outcome) -> Outcome {
     }
 }
 
-fn is_conflict(outcome: &Outcome) -> bool {
-    let reads = |results: &[OpOutcome]| results.iter().all(|it| matches!(it, OpOutcome::GotAt(_)));
-    matches!(outcome, Outcome::Txn(done) if !done.succeeded && reads(&done.results))
-}
-
 proptest! {
     #![proptest_config(ProptestConfig {
         failure_persistence: None, cases: axon_testkit::size(64, 256), ..ProptestConfig::default()
@@ -68,8 +63,8 @@ proptest! {
             known.retain(|_, (at, ..)| now - *at < EXPIRES_MILLIS);
             let expected = match known.get(&key) {
                 Some((_, same, outcome)) if *same == fingerprint => outcome.clone(),
-                Some((.., outcome)) if !is_conflict(outcome) => Outcome::Rejected(Rejection::IdempotencyMismatch),
-                _ => {
+                Some(_) => Outcome::Rejected(Rejection::IdempotencyMismatch),
+                None => {
                     let outcome = without_values(plain.apply(None, op));
                     if !matches!(outcome, Outcome::Rejected(_)) {
                         known.insert(key, (now, fingerprint, outcome.clone()));

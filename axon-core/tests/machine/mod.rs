@@ -9,12 +9,13 @@ mod meter;
 mod model;
 mod settings;
 mod txn;
+mod versions;
 
 use axon_core::access::{Author, Authorization};
 use axon_core::internals::machine::clock::Stamp;
 use axon_core::internals::machine::commands::{
-    AllocateNode, Authorized, Bootstrap, ChangeSettings, Command, Delete, DeleteOutcome,
-    LoggedCommand, OpenClientSession, OpenSession, Outcome, Put, PutOutcome,
+    AllocateNode, Authorized, Bootstrap, CLUSTER_VERSION, ChangeSettings, Command, Delete,
+    DeleteOutcome, LoggedCommand, OpenClientSession, OpenSession, Outcome, Put, PutOutcome,
 };
 use axon_core::internals::machine::leases::LeaseRow;
 use axon_core::internals::machine::nodes::Joiners;
@@ -77,7 +78,6 @@ impl ReadRows for MapStore {
 }
 
 /// A state machine over a map.
-#[derive(Default)]
 struct TestMachine {
     machine: StateMachine,
     store: MapStore,
@@ -86,7 +86,20 @@ struct TestMachine {
     stamp: u64,
 }
 
+impl Default for TestMachine {
+    fn default() -> Self {
+        Self::at_version(CLUSTER_VERSION)
+    }
+}
+
 impl TestMachine {
+    fn at_version(cluster_version: u16) -> Self {
+        let mut machine = StateMachine::default();
+        machine.metadata.cluster_version = cluster_version;
+        let store = MapStore::default();
+        Self { machine, store, batch: WriteBatch::default(), index: 0, stamp: 0 }
+    }
+
     fn take_changes(&mut self) {
         for RowUpdate { table, key, old, new } in self.batch.changes.drain(..) {
             let before = match new {

@@ -113,6 +113,7 @@ fn script() -> Vec<LoggedCommand> {
         transaction_variants(),
         account_variants(),
         credential_variants(),
+        version_2(),
     ];
     let mut log =
         vec![logged(OpenSession), LoggedCommand { cost_limit: 1, ..logged(put("a", "")) }];
@@ -426,6 +427,28 @@ fn credential_variants() -> Vec<Command> {
         edit_as(with_token(), Edit::RemoveToken { user: "ada".into(), name: "ci".into() }),
         edit_as(with_token(), Edit::Revoke(digest)),
         edit_as(Author::Delegate { name: "ada".into() }, Edit::Invite(InvitationId(2), invitation)),
+    ]
+}
+
+fn version_2() -> Vec<Command> {
+    let other = LeaseId(7);
+    let enter = |key, lease| Op::put_expiring(key, "", lease);
+    let once = |fingerprint, command| {
+        Idempotent { key: "failed".into(), fingerprint, command: Box::new(command) }.into()
+    };
+    let failing = Txn { when: vec![Compare::absent("a")], ..Txn::default() };
+
+    vec![
+        Upgrade { version: 2 }.into(),
+        grant(Some(LEASE)),
+        grant(Some(other)),
+        txn([enter("lock/7", other), enter("lock/9", LEASE)]),
+        txn([enter("lock/9", LEASE)]),
+        put("lock/9", ""),
+        once(1, failing.into()),
+        once(2, put("a", "")),
+        txn([Op::put_expiring("expired", "1", Expiry::At { unix_millis: 0 })]),
+        txn([Op::add("expired", 1)]),
     ]
 }
 

@@ -14,8 +14,8 @@ on_both_backends! {
     a_deadline_can_be_read_and_extended,
     keys_with_the_same_deadline_expire_under_one_revision,
     a_lock_passes_on_and_fences_its_former_holder,
-    a_lock_whose_key_is_detached_from_its_lease_is_lost,
-    a_detached_lock_key_is_entered_again_at_the_end,
+    a_put_without_the_lease_does_not_give_a_lock_a_second_holder,
+    a_key_that_exists_already_does_not_jump_the_queue,
     data_that_is_named_after_its_lease_is_not_hidden,
     range_deletes_skip_lock_keys,
     a_count_skips_the_lock_keys_of_its_revision,
@@ -99,31 +99,25 @@ async fn a_lock_passes_on_and_fences_its_former_holder(store: Store) {
     }
 }
 
-async fn a_lock_whose_key_is_detached_from_its_lease_is_lost(store: Store) {
-    let first = store.lock("job").await.unwrap();
-    let detach = async {
-        let has_waiter = async || store.prefix("job/").count().await.unwrap().count == 2;
-        axon_testkit::until("another one waits", async || has_waiter().await.then_some(())).await;
-        store.put(first.key(), "note").await.unwrap();
-    };
+async fn a_put_without_the_lease_does_not_give_a_lock_a_second_holder(store: Store) {
+    let first = store.lock("job").ttl(MINUTE).await.unwrap();
+    assert_eq!(store.put(first.key(), "note").await, Err(Rejection::LockKeyChanged.into()));
 
-    let waiting = async { tokio::join!(store.lock("job").into_future(), detach, first.lost()) };
-    let (second, ..) = tokio::time::timeout(MINUTE / 6, waiting).await.unwrap();
-
-    assert!(second.unwrap().txn().commit().await.unwrap().succeeded);
-    assert!(!first.txn().commit().await.unwrap().succeeded);
-    let fenced = store.transact(async |tx| first.fence(tx).await).await;
-    assert_eq!(fenced, Err(Error::NotHeld { token: first.token() }));
+    let second = store.try_lock("job").await;
+    assert!(matches!(second, Err(Error::Held { .. })), "{second:?}");
+    assert!(first.txn().commit().await.unwrap().succeeded);
 }
 
-async fn a_detached_lock_key_is_entered_again_at_the_end(store: Store) {
+async fn a_key_that_exists_already_does_not_jump_the_queue(store: Store) {
     let session = store.lease(MINUTE).await.unwrap();
-    let first = store.lock("job").reentrant(&session).await.unwrap();
-    store.put(first.key(), "note").await.unwrap();
+    let key = format!("job/{}", session.id());
+    store.put(&key, "note").await.unwrap();
+    let _holder = store.lock("job").ttl(MINUTE).await.unwrap();
 
-    let _second = store.lock("job").await.unwrap();
-    let again = store.try_lock("job").reentrant(&session).await;
-    assert!(matches!(again, Err(Error::Held { .. })), "{again:?}");
+    let attached = store.put(&key, "").lease(&session).await;
+    assert_eq!(attached, Err(Rejection::LockKeyChanged.into()));
+    let entered = store.try_lock("job").reentrant(&session).await;
+    assert!(matches!(entered, Err(Error::Held { .. })), "{entered:?}");
 }
 
 async fn data_that_is_named_after_its_lease_is_not_hidden(store: Store) {
@@ -177,10 +171,11 @@ async fn a_count_skips_the_lock_keys_of_its_revision(store: Store) {
 
     store.put("prod/port", "1").await.unwrap();
     let mut locks = Vec::new();
-    for name in ["prod", "prod/a\0b", "production", "prod/released", "prod/detached"] {
+    for name in ["prod", "prod/a\0b", "production", "prod/released", "prod/replaced"] {
         locks.push(store.lock(name).ttl(MINUTE).await.unwrap());
     }
     store.delete(locks[3].key()).await.unwrap();
+    store.delete(locks[4].key()).await.unwrap();
     store.put(locks[4].key(), "now data").await.unwrap();
     store.put(locks[0].key(), "still a lock key").lease(locks[0].lease().id()).await.unwrap();
     assert_counts_match_pages().await;
@@ -194,7 +189,7 @@ async fn a_count_skips_the_lock_keys_of_its_revision(store: Store) {
 }
 
 async fn the_lease_of_a_lock_ends_with_its_lock_key(store: Store) {
-    for way in ["unlock", "delete", "put", "range"] {
+    for way in ["unlock", "delete", "range"] {
         let lock = store.lock("job").ttl(10 * MINUTE).await.unwrap();
         let lease = lock.lease().id();
         store.put("address", "").lease(lease).await.unwrap();
@@ -203,7 +198,6 @@ async fn the_lease_of_a_lock_ends_with_its_lock_key(store: Store) {
         let released = match way {
             "unlock" => store.unlock("job", lock.token()).await,
             "delete" => store.delete(lock.key()).await.map(drop),
-            "put" => store.put(lock.key(), "").await.map(drop),
             _ => store.txn().then([whole_range]).commit().await.map(drop),
         };
         released.unwrap();

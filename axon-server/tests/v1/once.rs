@@ -84,6 +84,44 @@ async fn rejects_a_key_that_was_used_for_another_request() {
 }
 
 #[tokio::test]
+async fn a_failed_condition_uses_up_its_key() {
+    let server = Server::start().await;
+    let mut client = server.client();
+    let if_absent = [("idempotency-key", "x"), ("if-none-match", "*")];
+    client.call("PUT", "/v1/kv/a", "taken").await;
+
+    assert_eq!(client.call_with("PUT", "/v1/kv/a", &if_absent, b"1").await.status, 412);
+    let other = client.call_with("PUT", "/v1/kv/a", &if_absent, b"2").await;
+    other.assert_problem(422, "idempotency_mismatch");
+
+    client.call("DELETE", "/v1/kv/a", "").await;
+    assert_eq!(client.call_with("PUT", "/v1/kv/a", &if_absent, b"1").await.status, 412);
+}
+
+#[tokio::test]
+async fn a_route_that_ignores_the_key_says_so() {
+    let server = Server::start().await;
+    let mut client = server.client();
+
+    for (method, path, body, is_ignored) in [
+        ("PUT", "/v1/roles/staff", r#"{"permissions":[]}"#, true),
+        ("PUT", "/v1/quotas?prefix=a", r#"{"keys_max":9}"#, true),
+        ("DELETE", "/v1/leases/1", "", true),
+        ("POST", "/v3/kv/put", r#"{"key":"YQ=="}"#, true),
+        ("PUT", "/v1/kv/a", "1", false),
+        ("POST", "/v1/leases", r#"{"ttl":60}"#, false),
+        ("GET", "/v1/kv/a", "", false),
+    ] {
+        let answer = client.call_with(method, path, &key(path), body.as_bytes()).await;
+        let expected = is_ignored.then_some("Idempotency-Key");
+        assert_eq!(answer.header("x-axon-ignored"), expected, "{method} {path}");
+    }
+
+    let without_key = client.call("DELETE", "/v1/roles/staff", "").await;
+    assert_eq!(without_key.header("x-axon-ignored"), None);
+}
+
+#[tokio::test]
 async fn rejects_invalid_keys_on_every_route() {
     let server = Server::start().await;
     let mut client = server.client();

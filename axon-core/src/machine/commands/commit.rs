@@ -62,6 +62,10 @@ impl Commit {
 impl ReplicatedCommand for Commit {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
+    fn hides_expired_keys(&self) -> bool {
+        true
+    }
+
     fn space_use(&self) -> SpaceUse {
         txn::space_use(&self.writes)
     }

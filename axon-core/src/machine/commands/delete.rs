@@ -30,6 +30,10 @@ stored!(DeleteOutcome { revision, previous });
 impl ReplicatedCommand for Delete {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
+    fn hides_expired_keys(&self) -> bool {
+        true
+    }
+
     fn space_use(&self) -> SpaceUse {
         SpaceUse::Frees
     }

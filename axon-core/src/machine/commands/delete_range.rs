@@ -2,8 +2,10 @@
 
 use super::outcome::stored;
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_range};
+use crate::machine::Context;
 use crate::machine::abort::Result;
-use crate::machine::{Context, kv};
+use crate::machine::deadlines::ExpiredKeys;
+use crate::machine::kv::{self, KeyEdit};
 use crate::txn::OPERATIONS_MAX;
 use crate::types::{KeyRange, Limits, Revision};
 use serde::{Deserialize, Serialize};
@@ -54,7 +56,14 @@ impl ReplicatedCommand for DeleteRange {
         let kv::RemovalBatch { removals, more } =
             kv::RemovalBatch::take(context.rows, keys, self.limit)?;
 
-        let deleted = removals.len() as u64;
+        // Expired keys are removed with the others, but not counted. If they were hidden instead, a
+        // batch might have to skip millions of them.
+        let expired = ExpiredKeys::of(context.metadata);
+        let is_expired = |edit: &KeyEdit| {
+            edit.before.as_ref().is_some_and(|before| expired.hides(&edit.key, &before.version))
+        };
+        let deleted = removals.iter().filter(|edit| !is_expired(edit)).count() as u64;
+
         let revision = kv::commit(context.metadata, context.batch, removals);
         Ok(Outcome::DeletedRange(DeleteRangeOutcome { revision, deleted, more }).into())
     }

@@ -6,9 +6,11 @@ use crate::machine::deadlines::{self, ExpiringKey};
 use crate::machine::kv::{self, KeyEdit};
 use crate::machine::{Context, corrupt};
 use crate::storage::Table;
-use crate::types::Limits;
+use crate::types::{KeyRange, Limits};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 /// Once a command has this many keys, it leaves later deadlines to the next one. Other writes wait
@@ -55,9 +57,7 @@ impl ReplicatedCommand for ExpireKeys {
                 break;
             }
 
-            let current = kv::current(context.metadata, context.rows, &key)?;
-            let current = current.ok_or_else(|| corrupt("a deadline", "its key is missing"))?;
-            removals.push(KeyEdit::removal(key, current));
+            removals.push(removal(context, key)?);
         }
 
         removals.sort_unstable_by(|one, other| one.key.cmp(&other.key));
@@ -65,4 +65,40 @@ impl ReplicatedCommand for ExpireKeys {
         context.metadata.next_due_millis = next_due_millis;
         Ok(Outcome::Done.into())
     }
+}
+
+/// Deletes the expired keys that a write has `met`, under one revision. As far as they fit into a
+/// batch, it also deletes the other keys with the same deadlines, which must expire together.
+pub(in crate::machine) fn delete_met_keys(
+    context: &mut Context<'_>,
+    met: BTreeSet<ExpiringKey>,
+) -> Result<CommandResult> {
+    let met_deadlines: BTreeSet<u64> = met.iter().map(|expired| expired.due_millis).collect();
+    let mut removals = BTreeMap::new();
+    for ExpiringKey { key, .. } in met {
+        removals.insert(key.clone(), removal(context, key)?);
+    }
+
+    'deadlines: for due_millis in met_deadlines {
+        let rows = KeyRange::prefix(deadlines::row_key(due_millis, &[]));
+        for found in context.rows.scan(Table::System, &rows.start, &rows.end)? {
+            if context.rows.is_batch_full() {
+                break 'deadlines;
+            }
+            let ExpiringKey { key, .. } = ExpiringKey::decode(&found?.0)?;
+            if let Entry::Vacant(entry) = removals.entry(key.clone()) {
+                entry.insert(removal(context, key)?);
+            }
+        }
+    }
+
+    kv::commit(context.metadata, context.batch, Vec::from_iter(removals.into_values()));
+    Ok(Outcome::Done.into())
+}
+
+/// Returns the edit that removes a `key` of the index.
+fn removal(context: &Context<'_>, key: Bytes) -> Result<KeyEdit> {
+    let current = kv::current(context.metadata, context.rows, &key)?;
+    let current = current.ok_or_else(|| corrupt("a deadline", "its key is missing"))?;
+    Ok(KeyEdit::removal(key, current))
 }

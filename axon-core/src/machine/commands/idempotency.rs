@@ -12,7 +12,7 @@
 //! * The key of a rejected command is not stored, because the command changed nothing. The client
 //!   can correct it and send it again.
 //! * The key of a transaction whose compares failed is stored, so that a late copy of it is not
-//!   applied. But another command may take that key over.
+//!   applied.
 //!
 //! The rows, in `system`: the key is `ff` and the idempotency key. The row is `1`, the
 //! fingerprint (16 bytes, big endian), the number of its queue entry and cluster time (varints),
@@ -23,8 +23,9 @@ use crate::error::Rejection;
 use crate::machine::abort::Result;
 use crate::machine::clock::ClusterTime;
 use crate::machine::key_queues::{self, Entry};
+use crate::machine::metadata::VERSION_2;
 use crate::machine::rows::{RowReader, put_varint};
-use crate::machine::{Context, corrupt};
+use crate::machine::{Context, Metadata, corrupt};
 use crate::storage::{self, Table};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::time::Duration;
@@ -58,11 +59,11 @@ pub struct KeyRecord {
 /// Returns the record of `key`, if `get` finds one that keeps other commands from using the key.
 pub fn used(
     key: &[u8],
-    now: ClusterTime,
+    metadata: &Metadata,
     get: impl FnOnce(&Bytes) -> storage::Result<Option<Bytes>>,
 ) -> storage::Result<Option<KeyRecord>> {
     let known = get(&row_key(key))?.as_ref().map(KeyRecord::decode).transpose()?;
-    Ok(known.filter(|known| !known.is_expired(now) && !known.is_conflict()))
+    Ok(known.filter(|known| !known.is_expired(metadata.clock) && !known.may_be_replaced(metadata)))
 }
 
 /// Returns the outcome of the command with `fingerprint`, if `get` finds that it was applied under
@@ -96,8 +97,7 @@ pub(super) fn apply_once(
     match old.as_ref().map(KeyRecord::decode).transpose()? {
         Some(known) if known.is_expired(now) => {}
         Some(known) if known.fingerprint == fingerprint => return Ok(known.outcome.into()),
-        // Another command may take over the key of a transaction whose compares failed.
-        Some(known) if known.is_conflict() => {}
+        Some(known) if known.may_be_replaced(context.metadata) => {}
         Some(_) => return Err(Rejection::IdempotencyMismatch.into()),
         None => {}
     }
@@ -198,9 +198,11 @@ impl KeyRecord {
         now.since(self.at) >= EXPIRES_AFTER
     }
 
-    /// Reports whether the command was a transaction whose compares failed, and that only read.
-    fn is_conflict(&self) -> bool {
-        matches!(&self.outcome, Outcome::Txn(done) if done.is_conflict())
+    /// Reports whether another command may use the key. Version 1 allows that after a transaction
+    /// whose compares failed, although a delayed copy of that transaction can then be applied.
+    fn may_be_replaced(&self, metadata: &Metadata) -> bool {
+        let is_conflict = matches!(&self.outcome, Outcome::Txn(done) if done.is_conflict());
+        is_conflict && metadata.cluster_version < VERSION_2
     }
 
     fn encode(&self, out: &mut BytesMut) {

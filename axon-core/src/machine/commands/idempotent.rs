@@ -30,6 +30,10 @@ impl ReplicatedCommand for Idempotent {
         }
     }
 
+    fn hides_expired_keys(&self) -> bool {
+        self.command.hides_expired_keys()
+    }
+
     fn required_cluster_version(&self) -> u16 {
         self.command.required_cluster_version()
     }

@@ -9,6 +9,8 @@
 //! * A replica halts at a command that it does not know. So a new command raises
 //!   [`CLUSTER_VERSION`], and is proposed only once the cluster was [upgraded](Upgrade) to the
 //!   version that the command needs ([`Command::required_cluster_version`]).
+//! * What a command does at an existing cluster version never changes. To fix a command, let it
+//!   compare the cluster version in the state with that of the next release.
 
 #[macro_use]
 mod table;
@@ -60,6 +62,7 @@ pub use delete::{Delete, DeleteOutcome};
 pub use delete_range::{DeleteRange, DeleteRangeOutcome};
 pub use edit_access::EditAccess;
 pub use expire_keys::ExpireKeys;
+pub(super) use expire_keys::delete_met_keys;
 pub use expire_leases::ExpireLeases;
 pub use grant_lease::GrantLease;
 pub use hashes::{CompareHashes, HashComparison, HashReport, RecordHash, RecordedHash};
@@ -192,6 +195,13 @@ pub(crate) trait ReplicatedCommand: Sized {
 
     /// Reports whether it changes nothing in any state, so that it need not enter the log.
     fn is_read_only(&self) -> bool {
+        false
+    }
+
+    /// Reports whether keys whose deadlines have passed must be deleted before it reads them: see
+    /// [`deadlines`](super::deadlines). Such a command may be applied, rolled back and applied
+    /// again, so it must change nothing but keys and leases.
+    fn hides_expired_keys(&self) -> bool {
         false
     }
 

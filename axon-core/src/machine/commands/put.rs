@@ -32,6 +32,10 @@ stored!(PutOutcome { revision, previous });
 impl ReplicatedCommand for Put {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
+    fn hides_expired_keys(&self) -> bool {
+        true
+    }
+
     fn check(&self, limits: &Limits) -> Checked {
         check_key_value(&self.key, &self.value, limits)
     }
@@ -42,6 +46,7 @@ impl ReplicatedCommand for Put {
         let before = kv::current(context.metadata, context.rows, &key)?;
         let edit = KeyEdit::new(key, before, ValueEdit::Put(value));
         let previous = edit.previous();
+        kv::check_lock_keys(context.metadata, std::slice::from_ref(&edit))?;
         leases::end_with_locks(context, edit.released_lock())?;
 
         let revision = kv::commit(context.metadata, context.batch, [edit]);

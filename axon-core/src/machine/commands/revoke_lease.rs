@@ -5,7 +5,8 @@ use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::error::Rejection;
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, RemovalBatch};
-use crate::machine::leases::{self, key_rows_after, leased_key, row_key};
+use crate::machine::leases::{self, LeaseRow, key_rows_after, leased_key, row_key};
+use crate::machine::metadata::VERSION_2;
 use crate::machine::{Context, corrupt};
 use crate::storage::Table;
 use crate::types::{LeaseId, Revision};
@@ -25,7 +26,8 @@ pub struct RevokeLease {
 pub struct RevokeLeaseOutcome {
     /// The store's revision after it; unchanged when the lease had no keys.
     pub revision: Revision,
-    /// How many keys were removed.
+    /// How many keys the lease had when this command ended it. That includes the keys that are left
+    /// to later commands, which report 0. At cluster version 1, each command reports its own batch.
     pub deleted: u64,
     /// Whether the lease has more keys.
     pub more: bool,
@@ -46,8 +48,36 @@ impl ReplicatedCommand for RevokeLease {
         let Some(revocation) = Revocation::prepare(context, self.lease)? else {
             return Err(Rejection::LeaseNotFound { lease: self.lease }.into());
         };
-        Ok(Outcome::LeaseRevoked(revocation.commit(context)?).into())
+        let has_ended_before = LeaseRow::decode(&revocation.row)?.is_ending();
+        let mut outcome = revocation.commit(context)?;
+
+        // The leader removes batches of an ending lease too, so the caller cannot add up its own.
+        if context.metadata.cluster_version >= VERSION_2 {
+            if has_ended_before {
+                outcome.deleted = 0;
+            } else if outcome.more {
+                outcome.deleted = count_keys(context, self.lease)?;
+            }
+        }
+        Ok(Outcome::LeaseRevoked(outcome).into())
     }
+}
+
+/// Counts the keys that `lease` had before this command.
+///
+/// This is not metered, or a large lease could not be revoked. It happens once for each lease, and
+/// costs far less than it did to attach the keys.
+fn count_keys(context: &Context<'_>, lease: LeaseId) -> Result<u64> {
+    let (start, end) = key_rows_after(lease, None);
+    let start = start.as_ref().map(AsRef::as_ref);
+    let end = end.as_ref().map(AsRef::as_ref);
+
+    let mut count = 0;
+    for row in context.rows.unmetered().scan(Table::System, start, end)? {
+        row?;
+        count += 1;
+    }
+    Ok(count)
 }
 
 /// The next batch in the removal of a lease and its keys.

@@ -44,6 +44,10 @@ macro_rules! commands {
                 match self { $(Self::$name(command) => ReplicatedCommand::is_read_only(command),)* }
             }
 
+            pub(crate) fn hides_expired_keys(&self) -> bool {
+                match self { $(Self::$name(command) => ReplicatedCommand::hides_expired_keys(command),)* }
+            }
+
             pub(crate) fn parts(&self) -> usize {
                 match self { $(Self::$name(command) => ReplicatedCommand::parts(command),)* }
             }

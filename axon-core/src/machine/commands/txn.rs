@@ -82,6 +82,10 @@ pub enum OpOutcome {
 impl ReplicatedCommand for Txn {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
+    fn hides_expired_keys(&self) -> bool {
+        true
+    }
+
     fn is_read_only(&self) -> bool {
         self.then.iter().chain(&self.or_else).all(|op| match op {
             Op::Get { .. } => true,
@@ -121,6 +125,7 @@ impl ReplicatedCommand for Txn {
             leases::authorize(context, lease)?;
         }
 
+        kv::check_lock_keys(context.metadata, &edits)?;
         let releases = edits.iter().filter(|edit| !left_queue.contains(&edit.key));
         leases::end_with_locks(context, releases.filter_map(KeyEdit::released_lock))?;
 
