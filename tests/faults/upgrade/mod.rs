@@ -82,7 +82,8 @@ async fn upgrade_and_restore(
     for node in 0..NODES {
         ids.push(number(cluster, node, "node_id").await?);
     }
-    let rounds = Rounds::prepare(cluster, run.seed).await?;
+    let old_version = cluster_version(cluster).await?;
+    let rounds = Rounds::prepare(cluster, old_version, run.seed).await?;
     let mut rollout = Rollout { cluster, rounds, ids, seed: run.seed, operations: 0, replayed: 0 };
 
     rollout.exercise(SECOND).await?;
@@ -95,7 +96,14 @@ async fn upgrade_and_restore(
     }
     ensure!(rollout.replayed > 0, "no killed node had log entries to replay");
 
+    let version = cluster_version(rollout.cluster).await?;
+    ensure!(version == old_version, "the cluster has raised its version to {version} by itself");
+
     let version = finish(rollout.cluster).await?;
+    rollout.rounds.cluster_version = version;
+    if version > old_version {
+        rollout.check_rollback_is_refused(old, new).await?;
+    }
     rollout.exercise(FIRST).await?;
     rollout.rounds.check_all().await?;
     let after = SavedState::take(rollout.cluster, home.join("after.axon")).await?;
@@ -103,12 +111,14 @@ async fn upgrade_and_restore(
     for node in &mut rollout.cluster.nodes {
         node.end(Signal::TERM).await?;
     }
-    before.check_restores(run, home, &rollout.cluster.http).await?;
-    after.check_restores(run, home, &rollout.cluster.http).await?;
+
+    // Restoring an earlier state is the only way back to the old build.
+    before.check_restores(run, old, home, &rollout.cluster.http).await?;
+    after.check_restores(run, new, home, &rollout.cluster.http).await?;
 
     Ok(format!(
         "{} rounds of requests, {} linearizable operations, about {} log entries replayed by the \
-         other build; finished at cluster version {version}; archive and backups restored",
+         other build; from cluster version {old_version} to {version}; archive and backups restored",
         rollout.rounds.count(),
         rollout.operations,
         rollout.replayed,
@@ -149,6 +159,26 @@ impl Rollout<'_> {
         restart(self.cluster, LAST, Signal::KILL, build).await?;
         self.check_clients(clients, revision).await?;
         self.exercise(SECOND).await
+    }
+
+    /// Checks that the `old` build refuses a directory after the upgrade, whether it finds the new
+    /// version in the log or in the state, and that the `new` build can still open the directory.
+    async fn check_rollback_is_refused(&mut self, old: &Path, new: &Path) -> Check {
+        for signal in [Signal::KILL, Signal::TERM] {
+            self.check_replicas().await?;
+            self.cluster.nodes[FIRST].end(signal).await?;
+            old.clone_into(&mut self.cluster.nodes[FIRST].binary);
+            self.cluster.start_node(FIRST)?;
+
+            let process = self.cluster.nodes[FIRST].process()?;
+            let status = process.wait(WAIT_MAX).await?;
+            let output = process.output();
+            let is_refused = !status.success() && output.contains("newer version");
+            ensure!(is_refused, "the old build has ended with {status}:\n{output}");
+
+            start(self.cluster, FIRST, new).await?;
+        }
+        self.check_replicas().await
     }
 
     async fn count_replayed(&mut self, node: usize) -> Check {
@@ -297,13 +327,18 @@ async fn start(cluster: &mut Cluster, node: usize, build: &Path) -> Check {
     ready
 }
 
-/// Finishes the upgrade, and returns the cluster version. While only one cluster version exists,
-/// finishing changes nothing.
-async fn finish(cluster: &Cluster) -> Check<Value> {
+/// Finishes the upgrade, and returns the cluster version. If both builds support the same cluster
+/// versions, finishing changes nothing.
+async fn finish(cluster: &Cluster) -> Check<u64> {
     let call = Call::new(Method::POST, "/v1/upgrade");
     let upgrade = cluster.http.write(cluster.nodes[FIRST].address(), &call).await?.try_json()?;
     ensure!(upgrade["current"] == upgrade["target"], "the upgrade is unfinished: {upgrade}");
-    Ok(upgrade["current"].clone())
+    cluster_version(cluster).await
+}
+
+async fn cluster_version(cluster: &Cluster) -> Check<u64> {
+    let upgrade = cluster.http.get_json(cluster.nodes[FIRST].address(), "/v1/upgrade").await?;
+    upgrade["current"].as_u64().ok_or_else(|| format!("no cluster version in {upgrade}"))
 }
 
 /// Like [`Cluster::status`], but waits long enough for a debug build under load.

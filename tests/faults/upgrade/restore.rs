@@ -35,8 +35,15 @@ impl SavedState {
         Ok(Self { revision, items: read_items(http, node).await?, backup })
     }
 
-    /// Restores this state from the archive in `home`, and again from the backup.
-    pub async fn check_restores(&self, run: &TestRun, home: &Path, http: &HttpPool) -> Check {
+    /// Restores this state from the archive in `home`, and again from the backup. The new build
+    /// restores, and `server` then runs on the restored directory.
+    pub async fn check_restores(
+        &self,
+        run: &TestRun,
+        server: &Path,
+        home: &Path,
+        http: &HttpPool,
+    ) -> Check {
         let mut archive = archive_flags(home).to_vec();
         archive.extend([format!("--at={}", self.revision), "--users=then".to_owned()]);
         let backup = vec![format!("--from={}", self.backup.display())];
@@ -50,6 +57,7 @@ impl SavedState {
             command(&run.server.to_string_lossy(), &args)?;
 
             node.args = access_flags(home).iter().map(Into::into).collect();
+            server.clone_into(&mut node.binary);
             node.start(&[])?;
             http.until_ready(node.address()).await?;
             let restored = read_items(http, node.address()).await?;

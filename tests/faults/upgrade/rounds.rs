@@ -25,6 +25,8 @@ pub struct Rounds {
     lock: Value,
     large: String,
     count: u64,
+    /// Selects the lines of the script.
+    pub cluster_version: u64,
     /// Chooses the node that receives each request first.
     rng: RefCell<StdRng>,
 }
@@ -35,9 +37,22 @@ struct FinalAnswer {
     was_retried: bool,
 }
 
+/// Returns the requests of the script that apply to `cluster_version`.
+fn lines_at(cluster_version: u64) -> Vec<&'static str> {
+    let selector = format!("v{cluster_version} ");
+    let mut lines = Vec::new();
+    for line in SCRIPT.lines() {
+        let line = line.strip_prefix(&selector).unwrap_or(line);
+        if !line.is_empty() && !line.starts_with(['#', 'v']) {
+            lines.push(line);
+        }
+    }
+    lines
+}
+
 impl Rounds {
     /// Creates the users, and acquires the lock.
-    pub async fn prepare(cluster: &Cluster, seed: u64) -> Check<Self> {
+    pub async fn prepare(cluster: &Cluster, cluster_version: u64, seed: u64) -> Check<Self> {
         let mut rounds = Self {
             nodes: cluster.addresses(),
             root: cluster.http.clone(),
@@ -45,6 +60,7 @@ impl Rounds {
             lock: Value::Null,
             large: String::from_utf8_lossy(&noise(LARGE_BYTES)).into_owned(),
             count: 0,
+            cluster_version,
             rng: RefCell::new(StdRng::seed_from_u64(seed)),
         };
 
@@ -90,7 +106,7 @@ impl Rounds {
         let round = self.count;
 
         let mut token = 0;
-        for line in SCRIPT.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        for line in lines_at(self.cluster_version) {
             let line = line.replace("$N", &round.to_string()).replace("$TOKEN", &token.to_string());
             let body = self.send_line(&line).await.map_err(|error| format!("`{line}`: {error}"))?;
             token = body["token"].as_u64().unwrap_or(token);
