@@ -153,7 +153,7 @@ async fn outcomes(store: &Store) -> Result<(), Error> {
         Err(error) if error.outcome() == ErrorOutcome::NotApplied => {
             println!("not paid, and will not be: {error}");
         }
-        Err(error) => println!("possibly paid; check before you retry: {error}"),
+        Err(error) => println!("possibly paid, now or later: {error}"),
     }
     Ok(())
 }

@@ -33,9 +33,10 @@ struct Job {
 
 /// What a worker has found in the queue.
 #[derive(Serialize, Deserialize)]
-struct Found {
-    oldest: u64,
-    claimed: Option<Job>,
+enum Found {
+    Claimed(Job),
+    AllTaken,
+    Empty,
 }
 
 impl Queue {
@@ -47,20 +48,16 @@ impl Queue {
 
     /// Claims a job that nobody works on. Waits while all are claimed; returns `None` if there are
     /// none.
-    ///
-    /// `oldest` is the id before which all jobs are done. Reading from there saves skipping the
-    /// keys that were just deleted.
-    async fn claim(&self, worker: usize, oldest: &mut u64) -> Result<Option<Job>, Error> {
+    async fn claim(&self, worker: usize) -> Result<Option<Job>, Error> {
         loop {
-            let from = *oldest;
-            let claiming = async |tx: &Transaction| self.try_claim(tx, worker, from).await;
+            let claiming = async |tx: &Transaction| self.try_claim(tx, worker).await;
             let Transacted { result, revision } =
                 self.store.transact_with_revision(claiming).await?;
 
-            let Some(found) = result else { return Ok(None) };
-            *oldest = found.oldest;
-            if found.claimed.is_some() {
-                return Ok(found.claimed);
+            match result {
+                Found::Claimed(job) => return Ok(Some(job)),
+                Found::Empty => return Ok(None),
+                Found::AllTaken => {}
             }
 
             // All jobs are claimed. Wait for the next change: a new job, or the end of a claim.
@@ -70,21 +67,21 @@ impl Queue {
         }
     }
 
-    /// Looks at the jobs from the id `from` on. Returns `None` if there are none.
-    async fn try_claim(
-        &self,
-        tx: &Transaction,
-        worker: usize,
-        from: u64,
-    ) -> Result<Option<Found>, Error> {
+    /// Claims one of the oldest jobs.
+    ///
+    /// It always reads from the start of the queue. Jobs are not necessarily committed in the order
+    /// of their ids, so continuing after the last job would skip some of them.
+    async fn try_claim(&self, tx: &Transaction, worker: usize) -> Result<Found, Error> {
         // Looking around must not conflict with the workers that take other jobs.
-        let mut free = tx.untracked().read(self.jobs.range(from..).limit(CHOICES)).await?;
-        let claims = tx.untracked().read(self.claims.range(from..)).await?;
+        let mut free = tx.untracked().read(self.jobs.range(..).limit(CHOICES)).await?;
+        let claims = tx.untracked().read(self.claims.range(..)).await?;
+        if free.is_empty() {
+            return Ok(Found::Empty);
+        }
 
-        let Some(oldest) = free.first().map(|job| job.key) else { return Ok(None) };
         free.retain(|job| claims.iter().all(|claim| claim.key != job.key));
         if free.is_empty() {
-            return Ok(Some(Found { oldest, claimed: None }));
+            return Ok(Found::AllTaken);
         }
 
         // Workers that look at the same time choose different jobs.
@@ -94,7 +91,7 @@ impl Queue {
         tx.typed(&self.jobs).get(job.key).await?;
         tx.typed(&self.claims).get(job.key).await?;
         tx.typed(&self.claims).put(job.key, &worker)?.ttl(CLAIM_TTL);
-        Ok(Some(Found { oldest, claimed: Some(Job { id: job.key, number: job.value }) }))
+        Ok(Found::Claimed(Job { id: job.key, number: job.value }))
     }
 
     /// Records the result and removes the job, unless `worker` has lost its claim.
@@ -113,8 +110,7 @@ impl Queue {
 
     /// Does jobs that take `time` each, until none is left.
     async fn work(&self, worker: usize, time: Duration) -> Result<(), Error> {
-        let mut oldest = 0;
-        while let Some(Job { id, number }) = self.claim(worker, &mut oldest).await? {
+        while let Some(Job { id, number }) = self.claim(worker).await? {
             if !time.is_zero() {
                 tokio::time::sleep(time).await;
             }

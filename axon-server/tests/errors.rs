@@ -14,7 +14,7 @@ the following fields rather than on the text in `error`:
 - `subcode`, if present, distinguishes between errors with the same code, such as `user_not_found` and `role_not_found`.
 - `retryable` says whether the same request may succeed later.
 - `outcome` is `not_applied` if the write was not applied and will not be. If it is `unknown`, retry the write only
-  [with its idempotency key](guide.md#exactly-once), or [check whether it was applied](guide.md#unknown-outcomes).
+  [with its idempotency key](guide.md#exactly-once), because it [may still be applied](guide.md#unknown-outcomes).
 
 The `axon` command uses [exit codes](cli.md#axon) instead, and [the etcd API](etcd.md) returns etcd's errors.
 
