@@ -24,7 +24,7 @@ from types import MappingProxyType
 from typing import Any, TypeVar
 from urllib.error import HTTPError
 from urllib.parse import quote, urlsplit
-from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
+from urllib.request import HTTPRedirectHandler, HTTPSHandler, ProxyHandler, Request, build_opener
 
 # How long a node may stay silent before the client tries the next node.
 _SILENCE_MAX = 3.0
@@ -432,6 +432,13 @@ def _watch(nodes: _Nodes, prefix: str, after: int | None) -> Iterator[WatchEvent
         time.sleep(_RETRY_INTERVAL)
 
 
+class _NoRedirects(HTTPRedirectHandler):
+    """Turns a redirect into an error. urllib would send the token to the new host."""
+
+    def redirect_request(self, *_args: object, **_kwargs: object) -> None:
+        return None
+
+
 class _Nodes:
     """Sends requests to one node until it fails, and then to the next."""
 
@@ -444,7 +451,7 @@ class _Nodes:
         self._credentials = {"Authorization": f"Bearer {token.strip()}"} if token else {}
 
         tls = HTTPSHandler(context=ssl.create_default_context(cafile=ca))
-        self._opener = build_opener(ProxyHandler({}), tls)
+        self._opener = build_opener(ProxyHandler({}), _NoRedirects(), tls)
 
     def skip(self, url: str) -> None:
         # Concurrent calls that fail on the same node must move on by only one node.

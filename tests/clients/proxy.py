@@ -1,8 +1,9 @@
-"""A TCP proxy that can cut a client off from a node without closing any connection."""
+"""Servers that stand between a client and a node."""
 
 import socket
 import threading
 from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 
 def spawn(target, *args):
@@ -10,6 +11,8 @@ def spawn(target, *args):
 
 
 class Proxy:
+    """A TCP proxy that can cut a client off from a node without closing any connection."""
+
     def __init__(self, test, node, prefix=""):
         """With a `prefix`, the proxy serves the API only under that path."""
         self.node = node
@@ -50,3 +53,21 @@ class Proxy:
             return data
         data = data.replace(b" /v1/", b" /unknown/")
         return data.replace(f" {self.prefix}/v1/".encode(), b" /v1/")
+
+
+class Redirector:
+    """Redirects each GET to the same path at `target`."""
+
+    def __init__(self, test, target):
+        class Handler(BaseHTTPRequestHandler):
+            def do_GET(self):
+                self.send_response_only(302)
+                self.send_header("Location", target.url + self.path)
+                self.end_headers()
+
+        server = HTTPServer(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{server.server_port}"
+
+        test.addCleanup(server.server_close)
+        test.addCleanup(server.shutdown)
+        spawn(server.serve_forever)

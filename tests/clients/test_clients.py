@@ -11,7 +11,7 @@ from pathlib import Path
 
 from cluster import Program, start_cluster
 from faults import Faults
-from proxy import Proxy
+from proxy import Proxy, Redirector
 
 EXAMPLES = Path(os.environ["EXAMPLES"])
 DOCUMENT = Path(__file__).parents[2] / "docs/clients.md"
@@ -73,6 +73,14 @@ class Examples:
 
         program = self.start("live_config", [proxy])
         program.until("the view is loaded", program.lines)
+
+    def test_a_redirect_is_not_followed(self):
+        self.leader.put("config/a", "existing")
+        elsewhere = Proxy(self, self.leader)
+        watch = self.start("watch", [Redirector(self, elsewhere), self.leader])
+
+        watch.until("the existing key", watch.lines)
+        self.assertEqual(elsewhere.traffic, [])
 
     def test_a_deposed_leader_campaigns_again(self):
         program = self.start("election")
