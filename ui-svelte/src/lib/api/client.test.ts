@@ -165,3 +165,13 @@ describe('serverResponds', () => {
 		expect(await serverResponds()).toBe(false);
 	});
 });
+
+it.each(['/v1/tokens/ada/..', '/v1/tokens/../users', '/v1/roles/.'])(
+	'does not send %s, which a browser would turn into another path',
+	async (path) => {
+		answer(200, {});
+		const error = await failure(request('DELETE', path));
+		expect([error.code, error.outcome]).toEqual(['no_path', 'not_applied']);
+		expect(fetched).not.toHaveBeenCalled();
+	}
+);

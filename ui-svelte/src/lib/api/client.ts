@@ -61,6 +61,8 @@ export const messageOf = (error: unknown) =>
 
 const TIMEOUT_MS = 10_000;
 const UNRESERVED = /[A-Za-z0-9\-._~]/;
+/** A browser removes these segments from a path, and would then request something else. */
+const DOT_SEGMENT = /\/\.\.?(\/|$)/;
 
 /** Percent-encodes all bytes except the unreserved ones, slashes included. */
 export function percentEncode(bytes: Uint8Array): string {
@@ -100,6 +102,12 @@ export async function raw(
 	path: string,
 	options: RequestOptions = {}
 ): Promise<Response> {
+	if (DOT_SEGMENT.test(path)) {
+		const message = 'Browsers cannot request the names "." and "..". Use the axon command instead.';
+		const outcome = isWrite(method) ? 'not_applied' : null;
+		throw new ApiError({ status: 0, code: 'no_path', message, outcome });
+	}
+
 	const deadline = new AbortController();
 	const timeoutMs = options.timeoutMs ?? TIMEOUT_MS;
 	const timer = Number.isFinite(timeoutMs)
