@@ -24,6 +24,34 @@ test('JSON, YAML and TOML are highlighted, and binary values show their strings'
 	await expect(detail(page).locator('.cm-line')).toHaveText(['nginx', 'default']);
 });
 
+for (const extension of ['json', 'yaml']) {
+	test(`deeply nested ${extension} is shown, edited and compared`, async ({ page, cluster }) => {
+		const key = `nested/a.${extension}`;
+		const value = '['.repeat(12_000) + ']'.repeat(12_000);
+		await cluster.put(key, value);
+		await page.goto(`/data?key=${key}`);
+		await expect(detail(page).locator('.cm-line')).toContainText(value.slice(0, 20));
+
+		await click(page, 'Edit');
+		await editor(page).press('ControlOrMeta+End');
+		await page.keyboard.insertText('\n');
+		await click(page, 'Save');
+		if (extension === 'yaml') {
+			await expect(detail(page).getByRole('alert')).toContainText('nested too deeply');
+			await click(page, 'Save anyway');
+		}
+		await expect(detail(page).locator('dl')).toContainText(/Version\s*2/);
+		expect((await cluster.get(key))?.trimEnd()).toBe(value);
+
+		await cluster.put(key, value.slice(0, -2));
+		await detail(page).getByText('History', { exact: true }).click();
+		await detail(page).getByLabel('Compare Version 2').check();
+		await detail(page).getByLabel('Compare Version 3').check();
+		await click(page, 'Compare');
+		await expect(page.locator('.cm-changedLine').first()).toBeVisible();
+	});
+}
+
 test('invalid YAML is saved only after a confirmation', async ({ page, cluster, checks }) => {
 	checks.expectStatus(412, /^\/v1\/kv\//);
 	const valid = Array.from({ length: 200 }, (_, n) => `key${n}: 1\n`).join('');

@@ -47,6 +47,10 @@
 		draft.setMode(mode);
 	}
 
+	function format() {
+		formatError = draft.format() ? null : 'The value is nested too deeply to format.';
+	}
+
 	async function take(files: FileList | null) {
 		const file = files?.[0];
 		if (!file) return;
@@ -66,7 +70,7 @@
 				size="sm"
 				variant="ghost"
 				disabledReason={invalid ? 'Only valid JSON can be formatted' : null}
-				onclick={() => draft.format()}>Format</Button
+				onclick={format}>Format</Button
 			>
 		{/if}
 		<p class="ml-auto text-2xs text-ink-3" aria-live="polite">

@@ -105,7 +105,7 @@ export class Draft {
 		const compact = text !== null && isJson(text) && trimmed === compactJson(text);
 		this.original = value;
 		this.#compactEnd = compact ? text.slice(trimmed.length) : null;
-		this.#shown = (compact ? prettyJson(text) : text) ?? '';
+		this.#shown = (compact ? prettyJson(text) : null) ?? text ?? '';
 		this.mode = text === null ? 'hex' : 'text';
 		this.#setText(text === null ? hexText(value) : this.#shown);
 		this.file = null;
@@ -173,10 +173,13 @@ export class Draft {
 		return false;
 	}
 
-	/** Indents the text, if it is JSON. */
-	format(): void {
+	/** Indents the text, if it is JSON that can be indented. Returns whether it is. */
+	format(): boolean {
 		const pretty = prettyJson(this.text);
-		if (pretty !== null) this.text = pretty + this.text.slice(this.text.trimEnd().length);
+		if (pretty === null) return false;
+
+		this.text = pretty + this.text.slice(this.text.trimEnd().length);
+		return true;
 	}
 
 	/** Returns the draft without its chosen file, which cannot be stored. */

@@ -37,6 +37,12 @@ describe('a draft of JSON', () => {
 		expect(draft.syntax(KEY)).toBeNull();
 	});
 
+	it('is edited as it is if it is nested too deeply to indent', () => {
+		const value = '['.repeat(12_000) + ']'.repeat(12_000);
+		const draft = new Draft(7, toBytes(value));
+		expect([draft.text.length, draft.changed]).toEqual([value.length, false]);
+	});
+
 	it('is edited as hex if it has control characters', () => {
 		expect(new Draft(7, Uint8Array.of(8, 1, 0)).mode).toBe('hex');
 	});

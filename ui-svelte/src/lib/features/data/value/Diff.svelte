@@ -7,7 +7,7 @@
 	// The difference between two values, in one column or side by side.
 	import { onMount } from 'svelte';
 	import { difference } from './conflict';
-	import { guessSyntax } from './syntax';
+	import { canHighlight, guessSyntax } from './syntax';
 
 	type Props = { before: Named; after: Named; columns?: boolean | undefined };
 
@@ -23,9 +23,9 @@
 		import('./codemirror-merge').then(
 			async ({ compareTexts, loadLanguage }) => {
 				if (found.kind === 'same') return;
-				const language = await loadLanguage(
-					found.kind === 'json' ? 'JSON' : guessSyntax(found.after)
-				);
+				const syntax = found.kind === 'json' ? 'JSON' : guessSyntax(found.after);
+				const isFlat = canHighlight(found.before) && canHighlight(found.after);
+				const language = await loadLanguage(isFlat ? syntax : null);
 				if (gone || !parent) return;
 
 				const view = compareTexts(parent, { ...found, language, columns });

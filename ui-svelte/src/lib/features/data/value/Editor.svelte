@@ -3,7 +3,7 @@
 	import { onMount } from 'svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import type { TextEditor } from './codemirror';
-	import type { Syntax } from './syntax';
+	import { canHighlight, type Syntax } from './syntax';
 
 	type Props = {
 		text: string;
@@ -33,6 +33,7 @@
 	let parent: HTMLDivElement;
 	let plain = $state(false);
 	let editor = $state.raw<TextEditor | null>(null);
+	const highlighted = $derived(syntax !== null && canHighlight(text) ? syntax : null);
 
 	onMount(() => {
 		let gone = false;
@@ -55,7 +56,7 @@
 	export const reveal = (at: number) => editor?.reveal(at);
 
 	$effect(() => editor?.setText(text));
-	$effect(() => void editor?.setSyntax(syntax));
+	$effect(() => void editor?.setSyntax(highlighted));
 	$effect(() => editor?.markError(errorAt));
 </script>
 

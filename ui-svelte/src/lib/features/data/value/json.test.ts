@@ -23,6 +23,13 @@ describe('prettyJson', () => {
 		expect(prettyJson(' "x" ')).toBe('"x"');
 	});
 
+	it('returns null if the indentation would dwarf the text', () => {
+		const nested = (depth: number, inner = '') => '['.repeat(depth) + inner + ']'.repeat(depth);
+		expect(prettyJson(nested(100))?.split('\n').length).toBe(199);
+		expect(prettyJson(nested(12_000))?.length).toBeUndefined();
+		expect(prettyJson(nested(100, '0,'.repeat(10_000) + '0'))?.length).toBeUndefined();
+	});
+
 	it('accepts strings of any length', () => {
 		const text = JSON.stringify({ long: 'x"'.repeat(500_000) });
 		expect(prettyJson(text)?.length).toBe(text.length + 5);

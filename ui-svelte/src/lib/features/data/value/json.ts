@@ -7,13 +7,19 @@ import type { ParseError } from './syntax';
 
 const INDENT = '  ';
 
-/** Returns the indented text; null if it is not JSON. */
+/** Indentation grows with the square of the depth, so it may make a text only this many times longer. */
+const GROWTH_MAX = 16;
+/** An indented text may always be this long. */
+const SMALL_CHARACTERS = 64 << 10;
+
+/** Returns the indented text; null if it is not JSON, or is nested too deeply to indent. */
 export function prettyJson(text: string): string | null {
 	try {
 		JSON.parse(text);
 	} catch {
 		return null;
 	}
+	const lengthMax = Math.max(text.length * GROWTH_MAX, SMALL_CHARACTERS);
 	let out = '';
 	let depth = 0;
 	const tokens = tokensOf(text);
@@ -36,6 +42,7 @@ export function prettyJson(text: string): string | null {
 		} else {
 			out += token === ':' ? ': ' : token;
 		}
+		if (out.length > lengthMax) return null;
 	}
 	return out;
 }

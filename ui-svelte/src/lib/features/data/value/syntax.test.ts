@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { guessSyntax } from './syntax';
+import { canHighlight, guessSyntax } from './syntax';
 
 it.each([
 	['{"a":', 'JSON'],
@@ -13,3 +13,14 @@ it.each([
 	['-----BEGIN CERTIFICATE-----', null],
 	['', null]
 ])('the syntax of %j is %s', (text, syntax) => expect(guessSyntax(text)).toBe(syntax));
+
+it.each([
+	['[', false],
+	['{"a":', false],
+	['- ', false],
+	['[{}],', true],
+	['- a\n', true],
+	['-', true]
+])('whether 12,000 times %j is highlighted: %s', (part, expected) => {
+	expect(canHighlight(part.repeat(12_000))).toBe(expected);
+});

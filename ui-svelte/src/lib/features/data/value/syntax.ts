@@ -13,6 +13,9 @@ export interface ParseError {
 	readonly message: string;
 }
 
+/** The deepest nesting that is checked as YAML or highlighted. The libraries for both are recursive. */
+export const DEPTH_MAX = 200;
+
 /** How much of a text is examined to guess its syntax. */
 const SAMPLE_CHARACTERS = 4_096;
 
@@ -46,4 +49,24 @@ export function guessSyntax(text: string): Syntax | null {
 
 	const firstEntry = lines.find((line) => !TOML_TABLE.test(line)) ?? '';
 	return TOML_ENTRY.test(firstEntry) ? 'TOML' : null;
+}
+
+/** Estimates whether a text is flat enough to highlight. Brackets in strings count too. */
+export function canHighlight(text: string): boolean {
+	let brackets = 0;
+	// YAML also opens a level with each `- ` or `? ` in a row.
+	let indicators = 0;
+
+	for (let at = 0; at < text.length; at += 1) {
+		const character = text[at];
+		if (character === '[' || character === '{') brackets += 1;
+		if (character === ']' || character === '}') brackets = Math.max(brackets - 1, 0);
+
+		const isIndicator = (character === '-' || character === '?') && text[at + 1] === ' ';
+		if (isIndicator) indicators += 1;
+		else if (character !== ' ') indicators = 0;
+
+		if (brackets + indicators > DEPTH_MAX) return false;
+	}
+	return true;
 }

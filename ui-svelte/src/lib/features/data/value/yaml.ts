@@ -1,6 +1,6 @@
 /** Validates YAML. The parser is large, so this module is loaded on demand. */
-import { parseAllDocuments, visit, type Alias, type Document } from 'yaml';
-import type { ParseError } from './syntax';
+import { Composer, isAlias, Lexer, Parser, visit, type Alias, type Document } from 'yaml';
+import { DEPTH_MAX, type ParseError } from './syntax';
 
 /** Returns the first error in a text with any number of documents, or null if it is valid. */
 export function yamlError(text: string): ParseError | null {
@@ -10,7 +10,19 @@ export function yamlError(text: string): ParseError | null {
 		message
 	});
 
-	for (const document of parseAllDocuments(text, { prettyErrors: false })) {
+	// The depth is checked while parsing, because a stack overflow can crash the JavaScript engine.
+	const parser = new Parser();
+	const tokens = [];
+	for (const lexeme of new Lexer().lex(text)) {
+		const at = parser.offset;
+		tokens.push(...parser.next(lexeme));
+		if (parser.stack.length > DEPTH_MAX) {
+			return errorAt(at, 'The value is nested too deeply to check.');
+		}
+	}
+	tokens.push(...parser.end());
+
+	for (const document of new Composer().compose(tokens)) {
 		const [error] = document.errors;
 		if (error) return errorAt(error.pos[0], error.message.replace(/\.?$/, '.'));
 
@@ -22,7 +34,14 @@ export function yamlError(text: string): ParseError | null {
 
 /** Finds an alias without an anchor, such as an unquoted `*.example.com`. Parsing accepts these. */
 function unresolvedAlias(document: Document): Alias | undefined {
-	const aliases: Alias[] = [];
-	visit(document, { Alias: (_, alias) => void aliases.push(alias) });
-	return aliases.find((alias) => alias.resolve(document) === undefined);
+	// `Alias.resolve` would search the whole document for each alias.
+	const anchors = new Set<string>();
+	const unresolved: Alias[] = [];
+	visit(document, {
+		Node(_, node) {
+			if (isAlias(node) && !anchors.has(node.source)) unresolved.push(node);
+			if (node.anchor) anchors.add(node.anchor);
+		}
+	});
+	return unresolved[0];
 }
