@@ -16,6 +16,7 @@
 mod accounts;
 mod amendment;
 mod author;
+mod dot_segments;
 mod invitations;
 mod map;
 mod needed;

@@ -61,6 +61,20 @@ fn numbers(access: &Access) -> Vec<u8> {
 }
 
 #[test]
+fn a_name_that_is_a_dot_segment_is_accepted_only_if_it_exists() {
+    let mut access = administered();
+    let add_token = |user| Edit::AddToken(token(digest(1), user, Some(".."), 0));
+
+    for edit in [set_role("..", []), set_user("..", &[]), add_token("root"), add_token("..")] {
+        assert!(edit.check_new_name(|| Ok(access.clone().into())).is_err(), "{edit:?}");
+
+        // The log may contain such an edit.
+        access.edit(edit.clone()).unwrap();
+        edit.check_new_name(|| Ok(access.clone().into())).unwrap();
+    }
+}
+
+#[test]
 fn a_user_may_do_what_the_roles_say_and_nothing_else() {
     let mut access = administered();
     let read = |prefix: &str| Permission::Read(KeyRange::prefix(prefix));

@@ -38,6 +38,8 @@ pub(crate) async fn restore_foreign(
     store: ForeignStore<impl Iterator<Item = Result<SourceChange, Error>>>,
     target: RestoreTarget,
 ) -> Result<Restored, Error> {
+    store.accounts.check_new_names()?;
+
     let restore = PendingRestore::begin(target)?;
     let replayer = Replayer::open(restore.storage.state.clone(), Config::default()).await?;
 

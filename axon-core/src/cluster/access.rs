@@ -81,7 +81,8 @@ impl Cluster {
     ///
     /// # Errors
     /// [`Error::Rejected`], for example if no administrator would be left;
-    /// [`Error::InvalidRequest`] if a user is added to a cluster that listens without a secret.
+    /// [`Error::InvalidRequest`] if a user is added to a cluster that listens without a secret,
+    /// or if a new user, role or token is named `.` or `..`.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -113,6 +114,7 @@ impl Cluster {
         if adds_user {
             self.check_users_allowed()?;
         }
+        edit.check_new_name(|| self.access())?;
 
         let tenant = Tenant::of(author.name().map(Arc::from), None);
         let command = EditAccess { edit, author }.into();

@@ -38,10 +38,11 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub async fn migrate(&self, authorization: Authorization, step: Step) -> Result<(), Error> {
-        let adds_users =
-            matches!(&step, Step::Finish { accounts, .. } if !accounts.users.is_empty());
-        if adds_users {
-            self.check_users_allowed()?;
+        if let Step::Finish { accounts, .. } = &step {
+            accounts.check_new_names()?;
+            if !accounts.users.is_empty() {
+                self.check_users_allowed()?;
+            }
         }
 
         let command = Migrate { step }.into();

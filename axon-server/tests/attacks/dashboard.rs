@@ -124,3 +124,40 @@ async fn one_monitor_cannot_take_all_streams() {
     streams.clear();
     until("closed streams are free again", async || open("monitor").await).await;
 }
+
+/// A browser removes these segments from a URL, so the dashboard could not revoke such a token.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_user_role_or_token_is_named_like_a_dot_segment() {
+    let cluster = SecuredCluster::start(&[]).await;
+    let begin = json!({"source": {"id": "1", "start_revision": 1}, "revision": 1});
+    cluster.ok("root", "POST", "/v1/migration/begin", &begin).await;
+
+    let mut failures = Vec::new();
+    for (name, status) in [(".", 400), ("..", 400), ("...", 200)] {
+        let account = json!({"password_hash": null, "roles": []});
+        let new_user = json!({"name": name, "options": {"no_password": true}});
+        let mut requests = vec![
+            ("POST", "/v1/tokens".to_owned(), json!({"name": name})),
+            ("POST", "/v3/auth/user/add".into(), new_user),
+            ("POST", "/v3/auth/role/add".into(), json!({"name": name})),
+            ("PUT", format!("/v1/users/{name}"), json!({"roles": []})),
+            ("PUT", format!("/v1/roles/{name}"), json!({"permissions": []})),
+        ];
+        if status == 400 {
+            for finish in [
+                json!({"revision": 1, "users": {name: account}, "roles": {}}),
+                json!({"revision": 1, "users": {}, "roles": {name: []}}),
+            ] {
+                requests.push(("POST", "/v1/migration/finish".into(), finish));
+            }
+        }
+
+        for (method, path, body) in requests {
+            let answer = cluster.call("root", method, &path, &body.to_string()).await;
+            if answer.status != status {
+                failures.push(format!("{method} {path} {body}: {}", answer.status));
+            }
+        }
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
+}

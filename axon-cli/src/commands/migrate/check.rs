@@ -198,6 +198,9 @@ impl Preflight<'_> {
         for problem in accounts.problems() {
             self.report(&problem)?;
         }
+        if let Err(error) = accounts.check_new_names() {
+            self.report(&error.to_string())?;
+        }
 
         for (name, user) in &accounts.users {
             if let Some(Err(reason)) = user.password.as_deref().map(check_password_hash) {

@@ -54,7 +54,7 @@ pub(crate) async fn users(call: Arc<Call>, _: Request) -> Answer {
 #[utoipa::path(
     put, path = "/v1/users/{name}", tag = "access", operation_id = "put_user",
     params(
-        ("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`."),
+        ("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`. A new name cannot be `.` or `..`."),
         ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the user exists."),
         ("If-Match" = Option<String>, Header, description = "The `etag` that the user must have, or `*` for any. Fails with `not_found` if the user does not exist."),
     ),
@@ -108,7 +108,7 @@ pub(crate) async fn roles(call: Arc<Call>, _: Request) -> Answer {
 #[utoipa::path(
     put, path = "/v1/roles/{name}", tag = "access", operation_id = "put_role",
     params(
-        ("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`."),
+        ("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`. A new name cannot be `.` or `..`."),
         ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the role exists."),
         ("If-Match" = Option<String>, Header, description = "The `etag` that the role must have, or `*` for any. Fails with `not_found` if the role does not exist."),
     ),
