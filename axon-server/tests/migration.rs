@@ -21,6 +21,8 @@ use std::path::Path;
 
 const SNAPSHOT: &[u8] = include_bytes!("fixtures/etcd-3.7.snapshot");
 const DATABASE: &[u8] = SNAPSHOT.split_at(SNAPSHOT.len() - 32).0;
+/// The hash of the password of `app`.
+const APP_HASH: &[u8] = b"$2a$04$jMVboHQiZrKVGnLxEny82e73BzTLV24pyXt.IY17Za7Hvw7lrT0y6";
 
 fn restore(snapshot: &[u8], directory: &Path) -> (i32, String, String) {
     let file = directory.join("etcd.db");
@@ -29,6 +31,30 @@ fn restore(snapshot: &[u8], directory: &Path) -> (i32, String, String) {
     let data = directory.join("data");
     let [file, data] = [&file, &data].map(|path| path.to_str().unwrap());
     run_to_end(&["restore", "--name", "node1", "--data-dir", data, "--from", file])
+}
+
+fn start_restored(directory: &Path) -> Running {
+    let data = directory.join("data");
+    let secret = directory.join("secret");
+    write_secret(&secret).unwrap();
+
+    let [data, secret] = [&data, &secret].map(|path| path.to_str().unwrap());
+    let listen = ["--listen", "127.0.0.1:0", "--secret-file", secret];
+    let running = Running::start(&[&["--name", "node1", "--data-dir", data][..], &listen].concat());
+    running.call("GET", "/readyz", "");
+    running
+}
+
+/// Returns the snapshot with each `old` replaced by `new`, which is as long.
+fn snapshot_with(old: &[u8], new: &[u8]) -> Vec<u8> {
+    let mut database = DATABASE.to_vec();
+    for at in memchr::memmem::find_iter(DATABASE, old) {
+        database[at..at + old.len()].copy_from_slice(new);
+    }
+    assert!(database != DATABASE, "nothing was replaced");
+
+    let checksum = Sha256::digest(&database);
+    [&database[..], &checksum].concat()
 }
 
 async fn sign_in(node: SocketAddr, user: &str, password: &str) -> Answer {
@@ -50,13 +76,7 @@ async fn a_restore_keeps_keys_versions_leases_and_passwords() {
         assert!(out.contains(part), "{out}");
     }
 
-    let data = directory.path().join("data");
-    let secret = directory.path().join("secret");
-    write_secret(&secret).unwrap();
-    let [data, secret] = [&data, &secret].map(|path| path.to_str().unwrap());
-    let listen = ["--listen", "127.0.0.1:0", "--secret-file", secret];
-    let running = Running::start(&[&["--name", "node1", "--data-dir", data][..], &listen].concat());
-    running.call("GET", "/readyz", "");
+    let running = start_restored(directory.path());
     let node = running.api;
 
     // Each of them finds the hash of etcd, and only one replaces it.
@@ -98,8 +118,24 @@ async fn a_restore_keeps_keys_versions_leases_and_passwords() {
     assert_eq!(users, ["app", "root"]);
 }
 
+#[tokio::test]
+async fn another_spelling_of_a_password_does_not_replace_it() {
+    // bcrypt reads 72 bytes of an endless repetition of the password and a NUL.
+    let long = "x".repeat(72);
+    for (password, spelling) in [(&*long, format!("{long}y")), ("abc", "abc\0abc".into())] {
+        let hash = bcrypt::hash_with_salt(password, 4, [7; 16]).unwrap().to_string();
+        let directory = tempfile::tempdir().unwrap();
+        restore(&snapshot_with(APP_HASH, hash.as_bytes()), directory.path());
+        let running = start_restored(directory.path());
+
+        for attempt in [&spelling, password] {
+            assert_eq!(sign_in(running.api, "app", attempt).await.status, 200, "{attempt:?}");
+        }
+    }
+}
+
 #[test]
-fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
+fn an_unusable_snapshot_is_refused_and_leaves_nothing() {
     let mut flipped = SNAPSHOT.to_vec();
     flipped[20_000] ^= 1;
 
@@ -107,6 +143,7 @@ fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
         (&flipped[..], "checksum mismatch"),
         (&SNAPSHOT[..30_000], "it is truncated"),
         (DATABASE, "copied from a data directory"),
+        (&snapshot_with(b"$2a$04$", b"$2a$31$"), "user \"app\": a password must be hashed with"),
     ] {
         let directory = tempfile::tempdir().unwrap();
         let (code, _, error) = restore(snapshot, directory.path());

@@ -1,8 +1,8 @@
 //! Hashes and verifies passwords, with bounded work.
 //!
 //! A hash is in the PHC string format: argon2id with the parameters of OWASP, which take 19 MiB and
-//! some 20 ms. A user who was migrated from etcd has a bcrypt hash until the first sign-in.
-//! Guarantees:
+//! some 20 ms. A user who was migrated from etcd has a bcrypt hash until it
+//! [can be replaced](should_rehash). Guarantees:
 //!
 //! * One hash is computed at a time, on a thread that may block. Addresses are served round-robin,
 //!   but only one whose last password was correct has a queue of its own. Those whose last password
@@ -11,11 +11,13 @@
 //! * After a wrong password, the next attempt of that address for that user waits
 //!   [`FAILURE_PAUSE`].
 //! * The empty password matches no hash. etcd allows it, for users who have a certificate.
+//! * No password matches a hash that is [too costly](is_too_costly), however it was stored.
 //! * An unknown user takes as long as a wrong password of a user with an argon2id hash.
 
 use crate::net::network;
+use crate::wire::migration::BCRYPT_COST_MAX;
 use crate::wire::problem::Problem;
-use argon2::{Argon2, PasswordHasher, PasswordVerifier};
+use argon2::{Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier};
 use axon_core::serve::{KeyedGuard, KeyedMutex};
 use rand::RngExt;
 use std::collections::HashSet;
@@ -28,6 +30,11 @@ use tokio::time::{sleep, timeout};
 
 /// The longest password, in bytes.
 const BYTES_MAX: usize = 1024;
+/// How many bytes of a password bcrypt reads.
+const BCRYPT_BYTES_MAX: usize = 72;
+/// The limit for the memory of an argon2 hash multiplied by its passes, in KiB. Axon's own hashes
+/// take 38 MiB.
+const ARGON2_WORK_MAX: u64 = 256 << 10;
 
 /// How long an attempt waits for a permit. The small budget for callers without credentials bounds
 /// how many wait.
@@ -196,13 +203,34 @@ fn hash(password: &[u8]) -> String {
 }
 
 /// Reports whether `hash` is one of bcrypt, which only a migration stores.
-pub(crate) fn is_imported(hash: &str) -> bool {
+fn is_imported(hash: &str) -> bool {
     hash.starts_with("$2")
+}
+
+/// Reports whether `hash`, which `password` has matched, should be replaced by a new hash of it.
+///
+/// bcrypt reads 72 bytes of an endless repetition of the password and a NUL. A password that fills
+/// these bytes, or contains a NUL, may therefore differ from the one that the user has set, and its
+/// new hash would lock the user out.
+pub(crate) fn should_rehash(password: &str, hash: &str) -> bool {
+    is_imported(hash) && password.len() < BCRYPT_BYTES_MAX && !password.contains('\0')
+}
+
+/// Reports whether verifying `hash` would hold up all sign-ins, or exhaust the memory. A backup can
+/// contain any hash, and a service that embeds Axon can store any.
+pub(crate) fn is_too_costly(hash: &str) -> bool {
+    if let Ok(parts) = hash.parse::<bcrypt::HashParts>() {
+        return parts.get_cost() > BCRYPT_COST_MAX;
+    }
+
+    let Ok(parsed) = PasswordHash::new(hash) else { return false };
+    let Ok(params) = Params::try_from(&parsed) else { return false };
+    u64::from(params.m_cost()) * u64::from(params.t_cost()) > ARGON2_WORK_MAX
 }
 
 /// Reports whether `password` matches `hash`. Nothing matches a hash that cannot be parsed.
 fn verify(password: &[u8], hash: &str) -> bool {
-    if password.is_empty() {
+    if password.is_empty() || is_too_costly(hash) {
         return false;
     }
 
@@ -244,6 +272,17 @@ mod tests {
             assert!(!verify(password.as_bytes(), &imported), "{password:?}");
         }
         assert!(!verify(b"", &hash(b"")));
+    }
+
+    #[test]
+    fn nothing_matches_a_hash_that_is_too_costly_to_verify() {
+        // Both are hashes of this password, with parameters just above the limits.
+        for hash in [
+            "$2b$15$tiv7UCt.Sud40w2VClVLRuL/G8DjzkIcSUxuLS40Uw9hj6mLHUxcC",
+            "$argon2id$v=19$m=65536,t=5,p=1$c29tZXNhbHQ$rdwuTjzO7Jkls6l9xMx4ig",
+        ] {
+            assert!(!verify(b"password", hash), "{hash}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@ use crate::api::etcd::auth::ROOT;
 use crate::cli::archive::{decrypted, progress_bar};
 use crate::cli::args::{Recover, RestoreCommand, RestoreSource};
 use crate::etcd_snapshot::{self, EtcdSnapshot, SnapshotError};
+use crate::wire::migration::check_password_hash;
 use axon_core::archive::{ArchiveError, RestoredUsers};
 use axon_core::recovery::{Damage, MemberEntry, OfflineStatus, Recovered, StoredReplica, Survey};
 use axon_core::status::ArchivePoint;
@@ -81,9 +82,15 @@ async fn restore_etcd(
         |error: SnapshotError| Error::from(StorageError::mismatch(path, error.to_string()));
     let snapshot = EtcdSnapshot::open(file).map_err(unusable)?;
 
+    let mut accounts = snapshot.accounts().map_err(unusable)?;
+    for (name, user) in &accounts.users {
+        if let Some(Err(reason)) = user.password.as_deref().map(check_password_hash) {
+            return Err(StorageError::mismatch(path, format!("user {name:?}: {reason}")).into());
+        }
+    }
+
     // Axon's administrator must have a password, while etcd's may have only a certificate. Then it
     // gets `!`, which no password matches.
-    let mut accounts = snapshot.accounts().map_err(unusable)?;
     if let Some(root) = accounts.users.get_mut(ROOT) {
         root.password.get_or_insert_with(|| "!".into());
     }

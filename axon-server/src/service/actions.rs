@@ -107,7 +107,7 @@ impl Call {
         self.read_barrier().await?;
 
         let mut hash = self.verify_password(&user, &password, invalid_credentials).await?;
-        if passwords::is_imported(&hash) {
+        if passwords::should_rehash(&password, &hash) {
             hash = Box::pin(self.rehash(&user, password, hash)).await?;
         }
 
@@ -173,7 +173,12 @@ impl Call {
         // An unknown name is not logged: it may be a password.
         let name = known.is_some().then_some(user);
 
-        let matched = permit.verify(password.into(), known.flatten()).await;
+        let hash = known.flatten();
+        if hash.as_deref().is_some_and(passwords::is_too_costly) {
+            tracing::warn!(user, "the password hash is too costly to verify; set a new password");
+        }
+
+        let matched = permit.verify(password.into(), hash).await;
         matched.ok_or_else(|| self.audit_refusal_as(name, mismatch()))
     }
 
@@ -185,7 +190,7 @@ impl Call {
         password: String,
         imported: String,
     ) -> Result<String, Problem> {
-        // etcd has no limits for passwords. One that is too long keeps its hash.
+        // etcd has no minimum length for passwords.
         let characters_min = 0;
         let Ok(hash) = self.passwords.hash(password.clone(), characters_min).await else {
             return Ok(imported);

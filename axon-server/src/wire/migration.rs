@@ -293,17 +293,20 @@ impl TryFrom<Finish<'_>> for Step {
     }
 }
 
-/// Checks the hash of a password from etcd. A node verifies one password at a time, so no hash may
-/// take long.
+/// The highest cost of a bcrypt hash. A node verifies one password at a time, so no hash may take
+/// long.
+pub(crate) const BCRYPT_COST_MAX: u32 = 14;
+
+/// Checks the hash of a password from etcd.
 ///
 /// # Errors
 /// A description of the error.
 pub fn check_password_hash(hash: &str) -> Result<(), String> {
-    const COST_MAX: u32 = 14;
-
     match hash.parse::<bcrypt::HashParts>() {
-        Ok(parts) if parts.get_cost() <= COST_MAX => Ok(()),
-        _ => Err(format!("a password must be hashed with bcrypt, at a cost of at most {COST_MAX}")),
+        Ok(parts) if parts.get_cost() <= BCRYPT_COST_MAX => Ok(()),
+        _ => Err(format!(
+            "a password must be hashed with bcrypt, at a cost of at most {BCRYPT_COST_MAX}"
+        )),
     }
 }
 
