@@ -72,3 +72,21 @@ impl ValueFormat {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::ValueFormat::{Json, Toml, Yaml};
+
+    #[test]
+    fn deep_nesting_does_not_overflow_the_stack() {
+        let brackets = "[".repeat(12_000) + &"]".repeat(12_000);
+
+        assert!(Json.check(brackets.as_bytes()).is_ok());
+
+        // The other parsers limit the depth.
+        assert!(Yaml.check("- ".repeat(12_000).as_bytes()).is_err());
+        assert!(Yaml.check(brackets.as_bytes()).is_err());
+        assert!(Toml.check(format!("a = {brackets}").as_bytes()).is_err());
+        assert!(Toml.check(format!("{}a = 1", "a.".repeat(12_000)).as_bytes()).is_err());
+    }
+}
