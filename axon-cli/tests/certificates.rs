@@ -1,10 +1,11 @@
-//! `axon` with stores that require client certificates.
+//! How `axon` verifies certificates, and how it uses stores that require one.
 
 use crate::shell::Shell;
 use axon_server::net::tls::{Certificates, ClientCa, Tls, TlsVersion};
 use axon_server::{ClientAuth, Options};
 use axon_testkit::harness::etcd::EtcdProcess;
 use axon_testkit::server::Server;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -71,4 +72,53 @@ async fn a_missing_certificate_is_explained() {
     let directory = tempfile::tempdir().unwrap();
     let axon = start_server(directory.path(), ClientAuth::Required).await;
     Shell::new(axon.address).expect("axon get key", 5, "pass --cert and --cert-key").await;
+}
+
+#[tokio::test]
+async fn a_server_is_trusted_only_if_a_valid_ca_has_signed_its_certificate() {
+    const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
+
+    for (is_ca, last_year, refusal) in [
+        (CA, 2999, None),
+        (CA, 2020, Some("\"CN=signer\" expired")),
+        (IsCa::ExplicitNoCa, 2999, Some("\"CN=signer\" is not a CA")),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let [ca, certificate, key] = ["ca", "cert", "key"].map(|name| directory.path().join(name));
+
+        let mut signer = CertificateParams::default();
+        signer.distinguished_name.push(DnType::CommonName, "signer");
+        signer.is_ca = is_ca;
+        signer.not_after = date_time_ymd(last_year, 1, 1);
+        let signer_key = KeyPair::generate().unwrap();
+        fs::write(&ca, signer.self_signed(&signer_key).unwrap().pem()).unwrap();
+
+        let server = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        let server_key = KeyPair::generate().unwrap();
+        let signed = server.signed_by(&server_key, &Issuer::new(signer, signer_key)).unwrap();
+        fs::write(&certificate, signed.pem()).unwrap();
+        fs::write(&key, server_key.serialize_pem()).unwrap();
+
+        let files = Certificates::Files { certificate, key, secret: None };
+        let tls = Some(Arc::new(Tls::new(&files, None, TlsVersion::V1_3).unwrap()));
+        let axon = Server::with(Options { tls, ..Options::default() }).await;
+
+        // The node stands in for etcd as well.
+        let shell = Shell::new(axon.address);
+        let ca = ca.display();
+        let port = axon.address.port();
+        for command in [
+            format!("axon migrate prefix a/ --etcd https://127.0.0.1:{port} --etcd-ca {ca}"),
+            format!("axon put key value -e https://127.0.0.1:{port} --ca {ca}"),
+        ] {
+            match refusal {
+                Some(reason) => shell.expect(&command, 6, reason).await,
+                None => shell.expect(&command, 0, "").await,
+            };
+        }
+        if refusal.is_none() {
+            let other_name = format!("axon get key -e https://localhost:{port} --ca {ca}");
+            shell.expect(&other_name, 6, "not valid for name").await;
+        }
+    }
 }

@@ -163,6 +163,9 @@ pub mod serve {
     pub use crate::types::{RequestId, SessionId};
     pub use crate::watch::{ProgressRequester, Reservation, WatchBudget};
 
+    #[cfg(feature = "client")]
+    pub use crate::client::ca_bundle::{CaBundle, CertificatePurpose};
+
     #[cfg(feature = "replica")]
     pub use crate::{
         local::{LocalSnapshot, PageOptions, ScanPage},

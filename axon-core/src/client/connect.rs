@@ -1,6 +1,7 @@
 //! The builder of clients: endpoints, TLS and credentials.
 
 use super::Client;
+use super::ca_bundle::{CaBundle, CertificatePurpose};
 use super::endpoint::{Endpoint, invalid};
 use super::failover::{NodePool, Routing};
 use super::http::Connectors;
@@ -95,6 +96,8 @@ impl fmt::Debug for Connect {
 impl Connect {
     /// Trusts only the CAs in the PEM bundle `pem`, which `axon-server ca` prints. By default the
     /// client trusts those of the system.
+    ///
+    /// An entry that has expired or is not a CA cannot sign a node's certificate.
     pub fn ca(self, pem: impl Into<Vec<u8>>) -> Self {
         Self { ca: Some(pem.into()), ..self }
     }
@@ -197,37 +200,37 @@ impl Connect {
     }
 
     fn tls(&self) -> Result<ClientConfig, Error> {
-        let mut roots = RootCertStore::empty();
-        if let Some(pem) = &self.ca {
-            for certificate in certificates("ca", pem)? {
-                roots.add(certificate).map_err(|error| invalid("ca", error.to_string()))?;
-            }
-        } else {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        }
-
         #[allow(deprecated, reason = "the provider with post-quantum algorithms needs cmake")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .expect("the provider supports the default versions")
-            .with_root_certificates(roots);
+            .expect("the provider supports the default versions");
+
+        let builder = if let Some(pem) = &self.ca {
+            let bundle = CaBundle::parse(pem, CertificatePurpose::ServerAuth)
+                .map_err(|reason| invalid("ca", reason))?;
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(bundle))
+        } else {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            builder.with_root_certificates(roots)
+        };
 
         let Some(identity) = &self.identity else { return Ok(builder.with_no_client_auth()) };
         let key = PrivateKeyDer::from_pem_slice(&identity.key)
             .map_err(|error| invalid("identity", format!("invalid private key: {error}")))?;
-        let chain = certificates("identity", &identity.chain)?;
+        let chain = parse_chain(&identity.chain)?;
         let config = builder.with_client_auth_cert(chain, key);
         config.map_err(|error| invalid("identity", error.to_string()))
     }
 }
 
-/// Parses a PEM bundle with at least one certificate. Errors name `setting`.
-fn certificates(setting: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
+/// Parses the certificate chain of the client's identity.
+fn parse_chain(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
     match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
-        Ok(found) if found.is_empty() => Err(invalid(setting, "no PEM certificate found")),
+        Ok(found) if found.is_empty() => Err(invalid("identity", "no PEM certificate found")),
         Ok(found) => Ok(found),
-        Err(error) => Err(invalid(setting, error.to_string())),
+        Err(error) => Err(invalid("identity", error.to_string())),
     }
 }
 

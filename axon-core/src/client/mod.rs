@@ -26,6 +26,7 @@
 //!   errors would otherwise need public constructors for the replica.
 
 mod batch;
+pub(crate) mod ca_bundle;
 mod connect;
 mod endpoint;
 mod failover;

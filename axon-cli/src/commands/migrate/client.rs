@@ -3,6 +3,7 @@
 
 use crate::failure::{Failure, FailureCode, Result};
 use crate::interrupt::lock;
+use axon_core::serve::CaBundle;
 use axon_server::etcd::{AuthenticateRequest, AuthenticateResponse};
 use axon_server::wire::HostPort;
 use futures_util::{StreamExt, stream};
@@ -44,6 +45,14 @@ pub struct GrpcClient {
     state: Arc<Mutex<GrpcClientState>>,
 }
 
+/// The TLS settings for etcd.
+pub struct EtcdTls {
+    /// Verifies the members' certificates.
+    pub ca: Arc<CaBundle>,
+    /// Contains the client certificate, if there is one.
+    pub config: ClientTlsConfig,
+}
+
 #[derive(Default)]
 struct GrpcClientState {
     /// The position of the member that gets the next call.
@@ -59,7 +68,7 @@ struct GrpcClientState {
 impl GrpcClient {
     pub fn new(
         endpoints: &[String],
-        tls: Option<&ClientTlsConfig>,
+        tls: Option<&EtcdTls>,
         login: Option<AuthenticateRequest>,
     ) -> Result<Self> {
         if login.is_some() && tls.is_none() {
@@ -325,7 +334,7 @@ fn check_plain_text(endpoint: &str) -> Result {
 }
 
 /// Prepares a connection, which is opened when it is needed.
-fn connect(endpoint: &str, tls: Option<&ClientTlsConfig>) -> Result<Grpc<Channel>> {
+fn connect(endpoint: &str, tls: Option<&EtcdTls>) -> Result<Grpc<Channel>> {
     let invalid = |reason: &str| FailureCode::Usage.because(format!("--etcd {endpoint}: {reason}"));
     let scheme = if endpoint.contains("://") {
         ""
@@ -342,7 +351,7 @@ fn connect(endpoint: &str, tls: Option<&ClientTlsConfig>) -> Result<Grpc<Channel
     let settings = match (settings.uri().scheme_str(), tls) {
         (Some("http"), _) => settings,
         (Some("https"), Some(tls)) => settings
-            .tls_config(tls.clone())
+            .tls_config_with_verifier(tls.config.clone(), tls.ca.clone())
             .map_err(|error| invalid(&cause(&Status::from_error(error.into()))))?,
         (Some("https"), None) => return Err(invalid("https:// requires --etcd-ca")),
         _ => return Err(invalid("unknown scheme")),

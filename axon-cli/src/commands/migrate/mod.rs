@@ -42,15 +42,16 @@ use crate::terminal;
 use crate::values::{counted, size};
 use axon_core::Revision;
 use axon_core::migration::Step;
+use axon_core::serve::{CaBundle, CertificatePurpose};
 use axon_server::etcd::AuthenticateRequest;
 use axon_server::wire::migration::MigrationPhase;
 use clap::{Args, Subcommand};
-use client::GrpcClient;
+use client::{EtcdTls, GrpcClient};
 use etcd::Etcd;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+use tonic::transport::{ClientTlsConfig, Identity};
 
 /// Migrate a running etcd cluster to Axon, roll back, or export to a new etcd cluster
 ///
@@ -169,13 +170,14 @@ impl EtcdOptions {
         Ok(Etcd(client))
     }
 
-    fn tls(&self) -> Result<Option<ClientTlsConfig>> {
+    fn tls(&self) -> Result<Option<EtcdTls>> {
         match (&self.etcd_ca, &self.etcd_cert, &self.etcd_key) {
             (None, None, None) => Ok(None),
             (Some(ca), None, None) => tls_with_ca(ca).map(Some),
             (Some(ca), Some(cert), Some(key)) => {
                 let identity = Identity::from_pem(terminal::read(cert)?, terminal::read(key)?);
-                Ok(Some(tls_with_ca(ca)?.identity(identity)))
+                let config = ClientTlsConfig::new().identity(identity);
+                Ok(Some(EtcdTls { config, ..tls_with_ca(ca)? }))
             }
             _ => Err(FailureCode::Usage.because(
                 "--etcd-cert and --etcd-key must be used together, and require --etcd-ca",
@@ -198,9 +200,10 @@ impl EtcdOptions {
 }
 
 /// Returns TLS settings that trust the CA in `file`.
-fn tls_with_ca(file: &Path) -> Result<ClientTlsConfig> {
-    let ca = Certificate::from_pem(terminal::read(file)?);
-    Ok(ClientTlsConfig::new().ca_certificate(ca))
+fn tls_with_ca(file: &Path) -> Result<EtcdTls> {
+    let ca = CaBundle::parse(&terminal::read(file)?, CertificatePurpose::ServerAuth)
+        .map_err(|reason| FailureCode::Usage.because(format!("--etcd-ca: {reason}")))?;
+    Ok(EtcdTls { ca: Arc::new(ca), config: ClientTlsConfig::new() })
 }
 
 async fn check(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
