@@ -73,6 +73,8 @@ struct Reloader {
     cluster: Cluster,
     /// Renewed credentials that are not stored yet.
     unstored: Option<Unstored>,
+    /// The warnings about the CA bundle and the revocation lists that were logged and still apply.
+    client_ca_warnings: Vec<String>,
 }
 
 struct Unstored {
@@ -88,9 +90,15 @@ async fn watch_files(
     mut renewed: mpsc::Receiver<NodeCredentials>,
     mut hangups: Signal,
 ) -> Infallible {
-    let mut reloader = Reloader { settings, cluster: cluster.clone(), unstored: None };
+    let mut reloader = Reloader {
+        settings,
+        cluster: cluster.clone(),
+        unstored: None,
+        client_ca_warnings: Vec::new(),
+    };
     loop {
         reloader.report_certificate_expiry();
+        reloader.log_client_ca_warnings();
 
         tokio::select! {
             () = sleep(CHECK_INTERVAL) => {}
@@ -124,6 +132,19 @@ impl Reloader {
         let seconds = self.settings.options.tls.as_ref().and_then(|tls| tls.expires());
         let expires = seconds.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
         self.cluster.set_certificate_expiry(expires);
+    }
+
+    /// Logs each warning once: at the start, after a reload, or when a CA expires.
+    fn log_client_ca_warnings(&mut self) {
+        let Some(tls) = &self.settings.options.tls else { return };
+
+        let warnings = tls.client_ca_warnings();
+        for warning in &warnings {
+            if !self.client_ca_warnings.contains(warning) {
+                tracing::warn!("{warning}");
+            }
+        }
+        self.client_ca_warnings = warnings;
     }
 
     fn reload_secret(&mut self) {

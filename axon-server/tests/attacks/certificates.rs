@@ -6,6 +6,7 @@ use crate::permissions::PASSWORD;
 use axon_server::routes;
 use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::WAIT_MAX;
+use axon_testkit::until;
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertificateRevocationList,
     CertificateRevocationListParams, DnType, IsCa, Issuer, KeyIdMethod, KeyPair, RevokedCertParams,
@@ -289,13 +290,39 @@ async fn a_revoked_certificate_is_refused_without_a_restart() {
     cluster.node.logged("reloaded --tls-client-crl");
 
     // An unusable file leaves the old list in force.
-    let appended = authority.revoke(1).pem().unwrap() + &list;
-    for (text, reason) in [("", "expected an X.509 v2"), (&appended, "the same issuer")] {
-        write(text.as_bytes());
-        cluster.node.logged(reason);
-        assert_eq!(second.status(&cluster, "GET /v1/me", &[]).await, 0);
-        assert_eq!(valid.status(&cluster, "GET /v1/me", &[]).await, 200);
-    }
+    write(b"");
+    cluster.node.logged("expected an X.509 revocation list");
+    assert_eq!(second.status(&cluster, "GET /v1/me", &[]).await, 0);
+    assert_eq!(valid.status(&cluster, "GET /v1/me", &[]).await, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unusable_entries_are_reported_by_name_and_the_others_stay_in_use() {
+    let authority = TestCa::new();
+    let mut cluster = SecuredCluster::start(&[]).await;
+    let lists = authority.write("tls-client-crl", &authority.revoke(1).pem().unwrap());
+    authority.restart(&mut cluster, &[&lists]);
+
+    let mut retired = named("retired");
+    retired.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    retired.not_after = date_time_ymd(2020, 1, 1);
+    let key = KeyPair::generate().unwrap();
+    let mut bundle = retired.self_signed(&key).unwrap().pem();
+    bundle += &named("laptop").self_signed(&key).unwrap().pem();
+    authority.write("tls-client-ca", &bundle);
+
+    cluster.node.logged("certificate \"CN=retired\" expired on Jan  1 00:00:00 2020");
+    cluster.node.logged("certificate \"CN=laptop\" is not a CA");
+    cluster.node.logged("\"CN=rcgen self signed cert\", is not in the CA bundle");
+    let reader = authority.client(Some(named("reader")));
+    assert_eq!(reader.status(&cluster, "GET /v1/me", &[]).await, 0);
+
+    bundle += &authority.certificate.pem();
+    authority.write("tls-client-ca", &bundle);
+    until("the valid CA admits its clients", async || {
+        (reader.status(&cluster, "GET /v1/me", &[]).await == 200).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,18 +1,21 @@
-//! The authorities and the revocation lists that client certificates are verified with.
+//! Verifies client certificates against a CA bundle and revocation lists.
 //!
 //! As in etcd, a list revokes only the certificates that it names. An authority needs no list, and
 //! an expired list stays in force: a late renewal must not lock out all clients.
 
-use super::{provider, read_certificates, unusable};
-use rustls::RootCertStore;
-use rustls::pki_types::CertificateRevocationListDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::server::WebPkiClientVerifier;
-use rustls::server::danger::ClientCertVerifier;
+use super::revocations::Revocations;
+use super::{provider, unusable};
+use axon_core::serve::{CaBundle, CertificatePurpose};
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
-use webpki::{BorrowedCertRevocationList, CertRevocationList};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::prelude::FromDer;
 
 /// The files that decide which client certificates are valid.
 #[derive(Debug, Clone, Copy)]
@@ -23,51 +26,151 @@ pub struct ClientCa<'a> {
     pub revocation_lists: Option<&'a Path>,
 }
 
-impl ClientCa<'_> {
-    /// Returns a verifier that accepts valid certificates, and clients without a certificate.
-    pub(super) fn verifier(self) -> Result<Arc<dyn ClientCertVerifier>, String> {
-        let mut roots = RootCertStore::empty();
-        for root in read_certificates(self.bundle)? {
-            roots.add(root).map_err(|error| unusable(self.bundle, error))?;
-        }
-
-        let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
-        if let Some(file) = self.revocation_lists {
-            builder = builder.with_crls(read_lists(file)?).allow_unknown_revocation_status();
-        }
-
-        // The bundle has a valid certificate, so only a list can still be at fault.
-        let file = self.revocation_lists.unwrap_or(self.bundle);
-        builder.allow_unauthenticated().build().map_err(|error| unusable(file, error))
-    }
+/// Accepts valid certificates, and clients without a certificate.
+#[derive(Debug)]
+pub(super) struct ClientVerifier {
+    bundle: CaBundle,
+    revocations: Revocations,
+    /// The entries of the bundle that are revoked, or whose issuer in the bundle is.
+    revoked_entries: HashSet<Vec<u8>>,
+    /// The subjects of the bundle, which tell a client which certificate to send.
+    subjects: Vec<DistinguishedName>,
+    /// The warnings that result from the revocation lists.
+    list_warnings: Vec<String>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// Reads at least one list, so that a truncated file makes no certificate valid again.
-fn read_lists(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
-    let bytes = std::fs::read(file).map_err(|error| unusable(file, error))?;
-    let mut lists = CertificateRevocationListDer::pem_slice_iter(&bytes)
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| unusable(file, error))?;
-    if lists.is_empty() {
-        lists.push(bytes.into());
-    }
+impl ClientCa<'_> {
+    /// Reads the files.
+    pub(super) fn verifier(self) -> Result<Arc<ClientVerifier>, String> {
+        let pem = std::fs::read(self.bundle).map_err(|error| unusable(self.bundle, error))?;
+        let bundle = CaBundle::parse(&pem, CertificatePurpose::ClientAuth)
+            .map_err(|error| unusable(self.bundle, error))?;
+        let revocations = match self.revocation_lists {
+            Some(file) => Revocations::read(file)?,
+            None => Revocations::default(),
+        };
 
-    // rustls consults only the first list that covers a certificate, and would ignore a newer one
-    // that was appended.
-    let mut scopes = HashSet::new();
-    for list in &lists {
-        let list = BorrowedCertRevocationList::from_der(list).map_err(|error| {
-            unusable(file, format!("expected an X.509 v2 revocation list in PEM or DER ({error})"))
-        })?;
-        let list = CertRevocationList::from(list);
+        let parsed = bundle.certificates().map(|der| parse(der).expect("the bundle has parsed it"));
+        let entries: Vec<_> = parsed.collect();
+        let subjects =
+            entries.iter().map(|entry| entry.subject().as_raw().to_vec().into()).collect();
 
-        let distribution_point = list.issuing_distribution_point().map(<[u8]>::to_vec);
-        if !scopes.insert((list.issuer().to_vec(), distribution_point)) {
-            return Err(unusable(
-                file,
-                "two revocation lists have the same issuer: keep the newest",
+        let mut revoked_entries = HashSet::new();
+        let mut list_warnings = Vec::new();
+        for entry in find_revoked(&entries, &revocations) {
+            revoked_entries.insert(entry.as_raw().to_vec());
+            let subject = entry.subject().to_string();
+            list_warnings.push(format!(
+                "--tls-client-ca: certificate {subject:?} or its issuer is revoked, so it cannot \
+                 sign client certificates"
             ));
         }
+        for issuer in revocations.unknown_issuers(&entries) {
+            list_warnings.push(format!(
+                "--tls-client-crl: the issuer of a list, {issuer:?}, is not in the CA bundle; the \
+                 list applies only to certificates with that issuer"
+            ));
+        }
+
+        Ok(Arc::new(ClientVerifier {
+            bundle,
+            revocations,
+            revoked_entries,
+            subjects,
+            list_warnings,
+            algorithms: provider().signature_verification_algorithms,
+        }))
     }
-    Ok(lists)
 }
+
+/// Returns the `entries` of a bundle that are revoked, and those below them. A chain ends at the
+/// first entry that it reaches, so the verification never sees the entries above that one.
+fn find_revoked<'a, 'der>(
+    entries: &'a [X509Certificate<'der>],
+    revocations: &Revocations,
+) -> Vec<&'a X509Certificate<'der>> {
+    let (mut revoked, mut valid): (Vec<_>, Vec<_>) =
+        entries.iter().partition(|entry| revocations.contains(entry));
+
+    // A name stays valid if a revoked CA has a successor of that name.
+    while let Some(index) = valid.iter().position(|entry| {
+        let is_issuer = |other: &&X509Certificate<'_>| other.subject() == entry.issuer();
+        revoked.iter().any(is_issuer) && !valid.iter().any(is_issuer)
+    }) {
+        revoked.push(valid.remove(index));
+    }
+    revoked
+}
+
+/// Parses a certificate; `None` if it is malformed.
+pub(super) fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate)
+}
+
+impl ClientVerifier {
+    /// Describes each entry of the bundle that is unusable at `now`, and each list that may have no
+    /// effect.
+    pub(super) fn warnings(&self, now: UnixTime) -> Vec<String> {
+        let mut warnings = self.list_warnings.clone();
+        for problem in self.bundle.warnings(now) {
+            warnings
+                .push(format!("--tls-client-ca: {problem}, so it cannot sign client certificates"));
+        }
+        warnings
+    }
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.subjects
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        let is_revoked = |entry: &CertificateDer<'_>| self.revoked_entries.contains(entry.as_ref());
+        self.bundle.verify(certificate, intermediates, now, is_revoked)?;
+
+        // As in etcd, this includes certificates that the client has sent but the chain omits.
+        for sent in std::iter::once(certificate).chain(intermediates) {
+            let sent = parse(sent).ok_or(CertificateError::BadEncoding)?;
+            if self.revocations.contains(&sent) {
+                return Err(CertificateError::Revoked.into());
+            }
+        }
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests;

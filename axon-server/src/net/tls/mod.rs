@@ -19,6 +19,7 @@
 mod authority;
 mod client;
 mod client_ca;
+mod revocations;
 
 pub use authority::Authority;
 pub(crate) use authority::PublicKey;
@@ -28,11 +29,12 @@ pub use client_ca::ClientCa;
 use crate::wire::Base64;
 use axon_core::config::Secret;
 use axon_core::serve::LogRateLimiter;
+use client_ca::ClientVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{AlertDescription, CertificateError, ServerConfig, version};
 use std::fmt;
@@ -121,7 +123,8 @@ enum HandshakeFailure {
 #[derive(Clone)]
 struct TlsState {
     config: ServerConfig,
-    verifier: Arc<dyn ClientCertVerifier>,
+    /// `None` without a CA bundle.
+    verifier: Option<Arc<ClientVerifier>>,
     has_revocation_list: bool,
     resolver: CertResolver,
     secret: Option<Secret>,
@@ -176,7 +179,14 @@ impl Tls {
 
     /// Reports whether clients are asked for a certificate.
     pub(crate) fn has_client_ca(&self) -> bool {
-        self.current.borrow().verifier.offer_client_auth()
+        self.current.borrow().verifier.is_some()
+    }
+
+    /// Describes each entry of the CA bundle that is unusable now, and each revocation list that
+    /// may have no effect.
+    pub(crate) fn client_ca_warnings(&self) -> Vec<String> {
+        let verifier = self.current.borrow().verifier.clone();
+        verifier.map(|verifier| verifier.warnings(UnixTime::now())).unwrap_or_default()
     }
 
     pub(crate) fn has_revocation_list(&self) -> bool {
@@ -186,15 +196,8 @@ impl Tls {
     /// Returns when the server's certificate expires, in Unix seconds; `None` if it issues its own.
     pub(crate) fn expires(&self) -> Option<u64> {
         let given = self.current.borrow().resolver.given.clone()?;
-        let certificate = webpki::EndEntityCert::try_from(given.cert.first()?).ok()?;
-
-        // webpki reveals the date only as the reason for a rejection, so provoke one.
-        let end_of_time = UnixTime::since_unix_epoch(Duration::MAX);
-        let usage = webpki::KeyUsage::server_auth();
-        match certificate.verify_for_usage(&[], &[], &[], end_of_time, usage, None, None) {
-            Err(webpki::Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
-            _ => None,
-        }
+        let certificate = client_ca::parse(given.cert.first()?)?;
+        certificate.validity().not_after.timestamp().try_into().ok()
     }
 
     /// Returns how many handshakes have failed for each reason.
@@ -246,9 +249,9 @@ impl Tls {
 
         loop {
             let verifier = current.borrow_and_update().verifier.clone();
-            // Without a CA bundle the verifier offers no client authentication, and trusts nobody.
-            let is_trusted = verifier.offer_client_auth()
-                && verifier.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok();
+            let is_trusted = verifier.is_some_and(|verifier| {
+                verifier.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok()
+            });
             if !is_trusted {
                 return;
             }
@@ -300,10 +303,7 @@ impl TlsState {
         client_ca: Option<ClientCa<'_>>,
         version_min: TlsVersion,
     ) -> Result<Self, String> {
-        let verifier = match client_ca {
-            Some(client_ca) => client_ca.verifier()?,
-            None => WebPkiClientVerifier::no_client_auth(),
-        };
+        let verifier = client_ca.map(ClientCa::verifier).transpose()?;
         let has_revocation_list = client_ca.is_some_and(|files| files.revocation_lists.is_some());
         let resolver = CertResolver::new(certificates)?;
 
@@ -311,15 +311,22 @@ impl TlsState {
             TlsVersion::V1_2 => &[&version::TLS13, &version::TLS12],
             TlsVersion::V1_3 => &[&version::TLS13],
         };
-        let mut config = ServerConfig::builder_with_provider(provider())
+        let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(versions)
-            .expect("the provider supports these versions")
-            .with_client_cert_verifier(verifier.clone())
-            .with_cert_resolver(Arc::new(resolver.clone()));
+            .expect("the provider supports these versions");
+        let builder = match verifier.clone() {
+            Some(verifier) => builder.with_client_cert_verifier(verifier),
+            None => builder.with_no_client_auth(),
+        };
+        let mut config = builder.with_cert_resolver(Arc::new(resolver.clone()));
 
         // Send no session tickets. A client that closes its connection without having read one
         // makes its kernel send a reset.
         config.send_tls13_tickets = 0;
+
+        // TLS 1.2 resumes sessions without tickets. A resumed session skips the verification of the
+        // client's certificate, which may have expired since.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
 
         let secret = match certificates {
             Certificates::Cluster { secret, .. } => Some(secret.clone()),
@@ -435,47 +442,11 @@ fn provider() -> Arc<CryptoProvider> {
 /// Returns `None` if there are several: programs disagree on which one counts, so the CA may have
 /// checked another one.
 pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    /// The object identifier 2.5.4.3.
-    const COMMON_NAME: &[u8] = &[0x55, 4, 3];
-
-    let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
-    let mut subject = certificate.subject();
-
-    // Each part of the subject is a SET of one or more SEQUENCE { identifier, text }.
-    let mut names = Vec::new();
-    while !subject.is_empty() {
-        let mut set = take_der_value(&mut subject)?;
-        while !set.is_empty() {
-            let mut attribute = take_der_value(&mut set)?;
-            if take_der_value(&mut attribute)? == COMMON_NAME {
-                names.push(take_der_value(&mut attribute)?);
-            }
-        }
-    }
+    let certificate = client_ca::parse(certificate)?;
+    let names: Vec<_> = certificate.subject().iter_common_name().collect();
 
     let [name] = names[..] else { return None };
-    String::from_utf8(name.to_vec()).ok()
-}
-
-/// Removes the first DER value from `bytes`, and returns its content without the tag and length.
-fn take_der_value<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (_tag, rest) = bytes.split_first()?;
-    let (&first, mut rest) = rest.split_first()?;
-
-    // In the long form, the first byte says how many bytes the length has.
-    let mut length = usize::from(first);
-    if first > 0x80 {
-        let (digits, after) = rest.split_at_checked(usize::from(first & 0x7f))?;
-        length = 0;
-        for digit in digits {
-            length = length.checked_mul(256)? | usize::from(*digit);
-        }
-        rest = after;
-    }
-
-    let (content, rest) = rest.split_at_checked(length)?;
-    *bytes = rest;
-    Some(content)
+    String::from_utf8(name.as_slice().to_vec()).ok()
 }
 
 #[cfg(test)]

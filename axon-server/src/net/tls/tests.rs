@@ -162,6 +162,14 @@ async fn an_older_version_is_accepted_only_if_it_is_allowed() {
     }
 }
 
+/// A resumed session would skip the verification of the client's certificate.
+#[test]
+fn sessions_are_never_resumed() {
+    let tls = Tls::new(&cluster(OLD), None, TlsVersion::V1_2).unwrap();
+    let config = tls.current.borrow().config.clone();
+    assert!(!config.session_storage.can_cache() && !config.ticketer.enabled());
+}
+
 /// Clients keep the CA certificate across upgrades, and look it up by its name and key identifier.
 #[test]
 fn a_secret_yields_the_same_authority_in_every_release() {

@@ -1,0 +1,104 @@
+//! The certificates that revocation lists (CRLs) name.
+//!
+//! A certificate is revoked if any list names its issuer and its serial number. As in etcd, nothing
+//! else in a list matters: not its distribution point, its dates or its signature. The operator's
+//! file is trusted like the CA bundle, and a list can only take access away.
+
+use super::unusable;
+use rustls::pki_types::CertificateRevocationListDer;
+use rustls::pki_types::pem::PemObject;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::path::Path;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::num_bigint::BigUint;
+use x509_parser::prelude::FromDer;
+use x509_parser::revocation_list::CertificateRevocationList;
+use x509_parser::x509::X509Name;
+
+/// The object identifier 2.5.29.29, by which an entry of an indirect list names another issuer.
+const CERTIFICATE_ISSUER: &[u8] = &[0x55, 29, 29];
+
+/// The union of the lists in a file.
+#[derive(Debug, Default)]
+pub(super) struct Revocations(BTreeMap<NormalizedName, IssuerRevocations>);
+
+#[derive(Debug, Default)]
+struct IssuerRevocations {
+    /// The issuer's name, for messages.
+    name: String,
+    serials: HashSet<BigUint>,
+}
+
+/// The attributes of a distinguished name, without their order, string types and case. Some tools
+/// encode the name of a CA differently in its lists than in its certificates.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct NormalizedName(BTreeSet<Attribute>);
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Attribute {
+    oid: Vec<u8>,
+    value: Vec<u8>,
+}
+
+impl NormalizedName {
+    fn of(name: &X509Name<'_>) -> Self {
+        let attributes = name.iter_attributes().map(|attribute| Attribute {
+            oid: attribute.attr_type().as_bytes().to_vec(),
+            value: attribute.as_slice().to_ascii_lowercase(),
+        });
+        Self(attributes.collect())
+    }
+}
+
+impl Revocations {
+    /// Reads at least one list, so that an empty file makes no certificate valid again.
+    pub(super) fn read(file: &Path) -> Result<Self, String> {
+        let bytes = std::fs::read(file).map_err(|error| unusable(file, error))?;
+        let mut lists = CertificateRevocationListDer::pem_slice_iter(&bytes)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| unusable(file, error))?;
+        if lists.is_empty() {
+            lists.push(bytes.into());
+        }
+
+        let mut revocations = Self::default();
+        for (index, list) in lists.iter().enumerate() {
+            let invalid = |reason| unusable(file, format!("list {}: {reason}", index + 1));
+            revocations.add(list).map_err(invalid)?;
+        }
+        Ok(revocations)
+    }
+
+    fn add(&mut self, der: &[u8]) -> Result<(), String> {
+        let Ok(([], list)) = CertificateRevocationList::from_der(der) else {
+            return Err("expected an X.509 revocation list in PEM or DER".into());
+        };
+
+        let issuer = self.0.entry(NormalizedName::of(list.issuer())).or_default();
+        issuer.name = list.issuer().to_string();
+        for entry in list.iter_revoked_certificates() {
+            let mut extensions = entry.iter_extensions();
+            if extensions.any(|extension| extension.oid.as_bytes() == CERTIFICATE_ISSUER) {
+                return Err(format!("{:?} has an indirect CRL, which is unsupported", issuer.name));
+            }
+            issuer.serials.insert(entry.serial().clone());
+        }
+        Ok(())
+    }
+
+    /// Reports whether a list names `certificate`.
+    pub(super) fn contains(&self, certificate: &X509Certificate<'_>) -> bool {
+        let issuer = self.0.get(&NormalizedName::of(certificate.issuer()));
+        issuer.is_some_and(|issuer| issuer.serials.contains(&certificate.serial))
+    }
+
+    /// Returns the names of the lists' issuers that no certificate in `bundle` has as its subject
+    /// or its issuer.
+    pub(super) fn unknown_issuers(&self, bundle: &[X509Certificate<'_>]) -> Vec<&str> {
+        let names = bundle.iter().flat_map(|entry| [entry.subject(), entry.issuer()]);
+        let known: BTreeSet<_> = names.map(NormalizedName::of).collect();
+
+        let unknown = self.0.iter().filter(|(name, _)| !known.contains(name));
+        unknown.map(|(_, issuer)| issuer.name.as_str()).collect()
+    }
+}
