@@ -38,7 +38,7 @@ pub use role::Role;
 pub use tokens::{NewToken, Token, TokenDigest};
 
 use crate::error::{Limit, Rejection};
-use crate::types::LogIndex;
+use crate::types::{KeyRange, LogIndex};
 use role::{PermissionSet, covers};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -230,6 +230,13 @@ impl Access {
     pub fn permissions_for(&self, user: &str, needed: &[Permission]) -> Vec<Permission> {
         let needed = PermissionSet::of(needed);
         self.permissions(user).filter(|granted| needed.overlaps(granted)).cloned().collect()
+    }
+
+    /// Returns the ranges of keys that `user` may read, in order and without overlaps.
+    #[must_use]
+    pub fn readable_ranges(&self, user: &str) -> Vec<KeyRange> {
+        let granted: Vec<_> = self.permissions(user).cloned().collect();
+        PermissionSet::of(&granted).into_read_ranges()
     }
 
     fn granted_roles(&self, user: &str) -> impl Iterator<Item = &Role> {

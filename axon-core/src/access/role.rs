@@ -88,6 +88,15 @@ impl PermissionSet {
         candidate.is_some_and(|interval| keys.ends_after(&interval.start))
     }
 
+    /// Returns the ranges that the set allows to read, in order and without overlaps.
+    pub(super) fn into_read_ranges(self) -> Vec<KeyRange> {
+        let ranges = self.read.into_iter().map(|Interval { start, end }| KeyRange {
+            start: Bound::Included(start),
+            end: end.map_or(Bound::Unbounded, Bound::Excluded),
+        });
+        ranges.collect()
+    }
+
     /// Returns the first interval that ends after `key`, among those of the same kind as `like`.
     fn first_ending_after(&self, like: &Permission, key: &[u8]) -> Option<&Interval> {
         let intervals = if matches!(like, Permission::Read(_)) { &self.read } else { &self.write };

@@ -16,6 +16,7 @@ use crate::store::{KeyVersion, PAGE_BYTES_MAX, Page, history_end};
 use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision, key_bytes};
 use bytes::Bytes;
 use std::fmt;
+use std::ops::Bound;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// What [`LocalSnapshot::page`] reads.
@@ -123,10 +124,47 @@ impl LocalSnapshot {
 
         // Any user owns a shared lease while it has no keys.
         let (start, end) = leases::key_rows_after(lease, None);
-        let start = start.as_ref().map(AsRef::as_ref);
-        let end = end.as_ref().map(AsRef::as_ref);
-        let first_key = view.rows(Table::System, start, end)?.next().transpose()?;
+        let first_key = view.rows(Table::System, slice(&start), slice(&end))?.next().transpose()?;
         Ok(first_key.is_none())
+    }
+
+    /// Returns the first `limit` keys of `lease` that lie in `ranges` and follow `after`. The
+    /// ranges must be in order, without overlaps. Leases have no history: this reads the newest
+    /// state of the snapshot.
+    ///
+    /// Keys outside the ranges are not read, so they don't affect how long the call takes.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn leased_keys(
+        &self,
+        lease: LeaseId,
+        ranges: Vec<KeyRange>,
+        after: Option<Bytes>,
+        limit: usize,
+    ) -> Result<Vec<Bytes>, Error> {
+        let view = self.view()?;
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let rest = KeyRange { start, end: Bound::Unbounded };
+
+        let mut keys = Vec::new();
+        for mut range in ranges.into_iter().filter(|range| range.overlaps(&rest)) {
+            if matches!(&rest.start, Bound::Excluded(after) if range.contains(after)) {
+                range.start = rest.start.clone();
+            }
+
+            let (start, end) = leases::key_rows(lease, slice(&range.start), slice(&range.end));
+            let rows = view.rows(Table::System, slice(&start), slice(&end))?;
+            for row in rows.take(limit - keys.len()) {
+                let (row_key, _) = row?;
+                keys.push(leases::leased_key(row_key)?);
+            }
+
+            if keys.len() == limit {
+                break;
+            }
+        }
+        Ok(keys)
     }
 
     /// Returns the last migration, as of the newest state of the snapshot.
@@ -384,6 +422,10 @@ impl View {
     pub fn snapshot_at(&self, at: Revision) -> LocalSnapshot {
         LocalSnapshot { view: self.clone().into(), at, applied_index: self.position().index }
     }
+}
+
+fn slice(bound: &Bound<Bytes>) -> Bound<&[u8]> {
+    bound.as_ref().map(AsRef::as_ref)
 }
 
 #[cfg(test)]

@@ -115,11 +115,27 @@ pub fn rows_after(after: Option<LeaseId>) -> Range<Bytes> {
 /// Returns the bounds of the rows of the keys of `lease` after `after`.
 #[must_use]
 pub fn key_rows_after(lease: LeaseId, after: Option<&[u8]>) -> (Bound<Bytes>, Bound<Bytes>) {
-    let start = match after {
-        Some(key) => Bound::Excluded(prefixed(LEASED_KEY, lease, key)),
-        None => Bound::Included(prefixed(LEASED_KEY, lease, &[])),
+    let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+    key_rows(lease, start, Bound::Unbounded)
+}
+
+/// Returns the bounds of the rows of the keys of `lease` from `start` to `end`.
+#[must_use]
+pub fn key_rows(
+    lease: LeaseId,
+    start: Bound<&[u8]>,
+    end: Bound<&[u8]>,
+) -> (Bound<Bytes>, Bound<Bytes>) {
+    let row_key = |key: &[u8]| prefixed(LEASED_KEY, lease, key);
+    let start = match start {
+        Bound::Unbounded => Bound::Included(row_key(&[])),
+        bound => bound.map(row_key),
     };
-    (start, KeyRange::prefix(prefixed(LEASED_KEY, lease, &[])).end)
+    let end = match end {
+        Bound::Unbounded => KeyRange::prefix(row_key(&[])).end,
+        bound => bound.map(row_key),
+    };
+    (start, end)
 }
 
 /// Returns the lease of a leased key's row.

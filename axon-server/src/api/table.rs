@@ -125,7 +125,7 @@ fn data_routes() -> Vec<Route> {
 
         leases::list: ReadAll, Read;
         leases::grant: User, Write;
-        leases::lease: Keys, Read;
+        leases::lease: User, Read;
         leases::keep_alive: Keys, Write;
         leases::revoke: Keys, Write;
         lock::get: Keys, Read;

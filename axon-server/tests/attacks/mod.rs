@@ -11,6 +11,7 @@ mod records;
 mod sizes;
 mod table;
 mod tenants;
+mod unreadable;
 mod unsure;
 
 use crate::access::private;

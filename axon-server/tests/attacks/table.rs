@@ -17,14 +17,14 @@ const CLIENTS: [&str; 7] =
 
 /// A line of `fixtures/permissions.txt`.
 #[derive(Debug)]
-struct PermissionRow {
+pub(super) struct PermissionRow {
     allowed: &'static str,
-    route: &'static Route,
-    target: &'static str,
-    body: String,
+    pub(super) route: &'static Route,
+    pub(super) target: &'static str,
+    pub(super) body: String,
 }
 
-fn lines() -> Vec<PermissionRow> {
+pub(super) fn lines() -> Vec<PermissionRow> {
     let text = include_str!("../fixtures/permissions.txt");
     let lines = text.lines().filter(|line| !line.starts_with('#')).map(|line| {
         let (allowed, request) = line.split_once("| ").unwrap();
@@ -32,14 +32,19 @@ fn lines() -> Vec<PermissionRow> {
         let (method, target) = (words.next().unwrap(), words.next().unwrap());
         let mut routes = routes_at(target.split('?').next().unwrap()).iter();
         let route = routes.find(|route| route.method == method).expect(line);
-        let parts = words.next().unwrap_or_default().split(['<', '>']).enumerate();
-        let encode = |(at, text): (usize, &str)| match at % 2 {
-            0 => text.to_owned(),
-            _ => json!(STANDARD.encode(text)).to_string(),
-        };
-        PermissionRow { allowed, route, target, body: parts.map(encode).collect() }
+        let body = with_base64(words.next().unwrap_or_default());
+        PermissionRow { allowed, route, target, body }
     });
     lines.collect()
+}
+
+/// Replaces each `<text>` in `body` by a JSON string with that text in base64.
+pub(super) fn with_base64(body: &str) -> String {
+    let encode = |(at, text): (usize, &str)| match at % 2 {
+        0 => text.to_owned(),
+        _ => json!(STANDARD.encode(text)).to_string(),
+    };
+    body.split(['<', '>']).enumerate().map(encode).collect()
 }
 
 impl PermissionRow {

@@ -10,7 +10,7 @@ use super::{Answer, Request, json, path_parameter, receive_json, with_revision};
 use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{kv, lease};
-use axon_core::LeaseId;
+use axon_core::{KeyRange, LeaseId};
 use axum::http::StatusCode;
 use futures_util::future::try_join_all;
 use std::sync::Arc;
@@ -90,6 +90,8 @@ pub(crate) async fn list(call: Arc<Call>, request: Request) -> Answer {
 }
 
 /// Returns a lease with its remaining TTL and its keys.
+///
+/// Keys that the caller may not read are left out.
 #[utoipa::path(
     get, path = "/v1/leases/{id}", tag = "coordination", operation_id = "get_lease",
     params(
@@ -105,13 +107,20 @@ pub(crate) async fn lease(call: Arc<Call>, request: Request) -> Answer {
     params.finish()?;
 
     call.reserve_page().await?;
-    let leases = call.store.leases();
-    let status = leases.get(id).await?;
+    let status = call.store.leases().get(id).await?;
+    call.read_barrier().await?;
+    let snapshot = call.local_snapshot().await?;
+
+    // Refusing a page with an unreadable key would reveal whether one follows `after`, and a binary
+    // search would then find its name. The permissions are at least as new as the snapshot.
+    let readable = match call.user() {
+        Some(user) => call.cluster.access()?.readable_ranges(user),
+        None => vec![KeyRange::all()],
+    };
 
     // One key more than is shown tells whether the lease has further keys.
-    let keys = leases.keys(id, after.as_deref(), KEYS_MAX + 1).await?;
-
-    call.authorize_read_each(&keys).await?;
+    let read = move || snapshot.leased_keys(id, readable, after, KEYS_MAX + 1);
+    let keys = call.cluster.scan(read).await?;
     Ok(json(&lease::Lease::new(&status, &keys, KEYS_MAX)))
 }
 
