@@ -136,8 +136,10 @@ async fn every_error_is_a_problem_document() {
 #[tokio::test]
 async fn rejects_deeply_nested_and_oversized_bodies() {
     let server = Server::start().await;
-    let nested = format!(r#"{{"x":{}"#, "[".repeat(100_000));
-    server.call("PUT", "/kv/a", &nested).await.assert_problem(400, "bad_request");
+    for (depth, status, code) in [(20_000, 400, "bad_request"), (100_000, 413, "too_large")] {
+        let nested = format!(r#"{{"x":{}"#, "[".repeat(depth));
+        server.call("PUT", "/kv/a", &nested).await.assert_problem(status, code);
+    }
 
     let mut client = server.connect().await;
     client

@@ -19,12 +19,23 @@ pub(crate) struct ReceivedBody {
     bytes: Bytes,
     /// Whether `bytes` is a window into the connection's read buffer.
     is_borrowed: bool,
-    _permit: Permit,
+    permit: Permit,
 }
 
 impl ReceivedBody {
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
+    }
+
+    /// Also charges the `bytes` by which the body grows when it is decoded.
+    pub(crate) fn charge_growth(&mut self, bytes: usize) -> Result<(), Problem> {
+        let total = self.permit.amount() + bytes;
+        charge(&mut self.permit, total)
+    }
+
+    /// Frees the body, and returns its permit to cover what was decoded from it.
+    pub(crate) fn into_permit(self) -> Permit {
+        self.permit
     }
 
     /// Returns `part`, which must be a slice of this body, for long-term use.
@@ -108,7 +119,7 @@ pub(crate) async fn receive(
 
     let is_borrowed = buffer.is_empty();
     let bytes = if is_borrowed { first } else { Bytes::from(buffer) };
-    Ok(ReceivedBody { bytes, is_borrowed, _permit: permit })
+    Ok(ReceivedBody { bytes, is_borrowed, permit })
 }
 
 #[cfg(test)]

@@ -5,6 +5,10 @@
 //!
 //! * The head and the body are charged as they arrive. Beyond the client's share, the request is
 //!   refused.
+//! * A handler gets its body only as [a value](Call::receive_value) or through
+//!   [a parser](Call::receive_json). JSON is charged for its parsed size before it is parsed, and
+//!   either stays charged until the request ends. `api/etcd/requests.rs` does the same for etcd's
+//!   messages.
 //! * A handler [reserves](Call::reserve) memory before it builds a large response, and waits for
 //!   it if necessary. It gives up its earlier reservation first, so two requests cannot wait for
 //!   each other.
@@ -18,6 +22,7 @@ use super::{Call, Class, Route, RouteAccess};
 use crate::net::receive::{self, ReceivedBody, in_time};
 use crate::net::{Budget, BudgetAccount, ClientId, Permit, RequestBody};
 use crate::wire::problem::Problem;
+use crate::wire::shape::{JsonShape, VALUES_MAX};
 use axon_core::limits::PAGE_BYTES_MAX;
 use axon_core::serve::{Reservation, WatchBudget};
 use axon_core::{Error, Txn};
@@ -29,6 +34,10 @@ use tokio::time::timeout;
 
 /// The memory that a running request takes besides its head and its body.
 const REQUEST_BYTES: usize = 16 << 10;
+/// The memory that a JSON object or array takes once it is parsed, besides its strings.
+const CONTAINER_BYTES: usize = 128;
+/// The same for each further field or item in it.
+const ITEM_BYTES: usize = 48;
 /// The largest body of an unauthenticated client: a password, or a request to join.
 const UNAUTHENTICATED_BODY_BYTES_MAX: usize = 8 << 10;
 /// How long the body of an unauthenticated client may take to arrive.
@@ -122,12 +131,50 @@ impl Call {
         }
     }
 
-    /// Reads `body`, which may have up to `limit` bytes.
-    pub(crate) async fn receive(
+    /// Reads a `body` of up to `limit` bytes that is stored as it is.
+    pub(crate) async fn receive_value(
         &self,
         body: RequestBody,
         limit: usize,
-    ) -> Result<ReceivedBody, Problem> {
+    ) -> Result<Bytes, Problem> {
+        let received = self.receive(body, limit).await?;
+
+        // `keep` copies the body if sharing it would keep the connection's read buffer alive.
+        let value = received.keep(received.bytes());
+        self.state().body = Some(received.into_permit());
+        Ok(value)
+    }
+
+    /// Reads a `body` of up to `limit` bytes of JSON, and returns what `parse` makes of it.
+    pub(crate) fn receive_json<T>(
+        &self,
+        body: RequestBody,
+        limit: usize,
+        parse: impl FnOnce(&ReceivedBody) -> Result<T, Problem>,
+    ) -> impl Future<Output = Result<T, Problem>> {
+        self.receive_json_within(body, limit, VALUES_MAX, parse)
+    }
+
+    /// Like [`receive_json`](Self::receive_json), for a route that accepts `values_max` values.
+    pub(crate) async fn receive_json_within<T>(
+        &self,
+        body: RequestBody,
+        limit: usize,
+        values_max: usize,
+        parse: impl FnOnce(&ReceivedBody) -> Result<T, Problem>,
+    ) -> Result<T, Problem> {
+        let mut received = self.receive(body, limit).await?;
+
+        // The parsed strings are no longer than the body, which they replace.
+        let JsonShape { containers, commas } = JsonShape::measure(received.bytes(), values_max)?;
+        received.charge_growth(containers * CONTAINER_BYTES + commas * ITEM_BYTES)?;
+
+        let parsed = parse(&received)?;
+        self.state().body = Some(received.into_permit());
+        Ok(parsed)
+    }
+
+    async fn receive(&self, body: RequestBody, limit: usize) -> Result<ReceivedBody, Problem> {
         let receiving = receive::receive(body, self.body_limit(limit), self.body_permit());
         let received = self.await_body(receiving).await??;
         self.count_received(received.bytes().len());

@@ -56,6 +56,8 @@ pub(super) struct CallOrigin {
 pub(super) struct CallState {
     /// The memory of the request itself, without its body.
     pub(super) head: Option<Permit>,
+    /// The memory of what was decoded from the body.
+    pub(super) body: Option<Permit>,
     /// The memory that is reserved for the response.
     pub(super) reserved: Option<Permit>,
     /// Set once the response is a [download](Call::start_download).

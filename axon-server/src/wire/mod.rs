@@ -24,6 +24,7 @@ pub mod lease;
 pub mod migration;
 pub mod problem;
 pub mod settings;
+pub(crate) mod shape;
 pub mod simple;
 pub mod usage;
 
@@ -42,7 +43,6 @@ pub use join::{
 pub use simple::{Pair, PutRequest, Success};
 
 use bytes::Bytes;
-use problem::{Code, Problem};
 use serde::{Deserialize, Serialize};
 
 /// The version that this server reports.
@@ -74,37 +74,6 @@ pub(crate) fn parse_object<'a, T: Deserialize<'a>>(
     expected: &str,
 ) -> Result<T, String> {
     json::parse_object(body).map_err(|error| format!("the body must be {expected}: {error}"))
-}
-
-/// Estimates the number of values in a JSON document, without parsing it. Once parsed, a small
-/// value takes a hundred times its size.
-pub(crate) fn count_values(document: &[u8]) -> usize {
-    let mut values = 0;
-    let mut is_in_string = false;
-
-    let mut bytes = document.iter();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            // Skip the escaped byte, which may be a quote.
-            b'\\' => _ = bytes.next(),
-            b'"' => is_in_string = !is_in_string,
-            b',' | b'[' | b'{' if !is_in_string => values += 1,
-            _ => {}
-        }
-    }
-    values
-}
-
-/// Rejects a JSON document with more values than any request has.
-pub(crate) fn check_complexity(document: &[u8]) -> Result<(), Problem> {
-    const VALUES_MAX: usize = 20_000;
-    if count_values(document) <= VALUES_MAX {
-        return Ok(());
-    }
-
-    let error = format!("more than {VALUES_MAX} JSON values in a request");
-    let problem = Problem::new(Code::TooLarge, error);
-    Err(problem.detail("what", "json_values").detail("limit", VALUES_MAX))
 }
 
 #[cfg(test)]

@@ -50,7 +50,8 @@ attacks!(
     unread_history,
     unread_requests,
     nested_ranges,
-    empty_operations
+    empty_operations,
+    unfinished_transactions
 );
 
 /// An HTTP/2 connection that never reads more than `window` bytes of a response.
@@ -229,6 +230,21 @@ async fn empty_operations(cluster: &SecuredCluster) {
     cluster
         .call("reader", "POST", "/v3/kv/txn", &format!("[{}0]", r#"{"":0},"#.repeat(440_000)))
         .await;
+}
+
+/// Sends transactions of 2 KB that take 400 KB once they are decoded, and never ends the requests.
+async fn unfinished_transactions(cluster: &SecuredCluster) -> Vec<Exchange> {
+    let txn = field(2, &[]).repeat(1_024);
+    let reader = Http2::of(cluster, "reader", 1 << 10).await;
+
+    let mut held = Vec::new();
+    for _ in 0..20 {
+        for _ in 0..50 {
+            held.extend(reader.send("POST", "/etcdserverpb.KV/Txn", Some(&txn)).await);
+        }
+        reader.settle().await;
+    }
+    held
 }
 
 /// Sends wrong passwords for `other` for ever: 17 at once, each from a new address.

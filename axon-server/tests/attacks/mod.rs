@@ -4,6 +4,7 @@ mod budgets;
 mod certificates;
 mod crowds;
 mod dashboard;
+mod decoding;
 mod leaks;
 mod neighbours;
 mod proxies;

@@ -82,6 +82,8 @@ async fn malformed_calls_get_the_errors_of_grpc() {
             .await;
     assert_eq!((status.as_str(), answer[0]), ("0", 0));
     let huge = [&[0][..], &(3_u32 << 20).to_be_bytes()].concat();
+    // A watch with 2,048 filters of one byte each.
+    let filters = [&[0x0a, 0x83, 16, 0x2a, 0x80, 16][..], &[0; 2_048]].concat();
     for (method, body, code, text) in [
         (
             "etcdserverpb.KV/Nothing",
@@ -114,6 +116,8 @@ async fn malformed_calls_get_the_errors_of_grpc() {
             "13",
             "grpc: error unmarshalling request",
         ),
+        ("etcdserverpb.KV/Txn", framed(&[0x12, 0].repeat(1_025)), "3", "too many operations"),
+        ("etcdserverpb.Watch/Watch", framed(&filters), "3", "too many operations"),
     ] {
         let answer = client.send_request(request(method, Full::new(body))).await.unwrap();
         let (_, found, message) = outcome(answer).await;

@@ -16,6 +16,7 @@ pub(super) mod stream;
 pub use events::{accepts_lines, as_lines};
 
 use crate::net::RequestBody;
+use crate::net::receive::ReceivedBody;
 use crate::service::{Call, Question};
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
@@ -59,7 +60,9 @@ pub(super) async fn call_monitor<T>(
         head.extensions.insert(EncodedId(id.to_owned()));
     }
 
-    let body = Body::from(call.receive(body, BODY_BYTES_MAX).await?.bytes().to_vec());
+    // The handler parses the body, but it is charged for its values here.
+    let copy = |body: &ReceivedBody| Ok(Body::from(body.bytes().to_vec()));
+    let body = call.receive_json(body, BODY_BYTES_MAX, copy).await?;
     let request = Request::from_parts(head, body);
     if !call.route.waits {
         call.reserve_page().await?;
@@ -91,9 +94,14 @@ pub(super) async fn report(call: Arc<Call>, request: Request<RequestBody>) -> An
 
     let name = call.route.parameters(request.uri().path()).next().unwrap_or_default();
     let name = key::text(name)?.into_owned();
-    let received = call.receive(request.into_body(), QUERY_BYTES_MAX).await?;
-    let query = serde_json::from_slice(received.bytes())
-        .map_err(|error| Problem::bad_request(error.to_string()))?;
+
+    let values_max = usize::MAX;
+    let parse = |body: &ReceivedBody| {
+        serde_json::from_slice(body.bytes())
+            .map_err(|error| Problem::bad_request(error.to_string()))
+    };
+    let body = request.into_body();
+    let query = call.receive_json_within(body, QUERY_BYTES_MAX, values_max, parse).await?;
 
     Ok(call.ask_member(Some(&name), Question::Report(query)).await?.into_response())
 }

@@ -12,10 +12,9 @@ use super::messages::{
 };
 use super::proto::Record;
 use super::status::GrpcStatus;
-use super::txn::{self, ENTRIES_MAX};
+use super::txn;
 use axon_core::KeyRange;
 use axon_core::access::Permission::{self, Read, Write};
-use prost::Message;
 
 /// A request message, with what is checked before its handler runs.
 pub(crate) trait Needs: Record {
@@ -25,11 +24,6 @@ pub(crate) trait Needs: Record {
     /// Checks that it is valid. As in etcd, an invalid request is reported as such even if the
     /// caller also lacks a permission.
     fn validate(&self) -> Result<(), GrpcStatus> {
-        Ok(())
-    }
-
-    /// Rejects an encoded message that would take too much memory once it is decoded.
-    fn check_encoded(_message: &[u8]) -> Result<(), GrpcStatus> {
         Ok(())
     }
 }
@@ -102,46 +96,6 @@ impl Needs for TxnRequest {
             needed.extend(request_txn.iter().flat_map(Needs::needed));
         }
         needed
-    }
-
-    fn check_encoded(message: &[u8]) -> Result<(), GrpcStatus> {
-        // An entry has at least two bytes, so a short message cannot have too many.
-        if message.len() <= 2 * ENTRIES_MAX {
-            return Ok(());
-        }
-
-        let outline = Outline::decode(message).map_err(GrpcStatus::malformed)?;
-        if outline.entries() > ENTRIES_MAX {
-            return Err(GrpcStatus::TOO_MANY_OPERATIONS);
-        }
-        Ok(())
-    }
-}
-
-/// A [`TxnRequest`] without the contents of its entries. Decoded in full, each would take 400
-/// bytes even if it is empty.
-#[derive(Message)]
-struct Outline {
-    #[prost(message, repeated, tag = 1)]
-    compare: Vec<()>,
-    #[prost(message, repeated, tag = 2)]
-    success: Vec<OpOutline>,
-    #[prost(message, repeated, tag = 3)]
-    failure: Vec<OpOutline>,
-}
-
-#[derive(Message)]
-struct OpOutline {
-    #[prost(message, optional, boxed, tag = 4)]
-    txn: Option<Box<Outline>>,
-}
-
-impl Outline {
-    /// Counts the compares and operations at all levels.
-    fn entries(&self) -> usize {
-        let ops = self.success.iter().chain(&self.failure);
-        let nested: usize = ops.filter_map(|op| op.txn.as_deref()).map(Self::entries).sum();
-        self.compare.len() + self.success.len() + self.failure.len() + nested
     }
 }
 

@@ -12,6 +12,7 @@
 
 #![allow(missing_docs, reason = "they mean what they mean in etcd")]
 
+use super::items::{CountItems, ItemCount, count_in_fields};
 use super::proto::{self, enums, message, messages};
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -3,7 +3,8 @@
 //!
 //! A file for each service translates messages into calls of core. The other files are shared:
 //!
-//! * [`messages`] declares the messages, and [`proto`] derives their encodings.
+//! * [`messages`] declares the messages, and [`proto`] derives their encodings. [`items`]
+//!   measures a message before it is decoded.
 //! * [`rpc`] runs a call in either protocol. It reads with [`requests`], authorizes with
 //!   [`access`], and writes with [`format`](mod@format) and [`status`].
 //! * [`convert`] translates between messages and core's types.
@@ -18,6 +19,7 @@ pub(crate) mod convert;
 pub(super) mod election;
 mod format;
 pub(super) mod health;
+mod items;
 pub(super) mod kv;
 pub(super) mod lease;
 mod listing;

@@ -6,15 +6,19 @@
 //! wrapped into lines.
 //! Unknown fields are ignored.
 
+use super::items::CountItems;
 use crate::wire::json::{Abridging, abridged, describe};
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 /// A message with both encodings.
-pub(crate) trait Record: prost::Message + Serialize + DeserializeOwned + Default {}
+pub(crate) trait Record:
+    prost::Message + CountItems + Serialize + DeserializeOwned + Default
+{
+}
 
-impl<T: prost::Message + Serialize + DeserializeOwned + Default> Record for T {}
+impl<T: prost::Message + CountItems + Serialize + DeserializeOwned + Default> Record for T {}
 
 /// Declares messages: the tag, the name and the type of each field, and its name in JSON if that
 /// differs.
@@ -28,26 +32,34 @@ macro_rules! messages {
 ///
 /// The last rule takes the tag and the name of the next field. An `@type` rule chooses the
 /// attributes for its type, and `@add` appends the field. When no field is left, the first rule
-/// declares the struct.
+/// declares the struct, and how the items of its lists are counted.
 ///
 /// The `@type` rules pass on the head of the struct (`$h`), the finished fields (`$d`), the tag and
 /// the names of this field (`$f`), and the remaining fields (`$r`). They add the Rust type, the
 /// `[attributes for prost]`, and the `[module for serde's with]`, which may be empty.
 macro_rules! message {
-    ([$(#[$doc:meta])* $name:ident] [$($done:tt)*]) => {
+    ([$(#[$doc:meta])* $name:ident] [$({$tag:tt $field:ident $type:ty, $($attribute:tt)*})*]) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, prost::Message, Serialize, Deserialize)]
         #[serde(default)]
         #[allow(clippy::struct_field_names, reason = "etcd's names")]
-        pub struct $name { $($done)* }
+        pub struct $name { $($($attribute)* pub $field: $type,)* }
+
+        impl CountItems for $name {
+            fn count_items(encoded: &[u8], depth: usize) -> ItemCount {
+                count_in_fields(encoded, depth, &[$(($tag, <$type>::count_items)),*])
+            }
+        }
     };
     (@add $head:tt [$($done:tt)*] [$tag:tt $field:ident $($json:tt)?] $type:ty,
         [$($prost:tt)*] [$($with:tt)?] $($rest:tt)*) => {
         message!($head [
             $($done)*
-            #[prost($($prost)*, tag = $tag)]
-            #[serde(skip_serializing_if = "proto::is_default" $(, with = $with)? $(, rename(serialize = $json))?)]
-            pub $field: $type,
+            {
+                $tag $field $type,
+                #[prost($($prost)*, tag = $tag)]
+                #[serde(skip_serializing_if = "proto::is_default" $(, with = $with)? $(, rename(serialize = $json))?)]
+            }
         ] $($rest)*);
     };
     (@type $h:tt $d:tt $f:tt bool, $($r:tt)*) => { message!(@add $h $d $f bool, [bool] [] $($r)*); };
@@ -251,7 +263,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::api::etcd::messages::{
-        Empty, KeyValue, RangeRequest, RangeResponse, RequestOp, SortOrder, TxnRequest,
+        Compare, Empty, KeyValue, RangeRequest, RangeResponse, RequestOp, SortOrder, TxnRequest,
         WatchRequest,
     };
     use prost::Message;
@@ -301,6 +313,21 @@ mod tests {
     }
 
     #[test]
+    fn the_items_of_all_lists_are_counted() {
+        let inner = TxnRequest { compare: vec![Compare::default(); 2], ..TxnRequest::default() };
+        let op = RequestOp { request_txn: Some(inner), ..RequestOp::default() };
+        let txn = TxnRequest { failure: vec![op; 3], ..TxnRequest::default() };
+        assert_eq!(TxnRequest::count_items(&txn.encode_to_vec(), 0), Ok(9));
+
+        // Two packed filters and an unpacked one. The fields of a repeated message are merged.
+        let watch = [0x0a, 4, 0x2a, 2, 0, 1, 0x0a, 2, 0x28, 1];
+        assert_eq!(WatchRequest::count_items(&watch, 0), Ok(3));
+
+        // The nested transaction reaches beyond the end of its operation.
+        assert!(TxnRequest::count_items(&[0x12, 2, 0x22, 2, 0x12, 0], 0).is_err());
+    }
+
+    #[test]
     fn rejects_malformed_json_and_endless_nesting() {
         for (text, reason) in [
             (json!([]), "expected an object"),
@@ -318,5 +345,6 @@ mod tests {
             nested = TxnRequest { success: vec![inner], ..TxnRequest::default() };
         }
         assert!(TxnRequest::decode(&nested.encode_to_vec()[..]).is_err());
+        assert!(TxnRequest::count_items(&nested.encode_to_vec(), 0).is_err());
     }
 }

@@ -1,12 +1,17 @@
-//! Reads the messages of a request. Every byte is charged as it arrives.
+//! Reads the messages of a request.
+//!
+//! Every byte is charged as it arrives. Before a message is decoded, it is also charged for the
+//! memory that it will take, until the handler asks for the next message or drops the request.
 
 use super::access::Needs;
 use super::format::{Format, PREFIX_BYTES};
+use super::items::ITEM_BYTES;
 use super::proto::{Record, from_json};
 use super::status::{GrpcCode, GrpcStatus};
+use super::txn::ENTRIES_MAX;
 use crate::net::{Permit, RequestBody, receive};
 use crate::service::Call;
-use crate::wire;
+use crate::wire::shape::{JsonShape, VALUES_MAX};
 use axum::http::Request;
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::bufread::GzDecoder;
@@ -23,6 +28,11 @@ const OVERHEAD_BYTES: usize = 512 << 10;
 const MESSAGE_BYTES: usize = 2 << 20;
 /// A buffer that has held a larger message is freed.
 const BUFFER_BYTES: usize = 16 << 10;
+/// The memory of a JSON object or array: first as a node of a tree, and then as a part of the
+/// message. An operation of a transaction has two objects.
+const JSON_CONTAINER_BYTES: usize = ITEM_BYTES / 2;
+/// The same for each further field or item in it.
+const JSON_ITEM_BYTES: usize = 128;
 
 /// The messages of a request.
 pub(crate) struct Requests {
@@ -48,13 +58,14 @@ impl Requests {
     pub(super) async fn next<Q: Needs>(&mut self) -> Result<Option<Q>, GrpcStatus> {
         loop {
             if let Some(message) = self.take_message()? {
-                Q::check_encoded(&message)?;
-                // Copies the fields: a small value must not keep the whole buffer.
-                return Q::decode(&message[..]).map(Some).map_err(GrpcStatus::malformed);
+                return self.decode(&message).map(Some);
             }
 
-            // Shrink the permit to the buffer: the caller is done with the previous message.
-            receive::charge(&mut self.permit, self.buffer.len())?;
+            // Shrink the permit to the buffer: the caller is done with the previous message. But a
+            // body in JSON keeps all its memory until its last message is taken.
+            if self.format == Format::Grpc || self.buffer.is_empty() {
+                receive::charge(&mut self.permit, self.buffer.len())?;
+            }
             match self.body.frame().await {
                 Some(frame) => self.add(frame)?,
                 None if self.buffer.is_empty() => return Ok(None),
@@ -110,6 +121,26 @@ impl Requests {
         Ok(())
     }
 
+    /// Charges a message that was taken from the buffer, and takes `bytes` once it is decoded.
+    fn charge_decoded(&mut self, bytes: usize) -> Result<(), GrpcStatus> {
+        let total = self.permit.amount().max(self.buffer.len() + bytes);
+        Ok(receive::charge(&mut self.permit, total)?)
+    }
+
+    /// Charges a gRPC message, and decodes it.
+    fn decode<Q: Record>(&mut self, message: &[u8]) -> Result<Q, GrpcStatus> {
+        // No valid request has longer lists than a transaction.
+        let depth = 0;
+        let items = Q::count_items(message, depth).map_err(GrpcStatus::malformed)?;
+        if items > ENTRIES_MAX {
+            return Err(GrpcStatus::TOO_MANY_OPERATIONS);
+        }
+        self.charge_decoded(message.len() + items * ITEM_BYTES)?;
+
+        // Copies the fields: a small value must not keep the whole buffer.
+        Q::decode(message).map_err(GrpcStatus::malformed)
+    }
+
     /// Returns the size of the largest message in protocol buffers.
     fn message_limit(&self) -> usize {
         MESSAGE_BYTES.max(self.call.cluster.highest_limits().value_bytes_max + OVERHEAD_BYTES)
@@ -159,20 +190,7 @@ impl Requests {
             self.buffer = self.buffer[..].into();
         }
 
-        if is_compressed { self.decompress(&message, limit).map(Some) } else { Ok(Some(message)) }
-    }
-
-    /// Decompresses a message that may have up to `limit` bytes afterwards, and charges it.
-    fn decompress(&mut self, compressed: &[u8], limit: usize) -> Result<Bytes, GrpcStatus> {
-        let mut message = Vec::new();
-        let read = GzDecoder::new(compressed).take(limit as u64 + 1).read_to_end(&mut message);
-        read.map_err(GrpcStatus::malformed)?;
-        if message.len() > limit {
-            return Err(too_large(message.len(), limit));
-        }
-
-        receive::charge(&mut self.permit, self.buffer.len() + message.len())?;
-        Ok(message.into())
+        if is_compressed { decompress(&message, limit).map(Some) } else { Ok(Some(message)) }
     }
 
     /// Takes the next message of a body that has ended. In gRPC, whatever is left in the buffer
@@ -195,9 +213,23 @@ impl Requests {
             self.buffer = BytesMut::new();
         }
 
-        wire::check_complexity(&text)?;
+        let JsonShape { containers, commas } = JsonShape::measure(&text, VALUES_MAX)?;
+        let growth = containers * JSON_CONTAINER_BYTES + commas * JSON_ITEM_BYTES;
+        self.charge_decoded(text.len() + growth)?;
+
         from_json(&text).map_err(|error| GrpcStatus::new(GrpcCode::InvalidArgument, error))
     }
+}
+
+/// Decompresses a message that may have up to `limit` bytes afterwards.
+fn decompress(compressed: &[u8], limit: usize) -> Result<Bytes, GrpcStatus> {
+    let mut message = Vec::new();
+    let read = GzDecoder::new(compressed).take(limit as u64 + 1).read_to_end(&mut message);
+    read.map_err(GrpcStatus::malformed)?;
+    if message.len() > limit {
+        return Err(too_large(message.len(), limit));
+    }
+    Ok(message.into())
 }
 
 fn too_large(bytes: usize, limit: usize) -> GrpcStatus {

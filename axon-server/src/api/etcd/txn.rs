@@ -19,7 +19,7 @@ use super::messages::{
 };
 use super::reply::{GrpcReply, Lister, MessageField};
 use super::status::{GrpcCode, GrpcStatus, mismatched};
-use crate::net::{Permit, receive};
+use crate::net::Permit;
 use crate::service::Call;
 use axon_core::limits::PAGE_BYTES_MAX;
 use axon_core::serve::LocalSnapshot;
@@ -32,8 +32,6 @@ use std::vec;
 const OPERATIONS_MAX: usize = 128;
 /// The most compares and operations of a transaction, with those of the transactions in it.
 pub(super) const ENTRIES_MAX: usize = 1024;
-/// The memory of a compare or an operation, in all its forms.
-const ENTRY_BYTES: usize = 1 << 10;
 
 /// The results of core's operations that are not answered yet.
 type Results = vec::IntoIter<OpResult>;
@@ -72,9 +70,6 @@ struct AppliedTxn<'a> {
 async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<AppliedTxn<'a>, GrpcStatus> {
     let (txn, plan) = plan(request)?;
     call.cluster.check_bound_len(plan.bound_bytes)?;
-
-    let mut memory = call.body_permit();
-    receive::charge(&mut memory, plan.entries * ENTRY_BYTES)?;
 
     // Large values and the page for ranges are reserved together, because a request must not wait
     // for memory while it holds some.
@@ -117,13 +112,13 @@ async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<AppliedTxn<'
         changed: Vec::new(),
         changes_left: changes,
         full_header: None,
-        memory,
+        memory: call.body_permit(),
     };
 
     // Without large values, the page is reserved only now, so that it is not held while the
     // transaction is replicated. During this wait, the values count as a part of the request.
     if plan.reads_ranges && reservation.is_none() {
-        responder.memory.force(responder.memory.amount() + value_bytes);
+        responder.memory.force(value_bytes);
         call.reserve_page().await.map_err(|problem| responder.failed(problem.into()))?;
     }
     Ok(AppliedTxn { responder, succeeded: done.succeeded, results: done.results.into_iter() })
@@ -362,7 +357,7 @@ struct Responder<'a> {
     changes_left: usize,
     /// The header of an operation that was requested by itself, and not in a transaction.
     full_header: Option<ResponseHeader>,
-    /// The memory of the request.
+    /// The memory of the values that were read, unless it is reserved with the response.
     memory: Permit,
 }
 

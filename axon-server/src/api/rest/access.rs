@@ -6,7 +6,7 @@
 use super::conditions;
 use super::openapi::responses::{PRECONDITION, QUORUM, REPLICA, WRITE, problems};
 use super::params::Params;
-use super::{Answer, Request, json, path_parameter, receive_json, require_json};
+use super::{Answer, Request, json, path_parameter, receive_json};
 use crate::service::Call;
 use crate::wire::access::{
     ClusterIdentity, LoginRequest, Me, NewToken, PasswordRequest, PermissionDocument, RoleRequest,
@@ -118,22 +118,22 @@ pub(crate) async fn roles(call: Arc<Call>, _: Request) -> Answer {
 pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
     let precondition = conditions::precondition(request.headers())?;
-    require_json(request.headers())?;
 
-    let received = call.receive(request.into_body(), BODY_BYTES_MAX).await?;
+    let permissions = receive_json(&call, request, BODY_BYTES_MAX, parse_permissions).await?;
+    apply_with(&call, precondition, Edit::SetRole { name, permissions }).await
+}
+
+/// Returns the permissions in the body of a role.
+fn parse_permissions(body: &[u8]) -> Result<Vec<Permission>, String> {
     let expected = r#"{"permissions":[{"allow":"read","prefix":"..."}]}"#;
-    let request: RoleRequest<'_> =
-        wire::parse_object(received.bytes(), expected).map_err(Problem::bad_request)?;
+    let request: RoleRequest<'_> = wire::parse_object(body, expected)?;
 
     let mut permissions = Vec::new();
     for (at, document) in request.permissions.into_iter().enumerate() {
-        let permission = document.permission().map_err(|reason| {
-            Problem::bad_request(format!("the permission {at} is malformed: {reason}"))
-        })?;
-        permissions.push(permission);
+        let malformed = |reason| format!("the permission {at} is malformed: {reason}");
+        permissions.push(document.permission().map_err(malformed)?);
     }
-
-    apply_with(&call, precondition, Edit::SetRole { name, permissions }).await
+    Ok(permissions)
 }
 
 /// Removes a role and revokes it from all users.

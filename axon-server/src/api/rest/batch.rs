@@ -12,13 +12,14 @@
 
 use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
 use super::{Answer, NDJSON, Request, SMALL_VALUE_BYTES_MAX, conditions, json, txn, typed};
-use crate::net::{ClientId, Permit, receive};
+use crate::net::receive::{self, ReceivedBody};
+use crate::net::{ClientId, Permit};
 use crate::service::{BatchedCall, Call, Class};
+use crate::wire;
 use crate::wire::batch::{self, BatchAction, CALLS_MAX, NewSession, Reply};
 use crate::wire::kv::Envelope;
 use crate::wire::problem::Problem;
 use crate::wire::text::Text;
-use crate::wire::{self, count_values};
 use axon_core::access::Permission;
 use axon_core::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_BYTES_MAX};
 use axon_core::serve::{
@@ -43,12 +44,8 @@ use tokio::sync::mpsc;
 
 /// The longest timeout that a call can ask for.
 const TIMEOUT_MAX: Duration = Duration::from_mins(1);
-/// The memory of a running call, including a [short](SHORT_LINE_BYTES) line and a result of up to
-/// this size.
+/// The memory of a running call besides its arguments, including a result of up to this size.
 const CALL_BYTES: usize = 8 << 10;
-const SHORT_LINE_BYTES: usize = 1 << 10;
-/// The memory of each JSON value of a longer line, once it is parsed.
-const VALUE_BYTES: usize = 100;
 /// How many bytes of small values a batch reads without a reservation of memory.
 const UNRESERVED_BYTES_MAX: usize = 1 << 20;
 
@@ -104,18 +101,19 @@ pub(crate) async fn batch(call: Arc<Call>, request: Request) -> Answer {
     let error = "batches do not support `Idempotency-Key`: set `idempotency` on each write instead";
     conditions::reject_idempotency_key(request.headers(), error)?;
 
-    let received = call.receive(request.into_body(), txn::body_limit(&call)).await?;
-    let lines = split_lines(received.bytes())?;
+    // A commit can have hundreds of thousands of values, so only the budget limits them.
+    let values_max = usize::MAX;
     let mut memory = call.body_permit();
-    receive::charge(&mut memory, lines.iter().copied().map(call_bytes).sum())?;
+    let parse = |body: &ReceivedBody| parse_lines(body.bytes(), &mut memory);
+    let body = request.into_body();
+    let lines = call.receive_json_within(body, txn::body_limit(&call), values_max, parse).await?;
     call.begin_batch();
 
     let batch = Arc::new(BatchContext::new(call, memory));
     let running = FuturesUnordered::new();
-    for (index, line) in lines.into_iter().enumerate() {
-        running.push(batch.clone().answer(index, batch::BatchCall::parse(line), line.len()));
+    for (index, ParsedLine { parsed, bytes }) in lines.into_iter().enumerate() {
+        running.push(batch.clone().answer(index, parsed, bytes));
     }
-    drop(received);
 
     // Each chunk has the results that are ready together.
     let calls = running.len();
@@ -131,6 +129,23 @@ pub(crate) async fn batch(call: Arc<Call>, request: Request) -> Answer {
     let results = stream::iter([first]).chain(in_task(ready));
     let body = results.map(frames).flat_map(stream::iter);
     Ok(typed(NDJSON, Body::from_stream(body.map(Ok::<_, Infallible>))))
+}
+
+/// A line of the request.
+struct ParsedLine {
+    parsed: Result<batch::BatchCall, String>,
+    /// The length of the line.
+    bytes: usize,
+}
+
+/// Parses the lines of `body`, and charges their calls to `memory`.
+fn parse_lines(body: &[u8], memory: &mut Permit) -> Result<Vec<ParsedLine>, Problem> {
+    let lines = split_lines(body)?;
+    receive::charge(memory, lines.len() * CALL_BYTES)?;
+
+    let parse =
+        |line: &[u8]| ParsedLine { parsed: batch::BatchCall::parse(line), bytes: line.len() };
+    Ok(lines.into_iter().map(parse).collect())
 }
 
 /// Splits `body` into its lines: at least one, and at most [`CALLS_MAX`].
@@ -151,14 +166,6 @@ fn split_lines(body: &[u8]) -> Result<Vec<&[u8]>, Problem> {
         start = end + 1;
     }
     Ok(lines)
-}
-
-/// Returns the memory that the call in `line` takes while it runs.
-fn call_bytes(line: &[u8]) -> usize {
-    if line.len() <= SHORT_LINE_BYTES {
-        return CALL_BYTES;
-    }
-    CALL_BYTES + line.len() + count_values(line) * VALUE_BYTES
 }
 
 /// Polls `items` in a task, until the returned stream is dropped.

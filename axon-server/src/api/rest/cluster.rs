@@ -4,6 +4,7 @@ use super::openapi::responses::{QUORUM, REPLICA, problems};
 use super::params::{Params, parse_digits};
 use super::{Answer, Request};
 use super::{json, json_document, path_parameter};
+use crate::net::receive::ReceivedBody;
 use crate::service::{Call, Question};
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
@@ -126,8 +127,10 @@ pub(crate) async fn remove(call: Arc<Call>, request: Request) -> Answer {
     responses((status = 200, description = "Another voter is now the leader.", body = wire::Success), TransferProblems),
 )]
 pub(crate) async fn transfer(call: Arc<Call>, request: Request) -> Answer {
-    let received = call.receive(request.into_body(), BODY_BYTES_MAX).await?;
-    let request = wire::TransferRequest::parse(received.bytes()).map_err(Problem::bad_request)?;
+    let parse = |body: &ReceivedBody| {
+        wire::TransferRequest::parse(body.bytes()).map_err(Problem::bad_request)
+    };
+    let request = call.receive_json(request.into_body(), BODY_BYTES_MAX, parse).await?;
 
     let leader = call.cluster.transfer_leadership(request.to).await?;
     call.set_audit_object(leader.to_string());

@@ -5,6 +5,7 @@ use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::Params;
 use super::range::RangeParams;
 use super::{Answer, Request, conditions, json, txn, with_revision};
+use crate::net::receive::ReceivedBody;
 use crate::service::Call;
 use crate::wire::import::{ImportAction, ImportLine, Imported};
 use crate::wire::json::parse_object;
@@ -78,8 +79,9 @@ pub(crate) async fn import(call: Arc<Call>, request: Request) -> Answer {
     let query = ImportQuery::parse(&request)?;
     let store = conditions::idempotent(&call.store, request.headers())?;
 
-    let received = call.receive(request.into_body(), txn::body_limit(&call)).await?;
-    let ImportEntries { values, skipped } = ImportEntries::parse(&call, received.bytes(), &query)?;
+    let parse = |body: &ReceivedBody| ImportEntries::parse(&call, body.bytes(), &query);
+    let ImportEntries { values, skipped } =
+        call.receive_json(request.into_body(), txn::body_limit(&call), parse).await?;
     call.authorize(&needed_permissions(&values)).await?;
 
     call.reserve_page().await?;

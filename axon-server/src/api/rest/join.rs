@@ -6,6 +6,7 @@ use super::{Answer, Request, json, path_parameter};
 use crate::auth::caller::unix_seconds;
 use crate::auth::credentials::{SigningRequest, canonical_host};
 use crate::auth::invitation::{self, Invitation, VALID_FOR};
+use crate::net::receive::ReceivedBody;
 use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{
@@ -160,9 +161,11 @@ async fn receive<T: DeserializeOwned>(
     request: Request,
     expected: &str,
 ) -> Result<T, Problem> {
-    let received = call.receive(request.into_body(), BODY_BYTES_MAX).await?;
-    let body = if received.bytes().is_empty() { b"{}" } else { received.bytes() };
-    wire::parse_object(body, expected).map_err(Problem::bad_request)
+    let parse = |body: &ReceivedBody| {
+        let body = if body.bytes().is_empty() { b"{}" } else { body.bytes() };
+        wire::parse_object(body, expected).map_err(Problem::bad_request)
+    };
+    call.receive_json(request.into_body(), BODY_BYTES_MAX, parse).await
 }
 
 /// Returns the cluster's secret, which an invited node does not have.

@@ -11,6 +11,7 @@ use super::{
     APPLIED_INDEX, Answer, Request, encode_key_value, json, json_value_limit, path_key,
     path_parameter, require_json, with_revision,
 };
+use crate::net::receive::ReceivedBody;
 use crate::service::Call;
 use crate::wire;
 use crate::wire::key;
@@ -102,17 +103,23 @@ pub(crate) async fn put_text(call: Arc<Call>, request: Request) -> Answer {
     call.authorize_write(KeyRange::key(&key)).await?;
     let store = conditions::idempotent(&call.store, request.headers())?;
 
-    let received = call.receive(request.into_body(), json_value_limit(&call)).await?;
-    let parsed = wire::PutRequest::parse(received.bytes()).map_err(Problem::bad_request)?;
-    // `keep` copies a part of the body if sharing it would keep the read buffer alive.
-    let value = match parsed.value {
-        Cow::Borrowed(text) => received.keep(text.as_bytes()),
-        Cow::Owned(text) => Bytes::from(text),
-    };
+    let value =
+        call.receive_json(request.into_body(), json_value_limit(&call), parse_value).await?;
 
     let written = store.put(key, value).await?;
     let success = wire::Success { revision: Some(written.revision), ..wire::Success::PLAIN };
     Ok(with_revision(written.revision, json(&success)))
+}
+
+/// Returns the value in the body of a put.
+fn parse_value(body: &ReceivedBody) -> Result<Bytes, Problem> {
+    let parsed = wire::PutRequest::parse(body.bytes()).map_err(Problem::bad_request)?;
+
+    // `keep` copies a part of the body if sharing it would keep the read buffer alive.
+    Ok(match parsed.value {
+        Cow::Borrowed(text) => body.keep(text.as_bytes()),
+        Cow::Owned(text) => Bytes::from(text),
+    })
 }
 
 /// Deletes a key, if it exists.

@@ -2,9 +2,11 @@
 
 use super::openapi::responses::{BODY, QUORUM, WRITE, problems};
 use super::txn::body_limit;
-use super::{Answer, Request, json, receive_json};
+use super::{Answer, Request, json, require_json};
+use crate::net::receive::ReceivedBody;
 use crate::service::Call;
 use crate::wire::migration::{Begin, Changes, Finish, MigratedLeases, MigrationStatus};
+use crate::wire::problem::Problem;
 use crate::wire::{self, Success};
 use axon_core::migration::Step;
 use serde::de::DeserializeOwned;
@@ -95,15 +97,15 @@ async fn apply<Document>(call: &Call, request: Request) -> Answer
 where
     Document: DeserializeOwned + TryInto<Step, Error = String>,
 {
-    let parse = |body: &[u8]| {
-        if wire::count_values(body) > VALUES_MAX {
-            return Err(format!("a step can contain at most {VALUES_MAX} JSON values"));
-        }
-        let expected = "a migration step";
-        wire::parse_object::<Document>(body, expected)?.try_into().map_err(wire::json::describe)
-    };
+    require_json(request.headers())?;
 
-    let step = receive_json(call, request, body_limit(call), parse).await?;
+    let parse = |body: &ReceivedBody| {
+        let parsed = wire::parse_object::<Document>(body.bytes(), "a migration step");
+        let document = parsed.map_err(Problem::bad_request)?;
+        document.try_into().map_err(|error| Problem::bad_request(wire::json::describe(error)))
+    };
+    let body = request.into_body();
+    let step = call.receive_json_within(body, body_limit(call), VALUES_MAX, parse).await?;
 
     call.migrate(step).await?;
     Ok(json(&Success::PLAIN))

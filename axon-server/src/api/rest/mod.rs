@@ -37,6 +37,7 @@ pub(crate) mod value;
 pub(crate) mod watch;
 
 use crate::net::RequestBody;
+use crate::net::receive::ReceivedBody;
 use crate::service::{Api, Call};
 use crate::wire;
 use crate::wire::key;
@@ -161,8 +162,7 @@ fn require_json(headers: &HeaderMap) -> Result<(), Problem> {
     ))
 }
 
-/// Receives a JSON body of at most `limit` bytes and parses it. The body's memory is released when
-/// this returns.
+/// Receives a body of at most `limit` bytes whose media type must be JSON, and parses it.
 async fn receive_json<T>(
     call: &Call,
     request: Request,
@@ -170,8 +170,8 @@ async fn receive_json<T>(
     parse: impl FnOnce(&[u8]) -> Result<T, String>,
 ) -> Result<T, Problem> {
     require_json(request.headers())?;
-    let received = call.receive(request.into_body(), limit).await?;
-    parse(received.bytes()).map_err(Problem::bad_request)
+    let parse = |body: &ReceivedBody| parse(body.bytes()).map_err(Problem::bad_request);
+    call.receive_json(request.into_body(), limit, parse).await
 }
 
 #[cfg(test)]

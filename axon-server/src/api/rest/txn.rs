@@ -3,6 +3,7 @@
 use super::conditions;
 use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
 use super::{Answer, Request, json, require_json, with_revision};
+use crate::net::receive::ReceivedBody;
 use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, txn};
@@ -37,9 +38,8 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
     require_json(request.headers())?;
     let store = conditions::idempotent(&call.store, request.headers())?;
 
-    let received = call.receive(request.into_body(), body_limit(&call)).await?;
-    wire::check_complexity(received.bytes())?;
-    let txn = txn::parse(received.bytes()).map_err(malformed)?;
+    let parse = |body: &ReceivedBody| txn::parse(body.bytes()).map_err(malformed);
+    let txn = call.receive_json(request.into_body(), body_limit(&call), parse).await?;
 
     txn.check_counts()?;
     call.authorize(&txn.needed_permissions()).await?;
@@ -57,7 +57,7 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
 /// or less on a node with little memory for its clients.
 pub(super) fn body_limit(call: &Call) -> usize {
     // A sixteenth is a third of one client's share of the memory for requests. The body must not
-    // fill that share: a batch is also charged for its parsed calls.
+    // fill that share: a request is also charged for its parsed values.
     wire::batch::BODY_BYTES_MAX.min(call.options.client_memory_bytes / 16)
 }
 

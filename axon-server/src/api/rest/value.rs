@@ -148,9 +148,7 @@ pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
     require_complete_value(request.headers())?;
 
     let limit = call.cluster.highest_limits().value_bytes_max;
-    let received = call.receive(request.into_body(), limit).await?;
-    // `keep` copies the body if sharing it would keep the connection's read buffer alive.
-    let value = received.keep(received.bytes());
+    let value = call.receive_value(request.into_body(), limit).await?;
 
     let written = match condition {
         None => store.put(key, value).expiry(expiry).await?,
