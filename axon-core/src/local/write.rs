@@ -243,7 +243,7 @@ impl Local {
         let cost_limit = admission::first_cost_limit(codec::encoded_len(&command), command.parts());
         let mut command = LoggedCommand { cost_limit, request: id, command };
 
-        // A command that exceeds its cost limit changes nothing, so it can be proposed again.
+        // A command that exceeds its cost limit is not applied, so it can be proposed again.
         let mut exceeded_cost_limit = cost_limit;
         loop {
             timer.enter(WritePhase::Admission, runtime::now());

@@ -411,27 +411,34 @@ impl StateMachine {
         batch: &mut WriteBatch,
         index: LogIndex,
     ) -> Result<CommandResult> {
+        /// Rolls the trial back. It is never the outcome of the command.
+        const ROLL_BACK: Rejection = Rejection::KeyNotFound;
+
         let metered = || MeteredRows::new(rows, cost_limit);
         let trial_rows = metered().without(ExpiredKeys::of(&self.metadata));
         let final_rows = metered().without(ExpiredKeys::of(&self.metadata));
+        let answer_bytes_left = batch.answer_bytes_left;
 
         // Most commands meet no expired key, and then this trial is all that there is to do.
-        // Otherwise a rejection rolls it back.
         let trial = self.execute(&trial_rows, batch, index, |context| {
             let result = command.clone().apply(context)?;
-            if context.rows.expired.has_met_any() {
-                return Err(Rejection::KeyNotFound.into());
-            }
-            Ok(result)
+            if context.rows.expired.has_met_any() { Err(ROLL_BACK.into()) } else { Ok(result) }
         })?;
         let met = trial_rows.expired.into_met();
         if met.is_empty() {
             return Ok(trial);
         }
+        batch.answer_bytes_left = answer_bytes_left;
 
-        let expiry = self
-            .execute(&metered(), batch, index, |context| commands::delete_met_keys(context, met))?;
-        if expiry.outcome.is_rejection() || batch.last_revision == Some(self.metadata.revision) {
+        // If the deletes exceed the cost limit, the command is retried with a higher one.
+        let delete_met_keys = |context: &mut Context<'_>| commands::delete_met_keys(context, met);
+        let expiry = self.execute(&metered(), batch, index, delete_met_keys)?;
+        if expiry.outcome.is_rejection() {
+            return Ok(expiry);
+        }
+
+        // A restore may stop at the revision of the deletes.
+        if batch.last_revision == Some(self.metadata.revision) {
             return Ok(expiry);
         }
 

@@ -126,7 +126,8 @@ impl Leases {
 
     /// Ends a lease: removes it and its keys.
     ///
-    /// Thousands of keys may be removed in batches, each under its own revision.
+    /// Thousands of keys may be removed in batches, each under its own revision. The result counts
+    /// all of them, unless the lease had already begun to end: then the count is 0.
     ///
     /// Not cancel safe: if the future is dropped, the lease may still be revoked.
     ///

@@ -4,9 +4,9 @@ use super::commands::{any_key, any_txn};
 use super::{TestMachine, by, delete, put, request};
 use axon_core::internals::machine::commands::{
     ChangeSettings, Command, CountUsage, DeleteRange, DeleteRangeOutcome, ExpireKeys, ExpireLeases,
-    GrantLease, Idempotent, OpenClientSession, Outcome, RevokeLease,
+    GrantLease, Idempotent, LoggedCommand, OpenClientSession, Outcome, PutOutcome, RevokeLease,
 };
-use axon_core::internals::runtime::simulation;
+use axon_core::internals::runtime::{codec, simulation};
 use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::internals::types::SessionId;
 use axon_core::serve::{Commit, Read};
@@ -126,6 +126,20 @@ fn an_expired_key_is_not_revived_while_it_waits_for_its_delete() {
 }
 
 #[test]
+fn a_write_does_not_pay_for_thousands_of_keys_with_the_same_deadline() {
+    let mut replica = TestMachine::at_version(2);
+    for part in 0..4 {
+        let puts = (0..500).map(|number| Op::put_expiring(format!("{part}/{number}"), "", TTL));
+        replica.apply(None, txn(puts.collect::<Vec<_>>()));
+    }
+
+    replica.stamp += TTL_MILLIS;
+    let modest = LoggedCommand { cost_limit: 128 << 10, request: None, command: put(b"2/7", b"") };
+    let outcome = replica.apply_bytes(Some(&codec::encode(&modest))).unwrap();
+    assert!(matches!(outcome, Outcome::Put(PutOutcome { previous: None, .. })), "{outcome:?}");
+}
+
+#[test]
 fn a_batch_of_a_range_delete_does_not_count_expired_keys() {
     for (version, deleted) in [(1, 2), (2, 1)] {
         let mut replica = TestMachine::at_version(version);
@@ -177,7 +191,7 @@ proptest! {
         stored in vec((any_key(), any::<bool>()), 1..7),
         write in any_reading_write(),
     ) {
-        let stored = BTreeMap::from_iter(stored);
+        let stored: BTreeMap<Bytes, bool> = stored.into_iter().collect();
         let puts = stored.into_iter().map(|(key, expires)| {
             Op::put_expiring(key, "7", if expires { TTL } else { Expiry::Never })
         });

@@ -6,6 +6,7 @@ use crate::machine::deadlines::{self, ExpiringKey};
 use crate::machine::kv::{self, KeyEdit};
 use crate::machine::{Context, corrupt};
 use crate::storage::Table;
+use crate::txn::OPERATIONS_MAX;
 use crate::types::{KeyRange, Limits};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -67,8 +68,11 @@ impl ReplicatedCommand for ExpireKeys {
     }
 }
 
-/// Deletes the expired keys that a write has `met`, under one revision. As far as they fit into a
-/// batch, it also deletes the other keys with the same deadlines, which must expire together.
+/// Deletes the expired keys that a write has `met`, under one revision.
+///
+/// Keys that one transaction has given the same deadline must expire together, so it also deletes
+/// the other keys with these deadlines. It leaves a deadline with more keys than a transaction can
+/// store to the leader, because the write would have to pay for them.
 pub(in crate::machine) fn delete_met_keys(
     context: &mut Context<'_>,
     met: BTreeSet<ExpiringKey>,
@@ -79,20 +83,28 @@ pub(in crate::machine) fn delete_met_keys(
         removals.insert(key.clone(), removal(context, key)?);
     }
 
-    'deadlines: for due_millis in met_deadlines {
-        let rows = KeyRange::prefix(deadlines::row_key(due_millis, &[]));
-        for found in context.rows.scan(Table::System, &rows.start, &rows.end)? {
-            if context.rows.is_batch_full() {
-                break 'deadlines;
-            }
-            let ExpiringKey { key, .. } = ExpiringKey::decode(&found?.0)?;
+    for due_millis in met_deadlines {
+        if context.rows.is_batch_full() {
+            break;
+        }
+
+        let range = KeyRange::prefix(deadlines::row_key(due_millis, &[]));
+        let found = context.rows.scan(Table::System, &range.start, &range.end)?;
+        let rows = found.take(OPERATIONS_MAX + 1).collect::<Result<Vec<_>>>()?;
+        if rows.len() > OPERATIONS_MAX {
+            continue;
+        }
+
+        for (row_key, _) in rows {
+            let ExpiringKey { key, .. } = ExpiringKey::decode(&row_key)?;
             if let Entry::Vacant(entry) = removals.entry(key.clone()) {
                 entry.insert(removal(context, key)?);
             }
         }
     }
 
-    kv::commit(context.metadata, context.batch, Vec::from_iter(removals.into_values()));
+    let removals: Vec<KeyEdit> = removals.into_values().collect();
+    kv::commit(context.metadata, context.batch, removals);
     Ok(Outcome::Done.into())
 }
 

@@ -56,6 +56,8 @@ impl ReplicatedCommand for RevokeLease {
             if has_ended_before {
                 outcome.deleted = 0;
             } else if outcome.more {
+                // An attempt that is about to exceed its cost limit must not count for nothing.
+                context.rows.check_remaining(context.batch.cost())?;
                 outcome.deleted = count_keys(context, self.lease)?;
             }
         }
@@ -65,8 +67,8 @@ impl ReplicatedCommand for RevokeLease {
 
 /// Counts the keys that `lease` had before this command.
 ///
-/// This is not metered, or a large lease could not be revoked. It happens once for each lease, and
-/// costs far less than it did to attach the keys.
+/// This is not metered, or a large lease could not be revoked. Only the command that ends the
+/// lease counts, which costs far less than it did to attach the keys.
 fn count_keys(context: &Context<'_>, lease: LeaseId) -> Result<u64> {
     let (start, end) = key_rows_after(lease, None);
     let start = start.as_ref().map(AsRef::as_ref);
