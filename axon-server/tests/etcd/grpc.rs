@@ -43,6 +43,13 @@ pub(super) fn framed(message: &[u8]) -> Bytes {
     [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat().into()
 }
 
+/// Like [`framed`], but compresses the message with gzip.
+fn compressed(message: &[u8]) -> Vec<u8> {
+    let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+    gzip.write_all(message).unwrap();
+    [&[1], &framed(&gzip.finish().unwrap())[1..]].concat()
+}
+
 /// Returns the messages of a response, its status and its text.
 pub(super) async fn outcome(response: Response<Incoming>) -> (Bytes, String, String) {
     let (head, body) = response.into_parts();
@@ -198,6 +205,26 @@ async fn one_stream_keeps_thousands_of_leases_alive_in_time() {
     }
 }
 
+/// The server runs on this test's thread, and each yield makes the runtime poll its task again.
+#[cfg(tokio_unstable)]
+#[tokio::test]
+async fn a_stream_of_compressed_messages_lets_other_tasks_run() {
+    const MESSAGES: usize = 200;
+    let server = Server::start().await;
+    let mut client = connect(server.address).await;
+
+    // These messages have only an unknown field, so they get no response. The last is malformed.
+    let padding = [&[0x7a, 0x80, 0x80, 0x02][..], &vec![0; 32 << 10]].concat();
+    let body = [compressed(&padding).repeat(MESSAGES), compressed(&[0xff])].concat();
+    let mut call = request("etcdserverpb.Watch/Watch", Full::new(body.into()));
+    call.headers_mut().insert("grpc-encoding", "gzip".parse().unwrap());
+
+    let (_, status, text) = outcome(client.send_request(call).await.unwrap()).await;
+    assert_eq!(status, "13", "{text}");
+    let polls = tokio::runtime::Handle::current().metrics().worker_poll_count(0);
+    assert!(polls >= MESSAGES as u64, "tasks were polled only {polls} times");
+}
+
 #[tokio::test]
 async fn a_request_may_be_compressed_with_gzip_and_is_counted() {
     let server = Server::start().await;
@@ -209,9 +236,7 @@ async fn a_request_may_be_compressed_with_gzip_and_is_counted() {
             value: vec![0; value_bytes].into(),
             ..PutRequest::default()
         };
-        let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
-        gzip.write_all(&put.encode_to_vec()).unwrap();
-        let body = [&[1], &framed(&gzip.finish().unwrap())[1..]].concat();
+        let body = compressed(&put.encode_to_vec());
         let mut call = request("etcdserverpb.KV/Put", Full::new(body.into()));
         call.headers_mut().insert("grpc-encoding", "gzip".parse().unwrap());
         let (_, status, text) = outcome(client.send_request(call).await.unwrap()).await;

@@ -74,7 +74,7 @@ pub(super) fn count_in_fields(mut message: &[u8], depth: usize, fields: &[Field]
 
     let mut items = 0;
     while !message.is_empty() {
-        let (tag, value) = take_field(&mut message).map_err(|error| error.to_string())?;
+        let (tag, value) = take_field(&mut message)?;
         if let Some((_, count_items)) = fields.iter().find(|(known, _)| *known == tag) {
             items += count_items(value, depth + 1)?;
         }
@@ -83,14 +83,21 @@ pub(super) fn count_in_fields(mut message: &[u8], depth: usize, fields: &[Field]
 }
 
 /// Takes the first field of `message`. Returns its tag, and its value without a length prefix.
-fn take_field<'a>(message: &mut &'a [u8]) -> Result<(u32, &'a [u8]), prost::DecodeError> {
-    let (tag, wire_type) = decode_key(message)?;
+fn take_field<'a>(message: &mut &'a [u8]) -> Result<(u32, &'a [u8]), String> {
+    let describe = |error: prost::DecodeError| error.to_string();
+    let (tag, wire_type) = decode_key(message).map_err(describe)?;
+
+    // A group has no length, so nested groups would be scanned once for each level.
+    if wire_type == WireType::StartGroup {
+        return Err("groups are not supported".into());
+    }
+
     let from_value = *message;
-    skip_field(wire_type, tag, message, DecodeContext::default())?;
+    skip_field(wire_type, tag, message, DecodeContext::default()).map_err(describe)?;
 
     let mut value = &from_value[..from_value.len() - message.len()];
     if wire_type == WireType::LengthDelimited {
-        decode_varint(&mut value)?;
+        decode_varint(&mut value).map_err(describe)?;
     }
     Ok((tag, value))
 }

@@ -325,6 +325,9 @@ mod tests {
 
         // The nested transaction reaches beyond the end of its operation.
         assert!(TxnRequest::count_items(&[0x12, 2, 0x22, 2, 0x12, 0], 0).is_err());
+
+        // A field is a group, even if that is only an unknown one.
+        assert!(TxnRequest::count_items(&[0x7b, 0x7c], 0).is_err());
     }
 
     #[test]

@@ -28,6 +28,8 @@ const OVERHEAD_BYTES: usize = 512 << 10;
 const MESSAGE_BYTES: usize = 2 << 20;
 /// A buffer that has held a larger message is freed.
 const BUFFER_BYTES: usize = 16 << 10;
+/// A stream lets other tasks run after it has decoded this many bytes.
+const YIELD_BYTES: usize = 16 << 10;
 /// The memory of a JSON object or array: first as a node of a tree, and then as a part of the
 /// message. An operation of a transaction has two objects.
 const JSON_CONTAINER_BYTES: usize = ITEM_BYTES / 2;
@@ -44,6 +46,8 @@ pub(crate) struct Requests {
     buffer: BytesMut,
     /// Covers the buffer, and the message that was last taken from it.
     permit: Permit,
+    /// The bytes of the gRPC messages that were decoded since the task last yielded here.
+    decoded_bytes: usize,
 }
 
 impl Requests {
@@ -51,13 +55,21 @@ impl Requests {
         let is_gzip = request.headers().get("grpc-encoding").is_some_and(|name| name == "gzip");
         let format = Format::of(&call);
         let permit = call.body_permit();
-        Self { call, format, is_gzip, body: request.into_body(), buffer: BytesMut::new(), permit }
+        let body = request.into_body();
+        Self { call, format, is_gzip, body, buffer: BytesMut::new(), permit, decoded_bytes: 0 }
     }
 
     /// Waits for the next message; `None` at the end. Cancel safe.
     pub(super) async fn next<Q: Needs>(&mut self) -> Result<Option<Q>, GrpcStatus> {
+        // A small buffer can hold gigabytes of compressed messages, which need no response.
+        if self.decoded_bytes > YIELD_BYTES {
+            self.decoded_bytes = 0;
+            tokio::task::yield_now().await;
+        }
+
         loop {
             if let Some(message) = self.take_message()? {
+                self.decoded_bytes += message.len();
                 return self.decode(&message).map(Some);
             }
 
