@@ -4,8 +4,8 @@
 //! certificate. Go's `crypto/x509`, and therefore etcd, does not, and bundles that were written for
 //! etcd rely on that. This module adds the missing checks:
 //!
-//! * A certificate signs others only if it is a CA, its key usages allow it, and it has no unknown
-//!   critical extension. Its path length constraint is enforced.
+//! * A certificate signs others only if it is a CA, its key usages allow it, and it has no critical
+//!   extension that cannot be parsed. Its path length constraint is enforced.
 //! * Validity periods are checked at each verification, so a CA can expire while it is in use.
 //! * A self-signed entry that is not a CA identifies only itself.
 //!

@@ -29,8 +29,9 @@ struct IssuerRevocations {
     serials: HashSet<BigUint>,
 }
 
-/// The attributes of a distinguished name, without their order, string types and case. Some tools
-/// encode the name of a CA differently in its lists than in its certificates.
+/// The attributes of a distinguished name, without their order, their case, and the tags of their
+/// string types. Some tools encode the name of a CA differently in its lists than in its
+/// certificates, for example as `PrintableString` instead of `UTF8String`.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct NormalizedName(BTreeSet<Attribute>);
 
