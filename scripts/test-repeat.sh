@@ -13,7 +13,7 @@ rounds=$2
 shift 2
 
 FULL_ROUND_EVERY=20
-THREADS=(5 2 8 3 12 6 16)
+threads_max=$(($(getconf _NPROCESSORS_ONLN) + 6))
 first_seed=${AXON_TEST_SEED:-$((RANDOM * 32768 + RANDOM))}
 
 # The test harness accepts its unstable options only if this variable is set. Cargo itself must not
@@ -50,7 +50,7 @@ quick_round() {
 failed=0
 for ((round = 0; round < rounds; round++)); do
     seed=$((first_seed + round))
-    threads=${THREADS[seed % ${#THREADS[@]}]}
+    threads=$((2 + seed % (threads_max - 1)))
     log=$directory/$seed.log
 
     SECONDS=0

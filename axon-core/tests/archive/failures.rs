@@ -274,7 +274,11 @@ fn a_time_that_the_clock_has_jumped_over_is_refused() {
 async fn an_archive_that_is_turned_on_later_is_expected_from_then_on() {
     let dir = tempfile::tempdir().unwrap();
     let without = Cluster::builder().data_dir(dir.path());
-    without.clone().init().start().await.unwrap().shutdown().await.unwrap();
+
+    // A cluster records its settings in the background, but no later than with its first write.
+    let first = without.clone().init().start().await.unwrap();
+    put(&first).await;
+    first.shutdown().await.unwrap();
 
     let with = without.clone().archive(FaultyBucket::default().archive()).start().await.unwrap();
     let is_expected = async || with.settings().ok()?.archive_expected.then_some(());

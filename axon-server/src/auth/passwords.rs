@@ -286,6 +286,30 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn correct_passwords_are_queued_fairly_among_wrong_ones() {
+        const CORRECT: u8 = 1;
+        let address = |last: u8| IpAddr::from([10, 0, 0, last]);
+
+        // The addresses from 10 on are new.
+        let passwords = Passwords::default();
+        passwords.outcomes.lock().record_correct(address(CORRECT));
+        for last in 2..10 {
+            passwords.outcomes.lock().record_wrong(address(last));
+        }
+
+        let served = parking_lot::Mutex::new(Vec::new());
+        let attempt = async |last: u8| {
+            let _permit = passwords.acquire(address(last), "ada").await.unwrap();
+            served.lock().push(last);
+            sleep(Duration::from_millis(20)).await;
+        };
+        futures_util::future::join_all((2..20).chain([CORRECT]).map(attempt)).await;
+
+        // It has arrived last, and waits for only one attempt of each shared queue.
+        assert_eq!(served.lock()[..3], [2, 10, CORRECT]);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn wrong_passwords_delay_only_their_own_address_and_user() {
         let passwords = Passwords::default();
         let stored = hash(b"right");

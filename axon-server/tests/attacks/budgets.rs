@@ -2,7 +2,6 @@
 //! does not notice.
 
 use super::SecuredCluster;
-use crate::permissions::PASSWORD;
 use axon_testkit::harness::http::{Client, RawConnection};
 use axon_testkit::server::WAIT_MAX;
 use bytes::Bytes;
@@ -295,17 +294,6 @@ async fn assert_unharmed(cluster: &SecuredCluster, mebibytes: usize) {
     let threads = status(cluster, "Threads:");
     println!("{peak} MiB, {threads} threads");
     assert!(peak < mebibytes && threads < 64, "{peak} MiB, {threads} threads");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn correct_passwords_are_queued_fairly_among_wrong_ones() {
-    let cluster = SecuredCluster::start(&[]).await;
-    let login = json!({"user": "other", "password": PASSWORD});
-    tokio::select! {
-        biased;
-        () = guess(&cluster) => {}
-        _ = join_all((0..12).map(|_| cluster.ok("", "POST", "/v1/login", &login))) => {}
-    }
 }
 
 #[test]

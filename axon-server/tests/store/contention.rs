@@ -108,6 +108,8 @@ async fn transactions_that_only_read_a_key_do_not_queue_for_it(store: Store) {
 }
 
 async fn more_writes_than_a_session_takes_wait_in_line(store: Store) {
+    // The last write waits for all the others, which takes long on a busy machine.
+    let store = store.with_timeout(Duration::from_mins(5));
     try_join_all((0..6_000).map(|key| store.put(key.to_string(), "v"))).await.unwrap();
 }
 
