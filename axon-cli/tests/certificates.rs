@@ -95,8 +95,8 @@ async fn a_server_is_trusted_only_if_a_valid_ca_has_signed_its_certificate() {
 
         let server = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
         let server_key = KeyPair::generate().unwrap();
-        let signed = server.signed_by(&server_key, &Issuer::new(signer, signer_key)).unwrap();
-        fs::write(&certificate, signed.pem()).unwrap();
+        let issued = server.signed_by(&server_key, &Issuer::new(signer, signer_key)).unwrap();
+        fs::write(&certificate, issued.pem()).unwrap();
         fs::write(&key, server_key.serialize_pem()).unwrap();
 
         let files = Certificates::Files { certificate, key, secret: None };
