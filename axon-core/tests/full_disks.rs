@@ -2,11 +2,12 @@
 
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::testing::FaultyDisk;
-use axon_core::{Cluster, Error, Expiry, KeyRange, LeaseId, Op, Store};
+use axon_core::{Cluster, Error, Expiry, KeyRange, Op, Store};
 use axon_testkit::{replicas, simulate, until};
+use futures_util::future::join_all;
 use std::path::Path;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 const DISK_BYTES: u64 = 100 << 20;
 /// The number of pages that [`scatter`] fills.
@@ -21,20 +22,21 @@ async fn start(root: &Path, disk: &FaultyDisk) -> Cluster {
     replicas::start(1, describe).await.remove(0)
 }
 
-/// Writes small values, and attaches about one key of each page to the returned lease.
-async fn scatter(store: &Store) -> LeaseId {
-    let lease = store.leases().grant(None, Duration::from_hours(1)).await.unwrap();
+/// Writes small values, and gives `expiry` to about one key of each page.
+async fn scatter(store: &Store, expiry: Expiry) {
     let put = |number: &u64| {
-        let is_leased = number.is_multiple_of(KEYS_PER_PAGE);
-        let expiry = if is_leased { Expiry::Lease(lease) } else { Expiry::Never };
-        Op::put_expiring(format!("small/{number:06}"), vec![0; 500], expiry)
+        let expiry = if number.is_multiple_of(KEYS_PER_PAGE) { expiry } else { Expiry::Never };
+        Op::put_expiring(small_key(*number), vec![0; 500], expiry)
     };
 
     let numbers: Vec<u64> = (0..PAGES * KEYS_PER_PAGE).collect();
     for batch in numbers.chunks(500) {
         store.txn().then(batch.iter().map(put)).commit().await.unwrap();
     }
-    lease
+}
+
+fn small_key(number: u64) -> String {
+    format!("small/{number:06}")
 }
 
 /// Writes large values until the disk is full.
@@ -57,7 +59,8 @@ fn the_end_of_a_lease_with_scattered_keys_does_not_block_a_full_store() {
         let root = tempfile::tempdir().unwrap();
         let cluster = start(root.path(), &FaultyDisk::new()).await;
         let store = cluster.store();
-        let lease = scatter(&store).await;
+        let lease = store.leases().grant(None, Duration::from_hours(1)).await.unwrap();
+        scatter(&store, Expiry::Lease(lease)).await;
         fill(&store).await;
 
         // A download that makes no progress must not keep the old pages.
@@ -72,6 +75,31 @@ fn the_end_of_a_lease_with_scattered_keys_does_not_block_a_full_store() {
 
         held.next().await.unwrap();
         assert!(held.next().await.unwrap_err().to_string().contains("disk space"));
+    });
+}
+
+/// Each of these deletes first deletes the expired keys that share the deadline of its key.
+#[test]
+fn deletes_that_meet_expired_keys_do_not_block_a_full_store() {
+    simulate(1, async {
+        let root = tempfile::tempdir().unwrap();
+        let cluster = start(root.path(), &FaultyDisk::new()).await;
+        let store = cluster.store();
+        let ttl = Duration::from_mins(2);
+        scatter(&store, Expiry::after(ttl)).await;
+        let deadline = Instant::now() + ttl;
+        fill(&store).await;
+
+        sleep_until(deadline).await;
+        assert!(cluster.metrics().expiring_keys > 0, "no expired key is left to meet");
+        let delete = |page: u64| store.delete(small_key(page * KEYS_PER_PAGE));
+        for deleted in join_all((0..PAGES).step_by(50).map(delete)).await {
+            assert!(!deleted.unwrap().existed);
+        }
+
+        delete_until_writable(&store).await;
+        let left = store.prefix("small/").count().await.unwrap().count;
+        assert_eq!(left, PAGES * (KEYS_PER_PAGE - 1));
     });
 }
 

@@ -12,6 +12,8 @@
 //! * A command that exceeds its cost limit is rolled back. Incremental work (sweeps,
 //!   expiry of leases, range deletes) stops early instead, and continues with the next command: see
 //!   [`MeteredRows::is_batch_full`].
+//! * A write that meets expired keys deletes them first. These deletes have a separate cost limit
+//!   of the same size, so such a write can change twice as much as its limit allows.
 
 use super::ReadRows;
 use super::abort::Result;
