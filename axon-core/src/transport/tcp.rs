@@ -29,8 +29,9 @@ use async_trait::async_trait;
 use bytes::buf::Chain;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::{Sink, stream};
+use socket2::SockRef;
 use std::io::{self, IoSlice};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -92,8 +93,8 @@ impl TcpTransport {
             |message: String| TransportError::CannotListen { address: listen.to_owned(), message };
         let io_error = |error: io::Error| cannot_listen(advice(&error));
 
-        let listener = TcpListener::bind(listen).await.map_err(io_error)?;
-        let local = listener.local_addr().map_err(io_error)?;
+        let listener = Listener(TcpListener::bind(listen).await.map_err(io_error)?);
+        let local = listener.0.local_addr().map_err(io_error)?;
         if secret.is_none() && !local.ip().is_loopback() {
             return Err(cannot_listen(
                 "anyone who can connect to this address could join the cluster: set the same \
@@ -232,11 +233,23 @@ fn check_preamble(theirs: [u8; PREAMBLE.len()]) -> io::Result<()> {
     }
 }
 
+/// A listening socket whose address is free as soon as it is dropped.
+struct Listener(TcpListener);
+
+impl Drop for Listener {
+    /// Closing the socket is not enough: a child process that is being started shares it, and would
+    /// keep the address in use meanwhile.
+    fn drop(&mut self) {
+        // Only Linux can shut down a listening socket.
+        let _ = SockRef::from(&self.0).shutdown(Shutdown::Read);
+    }
+}
+
 /// Accepts connections, and authenticates each in a task of its own.
-async fn accept_all(listener: TcpListener, acceptor: Arc<Acceptor>) {
+async fn accept_all(listener: Listener, acceptor: Arc<Acceptor>) {
     let mut unauthenticated: Unauthenticated<IpAddr> = Unauthenticated::new(UNAUTHENTICATED_MAX);
     loop {
-        match listener.accept().await {
+        match listener.0.accept().await {
             Ok((socket, peer)) => {
                 let acceptor = acceptor.clone();
                 unauthenticated
@@ -447,6 +460,17 @@ mod tests {
     use super::*;
     use bytes::BufMut;
     use proptest::prelude::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_child_process_does_not_keep_the_address_in_use() {
+        let listener = Listener(TcpListener::bind(axon_testkit::ports::address()).await.unwrap());
+        let address = listener.0.local_addr().unwrap();
+        let _inherited = SockRef::from(&listener.0).try_clone().unwrap();
+
+        drop(listener);
+        TcpListener::bind(address).await.unwrap();
+    }
 
     #[test]
     fn an_announced_length_allocates_nothing() {

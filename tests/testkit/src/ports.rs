@@ -7,6 +7,7 @@
 use rand::RngExt;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use tokio::net::TcpSocket;
 
 /// The distance between the API ports of two nodes. A node's peer port follows its API port.
 pub const STEP: u16 = 10;
@@ -44,15 +45,19 @@ fn reserve(base: u16, nodes: u16) -> io::Result<()> {
     let mut reservation = Vec::new();
     for node in 0..nodes {
         let api_port = base + node * STEP;
-        reservation.push(listen(api_port + STEP - 1)?);
-        listen(api_port)?;
-        listen(api_port + 1)?;
+        reservation.push(TcpListener::bind(("127.0.0.1", api_port + STEP - 1))?);
+        check_free(api_port)?;
+        check_free(api_port + 1)?;
     }
 
     std::mem::forget(reservation);
     Ok(())
 }
 
-fn listen(port: u16) -> io::Result<TcpListener> {
-    TcpListener::bind(("127.0.0.1", port))
+/// Binds `port` without listening. A child process that another test is starting shares the socket,
+/// and would keep a listening one in use after this has returned.
+fn check_free(port: u16) -> io::Result<()> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(SocketAddr::from(([127, 0, 0, 1], port)))
 }
