@@ -1,5 +1,5 @@
 //! What a host process may do to a replica: drop any future at any await, call from threads without a runtime,
-//! and pause the clock. In its own program, because the tests count all panics and read the whole log.
+//! and pause the clock. In its own program, because the tests count all panics.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -346,6 +346,12 @@ impl io::Write for LogCapture {
 
 #[tokio::test]
 async fn an_absent_replica_and_a_clean_stop_are_not_logged_again_and_again() {
+    // The subscriber is global, so it would also get the log of the replicas of other tests.
+    let test = "an_absent_replica_and_a_clean_stop_are_not_logged_again_and_again";
+    if !axon_testkit::rerun_isolated(test, &[]) {
+        return;
+    }
+
     let log = LogCapture::default();
     let writer = log.clone();
     tracing_subscriber::fmt()
