@@ -163,7 +163,7 @@ async fn an_archive_of_an_older_format_is_refused_with_the_way_out() {
 
     let key = Key::new(ARCHIVE_KEY).unwrap();
     let archive = Archive::open(dir.path().to_str().unwrap(), key).unwrap();
-    let latest = Selection { cluster_id: None, at: RestorePoint::Latest };
+    let latest = Selection::from(RestorePoint::Latest);
     let scratch = tempfile::tempdir().unwrap();
     let error = archive.read(latest, scratch.path(), drop).await.map(drop).unwrap_err();
 

@@ -79,7 +79,7 @@ async fn restore(path: &Path, scratch: &Path) -> Outcome {
     assert_has_greeting(from_backup).await?;
 
     let from_archive = builder(&scratch.join("from-archive"));
-    let latest = Selection { cluster_id: None, at: RestorePoint::Latest };
+    let latest = Selection::from(RestorePoint::Latest);
     from_archive.restore_archive(&archive, latest, None, RestoreOptions::default(), drop).await?;
     assert_has_greeting(from_archive).await
 }

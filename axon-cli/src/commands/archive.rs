@@ -149,6 +149,9 @@ pub struct RestorePrefix {
     /// or recovery
     #[arg(long, value_name = "ID")]
     from_cluster: Option<ClusterId>,
+    /// Restore even if two copies of the cluster have written to the archive before that point
+    #[arg(long)]
+    ignore_fork: bool,
     #[command(flatten)]
     consent: Consent,
 }
@@ -258,7 +261,8 @@ impl RestorePrefix {
             .map_err(|line| FailureCode::Usage.because(line))?;
 
         let cluster_id = self.from_cluster.unwrap_or(axon.client.cluster_id());
-        let selection = Selection { cluster_id: Some(cluster_id), at: self.at };
+        let selection =
+            Selection { cluster_id: Some(cluster_id), at: self.at, ignore_fork: self.ignore_fork };
         let read = archive.read(selection, scratch, progress_bar()).await;
 
         read.map_err(|error| {

@@ -94,6 +94,14 @@ pub enum ArchiveError {
          replica has stopped archiving; configure a different archive for its cluster"
     )]
     Diverged(LogIndex),
+    /// Two copies of the cluster have written to the archive, and the requested moment may be after
+    /// they began to differ. Has the last moment that they are known to share, if any.
+    #[error(
+        "two copies of the cluster have written to this archive, and {} it has the data of only \
+         the one that wrote first",
+        .0.map_or("from an unknown point on".into(), |shared| format!("after {shared},"))
+    )]
+    Forked(Option<ArchivePoint>),
     /// The archive that the cluster has begun at this location is not there.
     #[error(
         "the cluster's archive is missing or was replaced: mount the same directory on every node. \

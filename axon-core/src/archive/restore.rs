@@ -9,7 +9,7 @@ use super::Archive;
 use super::catalog::Catalog;
 use super::error::{ArchiveError, Result, describe_windows};
 use super::folder::{ArchiveFolder, separate_damage};
-use super::objects::{BaseBackup, ORIGIN};
+use super::objects::{BaseBackup, FORK, ORIGIN, Point};
 use super::replay::{Progress, Reached, Replay, RestorePoint, Scratch};
 use super::users::{self, RestoredUsers};
 use crate::access::Access;
@@ -32,6 +32,16 @@ pub struct Selection {
     pub cluster_id: Option<ClusterId>,
     /// The moment.
     pub at: RestorePoint,
+    /// Whether to restore that moment even if it is after a [fork](ArchiveError::Forked). The
+    /// result then has the data of the copy that wrote to the archive first.
+    pub ignore_fork: bool,
+}
+
+impl From<RestorePoint> for Selection {
+    /// Selects a moment of the only cluster in an archive.
+    fn from(at: RestorePoint) -> Self {
+        Self { cluster_id: None, at, ignore_fork: false }
+    }
 }
 
 impl Archive {
@@ -43,7 +53,7 @@ impl Archive {
         target: RestoreTarget,
         progress: impl Fn(Progress) + Sync,
     ) -> Result<Restored> {
-        let source = SourceFolder::select(self, selection.cluster_id, &progress).await?;
+        let source = SourceFolder::select(self, selection, &progress).await?;
         let scratch_path = target.data_dir.join(SCRATCH);
         let restore = runtime::blocking(move || PendingRestore::begin(target)).await?;
         let Replayed { access: then, .. } =
@@ -86,7 +96,7 @@ impl Archive {
         parent: &Path,
         progress: impl Fn(Progress) + Sync,
     ) -> Result<ArchivedStore> {
-        let source = SourceFolder::select(self, selection.cluster_id, &progress).await?;
+        let source = SourceFolder::select(self, selection, &progress).await?;
         let name = format!("axon-{:032x}", runtime::random_u128());
         let scratch = scratch_on_disk(parent.join(name)).await?;
 
@@ -148,16 +158,19 @@ struct SourceFolder<'a> {
     head_damage: Option<ArchiveError>,
     /// Why a base backup may be missing from the catalog.
     backup_damage: Option<ArchiveError>,
+    /// The last state before a fork that must not be passed, if there is one.
+    fork: Option<Point>,
     progress: &'a (dyn Fn(Progress) + Sync),
 }
 
 impl<'a> SourceFolder<'a> {
-    /// Opens the folder of the cluster `id`, or else the only one that is not empty.
+    /// Opens the folder of the selected cluster, or else the only one that is not empty.
     async fn select(
         archive: &Archive,
-        id: Option<ClusterId>,
+        selection: Selection,
         progress: &'a (dyn Fn(Progress) + Sync),
     ) -> Result<Self> {
+        let id = selection.cluster_id;
         let mut folders = Vec::new();
         for folder in ArchiveFolder::all(archive).await? {
             let is_candidate = match id {
@@ -170,7 +183,10 @@ impl<'a> SourceFolder<'a> {
         }
 
         match &folders[..] {
-            [only] => Self::open(only.clone(), progress).await,
+            [only] => {
+                let source = Self::open(only.clone(), progress).await?;
+                Ok(Self { fork: source.fork.filter(|_| !selection.ignore_fork), ..source })
+            }
             [] => {
                 let url = archive.bucket.url();
                 Err(ArchiveError::NotFound(id.map_or(url.clone(), |id| format!("{url}/{id}"))))
@@ -206,7 +222,13 @@ impl<'a> SourceFolder<'a> {
         }
 
         let head = folder.find_head().await?;
+        let fork = match separate_damage(folder.get::<Point>(FORK).await)? {
+            Err(ArchiveError::Missing(_)) => None,
+            // A damaged mark still shows that there is a fork.
+            shared => Some(shared.unwrap_or_default()),
+        };
         Ok(Self {
+            fork,
             folder,
             catalog: Catalog { head: head.found, backups: backups.found },
             head_damage: head.damage,
@@ -223,6 +245,14 @@ impl<'a> SourceFolder<'a> {
         // The goal and the positions are in the unit of `at`: revisions, milliseconds, or log
         // indexes for the latest moment.
         let goal = at.goal(head.point.index);
+
+        // Even without a later revision, the latest moment may lack the other writer's changes.
+        if let Some(shared) = self.fork
+            && (is_latest || goal > at.position_of(&shared))
+        {
+            let is_known = shared != Point::default();
+            return Err(ArchiveError::Forked(is_known.then(|| shared.into())));
+        }
 
         // Damage may hide the real end of the log. A restore up to the known end would then lose
         // the later writes silently.

@@ -54,7 +54,7 @@ async fn read(
     bucket: &FaultyBucket,
     at: RestorePoint,
 ) -> Result<(Revision, Vec<KeyValue>), ArchiveError> {
-    let (scratch, selection) = (tempfile::tempdir().unwrap(), Selection { cluster_id: None, at });
+    let (scratch, selection) = (tempfile::tempdir().unwrap(), Selection::from(at));
     let store = bucket.fork().archive().read(selection, scratch.path(), drop).await?;
     let keys = store.range(&KeyRange::prefix(""))?.collect::<Result<_, _>>()?;
     Ok((store.contents().revision, keys))

@@ -8,14 +8,14 @@ use axon_core::backup::{self, RestoreOptions};
 use axon_core::migration::{Migration, SourceChange, Step};
 use axon_core::{Error, KeyValue, Rejection};
 use axon_testkit::bucket::Behaviour;
-use axon_testkit::{ARCHIVE_KEY, simulate};
+use axon_testkit::{ARCHIVE_KEY, copy_directory, simulate};
 use futures_util::future::join_all;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use tokio::time::sleep;
 
-const LATEST: Selection = Selection { cluster_id: None, at: RestorePoint::Latest };
+const LATEST: Selection =
+    Selection { cluster_id: None, at: RestorePoint::Latest, ignore_fork: false };
 
 fn other_key() -> Key {
     Key::new(ARCHIVE_KEY.replace('5', "6")).unwrap()
@@ -258,7 +258,7 @@ async fn a_restored_cluster_has_the_leases_of_then_and_a_folder_of_its_own() {
 
     let (data_dir, archive) = (dir.path().join("new"), bucket.archive());
     let target = Cluster::builder().data_dir(&data_dir);
-    let at = |revision| Selection { cluster_id: None, at: RestorePoint::Revision(revision) };
+    let at = |revision| Selection::from(RestorePoint::Revision(revision));
     target
         .restore_archive(&archive, at(Revision(99)), None, RestoreOptions::default(), drop)
         .await
@@ -292,9 +292,7 @@ fn a_copy_of_a_cluster_stops_archiving_and_cannot_be_spliced_in() {
         archived(&replica).await;
         replica.shutdown().await.unwrap();
         for copy in [&behind, &ahead] {
-            assert!(
-                Command::new("cp").arg("-a").args([&original, copy]).status().unwrap().success()
-            );
+            copy_directory(&original, copy);
         }
         let (elsewhere, common) = (bucket.fork(), bucket.paths("/log/").len());
         for (path, bucket, value) in
@@ -316,6 +314,11 @@ fn a_copy_of_a_cluster_stops_archiving_and_cannot_be_spliced_in() {
             assert!(until_found(&replica, "archive_error").await.contains("a copy"));
             put(&replica).await;
             replica.shutdown().await.unwrap();
+
+            let mark = bucket.paths("/fork").pop().expect("the fork is marked");
+            let error = read(&bucket, RestorePoint::Latest).await.unwrap_err().to_string();
+            assert!(error.contains("two copies of the cluster"), "{error}");
+            bucket.objects().remove(&mark);
             assert!(*bucket.objects() == before);
         }
         // Each object is authentic: only the state hash tells.

@@ -129,7 +129,7 @@ async fn check_archive(release: &Path) {
     let bucket = unpack(release.join(ARCHIVE));
     let archive = archive_at(bucket.path());
     let dir = tempfile::tempdir().unwrap();
-    let latest = Selection { cluster_id: None, at: RestorePoint::Latest };
+    let latest = Selection::from(RestorePoint::Latest);
     let target = replica_at(dir.path());
     target.restore_archive(&archive, latest, None, RestoreOptions::default(), drop).await.unwrap();
     let cluster = start(target).await;
@@ -137,7 +137,7 @@ async fn check_archive(release: &Path) {
     // A revision in the middle of the archived log can be restored, too.
     let key = Round::LOG.key("versions");
     let created = cluster.store().get(&key).await.unwrap().unwrap().create_revision;
-    let earlier = Selection { cluster_id: None, at: RestorePoint::Revision(created) };
+    let earlier = Selection::from(RestorePoint::Revision(created));
     let scratch = tempfile::tempdir().unwrap();
     let store = archive.read(earlier, scratch.path(), drop).await.unwrap();
     assert_eq!(store.range(&KeyRange::key(key)).unwrap().next().unwrap().unwrap().value, "1");

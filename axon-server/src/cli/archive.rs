@@ -79,6 +79,9 @@ pub fn explain(error: &ArchiveError) -> String {
         ArchiveError::UsersChanged(_) => format!(
             "{error}; pass --users latest to keep these changes, or --users then to revert them"
         ),
+        ArchiveError::Forked(_) => format!(
+            "{error}; restore an earlier point, or pass --ignore-fork if that is the copy you want"
+        ),
         _ => error.to_string(),
     }
 }

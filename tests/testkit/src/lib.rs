@@ -32,6 +32,7 @@ mod wait;
 
 pub use wait::{DEADLINE, try_until, until, within};
 
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// The key of all archives in tests.
@@ -99,11 +100,25 @@ pub fn rerun_isolated(test: &str, wrapper: &[&str]) -> bool {
     false
 }
 
+/// Copies the directory `from` with everything in it to `to`, which must not exist.
+pub fn copy_directory(from: &Path, to: &Path) {
+    std::fs::create_dir(to).unwrap();
+    for entry in std::fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy_directory(&entry.path(), &target);
+        } else {
+            std::fs::copy(entry.path(), target).unwrap();
+        }
+    }
+}
+
 /// Asserts that the content of the file at `path` in the repository is `text`. If `UPDATE` is set,
 /// writes the file first.
 #[track_caller]
 pub fn assert_current(path: &str, text: &str) {
-    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path);
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path);
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&file, text).expect("the repository is writable");
     }

@@ -7,16 +7,17 @@
 //! * A segment is named after its first entry, and written only if it is absent. So there is one
 //!   chain without a lock: a writer that loses reads the other's segment, and continues after it.
 //! * One replica is chosen to write, but any other takes over when the head has stalled.
-//! * A replica compares each new head with its own log. If they differ, it stops archiving.
+//! * A replica compares each new head with its own log. If they differ, it marks the [`fork`] and
+//!   stops archiving.
 //! * A replica keeps its log until it has seen it in the archive, within the limits that
 //!   `raft/replica/purge.rs` sets. When no replica has the next entry any more, the chain continues
 //!   after a gap, which is a segment without entries.
 
-use super::{ArchiveJob, Archiver, ArchiverRole, identity};
+use super::{ArchiveJob, Archiver, ArchiverRole, fork, identity};
 use crate::archive::error::{ArchiveError, Result};
 use crate::archive::folder::separate_damage;
 use crate::archive::objects::{
-    ArchiveSegment, BLOCK_BYTES, EntryBlock, HEAD, Head, LogDigest, OBJECT_BYTES, Point,
+    ArchiveSegment, BLOCK_BYTES, EntryBlock, HEAD, Head, OBJECT_BYTES, Point,
 };
 use crate::archive::users;
 use crate::raft::replica::Replica;
@@ -55,8 +56,12 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
     while replica.fault().is_none() && replica.state_health().corrupt.get().is_none() {
         let due = runtime::now() + archiver.config.archive_interval;
         writer.is_last_round = *stopping.borrow();
-        let result = writer.round().await;
+        let mut result = writer.round().await;
 
+        // If the mark cannot be written, the next round finds the difference again.
+        if matches!(result, Err(ArchiveError::Diverged(_))) {
+            result = fork::mark(&archiver).await.and(result);
+        }
         let has_diverged = matches!(result, Err(ArchiveError::Diverged(_)));
         let round = archiver.record(ArchiveJob::Log, result);
         if round.is_none() {
@@ -301,30 +306,15 @@ impl<'a> SegmentWriter<'a> {
         if is_behind() {
             return if has_caught_up { Err(ArchiveError::Diverged(head.index)) } else { Ok(false) };
         }
-        self.check_fingerprint().await?;
+        if fork::has_same_log(self.archiver, head).await? == Some(false) {
+            return Err(ArchiveError::Diverged(head.index));
+        }
 
         // The log keeps the entries of the fingerprint as well, for the next comparison.
         let needed = head.fingerprint.map_or(head.index.next(), |fingerprint| fingerprint.first);
         replica.archiving().state().needed = Some(needed);
         self.archiver.known().catalog.head = head.clone();
         Ok(true)
-    }
-
-    /// Fails if the last entries of the archive differ from this replica's, as far as it has them.
-    async fn check_fingerprint(&self) -> Result<()> {
-        let Some(theirs) = self.head.fingerprint else { return Ok(()) };
-        let last_index = self.head.index;
-
-        let replica = self.archiver.replica.clone();
-        let range = theirs.first..=last_index;
-        let bytes_max = usize::MAX;
-        let records = runtime::blocking(move || replica.read_applied(range, bytes_max)).await?;
-
-        let is_complete = records.last().is_some_and(|last| last.index == last_index);
-        if is_complete && records.iter().fold(None, LogDigest::after) != Some(theirs) {
-            return Err(ArchiveError::Diverged(last_index));
-        }
-        Ok(())
     }
 
     /// Returns the current state of this replica.

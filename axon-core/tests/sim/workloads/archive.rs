@@ -84,7 +84,7 @@ pub async fn check(
     // Restore from a copy, which the replicas do not change meanwhile.
     let archive = bucket.fork().archive();
     let restore = |revision| {
-        let selection = Selection { cluster_id: None, at: RestorePoint::Revision(revision) };
+        let selection = Selection::from(RestorePoint::Revision(revision));
         archive.read(selection, sim.root(), drop)
     };
 

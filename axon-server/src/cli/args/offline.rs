@@ -32,7 +32,8 @@ Exit codes:
 
 const RECOVER_HELP: &str = "\
 Stop every replica first, and make sure that the lost ones never start again.
-Pass the directories of all surviving replicas, including damaged ones.
+Pass the directories of all surviving replicas, including damaged ones. To turn
+a copy of a data directory into a separate cluster, pass only the copy.
 Without --yes this is a dry run: the command shows the state of each replica,
 which one is best, and what may be lost.
 
@@ -91,7 +92,7 @@ pub enum RestoreSource {
 #[derive(Args)]
 struct RestoreArgs {
     /// Backup file or etcd snapshot, or `-` for standard input (the default without --archive)
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["archive", "at", "from_cluster", "users"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["archive", "at", "from_cluster", "users", "ignore_fork"])]
     from: Option<PathBuf>,
 
     /// Point in the archive to restore: `latest`, a revision, or a time such as 10m (ago) or
@@ -102,6 +103,10 @@ struct RestoreArgs {
     /// Cluster to restore, if the archive has several
     #[arg(long, value_name = "ID")]
     from_cluster: Option<ClusterId>,
+
+    /// Restore --at even if two copies of the cluster have written to the archive before that point
+    #[arg(long)]
+    ignore_fork: bool,
 
     /// Users, roles and tokens to restore; required if they changed after --at
     #[arg(long, value_name = "WHEN", value_parser = ["then", "latest"])]
@@ -127,7 +132,8 @@ impl RestoreArgs {
 
         let archive = values.archive()?.ok_or("--archive is missing")?;
         let at = self.at.ok_or("--at is missing: pass latest, a revision or a time")?;
-        let selection = Selection { cluster_id: self.from_cluster, at };
+        let selection =
+            Selection { cluster_id: self.from_cluster, at, ignore_fork: self.ignore_fork };
         let users = self
             .users
             .map(|when| if when == "then" { RestoredUsers::Then } else { RestoredUsers::Latest });
