@@ -485,8 +485,7 @@ pub(crate) fn start_new_cluster(
     let cluster =
         offline::start_new_cluster(&storage, cluster_id, member, highest_id, certain_revision)?;
 
-    // Close the log and the state, so that they can be opened again.
-    storage.log.close();
+    // Close the state as well, so that it can be opened again.
     drop(storage);
 
     // The identity is written last: it marks the replica as complete.

@@ -29,8 +29,8 @@ pub enum Origin {
     /// one. A new cluster is created by the replica whose address sorts first, and only when all
     /// others have answered that they have none.
     ///
-    /// A replica that finds another cluster at a listed address is not ready and takes no writes,
-    /// unless its own cluster has several voters.
+    /// A replica that finds another cluster at a listed address serves only if its own cluster has
+    /// more than half of the listed addresses that answer.
     Members(Vec<String>),
     /// With an empty directory, the replica asks these peer addresses to join until it is accepted.
     Join(Vec<String>),
@@ -123,6 +123,9 @@ pub struct Config {
     pub api_address: String,
     /// How it gets into a cluster.
     pub origin: Origin,
+    /// The id of its cluster. If this is set, the replica never creates a cluster, and neither
+    /// joins nor opens another one. Set it once the cluster exists. Default `None`.
+    pub expected_cluster_id: Option<ClusterId>,
     /// Whether a joining replica may replace a member with its name that does not answer, even if
     /// that member had another peer address. Set it only if that member is gone for good. Default
     /// `false`: it replaces only a member at its own address.
@@ -228,6 +231,7 @@ impl Default for Config {
             advertise: None,
             api_address: String::new(),
             origin: Origin::default(),
+            expected_cluster_id: None,
             replace: false,
             voters: None,
             zone: String::new(),

@@ -214,6 +214,7 @@ cfg_if! {
     if #[cfg(feature = "replica")] {
         mod admission;
         mod cluster;
+        mod fencing;
         mod lifecycle;
         mod local;
         #[allow(missing_debug_implementations, reason = "public only through `internals`")]

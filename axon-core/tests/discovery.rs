@@ -9,7 +9,6 @@ use axon_testkit::until;
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(40);
@@ -240,9 +239,7 @@ async fn a_halted_duplicate_does_not_change_the_address_of_its_member() {
     let (original, old) = (id(&third), address(&third).await);
     third.shutdown().await.unwrap();
     drop(third);
-    let copied =
-        Command::new("cp").arg("-r").args([root.join("node3"), root.join("copy")]).status();
-    assert!(copied.unwrap().success());
+    axon_testkit::copy_directory(&root.join("node3"), &root.join("copy"));
 
     // The copy replaces the member and receives entries that the original never had.
     let resumed = config(root, "node3", Origin::Resume);
@@ -251,7 +248,7 @@ async fn a_halted_duplicate_does_not_change_the_address_of_its_member() {
     copy.wait_ready(DEADLINE).await.unwrap();
     cluster[0].store().put("k", "v").await.unwrap();
     let again = restart(fill!(Config { listen: Some(old), ..resumed })).await;
-    assert!(matches!(again.stopped().await, Error::Halted { .. }));
+    assert!(matches!(again.stopped().await, Error::Quarantined { .. }));
 
     for replica in cluster.iter().chain([&copy]) {
         replica.store().put("k", "w").await.unwrap();

@@ -74,10 +74,10 @@ async fn a_cluster_that_is_created_again_does_not_start_next_to_the_running_one(
     let again = replica(dir.path(), "n1", &addresses[0]);
     again.clone().create_cluster().await.unwrap();
     for _ in 0..2 {
-        let Err(Error::Halted { cause }) = again.clone().start().await else {
+        let Err(Error::Quarantined { reason }) = again.clone().start().await else {
             panic!("it started")
         };
-        assert!(cause.contains("n1 is a member of cluster"), "{cause}");
+        assert!(reason.contains("n1 is a member of cluster"), "{reason}");
     }
 }
 
@@ -114,7 +114,7 @@ async fn listed_nodes_that_all_lost_their_disks_wait_until_the_archive_is_restor
     n1.shutdown().await.unwrap();
     let data_dir = new.path().join("n1");
     let target = Cluster::builder().name("n1").data_dir(&data_dir);
-    let latest = Selection { cluster_id: None, at: RestorePoint::Latest };
+    let latest = Selection::from(RestorePoint::Latest);
     target
         .restore_archive(&bucket.archive(), latest, None, RestoreOptions::default(), drop)
         .await

@@ -69,6 +69,8 @@ pub mod exit_code {
     pub const DISK_FULL: u8 = 5;
     /// The system has run out of file descriptors, memory or threads.
     pub const SHORTAGE: u8 = 6;
+    /// The replica has halted for good, for example because its directory is a copy.
+    pub const QUARANTINED: u8 = 7;
 
     /// Returns the code of a program that exits because of `error`.
     #[must_use]

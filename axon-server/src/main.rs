@@ -83,6 +83,7 @@ impl From<Error> for FatalError {
                 exit_code::HALTED
             }
             Error::Removed { .. } => exit_code::REMOVED,
+            Error::Quarantined { .. } => exit_code::QUARANTINED,
             Error::Config(_) => exit_code::USAGE,
             Error::DiskFull
             | Error::Storage(StorageError::Io {

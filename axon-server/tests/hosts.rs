@@ -15,45 +15,45 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 /// The directories and ports of up to five nodes, numbered from 1.
-struct TestHosts {
+pub struct TestHosts {
     root: tempfile::TempDir,
     base: u16,
 }
 
 impl TestHosts {
-    fn new() -> Self {
+    pub fn new() -> Self {
         Self { root: tempfile::tempdir().unwrap(), base: ports::find(5).unwrap() }
     }
 
-    fn address(&self, node: u16, offset: u16) -> String {
+    pub fn address(&self, node: u16, offset: u16) -> String {
         format!("127.0.0.1:{}", self.base + (node - 1) * ports::STEP + offset)
     }
 
-    fn path(&self, name: impl std::fmt::Display) -> String {
+    pub fn path(&self, name: impl std::fmt::Display) -> String {
         format!("{}/{name}", self.root.path().display())
     }
 
     /// Returns the flag that lists the nodes 1 to `count`.
-    fn members(&self, count: u16) -> String {
+    pub fn members(&self, count: u16) -> String {
         let peers: Vec<String> = (1..=count).map(|node| self.address(node, 1)).collect();
         format!("--members {}", peers.join(","))
     }
 
-    fn line(&self, verb: &str, node: u16, flags: &str) -> String {
+    pub fn line(&self, verb: &str, node: u16, flags: &str) -> String {
         let (directory, listen) = (self.path(node), self.address(node, 0));
         format!("{verb} --name node{node} --data-dir {directory} --listen {listen} {flags}")
     }
 
-    fn init(&self, node: u16, flags: &str) {
+    pub fn init(&self, node: u16, flags: &str) {
         assert_eq!(run_to_end(&words(&self.line("init", node, flags))).0, 0);
     }
 
-    fn run(&self, node: u16, flags: &str) -> Running {
+    pub fn run(&self, node: u16, flags: &str) -> Running {
         Running::start(&words(&self.line("run", node, flags)))
     }
 
     /// Starts the nodes 1 to 3 with further `flags`, and waits until they vote. The first one leads.
-    fn three(&self, flags: &str) -> [Running; 3] {
+    pub fn three(&self, flags: &str) -> [Running; 3] {
         let nodes = [1, 2, 3].map(|node| self.run(node, &format!("{} {flags}", self.members(3))));
         for node in &nodes {
             until_voters(node, 3);
@@ -62,18 +62,18 @@ impl TestHosts {
     }
 }
 
-fn words(line: &str) -> Vec<&str> {
+pub fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 
 /// Waits until the status of `node` is as `wanted`, and returns it.
 #[track_caller]
-fn until_status(node: &Running, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+pub fn until_status(node: &Running, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
     within(WAIT_MAX, what, || node.get_json("/v1/status").filter(&wanted))
 }
 
 #[track_caller]
-fn until_voters(node: &Running, count: usize) -> Value {
+pub fn until_voters(node: &Running, count: usize) -> Value {
     node.call("GET", "/readyz", "");
     until_status(node, &format!("{count} voters"), |status| {
         status["voters"].as_array().unwrap().len() == count && status["joint"] == false
@@ -81,7 +81,7 @@ fn until_voters(node: &Running, count: usize) -> Value {
 }
 
 #[track_caller]
-fn until_finding(node: &Running, kind: &str, part: &str) {
+pub fn until_finding(node: &Running, kind: &str, part: &str) {
     until_status(node, &format!("the finding {kind} with {part:?}"), |status| {
         let mut findings = status["health"]["findings"].as_array().into_iter().flatten();
         findings.any(|it| it["kind"] == kind && it["text"].as_str().unwrap().contains(part))

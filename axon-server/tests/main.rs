@@ -11,6 +11,7 @@ mod etcd;
 mod hostile;
 mod hosts;
 mod http2;
+mod identity;
 mod migration;
 mod observed;
 mod openapi;

@@ -4,7 +4,7 @@ use crate::cluster::{create_cluster, three_nodes};
 use axon_testkit::harness::node::Node;
 use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::WAIT_MAX;
-use axon_testkit::within;
+use axon_testkit::{copy_directory, within};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
@@ -19,19 +19,6 @@ fn three_voters(running: &Running) -> Value {
             && !status["leader"].is_null();
         settled.then_some(status)
     })
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap().path();
-        let target = to.join(entry.file_name().unwrap());
-        if entry.is_dir() {
-            copy(&entry, &target);
-        } else {
-            fs::copy(entry, target).unwrap();
-        }
-    }
 }
 
 fn recover(directory: &Path, more: &[&str]) -> (i32, String, String) {
@@ -94,7 +81,7 @@ fn one_of_three_nodes_restores_acknowledged_writes_and_old_members_are_rejected(
     });
     nodes.iter_mut().for_each(Node::kill);
     let old_directory = root.path().join("old");
-    copy(&nodes[1].directory, &old_directory);
+    copy_directory(&nodes[1].directory, &old_directory);
     for node in &nodes[1..] {
         fs::remove_dir_all(&node.directory).unwrap();
     }

@@ -15,7 +15,7 @@ const LAYERS: [(&str, &str); 5] = [
     (
         "axon-core",
         "types key error runtime sizes txn watch session store admission wire client access migration transport storage settings config status \
-         machine mvcc raft backup archive discovery tasks lifecycle local cluster testing",
+         fencing machine mvcc raft backup archive discovery tasks lifecycle local cluster testing",
     ),
     (
         "axon-dashboard",

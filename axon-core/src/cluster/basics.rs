@@ -86,7 +86,8 @@ impl Cluster {
     }
 
     /// Waits until the replica has stopped, and returns why: halted by a fault ([`Error::Halted`]),
-    /// removed ([`Error::Removed`]) or shut down ([`Error::ShutDown`]).
+    /// halted for good ([`Error::Quarantined`]), removed ([`Error::Removed`]) or shut down
+    /// ([`Error::ShutDown`]).
     ///
     /// Cancel safe.
     ///

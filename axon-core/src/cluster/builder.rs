@@ -138,8 +138,9 @@ impl Builder {
     /// first, and only when all others have answered that they have none. Until then the replicas
     /// wait, and [`Cluster::readiness`] names those that have not answered.
     ///
-    /// This prevents a second cluster as long as a listed replica has its data, or an unlisted
-    /// member is running. A list of one creates a cluster on any empty disk.
+    /// This prevents a second cluster as long as a listed replica has its data, or another member
+    /// is running and reaches the first one. To rule out a second cluster in every case, set the
+    /// [expected cluster id](Self::expected_cluster_id) after the first start.
     pub fn members<A: Into<String>>(self, members: impl IntoIterator<Item = A>) -> Self {
         self.origin("members", Origin::Members(members.into_iter().map(Into::into).collect()))
     }
@@ -151,6 +152,17 @@ impl Builder {
     /// one. The replica then tries each of them.
     pub fn join<A: Into<String>>(self, members: impl IntoIterator<Item = A>) -> Self {
         self.origin("join", Origin::Join(members.into_iter().map(Into::into).collect()))
+    }
+
+    /// Sets the id of the cluster that the replica belongs to, from [`Cluster::status`]. The replica
+    /// then never creates a cluster, and neither joins nor opens another one.
+    ///
+    /// Set it on every replica once the cluster exists, and keep [`members`](Self::members) or
+    /// [`join`](Self::join) as they are. A restore or a recovery creates a cluster with a new id, so
+    /// update the id afterwards.
+    pub fn expected_cluster_id(mut self, id: ClusterId) -> Self {
+        self.config.expected_cluster_id = Some(id);
+        self
     }
 
     /// Creates a cluster if there is nothing to resume: for a replica without a network, and for

@@ -9,11 +9,10 @@ use super::*;
 use crate::config::Config;
 use crate::config::{Origin, Promotion};
 use crate::error::{RefusalCode, TransportError};
+use crate::fencing::Claim;
 use crate::raft::engine::types::ChangeMembers;
 use crate::raft::peers::ask_address;
-use crate::raft::peers::message::{
-    self, Announcement, Claim, PeerJoinRequest, PeerReply, PeerRequest,
-};
+use crate::raft::peers::message::{self, Announcement, PeerJoinRequest, PeerReply, PeerRequest};
 use crate::raft::replica::Replica;
 use crate::raft::replica::change::change_membership;
 use crate::runtime::{self, simulation};

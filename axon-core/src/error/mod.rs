@@ -219,6 +219,13 @@ pub enum Error {
         /// The first fault.
         cause: String,
     },
+    /// This replica has halted for good, for example because its data directory is a copy of
+    /// another replica's. The directory records that, so a restart fails in the same way.
+    #[error("this replica is quarantined: {reason}")]
+    Quarantined {
+        /// What was found, and what an operator can do.
+        reason: String,
+    },
     /// This replica was removed from the cluster.
     #[error("this replica (id {id}) was removed from the cluster")]
     Removed {
@@ -396,6 +403,7 @@ impl Error {
             Self::Server { kind, .. } => *kind,
             Self::PartlyApplied { cause, .. } | Self::Indeterminate { cause } => cause.kind(),
             Self::Halted { .. }
+            | Self::Quarantined { .. }
             | Self::Removed { .. }
             | Self::ShutDown
             | Self::Storage(_)
@@ -415,6 +423,7 @@ impl Error {
             | Self::PartlyApplied { .. }
             | Self::Indeterminate { .. }
             | Self::Halted { .. }
+            | Self::Quarantined { .. }
             | Self::ShutDown => ErrorOutcome::Unknown,
             _ => ErrorOutcome::NotApplied,
         }

@@ -3,6 +3,7 @@
 use super::repair;
 use crate::config::Config;
 use crate::error::{ConfigError, Error, StorageError};
+use crate::fencing;
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
@@ -25,6 +26,8 @@ pub(crate) const WITHOUT_SECRET: &str = "without a secret, any process on this m
 pub(super) enum StopReason {
     Halt(Error),
     Repair(Quarantine),
+    /// It must never run again.
+    Fenced(Quarantine),
 }
 
 /// Waits until the replica has halted, was removed, or needs a repair.
@@ -34,6 +37,7 @@ pub(super) async fn wait(
     directory: Option<Arc<DataDir>>,
     identity: Identity,
     departure: impl Future<Output = Departure>,
+    fenced: impl Future<Output = Quarantine>,
 ) -> StopReason {
     let repair =
         |reason| StopReason::Repair(repair::plan(&identity, replica.rejoin_addresses(), reason));
@@ -55,13 +59,16 @@ pub(super) async fn wait(
         halt_order = integrity::must_halt(&replica) => {
             let quarantine = integrity::quarantine(&replica, directory, halt_order).await;
             match quarantine.resolution {
-                Resolution::Manual => StopReason::Halt(Error::Halted { cause: quarantine.reason }),
+                Resolution::Manual => StopReason::Halt(fencing::quarantine_error(&config, &quarantine)),
                 _ => StopReason::Repair(quarantine),
             }
         }
         departure = departure => match departure {
             Departure::Removed => StopReason::Halt(Error::Removed { id: replica.id() }),
-            Departure::Duplicate(other) => StopReason::Halt(replica.halt_as_duplicate(&other).await),
+            Departure::Duplicate(original) => {
+                let Identity { cluster_id, node_id, .. } = identity;
+                StopReason::Fenced(fencing::copy_quarantine(cluster_id, node_id, &original))
+            }
             Departure::Forgotten(leader) => {
                 let peers = [vec![leader], replica.rejoin_addresses()].concat();
                 let reason = "the cluster has removed this replica while it was gone".into();
@@ -73,11 +80,7 @@ pub(super) async fn wait(
             replica.stop_core().await;
             StopReason::Halt(cause)
         }
-        cause = replica.claimed_elsewhere(), if identity.created_cluster() => {
-            // No other node may join this cluster any more.
-            replica.stop_core().await;
-            StopReason::Halt(cause)
-        }
+        quarantine = fenced => StopReason::Fenced(quarantine),
     }
 }
 

@@ -1,25 +1,28 @@
 //! Joins a cluster with an empty data directory, or in place of a quarantined replica.
 //!
-//! The node sends rounds of join requests until a leader assigns it an id, or until `bootstrap.rs`
-//! chooses it to create the cluster. Meanwhile it tells other empty nodes that it has no cluster.
+//! The node sends rounds of join requests until a leader assigns it an id, or until [`fencing`]
+//! lets it create the cluster. Meanwhile it tells other empty nodes that it has no cluster.
 //!
 //! * The node stores a nonce before its first request. The same nonce gets the same id, so a
 //!   request can be repeated, even after a crash.
+//! * If it knows its cluster, it names that in each handshake, so no other cluster admits it.
 //! * It gives up quarantined files only after a leader of their cluster has accepted it.
 //! * It stores its identity before it takes part in the cluster. Then it announces itself and
 //!   becomes a learner (`tasks/announce.rs`).
 
-use super::bootstrap::{self, BootstrapPoll, JoiningNode, RoundResult};
+use super::bootstrap::{self, JoiningNode, PollRounds};
 use super::startup::{self, Environment, OpenedReplica};
 use crate::config::{Config, Origin};
-use crate::error::{Error, StorageError};
+use crate::error::{Error, StorageError, TransportError};
+use crate::fencing::{self, Evidence, Verdict};
 use crate::raft::peers;
 use crate::raft::peers::message::{PeerJoinRequest, PeerReply, PeerRequest};
 use crate::runtime::{self, Backoff};
 use crate::storage::identity::quarantine::Quarantine;
 use crate::storage::identity::{Identity, IdentityOrigin};
+use crate::transport::rpc::Hello;
 use crate::transport::{self, Transport};
-use crate::types::{ClusterId, Member, NodeId};
+use crate::types::{ClusterId, NodeId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,10 +44,14 @@ pub(super) struct Joiner<'a> {
     pub(super) quarantine: Option<&'a Quarantine>,
 }
 
-/// A leader's acceptance of a join request.
-struct Accepted {
-    cluster_id: ClusterId,
-    node_id: NodeId,
+/// How a round of join requests has ended.
+enum RoundEnd {
+    /// A leader has assigned this identity.
+    Accepted(Identity),
+    /// The quarantined files are a copy: the member that this node would replace is still running.
+    Fenced(Quarantine),
+    /// Nobody has accepted this node. Has the most informative reason.
+    Failed(String),
 }
 
 impl Joiner<'_> {
@@ -69,27 +76,18 @@ impl Joiner<'_> {
 
         // The first recorded address is the leader's, if that is known. The others may be outdated.
         let addresses = recorded.iter().take(1).chain(configured).chain(recorded.iter().skip(1));
-        let mut targets = JoinTargets::new(addresses, &self.environment.member);
 
         // Other empty replicas ask this one meanwhile, and need its answer to create a cluster.
-        let reason = self.quarantine.map(|quarantine| quarantine.reason.clone());
-        let joining_node = Arc::new(JoiningNode::new(self.config, nonce, reason));
+        let joining_node = Arc::new(JoiningNode::new(self.config, nonce, self.quarantine));
+        let own_address = &self.environment.member.peer_address;
+        let mut targets = JoinTargets::new(addresses, own_address, &joining_node);
+
         let joining = self.obtain_identity(nonce, &joining_node, &mut targets, on_wait);
         let identity = tokio::select! {
-            identity = joining => identity,
+            identity = joining => identity?,
             () = stopped => return Err(Error::ShutDown),
             never = bootstrap::serve(&joining_node, &self.environment.transport) => match never {},
         };
-
-        if let Some(former) = &quarantine
-            && former.cluster_id != identity.cluster_id
-        {
-            let reason = format!(
-                "the directory belongs to cluster {}, but cluster {} accepted the join request",
-                former.cluster_id, identity.cluster_id
-            );
-            return Err(Error::mismatch(self.config.data_dir.clone().unwrap_or_default(), reason));
-        }
 
         let creating = self.environment.on_disk(move |directory, engine| {
             if let (Some(directory), Some(quarantine)) = (directory, &quarantine) {
@@ -122,14 +120,12 @@ impl Joiner<'_> {
         joining_node: &JoiningNode,
         targets: &mut JoinTargets,
         mut on_wait: impl FnMut(String),
-    ) -> Identity {
-        // A replica that rejoins after a quarantine replaces its own old member.
-        let replaces = self.config.replace || self.quarantine.is_some();
+    ) -> Result<Identity, Error> {
+        let member = &self.environment.member;
         let former_id = self.quarantine.map(|quarantine| quarantine.node_id);
-        let join = PeerJoinRequest { nonce, member: self.environment.member.clone(), former_id };
-        let request = if replaces { PeerRequest::Replace(join) } else { PeerRequest::Join(join) };
+        let join = PeerJoinRequest { nonce, member: member.clone(), former_id };
 
-        let mut poll = BootstrapPoll::new(self.config, &self.environment.member.peer_address);
+        let mut rounds = PollRounds::new(self.config, &member.peer_address, nonce);
         let mut failures = 0;
         loop {
             // The answers of listed replicas are counted by their listed addresses.
@@ -138,86 +134,118 @@ impl Joiner<'_> {
             }
             targets.learn(joining_node.introduced_member().into_iter().collect());
 
-            let round = match self.ask_each(targets, &request, joining_node, &mut poll).await {
-                Ok(accepted) => match self.accept(&accepted, nonce) {
-                    Ok(identity) => return identity,
-                    Err(reason) => RoundResult::Wait(reason),
-                },
-                Err(reason) => poll.end_round(reason),
+            let failure = match self.ask_each(targets, &join, joining_node, &mut rounds).await {
+                RoundEnd::Accepted(identity) => return Ok(identity),
+                RoundEnd::Fenced(copy) => {
+                    return Err(self.environment.quarantine_for_good(self.config, copy).await);
+                }
+                RoundEnd::Failed(failure) => failure,
             };
 
-            let reason = match round {
-                RoundResult::Create => match self.create_cluster(joining_node).await {
-                    Ok(created) => return created,
-                    Err(reason) => reason,
+            let evidence = match self.quarantine {
+                Some(quarantine) => Evidence::Quarantined(quarantine),
+                None => Evidence::Empty(rounds.end_round(failure.clone())),
+            };
+            let reason = match startup::judge(self.config, evidence)? {
+                Verdict::Allow => match self.create_cluster(joining_node).await {
+                    Ok(created) => return Ok(created),
+                    Err(reason) => format!("joining: {reason}"),
                 },
-                RoundResult::RetrySoon(reason) => {
+                Verdict::Pending(reason) => {
                     failures = 0;
-                    reason
+                    format!("joining: {reason}")
                 }
-                RoundResult::Wait(reason) => reason,
+                Verdict::Blocked(reason) if self.quarantine.is_some() => {
+                    format!("{reason}; rejoining: {failure}")
+                }
+                Verdict::Blocked(reason) => format!("joining: {reason}"),
+                Verdict::Fail(_) | Verdict::Halt(_) => unreachable!("only a replica halts"),
             };
             tracing::info!("not a member yet: {reason}");
-            on_wait(match self.quarantine {
-                Some(quarantine) => format!("{}; rejoining: {reason}", quarantine.reason),
-                None => format!("joining: {reason}"),
-            });
+            on_wait(reason);
 
             failures += 1;
             tokio::time::sleep(JOIN_BACKOFF.jittered_delay(failures)).await;
         }
     }
 
-    /// Returns the identity that a leader has assigned, or why this node cannot use it.
-    fn accept(&self, accepted: &Accepted, nonce: u128) -> Result<Identity, String> {
-        let Accepted { cluster_id, node_id } = *accepted;
-        if self.config.certificate().is_some_and(|own| !own.is_for(cluster_id, node_id)) {
-            return Err(format!("the assigned id {node_id} does not match the certificate"));
-        }
-
-        tracing::info!("joining cluster {cluster_id} with id {node_id}");
-        Ok(Identity {
+    fn identity(&self, cluster_id: ClusterId, node_id: NodeId, nonce: u128) -> Identity {
+        Identity {
             cluster_id,
             node_id,
             name: self.environment.member.name.clone(),
             log_id: runtime::random_u128(),
             origin: IdentityOrigin::Join(nonce),
-        })
+        }
+    }
+
+    /// Returns why this node cannot use an identity that a leader has assigned, if it cannot.
+    fn check_assigned(
+        &self,
+        joining_node: &JoiningNode,
+        assigned: &Identity,
+    ) -> Result<(), String> {
+        let Identity { cluster_id, node_id, .. } = *assigned;
+        if let Some(expected) = joining_node.cluster_id().filter(|id| *id != cluster_id) {
+            return Err(format!("cluster id mismatch: got {cluster_id}, expected {expected}"));
+        }
+        if self.config.certificate().is_some_and(|own| !own.is_for(cluster_id, node_id)) {
+            return Err(format!("the assigned id {node_id} does not match the certificate"));
+        }
+        Ok(())
     }
 
     /// Creates the cluster that no listed replica has, or returns why not.
     async fn create_cluster(&self, joining_node: &JoiningNode) -> Result<Identity, String> {
-        const NOT_FOUND: &str = "the cluster to rejoin was not found";
-        if self.quarantine.is_some() {
-            return Err(NOT_FOUND.into());
-        }
+        // The archive is asked first, because the decision cannot be taken back. If the archive
+        // allows no cluster yet, this node must go on answering that it has none.
+        let before = joining_node.decision();
+        let allowed = self.environment.plugins.check_creation(self.config).await;
+        allowed.inspect_err(|reason| tracing::error!("{reason}"))?;
 
         if let Some(address) = joining_node.introduced_member() {
             return Err(format!("a cluster already exists, with a member at {address}"));
         }
-
-        // The archive is asked first, because the decision cannot be taken back. If the archive
-        // allows no cluster yet, this node must go on answering that it has none.
-        let allowed = self.environment.plugins.check_creation(self.config).await;
-        allowed.inspect_err(|reason| tracing::error!("{reason}"))?;
-        if !joining_node.try_decide_to_create() {
-            return Err(NOT_FOUND.into());
+        if !joining_node.try_decide(before) {
+            return Err("another node has this node's address".into());
         }
 
-        let identity = startup::first_identity(self.config, None);
+        let identity = startup::first_identity(self.config);
         tracing::info!("creating cluster {}: no listed member has one", identity.cluster_id);
         Ok(identity)
     }
 
+    /// Sends a join request to the node at `address`.
+    async fn ask(
+        &self,
+        address: &str,
+        join: &PeerJoinRequest,
+        joining_node: &JoiningNode,
+    ) -> Result<PeerReply, TransportError> {
+        // A replica that rejoins after a quarantine replaces its own old member.
+        let request = if self.config.replace || self.quarantine.is_some() {
+            PeerRequest::Replace(join.clone())
+        } else {
+            PeerRequest::Join(join.clone())
+        };
+
+        // A node with a certificate may name its cluster only together with its id.
+        let cluster_id = joining_node.cluster_id().filter(|_| self.config.certificate().is_none());
+        let hello = Hello { cluster_id, ..joining_node.hello() };
+
+        let transport = &self.environment.transport;
+        peers::ask_address(transport, address, hello, &request, JOIN_REQUEST_DEADLINE).await
+    }
+
     /// Runs one round: sends the request to each address once, and to the leader next if an answer
-    /// names it. Fails with the most informative reason why nobody accepted.
+    /// names it.
     async fn ask_each(
         &self,
         targets: &mut JoinTargets,
-        request: &PeerRequest,
+        join: &PeerJoinRequest,
         joining_node: &JoiningNode,
-        poll: &mut BootstrapPoll,
-    ) -> Result<Accepted, String> {
+        rounds: &mut PollRounds,
+    ) -> RoundEnd {
         let mut reason = String::from("no member address is known");
         // A rejection says more than any later answer, so it is kept apart.
         let mut rejection = None;
@@ -229,28 +257,29 @@ impl Joiner<'_> {
             let Some(address) = untried_leader.or_else(|| targets.next(&tried)) else { break };
 
             // An id is not accepted if this node has told the creator meanwhile that it has no
-            // cluster: the creator may be making a new one. So the count is read before asking.
-            let replies = joining_node.no_cluster_replies();
-            let hello = joining_node.hello();
-            let asking = peers::ask_address(
-                &self.environment.transport,
-                &address,
-                hello,
-                request,
-                JOIN_REQUEST_DEADLINE,
-            );
-            let reply = asking.await;
+            // cluster: the creator may be making a new one. So the decision is read before asking.
+            let before = joining_node.decision();
+            let reply = self.ask(&address, join, joining_node).await;
             if let Ok(reply) = &reply {
-                poll.record(&address, reply);
+                rounds.record(&address, reply);
             }
 
             match reply {
                 Ok(PeerReply::Joined { cluster_id, id }) => {
-                    if joining_node.try_decide_to_join(replies) {
+                    let identity = self.identity(cluster_id, id, join.nonce);
+                    if let Err(text) = self.check_assigned(joining_node, &identity) {
+                        rejection = Some(format!("{address}: {text}"));
+                    } else if joining_node.try_decide(before) {
+                        tracing::info!("joining cluster {cluster_id} with id {id}");
                         targets.learn(vec![address]);
-                        return Ok(Accepted { cluster_id, node_id: id });
+                        return RoundEnd::Accepted(identity);
                     }
                     reason = format!("retrying the join request to {address}");
+                }
+                Ok(PeerReply::Duplicate(original)) if let Some(former) = self.quarantine => {
+                    let copy =
+                        fencing::copy_quarantine(former.cluster_id, former.node_id, &original);
+                    return RoundEnd::Fenced(copy);
                 }
                 // This answer says the least, so it replaces only the initial reason.
                 Ok(PeerReply::NoCluster { .. }) => {
@@ -281,7 +310,7 @@ impl Joiner<'_> {
             }
             tried.push(address);
         }
-        Err(rejection.unwrap_or(reason))
+        RoundEnd::Failed(rejection.unwrap_or(reason))
     }
 }
 
@@ -296,10 +325,19 @@ struct JoinTargets {
 }
 
 impl JoinTargets {
-    fn new<'a>(addresses: impl Iterator<Item = &'a String>, member: &Member) -> Self {
-        let own_address = member.peer_address.clone();
-        let configured: Vec<_> =
+    fn new<'a>(
+        addresses: impl Iterator<Item = &'a String>,
+        own_address: &str,
+        joining_node: &JoiningNode,
+    ) -> Self {
+        let own_address = own_address.to_owned();
+        let mut configured: Vec<_> =
             addresses.filter(|address| **address != own_address).cloned().collect();
+
+        // The creator also asks itself, to find out whether its name resolves to this process.
+        if joining_node.is_creator(&own_address) {
+            configured.push(own_address.clone());
+        }
         Self { resolved: configured.clone(), configured, learned: VecDeque::new(), own_address }
     }
 

@@ -4,7 +4,8 @@
 //! * It records the first reason why the replica ended: a fault, its removal, or a stop.
 //! * A replica that needs a repair (`repair.rs`) is stopped, repaired and started again. Its handles
 //!   stay valid, and see it join.
-//! * A replica that has halted keeps its directory locked until it is stopped.
+//! * A replica that has halted after a fault keeps its directory locked until it is stopped. One
+//!   that is fenced stops at once, so that it no longer answers at its address.
 //! * When it reports [`ReplicaPhase::Stopped`], the data directory and the address are free.
 
 use super::end::{self, StopReason};
@@ -16,28 +17,31 @@ use super::resources::Resources;
 use super::startup::{self, Environment, OpenedReplica};
 use crate::config::{Config, Origin};
 use crate::error::{ConfigError, Error};
+use crate::fencing::Fence;
 use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::watch::Hub;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::peers::Myself;
-use crate::raft::peers::claims;
 use crate::raft::peers::host::HostHooks;
 use crate::raft::replica::{Replica, StopMode};
 use crate::raft::{self, ReplicaParts};
 use crate::runtime;
 use crate::settings::Settings;
 use crate::status::events::EventKind;
+use crate::storage::Storage;
 use crate::storage::identity::quarantine::{Cause, Quarantine};
 use crate::storage::identity::{DataDir, Identity};
 use crate::store::HeldLeases;
+use crate::tasks::fencing::{FencingTask, stored_fence};
 use crate::tasks::{
-    self, announce, compaction, disk_space, findings, integrity, introduce, leadership, membership,
-    other_clusters, scrub, settings, stale_watches,
+    self, announce, compaction, disk_space, findings, integrity, leadership, membership, scrub,
+    settings, stale_watches,
 };
 use crate::transport::Transport;
 use crate::types::Member;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use rand::RngExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -212,11 +216,16 @@ impl Lifecycle {
                     caller.notify(Ok(environment.transport.clone()));
                     return Ok(self.stop_on_request(&running.replica, cause).await);
                 }
+                Some(StopReason::Fenced(quarantine)) => {
+                    let cause = self.fence(environment, &running.replica, quarantine).await;
+                    running.retire(&cause);
+                    return Err(cause);
+                }
                 None => return Ok(self.stop_on_request(&running.replica, Error::ShutDown).await),
             };
 
             let reason = match quarantine.cause {
-                Cause::Damaged => format!("repairing: {}", quarantine.reason),
+                Cause::Damaged | Cause::Duplicate => format!("repairing: {}", quarantine.reason),
                 Cause::Forgotten => format!("rejoining: {}", quarantine.reason),
             };
             running.replica.state_health().mark_corrupt(&reason);
@@ -227,6 +236,18 @@ impl Lifecycle {
 
             started = self.start(environment, Some(quarantine), caller).await?;
         }
+    }
+
+    /// Stops `replica` for good, and returns the reason.
+    async fn fence(
+        &self,
+        environment: &Environment,
+        replica: &Replica,
+        quarantine: Quarantine,
+    ) -> Error {
+        let cause = environment.quarantine_for_good(&self.config, quarantine).await;
+        let _ = replica.stop(StopMode::Immediate).await;
+        cause
     }
 
     /// Waits until `replica` is asked to stop, and stops it. Returns its [`ReplicaPhase::Stopped`].
@@ -330,7 +351,7 @@ impl Lifecycle {
             let replica = &started.running.replica;
             let text = former.repaired_text(&config.name, replica.id());
             let kind = match former.cause {
-                Cause::Damaged => EventKind::Quarantined,
+                Cause::Damaged | Cause::Duplicate => EventKind::Quarantined,
                 Cause::Forgotten => EventKind::MembershipAdjusted,
             };
             replica.events().record(kind, text);
@@ -345,36 +366,36 @@ impl Lifecycle {
         opened: OpenedReplica,
     ) -> Result<StartedReplica, Error> {
         let config = self.config.clone();
-        let Environment { plugins, transport, member, directory, .. } = environment;
+        let Environment { member, directory, .. } = environment;
         let OpenedReplica { identity, storage, reserve, addresses } = opened;
-        let myself = Myself {
-            cluster_id: identity.cluster_id,
-            id: identity.node_id,
-            name: identity.name.clone(),
-            peer_address: member.peer_address.clone(),
-        };
 
-        let parts = ReplicaParts {
-            myself,
-            own_entry: member.clone(),
-            storage,
-            transport: transport.clone(),
-            config: config.clone(),
-            initial_settings: Settings {
-                archive_expected: plugins.has_archive(),
-                ..config.initial_settings()
-            },
-            host: self.host.clone(),
-        };
+        let fence = watch::Sender::new(stored_fence(&config, directory.as_deref()));
+        let parts = self.replica_parts(environment, &identity, storage, fence.subscribe());
         let (replica, changes) = raft::start(parts).await?;
 
-        #[cfg(feature = "archive")]
-        if let Some(archive) = plugins.archive.clone() {
-            let engine = |config: &Config| startup::storage_engine(config, plugins.storage.clone());
-            crate::archive::archiver::start(&replica, archive, config.clone(), engine);
+        // A copy or a second cluster must find out before it campaigns, serves or archives.
+        let mut fencing = FencingTask::start(
+            replica.clone(),
+            config.clone(),
+            identity.clone(),
+            directory.clone(),
+            fence,
+        );
+        if let Err(quarantine) = fencing.first_check().await {
+            return Err(self.fence(environment, &replica, quarantine).await);
         }
 
-        self.enter_cluster(&replica, &identity, member, directory.as_ref()).await?;
+        replica.start_elections();
+        if identity.created_cluster() && replica.is_pristine() {
+            replica.initialize(member.clone()).await?;
+        }
+
+        #[cfg(feature = "archive")]
+        if let Some(archive) = environment.plugins.archive.clone() {
+            let plugged = environment.plugins.storage.clone();
+            let engine = |config: &Config| startup::storage_engine(config, plugged);
+            crate::archive::archiver::start(&replica, archive, config.clone(), engine);
+        }
 
         replica.spawn(membership::serve(
             replica.clone(),
@@ -389,7 +410,6 @@ impl Lifecycle {
         replica.spawn(tasks::repair::check_current_data(replica.clone(), config.clone()));
         replica.spawn(disk_space::watch(replica.clone(), reserve, config.clone()));
         replica.spawn(leadership::run(replica.clone(), config.clone()));
-        replica.spawn(introduce::run(replica.clone(), config.clone()));
         replica.spawn(findings::run(replica.clone(), config.clone()));
         if let Some(directory) = directory {
             replica.spawn(repair::maintain(replica.clone(), directory.clone(), identity.clone()));
@@ -406,47 +426,43 @@ impl Lifecycle {
         // These run while `serve` waits for the end of the replica.
         let member = member.clone();
         let departure = announce::run(replica.clone(), identity.nonce(), member);
+        let directory = directory.clone();
         let ended =
-            Box::pin(end::wait(replica.clone(), config, directory.clone(), identity, departure));
+            end::wait(replica.clone(), config, directory, identity, departure, fencing.run());
 
         let running = Arc::new(RunningReplica { replica, hub, gossip });
-        Ok(StartedReplica { running, ended })
+        Ok(StartedReplica { running, ended: Box::pin(ended) })
     }
 
-    /// Looks out for other clusters that this replica should belong to. Then, if the replica has
-    /// created a cluster and never run, makes it the first member.
-    async fn enter_cluster(
+    fn replica_parts(
         &self,
-        replica: &Arc<Replica>,
+        environment: &Environment,
         identity: &Identity,
-        member: &Member,
-        directory: Option<&Arc<DataDir>>,
-    ) -> Result<(), Error> {
-        let config = &self.config;
-        let initializes = identity.created_cluster() && replica.is_pristine();
-
-        let may_be_second = match config.origin {
-            Origin::Members(_) => true,
-            // The cluster may have been created again, beside the one that is running.
-            Origin::Join(_) => identity.created_cluster(),
-            Origin::Resume | Origin::Init(_) => false,
+        storage: Storage,
+        fence: watch::Receiver<Fence>,
+    ) -> ReplicaParts {
+        let Environment { plugins, transport, member, .. } = environment;
+        let myself = Myself {
+            cluster_id: identity.cluster_id,
+            id: identity.node_id,
+            name: identity.name.clone(),
+            peer_address: member.peer_address.clone(),
+            boot: runtime::rng().random(),
         };
-        if may_be_second {
-            let is_alone = initializes || replica.voter_count() == 1;
-            other_clusters::start(replica, &config.origin, directory.cloned(), is_alone).await;
-        }
 
-        // A replica that has lost its disk may have made a second cluster beside its old one. The
-        // members of the old one then claim it (`raft/peers/claims.rs`).
-        let can_be_claimed = directory.is_some() && config.listen.is_some();
-        if initializes && can_be_claimed {
-            wait_for_claims(replica).await?;
+        ReplicaParts {
+            myself,
+            own_entry: member.clone(),
+            storage,
+            transport: transport.clone(),
+            config: self.config.clone(),
+            initial_settings: Settings {
+                archive_expected: plugins.has_archive(),
+                ..self.config.initial_settings()
+            },
+            host: self.host.clone(),
+            fence,
         }
-
-        if initializes {
-            replica.initialize(member.clone()).await?;
-        }
-        Ok(())
     }
 }
 
@@ -461,15 +477,6 @@ async fn wait_until_recognized(replica: &Replica) {
     while !replica.peers().has_leader() && begun.elapsed() < RECOGNIZED_WITHIN {
         tokio::time::sleep(RECOGNIZED_WITHIN / 100).await;
     }
-}
-
-/// Gives the members of another cluster the time to claim `replica`, and stops it if they do.
-async fn wait_for_claims(replica: &Arc<Replica>) -> Result<(), Error> {
-    let claimed = tokio::time::timeout(claims::CLAIMED_WITHIN, replica.claimed_elsewhere());
-    let Ok(cause) = claimed.await else { return Ok(()) };
-
-    let _ = replica.stop(StopMode::Immediate).await;
-    Err(cause)
 }
 
 /// Waits until the replica is asked to stop.

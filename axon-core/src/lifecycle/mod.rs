@@ -2,9 +2,9 @@
 //!
 //! [`life`] is the task that starts and stops a replica, and [`handle`] is what callers hold
 //! meanwhile. [`startup`] resumes a replica or creates a cluster, [`join`] joins one, and
-//! [`bootstrap`] decides which of several empty replicas creates theirs. [`end`] notices that a
+//! [`bootstrap`] polls the listed nodes before one of them creates theirs. [`end`] notices that a
 //! replica cannot go on, and [`repair`] replaces its damaged files. [`recovery`] makes a new cluster
-//! from a survivor.
+//! from a survivor. What a directory may do is up to [`fencing`](crate::fencing).
 
 mod bootstrap;
 pub(crate) mod end;

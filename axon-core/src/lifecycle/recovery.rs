@@ -28,7 +28,9 @@
 //! A recovery cannot know about entries that only the lost members had, nor whether one of those
 //! members still runs.
 
+use super::handle::task_runtime;
 use crate::backup::{FirstReplica, start_new_cluster};
+use crate::config::RuntimeChoice;
 use crate::error::{Error, StorageError};
 use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::salvage;
@@ -36,7 +38,7 @@ pub use crate::mvcc::salvage::Damage;
 pub use crate::raft::engine::members::MemberEntry;
 pub use crate::raft::engine::offline::OfflineStatus;
 use crate::raft::engine::offline::{self, NewCluster};
-use crate::runtime::{self, TaskRuntime};
+use crate::runtime;
 use crate::storage::builtin::DiskEngine;
 use crate::storage::disk::RealDisk;
 use crate::storage::identity::{self, DataDir, FileSwap, Identity, sync_dir};
@@ -410,11 +412,7 @@ impl Survey {
 
         // Build the new replica, on a runtime of its own so that the caller needs none. The old
         // replica is unchanged until the swap is recorded.
-        let threads = 1;
-        let runtime = TaskRuntime::start(threads).map_err(|error| {
-            let cause = format!("cannot start a thread: {error}");
-            Error::Halted { cause }
-        })?;
+        let runtime = task_runtime(RuntimeChoice::Own)?;
         let swap = match runtime.run(build(&self, best)).await {
             Ok(swap) => swap,
             Err(error) => {

@@ -8,9 +8,10 @@
 //! Damage is not recorded in the directory before the repair begins. So if a repair cannot begin,
 //! the next start tries the old files again.
 
-use super::startup::{Environment, OpenedReplica};
+use super::startup::{self, Environment, OpenedReplica};
 use crate::config::Config;
 use crate::error::{Error, StorageError};
+use crate::fencing::Evidence;
 use crate::mvcc::salvage;
 use crate::raft::engine::offline;
 use crate::raft::replica::Replica;
@@ -62,8 +63,8 @@ pub(super) async fn open(
     quarantine: Option<&Quarantine>,
 ) -> Result<Option<OpenedReplica>, Error> {
     let Some(quarantine) = quarantine else { return environment.open(config).await };
-    let reason = &quarantine.reason;
-    tracing::warn!("the files of id {} are quarantined: {reason}", quarantine.node_id);
+    startup::judge(config, Evidence::Quarantined(quarantine))?;
+    tracing::warn!("the files of id {} are quarantined: {}", quarantine.node_id, quarantine.reason);
 
     match quarantine.resolution {
         Resolution::Rejoin { cleared: true, .. } => environment.open(config).await,
@@ -75,14 +76,7 @@ pub(super) async fn open(
             }
             Err(error) => Err(error),
         },
-        Resolution::Manual => Err(Error::mismatch(
-            config.data_dir.clone().unwrap_or_default(),
-            format!(
-                "{reason}. Stop all replicas, then create a new cluster by running `axon-server \
-                 recover` (or `axon_core::recovery`) on the directory of the replica with the \
-                 correct data. The other replicas can then join with empty directories"
-            ),
-        )),
+        Resolution::Manual => unreachable!("such a directory fails to start"),
     }
 }
 

@@ -1,18 +1,16 @@
 //! Opens a replica's storage and transport, and resumes the replica or creates a cluster.
 //!
-//! An empty directory may be that of a member whose disk was lost. These rules prevent a second
-//! cluster then (see also [`identity`](crate::storage::identity)):
-//!
-//! * A cluster is created only in a directory without an identity. Apart from a restore or a
-//!   recovery, only three things create one: [`init`], a replica that no other can reach, and the
-//!   listed replica that `bootstrap.rs` chooses. Any other empty replica joins (`join.rs`).
-//! * Everything that can be rejected is rejected before anything is changed.
+//! [`fencing`] decides which of these a directory may do. Apart from a restore or a recovery, only
+//! [`init`] creates a cluster without asking it. Everything that can be rejected is rejected before
+//! anything is changed.
 
 use super::plugins::Plugins;
 use crate::config::{Config, Origin};
 use crate::error::{Error, StorageError};
+use crate::fencing::{self, Evidence, Observations, Poll, Verdict};
 use crate::runtime;
 use crate::storage::builtin::{DiskEngine, MemoryEngine};
+use crate::storage::identity::quarantine::Quarantine;
 use crate::storage::identity::{self, DataDir, Identity};
 use crate::storage::space::Reserve;
 use crate::storage::{Storage, StorageEngine};
@@ -52,6 +50,24 @@ impl Environment {
         opening.await
     }
 
+    /// Records a `quarantine` that only an operator can end, and returns its error.
+    pub(super) async fn quarantine_for_good(
+        &self,
+        config: &Config,
+        quarantine: Quarantine,
+    ) -> Error {
+        let cause = fencing::quarantine_error(config, &quarantine);
+        tracing::error!("{cause}");
+
+        let writing = self.on_disk(move |directory, _| {
+            directory.map_or(Ok(()), |directory| directory.write_quarantine(&quarantine))
+        });
+        if let Err(error) = writing.await {
+            tracing::error!("cannot write the quarantine file: {error}");
+        }
+        cause
+    }
+
     /// Releases the lock on the data directory. Aborting a task does not stop a write that it has
     /// begun on another thread, so this waits for such writes.
     pub(super) async fn unlock(self) {
@@ -87,22 +103,6 @@ pub(crate) struct OpenedReplica {
     pub(crate) addresses: Vec<String>,
 }
 
-impl Identity {
-    /// Reports whether this replica created its cluster empty. The first replica of a recovered or
-    /// restored cluster has the same origin, but a node id that the old cluster never used.
-    pub(crate) fn created_cluster(&self) -> bool {
-        self.origin == identity::IdentityOrigin::Init && self.node_id == NodeId::FIRST
-    }
-
-    /// Returns the nonce with which this replica joined; 0 if it began its cluster.
-    pub(crate) fn nonce(&self) -> u128 {
-        match self.origin {
-            identity::IdentityOrigin::Init => 0,
-            identity::IdentityOrigin::Join(nonce) => nonce,
-        }
-    }
-}
-
 /// Creates a cluster in an empty directory.
 pub(crate) fn init(config: &Config, engine: &dyn StorageEngine) -> Result<ClusterId, Error> {
     let Some(path) = &config.data_dir else {
@@ -121,20 +121,22 @@ pub(crate) fn init(config: &Config, engine: &dyn StorageEngine) -> Result<Cluste
         ));
     }
 
+    fencing::check_no_cluster_expected(config)?;
     DataDir::check_fit_for_new_cluster(path, engine)?;
 
-    let requested = match &config.origin {
-        Origin::Init(requested) => *requested,
-        _ => None,
-    };
     let directory = DataDir::lock(path)?;
-    let identity = first_identity(config, requested);
+    let identity = first_identity(config);
     create_replica(Some(&directory), &identity, engine)?;
     Ok(identity.cluster_id)
 }
 
-/// Returns the identity of the replica that creates a cluster, with the `requested` id if any.
-pub(super) fn first_identity(config: &Config, requested: Option<ClusterId>) -> Identity {
+/// Returns the identity of the replica that creates a cluster, with the id that `config` requests,
+/// if any.
+pub(super) fn first_identity(config: &Config) -> Identity {
+    let requested = match &config.origin {
+        Origin::Init(requested) => *requested,
+        _ => None,
+    };
     Identity {
         cluster_id: requested.unwrap_or_else(|| ClusterId(runtime::random_u128())),
         node_id: NodeId::FIRST,
@@ -168,26 +170,17 @@ pub(crate) fn check_before_changes(
     }
 
     DataDir::check_vacant(path, engine)?;
-    if DataDir::is_quarantined(path) {
-        // The replica rejoins its cluster, whatever its origin is.
-        return Ok(());
+    if !DataDir::is_quarantined(path) {
+        judge(config, Evidence::Empty(&Poll::default()))?;
     }
+    Ok(())
+}
 
-    match &config.origin {
-        Origin::Resume => Err(Error::mismatch(
-            path,
-            "the directory contains no replica: list all replicas in `members`, set `join` to the \
-             addresses of existing members, or use `init` once to create a cluster",
-        )),
-        // A service passes `Init` at every start. After a lost disk, it would create a second
-        // cluster beside the one that its peers still run.
-        Origin::Init(_) if config.listen.is_some() => Err(Error::mismatch(
-            path,
-            "the directory is empty, and a replica that listens for peers does not create a \
-             cluster at startup, because that would cause a split brain after a disk is lost. List \
-             all replicas in `members`, or create the cluster once with `Builder::create_cluster`",
-        )),
-        _ => Ok(()),
+/// Returns the verdict on a directory, or the reason why its replica cannot start.
+pub(super) fn judge(config: &Config, evidence: Evidence<'_>) -> Result<Verdict, Error> {
+    match fencing::decide(config, evidence) {
+        Verdict::Fail(error) => Err(error),
+        verdict => Ok(verdict),
     }
 }
 
@@ -236,32 +229,32 @@ fn find_or_create(
     directory: Option<&DataDir>,
     engine: &dyn StorageEngine,
 ) -> Result<Option<Identity>, Error> {
-    let stored = directory.map(DataDir::identity).transpose()?.flatten();
+    if let Some(directory) = directory
+        && let Some(mut identity) = directory.identity()?
+    {
+        let is_renamed = is_renamed(&identity, config, directory);
+        if is_renamed {
+            identity.name.clone_from(&config.name);
+        }
+        judge(config, Evidence::Replica(&identity, &Observations::default()))?;
 
-    match (stored, &config.origin, directory) {
-        (Some(identity), _, Some(directory)) if is_renamed(&identity, config, directory) => {
-            let renamed = Identity { name: config.name.clone(), ..identity };
-            check_identity(&renamed, config)?;
-            directory.write_identity(&renamed)?;
-            Ok(Some(renamed))
+        if is_renamed {
+            directory.write_identity(&identity)?;
         }
-        (Some(identity), _, _) => {
-            check_identity(&identity, config)?;
-            Ok(Some(identity))
-        }
-        // The replica rejoins its cluster, whatever its origin is.
-        (None, _, Some(directory)) if DataDir::is_quarantined(directory.path()) => Ok(None),
-        (None, Origin::Init(requested), _) => {
-            let identity = first_identity(config, *requested);
-            create_replica(directory, &identity, engine)?;
-            Ok(Some(identity))
-        }
-        (None, Origin::Resume, Some(directory)) => {
-            Err(Error::mismatch(directory.path(), "the directory no longer contains a replica"))
-        }
-        // With any other origin, an empty replica joins.
-        _ => Ok(None),
+        return Ok(Some(identity));
     }
+
+    // The replica rejoins its cluster, whatever its origin is.
+    if directory.is_some_and(|directory| DataDir::is_quarantined(directory.path())) {
+        return Ok(None);
+    }
+    if judge(config, Evidence::Empty(&Poll::default()))? != Verdict::Allow {
+        return Ok(None);
+    }
+
+    let identity = first_identity(config);
+    create_replica(directory, &identity, engine)?;
+    Ok(Some(identity))
 }
 
 /// Reports whether a store that began alone, with the default name, gets a name in order to grow.
@@ -270,30 +263,6 @@ fn is_renamed(identity: &Identity, config: &Config, directory: &DataDir) -> bool
     let has_new_name = identity.name == Config::NAME_DEFAULT && identity.name != config.name;
     let began_cluster = identity.origin == identity::IdentityOrigin::Init;
     has_new_name && began_cluster && directory.peers().is_none_or(|peers| peers.is_empty())
-}
-
-/// Checks that the settings are meant for the replica that is stored in the directory.
-fn check_identity(identity: &Identity, config: &Config) -> Result<(), Error> {
-    let Identity { name, cluster_id, node_id, .. } = identity;
-
-    let reason = if *name != config.name {
-        format!(
-            "the directory belongs to {name}, not to {}: use that name, or another directory",
-            config.name
-        )
-    } else if let Origin::Init(Some(requested)) = &config.origin
-        && requested != cluster_id
-    {
-        format!("the directory belongs to cluster {cluster_id}, not to {requested}")
-    } else if config.certificate().is_some_and(|own| !own.is_for(*cluster_id, *node_id)) {
-        format!(
-            "the certificate was not issued for id {node_id} of cluster {cluster_id}: start the \
-             replica with the cluster secret"
-        )
-    } else {
-        return Ok(());
-    };
-    Err(Error::mismatch(config.data_dir.clone().unwrap_or_default(), reason))
 }
 
 /// Opens the storage of a replica, in memory without a directory.

@@ -500,6 +500,7 @@ impl Backend for Local {
         op: LeaseOp,
     ) -> Result<Vec<Option<LeaseStatus>>> {
         let (replica, left) = self.wait_for_replica(timeout, timeout).await?;
+        replica.check_not_fenced()?;
 
         let renew = op == LeaseOp::KeepAlive;
         let calls = ids.chunks(CALL_QUERIES_MAX).map(|ids| {

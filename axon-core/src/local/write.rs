@@ -237,7 +237,6 @@ impl Local {
         timer.enter(WritePhase::Leader, runtime::now());
         let timeout = self.check_limits(&command, timeout).await?;
         let (replica, timeout) = self.wait_for_replica(timeout, timeout).await?;
-        replica.check_split_brain()?;
 
         let deadline = Deadline::after(timeout);
         let cost_limit = admission::first_cost_limit(codec::encoded_len(&command), command.parts());

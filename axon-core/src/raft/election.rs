@@ -62,14 +62,6 @@ const PROBE_PAUSE: Duration = Duration::from_millis(5);
 /// The longest wait for a pre-vote after the leader was found gone, on a fast network.
 const FAILOVER_SPREAD: Duration = Duration::from_millis(20);
 
-/// Reports whether `id` is the only voter. On return, the Raft core has published its metrics.
-pub(crate) async fn is_only_voter(raft: &Raft, id: NodeId) -> Result<bool, Error> {
-    let asking = raft.with_raft_state(move |state| {
-        state.membership_state.effective().membership().voter_ids().eq([id.0])
-    });
-    without_log(asking).await.map_err(|fatal| halted(&fatal))
-}
-
 /// Makes the Raft core start an election at once. Fails if the core has stopped.
 async fn start_election(raft: &Raft) -> Result<(), Error> {
     // The pre-vote is this module's job, not openraft's.

@@ -118,6 +118,10 @@ impl LeaderClient {
             return Some(LeaderLocation::Here);
         }
 
+        // The stored vote names a leader, too. But a leader sends only to the member's address, so
+        // until it has, this replica may be a copy that must not forward calls.
+        self.peers.contact().last()?;
+
         let member = metrics.membership_config.membership().get_node(&id.0)?;
         Some(LeaderLocation::At(id, member.peer_address.clone()))
     }
@@ -371,7 +375,7 @@ impl LeaderClient {
         let mut reply = if self.is_leader() {
             self.check_and_write(commands).await
         } else {
-            BatchReply { results: vec![Proposed::NotLeader; commands.len()], phases: Vec::new() }
+            BatchReply::not_leader(commands.len())
         };
 
         self.slow_log.log_forwarded(from, &reply.phases);

@@ -1,8 +1,8 @@
 //! The member's side of membership changes; `membership.rs` has the leader's.
 //!
 //! A replica announces its name and addresses to the leader until the membership agrees. That
-//! makes a joining node a learner. The replies also tell a replica that it was removed, or that
-//! another process has its id.
+//! makes a joining node a learner. The replies also tell a replica that it was removed, or that it
+//! is a copy of another one.
 
 use crate::raft::peers::message::{Announcement, PeerReply, PeerRequest};
 use crate::raft::replica::Replica;
@@ -26,7 +26,7 @@ pub(crate) enum Departure {
     Removed,
     /// The cluster has removed it while it was gone. It may rejoin at the leader's address.
     Forgotten(String),
-    /// Another process with the same id runs at this address.
+    /// It is a copy of the member at this address.
     Duplicate(String),
 }
 

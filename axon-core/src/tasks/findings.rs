@@ -65,7 +65,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
                      of the cluster you are keeping. Alternatively, remove the other clusters' \
                      addresses from the list",
         },
-        ReplicaCheck::Cluster(|facts| facts.replica.other_clusters()),
+        ReplicaCheck::Cluster(other_cluster),
     ),
     (
         FindingKind {
@@ -379,6 +379,14 @@ impl ReplicaFacts<'_> {
         let ids = self.replica.member_ids().into_iter();
         ids.filter_map(|id| self.replica.report(id)).filter(PeerReport::is_alive)
     }
+}
+
+fn other_cluster(facts: &ReplicaFacts<'_>) -> Option<String> {
+    let addresses = Vec::from_iter(facts.replica.other_clusters());
+    if addresses.is_empty() {
+        return None;
+    }
+    Some(format!("another cluster was found at {}", addresses.join(", ")))
 }
 
 fn state_corrupt(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {

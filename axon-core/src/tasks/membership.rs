@@ -19,8 +19,8 @@
 //! * Such a joining node replaces the old member in one change: a learner when it is added, a voter
 //!   when it is promoted. A member that answers is never replaced, and a member that has not been
 //!   pinged yet does not count as dead.
-//! * Of two running processes with one id (a copied data directory), the one that is not at the
-//!   address in the membership halts.
+//! * A copy of a member's data directory neither moves that member (`raft/replica/announcements.rs`)
+//!   nor replaces it. The copy is told to halt.
 //! * A removal that would leave fewer reachable voters than a quorum is rejected. So is a removal
 //!   or a promotion that would make the quorum depend on a full disk: that replica has paused
 //!   replication, and would never learn that it is needed.
@@ -270,9 +270,8 @@ impl Coordinator {
         join: PeerJoinRequest,
         may_replace: MayReplace,
     ) -> Decided {
-        // A single voter that has found another cluster admits nobody. With a second voter it would
-        // take writes again, before an operator has decided which of the clusters to keep.
-        replica.check_split_brain().map_err(unavailable)?;
+        // Each new member would count for this cluster, before an operator has chosen one to keep.
+        replica.check_not_fenced().map_err(unavailable)?;
 
         let version = replica.reader().cluster_version();
         if join.member.cluster_version < version {
@@ -324,10 +323,15 @@ impl Coordinator {
 
         let ids: Vec<NodeId> = namesakes.clone().map(|known| known.id).collect();
         if let Some(id) = probe(replica, &ids, Until::AnyAnswers).await.first() {
+            let address = replica.peers().address(*id).unwrap_or_default();
+
+            // A replica stops before it rejoins, so this node has a copy of that member's files.
+            if join.former_id == Some(*id) {
+                return Err(PeerReply::Duplicate(address));
+            }
             return Err(rejected(format!(
-                "{name} (id {id}) is a member and is running at {}: choose another name, or stop \
-                 that node first",
-                replica.peers().address(*id).unwrap_or_default()
+                "{name} (id {id}) is a member and is running at {address}: choose another name, or \
+                 stop that node first"
             )));
         }
 
@@ -395,13 +399,10 @@ async fn handle_announcement(replica: &Replica, announcement: Announcement) -> D
     Err(PeerReply::Forgotten(replica.peers().myself().peer_address.clone()))
 }
 
-/// Replaces the `known` entry of a member, unless the `announced` one is that of a duplicate.
+/// Replaces the `known` entry of a member by the `announced` one.
 async fn update_member(replica: &Replica, id: NodeId, known: Member, announced: Member) -> Decided {
     if known == announced {
         return Ok(PeerReply::Done);
-    }
-    if replica.is_duplicate(id, &known, &announced).await.map_err(unavailable)? {
-        return Err(PeerReply::Duplicate(known.peer_address));
     }
 
     let change = ChangeMembers::SetNodes(BTreeMap::from([(id.0, announced)]));

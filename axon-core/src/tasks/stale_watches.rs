@@ -45,7 +45,8 @@ fn why_stale(replica: &Replica, has_applied: bool) -> Option<Error> {
         });
     }
 
-    if let Some(error) = replica.paused().or_else(|| replica.check_leader_reachable().err()) {
+    let can_follow = replica.check_not_fenced().and_then(|()| replica.check_leader_reachable());
+    if let Some(error) = replica.paused().or(can_follow.err()) {
         return Some(error);
     }
 

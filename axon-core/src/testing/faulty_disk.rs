@@ -179,14 +179,24 @@ impl FaultyDisk {
     /// Returns a copy of the current contents in which everything is durable.
     #[must_use]
     pub fn fork(&self) -> Self {
+        self.fork_directory(Path::new(""), Path::new(""))
+    }
+
+    /// Like [`fork`](Self::fork), but copies only what is in the directory `from`, and puts it into
+    /// the directory `to`.
+    #[must_use]
+    pub fn fork_directory(&self, from: &Path, to: &Path) -> Self {
         let state = self.state();
-        let mut image = FaultyDiskState {
-            directories: state.directories.clone(),
-            ..FaultyDiskState::default()
-        };
+        let moved = |path: &Path| Some(to.join(path.strip_prefix(from).ok()?));
+
+        let mut image = FaultyDiskState::default();
+        for directory in state.directories.iter().filter_map(|path| moved(path)) {
+            image.directories.extend(directory.ancestors().map(Path::to_path_buf));
+        }
         for (path, file) in &state.names {
+            let Some(path) = moved(path) else { continue };
             let before = &state.files[*file];
-            image.add(path.clone(), before.now.clone(), before.occupied.clone());
+            image.add(path, before.now.clone(), before.occupied.clone());
         }
         Self(Arc::new(Mutex::new(image)))
     }

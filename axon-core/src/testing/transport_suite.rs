@@ -68,6 +68,12 @@ pub async fn check_transport(make: impl AsyncFn() -> Arc<dyn Transport>) {
 
     within("channels do not mix", channels_do_not_mix(make().await, make().await)).await;
 
+    within("a transport can dial its own address", async {
+        let transport = make().await;
+        join(&*transport, &*transport).await;
+    })
+    .await;
+
     within("dialing an address without a listener fails as unreachable", async {
         dialing_without_a_listener_fails(make().await, make().await).await;
     })

@@ -6,6 +6,7 @@
 //! * **Whoever is at the other end is trusted**, in both directions: core believes what a peer
 //!   reports about itself, and serves it all data. A transport that others can reach must
 //!   authenticate and encrypt. The built-in one does, with keys derived from the cluster's secret.
+//! * A replica can dial its own address. That is how it finds out that the address is its own.
 //! * Frames of a channel arrive in the order they were sent, each once and complete, or the channel
 //!   breaks.
 //! * A channel may break at any time, even at one end only. It is never repaired: dial a new one.

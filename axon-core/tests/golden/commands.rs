@@ -323,7 +323,8 @@ async fn lifecycle(fixture: &mut ScriptCluster, words: &Words<'_>) -> String {
         "resume" => simulation::resume(number),
         "stopped" => {
             let replica = fixture.replica(number).clone();
-            return replica.run(replica.cluster.stopped()).await.to_string();
+            let cause = replica.run(replica.cluster.stopped()).await;
+            return fixture.without_directory(&cause.to_string());
         }
         _ => {
             let member = words.via(fixture).number;

@@ -47,6 +47,7 @@ const NOT_FOR_NODES: &[&str] = &[
     "AXON_NAME",
     "AXON_DATA_DIR",
     "AXON_CLUSTER_ID",
+    "AXON_EXPECTED_CLUSTER_ID",
     "AXON_LISTEN",
     "AXON_PEER_LISTEN",
     "AXON_ADVERTISE",

@@ -95,6 +95,7 @@ impl fmt::Display for ExitReason {
                     exit_code::USAGE => "rejected its arguments",
                     exit_code::HALTED => "halted after a fault",
                     exit_code::REMOVED => "was removed from the cluster",
+                    exit_code::QUARANTINED => "halted for good",
                     exit_code::DISK_FULL => "stopped because its disk is full",
                     exit_code::SHORTAGE => "ran out of file descriptors, memory or threads",
                     _ => "exited",

@@ -68,6 +68,9 @@ a cluster only if --members lists all replicas and none of them has one. Then
       --secret-file secret --token-file token \\
       --members 10.0.0.1:9001,10.0.0.2:9001,10.0.0.3:9001
 
+Once the cluster exists, add --expected-cluster-id ID on every node. Nodes that
+have lost their disks then never create a second cluster.
+
 Peers authenticate each other with the secret, and encrypt their traffic with
 keys derived from it. Clients send the token (Authorization: Bearer TOKEN),
 except to /livez and /readyz. AXON_TOKEN can replace the token file. On
@@ -85,12 +88,15 @@ SIGHUP reloads the secret, the token and the certificates.
 Exit codes:
   0  stopped by SIGTERM or SIGINT
   1  failed to start, or to stop cleanly
-  2  invalid command line, environment or settings file
+  2  invalid command line, environment or settings file, or the data directory
+     does not belong to --expected-cluster-id
   3  the replica halted after a fault, often a disk error: read the last log
      line, then restart the node
   4  the replica was removed from its cluster: do not restart the node
   5  the disk is full: free space, then restart the node
-  6  out of file descriptors, memory or threads";
+  6  out of file descriptors, memory or threads
+  7  the replica has halted for good, for example because its data directory is
+     a copy: read the last log line, and do not restart the node";
 
 const INIT_HELP: &str = "\
 Writes the identity of the first replica into an empty directory, prints the
@@ -218,7 +224,7 @@ fn parse_ca(flags: &ArgMatches, environment: Environment<'_>) -> Result<Secret, 
 fn reject_cluster_id(flags: &ArgMatches) -> Result<(), ArgsError> {
     if flags.contains_id("cluster-id") {
         return Err(ArgsError::Usage(
-            "--cluster-id is an option of `init`: `run` does not create a cluster".into(),
+            "--cluster-id is an option of `init`: did you mean --expected-cluster-id?".into(),
         ));
     }
     Ok(())

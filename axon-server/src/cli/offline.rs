@@ -155,6 +155,8 @@ pub async fn recover(args: &Recover) -> Result<(), Error> {
         print(&describe_survey(&survey, args))?;
     }
 
+    let old_members: Vec<_> =
+        survey.members().iter().map(|entry| entry.member.name.clone()).collect();
     let recovered = match args.yes {
         Some(consent) => Some(survey.recover(consent, args.force).await?),
         None => None,
@@ -164,7 +166,7 @@ pub async fn recover(args: &Recover) -> Result<(), Error> {
         document["recovered"] = recovered.as_ref().map_or(Value::Null, recovered_json);
         print(&format!("{document}\n"))?;
     } else if let Some(recovered) = &recovered {
-        print(&describe_recovered(recovered))?;
+        print(&describe_recovered(recovered, &old_members))?;
     }
     Ok(())
 }
@@ -181,8 +183,20 @@ fn recovered_json(recovered: &Recovered) -> Value {
     })
 }
 
-fn describe_recovered(recovered: &Recovered) -> String {
+fn describe_recovered(recovered: &Recovered, old_members: &[String]) -> String {
     let Recovered { data_dir, kept, cluster_id, node_id, name, revision, keys, .. } = recovered;
+    let others: Vec<_> =
+        old_members.iter().map(String::as_str).filter(|other| other != name).collect();
+    let warning = if others.is_empty() {
+        String::new()
+    } else {
+        format!(
+            "Never start these nodes with their old directories again, or the old cluster may \
+             serve beside the new one: {}.\n",
+            others.join(", ")
+        )
+    };
+
     format!(
         "\nDone. {name} is the only member of the new cluster {cluster_id}. It has the new id \
          {node_id}, revision {revision} and {keys} keys.\n\
@@ -190,9 +204,12 @@ fn describe_recovered(recovered: &Recovered) -> String {
          Start it with its previous command line: axon-server run --name {name} --data-dir {} \
          ...\n\
          If it was invited, pass --secret-file in place of --join-token.\n\
+         If it has --expected-cluster-id, change that to {cluster_id} on every node.\n\
          Then start the other nodes with empty directories to join it. If they use `members`, the \
-         list must include {name}, or they will create an empty cluster. Never start a replica of \
-         the lost cluster again.\n",
+         list must include {name}, or they will create an empty cluster.\n\
+         {warning}\
+         If you have recovered a copy, the old cluster can keep running. Give {name} its own \
+         addresses and its own archive.\n",
         kept.display(),
         data_dir.display()
     )

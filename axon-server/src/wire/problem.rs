@@ -294,6 +294,7 @@ impl From<Error> for Problem {
             DiskFull => DiskFull;
             RequestExpired => RequestExpired;
             Halted => Halted;
+            Quarantined => Halted;
             Removed => Removed id;
             ShutDown => NotReady;
             NotReady => NotReady reason;

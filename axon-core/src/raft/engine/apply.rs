@@ -19,7 +19,7 @@ use crate::machine::clock::Stamp;
 use crate::machine::commands::packed;
 use crate::mvcc::{State, StateEntry};
 use crate::sizes::Sizes;
-use crate::types::{LogIndex, NodeId};
+use crate::types::LogIndex;
 use bytes::Bytes;
 use futures_util::{FutureExt, Stream, TryStreamExt};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
@@ -87,12 +87,6 @@ impl Applier {
     ) -> Result<Self, StorageError> {
         let (applied, membership) = decode_position(&state.position())?;
         Ok(Self { state, log, clock, snapshots, applied, membership })
-    }
-
-    /// Returns the peer address of the member `id`, as of the last checkpoint.
-    pub(crate) fn peer_address_of(&self, id: NodeId) -> Option<String> {
-        let member = self.membership.membership().get_node(&id.0);
-        member.map(|member| member.peer_address.clone())
     }
 
     async fn apply_batch(&mut self, batch: EntryBatch) -> io::Result<()> {

@@ -288,7 +288,8 @@ pub(crate) struct NewCluster {
     pub(crate) keys: u64,
 }
 
-/// Turns `storage`, whose log must be empty, into the first replica of a new cluster.
+/// Turns `storage`, whose log must be empty, into the first replica of a new cluster. Closes the
+/// log.
 ///
 /// Its node id is higher than `ids_used` and than all ids in the state. `certain` is the revision
 /// up to which the old cluster is known to have committed the state.
@@ -328,7 +329,7 @@ pub(crate) fn start_new_cluster(
     Ok(cluster)
 }
 
-/// Makes an empty log begin after `applied`, with a vote for `id` in the next term.
+/// Makes an empty log begin after `applied`, with a vote for `id` in the next term, and closes it.
 fn initialize_log(log: &dyn LogStore, applied: LogId, id: NodeId) -> Result<(), StorageError> {
     let (done, written) = mpsc::channel();
 
@@ -339,7 +340,8 @@ fn initialize_log(log: &dyn LogStore, applied: LogId, id: NodeId) -> Result<(), 
     let point = PurgePoint { upto: LogIndex(applied.index), log_id: encode_log_id(&applied) };
     log.purge(point, Box::new(move |result| drop(done.send(result))));
 
-    // Wait for both: the vote and the purge.
+    // Closing makes both durable, the vote and the purge, but only their completions have errors.
+    log.close();
     let closed = || mismatch("the new log was closed before the first write completed");
     for _ in 0..2 {
         written.recv().map_err(|_| closed())??;

@@ -3,6 +3,7 @@
 
 use super::message::*;
 use crate::config::Promotion;
+use crate::fencing::Claim;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::{Outcome, RecordedHash};
 use crate::raft::engine::entry::log_id;

@@ -9,6 +9,7 @@
 
 use super::votes::{RequestVote, TimeoutNow, VoteReply};
 use crate::error::StorageError;
+use crate::fencing::Claim;
 use crate::machine::commands::{Outcome, RecordedHash};
 use crate::raft::engine::encoding::{EncodedLogId, EncodedVote};
 use crate::raft::engine::entry;
@@ -72,7 +73,7 @@ pub(crate) enum PeerRequest {
     RecordedHash(LogIndex),
     /// To a replica of another cluster: this cluster expects one of its members at that address.
     Claim(Claim),
-    /// Asks which replica runs at this address.
+    /// Asks which replica runs at this address. A copy sends this to tell its original of itself.
     Identify,
     /// Like [`Join`](Self::Join), but replaces a silent member of the same name at any address.
     Replace(PeerJoinRequest),
@@ -103,17 +104,6 @@ pub(crate) struct LeaseTimes {
     pub(crate) remaining_millis: u64,
     /// Whether a migration is in progress. The replica that asks may not have applied that yet.
     pub(crate) is_paused: bool,
-}
-
-/// The member that a cluster expects at an address where a replica of another cluster answers.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Claim {
-    /// The cluster of the sender.
-    pub(crate) cluster_id: ClusterId,
-    /// The member's name.
-    pub(crate) name: String,
-    /// Whether that cluster has a quorum without the member.
-    pub(crate) quorum: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -187,7 +177,7 @@ pub(crate) enum PeerReply {
         id: NodeId,
         peer_address: String,
     },
-    /// To a member that announces itself: another process with its id answers at this address.
+    /// To a node that announces itself or rejoins: it is a copy of the member at this address.
     Duplicate(String),
     /// One for each lease query; `None`: the lease does not exist.
     Leases(Vec<Option<LeaseTimes>>),
@@ -267,6 +257,13 @@ pub(crate) struct BatchReply {
     pub(crate) results: Vec<Proposed>,
     /// Where the batch has spent its time on the leader.
     pub(crate) phases: Vec<(WritePhase, Duration)>,
+}
+
+impl BatchReply {
+    /// Returns the reply that sends a batch of `count` commands elsewhere.
+    pub(crate) fn not_leader(count: usize) -> Self {
+        Self { results: vec![Proposed::NotLeader; count], phases: Vec::new() }
+    }
 }
 
 /// The trace ids in a batch, each with the position of its command.

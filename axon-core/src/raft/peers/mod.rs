@@ -9,7 +9,6 @@
 //! the peer's log, disk and health.
 
 mod addresses;
-pub(crate) mod claims;
 pub(super) mod contact;
 #[cfg(test)]
 mod format_tests;
@@ -20,6 +19,7 @@ pub(crate) mod message;
 pub(crate) mod network;
 mod peer;
 mod ping;
+mod probes;
 mod rollbacks;
 mod seeds;
 pub(crate) mod timing;
@@ -64,6 +64,8 @@ pub(crate) struct Myself {
     pub(crate) name: String,
     /// Where its peers reach it; empty without a network.
     pub(crate) peer_address: String,
+    /// A random number that differs with each start, by which peers detect restarts and copies.
+    pub(crate) boot: u64,
 }
 
 impl Myself {
@@ -183,13 +185,9 @@ impl Peers {
         self.address(id).unwrap_or_else(|| member.peer_address.clone())
     }
 
-    /// Records the address of `id` from gossip. Ignored while the peer is alive at its known
-    /// address: the gossip then comes from a copy of that peer, which has another log.
-    #[cfg_attr(not(feature = "discovery"), allow(dead_code, reason = "only gossip calls it"))]
-    pub(crate) fn update_address(&self, id: NodeId, generation: u64, address: &str) {
-        if id == self.myself.id || !self.is_alive(id) {
-            lock(&self.addresses).update(id, generation, address);
-        }
+    /// Returns the member whose current address is `address`.
+    pub(crate) fn member_at(&self, address: &str) -> Option<NodeId> {
+        lock(&self.addresses).member_at(address)
     }
 
     fn resolve(&self, id: NodeId, address: &str) -> String {
@@ -213,8 +211,7 @@ impl Peers {
     /// any replica of this cluster.
     #[cfg_attr(not(feature = "discovery"), allow(dead_code, reason = "only gossip calls it"))]
     pub(crate) fn client_at(&self, address: &str) -> Arc<RpcClient> {
-        let member = lock(&self.addresses).member_at(address);
-        if let Some(id) = member {
+        if let Some(id) = self.member_at(address) {
             return self.client(id, address);
         }
 
@@ -255,16 +252,10 @@ impl Peers {
     }
 
     /// Returns the handshake of the replica at `address`, whichever cluster it belongs to.
-    pub(crate) async fn hello_at(&self, address: &str) -> Result<Hello, TransportError> {
+    async fn hello_at(&self, address: &str) -> Result<Hello, TransportError> {
         let hello = self.myself.anonymous_hello();
         let dialled = rpc::dial(&*self.transport, address, &hello, None, rpc::DIAL_TIMEOUT).await;
         dialled.map(|(peer, _)| peer)
-    }
-
-    /// Sends `request` to the node at `address`, whichever cluster it belongs to. Ignores errors.
-    pub(crate) async fn notify(&self, address: &str, request: &PeerRequest) {
-        let hello = self.myself.anonymous_hello();
-        let _ = ask_address(&self.transport, address, hello, request, rpc::DIAL_TIMEOUT).await;
     }
 
     /// Sends `request` to the peer and decodes its reply. `timeout` applies to a fast network.

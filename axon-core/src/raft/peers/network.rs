@@ -482,6 +482,7 @@ mod tests {
 
     fn connection() -> PeerConnection {
         let myself = Myself {
+            boot: 0,
             cluster_id: ClusterId(7),
             id: NodeId(1),
             name: "n1".into(),

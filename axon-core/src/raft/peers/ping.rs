@@ -126,7 +126,7 @@ impl Peers {
         let name = member.name.clone();
         runtime::spawn(async move {
             if peers.ping(id, address.clone(), interval).await == Some(RefusalCode::WrongCluster) {
-                peers.send_claim(&address, name).await;
+                peers.claim(&address, name).await;
             }
         });
     }

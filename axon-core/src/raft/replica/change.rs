@@ -260,12 +260,14 @@ pub(in crate::raft) mod tests {
         let parts = ReplicaParts {
             initial_settings: crate::settings::Settings::default(),
             host: crate::raft::peers::host::HostHooks::default(),
+            fence: tokio::sync::watch::Sender::default().subscribe(),
             own_entry: member("one"),
             myself: Myself {
                 cluster_id: ClusterId(1),
                 id: NodeId(1),
                 name: "one".into(),
                 peer_address: "one".into(),
+                boot: 0,
             },
             storage: storage.open(Path::new(""), 1).unwrap(),
             transport: Arc::new(MemNetwork::new().transport("one")),
@@ -273,6 +275,7 @@ pub(in crate::raft) mod tests {
         };
 
         let (replica, _changes) = start(parts).await.unwrap();
+        replica.start_elections();
         replica.initialize(member("one")).await.unwrap();
         replica.linearize(REQUEST_DEADLINE).await.unwrap();
         replica

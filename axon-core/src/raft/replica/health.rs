@@ -32,7 +32,7 @@ impl Replica {
         if let Some(error) = failure.or_else(|| self.paused()) {
             return Err(self.unless_repairing(error));
         }
-        self.check_split_brain()?;
+        self.check_not_fenced()?;
 
         // A new replica gets the membership with its first snapshot, and knows no leader before.
         let registered = self.member(self.id());
@@ -209,7 +209,7 @@ impl Replica {
             unready,
             is_store_full: self.reader.is_store_full(),
             disk,
-            is_split: self.check_split_brain().is_err(),
+            is_split: self.check_not_fenced().is_err(),
             findings: lock(&self.findings).clone(),
         }
     }

@@ -6,6 +6,7 @@
 //! * A joining node without an identity may only send join requests. A certificate admits one join,
 //!   under its node id.
 //! * A removed member can only learn that it is removed.
+//! * A leader that is fenced serves no calls of its followers, which may not have noticed yet.
 //! * Votes and log ids that no cluster reaches are rejected before Raft sees them.
 //! * Every channel has its own task, and an error ends only that channel.
 
@@ -16,7 +17,7 @@ use crate::raft::election;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::{TypeConfig, without_log};
 use crate::raft::health::disk_guard::HoldBypass;
-use crate::raft::peers::message::{self, Control, PeerReply, PeerRequest};
+use crate::raft::peers::message::{self, BatchReply, Control, PeerReply, PeerRequest};
 use crate::runtime::{self, codec};
 use crate::transport::rpc::{self, Handler, Hello, Refusal};
 use crate::transport::unauthenticated::Unauthenticated;
@@ -194,6 +195,9 @@ impl Handler for Replica {
         }
 
         match message {
+            Control::Forward { commands, .. } if self.check_not_fenced().is_err() => {
+                codec::encode(&BatchReply::not_leader(commands.len()))
+            }
             Control::Forward { commands, traces } => {
                 self.leader_client.serve_forwarded(commands, &traces, &peer.name).await
             }
@@ -329,6 +333,11 @@ impl Replica {
                     Err(fatal) => halted(fatal),
                 }
             }
+            PeerRequest::ReadIndex | PeerRequest::Leases(_)
+                if let Err(error) = self.check_not_fenced() =>
+            {
+                PeerReply::Unavailable(error.to_string())
+            }
             PeerRequest::ReadIndex if self.is_leader() => {
                 match self.read_index.index(self.deadline(READ_INDEX_DEADLINE)).await {
                     Ok(index) => PeerReply::ReadIndex(index.0),
@@ -351,7 +360,7 @@ impl Replica {
             PeerRequest::Identify => self.identify(peer.node_id),
             PeerRequest::Introduce(_) => PeerReply::Done,
             PeerRequest::Claim(claim) => {
-                self.claims.send_replace(Some((claim, peer.name.clone())));
+                self.claims.send_replace(Some(claim));
                 PeerReply::Done
             }
             PeerRequest::Gossip { from, message } => {

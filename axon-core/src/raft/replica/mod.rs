@@ -4,9 +4,9 @@
 //! and the members. Changes of membership, from peers and from local callers, wait in one queue,
 //! and `tasks/membership.rs` makes them one at a time.
 
+mod announcements;
 pub(crate) mod archiving;
 pub(crate) mod change;
-mod duplicate;
 pub(crate) mod event_detector;
 mod expiry;
 mod health;
@@ -21,6 +21,7 @@ mod upgrade;
 
 pub(crate) use start::{ReplicaParts, start};
 
+use super::election;
 use super::engine::apply::Raft;
 use super::engine::clock::ClusterClock;
 use super::engine::log::Log;
@@ -33,7 +34,6 @@ use super::health::state_health::StateHealth;
 use super::leader::{LeaderClient, halted};
 use super::lease::client::LeaseClient;
 use super::peers::Peers;
-use super::peers::claims::{self, Claims};
 use super::peers::gossip_link::GossipLink;
 use super::peers::host::HostHooks;
 use super::peers::join_requests::JoinRequests;
@@ -43,6 +43,7 @@ use super::read_index::ReadIndex;
 use super::ticker::Ticks;
 use crate::config::Config;
 use crate::error::{Error, ErrorOutcome, Limit, Rejection};
+use crate::fencing::{Claim, Fence};
 use crate::machine::commands::{Bootstrap, CLUSTER_VERSION, Command, LoggedCommand, Outcome};
 use crate::mvcc::{Checkpointer, StateReader};
 use crate::raft::expiry_clock::ExpiryClock;
@@ -60,11 +61,11 @@ use crate::types::{LogIndex, Member, NodeId};
 use openraft::errors::{InitializeError, RaftError};
 use openraft::rt::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -107,8 +108,10 @@ pub(crate) struct Replica {
     refused_snapshot: Mutex<Option<receive_snapshot::RefusedSnapshot>>,
     join_requests: JoinRequests,
     gossip: GossipLink,
-    /// Claims of other clusters that this replica is their member.
-    claims: Claims,
+    /// The latest claim of another cluster that this replica is its member.
+    claims: watch::Sender<Option<Claim>>,
+    /// What `tasks/fencing.rs` has last concluded.
+    fence: watch::Receiver<Fence>,
     host: HostHooks,
     events: Arc<EventBuffer>,
     state_health: StateHealth,
@@ -119,11 +122,6 @@ pub(crate) struct Replica {
     alerts: Mutex<Vec<Finding>>,
     /// The entry that this replica should have in the membership.
     own_entry: Member,
-    /// A random number that differs with each start, by which peers detect restarts.
-    boot: u64,
-    /// Describes the other clusters that answer at the addresses of the configured members, if
-    /// there are any (`tasks/other_clusters.rs`).
-    other_clusters: Mutex<Option<String>>,
     initial_settings: Settings,
     proposer: Proposer,
     log: Log,
@@ -237,9 +235,16 @@ impl Replica {
         }
     }
 
-    /// Waits until this replica has to halt because another cluster claims it. Returns the reason.
-    pub(crate) async fn claimed_elsewhere(&self) -> Error {
-        claims::claimed_elsewhere(&self.claims, &self.peers, || self.member_ids().len()).await
+    /// Starts Raft's timers. Until then, this replica follows a leader but never campaigns.
+    pub(crate) fn start_elections(&self) {
+        let starts_alone = self.voters() == [self.id()];
+        let heartbeat_interval = self.config.heartbeat_interval;
+        self.spawn(election::run(self.leader_client.clone(), heartbeat_interval, starts_alone));
+    }
+
+    /// Returns a receiver of the latest claim of another cluster.
+    pub(crate) fn claims(&self) -> watch::Receiver<Option<Claim>> {
+        self.claims.subscribe()
     }
 
     /// Reports whether this replica was never initialised.
@@ -268,6 +273,7 @@ impl Replica {
         timeout: Duration,
     ) -> Result<Outcome, Error> {
         self.state_health.check_not_deleted()?;
+        self.check_not_fenced()?;
 
         // Nearly all commands are of version 1, and need not read the state.
         let version = command.command.required_cluster_version();
@@ -307,6 +313,7 @@ impl Replica {
     /// caller can use another replica.
     pub(crate) async fn linearize(&self, timeout: Duration) -> Result<LogIndex, Error> {
         self.state_health.check_not_deleted()?;
+        self.check_not_fenced()?;
         let Some(paused) = self.paused() else {
             let index = self.read_index.linearize(timeout).await;
             return index.map_err(|error| self.unless_repairing(error));
@@ -364,28 +371,28 @@ impl Replica {
         self.reader.settings().is_some_and(|stored| stored.current.archive_expected)
     }
 
-    pub(crate) fn other_clusters(&self) -> Option<String> {
-        lock(&self.other_clusters).clone()
+    /// Returns the configured addresses at which other clusters were found.
+    pub(crate) fn other_clusters(&self) -> BTreeSet<String> {
+        self.fence.borrow().other_clusters.clone()
     }
 
-    pub(crate) fn set_other_clusters(&self, description: Option<String>) {
-        *lock(&self.other_clusters) = description;
-    }
-
-    /// Fails if this replica is the only voter, and another cluster is at a listed address. Both
-    /// clusters would take writes.
-    pub(crate) fn check_split_brain(&self) -> Result<(), Error> {
-        match self.other_clusters() {
-            Some(found) if self.voter_count() < 2 => Err(Error::NotReady {
-                reason: format!("{found}; run `axon doctor` to see how to fix this"),
-            }),
-            _ => Ok(()),
+    /// Fails if this replica must not serve, because another cluster may be serving.
+    pub(crate) fn check_not_fenced(&self) -> Result<(), Error> {
+        match &self.fence.borrow().reason {
+            Some(reason) => Err(Error::NotReady { reason: reason.clone() }),
+            None => Ok(()),
         }
     }
 
     /// Queues a change of membership and waits for the reply.
     pub(crate) async fn submit_change(&self, request: PeerRequest) -> PeerReply {
-        // Wait for a learner outside of the queue, so that other changes do not wait with it.
+        // Wait for a member outside of the queue, so that other changes do not wait with it.
+        if let PeerRequest::Announce(announcement) = &request
+            && self.is_leader()
+            && let Some(refusal) = Box::pin(self.refuse_announcement(announcement)).await
+        {
+            return refusal;
+        }
         if let PeerRequest::Promote(id) = request
             && let Some(learner) = self.member(id).filter(|entry| !entry.is_voter)
             && self.is_leader()

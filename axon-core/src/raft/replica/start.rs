@@ -2,22 +2,21 @@
 
 use super::archiving::Archiving;
 use super::{MembershipChange, Replica};
-use super::{duplicate, event_detector, expiry, inbound, purge, revocations};
+use super::{event_detector, expiry, inbound, purge, revocations};
 use crate::config::Config;
 use crate::error::{Error, StorageError};
+use crate::fencing::Fence;
 use crate::mvcc::{State, StateReader};
-use crate::raft::election;
 use crate::raft::engine::apply::{Applier, Raft};
 use crate::raft::engine::clock::ClusterClock;
 use crate::raft::engine::log::Log;
 use crate::raft::engine::snapshot::SnapshotCounters;
 use crate::raft::engine::snapshot::incoming::IncomingSnapshots;
-use crate::raft::engine::types::LogId;
+use crate::raft::engine::types::{LogId, without_log};
 use crate::raft::health::state_health::StateHealth;
 use crate::raft::leader::{LeaderClient, halted};
 use crate::raft::lease::client::{LeaseCall, LeaseClient};
 use crate::raft::lease::lessor;
-use crate::raft::peers::claims::Claims;
 use crate::raft::peers::gossip_link::GossipLink;
 use crate::raft::peers::host::HostHooks;
 use crate::raft::peers::join_requests::JoinRequests;
@@ -34,7 +33,6 @@ use crate::storage::Storage;
 use crate::transport::Transport;
 use crate::types::{LogIndex, Member};
 use openraft::SnapshotPolicy;
-use rand::RngExt;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -56,10 +54,11 @@ pub(crate) struct ReplicaParts {
     /// The settings of the cluster, if this replica creates it.
     pub(crate) initial_settings: Settings,
     pub(crate) host: HostHooks,
+    pub(crate) fence: watch::Receiver<Fence>,
 }
 
 /// Starts a replica from its storage. Also returns the queue of changes of membership, which
-/// `tasks/membership.rs` serves.
+/// `tasks/membership.rs` serves. The caller must [start its elections](Replica::start_elections).
 pub(crate) async fn start(
     parts: ReplicaParts,
 ) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
@@ -125,17 +124,15 @@ async fn start_core(
     let snapshots = Arc::new(SnapshotCounters::new(events.clone()));
     let applier = Applier::new(state, Some(log.clone()), clock.clone(), snapshots.clone())?;
 
-    // A copy of a running replica must find out before it can vote.
-    if let Some(registered) = applier.peer_address_of(myself.id) {
-        duplicate::check_single(transport, myself, &registered).await?;
-    }
-
     let peers = Arc::new(Peers::new(myself.clone(), transport.clone(), config));
     let network = NetworkFactory { peers: peers.clone(), snapshots: snapshots.clone() };
     let raft_config = Arc::new(openraft_config(config));
     let raft = Raft::new(myself.id.0, raft_config, network, log.clone(), applier)
         .await
         .map_err(|error| halted(error.fatal().expect("tokio accepts the sizes of the channels")))?;
+
+    // The Raft core publishes its metrics before it answers a request.
+    without_log(raft.with_raft_state(|_| ())).await.map_err(|fatal| halted(&fatal))?;
     Ok(StartedRaft { raft, log, peers, clock, events, snapshots, unsettled_revocation })
 }
 
@@ -149,9 +146,9 @@ async fn assemble(
     let checkpointer = state.checkpointer();
     let StartedRaft { raft, log, peers, clock, events, snapshots, unsettled_revocation } =
         Box::pin(start_core(&parts, state, durable)).await?;
-    let ReplicaParts { myself, own_entry, storage, transport, config, initial_settings, host } =
-        parts;
-    let starts_alone = election::is_only_voter(&raft, myself.id).await?;
+    let ReplicaParts {
+        own_entry, storage, transport, config, initial_settings, host, fence, ..
+    } = parts;
     let archiving = Archiving::new(initial_settings.archive_expected);
 
     // The paths of writes, linearizable reads and keepalives.
@@ -186,7 +183,8 @@ async fn assemble(
         events,
         join_requests: JoinRequests::default(),
         gossip: GossipLink::default(),
-        claims: Claims::default(),
+        claims: watch::Sender::default(),
+        fence,
         host,
         state_health: StateHealth::default(),
         archiving,
@@ -194,8 +192,6 @@ async fn assemble(
         findings: Mutex::default(),
         alerts: Mutex::default(),
         own_entry,
-        boot: runtime::rng().random(),
-        other_clusters: Mutex::default(),
         initial_settings,
         proposer,
         log,
@@ -211,8 +207,6 @@ async fn assemble(
 
     replica.spawn(ticking);
     spawn_tasks(&replica, lease_calls);
-    let heartbeat_interval = replica.config.heartbeat_interval;
-    replica.spawn(election::run(replica.leader_client.clone(), heartbeat_interval, starts_alone));
     Ok((replica, queued_changes))
 }
 

@@ -141,7 +141,7 @@ impl Replica {
 
         Pong {
             id: self.id(),
-            boot: self.boot,
+            boot: self.peers.myself().boot,
             cluster_version: CLUSTER_VERSION,
             applied_index,
             // Right after a snapshot is installed, the state is ahead of the log.

@@ -306,8 +306,10 @@ impl<'a> ClusterFacts<'a> {
     }
 }
 
+/// Reports whether another cluster keeps this one from serving. A follower stops only itself.
 fn is_split(view: &ClusterView) -> bool {
-    view.reports().any(|(_, report)| report.is_split)
+    let leader = view.leader().and_then(|leader| view.report(leader));
+    leader.is_some_and(|report| report.is_split)
 }
 
 fn no_quorum(facts: &ClusterFacts<'_>) -> Option<String> {
@@ -331,7 +333,7 @@ fn read_only(facts: &ClusterFacts<'_>) -> Option<String> {
         return None;
     }
     if is_split(facts.view) {
-        return Some("writes are rejected, because a listed member is in another cluster".into());
+        return Some("calls are rejected, because a listed member is in another cluster".into());
     }
     if facts.view.is_store_full() {
         return Some("writes that add data are rejected, because the store's quota is full".into());

@@ -54,7 +54,7 @@ pub struct MemberReport {
     pub unready: Option<String>,
     /// Whether its disk can take writes.
     pub disk: DiskState,
-    /// Whether it is the only voter, and rejects writes because it has found another cluster.
+    /// Whether it rejects calls because it has found another cluster.
     pub is_split: bool,
     /// Whether the quota of the whole store is used up.
     pub is_store_full: bool,

@@ -7,7 +7,7 @@
 //! identity   cluster id, node id, name, log id, origin
 //! peers      a copy of the identity, and the other members' addresses, for a repair
 //! addresses  the last addresses of the peers' names, as a hint (see `transport/resolver.rs`)
-//! clusters   the listed addresses that belong to another cluster (see `tasks/other_clusters.rs`)
+//! clusters   the addresses of the other clusters that block this replica (see `tasks/fencing.rs`)
 //! reserve    bytes reserved on the disk, without meaning (see `storage/space.rs`)
 //! recovery   exists while a recovery swaps the files of the old replica for the new ones
 //! quarantine says that the other files must not be used (see `quarantine.rs`)
@@ -119,6 +119,22 @@ pub(crate) struct Identity {
     /// Stored in each segment of its log as well.
     pub(crate) log_id: u128,
     pub(crate) origin: IdentityOrigin,
+}
+
+impl Identity {
+    /// Reports whether this replica created its cluster empty. The first replica of a recovered or
+    /// restored cluster has the same origin, but a node id that the old cluster never used.
+    pub(crate) fn created_cluster(&self) -> bool {
+        self.origin == IdentityOrigin::Init && self.node_id == NodeId::FIRST
+    }
+
+    /// Returns the nonce with which this replica joined; 0 if it began its cluster.
+    pub(crate) fn nonce(&self) -> u128 {
+        match self.origin {
+            IdentityOrigin::Init => 0,
+            IdentityOrigin::Join(nonce) => nonce,
+        }
+    }
 }
 
 /// The swap of files that completes a recovery, stored in the file `recovery` meanwhile.

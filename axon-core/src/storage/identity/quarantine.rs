@@ -1,5 +1,6 @@
 //! Quarantine of a replica's files, because they are damaged, rolled back, or differ from the
-//! majority's, or because the cluster has removed their id. The file `quarantine` records it.
+//! majority's, because the cluster has removed their id, or because they are a copy. The file
+//! `quarantine` records it.
 //!
 //! Usually the replica joins its cluster again as a new node. Once a leader has accepted it, the
 //! old files move into `quarantined-ID`, where ID is the old id.
@@ -55,6 +56,9 @@ pub(crate) enum Cause {
     Damaged,
     /// They are intact, but the cluster has removed the replica while it was gone.
     Forgotten,
+    /// They are intact, but they are a copy of another replica's, or belong to a second cluster.
+    /// Axon 0.1.0 cannot decode this cause, and so does not start either.
+    Duplicate,
 }
 
 /// How the quarantine ends.

@@ -209,7 +209,10 @@ impl From<Error> for GrpcStatus {
             Error::DiskFull => Self::NO_SPACE,
             Error::Unauthenticated { .. } => Self::BAD_TOKEN,
             Error::Forbidden { .. } => Self::PERMISSION_DENIED,
-            Error::ShutDown | Error::Halted { .. } | Error::Removed { .. } => Self::STOPPED,
+            Error::ShutDown
+            | Error::Halted { .. }
+            | Error::Quarantined { .. }
+            | Error::Removed { .. } => Self::STOPPED,
             Error::Conflict { .. } | Error::NotReady { .. } | Error::UpgradeNeeded { .. } => {
                 Self::new(GrpcCode::Unavailable, format!("etcdserver: {error}"))
             }

@@ -79,6 +79,10 @@ settings! {
         /// the existing cluster. If all listed nodes report that there is none, the one whose
         /// address sorts first creates it. A single node lists itself.
         "members": addresses() => members, common(), conflicts_with(&["join"]);
+        /// Id of the cluster that this node belongs to; set it after the first start.
+        /// The node then never creates a cluster, and neither joins nor opens another one.
+        /// `axon status` shows the id. A restore or a recovery gives a cluster a new id.
+        "expected-cluster-id": optional("ID") => config.expected_cluster_id, common(), never_empty();
         /// Invitation printed by `axon-server invite`.
         /// A node with an empty directory uses it to get certificates for its own key, and joins.
         /// Ignored once the node has certificates.

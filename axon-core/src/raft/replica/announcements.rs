@@ -1,0 +1,82 @@
+//! The leader's check of a process that announces itself in the place of another one.
+//!
+//! A member that has moved looks like a copy of its directory, and a node that has lost its disk
+//! looks like a second process with the same settings. So the membership changes only after the
+//! leader has reached the process at the address that it announces.
+
+use super::Replica;
+use crate::raft::peers::message::{Announcement, PeerReply};
+use crate::status::events::{Event, EventKind};
+use crate::types::{Member, NodeId};
+use std::time::Duration;
+
+/// How long a leader may take to confirm its quorum on a fast network.
+const CONFIRM_DEADLINE: Duration = Duration::from_secs(3);
+
+impl Replica {
+    /// Returns the reply that refuses `announcement`, if there is one.
+    pub(super) async fn refuse_announcement(
+        &self,
+        announcement: &Announcement,
+    ) -> Option<PeerReply> {
+        let Announcement { id, nonce, member } = announcement;
+        let address = &member.peer_address;
+
+        if let Some(known) = self.member(*id) {
+            let has_moved = known.member.peer_address != *address;
+            return if has_moved {
+                self.refuse_move(*id, &known.member, address).await
+            } else {
+                None
+            };
+        }
+
+        let has_namesake = self.members().iter().any(|entry| entry.member.name == member.name);
+        let replaces_member = has_namesake && self.reader.is_joining_with(*id, *nonce);
+        if replaces_member && self.peers.ping_at(*id, address).await.is_none() {
+            return Some(not_reached(&member.name, address));
+        }
+        None
+    }
+
+    /// Refuses to move the member `id` to the address `new`, unless its original is there.
+    async fn refuse_move(&self, id: NodeId, known: &Member, new: &str) -> Option<PeerReply> {
+        let Member { name, peer_address: old, .. } = known;
+        let Some(moved) = self.peers.probe_move(id, Some(old), new).await else {
+            return Some(not_reached(name, new));
+        };
+        if !moved.is_copy() {
+            return None;
+        }
+
+        // A read barrier: it fails on a leader that is cut off, whose membership may be outdated.
+        if let Err(error) = self.linearize(self.deadline(CONFIRM_DEADLINE)).await {
+            return Some(PeerReply::Unavailable(error.to_string()));
+        }
+
+        let text = format!(
+            "a process at {new} was started from a copy of the data directory of {name} (id {id}) \
+             at {old}: the copy will halt"
+        );
+        self.events.add(Event::new(EventKind::DuplicateIdentity, text).about(known));
+        Some(PeerReply::Duplicate(old.clone()))
+    }
+
+    /// Returns the identity of this replica to the node `sender`, which may be a copy of it.
+    pub(super) fn identify(&self, sender: Option<NodeId>) -> PeerReply {
+        let myself = self.peers.myself();
+        if sender == Some(myself.id) {
+            let text = format!(
+                "a second process was started as {} (id {}) from a copy of this replica's data \
+                 directory: the copy will halt",
+                myself.name, myself.id
+            );
+            self.events.record(EventKind::DuplicateIdentity, text);
+        }
+        PeerReply::Identity { id: myself.id, peer_address: myself.peer_address.clone() }
+    }
+}
+
+fn not_reached(name: &str, address: &str) -> PeerReply {
+    PeerReply::Unavailable(format!("the leader cannot reach {name} at {address}"))
+}

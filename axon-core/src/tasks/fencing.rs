@@ -1,0 +1,374 @@
+//! Gathers the evidence by which [`fencing`] decides whether a replica may serve, and publishes the
+//! result.
+//!
+//! * The replica dials its own addresses until it has reached itself there. A copy reaches its
+//!   original instead.
+//! * It introduces itself at each configured address at which no live member is known. That keeps
+//!   an empty node there from creating a cluster, and the handshake shows who is there.
+//! * No round waits for an earlier one, so a silent address delays nothing else.
+//! * A blocked replica stores where it has found other clusters, so a restart does not release it.
+
+use crate::config::{Config, Origin};
+use crate::fencing::{
+    self, Claim, Evidence, Fence, INTRODUCTION_INTERVAL, Observations, Occupant, Verdict,
+};
+use crate::raft::peers::Peers;
+use crate::raft::peers::message::PeerRequest;
+use crate::raft::replica::Replica;
+use crate::raft::ticker::{TICK, Ticks};
+use crate::runtime;
+use crate::storage::identity::quarantine::Quarantine;
+use crate::storage::identity::{DataDir, Identity};
+use crate::transport::rpc::Hello;
+use crate::types::NodeId;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+/// The checks of one replica.
+pub(crate) struct FencingTask {
+    replica: Arc<Replica>,
+    config: Arc<Config>,
+    identity: Identity,
+    directory: Option<Arc<DataDir>>,
+    fence: watch::Sender<Fence>,
+    claims: watch::Receiver<Option<Claim>>,
+    ticks: Ticks,
+    started: Instant,
+    seen: Observations,
+    /// The dial to which each neighbour has last answered.
+    answered: BTreeMap<String, Dial>,
+    probes: FuturesUnordered<BoxFuture<'static, ProbeResult>>,
+    /// When the last round began, unless it had nothing to do.
+    busy_round: Option<Instant>,
+}
+
+/// A dial that has ended.
+#[derive(Clone, Copy)]
+struct Dial {
+    begun: Instant,
+    /// The boot number that the member at the address had at that time.
+    boot: Option<u64>,
+}
+
+enum ProbeResult {
+    /// The addresses that `join` resolves to.
+    Resolved(Vec<String>),
+    Neighbour {
+        address: String,
+        begun: Instant,
+        hello: Option<Hello>,
+    },
+    OwnAddress {
+        address: String,
+        found: Occupant,
+    },
+}
+
+/// Returns the fence with which a replica starts: the one that it had when it stopped.
+pub(crate) fn stored_fence(config: &Config, directory: Option<&DataDir>) -> Fence {
+    // A damaged file must not prevent the start: the first check finds the clusters that run.
+    let stored = directory.and_then(|directory| directory.other_clusters().ok());
+    let mut other_clusters = stored.unwrap_or_default();
+    other_clusters.retain(|address| config.origin.addresses().contains(address));
+
+    let reason = (!other_clusters.is_empty()).then(|| "another cluster was found".into());
+    Fence { other_clusters, reason }
+}
+
+impl FencingTask {
+    /// Starts the first round. `fence` has the [stored](stored_fence) value.
+    pub(crate) fn start(
+        replica: Arc<Replica>,
+        config: Arc<Config>,
+        identity: Identity,
+        directory: Option<Arc<DataDir>>,
+        fence: watch::Sender<Fence>,
+    ) -> Self {
+        let stored = fence.borrow().other_clusters.clone();
+        let neighbours = stored.into_iter().map(|address| (address, Occupant::OtherCluster));
+
+        let mut task = Self {
+            claims: replica.claims(),
+            ticks: replica.ticks(),
+            replica,
+            config,
+            identity,
+            directory,
+            fence,
+            started: runtime::now(),
+            seen: Observations { neighbours: neighbours.collect(), ..Observations::default() },
+            answered: BTreeMap::new(),
+            probes: FuturesUnordered::new(),
+            busy_round: None,
+        };
+
+        task.set_configured_neighbours();
+        task.start_round();
+        task
+    }
+
+    /// Waits until there is enough evidence for a verdict.
+    ///
+    /// # Errors
+    /// The quarantine of a replica that must halt.
+    pub(crate) async fn first_check(&mut self) -> Result<(), Quarantine> {
+        loop {
+            match self.decide().await {
+                Verdict::Halt(quarantine) => return Err(quarantine),
+                Verdict::Pending(_) => self.gather(runtime::now() + TICK).await,
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    /// Continues the checks until the replica must halt, and returns its quarantine.
+    pub(crate) async fn run(mut self) -> Quarantine {
+        loop {
+            // The ticks of a replica without peers are too rare for introductions.
+            if let Some(begun) = self.busy_round {
+                self.gather(begun + INTRODUCTION_INTERVAL).await;
+            } else {
+                tokio::select! {
+                    () = self.ticks.next() => self.start_round(),
+                    Ok(()) = self.claims.changed() => {}
+                }
+            }
+
+            if let Verdict::Halt(quarantine) = self.decide().await {
+                return quarantine;
+            }
+        }
+    }
+
+    fn peers(&self) -> &Arc<Peers> {
+        self.replica.peers()
+    }
+
+    /// Waits for new evidence, but not beyond `deadline`. Starts the next round if it is due.
+    async fn gather(&mut self, deadline: Instant) {
+        tokio::select! {
+            biased;
+            Some(result) = self.probes.next() => self.record(result),
+            Ok(()) = self.claims.changed() => {}
+            () = sleep_until(deadline) => {}
+        }
+
+        if self.busy_round.is_none_or(|begun| begun.elapsed() >= INTRODUCTION_INTERVAL) {
+            self.start_round();
+        }
+    }
+
+    /// Judges the evidence, and publishes the verdict unless it is pending.
+    async fn decide(&mut self) -> Verdict {
+        self.seen.running_for = self.started.elapsed();
+        self.seen.member_count = self.replica.member_ids().len();
+        self.seen.voter_count = self.replica.voter_count();
+        self.seen.claim.clone_from(&self.claims.borrow_and_update());
+
+        let verdict = fencing::decide(&self.config, Evidence::Replica(&self.identity, &self.seen));
+        let reason = match &verdict {
+            Verdict::Allow => None,
+            Verdict::Blocked(reason) => Some(reason.clone()),
+            _ => return verdict,
+        };
+
+        let fence = Fence { other_clusters: self.seen.other_clusters(), reason };
+        let before = self.fence.send_replace(fence.clone());
+        if blocking_clusters(&fence) != blocking_clusters(&before) {
+            self.store(blocking_clusters(&fence).cloned().unwrap_or_default()).await;
+        }
+        verdict
+    }
+
+    async fn store(&mut self, mut addresses: BTreeSet<String>) {
+        let Some(directory) = self.directory.clone() else { return };
+        addresses.retain(|address| self.seen.neighbours[address] == Occupant::OtherCluster);
+
+        let storing = runtime::blocking(move || directory.write_other_clusters(&addresses));
+        if let Err(error) = storing.await {
+            tracing::warn!("{error}");
+        }
+    }
+
+    fn start_round(&mut self) {
+        self.probe_own_addresses();
+
+        let configured = self.config.origin.addresses();
+        let has_names = matches!(self.config.origin, Origin::Join(_))
+            && !configured.iter().all(|address| self.is_live_member(address));
+        if has_names {
+            let peers = self.peers().clone();
+            let names = configured.to_vec();
+            let resolving =
+                async move { ProbeResult::Resolved(peers.resolve_others(&names).await) };
+            self.probes.push(Box::pin(resolving));
+        } else {
+            self.set_configured_neighbours();
+            self.probe_neighbours();
+        }
+
+        self.busy_round = (!self.probes.is_empty()).then(runtime::now);
+    }
+
+    fn probe_own_addresses(&mut self) {
+        // A replica in memory has no directory that could be copied.
+        let peers = self.peers().clone();
+        if self.directory.is_none() || self.config.listen.is_none() {
+            return;
+        }
+
+        let registered = self.replica.member(self.identity.node_id);
+        let mut addresses = vec![peers.myself().peer_address.clone()];
+        addresses.extend(registered.map(|entry| entry.member.peer_address));
+        addresses.retain(|address| !address.is_empty());
+        set_addresses(&mut self.seen.own_addresses, addresses);
+
+        for (address, known) in &self.seen.own_addresses {
+            if *known != Occupant::ThisProcess {
+                let probe = probe_own_address(peers.clone(), address.clone());
+                self.probes.push(Box::pin(probe));
+            }
+        }
+    }
+
+    fn set_configured_neighbours(&mut self) {
+        let own_address = &self.peers().myself().peer_address;
+        let others = self.config.origin.addresses().iter().filter(|other| *other != own_address);
+        self.set_neighbours(others.cloned().collect());
+    }
+
+    fn set_neighbours(&mut self, addresses: Vec<String>) {
+        self.answered.retain(|address, _| addresses.contains(address));
+        set_addresses(&mut self.seen.neighbours, addresses);
+    }
+
+    fn probe_neighbours(&self) {
+        let begun = runtime::now();
+
+        for address in self.seen.neighbours.keys() {
+            if self.has_same_occupant(address) {
+                continue;
+            }
+            let address = address.clone();
+            let peers = self.peers().clone();
+            self.probes.push(Box::pin(async move {
+                let hello = peers.introduce(&address).await;
+                ProbeResult::Neighbour { address, begun, hello }
+            }));
+        }
+    }
+
+    /// Reports whether `address` is this replica's, or that of a member that answers pings there.
+    fn is_live_member(&self, address: &str) -> bool {
+        let peers = self.peers();
+        address == peers.myself().peer_address
+            || peers.member_at(address).is_some_and(|id| peers.is_alive(id))
+    }
+
+    /// Reports whether the process that has last answered at `address` is known to be running.
+    fn has_same_occupant(&self, address: &String) -> bool {
+        match self.seen.neighbours[address] {
+            Occupant::Member(id) => {
+                let boot = self.answered.get(address).and_then(|dial| dial.boot);
+                boot.is_some() && boot == self.boot_of(id)
+            }
+            // A name may soon resolve to another node, but what it has resolved to stays the same.
+            Occupant::ThisProcess => !self.config.origin.addresses().contains(address),
+            _ => false,
+        }
+    }
+
+    /// Returns the boot number of the member `id`, if it is alive.
+    fn boot_of(&self, id: NodeId) -> Option<u64> {
+        let report = self.peers().report(id)?;
+        report.is_alive().then_some(report.pong.boot)
+    }
+
+    fn record(&mut self, result: ProbeResult) {
+        match result {
+            ProbeResult::Resolved(addresses) => {
+                self.set_neighbours(addresses);
+                self.probe_neighbours();
+            }
+            ProbeResult::Neighbour { address, begun, hello } => {
+                self.record_neighbour(address, begun, hello.as_ref());
+            }
+            ProbeResult::OwnAddress { address, found } => {
+                // An earlier dial may time out after a later one has reached this process.
+                if let Some(known) = self.seen.own_addresses.get_mut(&address)
+                    && *known != Occupant::ThisProcess
+                {
+                    *known = found;
+                }
+            }
+        }
+    }
+
+    fn record_neighbour(&mut self, address: String, begun: Instant, hello: Option<&Hello>) {
+        let is_outdated = self.answered.get(&address).is_some_and(|dial| dial.begun > begun);
+        if is_outdated {
+            return;
+        }
+
+        let found = hello.map_or(Occupant::Nobody, |hello| self.occupant_with(hello));
+        let is_blocked = self.fence.borrow().reason.is_some();
+        self.seen.record_neighbour(&address, found, is_blocked);
+
+        let boot = if let Occupant::Member(id) = found { self.boot_of(id) } else { None };
+        self.answered.insert(address, Dial { begun, boot });
+    }
+
+    /// Returns who has sent `hello`.
+    fn occupant_with(&self, hello: &Hello) -> Occupant {
+        let (Some(cluster_id), Some(id)) = (hello.cluster_id, hello.node_id) else {
+            return Occupant::Empty;
+        };
+
+        if cluster_id != self.identity.cluster_id {
+            let members = self.replica.members();
+            let is_namesake = members.iter().any(|entry| entry.member.name == hello.name);
+            let is_recreated = is_namesake && id == NodeId::FIRST;
+            return if is_recreated { Occupant::Recreated } else { Occupant::OtherCluster };
+        }
+
+        // Two clusters that were created with the same id both begin with the same node id.
+        match (id == self.identity.node_id, hello.name == self.identity.name) {
+            (true, true) => Occupant::ThisProcess,
+            (true, false) => Occupant::OtherCluster,
+            (false, _) => Occupant::Member(id),
+        }
+    }
+}
+
+/// Returns the addresses because of which `fence` blocks its replica, if it does.
+fn blocking_clusters(fence: &Fence) -> Option<&BTreeSet<String>> {
+    fence.reason.as_ref().map(|_| &fence.other_clusters)
+}
+
+/// Makes `addresses` the keys of `occupants`, and keeps what is known about them.
+fn set_addresses(occupants: &mut BTreeMap<String, Occupant>, addresses: Vec<String>) {
+    occupants.retain(|address, _| addresses.contains(address));
+    for address in addresses {
+        occupants.entry(address).or_insert(Occupant::Unknown);
+    }
+}
+
+/// Finds out whether a process with this replica's id answers at `address`, and which one.
+async fn probe_own_address(peers: Arc<Peers>, address: String) -> ProbeResult {
+    let myself = peers.myself();
+    let found = match peers.ping_at(myself.id, &address).await {
+        None => Occupant::Nobody,
+        Some(pong) if pong.boot == myself.boot => Occupant::ThisProcess,
+        Some(_) => {
+            // The original records an event, so that its operator hears of the copy.
+            peers.ask_at(myself.id, &address, &PeerRequest::Identify).await;
+            Occupant::SameIdentity
+        }
+    };
+    ProbeResult::OwnAddress { address, found }
+}
