@@ -7,7 +7,7 @@
 //! production is exactly the code that is read.
 
 use crate::run::{RunReport, run, run_with_bankers, run_with_lessees};
-use crate::{bad_disks, liveness, scaling};
+use crate::{bad_disks, identity, liveness, scaling};
 
 /// A bug to plant.
 pub struct Bug {
@@ -28,7 +28,7 @@ pub struct Patch {
 }
 
 /// Every bug.
-pub const BUGS: [Bug; 27] = [
+pub const BUGS: [Bug; 41] = [
     // The planner moves votes even if that improves nothing.
     Bug {
         name: "EndlessSwaps",
@@ -360,5 +360,125 @@ pub const BUGS: [Bug; 27] = [
             code: "facts.outage.is_none(),",
             with: "!$BUG && $CODE",
         }],
+    },
+    // Members do not introduce themselves to empty nodes.
+    Bug {
+ name: "NoIntroductions",
+ run: identity::run,
+ edits: &[Patch {
+ file: "lifecycle/bootstrap.rs",
+ code: "Some(PeerRequest::Introduce(address))",
+ with: "$CODE if !$BUG",
+},],
+    },
+    // A node creates a cluster while its name still leads elsewhere.
+    Bug {
+ name: "OutdatedName",
+ run: identity::run,
+ edits: &[Patch {
+ file: "fencing/mod.rs",
+ code: "&& !reaches_itself",
+ with: "$CODE && !$BUG",
+},],
+    },
+    // A node creates a cluster without waiting for an introduction.
+    Bug { name: "HastyCreation", run: identity::run, edits: &[Patch { file: "fencing/mod.rs", code: "poll.unchanged_for >= INTRODUCED_WITHIN", with: "($CODE || $BUG)" }] },
+    // An empty node ignores the expected cluster id.
+    Bug {
+ name: "CreateDespiteId",
+ run: identity::run,
+ edits: &[Patch {
+ file: "fencing/mod.rs",
+ code: "_ if let Some(expected) = config.expected_cluster_id",
+ with: "$CODE && !$BUG",
+},Patch {
+ file: "lifecycle/bootstrap.rs",
+ code: "former_cluster.or(config.expected_cluster_id)",
+ with: "if $BUG { former_cluster } else { $CODE }",
+},],
+    },
+    // A directory of another cluster than the expected one is opened.
+    Bug {
+ name: "OpenDespiteId",
+ run: identity::run,
+ edits: &[Patch {
+ file: "fencing/mod.rs",
+ code: "*expected != found",
+ with: "$CODE && !$BUG",
+},],
+    },
+    // A replica serves although the listed nodes belong to another cluster.
+    Bug {
+ name: "NoListMajority",
+ run: identity::run,
+ edits: &[Patch {
+ file: "fencing/mod.rs",
+ code: "others == 0 || own > others",
+ with: "$CODE || $BUG",
+},],
+    },
+    // A replica keeps the cluster that it has created, although an older one claims it.
+    Bug { name: "IgnoreClaim", run: identity::run, edits: &[Patch { file: "fencing/mod.rs", code: "&& prevails(claim, identity, seen.member_count)", with: "$CODE && !$BUG" }] },
+    // A replica serves the cluster that it has created beside the one that it should join.
+    Bug { name: "CreateBesideSeed", run: identity::run, edits: &[Patch { file: "fencing/mod.rs", code: "may_be_second && seen.voter_count < 2", with: "$CODE && !$BUG" }] },
+    // A replica serves before it has checked the listed addresses.
+    Bug {
+ name: "NoFirstCheck",
+ run: identity::run,
+ edits: &[Patch {
+ file: "tasks/fencing.rs",
+ code: "Verdict::Pending(_) =>",
+ with: "Verdict::Pending(_) if !$BUG =>",
+},],
+    },
+    // A replica that reaches itself by an outdated name takes itself for another cluster.
+    Bug {
+ name: "OwnTwin",
+ run: identity::run,
+ edits: &[Patch {
+ file: "tasks/fencing.rs",
+ code: "(true, true) => Occupant::ThisProcess",
+ with: "(true, true) if $BUG => Occupant::OtherCluster, $CODE",
+},],
+    },
+    // A copy does not notice that its original answers at its address.
+    Bug {
+ name: "IgnoreOriginal",
+ run: identity::run,
+ edits: &[Patch {
+ file: "tasks/fencing.rs",
+ code: "pong.boot == myself.boot",
+ with: "$CODE || $BUG",
+},],
+    },
+    // A copy forgets at its next start that it is one.
+    Bug {
+ name: "ForgetfulCopy",
+ run: identity::run,
+ edits: &[Patch {
+ file: "lifecycle/startup.rs",
+ code: "let writing = self.on_disk(",
+ with: "if $BUG { return cause; } $CODE",
+},],
+    },
+    // A copy that lacks writes is taken for a member that has moved.
+    Bug {
+ name: "OutdatedMove",
+ run: identity::run,
+ edits: &[Patch {
+ file: "fencing/mod.rs",
+ code: "self.last_index < self.durable_index",
+ with: "($CODE && !$BUG)",
+},],
+    },
+    // A replica forwards calls to a leader that has never reached it.
+    Bug {
+ name: "ForwardUnseen",
+ run: identity::run,
+ edits: &[Patch {
+ file: "raft/leader.rs",
+ code: "self.peers.contact().last()?;",
+ with: "if !$BUG { $CODE }",
+},],
     },
 ];

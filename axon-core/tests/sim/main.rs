@@ -12,12 +12,13 @@
 //! * `liveness`: faults that persist, and what the cluster must still do and report.
 //! * `bad_disks`: syncs that stay slow, and flipped bits that nobody repairs by hand.
 //! * `lost_disks`: three replicas that are killed, wiped and started in any order.
+//! * `identity`: disks that are lost and copied, addresses that move, and recoveries.
 //! * `scaling`: replicas that come and go with their service, without an operator.
 //!
 //! Their parts:
 //!
 //! * `plan`: what a seed determines before the run begins.
-//! * `simulation`: the replicas, with their disks (`engine`) and their network (`transport`).
+//! * `simulation`: the replicas, with their disks (`engine`) and their network (`transport`, `dns`).
 //! * `nemesis`: injects the faults.
 //! * `workloads`: the clients. `recorder` keeps their history for the linearizability checker.
 //! * `invariants`: what must always hold. `finish`: what must hold once all faults have ended.
@@ -31,8 +32,10 @@
 
 mod bad_disks;
 mod bugs;
+mod dns;
 mod engine;
 mod finish;
+mod identity;
 mod invariants;
 mod liveness;
 mod lost_disks;
@@ -259,6 +262,11 @@ fn a_cluster_follows_its_service() {
 #[test]
 fn there_is_never_a_second_cluster() {
     check_all("with lost disks", LOST_DISKS_SEEDS, lost_disks::run);
+}
+
+#[test]
+fn one_cluster_serves_whatever_happens_to_disks_and_addresses() {
+    check_all("with copies and moving addresses", SEEDS, identity::run);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! The environment of a run: the replicas, their disks, and the network between them.
 //!
-//! A replica is known by its number: replica `n` is named `node<n>` and listens on `n<n>`. Numbers
-//! are not reused, so the replacement of a lost replica gets a new one. A replica is *retired* once
-//! it will never be started again, because it was removed.
+//! A replica is known by its number: replica `n` is named `node<n>` and listens on `n<n>`, unless a
+//! scenario changes its settings. Numbers are not reused, so the replacement of a lost replica gets
+//! a new one. A replica is *retired* once it will never be started again, because it was removed.
 //!
 //! Each start of a replica creates a new *instance*, which runs on a *simulated node* of its own.
 //! That is what core's `runtime::simulation` has in place of a process: a set of tasks that are
@@ -11,6 +11,7 @@
 //!
 //! The small files with a replica's identity are on the real file system and survive every crash.
 
+use crate::dns::Dns;
 use crate::engine::SimEngine;
 use crate::plan::{RunPlan, SMALL_DISK_BYTES};
 use crate::random::choose;
@@ -24,9 +25,9 @@ use axon_core::status::{Metrics, Status};
 use axon_core::storage::StorageError;
 use axon_core::testing::FaultyDisk;
 use axon_core::transport::Transport;
-use axon_core::{Cluster, Config, Error, NodeId, Store};
+use axon_core::{Cluster, ClusterId, Config, Error, NodeId, Store};
 use axon_testkit::fill;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
@@ -73,6 +74,7 @@ pub type Cuts = BTreeMap<Link, (Cut, CutScope)>;
 pub struct Simulation {
     pub plan: RunPlan,
     pub trace: SimTrace,
+    pub dns: Dns,
     network: MemNetwork,
     replicas: Mutex<BTreeMap<u64, SimReplica>>,
     links: Mutex<Links>,
@@ -155,9 +157,11 @@ struct Links {
     /// The faults of every link, cut or not.
     base: Faults,
     cuts: Cuts,
+    /// The addresses of machines that are gone.
+    silent: BTreeSet<String>,
 }
 
-/// Returns the peer address of a replica.
+/// Returns the address that a replica has at first.
 pub fn address(number: u64) -> String {
     format!("n{number}")
 }
@@ -181,6 +185,7 @@ impl Simulation {
         Arc::new(Self {
             plan,
             trace: SimTrace::new(&root.path().display().to_string()),
+            dns: Dns::default(),
             network: MemNetwork::new(),
             replicas: Mutex::default(),
             links: Mutex::default(),
@@ -296,6 +301,15 @@ impl Simulation {
         self.with_replica(number, |replica| replica.id)
     }
 
+    /// Returns the address on which a replica listens, or has last listened.
+    pub fn address_of(&self, number: u64) -> String {
+        self.with_replica(number, |replica| replica.config.listen.clone().unwrap())
+    }
+
+    fn directory_of(&self, number: u64) -> PathBuf {
+        self.with_replica(number, |replica| replica.config.data_dir.clone().unwrap())
+    }
+
     /// Returns the simulated node of a replica's current or last instance.
     pub fn node_of(&self, number: u64) -> u64 {
         self.with_replica(number, |replica| replica.node)
@@ -404,8 +418,7 @@ impl Simulation {
         }
 
         for _ in 0..LOCK_ATTEMPTS {
-            let inner = self.network.transport(&address(number));
-            let transport = Arc::new(TracedTransport { inner, trace: self.trace.clone() });
+            let transport = Arc::new(self.listen(&self.address_of(number)));
             self.with_replica(number, |replica| replica.transport = Some(transport.clone()));
 
             let engine = Arc::new(SimEngine::on(&disk, self.plan.wal));
@@ -449,17 +462,6 @@ impl Simulation {
         for Instance { number, .. } in self.running() {
             self.crash(number, ANY_CRASH_SEED).await;
         }
-    }
-
-    /// Crashes a replica, if it is running, and replaces its disk with an empty one.
-    pub async fn lose_disk(&self, number: u64) {
-        self.crash(number, ANY_CRASH_SEED).await;
-
-        let directory = self.with_replica(number, |replica| {
-            replica.disk = FaultyDisk::new();
-            replica.config.data_dir.clone()
-        });
-        let _ = std::fs::remove_dir_all(directory.unwrap());
     }
 
     /// Shuts a replica down gracefully.
@@ -521,8 +523,73 @@ impl Simulation {
     }
 }
 
+/// Disks.
+impl Simulation {
+    /// Crashes a replica, if it is running, and replaces its disk with an empty one.
+    pub async fn lose_disk(&self, number: u64) {
+        self.crash(number, ANY_CRASH_SEED).await;
+
+        self.with_replica(number, |replica| replica.disk = FaultyDisk::new());
+        let _ = std::fs::remove_dir_all(self.directory_of(number));
+    }
+
+    /// Fills the empty disk of the replica `to` from a snapshot of the disk of the replica `from`.
+    pub fn copy_disk(&self, from: u64, to: u64) {
+        let source = self.directory_of(from);
+        let target = self.directory_of(to);
+        axon_testkit::copy_directory(&source, &target);
+
+        let disk = self.with_replica(from, |replica| replica.disk.fork_directory(&source, &target));
+        self.with_replica(to, |replica| replica.disk = disk);
+    }
+
+    /// Creates an empty cluster on the empty disk of a replica, like `axon-server init`.
+    pub async fn create_cluster(&self, number: u64) -> Result<ClusterId, Error> {
+        let config = self.with_replica(number, |replica| replica.config.clone());
+        let disk = self.with_replica(number, |replica| replica.disk.clone());
+        let engine = Arc::new(SimEngine::on(&disk, self.plan.wal));
+
+        Cluster::builder().config(config).storage(engine).create_cluster().await
+    }
+
+    /// Creates a new cluster from a stopped replica, and returns the id of that cluster.
+    pub async fn recover(&self, number: u64) -> Result<ClusterId, Error> {
+        let directory = self.directory_of(number);
+        let disk = self.with_replica(number, |replica| replica.disk.clone());
+        let engine = Arc::new(SimEngine::on(&disk, self.plan.wal));
+
+        let survey = Cluster::builder().storage(engine).survey(std::slice::from_ref(&directory))?;
+        let lost = survey.cluster_id();
+        let force = true;
+        let recovered = survey.recover(lost, force).await?;
+
+        // A recovery moves only the files on the real file system into their place.
+        let swapped = disk.fork_directory(&directory.join("recovering"), &directory);
+        self.with_replica(number, |replica| replica.disk = swapped);
+        Ok(recovered.cluster_id)
+    }
+}
+
 /// The network.
 impl Simulation {
+    /// Returns a transport that listens on `address`, which is no longer silent then.
+    fn listen(&self, address: &str) -> TracedTransport {
+        let inner = self.network.transport(address);
+
+        // Silence is applied only to the links of known addresses, and this one may be new.
+        if !lock(&self.links).silent.is_empty() {
+            lock(&self.links).silent.remove(address);
+            self.apply_link_faults();
+        }
+        TracedTransport { inner, dns: self.dns.clone(), trace: self.trace.clone() }
+    }
+
+    /// Makes `address` drop all traffic, without an error, until a replica listens there again.
+    pub fn silence(&self, address: String) {
+        lock(&self.links).silent.insert(address);
+        self.apply_link_faults();
+    }
+
     /// Sets the faults that every link has, in addition to cuts.
     pub fn set_link_faults(&self, base: Faults) {
         lock(&self.links).base = base;
@@ -551,7 +618,10 @@ impl Simulation {
 
         for ((from, to), (cut, scope)) in &links.cuts {
             let faults = Faults { cut: Some(*cut), scope: *scope, ..links.base };
-            self.network.set_faults(&address(*from), &address(*to), faults);
+            self.network.set_faults(&self.address_of(*from), &self.address_of(*to), faults);
+        }
+        for address in &links.silent {
+            self.network.isolate(address, Some(Cut::Stall));
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The in-memory transport, with every sent frame added to the trace.
+//! The in-memory transport, with names, and with every sent frame added to the trace.
 
+use crate::dns::Dns;
 use crate::trace::SimTrace;
 use async_trait::async_trait;
 use axon_core::internals::transport::memory::MemTransport;
@@ -12,6 +13,7 @@ use std::task::{Context, Poll};
 /// The transport of a simulated replica.
 pub struct TracedTransport {
     pub inner: MemTransport,
+    pub dns: Dns,
     pub trace: SimTrace,
 }
 
@@ -27,8 +29,19 @@ impl TracedTransport {
 #[async_trait]
 impl Transport for TracedTransport {
     async fn connect(&self, address: &str, lane: Lane) -> Result<Channel, TransportError> {
-        let channel = self.inner.connect(address, lane).await?;
-        Ok(self.wrap(channel, format!("{} > {address} {lane:?}", self.local_address())))
+        // As with TCP, the addresses of a name are tried in turn.
+        let mut connected = Err(TransportError::unreachable(address, "the name has no address"));
+        for resolved in self.dns.resolve(address) {
+            connected = self.inner.connect(&resolved, lane).await;
+            if connected.is_ok() {
+                break;
+            }
+        }
+        Ok(self.wrap(connected?, format!("{} > {address} {lane:?}", self.local_address())))
+    }
+
+    async fn resolve(&self, address: &str) -> Vec<String> {
+        self.dns.resolve(address)
     }
 
     async fn accept(&self) -> Result<Channel, TransportError> {
