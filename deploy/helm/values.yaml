@@ -6,8 +6,12 @@ replicas: 3
 # The number of voters in a new cluster. To change it later, also run `axon config set voters`.
 voters: 3
 
-# A Secret with the keys `secret` and `token`. If empty, the chart creates one. That requires
-# `helm install`, because tools that only render the templates would replace the Secret each time.
+# Set this after the first start, in quotes; `axon status` shows the id. Pods that have lost their
+# volumes then never create a second cluster. A restore or a recovery gives a cluster a new id.
+expectedClusterId: ""
+
+# A Secret with the keys `secret` and `token`. If empty, `helm install` creates one. Required for
+# tools that only render the templates, such as Argo CD and `helm template`.
 existingSecret: ""
 
 # The client port (etcd uses 2379). Peers use the next port number.

@@ -156,6 +156,8 @@ eventually kubectl label namespace default pod-security.kubernetes.io/enforce=re
 kube-controller-manager --kubeconfig=.kube/config --leader-elect=false --secure-port=0 2>controllers.log &
 
 cp -R "$source/deploy" .
+grep -q "set existingSecret" <(helm template axon deploy/helm 2>&1)
+helm template axon deploy/helm --set existingSecret=own >/dev/null
 eval "$(documented Kubernetes 1)" >/dev/null
 for pod in axon-{0,1,2}; do start_pod $pod; done
 for pod in axon-{0,1,2}; do probe $pod; done
@@ -168,11 +170,14 @@ curl -fsS --noproxy '*' --cacert ca.pem --resolve "axon.default.svc:9000:${addre
 
 start_writes
 eval "$(documented Kubernetes 3)" >/dev/null
+roll axon-{2,1,0}
+prints --expected-cluster-id kubectl get pod axon-0 -o yaml
+eval "$(documented Kubernetes 4)" >/dev/null
 start_pod axon-3
 probe axon-3
 eventually prints "3 of 3 voters up, 1 standing by" axon status
 grep -q "fewer replicas than voters" <(helm upgrade axon deploy/helm --reuse-values --set replicas=2 2>&1)
-eval "$(documented Kubernetes 4)" >/dev/null
+eval "$(documented Kubernetes 5)" >/dev/null
 stop TERM axon-3
 eventually prints "Healthy" axon doctor
 
@@ -234,7 +239,7 @@ mkdir forged
 ip address add fd00:1::254/128 dev lan nodad
 openssl rand -hex 16 >password
 
-eval "$(documented Kubernetes 5)" >/dev/null
+eval "$(documented Kubernetes 6)" >/dev/null
 for pod in store-{0,1,2}; do start_pod $pod; done
 for pod in store-{0,1,2}; do probe $pod; done
 (eval "$(documented Kubernetes 2 | sed 's/secret axon/secret store/')")
@@ -246,7 +251,7 @@ prints "must use https" ask http "${bearer[@]}"
 prints "status 401" ask https --cert root.pem --key root.key
 
 # Clients without TLS, from one of the networks and from another one.
-eval "$(documented Kubernetes 6)" >/dev/null
+eval "$(documented Kubernetes 7)" >/dev/null
 roll store-{2,1,0}
 route_service
 prints "status 200" ask http "${bearer[@]}"
@@ -255,7 +260,7 @@ ip -n "${host[store-0]}" route add default via fd00::254
 prints "must use https" ask http "${bearer[@]}" --interface fd00:1::254
 
 # Client certificates. The probes have none.
-eval "$(documented Kubernetes 7)" >/dev/null
+eval "$(documented Kubernetes 8)" >/dev/null
 roll store-{2,1,0}
 route_service
 prints "status 200" ask https --cert root.pem --key root.key
@@ -269,7 +274,7 @@ prints "status 200" ask https "${bearer[@]}"
 prints "status 401" ask https
 
 # The first user.
-with_job "$(documented Kubernetes 8)"
+with_job "$(documented Kubernetes 9)"
 export AXON_ENDPOINTS=store.default.svc:2379 AXON_CA=$work/ca.pem
 axon login --user root --password-file password >/dev/null
 prints "read \*, write \*, operator, admin" axon whoami

@@ -1,4 +1,8 @@
 {{- if not .Values.existingSecret }}
+{{- /* Without an API server, every lookup is empty. With one, even an empty list has fields. */}}
+{{- if not (lookup "v1" "Secret" .Release.Namespace "") }}
+{{- fail "set existingSecret: a tool that only renders the chart cannot see an existing Secret, and would replace it each time" }}
+{{- end }}
 {{- $existing := lookup "v1" "Secret" .Release.Namespace .Release.Name }}
 apiVersion: v1
 kind: Secret

@@ -13,6 +13,8 @@
 {{- if lt (int .Values.replicas) (min $running .Values.voters) }}{{ fail "fewer replicas than voters could lose the quorum: first lower voters, both in the chart's values and with `axon config set voters`" }}{{ end }}
 {{- if or (lt $port 1024) (gt $port 65534) }}{{ fail "port must be between 1024 and 65534" }}{{ end }}
 {{- if not (kindIs "string" .Values.image) }}{{ fail "image must be NAME:TAG" }}{{ end }}
+{{- $expected := .Values.expectedClusterId | default "" }}
+{{- if not (and (kindIs "string" $expected) (regexMatch "^([0-9a-f]{32})?$" (toString $expected))) }}{{ fail "expectedClusterId must be a string of 32 hexadecimal digits" }}{{ end }}
 {{- if and .Values.archive.keySecret (not .Values.archive.url) }}{{ fail "archive.keySecret needs archive.url" }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -59,6 +61,9 @@ spec:
             - --listen={{ if .Values.ipv6 }}[::]{{ else }}0.0.0.0{{ end }}:{{ $port }}
             - --advertise=$(POD_NAME).{{ $peers }}
             - --members={{ join "," $members }}
+            {{- with .Values.expectedClusterId }}
+            - --expected-cluster-id={{ . }}
+            {{- end }}
             - --voters={{ .Values.voters }}
             - --public-hosts={{ $name }},{{ $service }},{{ $service }}.svc,{{ $service }}.svc.{{ .Values.clusterDomain }}
             - --secret-file=/etc/axon/secret
