@@ -30,6 +30,7 @@ use std::future::Future;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The most bytes of unacknowledged appends to one follower.
 const PIPELINE_BYTES_MAX: usize = 8 << 20;
@@ -157,19 +158,18 @@ impl PeerConnection {
         }
     }
 
-    /// Waits for the answer to an append of `bytes`.
-    async fn next_answer(&self, channel: &mut Channel, bytes: usize) -> Answer {
-        let begun = runtime::now();
-        let on_fast_disk = APPEND_DEADLINE + transfer_time(bytes);
+    /// Waits for the answer to an append of `bytes`, which has been the oldest one `since` then.
+    async fn next_answer(&self, channel: &mut Channel, bytes: usize, since: Instant) -> Answer {
+        // A follower reports a slow sync while it runs, so this may move.
+        let deadline =
+            || since + transfer_time(bytes) + APPEND_DEADLINE.max(self.peers.append_time(self.id));
 
         loop {
-            if let Ok(frame) = tokio::time::timeout(on_fast_disk, channel.stream.next()).await {
+            if let Ok(frame) = tokio::time::timeout_at(deadline(), channel.stream.next()).await {
                 return frame.unwrap_or_else(|| Err(TransportError::closed("by the follower")));
             }
-
-            let waited = begun.elapsed();
-            if waited >= transfer_time(bytes) + self.peers.append_time(self.id) {
-                return Err(TransportError::Timeout { waited });
+            if runtime::now() >= deadline() {
+                return Err(TransportError::Timeout { waited: since.elapsed() });
             }
         }
     }
@@ -235,6 +235,8 @@ struct Pipeline<'n, S> {
     unacknowledged: VecDeque<usize>,
     /// The sum of those sizes.
     unacknowledged_bytes: usize,
+    /// Since when the oldest unacknowledged append has been the oldest.
+    oldest_since: Instant,
     /// The leader's term.
     term: u64,
 }
@@ -251,6 +253,7 @@ where
             ended: false,
             unacknowledged: VecDeque::new(),
             unacknowledged_bytes: 0,
+            oldest_since: runtime::now(),
             term: 0,
         }
     }
@@ -295,7 +298,7 @@ where
             let answer = async {
                 match (&mut self.channel, oldest_bytes) {
                     (Some(channel), Some(bytes)) => {
-                        self.connection.next_answer(channel, bytes).await
+                        self.connection.next_answer(channel, bytes, self.oldest_since).await
                     }
                     _ => std::future::pending().await,
                 }
@@ -322,6 +325,7 @@ where
     /// Removes the oldest append from the window, and decodes the `answer` to it.
     fn acknowledge(&mut self, answer: Answer) -> Result<AppendResult<TypeConfig>> {
         self.unacknowledged_bytes -= self.unacknowledged.pop_front().unwrap_or(0);
+        self.oldest_since = runtime::now();
         let frame = answer.map_err(rpc_error)?;
 
         let oldest_bytes = self.unacknowledged.front().copied().unwrap_or(0);
@@ -349,6 +353,7 @@ where
         self.term = request.vote.leader_id.term;
         self.unacknowledged_bytes += frame.len();
         if self.unacknowledged.is_empty() {
+            self.oldest_since = runtime::now();
             self.connection.peers.set_append_bytes(self.connection.id, frame.len());
         }
         self.unacknowledged.push_back(frame.len());
@@ -495,6 +500,15 @@ mod tests {
         PeerConnection::new(&factory, 2, &Member::default(), Lane::Replication)
     }
 
+    fn empty_append() -> AppendEntriesRequest<TypeConfig> {
+        AppendEntriesRequest {
+            vote: Vote::new(2, 1),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        }
+    }
+
     /// Sends an endless backlog on a channel that breaks after `replies` acknowledgements. Returns
     /// the number of appends that the break loses.
     async fn lost_appends(connection: &mut PeerConnection, replies: usize) -> usize {
@@ -511,12 +525,7 @@ mod tests {
         let sent = Cell::new(0_usize);
         let input = stream::repeat_with(|| {
             sent.set(sent.get() + 1);
-            AppendEntriesRequest::<TypeConfig> {
-                vote: Vote::new(2, 1),
-                prev_log_id: None,
-                entries: Vec::new(),
-                leader_commit: None,
-            }
+            empty_append()
         });
 
         let mut pipeline = Pipeline::new(connection, Some(channel), input);
@@ -546,7 +555,23 @@ mod tests {
             let sink = sink::drain().sink_map_err(|never| match never {});
             let mut channel = Channel::new(Box::pin(sink), Box::pin(stream::once(answer)));
 
-            assert_eq!(connection().next_answer(&mut channel, bytes).await.is_ok(), is_answered);
+            let answer = connection().next_answer(&mut channel, bytes, runtime::now()).await;
+            assert_eq!(answer.is_ok(), is_answered);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn later_appends_do_not_extend_the_deadline_of_the_oldest_one() {
+        let sink = sink::drain().sink_map_err(|never| match never {});
+        let silent = Channel::new(Box::pin(sink), Box::pin(stream::pending()));
+        let trickle = stream::repeat(()).then(async |()| {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            empty_append()
+        });
+
+        let mut connection = connection();
+        let mut pipeline = Pipeline::new(&mut connection, Some(silent), Box::pin(trickle));
+        let answer = tokio::time::timeout(2 * APPEND_DEADLINE, pipeline.next()).await;
+        assert!(matches!(answer, Ok(Some(Err(_)))));
     }
 }
