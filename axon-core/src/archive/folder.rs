@@ -4,7 +4,7 @@
 use super::Archive;
 use super::error::{ArchiveError, Result};
 use super::objects::{
-    ArchiveSegment, BASE_BACKUPS, BaseBackup, HEAD, Head, ORIGIN, SEGMENTS, index_in,
+    ArchiveSegment, BASE_BACKUPS, BaseBackup, FORK, HEAD, Head, ORIGIN, Point, SEGMENTS, index_in,
 };
 use crate::error::Error;
 use crate::runtime::{self, codec};
@@ -207,6 +207,15 @@ impl ArchiveFolder {
             return Err(ArchiveError::UnconditionalWrites);
         }
         Ok(())
+    }
+
+    /// Returns the last state that two writers of the log share, if there were two.
+    pub(super) async fn fork(&self) -> Result<Option<Point>> {
+        Ok(match separate_damage(self.get::<Point>(FORK).await)? {
+            Err(ArchiveError::Missing(_)) => None,
+            // A damaged mark still shows that there is a fork.
+            shared => Some(shared.unwrap_or_default()),
+        })
     }
 
     /// Finds the end of the log.

@@ -9,7 +9,7 @@ use super::Archive;
 use super::catalog::Catalog;
 use super::error::{ArchiveError, Result, describe_windows};
 use super::folder::{ArchiveFolder, separate_damage};
-use super::objects::{BaseBackup, FORK, ORIGIN, Point};
+use super::objects::{BaseBackup, ORIGIN, Point};
 use super::replay::{Progress, Reached, Replay, RestorePoint, Scratch};
 use super::users::{self, RestoredUsers};
 use crate::access::Access;
@@ -222,13 +222,8 @@ impl<'a> SourceFolder<'a> {
         }
 
         let head = folder.find_head().await?;
-        let fork = match separate_damage(folder.get::<Point>(FORK).await)? {
-            Err(ArchiveError::Missing(_)) => None,
-            // A damaged mark still shows that there is a fork.
-            shared => Some(shared.unwrap_or_default()),
-        };
         Ok(Self {
-            fork,
+            fork: folder.fork().await?,
             folder,
             catalog: Catalog { head: head.found, backups: backups.found },
             head_damage: head.damage,

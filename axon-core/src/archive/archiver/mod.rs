@@ -71,6 +71,8 @@ struct Known {
     catalog: Catalog,
     /// Why a base backup is missing from the catalog.
     backup_damage: Option<ArchiveError>,
+    /// Whether the archive has the mark of a [`fork`].
+    is_forked: bool,
     /// The age of the oldest entry that is applied here and not in the archive.
     lag: Duration,
     /// The current failure of each [`ArchiveJob`].
@@ -138,15 +140,17 @@ impl Archiver {
         self.is_chosen(id, ArchiverRole::Maintainer) && self.replica.is_caught_up()
     }
 
-    /// Brings the base backups in the catalog up to date.
+    /// Brings the base backups in the catalog up to date, and looks for the mark of a fork.
     async fn list_backups(&self) -> Result<()> {
         let _listing = self.listing.lock().await;
         let before = self.known().catalog.backups.clone();
         let listed = self.folder.backups(&before).await?;
+        let fork = self.folder.fork().await?;
 
         let mut known = self.known();
         known.catalog.backups = listed.found;
         known.backup_damage = listed.damage;
+        known.is_forked = fork.is_some();
         Ok(())
     }
 

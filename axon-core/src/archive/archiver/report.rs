@@ -104,7 +104,7 @@ impl Backlog {
     }
 }
 
-/// Describes the first job that fails. An error that may pass is `tolerated` for a while.
+/// Describes the first job that fails, or a fork. An error that may pass is `tolerated` for a while.
 fn error(known: &Known, tolerated: Duration) -> Option<String> {
     let jobs = [
         (ArchiveJob::Log, "archive the log"),
@@ -123,7 +123,14 @@ fn error(known: &Known, tolerated: Duration) -> Option<String> {
             return Some(format!("cannot {what}: {error}"));
         }
     }
-    None
+
+    // Only the side that has lost the race fails to archive. The other one has to know, too.
+    known.is_forked.then(|| {
+        "a copy of this cluster has used the archive, so a restore needs `--ignore-fork`. The \
+         archive has this cluster's data: stop the copy, then delete the object `fork` from the \
+         archive"
+            .into()
+    })
 }
 
 fn lag(lag: Duration, tolerated: Duration) -> Option<String> {
