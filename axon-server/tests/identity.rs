@@ -13,6 +13,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 const OTHER_ID: &str = "0123456789abcdef0123456789abcdef";
 
@@ -221,6 +222,18 @@ fn a_cloned_machine_halts_for_good_and_can_become_a_separate_cluster() {
 }
 
 #[test]
+fn a_distant_clone_of_a_single_node_halts_before_it_serves() {
+    let hosts = TestHosts::new();
+    let name = Relay::to(hosts.peer_address(1));
+    let original = hosts.run(1, &format!("--members {0} --peer-advertise {0}", name.address()));
+    original.call("PUT", "/v1/kv/k", "v");
+    hosts.snapshot(1, &original, 2);
+
+    name.set_round_trip(Duration::from_millis(200));
+    run_to_quarantine(&hosts.copy_line(1, 2, &hosts.members(2)));
+}
+
+#[test]
 fn an_outdated_or_damaged_copy_does_not_replace_its_original() {
     let hosts = TestHosts::new();
     let [first, _second, mut third] = hosts.three("");
@@ -297,6 +310,11 @@ fn an_archive_to_which_a_copy_has_written_is_not_restored_silently() {
     original = hosts.run(1, &flags);
     original.call("PUT", "/v1/kv/k", "original");
     until_finding(&original, "archive_error", "a copy");
+    stop(&mut original);
+
+    // The side that has uploaded first hears of it, too.
+    copy = Running::start(&words(&hosts.copy_line(1, 2, &flags)));
+    until_finding(&copy, "archive_error", "--ignore-fork");
 
     let restore = |node: u16, choice: &str| {
         let target = format!("--name node{node} --data-dir {}", hosts.path(node));

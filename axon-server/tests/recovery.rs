@@ -39,12 +39,8 @@ fn check_old_member(nodes: &mut [Node], old_directory: &Path, (lost, found): (&s
     let new_directory = std::mem::replace(&mut nodes[1].directory, old_directory.to_owned());
     nodes[1].run();
     let old = nodes[1].running();
-    old.logged(&format!(
-        "rejected this replica: cluster id mismatch: got {lost}, expected {found}"
-    ));
-    nodes[0].running().logged(&format!(
-        "rejected this replica: cluster id mismatch: got {found}, expected {lost}"
-    ));
+    old.logged(&format!("belongs to cluster {found}, not to {lost}"));
+    nodes[0].running().logged(&format!("belongs to cluster {lost}, not to {found}"));
     within(WAIT_MAX, "it rejects requests", || {
         let answer = old.request("GET", "/kv/k0", "")?;
         (answer.status == 503).then_some(())

@@ -51,7 +51,7 @@ pub(crate) struct Observations {
     pub(crate) own_addresses: BTreeMap<String, Occupant>,
     /// The addresses in `members`, or those that `join` resolves to, without its own.
     pub(crate) neighbours: BTreeMap<String, Occupant>,
-    /// The latest claim that it has received.
+    /// A claim that has just arrived. An old one may be from a cluster that no longer exists.
     pub(crate) claim: Option<Claim>,
 }
 

@@ -44,9 +44,9 @@ use std::time::Duration;
 pub(crate) const INTRODUCTION_INTERVAL: Duration = Duration::from_millis(500);
 /// How long an empty node waits for an introduction before it creates a cluster.
 pub(crate) const INTRODUCED_WITHIN: Duration = INTRODUCTION_INTERVAL.saturating_mul(4);
-/// How long a starting replica waits for an objection to its identity: from its original, or from a
-/// cluster that claims it. Members dial a silent peer several times in that time.
-const OBJECTIONS_WITHIN: Duration = Duration::from_millis(750);
+/// How long a replica waits for the claim of an existing cluster before it starts a new one. Members
+/// dial a silent peer several times in that time.
+const CLAIMED_WITHIN: Duration = Duration::from_millis(750);
 
 /// What a directory may do.
 #[derive(Debug, Clone, PartialEq)]
@@ -108,9 +108,12 @@ fn decide_for_empty(config: &Config, poll: &Poll) -> Verdict {
         Origin::Init(_) => {
             check_no_cluster_expected(config).map_or_else(Verdict::Fail, |()| Verdict::Allow)
         }
-        _ if let Some(expected) = config.expected_cluster_id => {
-            Verdict::Blocked(format!("looking for cluster {expected}: {}", poll.failure))
-        }
+        _ if let Some(expected) = config.expected_cluster_id => Verdict::Blocked(format!(
+            "looking for cluster {expected} ({}). If this persists, check the expected cluster \
+                 id and the mount of the data directory. If all disks are lost, run `axon-server \
+                 restore`",
+            poll.failure
+        )),
         Origin::Members(members) if !poll.has_found_cluster => decide_by_poll(members, poll),
         Origin::Members(_) | Origin::Join(_) => Verdict::Blocked(poll.failure.clone()),
     }
@@ -202,8 +205,9 @@ fn decide_for_replica(config: &Config, identity: &Identity, seen: &Observations)
 
     let is_reachable_on_disk = config.listen.is_some() && config.data_dir.is_some();
     let may_be_claimed = may_be_second && seen.member_count == 0 && is_reachable_on_disk;
+    let awaits_claim = may_be_claimed && seen.running_for < CLAIMED_WITHIN;
     let may_be_copy = seen.own_addresses.values().any(|found| *found == Occupant::Unknown);
-    if (may_be_claimed || may_be_copy) && seen.running_for < OBJECTIONS_WITHIN {
+    if awaits_claim || may_be_copy {
         return Verdict::Pending("checking that no other process has its identity".into());
     }
 
@@ -307,7 +311,7 @@ pub(crate) fn copy_quarantine(cluster_id: ClusterId, node_id: NodeId, address: &
     let reason = format!(
         "the data directory is a copy of the one that the member with id {node_id} uses at \
          {address}. To add a node to that cluster, start it with an empty directory and a name of \
-         its own"
+         its own. To move that member, stop it and copy its files into an empty directory"
     );
     duplicate(cluster_id, node_id, reason)
 }

@@ -103,7 +103,7 @@ fn what_an_empty_directory_may_do() {
 /// and so on.
 fn seen(voter_count: usize, neighbours: &[Occupant]) -> Observations {
     Observations {
-        running_for: OBJECTIONS_WITHIN,
+        running_for: CLAIMED_WITHIN,
         member_count: voter_count,
         voter_count,
         neighbours: ('b'..).map(String::from).zip(neighbours.iter().copied()).collect(),
@@ -176,7 +176,7 @@ fn whether_a_replica_must_halt() {
         ("resume", joined(), at_own_address(ThisProcess, Duration::ZERO), "Allow"),
         ("resume", joined(), at_own_address(Nobody, Duration::ZERO), "Allow"),
         ("resume", joined(), at_own_address(Unknown, Duration::ZERO), "Pending"),
-        ("resume", joined(), at_own_address(Unknown, OBJECTIONS_WITHIN), "Allow"),
+        ("resume", joined(), at_own_address(Unknown, Duration::MAX), "Pending"),
         ("resume", creator(), just_created, "Pending"),
         ("resume", creator(), claimed(0, "node1", false), "Halt is a member of cluster"),
         ("resume", creator(), claimed(1, "node1", true), "Halt is a member of cluster"),

@@ -135,7 +135,7 @@ impl FencingTask {
             } else {
                 tokio::select! {
                     () = self.ticks.next() => self.start_round(),
-                    Ok(()) = self.claims.changed() => {}
+                    Ok(()) = self.claims.changed() => self.record_claim(),
                 }
             }
 
@@ -154,7 +154,7 @@ impl FencingTask {
         tokio::select! {
             biased;
             Some(result) = self.probes.next() => self.record(result),
-            Ok(()) = self.claims.changed() => {}
+            Ok(()) = self.claims.changed() => self.record_claim(),
             () = sleep_until(deadline) => {}
         }
 
@@ -168,9 +168,10 @@ impl FencingTask {
         self.seen.running_for = self.started.elapsed();
         self.seen.member_count = self.replica.member_ids().len();
         self.seen.voter_count = self.replica.voter_count();
-        self.seen.claim.clone_from(&self.claims.borrow_and_update());
 
         let verdict = fencing::decide(&self.config, Evidence::Replica(&self.identity, &self.seen));
+        self.seen.claim = None;
+
         let reason = match &verdict {
             Verdict::Allow => None,
             Verdict::Blocked(reason) => Some(reason.clone()),
@@ -287,6 +288,10 @@ impl FencingTask {
     fn boot_of(&self, id: NodeId) -> Option<u64> {
         let report = self.peers().report(id)?;
         report.is_alive().then_some(report.pong.boot)
+    }
+
+    fn record_claim(&mut self) {
+        self.seen.claim.clone_from(&self.claims.borrow());
     }
 
     fn record(&mut self, result: ProbeResult) {

@@ -59,7 +59,8 @@ fn describe_restored(restored: &backup::Restored, restore: &RestoreCommand) -> S
          revision: {revision}\n\
          keys: {keys}\n\
          {access}\
-         Start it with: axon-server run --name {name} --data-dir {path}{secret}\n"
+         Start it with: axon-server run --name {name} --data-dir {path}{secret}\n\
+         If your nodes have --expected-cluster-id, change that to {cluster_id} on every node.\n"
     )
 }
 

@@ -87,7 +87,10 @@ fn answer_hello(replica: &Replica, hello: &Hello) -> Result<Hello, Refusal> {
     if let Some(id) = hello.cluster_id
         && id != myself.cluster_id
     {
-        let reason = format!("cluster id mismatch: got {id}, expected {}", myself.cluster_id);
+        let reason = format!(
+            "cluster id mismatch: {} belongs to cluster {}, not to {id}",
+            myself.name, myself.cluster_id
+        );
         return Err(Refusal { code: RefusalCode::WrongCluster, reason });
     }
 
