@@ -27,7 +27,7 @@ const NODES: u64 = 5;
 const VOTERS: usize = 3;
 /// The number of addresses that nodes with names share.
 const ADDRESSES: u64 = 7;
-/// The name that resolves to all running nodes.
+/// The name that resolves to all nodes. If they have names, that means the running ones.
 const SERVICE: &str = "service";
 /// The time limit for all nodes to serve again.
 const DEADLINE: Duration = Duration::from_mins(2);
@@ -215,7 +215,9 @@ impl Deployment {
         let lag = self.names_settle_at - runtime::now();
 
         self.sim.dns.publish(&self.advertised(number), vec![self.sim.address_of(number)], lag);
-        self.sim.dns.publish(SERVICE, self.addresses_in_use(), lag);
+        let fixed = self.nodes().into_iter().map(address).collect();
+        let all = if self.has_names { self.addresses_in_use() } else { fixed };
+        self.sim.dns.publish(SERVICE, all, lag);
     }
 
     /// Shuts a replica down gracefully.
