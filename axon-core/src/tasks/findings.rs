@@ -62,8 +62,8 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             meaning: "An address in `members` or `join` belongs to another cluster.",
             remedy: "keep the cluster that has the correct data: stop the other clusters' nodes, \
                      move their directories aside, and restart them with `members` listing a node \
-                     of the cluster you are keeping. Alternatively, remove the other clusters' \
-                     addresses from the list",
+                     of the cluster you are keeping. Remove an address from the list only if an \
+                     unrelated cluster has reused it: otherwise, both clusters would accept writes",
         },
         ReplicaCheck::Cluster(other_cluster),
     ),
