@@ -121,6 +121,7 @@ impl ArchiveStatusArgs {
 ///
 /// The archive is read on this machine, which needs enough space in TMPDIR for the entire store.
 #[derive(Args)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct RestorePrefix {
     /// The prefix to restore
     prefix: Raw,
