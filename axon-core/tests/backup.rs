@@ -6,6 +6,7 @@ use axon_core::{Cluster, ClusterId, Config, Error, Expect, NodeId, Op, Rejection
 use axon_testkit::fill;
 use axon_testkit::until;
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -168,18 +169,17 @@ async fn a_backup_during_writes_shows_one_revision() {
             number += 1;
             store.txn().then([put("left", number), put("right", number)]).commit().await.unwrap();
         }
-        number
     };
     let backing_up = async {
-        let mut files = Vec::new();
+        // A backup may be faster than a write, so only those of different revisions count.
+        let mut files = BTreeMap::new();
         while files.len() < 5 {
-            files.push(take_backup(&cluster).await);
+            files.extend([take_backup(&cluster).await]);
         }
         done.store(true, Ordering::Relaxed);
         files
     };
-    let (written, files) = tokio::join!(writing, backing_up);
-    assert!(written > 5, "{written} transactions");
+    let ((), files) = tokio::join!(writing, backing_up);
     for (number, (revision, file)) in files.into_iter().enumerate() {
         let path = dir.path().join(number.to_string());
         let restored = restore(&file[..], &path).unwrap();
