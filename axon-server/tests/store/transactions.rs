@@ -137,9 +137,13 @@ async fn endless_conflicts_end_at_the_deadline_without_a_write(store: Store) {
         tx.get("k").await?;
         store.add("k", 1).await?;
         tx.put("k", "0");
+
+        // A transaction gives up unless two more attempts fit. With quick attempts, a short stall
+        // would let the deadline cut off a commit, whose outcome is then unknown.
+        tokio::time::sleep(Duration::from_millis(500)).await;
         Ok::<_, Error>(())
     };
-    let error = store.with_timeout(Duration::from_secs(1)).transact(body).await.unwrap_err();
+    let error = store.with_timeout(Duration::from_secs(3)).transact(body).await.unwrap_err();
     assert!(matches!(&error, Error::Contended { key, .. } if key == "k"), "{error}");
     assert_ne!(store.get("k").await.unwrap().unwrap().value, "0");
 }

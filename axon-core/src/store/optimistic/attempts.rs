@@ -112,7 +112,7 @@ impl<'a> Attempts<'a> {
     /// Begins an attempt, and returns its snapshot.
     pub(super) async fn begin(&mut self) -> Result<Snapshot, Error> {
         self.begun = runtime::now();
-        self.store_until_deadline()?.snapshot().await
+        self.store_until_deadline()?.snapshot().await.map_err(|error| self.explain(error))
     }
 
     /// Tries to commit the current attempt. After a conflict, waits until the next attempt is due.
@@ -158,7 +158,7 @@ impl<'a> Attempts<'a> {
             // A concurrent call has used the idempotency key. The next attempt finds its result.
             Err(Error::Rejected(Rejection::IdempotencyMismatch)) => self.back_off().await?,
             Err(Error::Overloaded { retry_after }) => self.pause(retry_after, attempt_time).await?,
-            Err(error) => return Err(error),
+            Err(error) => return Err(self.explain(error)),
         }
         Ok(CommitResult::Retry)
     }
@@ -270,9 +270,22 @@ impl<'a> Attempts<'a> {
         if self.deadline.left() < 2 * attempt_time { Err(self.timeout_error()) } else { Ok(()) }
     }
 
+    /// Turns the timeout of a call, which had only the time that was left, into the transaction's.
+    fn explain(&self, error: Error) -> Error {
+        match error {
+            Error::Timeout { outcome: ErrorOutcome::NotApplied, .. } => self.timeout_error(),
+            Error::Timeout { outcome, .. } => Error::Timeout { waited: self.waited(), outcome },
+            other => other,
+        }
+    }
+
+    fn waited(&self) -> Duration {
+        self.store.timeout.saturating_sub(self.deadline.left())
+    }
+
     /// Returns the error for a transaction that has run out of time.
     fn timeout_error(&self) -> Error {
-        let waited = self.store.timeout.saturating_sub(self.deadline.left());
+        let waited = self.waited();
         match &self.conflicts {
             Some(conflicts) => Error::Contended { key: conflicts.last_key.clone(), waited },
             None => Error::Timeout { waited, outcome: ErrorOutcome::NotApplied },
