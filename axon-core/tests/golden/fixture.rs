@@ -13,9 +13,8 @@ use axon_core::internals::transport::memory::{Cut, MemNetwork};
 use axon_core::status::Status;
 use axon_core::storage::Table;
 use axon_core::{Builder, Cluster, Config, Error};
-use axon_testkit::fill;
+use axon_testkit::{copy_directory, fill};
 use std::collections::{BTreeMap, VecDeque};
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -158,8 +157,7 @@ impl ScriptCluster {
         let original = self.settings[&from].clone();
         let directory = original.data_dir.clone().expect("the replica has a disk");
         let copy = directory.with_file_name(address(to));
-        let copied = Command::new("cp").arg("-r").args([&directory, &copy]).status().unwrap();
-        assert!(copied.success());
+        copy_directory(&directory, &copy);
         let listen = Some(address(to));
         self.settings.insert(to, fill!(Config { data_dir: Some(copy), listen, ..original }));
     }
