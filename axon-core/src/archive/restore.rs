@@ -184,8 +184,11 @@ impl<'a> SourceFolder<'a> {
 
         match &folders[..] {
             [only] => {
-                let source = Self::open(only.clone(), progress).await?;
-                Ok(Self { fork: source.fork.filter(|_| !selection.ignore_fork), ..source })
+                let mut source = Self::open(only.clone(), progress).await?;
+                if selection.ignore_fork {
+                    source.fork = None;
+                }
+                Ok(source)
             }
             [] => {
                 let url = archive.bucket.url();

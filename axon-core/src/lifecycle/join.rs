@@ -230,7 +230,8 @@ impl Joiner<'_> {
         };
 
         // A node with a certificate may name its cluster only together with its id.
-        let cluster_id = joining_node.cluster_id().filter(|_| self.config.certificate().is_none());
+        let has_certificate = self.config.certificate().is_some();
+        let cluster_id = if has_certificate { None } else { joining_node.cluster_id() };
         let hello = Hello { cluster_id, ..joining_node.hello() };
 
         let transport = &self.environment.transport;

@@ -330,9 +330,8 @@ impl FencingTask {
 
     /// Returns who has sent `hello`.
     fn occupant_with(&self, hello: &Hello) -> Occupant {
-        let (Some(cluster_id), Some(id)) = (hello.cluster_id, hello.node_id) else {
-            return Occupant::Empty;
-        };
+        let Some(cluster_id) = hello.cluster_id else { return Occupant::Empty };
+        let Some(id) = hello.node_id else { return Occupant::Empty };
 
         if cluster_id != self.identity.cluster_id {
             let members = self.replica.members();

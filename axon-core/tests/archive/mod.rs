@@ -54,7 +54,8 @@ async fn read(
     bucket: &FaultyBucket,
     at: RestorePoint,
 ) -> Result<(Revision, Vec<KeyValue>), ArchiveError> {
-    let (scratch, selection) = (tempfile::tempdir().unwrap(), Selection::from(at));
+    let scratch = tempfile::tempdir().unwrap();
+    let selection = Selection::from(at);
     let store = bucket.fork().archive().read(selection, scratch.path(), drop).await?;
     let keys = store.range(&KeyRange::prefix(""))?.collect::<Result<_, _>>()?;
     Ok((store.contents().revision, keys))
