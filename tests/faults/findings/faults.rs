@@ -6,7 +6,7 @@ use axon_testkit::harness::cluster::{Cluster, NODES, SMALL_DISK_MIB, Setup, writ
 use axon_testkit::harness::network::Network;
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::{Check, WAIT_MAX, clocks, command, v1};
-use axon_testkit::{ensure, try_until};
+use axon_testkit::{copy_directory, ensure, try_until};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use rand::RngExt;
@@ -279,7 +279,7 @@ impl FaultTarget<'_> {
         let copy = format!("{directory}.copy");
 
         self.cluster.kill(1).await?;
-        command("cp", &["-a", &directory, &copy])?;
+        copy_directory(directory.as_ref(), copy.as_ref());
         self.cluster.start_node(1)?;
         self.put("lost", "value").await?;
         self.cluster.until_ready().await?;
