@@ -148,9 +148,9 @@ impl Peers {
         self.contact.last().is_some() && !self.is_acknowledged()
     }
 
-    /// Returns this replica's wall clock, clamped to within a second of the median of all members'
-    /// clocks. The times of revisions rarely decrease, so a single clock in the future could
-    /// otherwise hold them there.
+    /// Returns this replica's wall clock, or the median of all members' clocks if that differs by
+    /// more than a second. The times of revisions rarely decrease, so a single clock in the future
+    /// could otherwise hold them there.
     pub(crate) fn wall_clock_millis(&self) -> u64 {
         let own = runtime::wall_clock_millis();
         let table = lock(&self.table);
@@ -160,9 +160,7 @@ impl Peers {
         clocks.sort_unstable();
 
         let median = clocks[(clocks.len() - 1) / 2];
-        let earliest = median.saturating_sub(CLOCK_DEVIATION_MILLIS_MAX);
-        let latest = median.saturating_add(CLOCK_DEVIATION_MILLIS_MAX);
-        own.clamp(earliest, latest)
+        if own.abs_diff(median) > CLOCK_DEVIATION_MILLIS_MAX { median } else { own }
     }
 
     pub(crate) fn quorum(&self) -> Quorum {
