@@ -153,7 +153,8 @@ pub mod limits {
 /// * Writes as data, for a server that applies those of its clients with [`Cluster::write`].
 /// * Snapshots whose reads block, for responses that are encoded straight from the state.
 /// * Bounds on the memory of a client's watches, and the id of a request in the logs.
-/// * The backoff, the fair queues and the rate limit for logs that core uses itself.
+/// * The backoff, the fair queues, the rate limit for logs and the TCP connector that core uses
+///   itself.
 #[cfg(feature = "serve")]
 pub mod serve {
     pub use crate::runtime::trace::Trace;
@@ -164,7 +165,10 @@ pub mod serve {
     pub use crate::watch::{ProgressRequester, Reservation, WatchBudget};
 
     #[cfg(feature = "client")]
-    pub use crate::client::ca_bundle::{CaBundle, CertificatePurpose};
+    pub use crate::client::{
+        ca_bundle::{CaBundle, CertificatePurpose},
+        tcp::connect_tcp,
+    };
 
     #[cfg(feature = "replica")]
     pub use crate::{

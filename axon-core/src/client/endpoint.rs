@@ -1,5 +1,6 @@
 //! The URL of a node, and the errors of requests that do not reach it.
 
+use super::tcp::ConnectError;
 use crate::error::{ConfigError, Error, Stage};
 use hyper::Uri;
 use hyper::http::uri::{Authority, PathAndQuery, Scheme};
@@ -91,19 +92,15 @@ impl Endpoint {
 
     /// Returns the error for a request without a response.
     pub(super) fn unanswered(&self, error: &legacy::Error) -> Error {
-        let causes: Vec<_> = std::iter::successors(error.source(), |cause| (*cause).source())
-            .map(ToString::to_string)
-            .collect();
-
-        // hyper's connector distinguishes its stages only in the text of its errors.
-        let stage = match causes.first() {
+        let stage = match error.source().and_then(|cause| cause.downcast_ref()) {
             _ if !error.is_connect() => Stage::Http,
-            Some(first) if first.starts_with("dns") => Stage::Dns,
-            Some(first) if first.starts_with("tcp") || !self.is_https() => Stage::Tcp,
-            _ => Stage::Tls,
+            Some(ConnectError::Dns(_)) => Stage::Dns,
+            None if self.is_https() => Stage::Tls,
+            _ => Stage::Tcp,
         };
 
-        let root_cause = causes.last().cloned().unwrap_or_else(|| error.to_string());
+        let causes = std::iter::successors(error.source(), |cause| (*cause).source());
+        let root_cause = causes.last().map_or_else(|| error.to_string(), ToString::to_string);
         self.failed(stage, root_cause)
     }
 }

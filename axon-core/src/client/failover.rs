@@ -15,7 +15,7 @@ use super::endpoint::Endpoint;
 use super::http::{Body, ConnectionPool, HttpRequest, TransferActivity};
 use super::link::Link;
 use crate::error::{Error, ErrorKind, ErrorOutcome, Rejection, Stage};
-use crate::runtime::{self, Backoff, lock};
+use crate::runtime::{self, Backoff, STAGGER, lock};
 use crate::wire::Endpoints;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -38,8 +38,6 @@ const BACKOFF: Backoff =
 /// The fewest attempts in a round without discovery, where one endpoint may be a load balancer for
 /// several nodes.
 const BALANCED_ATTEMPTS: usize = 8;
-/// The pause before the next endpoint is asked as well, while connecting.
-const CONNECT_STAGGER: Duration = Duration::from_millis(250);
 /// How often a client that is in use asks for the members and the leader.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// How soon it asks after a failure.
@@ -149,25 +147,17 @@ impl NodePool {
         Ok(nodes)
     }
 
-    /// Asks the nodes in their order, and returns the first answer. Starts the next request as soon
-    /// as one has failed, or after [`CONNECT_STAGGER`].
+    /// Asks the nodes in their order, without waiting for a silent one. Returns the first answer.
     async fn ask_any(&self, limit: Duration) -> Result<(Arc<RemoteNode>, Endpoints), Error> {
-        let mut untried = lock(&self.state).list.clone();
-        let mut asking = FuturesUnordered::new();
-        let mut error = None;
-
-        loop {
-            if let Some(node) = untried.pop_front() {
-                asking.push(self.ask(node, limit));
-            }
-
-            let Ok(finished) = timeout(CONNECT_STAGGER, asking.next()).await else { continue };
-            match finished {
-                Some(Ok(answered)) => return Ok(answered),
-                Some(Err(failed)) => error = Some(more_informative(error, failed)),
-                None => return Err(error.expect("each endpoint has failed")),
-            }
+        let mut attempts = Vec::new();
+        for node in lock(&self.state).list.clone() {
+            attempts.push(self.ask(node, limit));
         }
+
+        runtime::first_success(attempts, STAGGER).await.map_err(|errors| {
+            let best = errors.into_iter().reduce(|best, later| more_informative(Some(best), later));
+            best.expect("the list is never empty")
+        })
     }
 
     /// Returns a list of only the member at `address`, whose calls are not retried.
@@ -318,7 +308,7 @@ impl NodePool {
 
         let running = running as u32;
         if !self.is_proven(node) && running < self.attempts_in_round() {
-            return CONNECT_STAGGER.min(limit / 2);
+            return STAGGER.min(limit / 2);
         }
         HEDGE_DELAY.min(limit / 2).saturating_mul(2_u32.saturating_pow(running)).min(limit)
     }

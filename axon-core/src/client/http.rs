@@ -1,6 +1,7 @@
 //! One request to one node: its connection, and its response.
 
 use super::endpoint::{Endpoint, invalid};
+use super::tcp::TcpConnector;
 use crate::error::{Error, Stage};
 use crate::runtime::{self, lock};
 use crate::wire::NDJSON;
@@ -11,7 +12,7 @@ use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use hyper::http::uri::PathAndQuery;
 use hyper::{HeaderMap, Method, Response, StatusCode};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::{self, connect::HttpConnector};
+use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::de::DeserializeOwned;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +20,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Shorter than a server keeps an idle connection, so that a request rarely races with its close.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 const IDLE_CONNECTIONS_MAX: usize = 32;
@@ -35,7 +35,7 @@ const DOCUMENT_BYTES_MAX: usize = 2 << 30;
 /// The `User-Agent` header. It lets a newer server avoid responses that this client cannot decode.
 const AGENT: &str = concat!("axon/", env!("CARGO_PKG_VERSION"));
 
-type Connector = HttpsConnector<HttpConnector>;
+type Connector = HttpsConnector<TcpConnector>;
 type Pool = legacy::Client<Connector, Full<Bytes>>;
 
 /// A request that can be sent to any node, and more than once.
@@ -118,15 +118,10 @@ pub(super) struct Connectors {
 
 impl Connectors {
     pub(super) fn new(tls: rustls::ClientConfig) -> Self {
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-
         let builder = |tls| HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
         Self {
-            http1: builder(tls.clone()).enable_http1().wrap_connector(tcp.clone()),
-            http2: builder(tls).enable_http2().wrap_connector(tcp),
+            http1: builder(tls.clone()).enable_http1().wrap_connector(TcpConnector),
+            http2: builder(tls).enable_http2().wrap_connector(TcpConnector),
         }
     }
 }

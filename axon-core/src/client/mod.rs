@@ -34,6 +34,7 @@ mod http;
 mod link;
 mod remote;
 mod target;
+pub(crate) mod tcp;
 mod watch;
 
 pub use connect::Connect;

@@ -17,12 +17,14 @@ use crate::error::{Error, StorageError, TransportError};
 use crate::fencing::{self, Evidence, Verdict};
 use crate::raft::peers;
 use crate::raft::peers::message::{PeerJoinRequest, PeerReply, PeerRequest};
-use crate::runtime::{self, Backoff};
+use crate::runtime::{self, Backoff, STAGGER};
 use crate::storage::identity::quarantine::Quarantine;
 use crate::storage::identity::{Identity, IdentityOrigin};
 use crate::transport::rpc::Hello;
 use crate::transport::{self, Transport};
 use crate::types::{ClusterId, NodeId};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -239,7 +241,7 @@ impl Joiner<'_> {
     }
 
     /// Runs one round: sends the request to each address once, and to the leader next if an answer
-    /// names it.
+    /// names it. A silent address delays the next one only for [`STAGGER`].
     async fn ask_each(
         &self,
         targets: &mut JoinTargets,
@@ -247,71 +249,110 @@ impl Joiner<'_> {
         joining_node: &JoiningNode,
         rounds: &mut PollRounds,
     ) -> RoundEnd {
-        let mut reason = String::from("no member address is known");
-        // A rejection says more than any later answer, so it is kept apart.
-        let mut rejection = None;
+        let mut failure = JoinFailure::default();
         let mut tried: Vec<String> = Vec::new();
         let mut leader: Option<String> = None;
+        let mut asking = FuturesUnordered::new();
 
-        while tried.len() < REQUESTS_PER_ROUND_MAX {
+        loop {
             let untried_leader = leader.take().filter(|leader| !tried.contains(leader));
-            let Some(address) = untried_leader.or_else(|| targets.next(&tried)) else { break };
+            if let Some(address) = untried_leader.or_else(|| targets.next(&tried))
+                && tried.len() < REQUESTS_PER_ROUND_MAX
+            {
+                tried.push(address.clone());
 
-            // An id is not accepted if this node has told the creator meanwhile that it has no
-            // cluster: the creator may be making a new one. So the decision is read before asking.
-            let before = joining_node.decision();
-            let reply = self.ask(&address, join, joining_node).await;
+                // An id is not accepted if this node has told the creator meanwhile that it has no
+                // cluster: the creator may be making a new one. So the decision is read first.
+                let before = joining_node.decision();
+                asking.push(async move {
+                    let reply = self.ask(&address, join, joining_node).await;
+                    (address, before, reply)
+                });
+            }
+
+            let Ok(finished) = tokio::time::timeout(STAGGER, asking.next()).await else { continue };
+            let Some((address, before, reply)) = finished else { break };
             if let Ok(reply) = &reply {
                 rounds.record(&address, reply);
             }
+            failure.record(&address, &reply);
 
             match reply {
                 Ok(PeerReply::Joined { cluster_id, id }) => {
                     let identity = self.identity(cluster_id, id, join.nonce);
                     if let Err(text) = self.check_assigned(joining_node, &identity) {
-                        rejection = Some(format!("{address}: {text}"));
+                        failure.keep(Relevance::Rejection, format!("{address}: {text}"));
                     } else if joining_node.try_decide(before) {
                         tracing::info!("joining cluster {cluster_id} with id {id}");
                         targets.learn(vec![address]);
                         return RoundEnd::Accepted(identity);
                     }
-                    reason = format!("retrying the join request to {address}");
                 }
                 Ok(PeerReply::Duplicate(original)) if let Some(former) = self.quarantine => {
                     let copy =
                         fencing::copy_quarantine(former.cluster_id, former.node_id, &original);
                     return RoundEnd::Fenced(copy);
                 }
-                // This answer says the least, so it replaces only the initial reason.
-                Ok(PeerReply::NoCluster { .. }) => {
-                    if tried.is_empty() {
-                        reason = format!("{address} has no cluster yet");
-                    }
-                }
                 Ok(PeerReply::Elsewhere { leader: named, members }) => {
-                    reason = match &named {
-                        Some(leader) => format!("{address} redirects to the leader at {leader}"),
-                        None => format!("{address} does not know of a leader"),
-                    };
                     targets.learn(members);
                     leader = named;
                 }
-                Ok(PeerReply::Refused { reason: text, .. }) => {
-                    rejection = Some(format!("{address}: {text}"));
-                }
-                Ok(PeerReply::Removed) => {
-                    rejection = Some(format!(
-                        "{address}: this node's certificate was used or revoked: move its \
-                         directory aside, remove its old member, and invite the node again"
-                    ));
-                }
-                Ok(PeerReply::Unavailable(text)) => reason = format!("{address}: {text}"),
-                Ok(other) => reason = format!("{address}: unexpected reply: {other:?}"),
-                Err(error) => reason = error.to_string(),
+                _ => {}
             }
-            tried.push(address);
         }
-        RoundEnd::Failed(rejection.unwrap_or(reason))
+        RoundEnd::Failed(failure.text.unwrap_or("no member address is known".into()))
+    }
+}
+
+/// The most informative reason why nobody has accepted a node in a round.
+#[derive(Default)]
+struct JoinFailure {
+    relevance: Relevance,
+    text: Option<String>,
+}
+
+/// How much an answer says, from the least to the most.
+#[derive(Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Relevance {
+    #[default]
+    NoCluster,
+    Ordinary,
+    Rejection,
+}
+
+impl JoinFailure {
+    fn record(&mut self, address: &str, reply: &Result<PeerReply, TransportError>) {
+        let relevance = match reply {
+            Ok(PeerReply::NoCluster { .. }) => Relevance::NoCluster,
+            Ok(PeerReply::Refused { .. } | PeerReply::Removed) => Relevance::Rejection,
+            _ => Relevance::Ordinary,
+        };
+
+        let text = match reply {
+            Ok(PeerReply::Joined { .. }) => format!("retrying the join request to {address}"),
+            Ok(PeerReply::NoCluster { .. }) => format!("{address} has no cluster yet"),
+            Ok(PeerReply::Elsewhere { leader: Some(leader), .. }) => {
+                format!("{address} redirects to the leader at {leader}")
+            }
+            Ok(PeerReply::Elsewhere { .. }) => format!("{address} does not know of a leader"),
+            Ok(PeerReply::Refused { reason } | PeerReply::Unavailable(reason)) => {
+                format!("{address}: {reason}")
+            }
+            Ok(PeerReply::Removed) => format!(
+                "{address}: this node's certificate was used or revoked: move its directory \
+                 aside, remove its old member, and invite the node again"
+            ),
+            Ok(other) => format!("{address}: unexpected reply: {other:?}"),
+            Err(error) => error.to_string(),
+        };
+        self.keep(relevance, text);
+    }
+
+    /// Keeps `text`, unless an earlier answer has said more.
+    fn keep(&mut self, relevance: Relevance, text: String) {
+        if relevance >= self.relevance {
+            *self = Self { relevance, text: Some(text) };
+        }
     }
 }
 

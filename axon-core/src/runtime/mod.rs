@@ -20,6 +20,7 @@ mod pacing;
 mod scan_pool;
 #[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "only tests control a simulation"))]
 pub mod simulation;
+mod stagger;
 pub(crate) mod system;
 pub(crate) mod trace;
 
@@ -30,6 +31,7 @@ pub use log_limiter::LogRateLimiter;
 pub use pacing::pause_if_paced;
 pub(crate) use pacing::{Pace, Pacer, pace};
 pub(crate) use scan_pool::ScanPool;
+pub use stagger::{STAGGER, first_success};
 
 use futures_util::FutureExt;
 use pin_project_lite::pin_project;

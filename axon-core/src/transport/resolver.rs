@@ -36,7 +36,7 @@ pub(super) struct Resolver {
     /// The file of the addresses that worked. Locked while it is written.
     file: tokio::sync::Mutex<Option<PathBuf>>,
     /// Asks the name server. Tests replace it.
-    look_up: fn(String) -> Lookup,
+    pub(super) look_up: fn(String) -> Lookup,
 }
 
 /// What is known about a name.

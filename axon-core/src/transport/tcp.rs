@@ -129,23 +129,38 @@ impl TcpTransport {
         Self { resolver: Resolver::new(file), ..self }
     }
 
-    /// Connects to `address`, and exchanges the preambles and the TLS handshake.
+    /// Connects to the first of the addresses of the name `address` at which a peer answers.
     async fn dial(&self, address: &str) -> io::Result<Socket> {
         let keys = self.keys.borrow().clone();
 
-        let candidates = self.resolver.resolve(address).await?;
-        let mut socket = TcpStream::connect(candidates.as_slice()).await?;
-        let resolved = socket.peer_addr()?;
-        socket.set_nodelay(true)?;
-
-        socket.write_all(&PREAMBLE).await?;
-        check_preamble(read_preamble(&mut socket).await?)?;
-        let socket = keys.connect(socket).await?;
+        let mut attempts = Vec::new();
+        for candidate in self.resolver.resolve(address).await? {
+            attempts.push(handshake_at(candidate, &keys));
+        }
+        let (resolved, socket) =
+            runtime::first_success(attempts, runtime::STAGGER).await.map_err(most_informative)?;
 
         // Only now is it proven that the address belongs to a peer.
         self.resolver.record_success(address, resolved).await;
         Ok(socket)
     }
+}
+
+/// Connects to `address`, and exchanges the preambles and the TLS handshake.
+async fn handshake_at(address: SocketAddr, keys: &Keys) -> io::Result<(SocketAddr, Socket)> {
+    let mut socket = TcpStream::connect(address).await?;
+    socket.set_nodelay(true)?;
+
+    socket.write_all(&PREAMBLE).await?;
+    check_preamble(read_preamble(&mut socket).await?)?;
+    Ok((address, keys.connect(socket).await?))
+}
+
+/// Returns an error of a handshake rather than one of the operating system, such as a refused
+/// connection to the IPv6 address of a peer that listens only on IPv4.
+fn most_informative(errors: Vec<io::Error>) -> io::Error {
+    let best = errors.into_iter().min_by_key(|error| error.raw_os_error().is_some());
+    best.unwrap_or_else(|| io::Error::other("the name has no address"))
 }
 
 #[async_trait]
@@ -470,6 +485,20 @@ mod tests {
 
         drop(listener);
         TcpListener::bind(address).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_silent_address_of_a_name_does_not_hide_a_working_one() {
+        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut transport = TcpTransport::bind("127.0.0.1:0", None).await.unwrap();
+        transport.resolver.look_up = |name| {
+            let addresses = name.split(',').map(|address| address.parse().unwrap()).collect();
+            Box::pin(async { Ok(addresses) })
+        };
+
+        let name = format!("{},{}", silent.local_addr().unwrap(), transport.local);
+        let dialling = transport.connect(&name, Lane::Control);
+        tokio::time::timeout(axon_testkit::DEADLINE, dialling).await.unwrap().unwrap();
     }
 
     #[test]

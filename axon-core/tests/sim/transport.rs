@@ -3,6 +3,7 @@
 use crate::dns::Dns;
 use crate::trace::SimTrace;
 use async_trait::async_trait;
+use axon_core::internals::runtime::{STAGGER, first_success};
 use axon_core::internals::transport::memory::MemTransport;
 use axon_core::transport::{Channel, FrameSink, Lane, Transport, TransportError};
 use bytes::Bytes;
@@ -29,15 +30,17 @@ impl TracedTransport {
 #[async_trait]
 impl Transport for TracedTransport {
     async fn connect(&self, address: &str, lane: Lane) -> Result<Channel, TransportError> {
-        // As with TCP, the addresses of a name are tried in turn.
-        let mut connected = Err(TransportError::unreachable(address, "the name has no address"));
-        for resolved in self.dns.resolve(address) {
-            connected = self.inner.connect(&resolved, lane).await;
-            if connected.is_ok() {
-                break;
-            }
+        // The addresses of a name are tried as the TCP transport tries them.
+        let addresses = self.dns.resolve(address);
+        let mut attempts = Vec::new();
+        for resolved in &addresses {
+            attempts.push(self.inner.connect(resolved, lane));
         }
-        Ok(self.wrap(connected?, format!("{} > {address} {lane:?}", self.local_address())))
+
+        let channel = first_success(attempts, STAGGER).await.map_err(|mut errors| {
+            errors.pop().unwrap_or(TransportError::unreachable(address, "the name has no address"))
+        })?;
+        Ok(self.wrap(channel, format!("{} > {address} {lane:?}", self.local_address())))
     }
 
     async fn resolve(&self, address: &str) -> Vec<String> {

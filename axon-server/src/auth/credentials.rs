@@ -11,6 +11,7 @@ use crate::net::tls::{Authority, MEMBER_SERVER_NAME, PublicKey, trusting};
 use crate::wire::{self, Base64, HostPort, NodeCertificates};
 use axon_core::Cluster;
 use axon_core::config::{Certificate, Secret};
+use axon_core::serve::connect_tcp;
 use bytes::Bytes;
 use futures_util::future::select_ok;
 use http_body_util::{BodyExt, Full, Limited};
@@ -27,7 +28,6 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
@@ -174,7 +174,7 @@ async fn post(
     path: &str,
     body: Bytes,
 ) -> Result<NodeCertificates, AnyError> {
-    let stream = TcpStream::connect(address.to_string()).await?;
+    let stream = connect_tcp(&address.to_string()).await?;
     let stream = TlsConnector::from(client)
         .connect(ServerName::try_from(MEMBER_SERVER_NAME)?, stream)
         .await?;
