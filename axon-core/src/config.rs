@@ -162,8 +162,9 @@ pub struct Config {
     pub election_timeout_max: Duration,
     /// Bytes of recent log entries cached in memory, for replication and apply. Default 4 MiB.
     pub log_cache_bytes: usize,
-    /// Bytes of log retained on disk for lagging members. For one that responds, the leader retains
-    /// more, up to the size of the state. Default 1 GiB.
+    /// The most bytes of log retained on disk for lagging members; less if the state is smaller.
+    /// For a member that responds, the leader retains more, up to the size of the state. Default
+    /// 1 GiB.
     pub log_retention_bytes: u64,
     /// Bytes of memory for recent changes and for caches of the state: see [`MemoryBudget`].
     /// Default `None`: a sixteenth of [`memory_limit`], between 32 and 256 MiB. Between one and

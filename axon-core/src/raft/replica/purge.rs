@@ -1,9 +1,9 @@
 //! Purges the log. This module alone decides how much of the log stays.
 //!
 //! * A purge never goes beyond the last checkpoint.
-//! * Normally the last `log_retention_bytes` of the log are retained. So is what the
-//!   archive still needs, up to its backlog limit, and what a live follower needs, up to an extra
-//!   amount equal to the state's size.
+//! * Normally as much log is retained as the state has bytes, up to `log_retention_bytes`. A member
+//!   that lacks more is faster with a snapshot. What the archive still needs is retained too, up to
+//!   its backlog limit. So is what a live follower needs, up to both of those sizes together.
 //! * Under disk pressure, only entries that somebody needs stay, and at most a checkpoint's
 //!   worth. An archive that makes progress keeps its full backlog limit. Writes may then have to
 //!   wait for an upload, but entries that are purged before it could never be restored.
@@ -31,6 +31,8 @@ const ARCHIVE_INTERVALS: u32 = 3;
 /// How much log is spared for members under disk pressure, however low the retention is. Without
 /// any, a member that has just installed a snapshot would need another one.
 const SPARED_BYTES_MIN: u64 = 1 << 20;
+/// How much log is retained for a small state, so that a member that restarts needs no snapshot.
+const SMALL_STATE_RETENTION_BYTES: u64 = 4 << 20;
 
 /// Purges the log until the replica stops.
 pub(super) async fn run(replica: Arc<Replica>) {
@@ -61,7 +63,7 @@ pub(super) async fn run(replica: Arc<Replica>) {
         } else if is_under_pressure {
             purgeable_under_pressure(&replica)
         } else {
-            let beyond_retention = replica.log.purgeable(replica.config.log_retention_bytes);
+            let beyond_retention = replica.log.purgeable(retention_bytes(&replica));
             spare_archive(&replica, spare_followers(&replica, beyond_retention))
         };
 
@@ -69,6 +71,12 @@ pub(super) async fn run(replica: Arc<Replica>) {
             return;
         }
     }
+}
+
+/// Returns how much log is retained for members that may come back.
+fn retention_bytes(replica: &Replica) -> u64 {
+    let state_bytes = replica.reader.view().totals().all_bytes();
+    state_bytes.max(SMALL_STATE_RETENTION_BYTES).min(replica.config.log_retention_bytes)
 }
 
 /// Asks openraft to purge the log up to `upto`, or up to the last checkpoint if that is lower.

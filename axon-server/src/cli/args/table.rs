@@ -211,7 +211,7 @@ settings! {
     }
 
     "Storage" {
-        /// Size of the Raft log retained on disk for lagging members.
+        /// Maximum size of the Raft log retained for lagging members; less if the state is smaller.
         /// If a lagging member is still responding, the leader retains more, up to the size of the
         /// state. The log is deleted in segments of 32MiB.
         "log-retention-bytes": size() => config.log_retention_bytes;
