@@ -96,7 +96,7 @@ impl Cluster {
     /// [`Error::UnknownMember`]; [`Error::Conflict`] if two members have the name, because one
     /// replaces the other.
     pub async fn member_id(&self, name: &str) -> Result<NodeId, Error> {
-        let replica = self.inner.replica()?;
+        let replica = self.inner.joined_replica().await?;
         let name = name.to_owned();
 
         let finding = async move {
@@ -184,7 +184,7 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub async fn checkpoint(&self) -> Result<LogIndex, Error> {
-        let replica = self.inner.replica()?;
+        let replica = self.inner.joined_replica().await?;
         if !replica.checkpointer().has_disk_space() {
             return Err(Error::DiskFull);
         }
@@ -233,7 +233,7 @@ impl Cluster {
     }
 
     async fn begin_backup(&self, consistency: ReadConsistency) -> Result<Backup, Error> {
-        let replica = self.inner.replica()?;
+        let replica = self.inner.joined_replica().await?;
         let timeout = self.inner.config.request_timeout;
         let runtime = self.inner.runtime.clone();
 
@@ -270,7 +270,7 @@ impl Cluster {
 
     /// Fails if no member or joining node has the id. A lagging replica catches up before it fails.
     async fn check_member(&self, id: NodeId) -> Result<(), Error> {
-        let replica = self.inner.replica()?;
+        let replica = self.inner.joined_replica().await?;
         let checking = async move {
             let is_known = || replica.member(id).is_some() || replica.reader().is_joining(id);
             if is_known() || (catch_up(&replica).await && is_known()) {
@@ -283,7 +283,7 @@ impl Cluster {
 
     /// Sends `request` to the leader, in a task of the replica.
     async fn ask_leader(&self, request: PeerRequest) -> Result<PeerReply, Error> {
-        let replica = self.inner.replica()?;
+        let replica = self.inner.joined_replica().await?;
         let timeout = self.inner.config.request_timeout * 2;
         self.inner.run(async move { ask_until_decided(&replica, &request, timeout).await }).await
     }

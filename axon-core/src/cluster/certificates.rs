@@ -51,7 +51,7 @@ impl Cluster {
         public_key: &[u8],
         host: &str,
     ) -> Result<Certificate, Error> {
-        let replica = self.inner.replica()?;
+        let replica = self.inner.joined_replica().await?;
         let timeout = self.request_timeout();
         let public_key = public_key.to_vec();
         let host = host.to_owned();
@@ -80,7 +80,7 @@ impl Cluster {
         secret: &Secret,
         old: &Certificate,
     ) -> Result<Certificate, Error> {
-        let replica = self.inner.replica()?;
+        let replica = self.inner.joined_replica().await?;
         let timeout = self.request_timeout();
         let id = old.node_id();
 

@@ -190,6 +190,12 @@ impl Handle {
         Ok((self.replica()?, begun.elapsed()))
     }
 
+    /// Like [`replica_within`](Self::replica_within) the request timeout, on any executor.
+    pub(crate) async fn joined_replica(&self) -> Result<Arc<Replica>, Error> {
+        let waiting = self.replica_within(self.config.request_timeout);
+        self.runtime.run(waiting).await.map(|(replica, _)| replica)
+    }
+
     /// Returns the hub of the watchers, or why there is none.
     pub(crate) fn hub(&self) -> Result<Arc<Hub>, Error> {
         Ok(self.running()?.hub.clone())

@@ -115,7 +115,7 @@ impl Local {
             return LocalSnapshot::of(view, at);
         }
 
-        let (replica, left) = self.replica_for(options).await?;
+        let (replica, left) = self.wait_for_replica(options.timeout).await?;
         if let Some(at) = options.at {
             let view = Box::pin(view_with(&replica, at, left)).await?;
             return LocalSnapshot::of(view, at);
@@ -131,7 +131,7 @@ impl Local {
             ReadConsistency::AtLeast(revision) => await_revision(&replica, revision, left).await?,
             ReadConsistency::Local if replica.has_joined() || replica.id() == NodeId::FIRST => {}
             // While a replica copies the state, existing keys would look absent.
-            ReadConsistency::Local => return Err(Error::catching_up()),
+            ReadConsistency::Local => Box::pin(replica.wait_until_joined(left)).await?,
         }
         Ok(LocalSnapshot::new(newest_view(&replica)?))
     }
@@ -202,22 +202,10 @@ impl Local {
         self.scan(move || read(&snapshot.pinned()?)).await
     }
 
-    /// Returns the replica, and what is left of `timeout`. If the replica is still joining, waits
-    /// for it up to `join_timeout`.
-    async fn wait_for_replica(
-        &self,
-        join_timeout: Duration,
-        timeout: Duration,
-    ) -> Result<(Arc<Replica>, Duration)> {
-        let (replica, waited) = self.handle.replica_within(join_timeout).await?;
+    /// Returns the replica, and what is left of `timeout`. Waits while the replica is joining.
+    async fn wait_for_replica(&self, timeout: Duration) -> Result<(Arc<Replica>, Duration)> {
+        let (replica, waited) = self.handle.replica_within(timeout).await?;
         Ok((replica, timeout.saturating_sub(waited)))
-    }
-
-    /// Like [`wait_for_replica`](Self::wait_for_replica), but a local read does not wait.
-    async fn replica_for(&self, options: ReadOptions) -> Result<(Arc<Replica>, Duration)> {
-        let is_local = options.at.is_none() && options.consistency == ReadConsistency::Local;
-        let join_timeout = if is_local { Duration::ZERO } else { options.timeout };
-        self.wait_for_replica(join_timeout, options.timeout).await
     }
 
     /// Reads the keys of up to `limit` rows of leases, which share a table with the sessions.
@@ -431,7 +419,7 @@ impl Backend for Local {
         interest: Interest,
         start: WatchStart,
     ) -> Result<Watcher> {
-        let (replica, timeout) = self.wait_for_replica(options.timeout, options.timeout).await?;
+        let (replica, timeout) = self.wait_for_replica(options.timeout).await?;
         let next = match start {
             WatchStart::From(from) => {
                 self.watch_start(&replica, interest.range.clone(), from, timeout).await?
@@ -499,7 +487,7 @@ impl Backend for Local {
         ids: &[LeaseId],
         op: LeaseOp,
     ) -> Result<Vec<Option<LeaseStatus>>> {
-        let (replica, left) = self.wait_for_replica(timeout, timeout).await?;
+        let (replica, left) = self.wait_for_replica(timeout).await?;
         replica.check_not_fenced()?;
 
         let renew = op == LeaseOp::KeepAlive;

@@ -102,7 +102,7 @@ impl Local {
     ) -> Result<StartedQuery, Error> {
         let RangeRead { range, reverse, keys_only, cursor, .. } = read;
         let deadline = Deadline::after(options.timeout);
-        let (replica, timeout) = self.replica_for(options).await?;
+        let (replica, timeout) = self.wait_for_replica(options.timeout).await?;
 
         // A cursor must belong to this query. It decides both the revision and where to continue.
         let cluster = replica.peers().myself().cluster_id;

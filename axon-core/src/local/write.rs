@@ -236,7 +236,7 @@ impl Local {
         // Both of these wait only if this replica must first catch up with a leader.
         timer.enter(WritePhase::Leader, runtime::now());
         let timeout = self.check_limits(&command, timeout).await?;
-        let (replica, timeout) = self.wait_for_replica(timeout, timeout).await?;
+        let (replica, timeout) = self.wait_for_replica(timeout).await?;
 
         let deadline = Deadline::after(timeout);
         let cost_limit = admission::first_cost_limit(codec::encoded_len(&command), command.parts());

@@ -96,9 +96,7 @@ impl Replica {
     /// Opens a snapshot with what this replica has applied. Needs no quorum.
     pub(crate) async fn local_snapshot(&self, timeout: Duration) -> Result<SnapshotSource, Error> {
         // An empty state must not pass for that of the cluster.
-        if !self.has_joined() {
-            return Err(Error::catching_up());
-        }
+        self.wait_until_joined(timeout).await?;
 
         // Failing before the first byte lets a client try another replica.
         if let Some(damage) = self.damage() {

@@ -4,6 +4,7 @@
 //! whether or not it is committed.
 
 use super::Replica;
+use crate::error::Error;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::position::decode_position;
 use crate::raft::engine::types::Membership;
@@ -11,6 +12,7 @@ use crate::types::NodeId;
 use openraft::rt::WatchReceiver;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 impl Replica {
     /// Returns the current addresses of the other members; none if only this replica votes, since
@@ -100,6 +102,15 @@ impl Replica {
         let has_joined = applied.membership().get_node(&self.id().0).is_some();
         self.joined.fetch_or(has_joined, Ordering::Release);
         has_joined
+    }
+
+    /// Waits until this replica [has joined](Self::has_joined).
+    pub(crate) async fn wait_until_joined(&self, timeout: Duration) -> Result<(), Error> {
+        let mut applied = self.reader.applied();
+        let joining = async { while !self.has_joined() && applied.changed().await.is_ok() {} };
+        let _ = tokio::time::timeout(timeout, joining).await;
+
+        if self.has_joined() { Ok(()) } else { Err(Error::catching_up()) }
     }
 
     /// Reports whether `id` was removed from the cluster, as far as this replica knows. Ids are
