@@ -130,8 +130,8 @@ pub struct Config {
     /// that member had another peer address. Set it only if that member is gone for good. Default
     /// `false`: it replaces only a member at its own address.
     pub replace: bool,
-    /// The number of voters, if it creates a cluster. Afterwards that is among the cluster's
-    /// [`Settings`]. Default `None`: the number of listed members, and at least three.
+    /// The number of voters. A new number replaces the one in the cluster's [`Settings`] once all
+    /// members have it. Default `None`: as many as there are listed members, and at least three.
     pub voters: Option<usize>,
     /// Its failure domain, such as an availability zone. The cluster spreads its votes over the
     /// zones. Up to 64 bytes; default empty.

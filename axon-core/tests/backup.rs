@@ -150,7 +150,7 @@ async fn new_nodes_join_a_restored_cluster_with_new_ids_and_become_equal() {
     assert_eq!(joiner.status().unwrap().node_id, NodeId(3));
     until("both are equal", async || {
         let (one, two) = (new.status().ok()?, joiner.status().ok()?);
-        let settled = one.voters.len() == 2 && one.applied_index == two.applied_index;
+        let settled = one.learners.len() == 1 && one.applied_index == two.applied_index;
         (settled && one.state_hash == two.state_hash).then_some(())
     })
     .await;

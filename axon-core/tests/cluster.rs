@@ -129,6 +129,7 @@ async fn a_joining_node_catches_up_by_snapshot_during_writes() {
     crate::capture_log();
     let small = |name: &str, origin| {
         fill!(Config {
+            voters: Some(2),
             log_retention_bytes: 4 << 20,
             log_cache_bytes: 64 << 10,
             memory_bytes: Some(1 << 20),

@@ -43,6 +43,8 @@ fn an_overwrite_or_a_delete_leaves_nothing_and_waiting_keys_write_nothing() {
         assert_eq!(store.leases().list(None, 10).await.unwrap(), []);
         assert_eq!(cluster.metrics().expiring_keys, 1);
 
+        // A new cluster records its settings first.
+        sleep(TTL / 4).await;
         let last_index = cluster.status().unwrap().last_log_index;
         sleep(TTL / 2).await;
         assert_eq!(cluster.status().unwrap().last_log_index, last_index);

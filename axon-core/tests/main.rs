@@ -5,6 +5,7 @@ mod archive;
 mod backup;
 mod cluster;
 mod damage;
+mod deploys;
 mod discovery;
 mod disk_space;
 mod exactly_once;

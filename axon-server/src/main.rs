@@ -51,9 +51,9 @@ static MALLOC_CONF: &u8 = &concat!(
 )
 .as_bytes()[0];
 
-/// How long a replica may take to transfer leadership and write its checkpoint. The log has
-/// whatever a checkpoint misses.
-const REPLICA_SHUTDOWN_MAX: Duration = Duration::from_secs(10);
+/// How long a replica may take to hand over its vote and write its checkpoint. The log has whatever
+/// a checkpoint misses.
+const REPLICA_SHUTDOWN_MAX: Duration = Duration::from_secs(25);
 
 /// A fatal error: the exit code and one line of explanation.
 #[derive(Debug)]

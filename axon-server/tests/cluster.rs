@@ -355,6 +355,7 @@ fn a_removed_node_exits_and_cannot_return() {
 #[test]
 fn a_removed_learner_exits() {
     let mut cluster = ServerCluster::init();
+    cluster.nodes[0].args.push("--voters=2".into());
     cluster.nodes[2].args.push("--learner".into());
     cluster.nodes.iter_mut().for_each(Node::run);
     let learner = within(WAIT_MAX, "two voters and a learner", || {

@@ -187,7 +187,8 @@ fn members_are_promoted_removed_by_name_and_missed() {
 #[test]
 fn a_number_that_is_an_id_and_another_name_removes_nobody() {
     let hosts = TestHosts::new();
-    let first = hosts.line("run", 1, &hosts.members(1)).replace("node1", "2");
+    let first =
+        hosts.line("run", 1, &format!("{} --voters 2", hosts.members(1))).replace("node1", "2");
     let first = Running::start(&words(&first));
     let second = hosts.run(2, &format!("--join {}", hosts.address(1, 1)));
     until_voters(&second, 2);

@@ -126,7 +126,7 @@ fn a_node_that_expects_a_cluster_neither_creates_nor_joins_nor_opens_another() {
     until_still_joining(&first, "looking for cluster", 5);
     first.kill();
 
-    first = hosts.run(1, &hosts.members(1));
+    first = hosts.run(1, &format!("{} --voters 2", hosts.members(1)));
     first.call("PUT", "/v1/kv/k", "v");
     let id = cluster_id(&first);
     let mut second = hosts.run(2, &expects_other);

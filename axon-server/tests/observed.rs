@@ -190,7 +190,7 @@ fn pair(directory: &Path) -> (Running, Running) {
     let data = directory.join("n1");
     let (code, ..) = run_to_end(&["init", "--name", "n1", "--data-dir", data.to_str().unwrap()]);
     assert_eq!(code, 0);
-    let first = start(directory, "n1", &[]);
+    let first = start(directory, "n1", &["--voters=2"]);
     let address = within(WAIT_MAX, "the first node's address", || {
         let members = first.get_json("/v1/members")?;
         Some(members["members"][0]["peer_address"].as_str()?.to_owned())

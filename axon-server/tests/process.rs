@@ -96,12 +96,15 @@ fn a_standalone_node_keeps_its_data_and_needs_settings_once_it_has_peers() {
         let listed = first.get_json("/v1/members")?;
         listed["members"][0]["peer_address"].as_str()?.parse::<SocketAddr>().ok()
     });
-    let mut joining = program(&["--name", "n2", "--data-dir", "n2", "--listen", "127.0.0.1:0"]);
-    joining.current_dir(parent.path()).arg("--join").arg(peer.to_string());
-    let second = Running::launch(joining);
-    assert_eq!(second.call("GET", "/v1/kv/greeting", ""), "hello");
+    let _others = ["n2", "n3"].map(|name| {
+        let mut joining = program(&["--name", name, "--data-dir", name, "--listen", "127.0.0.1:0"]);
+        joining.current_dir(parent.path()).arg("--join").arg(peer.to_string());
+        let node = Running::launch(joining);
+        assert_eq!(node.call("GET", "/v1/kv/greeting", ""), "hello");
+        node
+    });
 
-    within(WAIT_MAX, "the first node records its peer", || {
+    within(WAIT_MAX, "the first node records its peers", || {
         let recorded = std::fs::read(data.join("peers")).ok()?;
         String::from_utf8_lossy(&recorded).contains("127.0.0.1").then_some(())
     });

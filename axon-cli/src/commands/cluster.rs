@@ -306,7 +306,7 @@ impl MemberEvent {
 /// flags, and add --join and --replace. If the new node doesn't have the cluster secret, run `axon
 /// member remove NAME` followed by `axon member invite`, which prints the command to start it.
 ///
-/// Change one member at a time, and wait until `axon status` shows the new member as a voter.
+/// Change one member at a time, and wait until `axon status` shows the new member as ready.
 #[derive(Subcommand)]
 pub enum MemberCommand {
     /// List the members

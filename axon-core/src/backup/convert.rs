@@ -192,5 +192,6 @@ fn settings(row: &Bytes) -> Result<Bytes> {
         archive_expected: old.archive_expected,
         ..Settings::default()
     };
-    Ok(codec::encode(&StoredSettings { current, highest_limits: old.highest_limits }))
+    let highest_limits = old.highest_limits;
+    Ok(codec::encode(&StoredSettings { current, highest_limits, configured_voters: None }))
 }

@@ -38,7 +38,9 @@ impl Cluster {
     /// Hands over locks, elections, leadership and the vote, finishes the requests in flight,
     /// writes a checkpoint and stops. Use it both for a restart and for a scale-down.
     ///
-    /// A voter waits up to 5 s for a standby to take its vote. Without one, it stays a voter.
+    /// This usually takes less than a second. A voter waits up to 20 s for a standby to take its
+    /// vote, for example during a network outage. If there is no standby, or all are shutting down
+    /// too, it stays a voter and does not wait.
     ///
     /// Every [`Lease`](crate::Lease) of this replica, and every guard that has one, is reported as
     /// lost first. The leases are revoked once you have dropped them, or after 250 ms. Calls that
@@ -49,7 +51,9 @@ impl Cluster {
     /// it has.
     ///
     /// # Errors
-    /// If the last checkpoint could not be written. Nothing acknowledged is lost then.
+    /// [`Error::VoteKept`] if there is a standby, but it could not take the vote in time. Also
+    /// fails if the last checkpoint could not be written. In both cases the replica has stopped,
+    /// and nothing acknowledged is lost.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {

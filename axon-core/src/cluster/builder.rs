@@ -175,12 +175,12 @@ impl Builder {
         self.origin("init", Origin::Init(None))
     }
 
-    /// Sets how many replicas of a new cluster vote. The default is the number of listed
+    /// Sets how many replicas vote. The default is the number of listed
     /// [`members`](Self::members), and at least three.
     ///
     /// All other replicas are standbys. They serve reads and writes like voters, and take over
-    /// the vote of a replica that shuts down or fails. To change the number in an existing cluster,
-    /// use [`Cluster::change_settings`].
+    /// the vote of a replica that shuts down or fails. In an existing cluster, a new number takes
+    /// effect once all replicas have it.
     pub fn voters(mut self, count: usize) -> Self {
         self.config.voters = Some(count);
         self

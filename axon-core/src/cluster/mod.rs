@@ -93,7 +93,7 @@ impl Cluster {
         Ok(DataDir::check_format(path)?)
     }
 
-    /// Reports whether the stopped replica in the data directory `path` knows of other members.
+    /// Reports whether the stopped replica in the data directory `path` knows of other voters.
     ///
     /// # Errors
     /// [`Error::Storage`] if the directory is in use or cannot be opened.

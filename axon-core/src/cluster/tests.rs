@@ -68,7 +68,11 @@ impl TestReplicas {
         self.voters = Some(count as usize);
         for number in 1..=count {
             self.start(number, &format!("node{number}"), Promotion::Auto).await;
-            self.until_voters(number, &(1..=number).collect::<Vec<_>>()).await;
+
+            // A single voter waits for two standbys.
+            if number != 2 || count == 2 {
+                self.until_voters(number, &(1..=number).collect::<Vec<_>>()).await;
+            }
         }
     }
 
@@ -240,7 +244,7 @@ fn a_leader_that_is_removed_hands_over_before_the_second_half() {
 
         let handed = cluster.events(1, &["leadership_handed_over"]);
         assert_eq!(handed.len(), 1, "{handed:?}");
-        assert!(handed[0].ends_with("leader is leaving the cluster"), "{handed:?}");
+        assert!(handed[0].ends_with("leader is giving up its vote"), "{handed:?}");
         let stopped = simulation::on_node(1, cluster.replicas[&1].stopped()).await;
         assert_eq!(stopped, Error::Removed { id: NodeId(1) });
     });
@@ -323,6 +327,7 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<PeerRequest> {
         PeerRequest::Remove(nobody),
         PeerRequest::FinishUpgrade,
         PeerRequest::Release(id),
+        PeerRequest::ConfiguredVoters,
         PeerRequest::Transfer(Some(nobody)),
         PeerRequest::Gossip { from: String::new(), message: "".into() },
         PeerRequest::RecordedHash(LogIndex(1)),
@@ -352,6 +357,7 @@ fn senders(request: &PeerRequest) -> &'static [&'static str] {
         | PeerRequest::Promote(_)
         | PeerRequest::Remove(_)
         | PeerRequest::Release(_)
+        | PeerRequest::ConfiguredVoters
         | PeerRequest::FinishUpgrade
         | PeerRequest::Transfer(_)
         | PeerRequest::Gossip { .. }

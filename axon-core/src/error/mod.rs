@@ -226,6 +226,12 @@ pub enum Error {
         /// What was found, and what an operator can do.
         reason: String,
     },
+    /// The replica has shut down, but no standby took its vote in time.
+    #[error(
+        "this replica has stopped, but is still a voter because no standby took over in time: keep \
+         its data directory until the cluster has replaced it"
+    )]
+    VoteKept,
     /// This replica was removed from the cluster.
     #[error("this replica (id {id}) was removed from the cluster")]
     Removed {
@@ -406,6 +412,7 @@ impl Error {
             | Self::Quarantined { .. }
             | Self::Removed { .. }
             | Self::ShutDown
+            | Self::VoteKept
             | Self::Storage(_)
             | Self::Transport(_) => ErrorKind::Stopped,
         }

@@ -34,8 +34,8 @@ use crate::storage::identity::{DataDir, Identity};
 use crate::store::HeldLeases;
 use crate::tasks::fencing::{FencingTask, stored_fence};
 use crate::tasks::{
-    self, announce, compaction, disk_space, findings, integrity, leadership, membership, scrub,
-    settings, stale_watches,
+    self, announce, compaction, disk_space, findings, handover, integrity, leadership, membership,
+    scrub, settings, stale_watches,
 };
 use crate::transport::Transport;
 use crate::types::Member;
@@ -67,7 +67,7 @@ pub(crate) enum ReplicaPhase {
     /// The replica's task has ended.
     Stopped {
         cause: Error,
-        /// Whether the last checkpoint was written.
+        /// Whether the vote was handed over, and the last checkpoint was written.
         result: Result<(), Error>,
     },
 }
@@ -253,15 +253,18 @@ impl Lifecycle {
     /// Waits until `replica` is asked to stop, and stops it. Returns its [`ReplicaPhase::Stopped`].
     async fn stop_on_request(&mut self, replica: &Replica, cause: Error) -> ReplicaPhase {
         let mode = stop_requested(&mut self.stop).await;
+        let mut handed_over = Ok(());
+
         if mode == StopMode::Orderly {
+            let begun = runtime::now();
             replica.mark_stopping();
             self.held_leases.release_all(replica.deadline(REVOKE_DEADLINE)).await;
-            announce::hand_over_vote(replica).await;
+            handed_over = handover::run(replica, begun).await;
             replica.step_down("shutting down").await;
             replica.finish_commands().await;
             replica.archiving().finish().await;
         }
-        ReplicaPhase::Stopped { cause, result: replica.stop(mode).await }
+        ReplicaPhase::Stopped { cause, result: replica.stop(mode).await.and(handed_over) }
     }
 
     /// Opens the transport and locks the directory. Changes nothing if it fails.

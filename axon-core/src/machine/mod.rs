@@ -36,7 +36,7 @@ pub mod key_queues;
 pub mod kv;
 pub mod leases;
 pub mod lock_keys;
-mod metadata;
+pub(crate) mod metadata;
 pub mod meter;
 pub mod nodes;
 pub mod quotas;

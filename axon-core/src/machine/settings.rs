@@ -6,8 +6,8 @@
 //! The limits are checked when a write is applied, after its session and its idempotency key have
 //! been looked up. So a limit that is lowered never rejects the retry of a write that was applied.
 //!
-//! The row, in `system`: the key is `fa`, the row [`StoredSettings`] encoded by [`codec`]. It is
-//! in memory as well.
+//! The row, in `system`: the key is `fa`, the row [`StoredSettings`] encoded by [`codec`]. From
+//! cluster version 2 on, [`ConfiguredVoters`] may follow. The row is in memory as well.
 
 use super::abort;
 use super::rows::{self, VersionRow};
@@ -32,26 +32,53 @@ pub struct StoredSettings {
     /// The highest limits that the cluster has ever had. A write that exceeds them cannot be the
     /// retry of one that was applied, so it may be rejected before it enters the log.
     pub highest_limits: Limits,
+    /// What the members last agreed on; `None` until that is recorded.
+    #[serde(skip)]
+    pub configured_voters: Option<ConfiguredVoters>,
 }
+
+/// The number of voters in the configuration of a replica, if it has one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfiguredVoters(pub Option<usize>);
 
 impl StoredSettings {
     pub(super) fn decode(row: &Bytes) -> Result<Self> {
+        if let Ok((stored, configured)) = codec::decode::<(Self, ConfiguredVoters)>(row) {
+            return Ok(Self { configured_voters: Some(configured), ..stored });
+        }
         codec::decode(row).map_err(|error| corrupt("the settings", error))
+    }
+
+    fn encode(&self) -> Bytes {
+        match self.configured_voters {
+            Some(configured) => codec::encode(&(self, configured)),
+            None => codec::encode(self),
+        }
     }
 }
 
 /// Replaces the settings.
 pub(super) fn store(context: &mut Context<'_>, current: Settings) {
+    let configured_voters = context.settings.as_ref().and_then(|old| old.configured_voters);
+    store_with(context, current, configured_voters);
+}
+
+/// Replaces the settings, and the number of voters that the members are configured with.
+pub(super) fn store_with(
+    context: &mut Context<'_>,
+    current: Settings,
+    configured_voters: Option<ConfiguredVoters>,
+) {
     let old = context.settings.as_deref();
     let before = old.map_or(current.limits, |old| old.highest_limits);
     let highest_limits = Limits {
         key_bytes_max: before.key_bytes_max.max(current.limits.key_bytes_max),
         value_bytes_max: before.value_bytes_max.max(current.limits.value_bytes_max),
     };
-    let new = StoredSettings { current, highest_limits };
+    let new = StoredSettings { current, highest_limits, configured_voters };
 
     let key = Bytes::from_static(&[KEY]);
-    context.batch.change(Table::System, key, old.map(codec::encode), Some(codec::encode(&new)));
+    context.batch.change(Table::System, key, old.map(StoredSettings::encode), Some(new.encode()));
     *context.settings = Some(Arc::new(new));
 }
 

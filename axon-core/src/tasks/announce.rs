@@ -7,19 +7,16 @@
 use crate::raft::peers::message::{Announcement, PeerReply, PeerRequest};
 use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
-use crate::runtime;
+use crate::runtime::{self, STAGGER, lock};
 use crate::types::{Member, NodeId};
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The interval at which a member asks whether it still is one. A leader stops sending to a removed
 /// replica, which would otherwise keep its last known leader and membership.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a shutdown waits for a standby to take the vote, on a fast network.
-const HANDOVER_DEADLINE: Duration = Duration::from_secs(5);
-const HANDOVER_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why this replica must stop.
 pub(crate) enum Departure {
@@ -85,45 +82,6 @@ fn next_request(
     None
 }
 
-/// Waits until a replica that is shutting down has no vote, or nobody can take it. A standby asks
-/// as well, since the leader may be promoting it right now.
-pub(crate) async fn hand_over_vote(replica: &Replica) {
-    if !replica.can_reassign_votes() || replica.fault().is_some() {
-        return;
-    }
-
-    let request = PeerRequest::Release(replica.id());
-    let asking = async {
-        loop {
-            if let PeerReply::Done | PeerReply::Removed = ask_leader(replica, &request, &[]).await {
-                return;
-            }
-            tokio::time::sleep(HANDOVER_RETRY_INTERVAL).await;
-        }
-    };
-
-    // The quorum may be back before the next pings show it.
-    let lasting_outage = async {
-        loop {
-            replica.peers().quorum_lost().await;
-            tokio::time::sleep(3 * TICK).await;
-            if replica.peers().quorum().lost {
-                return;
-            }
-        }
-    };
-
-    tokio::select! {
-        () = asking => {}
-        () = lasting_outage => {}
-        () = tokio::time::sleep(replica.deadline(HANDOVER_DEADLINE)) => {
-            if replica.is_voter() {
-                tracing::warn!("no standby took over in time, so this replica remains a voter");
-            }
-        }
-    }
-}
-
 /// Sends a request to the leader, which may be this replica.
 pub(crate) async fn ask_leader(
     replica: &Replica,
@@ -136,27 +94,57 @@ pub(crate) async fn ask_leader(
     ask_peers(replica, request, seeds).await
 }
 
-/// Sends a request to other replicas, one after the other, until the leader answers.
+/// Sends a request to other replicas until the leader answers. A silent one delays the next only
+/// briefly.
 async fn ask_peers(replica: &Replica, request: &PeerRequest, seeds: &[String]) -> PeerReply {
-    let mut last = PeerReply::Unavailable("no member is reachable".into());
+    let search = LeaderSearch { replica, request, waiting_for: Mutex::default() };
+    let mut attempts = Vec::new();
+    for target in targets(replica, seeds) {
+        attempts.push(search.ask_through(target));
+    }
 
-    for AnnounceTarget { id, address } in targets(replica, seeds) {
-        match replica.ask(id, &address, request).await {
+    let answered = runtime::first_success(attempts, replica.deadline(STAGGER)).await;
+    answered.unwrap_or_else(|reasons| {
+        let last = reasons.into_iter().flatten().next_back();
+        PeerReply::Unavailable(last.unwrap_or("no member is reachable".into()))
+    })
+}
+
+/// A request that is on its way to the leader, through one or more replicas.
+struct LeaderSearch<'a> {
+    replica: &'a Replica,
+    request: &'a PeerRequest,
+    /// The replicas that have not answered yet. A slow leader must not get the request again from
+    /// each follower's redirect.
+    waiting_for: Mutex<BTreeSet<NodeId>>,
+}
+
+impl LeaderSearch<'_> {
+    /// Returns the leader's reply, or else why `target` is unavailable, if it has said so.
+    async fn ask_through(&self, target: AnnounceTarget) -> Result<PeerReply, Option<String>> {
+        match self.ask(target.id, &target.address).await {
             // Follow one redirect, unless it points back.
             Some(PeerReply::NotLeader(Some((leader, address))))
-                if Some(leader) != id && leader != replica.id() =>
+                if Some(leader) != target.id && leader != self.replica.id() =>
             {
-                match replica.ask(Some(leader), &address, request).await {
-                    Some(PeerReply::NotLeader(_)) | None => {}
-                    Some(reply) => return reply,
-                }
+                let reply = self.ask(Some(leader), &address).await;
+                reply.filter(|reply| !matches!(reply, PeerReply::NotLeader(_))).ok_or(None)
             }
-            Some(PeerReply::NotLeader(_)) | None => {}
-            Some(unavailable @ PeerReply::Unavailable(_)) => last = unavailable,
-            Some(reply) => return reply,
+            Some(PeerReply::NotLeader(_)) | None => Err(None),
+            Some(PeerReply::Unavailable(reason)) => Err(Some(reason)),
+            Some(reply) => Ok(reply),
         }
     }
-    last
+
+    async fn ask(&self, id: Option<NodeId>, address: &str) -> Option<PeerReply> {
+        if id.is_some_and(|id| !lock(&self.waiting_for).insert(id)) {
+            return None;
+        }
+
+        let reply = self.replica.ask(id, address, self.request).await;
+        lock(&self.waiting_for).retain(|other| Some(*other) != id);
+        reply
+    }
 }
 
 /// An address at which the leader may be found.
@@ -166,8 +154,7 @@ struct AnnounceTarget {
     address: String,
 }
 
-/// Returns where to look for the leader. Silent members come last, because a dial to a machine that
-/// is gone lasts until its deadline.
+/// Returns where to look for the leader. Silent members come last.
 fn targets(replica: &Replica, seeds: &[String]) -> Vec<AnnounceTarget> {
     let members = replica.leader().into_iter().chain(replica.members());
     let members = members.map(|entry| (entry.id, entry.member.peer_address));

@@ -350,8 +350,11 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
     let is_full = policy.own.is_low() && !can_free_space;
 
     let configs = replica.configs();
-    let other_has_space = |id: NodeId| id != replica.id() && replica.peers().has_space(id);
-    let is_dispensable = !replica.is_leader() && is_majority(&configs, other_has_space);
+    let stays_with_space = |id: NodeId| {
+        let stays = replica.peers().report(id).is_some_and(|report| !report.pong.is_stopping);
+        stays && replica.peers().has_space(id)
+    };
+    let is_dispensable = !replica.is_leader() && is_majority(&configs, stays_with_space);
     let may_have_space = |id| disks.get(&id).is_none_or(|disk| disk.level < DiskPressure::Moderate);
 
     // Entries are committed by the voters that keep up, so it is their disks that must hold them.

@@ -132,8 +132,8 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             severity: Warning,
             alert_after_seconds: 300,
             meaning: "The membership does not match a member's settings, such as `members`.",
-            remedy: "update the settings to match `axon member ls`, then restart the nodes one at \
-                     a time",
+            remedy: "finish the rollout if one is in progress; otherwise update the settings to \
+                     match `axon member ls` and `axon config`, then restart the nodes one at a time",
         },
         ReplicaCheck::Myself(membership::differs),
     ),

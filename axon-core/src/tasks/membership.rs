@@ -23,7 +23,8 @@
 //!   nor replaces it. The copy is told to halt.
 //! * A removal that would leave fewer reachable voters than a quorum is rejected. So is a removal
 //!   or a promotion that would make the quorum depend on a full disk: that replica has paused
-//!   replication, and would never learn that it is needed.
+//!   replication, and would never learn that it is needed. But a full standby that has the whole
+//!   log takes the vote of a replica that is shutting down.
 //!
 //! Adding or removing one voter takes one log entry (Raft thesis, section 4.1). A replacement or a
 //! swap goes through a joint configuration.
@@ -46,6 +47,8 @@
 mod planner;
 mod probe;
 mod roles;
+
+pub(super) use planner::SETTLED_AFTER;
 
 use super::leadership::wants_to_lead;
 use crate::config::Promotion;
@@ -232,7 +235,7 @@ impl Coordinator {
         while let Some(change) = self.next_repair(replica) {
             let done = match change {
                 ChangeMembers::ReplaceAllVoters(voters) if !voters.contains(&replica.id().0) => {
-                    transfer(replica, None, "leader is leaving the cluster").await.map(drop)
+                    transfer(replica, None, "leader is giving up its vote").await.map(drop)
                 }
                 ChangeMembers::ReplaceAllVoters(voters) if !removes_voter(replica, &voters) => {
                     reassign_votes(replica, voters).await
@@ -507,18 +510,25 @@ async fn check_promotable(replica: &Replica, id: NodeId) -> Result<(), PeerReply
         )));
     }
 
-    let answers = probe(replica, &[id], Until::AllAnswer).await == [id];
-    let report = match replica.peers().report(id) {
-        Some(report) if answers => report,
-        _ => return Err(unavailable(format!("{name} is unreachable"))),
-    };
-    if report.pong.is_stopping {
-        return Err(unavailable(format!("{name} is shutting down")));
-    }
-    if report.pong.disk.is_low() {
+    check_running(replica, id).await?;
+    if !replica.peers().has_space(id) {
         return Err(rejected(format!("{name} is low on disk space: free up space first")));
     }
     Ok(())
+}
+
+/// Fails if a member is unreachable or shutting down at this moment.
+async fn check_running(replica: &Replica, id: NodeId) -> Result<(), PeerReply> {
+    let name = find_member(replica, id)?.member.name;
+    let answers = probe(replica, &[id], Until::AllAnswer).await == [id];
+
+    match replica.peers().report(id).filter(|_| answers) {
+        None => Err(unavailable(format!("{name} is unreachable"))),
+        Some(report) if report.pong.is_stopping => {
+            Err(unavailable(format!("{name} is shutting down")))
+        }
+        Some(_) => Ok(()),
+    }
 }
 
 /// Raises the cluster version. The request is queued with the membership changes, so that nobody
@@ -613,7 +623,7 @@ async fn check_quorum_without(
     let state =
         if alive < answered.len() { "are reachable and can write" } else { "are reachable" };
     let reason = match voters {
-        0 => format!("{name} is the only voter"),
+        0 => format!("{name} is the only voter: promote another member first"),
         _ => format!("without {name}, {alive} of {voters} voters {state}, and {needed} are needed"),
     };
     Err(PeerReply::WouldLoseQuorum { reason, alive, needed, voters })

@@ -7,6 +7,7 @@ mod condition_timer;
 pub(crate) mod disk_space;
 pub(crate) mod fencing;
 pub(crate) mod findings;
+pub(crate) mod handover;
 pub(crate) mod integrity;
 pub(crate) mod leadership;
 pub(crate) mod membership;

@@ -159,7 +159,7 @@ async fn create_cluster(fixture: &mut ScriptCluster, words: &Words<'_>) -> Strin
     }
     fixture.remove_after = words.setting("remove_after").map(seconds);
     let voters = words.setting("voters").map(|voters| voters.parse().unwrap());
-    fixture.voters = voters.or(Some(count.max(3) as usize));
+    fixture.voters = voters.or((count > 1).then_some(count as usize));
     fixture.large = words.flag("large");
     for number in 1..=count {
         let origin = if number == 1 { Origin::Init(None) } else { Origin::Join(vec![address(1)]) };
@@ -169,8 +169,8 @@ async fn create_cluster(fixture: &mut ScriptCluster, words: &Words<'_>) -> Strin
         fixture.start(start).await.unwrap();
         let replica = fixture.replica(number).clone();
         replica.run(replica.cluster.wait_ready(DEADLINE)).await.unwrap();
-        wait_voters(fixture, words, &(1..=number).collect::<Vec<_>>(), &[]).await;
     }
+    wait_voters(fixture, words, &(1..=count).collect::<Vec<_>>(), &[]).await;
     wait_leader(&words.replicas(usize::MAX, fixture), words.location).await
 }
 

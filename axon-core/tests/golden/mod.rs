@@ -65,6 +65,7 @@ scripts! {
     a_restarting_member_keeps_its_name
     a_scrub_finds_a_damaged_row
     a_swap_whose_answer_is_lost_is_not_a_conflict
+    a_voter_in_a_crash_loop_loses_its_vote
     a_write_whose_answer_is_lost_is_applied_once
     an_acknowledged_put_survives_its_leader
     an_idempotency_key_applies_its_write_once_across_leaders

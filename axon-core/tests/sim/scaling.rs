@@ -72,7 +72,7 @@ async fn scenario(seed: u64) -> RunReport {
 }
 
 /// Adds to a counter through random replicas, one add at a time, and checks each sum.
-async fn count(sim: Arc<Simulation>, mut rng: Rng) {
+pub async fn count(sim: Arc<Simulation>, mut rng: Rng) {
     let mut attempts = 0;
     let mut last_sum = 0;
 
@@ -312,10 +312,12 @@ fn running(sim: &Simulation) -> Vec<u64> {
     sim.replicas_where(SimReplica::is_active)
 }
 
-fn statuses(sim: &Simulation) -> Vec<Status> {
+/// Returns the status of each running replica that has one.
+pub fn statuses(sim: &Simulation) -> Vec<Status> {
     sim.running().iter().filter_map(|instance| instance.cluster.status().ok()).collect()
 }
 
-fn are_running(ids: &[NodeId], statuses: &[Status]) -> bool {
+/// Reports whether each of `ids` has one of the `statuses`.
+pub fn are_running(ids: &[NodeId], statuses: &[Status]) -> bool {
     ids.iter().all(|id| statuses.iter().any(|status| status.node_id == *id))
 }

@@ -11,6 +11,7 @@ use axon_core::access::{
 };
 use axon_core::config::Promotion;
 use axon_core::internals::machine::commands::*;
+use axon_core::internals::machine::settings::ConfiguredVoters;
 use axon_core::internals::runtime::codec;
 use axon_core::internals::storage::memory::MemState;
 use axon_core::migration::{self, Migration, Step};
@@ -449,6 +450,8 @@ fn version_2() -> Vec<Command> {
         once(2, put("a", "")),
         txn([Op::put_expiring("expired", "1", Expiry::At { unix_millis: 0 })]),
         txn([Op::add("expired", 1)]),
+        AdoptVoters { configured: ConfiguredVoters(None), voters: 3 }.into(),
+        AdoptVoters { configured: ConfiguredVoters(Some(5)), voters: 5 }.into(),
     ]
 }
 

@@ -171,7 +171,11 @@ impl Manifest {
 
     /// Returns the number of voters with which all nodes vote, except those added as learners.
     pub fn voters(&self) -> usize {
-        self.nodes.iter().filter(|node| !node.learner).count().max(Settings::VOTERS_DEFAULT)
+        // With a higher setting, the second of two nodes would remain a standby.
+        match self.nodes.iter().filter(|node| !node.learner).count() {
+            2 => 2,
+            count => count.max(Settings::VOTERS_DEFAULT),
+        }
     }
 
     pub fn node(&self, name: &NodeName) -> Option<&NodeSpec> {

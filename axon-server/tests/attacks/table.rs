@@ -83,7 +83,7 @@ impl PermissionRow {
 }
 
 async fn cluster() -> SecuredCluster {
-    let mut cluster = SecuredCluster::start(&[]).await;
+    let mut cluster = SecuredCluster::start(&["--voters", "2"]).await;
     cluster.add_user("plain", &json!([])).await;
     for permission in ["monitor", "operator", "admin"] {
         cluster.add_user(permission, &json!([{"allow": permission}])).await;

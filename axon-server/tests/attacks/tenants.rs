@@ -60,7 +60,7 @@ async fn the_leases_of_a_removed_user_last_until_they_expire() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_flags_of_a_node_do_not_change_the_settings_of_its_cluster() {
-    let cluster = SecuredCluster::start(&[]).await;
+    let cluster = SecuredCluster::start(&["--voters", "2"]).await;
     let first = cluster.ok("root", "PUT", "/v1/kv/k", &json!("first")).await["revision"].clone();
     cluster.ok("root", "PUT", "/v1/kv/k", &json!("second")).await;
 

@@ -41,7 +41,7 @@ async fn a_user_who_was_deleted_just_before_a_crash_cannot_read() {
 
     // With one voter, the restarted node settles the removal. With two, it has no quorum.
     for voters in [1, 2] {
-        let mut cluster = SecuredCluster::start(&[]).await;
+        let mut cluster = SecuredCluster::start(&["--voters", "2"]).await;
         let second = (voters == 2).then(|| cluster.join("n2", &[]));
         if let Some(second) = &second {
             within(WAIT_MAX, "it is a voter", || {

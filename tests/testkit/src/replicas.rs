@@ -44,10 +44,13 @@ pub fn in_memory(network: &MemNetwork, number: u64) -> Builder {
 /// The first replica creates the cluster, and the others join it. In a simulation, each replica
 /// runs on the node with its number.
 pub async fn start(count: u64, describe: impl Fn(u64) -> Builder) -> Vec<Cluster> {
+    // A single replica keeps the default, so that a test can add two more voters.
+    let voters = if count == 1 { 3 } else { count as usize };
+
     let mut replicas: Vec<Cluster> = Vec::new();
     for number in 1..=count {
         let builder = match replicas.first() {
-            None => create(describe(number).voters(count.max(3) as usize)).await,
+            None => create(describe(number).voters(voters)).await,
             Some(first) => describe(number).join([peer_address(first).await]),
         };
         let replica = simulation::on_node(number, builder.start()).await.unwrap();

@@ -15,6 +15,7 @@
 #[macro_use]
 mod table;
 
+mod adopt_voters;
 mod advisory_lock;
 mod allocate_node;
 mod authorized;
@@ -48,6 +49,7 @@ mod txn;
 mod upgrade;
 
 pub use super::metadata::CLUSTER_VERSION;
+pub use adopt_voters::AdoptVoters;
 pub use advisory_lock::AnnouncedLock;
 pub use allocate_node::AllocateNode;
 pub use authorized::Authorized;
@@ -120,6 +122,7 @@ commands! {
     RecordArchive,
     BanNode,
     ExpireKeys,
+    AdoptVoters,
 }
 
 outcomes! {
@@ -320,6 +323,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::access::{Author, Authorization, Edit, Permission};
+    use crate::machine::settings::ConfiguredVoters;
     use crate::migration::{self, Migration, Step};
     use crate::settings::{Change, Quota, Settings};
     use crate::txn;
@@ -443,7 +447,7 @@ mod tests {
         let migration = Migration { source: 7, start_revision: Revision(8) };
         let deleted = migration::SourceChange::Delete { key: "k".into(), revision: Revision(2) };
 
-        let commands: [Command; 29] = [
+        let commands: [Command; 30] = [
             OpenSession.into(),
             put("k", "v"),
             Delete { key: "k".into() }.into(),
@@ -476,6 +480,7 @@ mod tests {
             RecordArchive { location: 7, id: 8 }.into(),
             BanNode { id: NodeId(3) }.into(),
             ExpireKeys.into(),
+            AdoptVoters { configured: ConfiguredVoters(Some(3)), voters: 3 }.into(),
         ];
 
         let encoded = commands.map(|command| {
@@ -516,6 +521,7 @@ mod tests {
             "010901fb2c0102011a0708",
             "010901fb2c0102011b03",
             "010901fb2c0102011c",
+            "010901fb2c0102011d010303",
         ];
         assert_eq!(encoded, known);
     }

@@ -40,3 +40,22 @@ impl MemberEntry {
         entries.collect()
     }
 }
+
+/// The standbys that could get a vote now.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Candidates {
+    /// How many of them are expected to stay. In a new cluster all are, and later only those that
+    /// have run for longer than the processes of a deploy overlap.
+    pub(crate) lasting: usize,
+    /// Whether the next one and all voters are listed members.
+    pub(crate) are_listed: bool,
+}
+
+/// Reports whether a cluster with `count` voters should promote one of the `candidates`.
+///
+/// A second voter adds no fault tolerance, and makes every stop an outage. So, as in dqlite, a
+/// single voter waits for two candidates, unless two voters are listed or `wanted`.
+pub(crate) fn wants_more_voters(count: usize, wanted: usize, candidates: Candidates) -> bool {
+    let avoids_pair = count == 1 && wanted > 2 && candidates.lasting < 2 && !candidates.are_listed;
+    count < wanted && !avoids_pair
+}

@@ -87,6 +87,7 @@ fn requests() -> Vec<PeerRequest> {
         PeerRequest::FinishUpgrade,
         PeerRequest::Introduce("p".into()),
         PeerRequest::Release(ID),
+        PeerRequest::ConfiguredVoters,
     ]
 }
 
@@ -141,6 +142,7 @@ fn replies() -> Vec<PeerReply> {
         })]),
         PeerReply::Host("h".into()),
         PeerReply::Forgotten(text()),
+        PeerReply::ConfiguredVoters(Some(3)),
     ]
 }
 

@@ -85,8 +85,10 @@ pub(crate) enum PeerRequest {
     FinishUpgrade,
     /// To a node without a cluster: a member runs at this address.
     Introduce(String),
-    /// A member that is shutting down asks the leader to move its vote, if it has one.
+    /// A member says that it is shutting down, and asks the leader to move its vote, if it has one.
     Release(NodeId),
+    /// Asks for the number of voters in the peer's own settings. Needs cluster version 2.
+    ConfiguredVoters,
 }
 
 /// A query about a lease.
@@ -186,6 +188,7 @@ pub(crate) enum PeerReply {
     /// To a replica that announces itself: the cluster has removed it while it was gone. It may
     /// rejoin, and the leader has this address.
     Forgotten(String),
+    ConfiguredVoters(Option<usize>),
 }
 
 /// The reply to a ping, in which a replica describes itself.

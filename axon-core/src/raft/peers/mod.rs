@@ -43,7 +43,7 @@ use peer::Peer;
 use rollbacks::Rollbacks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use timing::{REQUEST_ROUND_TRIPS, Timing};
 use tokio::sync::watch;
@@ -90,6 +90,8 @@ pub(crate) struct Peers {
     seeds: Mutex<Vec<String>>,
     /// Clients by address, for addresses of no member.
     other_clients: Mutex<BTreeMap<String, Arc<RpcClient>>>,
+    /// The highest id of a member when this replica started.
+    newest_at_start: OnceLock<NodeId>,
     quorum: watch::Sender<Quorum>,
     timing: Timing,
     contact: LeaderContact,
@@ -108,6 +110,7 @@ impl Peers {
             addresses: Mutex::default(),
             seeds: Mutex::default(),
             other_clients: Mutex::default(),
+            newest_at_start: OnceLock::new(),
             quorum: watch::Sender::new(SINGLE_VOTER),
             timing: Timing::new(config),
             contact: LeaderContact::default(),

@@ -67,6 +67,9 @@ impl Peers {
 
     /// Takes over the addresses of `members`, and forgets the peers that are not among them.
     fn set_members(&self, members: &[MemberEntry]) {
+        let ids = members.iter().map(|entry| entry.id);
+        self.newest_at_start.get_or_init(|| ids.fold(self.myself.id, Ord::max));
+
         let addresses = members
             .iter()
             .filter(|entry| !entry.member.peer_address.is_empty())
@@ -152,6 +155,11 @@ impl Peers {
         }
     }
 
+    /// Reports whether the member `id` has joined since this replica started.
+    pub(crate) fn is_newcomer(&self, id: NodeId) -> bool {
+        self.newest_at_start.get().is_some_and(|newest| id > *newest)
+    }
+
     /// Pings a member and records its reply.
     pub(crate) async fn ping_member(&self, id: NodeId) {
         if let Some(address) = self.address(id) {
@@ -161,7 +169,12 @@ impl Peers {
 
     /// Pings `id` at `address` and records the result. Returns the reason if the peer rejects this
     /// replica.
-    async fn ping(&self, id: NodeId, address: String, interval: Duration) -> Option<RefusalCode> {
+    pub(crate) async fn ping(
+        &self,
+        id: NodeId,
+        address: String,
+        interval: Duration,
+    ) -> Option<RefusalCode> {
         let alive_within = ALIVE_WITHIN.max(self.timing.election_timeout().end);
         let begun = runtime::now();
         let sent_millis = runtime::wall_clock_millis();

@@ -9,10 +9,11 @@ use crate::status::events::EventKind;
 use crate::transport::Lane;
 use crate::transport::rpc::{self, RpcClient};
 use crate::types::{LogIndex, NodeId};
-use openraft::RaftMetrics;
 use openraft::errors::{ClientWriteError, RaftError};
+use openraft::raft::{ClientWriteResponse, Precondition};
 use openraft::rt::WatchReceiver;
-use std::collections::BTreeSet;
+use openraft::{EntryPayload, Membership, RaftMetrics};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +43,23 @@ pub(crate) async fn reassign_votes(
     commit_change(replica, ChangeMembers::ReplaceAllVoters(voters), FormerVoters::Stay).await
 }
 
+/// Commits the joint configuration of a change to new `voters`, but not the final one.
+pub(crate) async fn enter_joint_config(
+    replica: &Replica,
+    voters: BTreeSet<u64>,
+) -> Result<(), PeerReply> {
+    let current = replica.metrics().membership_config;
+    let old_voters = current.membership().voter_ids().collect();
+    let nodes: BTreeMap<_, _> =
+        current.membership().nodes().map(|(id, member)| (*id, member.clone())).collect();
+    let joint = Membership::new(vec![old_voters, voters], nodes)
+        .map_err(|error| PeerReply::Unavailable(error.to_string()))?;
+
+    let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *current.log_id() };
+    let appending = replica.raft.append_membership(joint, EntryPayload::Blank, [unchanged]);
+    finish_change(replica, without_log(appending).await).await
+}
+
 #[derive(PartialEq, Eq)]
 enum FormerVoters {
     Leave,
@@ -54,7 +72,18 @@ async fn commit_change(
     former_voters: FormerVoters,
 ) -> Result<(), PeerReply> {
     let keep_as_learner = former_voters == FormerVoters::Stay;
-    match without_log(replica.raft.change_membership(change, keep_as_learner)).await {
+    let changed = without_log(replica.raft.change_membership(change, keep_as_learner)).await;
+    finish_change(replica, changed).await
+}
+
+async fn finish_change(
+    replica: &Replica,
+    result: Result<
+        ClientWriteResponse<TypeConfig>,
+        RaftError<TypeConfig, ClientWriteError<TypeConfig>>,
+    >,
+) -> Result<(), PeerReply> {
+    match result {
         Ok(changed) => {
             replica.wait_until_applied(LogIndex(changed.log_id.index)).await;
             Ok(())
@@ -101,8 +130,9 @@ impl Replica {
         let mut metrics = self.raft.metrics();
         let round_trip = self.peers.round_trip(id).unwrap_or_default();
 
-        // A disk may be as slow as this leader's. An append waits for up to two syncs.
-        let sync = Duration::from_micros(self.log_metrics().sync_p99_micros);
+        // An idle disk may be as slow as this leader's. An append waits for up to two syncs.
+        let own_sync = Duration::from_micros(self.log_metrics().sync_p99_micros);
+        let sync = own_sync.max(self.peers.sync_time(id));
         let deadline = self.config.election_timeout_min + 2 * (round_trip + sync);
 
         let has_log = || self.matched_index(id) >= Some(last);
@@ -217,25 +247,16 @@ pub(in crate::raft) mod tests {
     use crate::types::ClusterId;
     use crate::types::Member;
     use openraft::storage::RaftLogReader;
-    use openraft::{EntryPayload, Membership};
-    use std::collections::{BTreeMap, BTreeSet};
     use std::path::Path;
     use std::sync::Arc;
 
     impl Replica {
         /// Commits the joint configuration of a change of voters, but not the final one.
         pub(crate) async fn enter_joint_config(&self, voters: BTreeSet<u64>) {
-            let mut metrics = self.metrics();
-            while metrics.membership_config != metrics.committed_membership_config {
+            while !self.is_membership_committed() {
                 tokio::time::sleep(LIVENESS_INTERVAL).await;
-                metrics = self.metrics();
             }
-
-            let now = metrics.membership_config.membership();
-            let nodes = now.nodes().map(|(id, member)| (*id, member.clone()));
-            let configs = vec![now.get_joint_config()[0].clone(), voters];
-            let joint = Membership::new(configs, nodes.collect::<BTreeMap<_, _>>()).unwrap();
-            self.raft.append_membership(joint, EntryPayload::Blank, []).await.unwrap();
+            enter_joint_config(self, voters).await.unwrap();
         }
 
         /// Returns every configuration in this replica's log; a joint one has two sets of voters.

@@ -370,13 +370,23 @@ impl Replica {
                 self.gossip.forward(from, message);
                 PeerReply::Done
             }
+            PeerRequest::Release(id) => self.answer_release(id).await,
+            PeerRequest::ConfiguredVoters => PeerReply::ConfiguredVoters(self.config.voters),
             PeerRequest::Announce(_)
             | PeerRequest::Promote(_)
             | PeerRequest::Remove(_)
-            | PeerRequest::Release(_)
             | PeerRequest::FinishUpgrade
             | PeerRequest::Transfer(_) => self.submit_change(request).await,
         }
+    }
+
+    /// Notes that the member `id` is shutting down, and moves its vote if this replica leads.
+    async fn answer_release(&self, id: NodeId) -> PeerReply {
+        // From now on, the last report of that member says that it is shutting down.
+        if self.peers.report(id).is_none_or(|report| !report.pong.is_stopping) {
+            self.peers.ping_member(id).await;
+        }
+        self.submit_change(PeerRequest::Release(id)).await
     }
 
     /// Returns the reply of a replica that is not the leader.

@@ -5,14 +5,18 @@
 
 use super::Replica;
 use crate::error::Error;
-use crate::raft::engine::members::MemberEntry;
+use crate::raft::engine::members::{Candidates, MemberEntry, wants_more_voters};
 use crate::raft::engine::position::decode_position;
 use crate::raft::engine::types::Membership;
+use crate::raft::peers::PeerReport;
 use crate::types::NodeId;
 use openraft::rt::WatchReceiver;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+/// How long the first processes of a service may take to start.
+const CLUSTER_NEW_FOR: Duration = Duration::from_secs(30);
 
 impl Replica {
     /// Returns the current addresses of the other members; none if only this replica votes, since
@@ -65,11 +69,47 @@ impl Replica {
         self.member_ids().len() > self.voter_count().min(self.voters_wanted())
     }
 
-    /// Reports whether the cluster lacks a voter, or this replica replaces one.
+    /// Returns the number of voters in this replica's own configuration, if it has one.
+    pub(crate) fn configured_voters(&self) -> Option<usize> {
+        self.config.voters
+    }
+
+    /// Reports whether this standby is about to get a vacant vote, or replaces a voter.
     pub(super) fn has_vacant_vote(&self) -> bool {
         let is_namesake =
             |id| self.member(id).is_some_and(|entry| entry.member.name == self.config.name);
-        self.voter_count() < self.voters_wanted() || self.voters().into_iter().any(is_namesake)
+        let voters = self.voters();
+
+        // Only the later of two standbys waits, so that the earlier one stays ready.
+        let is_earlier_and_ready = |entry: &&MemberEntry| {
+            let report = self.peers.report(entry.id).filter(PeerReport::is_alive);
+            let is_ready = report.is_some_and(|report| {
+                report.pong.health.unready.is_none() && !report.pong.is_stopping
+            });
+            entry.is_standby() && entry.id < self.id() && is_ready
+        };
+        let may_be_listed =
+            |id: &NodeId| self.peers.report(*id).is_none_or(|report| report.pong.is_listed);
+        let standbys = 1 + self.members().iter().filter(is_earlier_and_ready).count();
+        let candidates = Candidates {
+            lasting: if self.is_cluster_new() { standbys } else { 0 },
+            are_listed: self.config.is_listed() && voters.iter().all(may_be_listed),
+        };
+
+        wants_more_voters(voters.len(), self.voters_wanted(), candidates)
+            || voters.into_iter().any(is_namesake)
+    }
+
+    /// Reports whether the cluster has only just been created, so that it cannot be in a deploy.
+    pub(crate) fn is_cluster_new(&self) -> bool {
+        Duration::from_millis(self.cluster_clock().now_millis()) < CLUSTER_NEW_FOR
+    }
+
+    /// Reports whether the effective membership is committed.
+    pub(crate) fn is_membership_committed(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.log_id() == metrics.committed_membership_config.log_id()
     }
 
     /// Returns the sets of voters: two while a change of membership is in progress.

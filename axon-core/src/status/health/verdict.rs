@@ -91,8 +91,8 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             alert_after_seconds: 0,
             meaning: "The cluster has only one voter, so it is unavailable whenever that voter is \
                       down.",
-            remedy: "add two members with `axon member invite`, or, if there are standbys, run \
-                     `axon config set voters 3`",
+            remedy: "add members with `axon member invite` until there are three, and run `axon \
+                     config set voters 3` if you have lowered that setting",
         },
         ClusterCheck::Cluster(single_voter),
     ),

@@ -12,6 +12,13 @@ pub(super) fn differs(facts: &ReplicaFacts<'_>) -> Option<String> {
         differences.push("is configured as a read replica, but is a voter".to_owned());
     }
 
+    let wanted = facts.replica.voters_wanted();
+    if let Some(configured) = facts.config.voters.filter(|configured| *configured != wanted) {
+        differences.push(format!(
+            "is configured for {configured} voters, but the cluster's setting is {wanted}"
+        ));
+    }
+
     if let Origin::Members(listed) = &facts.config.origin
         && !members.is_empty()
     {

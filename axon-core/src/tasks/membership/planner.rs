@@ -5,20 +5,24 @@
 //!
 //! * The number of voters falls only if it exceeds the setting. A voter without a successor stays a
 //!   voter, so a cluster that stops as a whole starts again.
-//! * No promotion or swap lowers the number of failures that the cluster tolerates.
+//! * A single voter gets two more or none, unless two are wanted ([`wants_more_voters`]).
+//! * A voter that is shutting down takes any successor that has the log. Apart from that, no
+//!   promotion or swap lowers the number of failures that the cluster tolerates.
 //! * A working voter loses its vote only for a strictly better [`PlacementScore`]. So a stable set
 //!   of processes soon causes no more changes.
 
-use crate::status::{ClusterView, MemberChange};
+#[cfg(test)]
+mod tests;
+
+use crate::raft::engine::members::{Candidates, wants_more_voters};
+use crate::status::{ClusterView, DiskState, MemberChange};
 use crate::types::{Member, NodeId, Promotion};
 use std::cmp::Reverse;
 use std::time::Duration;
 
 /// How long a voter must have failed before it is replaced, and how long a standby must have worked
 /// before it takes the vote of a running voter. A restart is over sooner.
-const SETTLED_AFTER: Duration = Duration::from_secs(30);
-/// How long a silent standby may merely be paused.
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+pub(crate) const SETTLED_AFTER: Duration = Duration::from_secs(30);
 /// How long a standby may be gone, unless `remove_after` is set.
 const STANDBY_FORGOTTEN_AFTER: Duration = Duration::from_mins(10);
 /// The most members that wait to be forgotten. Frequent deploys leave many behind, and may replace
@@ -42,8 +46,11 @@ pub(super) struct Observed {
     pub(super) id: NodeId,
     pub(super) member: Member,
     pub(super) condition: MemberState,
-    /// How long it has been in that condition.
+    /// How long it has been in that condition, without a restart.
     pub(super) duration: Duration,
+    /// The time from its first failure or restart to its latest one. It is forgiven once it has
+    /// worked for [`SETTLED_AFTER`].
+    pub(super) failing_for: Duration,
     /// Whether its last report said that it is shutting down.
     pub(super) is_stopping: bool,
     /// Whether its address is in its own list of members.
@@ -65,19 +72,46 @@ impl Observed {
     fn is_settled(&self) -> bool {
         self.duration >= SETTLED_AFTER
     }
+
+    /// Returns why this voter should lose its vote, if it stops or has failed.
+    fn reason_for_relief(&self) -> Option<&'static str> {
+        let hands_over = self.is_stopping && !self.is_appointed();
+        Some(match self.condition {
+            MemberState::Gone if hands_over => "has shut down",
+            MemberState::Gone if self.is_settled() => "is unreachable",
+            _ if hands_over => "is shutting down",
+            MemberState::Impaired if self.is_settled() => "cannot write",
+            _ if self.failing_for >= SETTLED_AFTER => "keeps failing",
+            _ => return None,
+        })
+    }
+
+    /// Returns a key by which `pod-2` sorts before `pod-10`.
+    fn address_order(&self) -> (usize, &str) {
+        (self.member.peer_address.len(), &self.member.peer_address)
+    }
 }
 
 /// A change of the membership.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum PlanStep {
     /// A standby becomes a voter, in place of a dead member with its name if there is one.
     Promote(NodeId),
-    /// A voter and a standby trade roles in one change.
-    Swap { voter: NodeId, standby: NodeId },
+    /// Voters and standbys trade roles, all in one change.
+    Swap(Vec<Trade>),
+    /// The leader trades roles with a standby, and has no other voter that could lead meanwhile.
+    SwapLeader(NodeId),
     /// A voter becomes a standby.
     Demote(NodeId),
     /// A member without a vote is removed. It may rejoin.
     Forget(NodeId),
+}
+
+/// A voter, and the standby that takes its vote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Trade {
+    pub(super) voter: NodeId,
+    pub(super) standby: NodeId,
 }
 
 /// A step, and a sentence that explains it.
@@ -92,8 +126,8 @@ pub(super) struct MembershipPlan {
 struct PlacementScore {
     /// Pairs of voters that share a zone.
     shared_zones: usize,
-    /// Voters outside of the list of members. A scale-down stops these first.
-    unlisted: usize,
+    /// The sum of the voters' [ranks](Planner::rank).
+    ranks: usize,
 }
 
 /// Everything that a decision depends on.
@@ -104,6 +138,7 @@ pub(super) struct Planner {
     pub(super) leader: NodeId,
     /// See [`Settings::voters`](crate::settings::Settings::voters).
     pub(super) voters_wanted: usize,
+    pub(super) is_cluster_new: bool,
     /// See [`Config::remove_after`](crate::Config::remove_after).
     pub(super) remove_after: Option<Duration>,
 }
@@ -118,19 +153,10 @@ impl Planner {
 
         self.replace_namesake()
             .or_else(|| self.demote_surplus())
-            .or_else(|| self.relieve_voter())
+            .or_else(|| self.relieve_voters())
             .or_else(|| self.fill_vacancy())
             .or_else(|| self.improve_placement())
             .or_else(|| self.forget_member())
-    }
-
-    /// Reports whether the stopping `voter` should wait for a standby that may soon take its vote.
-    pub(super) fn expects_successor(&self, voter: NodeId) -> bool {
-        let may_recover = |standby: &Observed| {
-            standby.condition != MemberState::Gone || standby.duration < PAUSE_MAX
-        };
-        let hands_over = self.voters().any(|other| other.id == voter && !other.is_appointed());
-        hands_over && self.standbys().any(may_recover)
     }
 
     /// A voter that has lost its files returns with its name and a new id.
@@ -150,9 +176,10 @@ impl Planner {
         }
 
         let Observed { id, member, .. } = self.voters().min_by_key(|voter| {
+            let stays = voter.condition != MemberState::Gone && !voter.is_stopping;
             let works = voter.condition == MemberState::Working;
             let placement = self.placement(Some(voter), None);
-            (works, !voter.is_stopping, placement, voter.id == self.leader, Reverse(voter.id))
+            (stays, works, placement, voter.id == self.leader, Reverse(voter.id))
         })?;
 
         let wanted = self.voters_wanted;
@@ -161,26 +188,32 @@ impl Planner {
         Some(MembershipPlan { step: PlanStep::Demote(*id), text })
     }
 
-    /// Moves the vote of a voter that stops or has failed.
-    fn relieve_voter(&self) -> Option<MembershipPlan> {
-        // The leader comes last, because it needs a reliable voter to take over leadership.
+    /// Moves the votes of the voters that stop or have failed. With slow disks, there is no time for
+    /// one change after the other.
+    fn relieve_voters(&self) -> Option<MembershipPlan> {
+        let mut trades: Vec<Trade> = Vec::new();
+        let mut texts = Vec::new();
+
+        // The leader comes last and alone, because it needs a voter to take over leadership.
         let mut voters: Vec<_> = self.voters().collect();
         voters.sort_by_key(|voter| voter.id == self.leader);
 
         for voter in voters {
-            let hands_over = voter.is_stopping && !voter.is_appointed();
-            let reason = match voter.condition {
-                MemberState::Gone if hands_over => "has shut down",
-                MemberState::Gone if voter.is_settled() => "is unreachable",
-                _ if hands_over => "is shutting down",
-                MemberState::Impaired if voter.is_settled() => "cannot write",
-                _ => continue,
-            };
-            if let Some(standby) = self.best_successor(Some(voter)) {
-                return Some(self.swap(voter, standby, &format!("{} {reason}", voter.member.name)));
+            let Some(reason) = voter.reason_for_relief() else { continue };
+            let is_free = |standby: &&Observed| trades.iter().all(|to| to.standby != standby.id);
+            let Some(standby) = self.ranked_successors(Some(voter)).find(is_free) else { continue };
+
+            let plan = self.swap(voter, standby, &format!("{} {reason}", voter.member.name));
+            if voter.id != self.leader {
+                trades.push(Trade { voter: voter.id, standby: standby.id });
+                texts.push(plan.text);
+            } else if trades.is_empty() {
+                return Some(plan);
             }
         }
-        None
+
+        let text = texts.join("; ");
+        (!trades.is_empty()).then_some(MembershipPlan { step: PlanStep::Swap(trades), text })
     }
 
     fn fill_vacancy(&self) -> Option<MembershipPlan> {
@@ -190,7 +223,16 @@ impl Planner {
             return None;
         }
 
-        let Observed { id, member, .. } = self.best_successor(None)?;
+        let Observed { id, member, is_listed, .. } = self.ranked_successors(None).next()?;
+        let is_lasting = |standby: &&Observed| self.is_cluster_new || standby.is_settled();
+        let candidates = Candidates {
+            lasting: self.successors().filter(is_lasting).count(),
+            are_listed: *is_listed && self.voters().all(|voter| voter.is_listed),
+        };
+        if !wants_more_voters(count, wanted, candidates) {
+            return None;
+        }
+
         let text = format!("promoting {}: the cluster has {count} of {wanted} voters", member.name);
         Some(MembershipPlan { step: PlanStep::Promote(*id), text })
     }
@@ -202,7 +244,7 @@ impl Planner {
 
         let current = self.placement(None, None);
         let swaps = self.voters().filter(|voter| !voter.is_appointed()).filter_map(|voter| {
-            let standby = self.best_successor(Some(voter))?;
+            let standby = self.ranked_successors(Some(voter)).next()?;
             Some((self.placement(Some(voter), Some(standby)), voter, standby))
         });
         let (placement, voter, standby) =
@@ -214,7 +256,7 @@ impl Planner {
         let reason = if placement.shared_zones < current.shared_zones {
             "this spreads the voters across zones"
         } else {
-            "listed members are preferred"
+            "the first listed members are preferred"
         };
         Some(self.swap(voter, standby, reason))
     }
@@ -256,25 +298,32 @@ impl Planner {
             voter.member.name, standby.member.name
         );
 
-        // A leader keeps its vote until another voter leads. If none can, the standby is added
-        // first, and the leader is then demoted as a surplus.
         let can_lead = |other: &Observed| other.id != voter.id && other.is_reliable();
         if voter.id == self.leader && !self.voters().any(can_lead) {
-            return MembershipPlan { step: PlanStep::Promote(standby.id), text };
+            return MembershipPlan { step: PlanStep::SwapLeader(standby.id), text };
         }
-        MembershipPlan { step: PlanStep::Swap { voter: voter.id, standby: standby.id }, text }
+
+        let trade = Trade { voter: voter.id, standby: standby.id };
+        MembershipPlan { step: PlanStep::Swap(vec![trade]), text }
     }
 
-    /// Returns the standby that should take the vote of `voter`, or else an additional vote.
-    fn best_successor(&self, voter: Option<&Observed>) -> Option<&Observed> {
-        // A voter that keeps running is not worth trading for a standby that may be flapping.
+    /// Returns the standbys that may take the vote of `voter`, or else an additional vote. The best
+    /// one comes first.
+    fn ranked_successors(&self, voter: Option<&Observed>) -> impl Iterator<Item = &Observed> {
+        // A voter that may work again is not worth trading for a standby that may be flapping.
         let is_urgent =
-            voter.is_none_or(|voter| voter.is_stopping || voter.condition == MemberState::Gone);
+            voter.is_none_or(|voter| voter.condition == MemberState::Gone && voter.is_settled());
+        let is_suitable = |standby: &&Observed| {
+            let is_proven = standby.is_reliable() && (is_urgent || standby.is_settled());
+            let is_last_resort = voter.is_some_and(|voter| voter.is_stopping);
+            is_last_resort || (is_proven && self.keeps_tolerance(voter, standby))
+        };
 
-        let mut ranked: Vec<_> =
-            self.successors().filter(|standby| is_urgent || standby.is_settled()).collect();
-        ranked.sort_by_cached_key(|standby| self.placement(voter, Some(standby)));
-        ranked.into_iter().find(|standby| self.keeps_tolerance(voter, standby))
+        let mut ranked: Vec<_> = self.replicating_standbys().filter(is_suitable).collect();
+        ranked.sort_by_cached_key(|standby| {
+            (!standby.is_reliable(), self.placement(voter, Some(standby)))
+        });
+        ranked.into_iter()
     }
 
     /// Reports whether the cluster tolerates as many failures with `standby` in place of `voter`.
@@ -282,8 +331,6 @@ impl Planner {
     fn keeps_tolerance(&self, voter: Option<&Observed>, standby: &Observed) -> bool {
         let promoted = self.view.after(MemberChange::Promote(standby.id));
         let changed = match voter {
-            // Any successor is better than none.
-            Some(voter) if voter.is_stopping => return true,
             Some(voter) => promoted.after(MemberChange::Remove(voter.id)),
             None => promoted,
         };
@@ -300,10 +347,17 @@ impl Planner {
             let earlier = voters[..position].iter();
             shared_zones += earlier.filter(|other| other.member.zone == voter.member.zone).count();
         }
-        PlacementScore {
-            shared_zones,
-            unlisted: voters.iter().filter(|voter| !voter.is_listed).count(),
+        PlacementScore { shared_zones, ranks: voters.iter().map(|voter| self.rank(voter)).sum() }
+    }
+
+    /// Returns how early a scale-down stops a member: 0 for the listed one whose address sorts
+    /// first, and the most for those that are not listed.
+    fn rank(&self, observed: &Observed) -> usize {
+        if !observed.is_listed {
+            return self.members.len();
         }
+        let listed = self.members.iter().filter(|other| other.is_listed);
+        listed.filter(|other| other.address_order() < observed.address_order()).count()
     }
 
     fn votes(&self, observed: &Observed) -> bool {
@@ -314,165 +368,28 @@ impl Planner {
         self.members.iter().filter(|observed| self.votes(observed))
     }
 
-    /// Returns the standbys that are not shutting down.
-    fn standbys(&self) -> impl Iterator<Item = &Observed> {
+    /// Returns the standbys that store the leader's log, even if their disks are full or slow.
+    fn replicating_standbys(&self) -> impl Iterator<Item = &Observed> {
         self.members.iter().filter(|observed| {
             let is_standby = observed.member.promotion == Promotion::Auto && !self.votes(observed);
-            is_standby && !observed.is_stopping
+            let stays = observed.condition != MemberState::Gone && !observed.is_stopping;
+            let owns_name =
+                self.namesakes(observed).all(|other| other.condition == MemberState::Gone);
+
+            let report = self.view.member(observed.id).and_then(|member| member.report.as_ref());
+            let has_files = report.is_none_or(|report| report.disk != DiskState::Deleted);
+            is_standby && stays && owns_name && has_files && observed.is_replicating
         })
     }
 
-    /// Returns the standbys that can take a vote now.
+    /// Returns the standbys that can take a vote now, and help to commit writes.
     fn successors(&self) -> impl Iterator<Item = &Observed> {
-        self.standbys().filter(|standby| {
-            let owns_name =
-                self.namesakes(standby).all(|other| other.condition == MemberState::Gone);
-            standby.is_reliable() && standby.is_replicating && owns_name
-        })
+        self.replicating_standbys().filter(|standby| standby.is_reliable())
     }
 
     /// Returns the other members with the name of `observed`.
     fn namesakes<'a>(&'a self, observed: &'a Observed) -> impl Iterator<Item = &'a Observed> {
         let others = self.members.iter().filter(|other| other.id != observed.id);
         others.filter(|other| other.member.name == observed.member.name)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-    use crate::status::{MemberReport, MemberView};
-    use std::collections::BTreeSet;
-
-    /// The wanted voters, the members with the ids 1, 2, 3 and so on, and the next step.
-    ///
-    /// A member is a voter (`V`), a standby (`S`) or a read replica (`R`). It has worked for an
-    /// hour, unless it is `gone`, `behind` or `copying`, or has been so only `briefly`. `twin` has
-    /// the name of member 2, and `cut` does not reach member 2. Member 1 leads.
-    const CASES: &str = "
-        3 | V V V S R                          | nothing
-        3 | V S,briefly                        | promote 2
-        3 | V V R S,copying S,behind S,stops   | nothing
-        3 | V V S S,listed                     | promote 4
-        3 | V V,stops V                        | nothing
-        3 | V V,stops V S,stops S,briefly      | swap 2 5
-        3 | V,stops V,stops V,stops S          | swap 2 4
-        3 | V V,stops,manual V S               | nothing
-        3 | V,stops V V S                      | swap 1 4
-        1 | V,stops S                          | promote 2
-        1 | V,stops V                          | demote 1
-        3 | V V,gone V                         | nothing
-        3 | V V,gone,briefly V S               | nothing
-        3 | V V,gone,briefly,stops V S         | swap 2 4
-        3 | V V,gone V S,briefly               | swap 2 4
-        3 | V V,gone V,gone S                  | nothing
-        3 | V V,behind V S,briefly             | nothing
-        3 | V V,behind V S                     | swap 2 4
-        3 | V V,gone,briefly V S S,twin        | promote 5
-        4 | V V V S,twin                       | nothing
-        3 | V V,gone,briefly V V               | demote 2
-        3 | V V V V                            | demote 4
-        3 | V,@a V,@a V,@b S,@b S,@c           | swap 2 5
-        3 | V,@a V,@a V,@b S,@b                | nothing
-        3 | V,@a V,@a V,@b S,@c,briefly        | nothing
-        3 | V,@a V,@b V,@a S,@c,cut            | nothing
-        3 | V,@a V,@a V,@b,gone,briefly S,@c   | nothing
-        3 | V,@a V,@b,stops V,@c S,@a S,@b     | swap 2 5
-        3 | V,listed V V,listed S,listed       | swap 2 4
-        2 | V,@a,listed V,@b S,@a,listed       | nothing
-        3 | V V V S,gone                       | forget 4
-        3 | V V V S,gone,briefly               | nothing
-        3 | V V V R,gone S,gone,invited        | nothing
-        1 | V S,gone,briefly S,twin            | forget 2";
-
-    fn observed(id: u64, words: &[&str]) -> Observed {
-        let has = |word| words.contains(&word);
-        let member = Member {
-            name: format!("node{}", if has("twin") { 2 } else { id }),
-            zone: words.iter().find_map(|word| word.strip_prefix('@')).unwrap_or("").into(),
-            promotion: match () {
-                () if has("R") => Promotion::Never,
-                () if has("manual") => Promotion::Manual,
-                () => Promotion::Auto,
-            },
-            is_invited: has("invited"),
-            ..Member::default()
-        };
-        Observed {
-            id: NodeId(id),
-            member,
-            condition: match () {
-                () if has("gone") => MemberState::Gone,
-                () if has("behind") => MemberState::Impaired,
-                () => MemberState::Working,
-            },
-            duration: Duration::from_secs(if has("briefly") { 1 } else { 3_600 }),
-            is_stopping: has("stops"),
-            is_listed: has("listed"),
-            is_replicating: !has("copying"),
-        }
-    }
-
-    fn planner(voters_wanted: usize, descriptions: &str) -> Planner {
-        let mut view = ClusterView { configs: vec![BTreeSet::new()], members: Vec::new() };
-        let mut members = Vec::new();
-
-        for (id, description) in (1..).zip(descriptions.split_whitespace()) {
-            let words: Vec<&str> = description.split(',').collect();
-            let observed = observed(id, &words);
-            if words.contains(&"V") {
-                view.configs[0].insert(observed.id);
-            }
-
-            let unreachable = if words.contains(&"cut") { vec![NodeId(2)] } else { Vec::new() };
-            let report = MemberReport { unreachable, ..MemberReport::default() };
-            view.members.push(MemberView {
-                id: observed.id,
-                report: (observed.condition != MemberState::Gone).then_some(report),
-                is_behind: observed.condition == MemberState::Impaired,
-                ..MemberView::default()
-            });
-            members.push(observed);
-        }
-        Planner { view, members, leader: NodeId(1), voters_wanted, remove_after: None }
-    }
-
-    #[test]
-    fn plans_the_next_step() {
-        for case in CASES.trim().lines() {
-            let columns: Vec<&str> = case.split('|').map(str::trim).collect();
-            let plan = planner(columns[0].parse().unwrap(), columns[1]).next();
-
-            let step = match plan.map(|plan| plan.step) {
-                None => "nothing".to_owned(),
-                Some(PlanStep::Promote(id)) => format!("promote {id}"),
-                Some(PlanStep::Swap { voter, standby }) => format!("swap {voter} {standby}"),
-                Some(PlanStep::Demote(id)) => format!("demote {id}"),
-                Some(PlanStep::Forget(id)) => format!("forget {id}"),
-            };
-            assert_eq!(step, columns[2], "{case}");
-        }
-    }
-
-    #[test]
-    fn a_stopping_voter_waits_for_a_standby_that_may_recover() {
-        for (standby, waits) in
-            [("behind", true), ("gone,briefly", true), ("gone", false), ("stops", false)]
-        {
-            let planner = planner(1, &format!("V,stops S,{standby}"));
-            assert_eq!(planner.expects_successor(NodeId(1)), waits, "{standby}");
-        }
-    }
-
-    #[test]
-    fn forgets_standbys_early_if_too_many_are_gone() {
-        for (gone, expected) in
-            [(GONE_MAX, None), (GONE_MAX + 1, Some(PlanStep::Forget(NodeId(2))))]
-        {
-            let mut planner = planner(1, &format!("V{}", " S,gone".repeat(gone)));
-            planner.remove_after = Some(Duration::MAX);
-            assert_eq!(planner.next().map(|plan| plan.step), expected);
-        }
     }
 }

@@ -8,20 +8,23 @@
 //! shuts down says so in its reports, and then waits in the leader's queue
 //! ([`RoleTracker::release`]). So it either gets no vote, or learns of it before it stops.
 
-use super::planner::{MemberState, MembershipPlan, Observed, PlanStep, Planner};
-use super::probe::{Until, probe};
+use super::planner::{
+    MemberState, MembershipPlan, Observed, PlanStep, Planner, SETTLED_AFTER, Trade,
+};
 use super::{
-    Decided, check_promotable, check_quorum_without, delete_nonce, promote, transfer, unavailable,
+    Decided, check_promotable, check_quorum_without, check_running, delete_nonce, promote,
+    transfer, unavailable,
 };
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::ChangeMembers;
 use crate::raft::peers::message::PeerReply;
 use crate::raft::replica::Replica;
-use crate::raft::replica::change::{change_membership, reassign_votes};
+use crate::raft::replica::change::{change_membership, enter_joint_config, reassign_votes};
 use crate::runtime;
 use crate::status::ClusterView;
 use crate::status::events::EventKind;
 use crate::types::NodeId;
+use futures_util::future::{join_all, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -40,10 +43,47 @@ pub(super) struct RoleTracker {
 
 struct MemberRecord {
     condition: MemberState,
-    /// How long the member has been in that condition.
+    /// The boot number in its last report.
+    boot: Option<u64>,
+    /// See [`Observed::duration`].
     duration: Duration,
+    /// The time since the first failure that is not forgiven, if there is one.
+    since_failure: Option<Duration>,
+    /// See [`Observed::failing_for`].
+    failing_for: Duration,
     /// When the member was last unable to take a vote.
     passed_over_at: Option<Instant>,
+}
+
+impl MemberRecord {
+    fn new(condition: MemberState, boot: Option<u64>) -> Self {
+        Self {
+            condition,
+            boot,
+            duration: Duration::ZERO,
+            since_failure: None,
+            failing_for: Duration::ZERO,
+            passed_over_at: None,
+        }
+    }
+
+    /// Records an observation, which was made `elapsed` after the previous one.
+    fn update(&mut self, condition: MemberState, boot: Option<u64>, elapsed: Duration) {
+        // A process may crash and be back between two observations.
+        let has_restarted = self.boot.zip(boot).is_some_and(|(before, now)| before != now);
+        let is_unchanged = condition == self.condition && !has_restarted;
+        self.duration = if is_unchanged { self.duration + elapsed } else { Duration::ZERO };
+        self.condition = condition;
+        self.boot = boot.or(self.boot);
+
+        self.since_failure = self.since_failure.map(|since| since + elapsed);
+        if has_restarted || condition != MemberState::Working {
+            self.failing_for = *self.since_failure.get_or_insert_default();
+        } else if self.duration >= SETTLED_AFTER {
+            self.since_failure = None;
+            self.failing_for = Duration::ZERO;
+        }
+    }
 }
 
 impl RoleTracker {
@@ -63,35 +103,24 @@ impl RoleTracker {
         Ok(())
     }
 
-    /// Moves the vote of `id`, which is shutting down. Succeeds once the member may stop: it has no
-    /// vote, or nobody can take it.
+    /// Takes a step to move the vote of `id`, which is shutting down. Succeeds once it has none.
     pub(super) async fn release(&mut self, replica: &Replica, id: NodeId) -> Decided {
-        // Its last report may be from before the shutdown.
-        probe(replica, &[id], Until::AllAnswer).await;
+        let is_voter = || replica.voters().contains(&id);
+        if is_voter() {
+            self.tick(replica).await?;
+        }
 
-        while replica.voters().contains(&id) {
-            if let Some(plan) = self.planner(replica).next() {
-                self.carry_out(replica, plan).await?;
-                continue;
-            }
-
-            // A standby may have started since the last tick.
-            let standbys = replica.members().into_iter().filter(MemberEntry::is_standby);
-            let ids: Vec<NodeId> = standbys.map(|standby| standby.id).collect();
-            probe(replica, &ids, Until::AllAnswer).await;
-
-            if self.planner(replica).expects_successor(id) {
-                return Err(unavailable("no standby is ready"));
-            }
-            tracing::info!("id {id} remains a voter while it is down: no standby can replace it");
-            break;
+        // A change that has timed out may still be lost, and its vote may be needed until then.
+        if is_voter() || !replica.is_membership_committed() {
+            return Err(unavailable("no standby has taken the vote yet"));
         }
         Ok(PeerReply::Done)
     }
 
     /// Updates the records, and returns the view that they are based on.
     fn observe(&mut self, replica: &Replica) -> ClusterView {
-        let elapsed = self.observed_at.elapsed().min(2 * INTERVAL);
+        let longest = if replica.peers().has_leader() { 2 * INTERVAL } else { Duration::ZERO };
+        let elapsed = self.observed_at.elapsed().min(longest);
         self.observed_at = runtime::now();
 
         let view = replica.view();
@@ -106,15 +135,11 @@ impl RoleTracker {
                 MemberState::Gone
             };
 
-            match self.records.get_mut(&id).filter(|record| record.condition == condition) {
-                Some(record) if replica.peers().has_leader() => record.duration += elapsed,
-                Some(_) => {}
-                None => {
-                    let duration = Duration::ZERO;
-                    self.records
-                        .insert(id, MemberRecord { condition, duration, passed_over_at: None });
-                }
-            }
+            let boot = replica.peers().report(id).map(|report| report.pong.boot);
+            self.records
+                .entry(id)
+                .and_modify(|record| record.update(condition, boot, elapsed))
+                .or_insert_with(|| MemberRecord::new(condition, boot));
         }
         view
     }
@@ -137,6 +162,7 @@ impl RoleTracker {
                 member,
                 condition: record.condition,
                 duration: record.duration,
+                failing_for: record.failing_for,
                 is_stopping: pong.as_ref().is_some_and(|pong| pong.is_stopping),
                 is_listed: pong.is_some_and(|pong| pong.is_listed),
                 is_replicating: is_connected && !is_passed_over,
@@ -148,6 +174,7 @@ impl RoleTracker {
             members,
             leader: replica.id(),
             voters_wanted: replica.voters_wanted(),
+            is_cluster_new: replica.is_cluster_new(),
             remove_after: self.remove_after,
         }
     }
@@ -163,21 +190,37 @@ impl RoleTracker {
 
         match step {
             PlanStep::Promote(standby) => {
-                self.confirm_successor(replica, standby).await?;
+                self.confirm_successors(replica, &[standby]).await?;
+                check_promotable(replica, standby).await?;
                 promote(replica, standby).await?;
             }
-            PlanStep::Swap { voter, standby } => {
-                self.confirm_successor(replica, standby).await?;
-                step_aside(replica, voter).await?;
+            PlanStep::Swap(trades) => {
+                let standbys: Vec<NodeId> = trades.iter().map(|trade| trade.standby).collect();
+                self.confirm_successors(replica, &standbys).await?;
+
+                for Trade { voter, standby } in trades {
+                    step_aside(replica, voter).await?;
+                    voters.remove(&voter.0);
+                    voters.insert(standby.0);
+                }
+                try_join_all(standbys.iter().map(|standby| delete_nonce(replica, *standby)))
+                    .await?;
+                reassign_votes(replica, voters).await?;
+            }
+            // The standby can be elected in the joint configuration, and then completes the change.
+            PlanStep::SwapLeader(standby) => {
+                self.confirm_successors(replica, &[standby]).await?;
                 delete_nonce(replica, standby).await?;
 
-                voters.remove(&voter.0);
+                voters.remove(&replica.id().0);
                 voters.insert(standby.0);
-                reassign_votes(replica, voters).await?;
+                enter_joint_config(replica, voters).await?;
             }
             PlanStep::Demote(voter) => {
                 voters.remove(&voter.0);
-                check_quorum_without(replica, voter, "the demoted voter", &voters).await?;
+                if replica.report(voter).is_none_or(|report| !report.pong.is_stopping) {
+                    check_quorum_without(replica, voter, "the demoted voter", &voters).await?;
+                }
                 step_aside(replica, voter).await?;
                 reassign_votes(replica, voters).await?;
             }
@@ -197,22 +240,29 @@ impl RoleTracker {
         Ok(())
     }
 
-    /// Fails unless `standby` can take a vote at this moment.
-    async fn confirm_successor(
+    /// Fails unless each of `standbys` has the log and is running at this moment.
+    async fn confirm_successors(
         &mut self,
         replica: &Replica,
-        standby: NodeId,
+        standbys: &[NodeId],
     ) -> Result<(), PeerReply> {
-        if replica.has_caught_up(standby).await && check_promotable(replica, standby).await.is_ok()
-        {
-            return Ok(());
-        }
+        let checks = standbys.iter().map(|standby| is_successor(replica, *standby));
+        let confirmed = join_all(checks).await;
 
-        if let Some(record) = self.records.get_mut(&standby) {
-            record.passed_over_at = Some(runtime::now());
+        let mut result = Ok(());
+        for (standby, is_confirmed) in standbys.iter().zip(confirmed) {
+            if !is_confirmed {
+                let now = Some(runtime::now());
+                self.records.entry(*standby).and_modify(|record| record.passed_over_at = now);
+                result = Err(unavailable(format!("id {standby} cannot become a voter right now")));
+            }
         }
-        Err(unavailable(format!("id {standby} cannot become a voter right now")))
+        result
     }
+}
+
+async fn is_successor(replica: &Replica, standby: NodeId) -> bool {
+    replica.has_caught_up(standby).await && check_running(replica, standby).await.is_ok()
 }
 
 /// If `voter`, which is to lose its vote, is this leader, leaves the change to another leader.
@@ -222,4 +272,28 @@ async fn step_aside(replica: &Replica, voter: NodeId) -> Result<(), PeerReply> {
     }
     transfer(replica, None, "leader is giving up its vote").await?;
     Err(replica.not_leader())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_add_up_until_a_member_has_worked_for_a_while() {
+        // Each letter lasts for 10 s: working, gone, or working after an unobserved restart.
+        for (history, seconds) in
+            [("wgw", 0), ("wgwgwg", 40), ("wrrrr", 30), ("wggwwg", 40), ("wggwwwwg", 0)]
+        {
+            let mut boot = 0;
+            let mut record = MemberRecord::new(MemberState::Working, Some(boot));
+
+            for letter in history.chars() {
+                let condition =
+                    if letter == 'g' { MemberState::Gone } else { MemberState::Working };
+                boot += u64::from(letter == 'r');
+                record.update(condition, Some(boot), Duration::from_secs(10));
+            }
+            assert_eq!(record.failing_for.as_secs(), seconds, "{history}");
+        }
+    }
 }

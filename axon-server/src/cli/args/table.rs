@@ -91,9 +91,9 @@ settings! {
         /// address. The old member must never be started again. Not needed if only the data
         /// directory was lost.
         "replace": switch() => config.replace;
-        /// Number of voters in a new cluster; by default the number of --members, and at least 3.
+        /// Number of voters; in a new cluster by default the number of --members, and at least 3.
         /// Additional nodes are standbys: they serve requests, and take over the vote of a node
-        /// that stops or fails. Change it later with `axon config set voters`.
+        /// that stops or fails. A new number takes effect once all nodes have it.
         "voters": optional("N") => config.voters;
         /// Failure domain of this node, such as its availability zone.
         /// The cluster spreads its voters across zones.

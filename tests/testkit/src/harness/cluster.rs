@@ -79,7 +79,7 @@ impl Cluster {
         cluster.nodes[0].init().await?;
         for node in 0..NODES {
             cluster.start_node(node)?;
-            cluster.until_voters(node + 1).await?;
+            cluster.until_member(node).await?;
         }
         cluster.until_ready().await?;
         Ok(cluster)
@@ -271,8 +271,19 @@ impl Cluster {
         try_until("a node is the leader", WAIT_MAX, async || Ok(self.leader().await)).await
     }
 
-    /// Waits until each of the first `count` nodes knows `count` voters.
-    async fn until_voters(&self, count: usize) -> Check {
+    /// Waits until `node` knows that it is a member.
+    async fn until_member(&self, node: usize) -> Check {
+        try_until(&format!("node{} is a member", node + 1), WAIT_MAX, async || {
+            let status = self.status(node).await?;
+            let is_member = status["membership"].as_str().is_some_and(|role| role != "none");
+            Ok(is_member.then_some(()))
+        })
+        .await
+    }
+
+    /// Waits until each node knows all nodes as voters.
+    async fn until_all_vote(&self) -> Check {
+        let count = self.nodes.len();
         try_until(&format!("{count} nodes are voters"), WAIT_MAX, async || {
             for node in 0..count {
                 let status = self.status(node).await?;
@@ -286,7 +297,7 @@ impl Cluster {
 
     /// Waits until every node is a voter and ready.
     pub async fn until_ready(&self) -> Check {
-        self.until_voters(self.nodes.len()).await?;
+        self.until_all_vote().await?;
         try_until("every node is ready", WAIT_MAX, async || {
             for node in &self.nodes {
                 let ready = Call::new(Method::GET, "/readyz");
