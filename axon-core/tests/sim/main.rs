@@ -14,6 +14,7 @@
 //! * `lost_disks`: three replicas that are killed, wiped and started in any order.
 //! * `identity`: disks that are lost and copied, addresses that move, and recoveries.
 //! * `scaling`: replicas that come and go with their service, without an operator.
+//! * `deploys`: the same with ephemeral disks, during slow syncs, outages, full disks and crashes.
 //!
 //! Their parts:
 //!
@@ -32,6 +33,7 @@
 
 mod bad_disks;
 mod bugs;
+mod deploys;
 mod dns;
 mod engine;
 mod finish;
@@ -257,6 +259,11 @@ fn no_write_is_lost_with_the_last_block_of_a_log() {
 #[ignore = "slow"]
 fn a_cluster_follows_its_service() {
     check_all("with scaling", 2, scaling::run);
+}
+
+#[test]
+fn no_deploy_costs_the_quorum() {
+    check_all("with deploys during faults", SEEDS, deploys::run);
 }
 
 #[test]
