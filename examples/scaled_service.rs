@@ -8,6 +8,8 @@
 //! * `PEERS`: a DNS name that resolves to all processes.
 //! * `DATA_DIR`: a directory, which may be empty at each start.
 //! * `CLUSTER_SECRET`: a random text, the same in all processes.
+//! * `VOTERS`: the number of voters, if it is not three. Deploy a lower number before you scale a
+//!   running cluster below three processes.
 //!
 //! Run it once with the argument `init`, which creates the cluster in `DATA_DIR` and exits.
 //! `docs/scaling.md` explains how to deploy it.
@@ -63,8 +65,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .data_dir(env::var("DATA_DIR")?)
         .listen(format!("{ip}:7000"))
         .secret(Secret::new(env::var("CLUSTER_SECRET")?)?)
-        .join([format!("{}:7000", env::var("PEERS")?)])
-        .voters(3);
+        .join([format!("{}:7000", env::var("PEERS")?)]);
+    let builder = match env::var("VOTERS") {
+        Ok(voters) => builder.voters(voters.parse()?),
+        Err(_) => builder,
+    };
 
     if env::args().nth(1).as_deref() == Some("init") {
         println!("created cluster {}", builder.create_cluster().await?);

@@ -44,18 +44,23 @@ const P99_MS_MAX: f64 = 2_000.0;
 /// Changes each sync of a node as `action` says in strace's syntax (`delay_exit=`, `error=`), until the
 /// returned process is dropped. The syncs are listed in the file `trace`.
 pub async fn tamper(cluster: &Cluster, node: usize, action: &str, trace: &Path) -> Check<Process> {
-    let pid = cluster.nodes[node].pid().ok_or("the node does not run")?.to_string();
-    let mut command = Command::new("strace");
-    command.args(["-f", "-ttt", "-qq", "-e", "trace=fdatasync,fsync", "-p", &pid, "-o"]);
-    command.arg(trace).args(["-e", &format!("inject=fdatasync,fsync:{action}")]);
-    let output = cluster.root().join("strace.log");
-    let strace = Process::spawn("strace", &mut command, &output);
-    let strace = strace.map_err(|error| format!("{SKIPPED}{error}"))?;
+    let pid = cluster.nodes[node].pid().ok_or("the node does not run")?;
+    let strace = attach_strace(pid, action, trace)?;
     tokio::time::sleep(ATTACH_MAX).await;
     // strace exits with the process it is attached to, which may be soon.
     let attached = strace.id().is_some() || cluster.nodes[node].pid().is_none();
     ensure!(attached, "{SKIPPED}strace cannot attach: {}", strace.output().trim());
     Ok(strace)
+}
+
+/// Like [`tamper`], for any process. Does not wait until strace has attached.
+pub fn attach_strace(pid: u32, action: &str, trace: &Path) -> Check<Process> {
+    let mut command = Command::new("strace");
+    command.args(["-f", "-ttt", "-qq", "-e", "trace=fdatasync,fsync", "-p", &pid.to_string()]);
+    command.arg("-o").arg(trace).args(["-e", &format!("inject=fdatasync,fsync:{action}")]);
+
+    let strace = Process::spawn("strace", &mut command, &trace.with_extension("log"));
+    strace.map_err(|error| format!("{SKIPPED}{error}"))
 }
 
 /// A failed sync of the leader, then of a follower: the process exits with the reason, and no acknowledged

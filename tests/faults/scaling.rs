@@ -3,7 +3,10 @@
 //! Each process has a loopback address of its own, and a mount namespace whose `/etc/hosts` maps
 //! one name to all of them. As behind a load balancer, a process gets calls from when it is ready
 //! until just before it is stopped. None of these calls may fail.
+//!
+//! The address of a process that never returns is silent, and the name resolves to it for a while.
 
+use crate::disks::attach_strace;
 use crate::{SKIPPED, TestRun};
 use axon_testkit::harness::http::{Call, HttpPool};
 use axon_testkit::harness::process::Process;
@@ -15,7 +18,8 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::collections::VecDeque;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -27,6 +31,13 @@ const MOUNT: &str = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
 const PEERS: &str = "peers.axon.test";
 const VOTERS: usize = 3;
 const PROCESSES_MAX: usize = 12;
+const PEER_PORT: u16 = 7000;
+/// How many addresses of departed processes the name still resolves to.
+const VANISHED_MAX: usize = 5;
+/// How long a single voter takes to promote two new standbys.
+const GROWTH_TIME: Duration = Duration::from_secs(35);
+/// Delays a sync, in microseconds.
+const SLOW_SYNC: &str = "delay_exit=700000";
 /// The pause between two calls to one process.
 const CALL_INTERVAL: Duration = Duration::from_millis(100);
 /// How soon after a signal to its holder the job must run elsewhere.
@@ -84,17 +95,21 @@ enum Step {
     Scale,
     DeployWithVolumes,
     DeployWithNewNames,
+    ScaleDownWithSlowSyncs,
+    ShrinkToOneAndBack,
     RestartAll,
     Kill,
 }
 
-const STEPS: [Step; 8] = [
+const STEPS: [Step; 10] = [
     Step::Scale,
     Step::Scale,
     Step::Scale,
     Step::Scale,
     Step::DeployWithVolumes,
     Step::DeployWithNewNames,
+    Step::ScaleDownWithSlowSyncs,
+    Step::ShrinkToOneAndBack,
     Step::RestartAll,
     Step::Kill,
 ];
@@ -108,6 +123,10 @@ struct ScaledService {
     /// The second byte of all addresses, which keeps concurrent tests apart.
     network: u8,
     next_number: u16,
+    /// The number of voters that new processes are configured with.
+    voters: usize,
+    /// The peer ports of departed processes, oldest first. Nobody answers there.
+    vanished: VecDeque<(u16, TcpListener)>,
     /// The acknowledged adds of the clients that have ended.
     adds: u64,
     /// How long the job took to move, each time its holder was shut down.
@@ -133,6 +152,8 @@ impl ScaledService {
             http: HttpPool::default(),
             network: rand::rng().random_range(100..200),
             next_number: 0,
+            voters: VOTERS,
+            vanished: VecDeque::new(),
             adds: 0,
             handovers: Vec::new(),
         };
@@ -152,18 +173,33 @@ impl ScaledService {
             Step::Scale => {
                 let wanted = rng.random_range(VOTERS..=PROCESSES_MAX);
                 self.add(wanted.saturating_sub(count)).await?;
-                self.stop(count.saturating_sub(wanted), Signal::TERM).await?;
+                self.remove(count.saturating_sub(wanted)).await?;
             }
             Step::DeployWithVolumes => {
                 for _ in 0..count {
                     self.restart(1, Signal::TERM).await?;
                 }
             }
-            Step::DeployWithNewNames => {
-                for _ in 0..count {
-                    self.add(1).await?;
-                    self.stop(1, Signal::TERM).await?;
-                }
+            Step::DeployWithNewNames => self.deploy().await?,
+            Step::ScaleDownWithSlowSyncs => {
+                self.add(VOTERS.min(PROCESSES_MAX - count)).await?;
+                let _slow = self.slow_down_syncs()?;
+
+                // The job moves as slowly as the disks, and its lock may have to expire.
+                let handovers = self.handovers.len();
+                self.remove(VOTERS).await?;
+                self.handovers.truncate(handovers);
+            }
+            Step::ShrinkToOneAndBack => {
+                self.voters = 1;
+                self.deploy().await?;
+                self.remove(count - 1).await?;
+
+                self.voters = VOTERS;
+                self.deploy().await?;
+                self.deploy().await?;
+                self.add(VOTERS - 1).await?;
+                tokio::time::sleep(GROWTH_TIME).await;
             }
             // In both cases, a process may leave its lock key behind.
             Step::RestartAll => {
@@ -183,6 +219,35 @@ impl ScaledService {
         let numbers: Vec<u16> = (self.next_number..).take(count).collect();
         self.next_number += count as u16;
         self.start(&numbers).await
+    }
+
+    /// Replaces each process by one with a new name.
+    async fn deploy(&mut self) -> Check {
+        for _ in 0..self.pods.len() {
+            self.add(1).await?;
+            self.remove(1).await?;
+        }
+        Ok(())
+    }
+
+    /// Shuts the first `count` processes down for good.
+    async fn remove(&mut self, count: usize) -> Check {
+        for number in self.stop(count, Signal::TERM).await? {
+            let silent = TcpListener::bind((self.address(number).ip(), PEER_PORT));
+            self.vanished.push_back((number, silent.map_err(|error| error.to_string())?));
+        }
+
+        self.vanished.drain(..self.vanished.len().saturating_sub(VANISHED_MAX));
+        self.publish_addresses(&[])
+    }
+
+    /// Delays the syncs of all running processes, until the result is dropped.
+    fn slow_down_syncs(&self) -> Check<Vec<Process>> {
+        let attach = |pod: &Pod| {
+            let trace = self.root.path().join(format!("syncs-{}", pod.number));
+            attach_strace(pod.process.id().ok_or("a process has exited")?, SLOW_SYNC, &trace)
+        };
+        self.pods.iter().map(attach).collect()
     }
 
     async fn restart(&mut self, count: usize, signal: Signal) -> Check {
@@ -258,9 +323,11 @@ impl ScaledService {
         Ok(try_join_all(asking).await?.iter().any(|answer| answer.text() == "true"))
     }
 
-    /// Makes the name of the service resolve to the running processes, and to the `starting` ones.
+    /// Makes the name of the service resolve to the vanished processes, the running ones, and the
+    /// `starting` ones.
     fn publish_addresses(&self, starting: &[u16]) -> Check {
-        let numbers = self.pods.iter().map(|pod| &pod.number).chain(starting);
+        let vanished = self.vanished.iter().map(|(number, _)| number);
+        let numbers = vanished.chain(self.pods.iter().map(|pod| &pod.number)).chain(starting);
         let lines: Vec<_> =
             numbers.map(|number| format!("{} {PEERS}\n", self.address(*number).ip())).collect();
         std::fs::write(self.root.path().join("hosts"), lines.concat())
@@ -277,6 +344,7 @@ impl ScaledService {
         command.env("POD_NAME", &name).env("POD_IP", self.address(number).ip().to_string());
         command.env("PEERS", PEERS).env("DATA_DIR", root.join(&name));
         command.env("CLUSTER_SECRET", "5e1b09c4d7a2f38686a3f7d0c1e95b24");
+        command.env("VOTERS", self.voters.to_string());
         // Otherwise glibc may return only the first address in the file.
         command.env("RESOLV_MULTI", "on");
         Process::spawn(&name, &mut command, &root.join(format!("{name}.log")))
