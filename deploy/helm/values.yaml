@@ -3,7 +3,7 @@ imagePullSecrets: []
 
 # Replicas beyond the number of voters are standbys. You can add or remove standbys at any time.
 replicas: 3
-# The number of voters in a new cluster. To change it later, also run `axon config set voters`.
+# The number of voters. A change takes effect once all pods have restarted.
 voters: 3
 
 # Set this after the first start, in quotes; `axon status` shows the id. Pods that have lost their

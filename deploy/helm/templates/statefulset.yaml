@@ -9,8 +9,9 @@
 {{- $members = append $members (printf "%s-%d.%s:%d" $name . $peers $peerPort) }}
 {{- end }}
 {{- if not $members }}{{ fail "replicas and voters must be positive numbers" }}{{ end }}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 }}
-{{- if lt (int .Values.replicas) (min $running .Values.voters) }}{{ fail "fewer replicas than voters could lose the quorum: first lower voters, both in the chart's values and with `axon config set voters`" }}{{ end }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $runningVoters := toJson (dig "spec" dict $running) | regexFind "--voters=[0-9]+" | trimPrefix "--voters=" }}
+{{- if lt (int .Values.replicas) (min (dig "spec" "replicas" 0 $running) (int $runningVoters)) }}{{ fail "fewer replicas than voters could lose the quorum: first lower voters, and wait until `axon member ls` shows that only the pods that stay are voters" }}{{ end }}
 {{- if or (lt $port 1024) (gt $port 65534) }}{{ fail "port must be between 1024 and 65534" }}{{ end }}
 {{- if not (kindIs "string" .Values.image) }}{{ fail "image must be NAME:TAG" }}{{ end }}
 {{- $expected := .Values.expectedClusterId | default "" }}
