@@ -270,6 +270,34 @@ async fn a_shutdown_that_is_given_up_still_ends() {
 }
 
 #[tokio::test]
+async fn reads_from_memory_yield_to_other_tasks() {
+    let cluster = Cluster::builder().in_memory().init().start().await.unwrap();
+    let store = cluster.store().with_consistency(ReadConsistency::Local);
+    store.put("k", "v").await.unwrap();
+    let snapshot = store.snapshot().await.unwrap();
+
+    // A single poll would complete a loop that never yields.
+    let gets = async {
+        for _ in 0..1_000 {
+            store.get("k").await.unwrap();
+        }
+    };
+    assert!(gets.now_or_never().is_none());
+    tokio::task::yield_now().await;
+
+    let snapshot_gets = async {
+        for _ in 0..1_000 {
+            snapshot.get("k").await.unwrap();
+        }
+    };
+    assert!(snapshot_gets.now_or_never().is_none());
+
+    // The task's budget is spent, and stays so under an executor that is not Tokio's.
+    let mut get = pin!(store.get("k"));
+    assert!((0..2).any(|_| get.as_mut().now_or_never().is_some()));
+}
+
+#[tokio::test]
 async fn a_dropped_replica_can_be_started_again_immediately() {
     count_panics();
     let dir = tempfile::tempdir().unwrap();

@@ -43,12 +43,12 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::thread::Thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::runtime::{Handle, Runtime, RuntimeFlavor};
 use tokio::sync::mpsc;
-use tokio::task::{JoinError, JoinHandle};
+use tokio::task::{JoinError, JoinHandle, coop};
 use tokio::time::Instant;
 
 /// A caller's timeout is cut to this, because adding `Duration::MAX` to an [`Instant`] panics.
@@ -114,8 +114,11 @@ impl TaskRuntime {
 
     /// Runs `future` in the caller's task, but with the timers, tasks and blocking reads of this
     /// runtime. So the caller needs no runtime, and may have paused the clock of its own.
+    ///
+    /// It takes part in Tokio's cooperative scheduling. A loop of reads from memory would otherwise
+    /// never yield, not even to its own timeout.
     pub fn run<F: Future>(&self, future: F) -> impl Future<Output = F::Output> {
-        InRuntime { runtime: self, future }
+        InRuntime { runtime: self, has_yielded: false, future }
     }
 
     /// Like [`run`](Self::run), for one poll.
@@ -129,6 +132,7 @@ pin_project! {
     /// Not an `async fn`, which would store `future` twice and make nested calls huge.
     struct InRuntime<'a, F> {
         runtime: &'a TaskRuntime,
+        has_yielded: bool,
         #[pin]
         future: F,
     }
@@ -139,7 +143,21 @@ impl<F: Future> Future for InRuntime<'_, F> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         let this = self.project();
-        this.runtime.poll(|| this.future.poll(context))
+        let budget = coop::poll_proceed(context);
+
+        // Yield only once, and wake the task here. Under another crate's `block_on`, Tokio can
+        // neither renew the budget nor deliver its own wake-up.
+        if budget.is_pending() && !*this.has_yielded {
+            *this.has_yielded = true;
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+
+        let output = ready!(this.runtime.poll(|| this.future.poll(context)));
+        if let Poll::Ready(budget) = budget {
+            budget.made_progress();
+        }
+        Poll::Ready(output)
     }
 }
 
