@@ -69,6 +69,31 @@ fn a_shutdown_passes_its_locks_on_and_leaves_the_leases_of_clients() {
 }
 
 #[test]
+fn a_shutdown_waits_for_the_release_of_a_guard_that_was_dropped_before() {
+    for has_own_lease in [true, false] {
+        simulate(|fixture| async move {
+            // Under an idempotency key, the guard removes its lock key instead of its lease.
+            let mut store = fixture.store(2);
+            if !has_own_lease {
+                store = store.with_idempotency_key("k").unwrap();
+            }
+            let guard = store.lock("l").await.unwrap();
+
+            // The release takes a while.
+            fixture.network.isolate("n2", Some(Cut::Break));
+            drop(guard);
+            let outage = async {
+                tokio::time::sleep(Duration::from_millis(400)).await;
+                fixture.network.heal();
+            };
+            tokio::join!(fixture.replicas[1].shutdown(), outage).0.unwrap();
+
+            assert_eq!(fixture.store(1).lock_queue("l").await.unwrap(), []);
+        });
+    }
+}
+
+#[test]
 fn a_lease_lives_as_long_as_its_handle() {
     simulate(|fixture| async move {
         let store = fixture.store(2);

@@ -132,6 +132,15 @@ impl Store {
         }
     }
 
+    /// Runs `cleanup` for a handle that was dropped, in a task that a shutdown waits for.
+    pub(super) fn clean_up(&self, cleanup: impl Future<Output = ()> + Send + 'static) {
+        let pending = self.backend.held_leases().map(|held| held.cleanups.subscribe());
+        drop(self.runtime().spawn(async move {
+            cleanup.await;
+            drop(pending);
+        }));
+    }
+
     /// Returns the lease of all calls with the idempotency key of this store, which the first of
     /// them creates. Each handle keeps it alive, and none revokes it on drop. The lease ends with
     /// its lock key.
@@ -308,7 +317,7 @@ impl Drop for LeaseInner {
             let id = self.id;
 
             // If this fails, the lease expires by itself.
-            drop(self.store.runtime().spawn(async move { drop(store.leases().revoke(id).await) }));
+            self.store.clean_up(async move { drop(store.leases().revoke(id).await) });
         }
     }
 }
@@ -317,11 +326,13 @@ impl Drop for LeaseInner {
 pub(crate) struct HeldLeases {
     /// `None` once the replica is shutting down.
     leases: Mutex<Option<BTreeMap<LeaseId, Weak<LeaseInner>>>>,
+    /// Has a receiver for each [cleanup](Store::clean_up) that is running.
+    cleanups: watch::Sender<()>,
 }
 
 impl HeldLeases {
     pub(crate) fn new() -> Self {
-        Self { leases: Mutex::new(Some(BTreeMap::new())) }
+        Self { leases: Mutex::new(Some(BTreeMap::new())), cleanups: watch::Sender::new(()) }
     }
 
     fn insert(&self, lease: &Lease) -> Result<(), Error> {
@@ -337,7 +348,8 @@ impl HeldLeases {
     }
 
     /// Tells all holders that their leases are lost, and then revokes those that are not detached.
-    /// So the holder of a lock learns of its loss before its successor starts.
+    /// So the holder of a lock learns of its loss before its successor starts. Also waits for the
+    /// cleanup of the handles that were dropped before.
     ///
     /// A lease that cannot be revoked within `timeout` expires by itself.
     pub(crate) async fn release_all(&self, timeout: Duration) {
@@ -352,7 +364,10 @@ impl HeldLeases {
         }
 
         leases.retain(|lease| lease.0.revokes_on_drop.load(Ordering::Relaxed));
-        let revoking = join_all(leases.into_iter().map(Lease::revoke));
+        let revoking = async {
+            join_all(leases.into_iter().map(Lease::revoke)).await;
+            self.cleanups.closed().await;
+        };
         let _ = tokio::time::timeout(timeout, revoking).await;
     }
 }

@@ -468,7 +468,7 @@ impl Drop for LockKey {
 
         let removing =
             remove_with_retries(self.store.clone(), self.removal.clone(), self.lease.clone());
-        drop(self.store.runtime().spawn(removing));
+        self.store.clean_up(removing);
     }
 }
 
