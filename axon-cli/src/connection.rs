@@ -155,7 +155,8 @@ impl GlobalArgs {
 
     /// Prepares a connection to the cluster of `context`.
     pub fn request(&self, context: &ClusterContext) -> Result<Connect> {
-        let mut request = Store::connect(context.addresses()).timeout(self.timeout);
+        let endpoints = context.addresses().map(|address| with_default_port(address));
+        let mut request = Store::connect(endpoints).timeout(self.timeout);
         if let Some(id) = &context.cluster_id {
             let invalid = |_| FailureCode::Failed.because("the context has an invalid cluster id");
             request = request.cluster_id(id.parse().map_err(invalid)?);
@@ -399,5 +400,32 @@ impl Consent {
         }
         terminal::confirm(&format!("{action} in {cluster}?"))?;
         Ok(true)
+    }
+}
+
+/// Adds the port to an address that has none. The library would choose 80 or 443 for a URL.
+fn with_default_port(address: &str) -> String {
+    let address = address.trim().trim_end_matches('/');
+    let Some((_, host)) = address.split_once("://") else { return address.to_owned() };
+
+    // The colons of an IPv6 address are within brackets.
+    let has_port = host.contains(':') && !host.ends_with(']');
+    if has_port { address.to_owned() } else { format!("{address}:9000") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_without_a_port_means_port_9000() {
+        for (given, expected) in [
+            ("https://db.example/", "https://db.example:9000"),
+            ("http://[::1]", "http://[::1]:9000"),
+            ("https://db.example:443", "https://db.example:443"),
+            ("db.example", "db.example"),
+        ] {
+            assert_eq!(with_default_port(given), expected);
+        }
     }
 }

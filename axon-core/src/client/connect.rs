@@ -27,10 +27,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 impl Store {
     /// Connects to a cluster of `axon-server`s. Await the returned request.
     ///
-    /// An endpoint is `HOST:PORT`, `http://HOST:PORT` or `https://HOST:PORT`; the port is 9000 by
-    /// default. Without a scheme, the client uses HTTPS unless the host is this machine and no
-    /// [CA](Connect::ca) is set. One endpoint that answers is enough: the client learns the others,
-    /// and uses HTTPS for those on other machines.
+    /// An endpoint is `HOST:PORT`, `http://HOST:PORT` or `https://HOST:PORT`. The port defaults to
+    /// 9000, but to 80 or 443 in a URL. Without a scheme, the client uses HTTPS unless the host is
+    /// this machine and no [CA](Connect::ca) is set. One endpoint that answers is enough: the
+    /// client learns the others, and uses HTTPS for those on other machines.
     ///
     /// The client has a thread of its own, so its calls work in any runtime, or
     /// [without one](crate::block_on).

@@ -9,6 +9,7 @@ use std::error::Error as _;
 use std::fmt::{self, Display};
 use std::net::IpAddr;
 
+/// The port of an endpoint that is not a URL.
 const PORT_DEFAULT: u16 = 9000;
 
 /// Returns the error for an invalid setting of the client.
@@ -41,7 +42,12 @@ impl Endpoint {
 
         let host = uri.host()?;
         let has_port = uri.authority()? != host;
-        let port = if has_port { uri.port_u16()? } else { PORT_DEFAULT };
+        let port = match uri.scheme_str() {
+            _ if has_port => uri.port_u16()?,
+            Some("http") => 80,
+            Some("https") => 443,
+            _ => PORT_DEFAULT,
+        };
 
         let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
         let is_local = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
@@ -122,7 +128,8 @@ mod tests {
             ("localhost", false, Some("http://localhost:9000")),
             ("[::1]", true, Some("https://[::1]:9000")),
             ("db.example:1", false, Some("https://db.example:1")),
-            ("http://db.example/", true, Some("http://db.example:9000")),
+            ("http://db.example/", true, Some("http://db.example:80")),
+            ("https://db.example", false, Some("https://db.example:443")),
             ("db.example:99999", false, None),
             ("ftp://db.example", false, None),
             ("https://db.example/v1", false, None),
