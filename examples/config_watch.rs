@@ -100,12 +100,12 @@ impl Settings {
                 }
                 count
             }
-            WatchEvent::Progress(revision) => {
+            WatchEvent::Progress { revision, .. } => {
                 self.seen = Some(revision);
                 0
             }
             // Some changes were skipped, possibly deletions, so the known values cannot be kept.
-            WatchEvent::Resync { from, to } => {
+            WatchEvent::Resync { from, to, .. } => {
                 println!("missed the revisions {from} to {to}: reading everything again");
                 self.reset();
                 0

@@ -130,7 +130,7 @@ async fn compare_and_swap(store: &Store) -> Result<(), Error> {
     let result = store
         .txn()
         .when([Compare::absent("rate/ann")])
-        .then([Op::put_expiring("rate/ann", "1", Expiry::After { ttl_millis: 60_000 })])
+        .then([Op::put_expiring("rate/ann", "1", Expiry::after(Duration::from_mins(1)))])
         .or_else([Op::add("rate/ann", 1)])
         .commit()
         .await?;
@@ -142,7 +142,8 @@ async fn undo(store: &Store) -> Result<(), Error> {
     let since = SystemTime::now() - Duration::from_mins(10);
     let plan = store.undo(Undo::since(since).prefix("config/")).await?;
     println!("{} keys to restore; skipped: {:?}", plan.restore.len(), plan.skipped);
-    plan.apply().await?;
+    let done = plan.apply().await?;
+    println!("skipped {} keys that have changed since", done.skipped.len());
     assert_eq!(store.get("config/limit").await?, None);
     Ok(())
 }
@@ -342,7 +343,7 @@ async fn watching(store: &Store) -> Result<(), Error> {
                     }
                 }
             }
-            WatchEvent::Progress(revision) => {
+            WatchEvent::Progress { revision, .. } => {
                 seen = Some(revision);
                 break;
             }

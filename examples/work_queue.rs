@@ -51,7 +51,7 @@ impl Queue {
     async fn claim(&self, worker: usize) -> Result<Option<Job>, Error> {
         loop {
             let claiming = async |tx: &Transaction| self.try_claim(tx, worker).await;
-            let Transacted { result, revision } =
+            let Transacted { result, revision, .. } =
                 self.store.transact_with_revision(claiming).await?;
 
             match result {
@@ -63,7 +63,7 @@ impl Queue {
             // All jobs are claimed. Wait for the next change: a new job, or the end of a claim.
             let watch = self.store.prefix("queue/").watch().from(revision.next());
             let mut events = watch.start().await?;
-            while let Some(WatchEvent::Progress(_)) = events.next().await.transpose()? {}
+            while let Some(WatchEvent::Progress { .. }) = events.next().await.transpose()? {}
         }
     }
 

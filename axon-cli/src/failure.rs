@@ -154,7 +154,9 @@ fn hint(error: &Error) -> Option<&'static str> {
         Error::Compacted { .. } => {
             "use `axon backup restore` to get older revisions from the archive"
         }
-        Error::Indeterminate { cause } | Error::PartlyApplied { cause, .. } => return hint(cause),
+        Error::Indeterminate { cause, .. } | Error::PartlyApplied { cause, .. } => {
+            return hint(cause);
+        }
         _ => return None,
     })
 }
@@ -173,7 +175,7 @@ fn connection_hint(stage: Stage, reason: &str) -> &'static str {
             "pass the cluster's CA with --ca FILE; `axon-server ca --secret-file FILE` prints it"
         }
         Stage::Tls => "if the node does not use TLS, use http://HOST:PORT",
-        Stage::Http => {
+        _ => {
             "check that the node is running, that this is its API port, and whether it requires \
              https:// or --cert"
         }

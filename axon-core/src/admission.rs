@@ -172,11 +172,11 @@ impl Admission {
 
         // The service that holds the replica bounds its own calls, so they may all wait.
         if queued >= QUEUED_WRITES_MAX && !matches!(tenant, Tenant::Local(_)) {
-            return Err(Error::overloaded());
+            return Err(Error::queue_full());
         }
 
         let waiting = self.wait(tenant, class, permits);
-        Box::pin(timeout(deadline.left_to_queue(), waiting)).await.map_err(|_| Error::overloaded())
+        Box::pin(timeout(deadline.left_to_queue(), waiting)).await.map_err(|_| Error::queue_full())
     }
 
     /// Waits for the tenant's earlier writes, for capacity in `class`, and for the pause after

@@ -149,6 +149,7 @@ pub(crate) struct RestoreTarget {
 
 /// The options of [`Builder::restore`](crate::Builder::restore).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RestoreOptions {
     /// The new cluster's id; `None`: a random one.
     pub cluster_id: Option<ClusterId>,
@@ -216,6 +217,7 @@ pub struct Restored {
     /// What was restored.
     pub contents: Contents,
     /// The named tokens and login tokens that are valid in the new cluster.
+    #[cfg(feature = "serve")]
     pub tokens: Vec<Token>,
 }
 
@@ -401,9 +403,12 @@ impl PendingRestore {
             access.tokens = PersistentMap::default();
             Summary::replace_access(state, &access)?;
         }
-        let now_seconds = runtime::wall_clock_millis() / 1_000;
-        let tokens =
-            access.tokens.values().filter(|token| now_seconds < token.expires).cloned().collect();
+
+        #[cfg(feature = "serve")]
+        let tokens = {
+            let now_seconds = runtime::wall_clock_millis() / 1_000;
+            access.tokens.values().filter(|token| now_seconds < token.expires).cloned().collect()
+        };
 
         let first = FirstReplica {
             cluster_id,
@@ -417,7 +422,14 @@ impl PendingRestore {
             start_new_cluster(&self.directory, self.storage, first)?;
 
         self.cleanup.done = true;
-        Ok(Restored { cluster_id, node_id, revision, contents, tokens })
+        Ok(Restored {
+            cluster_id,
+            node_id,
+            revision,
+            contents,
+            #[cfg(feature = "serve")]
+            tokens,
+        })
     }
 }
 

@@ -93,7 +93,20 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // Private code that only the server calls is not marked item by item.
-#![cfg_attr(not(feature = "serve"), allow(dead_code, unused_imports))]
+#![cfg_attr(
+    not(feature = "serve"),
+    allow(dead_code, unused_imports, reason = "only the server calls it")
+)]
+// Without `serve`, all that is public is the stable API. It must be able to grow.
+#![cfg_attr(
+    not(feature = "serve"),
+    warn(
+        unnameable_types,
+        clippy::exhaustive_enums,
+        clippy::exhaustive_structs,
+        clippy::return_self_not_must_use
+    )
+)]
 
 use cfg_if::cfg_if;
 
@@ -105,6 +118,20 @@ macro_rules! opaque_debug {
                 f.debug_struct(stringify!($name)).finish_non_exhaustive()
             }
         }
+    };
+}
+
+/// Declares a function for each variant of an enum. Other crates cannot create a variant that may
+/// gain fields in any other way.
+macro_rules! constructors {
+    (impl $type:ty { $($name:ident => $variant:ident { $($field:ident: $argument:ty),* })* }) => {
+        impl $type {$(
+            #[doc = concat!("Creates [`Self::", stringify!($variant), "`].")]
+            #[must_use]
+            pub fn $name($($field: $argument),*) -> Self {
+                Self::$variant { $($field: $field.into()),* }
+            }
+        )*}
     };
 }
 
@@ -124,18 +151,18 @@ mod types;
 mod watch;
 
 pub use bytes::Bytes;
-pub use error::{Error, ErrorKind, ErrorOutcome, Limit, Rejection, Stage};
+pub use error::{Error, ErrorKind, ErrorOutcome, Limit, Rejection, Stage, ValueSource};
 pub use runtime::block_on;
 pub use store::{
-    Child, Codec, Counted, Cursor, Deleted, DeletedRange, Election, Entries, Expect, Index,
-    IndexEntries, Json, KeyValueStream, KeyVersion, Leadership, Lease, LeaseStatus, Leases,
-    Listing, Live, LockGuard, LockRequest, OpResult, Page, PendingPut, PutRequest, Query,
-    ReadConsistency, ReadOnly, Restore, SkipReason, Skipped, Snapshot, Store, Swap, Transacted,
-    Transaction, TxnRequest, TxnResult, Typed, TypedEvent, TypedQuery, TypedTransaction,
-    TypedWatch, Undo, UndoPlan, Watch, Watcher, WholeRange, Written,
+    Applied, Child, Codec, Compare, Counted, Cursor, Deleted, DeletedRange, Election, Entries,
+    Expect, Expiry, Index, IndexEntries, Json, KeyValueStream, KeyVersion, Leadership, Lease,
+    LeaseStatus, Leases, Listing, Live, LockGuard, LockRequest, Op, OpResult, Page, PendingPut,
+    PutRequest, Query, ReadConsistency, ReadOnly, Restore, SkipReason, Skipped, Snapshot, Store,
+    Swap, Transacted, Transaction, TxnRequest, TxnResult, Typed, TypedEvent, TypedQuery,
+    TypedTransaction, TypedWatch, Undo, UndoPlan, Watch, Watcher, WholeRange, Written,
 };
-pub use txn::{Compare, Expiry, Op, Relation, Target, Txn};
-pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, Revision};
+pub use txn::Relation;
+pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, ParseError, Revision};
 pub use watch::{WatchChange, WatchEvent};
 
 /// The fixed limits of calls. Those of keys and values are settings: [`config::Limits`].
@@ -160,7 +187,7 @@ pub mod serve {
     pub use crate::runtime::trace::Trace;
     pub use crate::runtime::{Backoff, KeyedGuard, KeyedMutex, LogRateLimiter};
     pub use crate::store::{IdempotencyKey, StoredCommit, Write, WriteRequest, WriteResult};
-    pub use crate::txn::{AdvisoryLock, Commit, Read};
+    pub use crate::txn::{AdvisoryLock, Commit, RawCompare, RawExpiry, RawOp, Read, Target, Txn};
     pub use crate::types::{RequestId, SessionId};
     pub use crate::watch::{ProgressRequester, Reservation, WatchBudget};
 
@@ -209,7 +236,7 @@ pub mod client;
 #[allow(clippy::disallowed_methods, reason = "for tests, which run on real time")]
 pub mod testing;
 
-#[cfg(feature = "testing")]
+#[cfg(all(feature = "serve", feature = "testing"))]
 #[doc(hidden)]
 pub use testing::internals;
 

@@ -97,7 +97,7 @@ impl Session {
                 // A slow request must not fail those after it: they wait for it.
                 TicketResult::WindowFull => {
                     let waited = tokio::time::timeout_at(deadline, advanced).await;
-                    waited.map_err(|_| Error::overloaded())?;
+                    waited.map_err(|_| Error::queue_full())?;
                 }
             }
         }

@@ -160,6 +160,7 @@ pub enum Change {
     RemoveQuota(Bytes),
     /// Rejects all changes, unless the quota of a prefix
     /// is as `precondition` expects. Put it before the change of that quota.
+    #[doc(hidden)]
     CheckQuota {
         /// The prefix; empty for the whole store.
         prefix: Bytes,
@@ -176,11 +177,20 @@ pub enum Change {
 /// [`Rejection::QuotaExceeded`], and changes nothing. Any other write
 /// passes, also while the usage is above the limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Quota {
     /// The most bytes of keys and their current values; `None` for no limit.
     pub bytes: Option<u64>,
     /// The most keys; `None` for no limit.
     pub keys: Option<u64>,
+}
+
+impl Quota {
+    /// Creates a quota of at most `bytes` and `keys`. `None` means no limit.
+    #[must_use]
+    pub const fn new(bytes: Option<u64>, keys: Option<u64>) -> Self {
+        Self { bytes, keys }
+    }
 }
 
 impl Fingerprint {

@@ -1,5 +1,8 @@
 //! Transactions as data: compares, the operations of two branches, and their limits.
 //!
+//! These types are the format of the log. A service builds them through the opaque types in
+//! `store/ops.rs`, so each side can change without the other.
+//!
 //! A transaction is one command. All compares, also those of nested transactions, see the store as
 //! it was before. The chosen branches are applied as a whole under one revision, or not at all.
 //! Operations take effect in their order: a `Get` sees the operations before it.
@@ -12,13 +15,13 @@
 //! * No key is stored twice, or stored and removed, whichever branches are chosen. So a revision
 //!   has at most one change for each key.
 //!
-//! [`Op`] and [`OpResult`](crate::OpResult) are exhaustive on purpose. Whoever authorizes or
-//! converts operations must handle each kind, and a wildcard arm would hide a new one.
+//! [`RawOp`] is exhaustive on purpose. Whoever authorizes or converts operations must handle each
+//! kind, and a wildcard arm would hide a new one.
 //!
 //! An optimistic transaction ends in a [`Commit`] instead, and may take an [`AdvisoryLock`] before.
 
 use crate::error::{Limit, Rejection};
-use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes, millis};
+use crate::types::{KeyRange, LeaseId, Revision, key_bytes, millis};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -37,7 +40,7 @@ pub const DEPTH_MAX: usize = 32;
 ///
 /// An absent key has version 0, revisions 0 and no lease; a compare of its value never holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Compare {
+pub struct RawCompare {
     /// The key.
     pub key: Bytes,
     /// What is compared, and with which value.
@@ -59,7 +62,7 @@ pub enum Target {
     Value(Bytes),
     /// Its lease; `None` is less than any lease.
     Lease(Option<LeaseId>),
-    /// Compares `target` for each key from [`Compare::key`] to `end`. A range without keys is
+    /// Compares `target` for each key from [`RawCompare::key`] to `end`. A range without keys is
     /// compared like an absent key.
     Each {
         /// The end of the range.
@@ -72,6 +75,7 @@ pub enum Target {
 
 /// A relation between two values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum Relation {
     /// `=`
     Equal,
@@ -96,7 +100,7 @@ impl Relation {
     }
 }
 
-impl Compare {
+impl RawCompare {
     /// Holds if `key` is absent.
     pub fn absent(key: impl AsRef<[u8]>) -> Self {
         Self::version(key, Relation::Equal, 0)
@@ -126,11 +130,21 @@ impl Compare {
     pub fn value(key: impl AsRef<[u8]>, relation: Relation, value: impl Into<Bytes>) -> Self {
         Self { key: key_bytes(key), target: Target::Value(value.into()), relation }
     }
+
+    /// Returns the same compare for each key from this one to `end`.
+    #[must_use]
+    pub fn up_to(self, end: Bound<Bytes>) -> Self {
+        let target = match self.target {
+            Target::Each { target, .. } => target,
+            target => Box::new(target),
+        };
+        Self { target: Target::Each { end, target }, ..self }
+    }
 }
 
 /// One operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Op {
+pub enum RawOp {
     /// Reads `key`.
     Get {
         /// The key.
@@ -164,7 +178,7 @@ pub enum Op {
         /// The value. `None` keeps the current one, and fails the transaction if the key is absent.
         value: Option<Bytes>,
         /// When the key expires.
-        expiry: Expiry,
+        expiry: RawExpiry,
     },
     /// Adds `amount` to the number under `key`; see [`Store::add`](crate::Store::add).
     Add {
@@ -188,7 +202,7 @@ pub enum Op {
 
 /// When a key that is stored will be deleted. A key has a lease, a deadline, or neither.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Expiry {
+pub enum RawExpiry {
     /// The key is permanent.
     #[default]
     Never,
@@ -210,7 +224,7 @@ pub enum Expiry {
     KeepExisting,
 }
 
-impl Expiry {
+impl RawExpiry {
     /// Returns the expiry after `ttl`.
     #[must_use]
     pub fn after(ttl: Duration) -> Self {
@@ -222,16 +236,6 @@ impl Expiry {
     pub fn at(deadline: SystemTime) -> Self {
         Self::At { unix_millis: millis(deadline) }
     }
-
-    /// Returns the expiry that `key_value` has, for example to give it to a copy.
-    #[must_use]
-    pub fn of<V, K>(key_value: &KeyValue<V, K>) -> Self {
-        match (key_value.lease, key_value.expires_at) {
-            (Some(lease), _) => Self::Lease(lease),
-            (None, Some(deadline)) => Self::at(deadline),
-            (None, None) => Self::Never,
-        }
-    }
 }
 
 /// Converts a time to live to milliseconds. Saturates, so that an overlong TTL is rejected later
@@ -240,13 +244,13 @@ pub(crate) fn ttl_millis(ttl: Duration) -> u64 {
     u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl From<LeaseId> for Expiry {
+impl From<LeaseId> for RawExpiry {
     fn from(lease: LeaseId) -> Self {
         Self::Lease(lease)
     }
 }
 
-impl Op {
+impl RawOp {
     /// Reads `key`.
     pub fn get(key: impl AsRef<[u8]>) -> Self {
         Self::Get { key: key_bytes(key) }
@@ -261,7 +265,7 @@ impl Op {
     pub fn put_expiring(
         key: impl AsRef<[u8]>,
         value: impl Into<Bytes>,
-        expiry: impl Into<Expiry>,
+        expiry: impl Into<RawExpiry>,
     ) -> Self {
         Self::PutExpiring { key: key_bytes(key), value: Some(value.into()), expiry: expiry.into() }
     }
@@ -303,11 +307,11 @@ pub(crate) fn sum(value: Option<&Bytes>, amount: i64) -> Result<i64, Rejection> 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Txn {
     /// The compares. Without any, `then` is applied.
-    pub when: Vec<Compare>,
+    pub when: Vec<RawCompare>,
     /// Applied if all compares hold.
-    pub then: Vec<Op>,
+    pub then: Vec<RawOp>,
     /// Applied otherwise.
-    pub or_else: Vec<Op>,
+    pub or_else: Vec<RawOp>,
 }
 
 impl Txn {
@@ -340,7 +344,7 @@ impl Txn {
     #[cfg(feature = "replica")]
     pub(crate) fn parts(&self) -> usize {
         let parts = self.then.iter().chain(&self.or_else).map(|op| match op {
-            Op::Txn(inner) => inner.parts(),
+            RawOp::Txn(inner) => inner.parts(),
             _ => 1,
         });
         self.when.len() + parts.sum::<usize>()
@@ -362,7 +366,7 @@ impl Txn {
         let operations = self.then.len() + self.or_else.len();
         let mut counts = Counts { operations, compares: self.when.len() };
         for op in self.then.iter().chain(&self.or_else) {
-            if let Op::Txn(inner) = op {
+            if let RawOp::Txn(inner) = op {
                 let nested = inner.counts(depth + 1)?;
                 counts.operations += nested.operations;
                 counts.compares += nested.compares;
@@ -386,7 +390,7 @@ pub struct Commit {
     /// What was read.
     pub reads: Vec<Read>,
     /// The writes. No key is stored twice, or stored and removed.
-    pub writes: Vec<Op>,
+    pub writes: Vec<RawOp>,
     /// Stored with the idempotency key: the result that a repeated call returns.
     pub stored_result: Bytes,
 }
@@ -446,22 +450,22 @@ impl AdvisoryLock {
 }
 
 /// Returns the keys that `ops` may change, in any branch.
-pub(crate) fn written_ranges<'a>(ops: impl IntoIterator<Item = &'a Op>) -> Vec<KeyRange> {
-    let mut ops: Vec<&Op> = ops.into_iter().collect();
+pub(crate) fn written_ranges<'a>(ops: impl IntoIterator<Item = &'a RawOp>) -> Vec<KeyRange> {
+    let mut ops: Vec<&RawOp> = ops.into_iter().collect();
     let mut ranges = Vec::new();
 
     while let Some(op) = ops.pop() {
         match op {
-            Op::Get { .. } => {}
-            Op::Put { key, .. }
-            | Op::PutExpiring { key, .. }
-            | Op::Add { key, .. }
-            | Op::Delete { key }
-            | Op::LeaveQueue { key } => ranges.push(KeyRange::key(key)),
-            Op::DeleteRange { range } | Op::DeleteRangeWithLocks { range } => {
+            RawOp::Get { .. } => {}
+            RawOp::Put { key, .. }
+            | RawOp::PutExpiring { key, .. }
+            | RawOp::Add { key, .. }
+            | RawOp::Delete { key }
+            | RawOp::LeaveQueue { key } => ranges.push(KeyRange::key(key)),
+            RawOp::DeleteRange { range } | RawOp::DeleteRangeWithLocks { range } => {
                 ranges.push(range.clone());
             }
-            Op::Txn(inner) => ops.extend(inner.then.iter().chain(&inner.or_else)),
+            RawOp::Txn(inner) => ops.extend(inner.then.iter().chain(&inner.or_else)),
         }
     }
     ranges
@@ -482,11 +486,11 @@ struct WriteSet<'a> {
 
 /// Returns the keys that `ops` may change. Fails unless each is either stored by one operation, or
 /// removed by any number of them.
-fn changed_by(ops: &[Op]) -> Result<WriteSet<'_>, Rejection> {
+fn changed_by(ops: &[RawOp]) -> Result<WriteSet<'_>, Rejection> {
     let mut all = changed_directly_by(ops)?;
 
     for op in ops {
-        let Op::Txn(inner) = op else { continue };
+        let RawOp::Txn(inner) = op else { continue };
 
         // Only one of the two branches is applied, so they may change the same keys.
         let mut nested = changed_by(&inner.then)?;
@@ -501,18 +505,20 @@ fn changed_by(ops: &[Op]) -> Result<WriteSet<'_>, Rejection> {
 }
 
 /// Like [`changed_by`], but ignores nested transactions.
-fn changed_directly_by(ops: &[Op]) -> Result<WriteSet<'_>, Rejection> {
+fn changed_directly_by(ops: &[RawOp]) -> Result<WriteSet<'_>, Rejection> {
     let mut changed = WriteSet::default();
     for op in ops {
         match op {
-            Op::Get { .. } | Op::Txn(_) => {}
-            Op::Put { key, .. } | Op::PutExpiring { key, .. } | Op::Add { key, .. } => {
+            RawOp::Get { .. } | RawOp::Txn(_) => {}
+            RawOp::Put { key, .. } | RawOp::PutExpiring { key, .. } | RawOp::Add { key, .. } => {
                 if !changed.stored.insert(key) {
                     return Err(duplicate(key));
                 }
             }
-            Op::Delete { key } | Op::LeaveQueue { key } => changed.removed.push(KeySpan::key(key)),
-            Op::DeleteRange { range } | Op::DeleteRangeWithLocks { range } => {
+            RawOp::Delete { key } | RawOp::LeaveQueue { key } => {
+                changed.removed.push(KeySpan::key(key));
+            }
+            RawOp::DeleteRange { range } | RawOp::DeleteRangeWithLocks { range } => {
                 changed.removed.extend(KeySpan::of(range));
             }
         }

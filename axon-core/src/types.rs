@@ -20,6 +20,7 @@ macro_rules! number {
         )]
         #[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
         #[serde(transparent)]
+        #[allow(clippy::exhaustive_structs, reason = "it is just a number")]
         pub struct $name(pub u64);
 
         impl $name {
@@ -97,6 +98,7 @@ impl Revision {
 /// Identifies a lease: any number but 0, shown in hexadecimal digits, as etcd's clients do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
+#[allow(clippy::exhaustive_structs, reason = "it is just a number")]
 pub struct LeaseId(pub u64);
 
 impl LeaseId {
@@ -136,21 +138,41 @@ impl fmt::Display for LeaseId {
 }
 
 impl std::str::FromStr for LeaseId {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         // `from_str_radix` alone accepts a sign.
         let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
         match u64::from_str_radix(text, 16) {
             Ok(number) if is_hex && number > 0 => Ok(Self(number)),
-            _ => Err("a lease id must be a nonzero number of up to 16 hexadecimal digits".into()),
+            _ => Err(ParseError::new(
+                "a lease id must be a nonzero number of up to 16 hexadecimal digits",
+            )),
         }
+    }
+}
+
+/// Why a text is not a valid id or restore point.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ParseError(String);
+
+impl ParseError {
+    pub(crate) fn new(reason: impl Into<String>) -> Self {
+        Self(reason.into())
+    }
+}
+
+impl From<ParseError> for String {
+    fn from(error: ParseError) -> Self {
+        error.0
     }
 }
 
 /// Identifies a cluster: 128 random bits, shown as 32 hexadecimal digits.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
+#[allow(clippy::exhaustive_structs, reason = "it is just a number")]
 pub struct ClusterId(pub u128);
 
 impl fmt::Display for ClusterId {
@@ -166,13 +188,15 @@ impl fmt::Debug for ClusterId {
 }
 
 impl std::str::FromStr for ClusterId {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
         match u128::from_str_radix(text, 16) {
             Ok(number) if is_hex && text.len() == 32 => Ok(Self(number)),
-            _ => Err(format!("a cluster id must be 32 hexadecimal digits, not {text:?}")),
+            _ => Err(ParseError::new(format!(
+                "a cluster id must be 32 hexadecimal digits, not {text:?}"
+            ))),
         }
     }
 }
@@ -220,6 +244,7 @@ pub enum Promotion {
 
 /// A key with its value and its versions. [`Typed`](crate::Typed) returns both decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct KeyValue<V = Bytes, K = Bytes> {
     /// The key.
     pub key: K,
@@ -235,6 +260,21 @@ pub struct KeyValue<V = Bytes, K = Bytes> {
     pub lease: Option<LeaseId>,
     /// When the key is deleted, if it has a [time to live](crate::PutRequest::ttl).
     pub expires_at: Option<SystemTime>,
+}
+
+impl<V, K> KeyValue<V, K> {
+    /// Creates a key as it is after `revision` has created it, for example in a test.
+    pub fn new(key: K, value: V, revision: Revision) -> Self {
+        Self {
+            key,
+            value,
+            create_revision: revision,
+            mod_revision: revision,
+            version: 1,
+            lease: None,
+            expires_at: None,
+        }
+    }
 }
 
 impl KeyValue {
@@ -281,6 +321,7 @@ pub struct RequestId {
 
 /// A range of keys. Calls that take one also take `"a".."b"` and the other ranges of Rust.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "a range has two ends")]
 pub struct KeyRange {
     /// The start.
     pub start: Bound<Bytes>,
@@ -403,6 +444,7 @@ fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
 
 /// Size limits of keys and values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Limits {
     /// The longest key in bytes; the shortest is 1. Default 4 KiB, at most 1 MiB.
     pub key_bytes_max: usize,

@@ -1,7 +1,4 @@
 //! Watches as data: what a watcher subscribes to, and its events.
-//!
-//! [`WatchEvent`] is exhaustive on purpose. Whoever follows events must handle each kind, and a
-//! wildcard arm would hide a new one.
 
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
@@ -15,9 +12,11 @@ use std::time::{Duration, SystemTime};
 
 /// An event of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "a wildcard arm would hide missed changes")]
 pub enum WatchEvent<C = WatchChange> {
     /// Everything that one revision changed in the range. For the initial state, a part of the
     /// existing keys.
+    #[non_exhaustive]
     Batch {
         /// The revision.
         revision: Revision,
@@ -30,13 +29,18 @@ pub enum WatchEvent<C = WatchChange> {
         time: Option<SystemTime>,
     },
     /// All changes up to and including this revision were delivered: a watch can resume after it.
-    Progress(Revision),
+    #[non_exhaustive]
+    Progress {
+        /// The revision.
+        revision: Revision,
+    },
     /// The revisions `from` to `to`, both included, were compacted before the reader got their
     /// changes. The next event is about a revision after `to`, so first read the range at `to` or
     /// later.
     ///
     /// This also replaces the changes of one revision whose keys and values exceed 64 MiB, as the
     /// previous values of a large range delete may.
+    #[non_exhaustive]
     Resync {
         /// The first revision that was not delivered.
         from: Revision,
@@ -47,8 +51,10 @@ pub enum WatchEvent<C = WatchChange> {
 
 /// One key's change.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "a key is either stored or removed")]
 pub enum WatchChange<V = Bytes, K = Bytes> {
     /// A value was stored.
+    #[non_exhaustive]
     Put {
         /// The key after the change.
         key_value: KeyValue<V, K>,
@@ -56,6 +62,7 @@ pub enum WatchChange<V = Bytes, K = Bytes> {
         previous: Option<KeyValue<V, K>>,
     },
     /// The key was removed.
+    #[non_exhaustive]
     Delete {
         /// The key.
         key: K,
@@ -64,6 +71,26 @@ pub enum WatchChange<V = Bytes, K = Bytes> {
         /// The key before the change; `None` when it was not requested, or is compacted.
         previous: Option<KeyValue<V, K>>,
     },
+}
+
+impl<C> WatchEvent<C> {
+    /// Creates [`Self::Batch`], without a user and a time.
+    #[must_use]
+    pub fn batch(revision: Revision, changes: Vec<C>) -> Self {
+        Self::Batch { revision, changes, user: None, time: None }
+    }
+
+    /// Creates [`Self::Progress`].
+    #[must_use]
+    pub fn progress(revision: Revision) -> Self {
+        Self::Progress { revision }
+    }
+
+    /// Creates [`Self::Resync`].
+    #[must_use]
+    pub fn resync(from: Revision, to: Revision) -> Self {
+        Self::Resync { from, to }
+    }
 }
 
 impl WatchEvent {
@@ -75,6 +102,16 @@ impl WatchEvent {
 }
 
 impl<V, K> WatchChange<V, K> {
+    /// Creates [`Self::Put`].
+    pub fn put(key_value: KeyValue<V, K>, previous: Option<KeyValue<V, K>>) -> Self {
+        Self::Put { key_value, previous }
+    }
+
+    /// Creates [`Self::Delete`].
+    pub fn delete(key: K, revision: Revision, previous: Option<KeyValue<V, K>>) -> Self {
+        Self::Delete { key, revision, previous }
+    }
+
     /// Returns the key that changed.
     #[must_use]
     pub fn key(&self) -> &K {

@@ -244,7 +244,7 @@ async fn a_restore_needs_an_empty_directory_and_a_new_cluster_id() {
 
     let new = dir.path().join("new");
     let restore_as = |name, id| {
-        let options = RestoreOptions { cluster_id: Some(id), drop_tokens: false };
+        let options = fill!(RestoreOptions { cluster_id: Some(id), drop_tokens: false });
         Cluster::builder().name(name).data_dir(&new).restore(&file[..], options)
     };
     assert!(restore_as("node1", id).unwrap_err().to_string().contains("needs a new id"));
@@ -277,7 +277,7 @@ async fn the_first_backup_of_a_new_cluster_has_its_id() {
     let cluster = Cluster::open(dir.path().join("old")).await.unwrap();
     let (_, file) = take_backup(&cluster).await;
     let cluster_id = Some(cluster.status().unwrap().cluster_id);
-    let same = RestoreOptions { cluster_id, drop_tokens: false };
+    let same = fill!(RestoreOptions { cluster_id, drop_tokens: false });
     let builder = Cluster::builder().data_dir(dir.path().join("new"));
     assert!(builder.restore(&file[..], same).unwrap_err().to_string().contains("needs a new id"));
 }

@@ -54,7 +54,7 @@ impl DamageCluster {
 
     fn describe(&self, index: usize) -> Builder {
         let builder = replicas::in_memory(&self.network, index as u64 + 1);
-        builder.data_dir(self.directory(index)).settings(|config| {
+        builder.data_dir(self.directory(index)).configure(|config| {
             config.in_memory = false;
             config.disk_reserve_bytes = 0;
             config.log_cache_bytes = 0;
@@ -72,7 +72,8 @@ impl DamageCluster {
 
     async fn add(&mut self, promotion: Promotion) {
         let builder = self.describe(self.replicas.len()).join(["n1"]);
-        let joined = builder.settings(|config| config.promotion = promotion).start().await.unwrap();
+        let joined =
+            builder.configure(|config| config.promotion = promotion).start().await.unwrap();
         joined.wait_ready(DEADLINE).await.unwrap();
         if promotion == Promotion::Auto {
             joined.promote(joined.status().unwrap().node_id).await.unwrap();
@@ -173,7 +174,7 @@ async fn find_damaged_history(nodes: &mut DamageCluster, finder: Finder) {
             // Compaction reads no value, and a restart empties the cache of pages.
             nodes.stop(0).await;
             nodes.flip(0, "state.redb", "former");
-            let unverified = nodes.describe(0).settings(|config| config.scrub_bytes_max = 0);
+            let unverified = nodes.describe(0).configure(|config| config.scrub_bytes_max = 0);
             nodes.replicas[0] = unverified.start().await.unwrap();
             nodes.replicas[0].store().compact(nodes.old.next().next()).await.unwrap();
         }
@@ -264,7 +265,7 @@ fn a_damaged_key_is_not_taken_for_an_absent_one() {
             let mut nodes = DamageCluster::start(3).await;
             nodes.stop(0).await;
             nodes.flip(0, "state.redb", key);
-            let unverified = nodes.describe(0).settings(|config| config.scrub_bytes_max = 0);
+            let unverified = nodes.describe(0).configure(|config| config.scrub_bytes_max = 0);
             nodes.replicas[0] = unverified.start().await.unwrap();
 
             let store = nodes.replicas[0].store();

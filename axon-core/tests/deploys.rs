@@ -227,7 +227,7 @@ fn a_small_state_keeps_a_short_log() {
     simulate(1, async {
         let builder = replicas::in_memory(&MemNetwork::new(), 1).init();
         let replica =
-            start(1, builder.settings(|config| config.history = History::LatestOnly)).await;
+            start(1, builder.configure(|config| config.history = History::LatestOnly)).await;
 
         // 16 MiB, of which a quarter is retained.
         for _ in 0..256 {

@@ -108,7 +108,7 @@ async fn a_node_can_join_through_any_member() {
     // A removed member that is still running knows the addresses of others.
     let former = address(&learner).await;
     cluster[0].remove(id(&learner)).await.unwrap();
-    assert_eq!(learner.stopped().await, Error::Removed { id: NodeId(4) });
+    assert_eq!(learner.stopped().await, Error::removed(NodeId(4)));
     let sixth =
         Cluster::builder().config(config(root, "node6", join([&former]))).start().await.unwrap();
     wait_until_member(&sixth).await;
@@ -144,7 +144,7 @@ async fn a_joining_node_tries_the_members_that_it_learned_about() {
     // The joining node has its answer before this. The only address that it was started with then becomes
     // unavailable.
     until("it has an answer", async || match joining.status() {
-        Err(Error::NotReady { reason }) => reason.contains("joining: ").then_some(()),
+        Err(Error::NotReady { reason, .. }) => reason.contains("joining: ").then_some(()),
         other => panic!("{other:?}"),
     })
     .await;
@@ -214,7 +214,7 @@ async fn a_removed_node_is_listed_as_dead_and_then_dropped() {
     .await;
     cluster[0].remove(third).await.unwrap();
     let removed = cluster.pop().unwrap();
-    assert_eq!(removed.stopped().await, Error::Removed { id: third });
+    assert_eq!(removed.stopped().await, Error::removed(third));
     removed.shutdown().await.unwrap();
     drop(removed);
     for replica in &cluster {

@@ -34,7 +34,7 @@ pub fn describe(root: &Path, network: &MemNetwork, number: u64, disk: &FaultyDis
     replicas::in_memory(network, number)
         .data_dir(root.join(format!("node{number}")))
         .storage(Arc::new(DiskEngine::on(Arc::new(disk.clone()), 1 << 20)))
-        .settings(|config| {
+        .configure(|config| {
             config.in_memory = false;
             config.disk_low_bytes = LOW_BYTES;
             config.disk_reserve_bytes = RESERVE_BYTES;
@@ -56,7 +56,7 @@ impl DiskReplica {
     async fn learner(&self, root: &Path, number: u64) -> Self {
         let (disk, network) = (FaultyDisk::new(), self.network.clone());
         let builder = describe(root, &network, number, &disk).join(["n1"]);
-        let builder = builder.settings(|config| config.promotion = Promotion::Manual);
+        let builder = builder.configure(|config| config.promotion = Promotion::Manual);
         let cluster = builder.start().await.unwrap();
         until("the learner is ready", async || cluster.readiness().ok()).await;
         Self { cluster, disk, network }
@@ -73,7 +73,7 @@ impl DiskReplica {
     /// Reports whether it accepts no commands for lack of space. It may be unready for other reasons.
     fn is_paused(&self) -> bool {
         let readiness = self.cluster.readiness();
-        matches!(readiness, Err(Error::NotReady { reason }) if reason.contains("disk is full"))
+        matches!(readiness, Err(Error::NotReady { reason, .. }) if reason.contains("disk is full"))
     }
 
     async fn put(&self, key: &str) -> Result<(), Error> {
@@ -200,7 +200,7 @@ async fn on_a_small_disk(root: &Path) -> Cluster {
     let network = MemNetwork::new();
     let describe = |number| {
         let builder = describe(root, &network, number, &disk);
-        builder.settings(|config| config.disk_reserve_bytes = 64 << 20)
+        builder.configure(|config| config.disk_reserve_bytes = 64 << 20)
     };
     replicas::start(1, describe).await.remove(0)
 }
@@ -299,7 +299,7 @@ fn a_fast_writer_under_disk_pressure_leaves_no_gap_in_the_archive() {
         let describe = |number| {
             describe(root.path(), &network, number, &disk)
                 .archive(FaultyBucket::default().archive())
-                .settings(|config| config.log_retention_bytes = 1 << 20)
+                .configure(|config| config.log_retention_bytes = 1 << 20)
         };
         let cluster = replicas::start(1, describe).await.remove(0);
 
@@ -543,6 +543,6 @@ async fn an_idle_replica_halts_when_its_log_fails() {
     // The replica may halt before it answers.
     let _ = node.put("k").await;
     let cause = tokio::time::timeout(DEADLINE, node.cluster.stopped()).await.unwrap();
-    assert!(matches!(&cause, Error::Halted { cause } if cause.contains(".wal")), "{cause}");
+    assert!(matches!(&cause, Error::Halted { cause, .. } if cause.contains(".wal")), "{cause}");
     assert!(matches!(node.cluster.readiness(), Err(Error::Halted { .. })));
 }

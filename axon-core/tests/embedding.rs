@@ -125,7 +125,7 @@ fn calls() -> Vec<ApiCall> {
             let mut events = watch.with_initial_state().start().await.unwrap();
             for _ in 0..2 {
                 let event = events.next().await.unwrap().unwrap();
-                assert!(matches!(event, WatchEvent::Progress(_)), "{event:?}");
+                assert!(matches!(event, WatchEvent::Progress { .. }), "{event:?}");
             }
         }),
         call("compact", async |cluster| {
@@ -392,7 +392,7 @@ async fn an_absent_replica_and_a_clean_stop_are_not_logged_again_and_again() {
         let builder =
             Cluster::builder().name(name).in_memory().transport(Arc::new(network.transport(name)));
         let builder = if name == "one" { builder.init() } else { builder.join(["one"]) };
-        let builder = builder.settings(|config| config.promotion = Promotion::Auto);
+        let builder = builder.configure(|config| config.promotion = Promotion::Auto);
         let replica = builder.start().await.unwrap();
         replica.wait_ready(DEADLINE).await.unwrap();
         replica
@@ -469,7 +469,7 @@ async fn a_lone_replica_at_rest_rarely_wakes_and_stays_ready() {
     let dir = tempfile::tempdir().unwrap();
     let builder = Cluster::builder().data_dir(dir.path()).init();
     let cluster =
-        builder.settings(|config| config.runtime = RuntimeChoice::Callers).start().await.unwrap();
+        builder.configure(|config| config.runtime = RuntimeChoice::Callers).start().await.unwrap();
     cluster.store().put("key", "value").await.unwrap();
     let wake_ups = || tokio::runtime::Handle::current().metrics().worker_park_count(0);
     until("it wakes at most five times a second", async || {

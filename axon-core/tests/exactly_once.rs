@@ -4,8 +4,8 @@
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
 use axon_core::status::Status;
 use axon_core::{
-    Cluster, Compare, Error, ErrorOutcome, Expect, KeyRange, Limit, Op, OpResult, ReadConsistency,
-    Rejection, Relation, Revision, Store, Swap, Txn, TxnRequest, TxnResult,
+    Applied, Cluster, Compare, Error, ErrorOutcome, Expect, KeyRange, Limit, Op, OpResult,
+    ReadConsistency, Rejection, Relation, Revision, Store, Swap, TxnRequest,
 };
 use axon_testkit::replicas;
 use bytes::Bytes;
@@ -35,7 +35,7 @@ impl RetryCluster {
         let network = MemNetwork::new();
         let describe = |number| {
             replicas::in_memory(&network, number)
-                .settings(|config| config.request_timeout = DEADLINE)
+                .configure(|config| config.request_timeout = DEADLINE)
         };
         Self { cluster: replicas::start(3, describe).await, network }
     }
@@ -223,16 +223,16 @@ fn a_write_is_retried_internally_and_applied_once() {
                 Op::get("absent"),
                 Op::delete("absent"),
             ]);
-            let TxnResult { revision, results, .. } = txn.commit().await.unwrap();
+            let Applied { revision, results, .. } = txn.commit().await.unwrap();
             assert_eq!(revision, Revision(write + 1));
-            let [OpResult::Get(Some(before)), OpResult::Put { version, previous }, ..] =
+            let [OpResult::Get(Some(before)), OpResult::Put { version, previous, .. }, ..] =
                 &results[..]
             else {
                 panic!("{results:?}")
             };
             assert_eq!((before.value.as_ref(), before.mod_revision.0), (last.as_bytes(), write));
             assert_eq!((*version, *previous), (write, Some(Revision(write))));
-            assert_eq!(results[2..], [OpResult::Get(None), OpResult::Delete { existed: false }]);
+            assert_eq!(results[2..], [OpResult::Get(None), OpResult::delete(false)]);
         }
         assert!(
             fixture.applied() > writes + writes / 50,
@@ -244,7 +244,7 @@ fn a_write_is_retried_internally_and_applied_once() {
 }
 
 /// A read of each of six values of 1 MiB, then a write of a seventh and a read of it.
-fn read_seven(store: &Store, number: u8) -> TxnRequest {
+fn read_seven(store: &Store, number: u8) -> TxnRequest<Applied> {
     let reads = (0..6_u8).map(|number| Op::get(vec![number]));
     let written = [Op::put("own", megabyte(number)), Op::get("own")];
     store.txn().then(reads.chain(written))
@@ -254,7 +254,7 @@ fn megabyte(number: u8) -> Bytes {
     Bytes::from(vec![number; 1 << 20])
 }
 
-fn check_seven(answer: &TxnResult, own: u8) {
+fn check_seven(answer: &Applied, own: u8) {
     let value = |index: usize| match &answer.results[index] {
         OpResult::Get(Some(found)) => &found.value,
         other => panic!("{other:?}"),
@@ -341,7 +341,8 @@ fn a_delete_that_is_cut_off_between_its_batches_says_so() {
 fn invalid_writes_are_rejected_without_effect() {
     simulate(7, async |fixture| {
         let store = fixture.store(2);
-        let commit = async |ops: Vec<Op>| store.txn().or_else(ops).commit().await.unwrap_err();
+        let commit =
+            async |ops: Vec<Op>| store.txn().when([]).or_else(ops).commit().await.unwrap_err();
         let twice = commit(vec![Op::put("k", "1"), Op::delete_range(KeyRange::prefix("k"))]).await;
         assert_eq!(twice, Error::Rejected(Rejection::DuplicateKey { key: "k".into() }));
 
@@ -356,10 +357,10 @@ fn invalid_writes_are_rejected_without_effect() {
             Error::Rejected(Rejection::TooMany { what, limit })
         );
         assert_eq!(commit(vec![Op::get("")]).await, Error::EmptyKey);
-        let inner = Txn { when: vec![Compare::absent(vec![b'k'; 5_000])], ..Txn::default() };
+        let inner = Op::txn([Compare::absent(vec![b'k'; 5_000])], [], []);
         let (limit, got) = (4_096, 5_000);
         assert_eq!(
-            commit(vec![Op::txn(inner)]).await,
+            commit(vec![inner]).await,
             Error::Rejected(Rejection::TooLarge { what: Limit::Key, limit, got })
         );
         let (limit, got) = (3 << 19, (3 << 19) + 1);

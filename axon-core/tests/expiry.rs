@@ -15,7 +15,7 @@ const DAY_MILLIS: i64 = 86_400_000;
 
 fn on_disk(network: &MemNetwork, root: &Path, number: u64) -> Builder {
     let builder = replicas::in_memory(network, number).data_dir(root.join(number.to_string()));
-    builder.settings(|config| config.in_memory = false)
+    builder.configure(|config| config.in_memory = false)
 }
 
 async fn count(store: &Store) -> u64 {

@@ -67,7 +67,7 @@ fn a_store_whose_quota_is_full_is_read_only() {
         let cluster = replicas::start(1, |number| replicas::in_memory(&network, number)).await;
         let health = || cluster[0].health().unwrap();
         let store = cluster[0].store();
-        let quota = Quota { bytes: Some(100_000), keys: None };
+        let quota = Quota::new(Some(100_000), None);
         cluster[0].change_settings([Change::SetQuota { prefix: "".into(), quota }]).await.unwrap();
 
         let mut stored = 0;

@@ -21,7 +21,7 @@ impl MemReplicas {
     async fn three(history: History) -> Self {
         let network = MemNetwork::default();
         let describe = |number| {
-            replicas::in_memory(&network, number).settings(|config| config.history = history)
+            replicas::in_memory(&network, number).configure(|config| config.history = history)
         };
         Self((1..).zip(replicas::start(3, describe).await).collect())
     }
@@ -232,8 +232,8 @@ fn a_repeated_transaction_with_compacted_reads_fails_but_was_applied() {
         })
         .await;
         let error = swap().await.unwrap_err();
-        let cause = Box::new(Error::Compacted { requested: Revision(2), oldest: done.revision });
-        assert_eq!(error, Error::ResultLost { revision: done.revision, cause });
+        let cause = Error::compacted(Revision(2), done.revision);
+        assert_eq!(error, Error::result_lost(done.revision, cause));
         assert_eq!(error.outcome(), ErrorOutcome::Unknown);
         assert_eq!(store.get("k").await.unwrap().unwrap().version, 2, "it was applied once");
     });

@@ -26,7 +26,7 @@ async fn guards_with_one_lease_exclude_each_other() {
     let session = store.lease(MINUTE).await.unwrap();
     let first = store.lock("account").lease(&session).await.unwrap();
     let second = store.try_lock("account").lease(&session).await;
-    assert_eq!(second.unwrap_err(), Error::Held { lease: session.id(), token: first.token() });
+    assert_eq!(second.unwrap_err(), Error::held(session.id(), first.token()));
     let own = store.lock("own").await.unwrap();
     let error = store.try_lock("own").lease(own.lease()).await.unwrap_err();
     assert!(matches!(error, Error::Held { .. }), "{error}");
@@ -68,15 +68,15 @@ enum LeaseEffect {
 /// Every write, whether it takes a lease, and whether it takes a guard. The other combinations do not compile.
 const WRITES: [(&str, LeaseEffect, bool, bool); 16] = [
     ("put", LeaseEffect::Detaches, true, false),
-    ("put_if", LeaseEffect::Keeps, true, false),
+    ("put_if", LeaseEffect::Detaches, true, false),
     ("add", LeaseEffect::Keeps, false, false),
     ("txn", LeaseEffect::Detaches, true, false),
-    ("transact put", LeaseEffect::Keeps, true, true),
+    ("transact put", LeaseEffect::Detaches, true, true),
     ("transact add", LeaseEffect::Keeps, false, true),
-    ("transact typed", LeaseEffect::Keeps, true, true),
+    ("transact typed", LeaseEffect::Detaches, true, true),
     ("transact delete", LeaseEffect::Deletes, false, true),
     ("typed put", LeaseEffect::Detaches, true, false),
-    ("typed put_if", LeaseEffect::Keeps, true, false),
+    ("typed put_if", LeaseEffect::Detaches, true, false),
     ("update", LeaseEffect::Keeps, false, false),
     ("update_or_default", LeaseEffect::Keeps, false, false),
     ("try_update", LeaseEffect::Keeps, false, false),
@@ -169,7 +169,7 @@ async fn every_write_is_right_with_every_modifier() {
                 write(name, &handle, &key, attached.then_some(new), guarded.then_some(guard))
             };
             if guarded {
-                assert_eq!(call(&lost).await, Err(Error::NotHeld { token: lost.token() }), "{key}");
+                assert_eq!(call(&lost).await, Err(Error::not_held(lost.token())), "{key}");
             }
             let first = call(&held).await.unwrap();
             if once {
@@ -257,11 +257,11 @@ struct Superstitious;
 impl Codec<u32> for Superstitious {
     type Error = serde_json::Error;
 
-    fn encode(value: &u32) -> Result<Vec<u8>, Self::Error> {
+    fn encode(&self, value: &u32) -> Result<Vec<u8>, Self::Error> {
         serde_json::to_vec(value)
     }
 
-    fn decode(bytes: &[u8]) -> Result<u32, Self::Error> {
+    fn decode(&self, bytes: &[u8]) -> Result<u32, Self::Error> {
         assert_ne!(bytes, b"13");
         serde_json::from_slice(bytes)
     }
@@ -270,7 +270,7 @@ impl Codec<u32> for Superstitious {
 #[tokio::test]
 async fn a_live_view_starts_and_follows_despite_invalid_values() {
     let (_dir, store) = open().await;
-    let numbers = store.typed::<u32>("n/").codec::<Superstitious>();
+    let numbers = store.typed::<u32>("n/").codec(Superstitious);
     store.put("n/text", "1").await.unwrap();
     let running = numbers.live().await.unwrap();
     store.put("n/text", "three").await.unwrap();

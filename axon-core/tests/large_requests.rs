@@ -3,11 +3,13 @@
 use axon_core::access::{Author, Authorization};
 use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
-use axon_core::serve::{Commit, Read, RequestId, SessionId, Write, WriteRequest};
+use axon_core::serve::{
+    Commit, RawCompare, RawOp, Read, RequestId, SessionId, Txn, Write, WriteRequest,
+};
 use axon_core::testing::FaultyDisk;
 use axon_core::{
     Cluster, Compare, Error, ErrorKind, Expiry, KeyRange, Op, ReadConsistency, Rejection, Relation,
-    Revision, Store, Target, Txn, WatchEvent,
+    Revision, Store, WatchEvent,
 };
 use axon_testkit::{replicas, simulate, until};
 use bytes::Bytes;
@@ -69,11 +71,7 @@ impl OnDisk {
 fn keeping_a_value_does_not_copy_it() {
     simulate(1, async {
         OnDisk::assert_touches_no_value("keep_value", async |_, store| {
-            let keep = |key: &'static str| Op::PutExpiring {
-                key: key.into(),
-                value: None,
-                expiry: Expiry::Keep,
-            };
+            let keep = |key| Op::set_expiry(key, Expiry::Keep);
             for _ in 0..8 {
                 store.txn().then([keep("a"), keep("b")]).commit().await.unwrap();
             }
@@ -138,9 +136,7 @@ fn deleted_keys_are_not_read_again_by_every_compare_of_their_range() {
             store.txn().then(deleted.map(Op::delete)).commit().await.unwrap();
 
             let read_before = node.disk.bytes_read();
-            let target =
-                Target::Each { end: Bound::Unbounded, target: Box::new(Target::Version(1)) };
-            let compare = Compare { key: "c".into(), target, relation: Relation::Equal };
+            let compare = Compare::version("c", Relation::Equal, 1).with_range([0xff]);
             assert!(store.txn().when(vec![compare; 128]).commit().await.unwrap().succeeded);
 
             // The first compare reads the pages of the keys. Each further one would read as many
@@ -185,7 +181,7 @@ fn a_watch_of_quiet_keys_resumes_without_reading_the_changes_of_all_others() {
 fn old_snapshots_give_up_their_memtables_and_read_the_history_until_it_is_compacted() {
     simulate(1, async {
         let builder = Cluster::builder().in_memory();
-        let builder = builder.settings(|config| config.memory_bytes = Some(8 << 20));
+        let builder = builder.configure(|config| config.memory_bytes = Some(8 << 20));
         let replica = replicas::start(1, |_| builder.clone()).await.remove(0);
         let store = replica.store();
 
@@ -256,12 +252,11 @@ fn a_put_does_not_wait_for_all_costly_writes_of_another_user() {
         store.txn().then(keys).commit().await.unwrap();
 
         // Each visits all keys 128 times.
-        let target = Target::Each { end: Bound::Unbounded, target: Box::new(Target::Version(0)) };
-        let compare = Compare { key: "0".into(), target, relation: Relation::Greater };
+        let compare = Compare::version("0", Relation::Greater, 0).with_range([0xff]);
         let greedy = store.as_user("greedy");
         let done = AtomicUsize::new(0);
         let costly_write = async || {
-            greedy.txn().when(vec![compare.clone(); 128]).commit().await.unwrap();
+            let _ = greedy.txn().when(vec![compare.clone(); 128]).commit().await.unwrap();
             done.fetch_add(1, Ordering::Relaxed);
         };
         let costly_writes = join_all((0..COSTLY_WRITES).map(|_| costly_write()));
@@ -363,8 +358,7 @@ fn a_put_is_not_rejected_when_other_addresses_have_more_writes_than_a_session_ho
 fn a_write_with_a_long_bound_or_too_many_parts_does_not_enter_the_log() {
     let end = Bound::Excluded(Bytes::from(vec![b'z'; 5_000]));
     let long = KeyRange { start: Bound::Unbounded, end: end.clone() };
-    let target = Target::Each { end, target: Box::new(Target::Version(0)) };
-    let compare = Compare { key: "a".into(), target, relation: Relation::Equal };
+    let compare = RawCompare::absent("a").up_to(end);
 
     let txn = |when, then| Write::Txn(Txn { when, then, or_else: Vec::new() });
     let commit = |range, count| {
@@ -379,12 +373,12 @@ fn a_write_with_a_long_bound_or_too_many_parts_does_not_enter_the_log() {
     let writes = [
         // Scans copy and compare their bounds, which the meter does not count.
         txn(vec![compare], Vec::new()),
-        txn(Vec::new(), vec![Op::delete_range(long.clone())]),
+        txn(Vec::new(), vec![RawOp::delete_range(long.clone())]),
         Write::DeleteBatch(long.clone()),
         commit(long, 1),
         // Some millions of these would fit into a command, but could not be decoded.
         commit(KeyRange::all(), 140_000),
-        txn(Vec::new(), vec![Op::txn(Txn::default()); 600]),
+        txn(Vec::new(), vec![RawOp::txn(Txn::default()); 600]),
     ];
 
     simulate(1, async {
@@ -422,8 +416,9 @@ fn a_repeated_request_id_returns_no_more_than_any_transaction() {
 
         let gets = async |key: &'static str| {
             // The delete makes it go through the log.
-            let or_else = vec![Op::delete("absent")];
-            let write = Write::Txn(Txn { then: vec![Op::get(key); 50], or_else, ..Txn::default() });
+            let or_else = vec![RawOp::delete("absent")];
+            let write =
+                Write::Txn(Txn { then: vec![RawOp::get(key); 50], or_else, ..Txn::default() });
             let id = Some(RequestId { session, sequence: 1, lowest_unacknowledged: 1 });
             let timeout = Duration::from_secs(5);
             let request = WriteRequest {
@@ -448,7 +443,7 @@ fn a_replica_can_join_after_the_largest_delete_that_is_admitted() {
     simulate(1, async {
         let network = MemNetwork::new();
         let describe = |number| {
-            replicas::in_memory(&network, number).settings(|config| config.log_retention_bytes = 0)
+            replicas::in_memory(&network, number).configure(|config| config.log_retention_bytes = 0)
         };
         let first = replicas::start(1, describe).await.remove(0);
         let store = first.store();

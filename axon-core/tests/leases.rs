@@ -316,7 +316,7 @@ fn a_lock_that_somebody_else_released_is_lost() {
         timeout(Duration::from_secs(1), lock.lost()).await.unwrap();
         assert!(!lock.txn().then([Op::put("k", "v")]).commit().await.unwrap().succeeded);
         let again = fixture.store(2).unlock("job", lock.token()).await;
-        assert_eq!(again, Err(Error::NotHeld { token: lock.token() }));
+        assert_eq!(again, Err(Error::not_held(lock.token())));
         assert_eq!(store.lock("").await.err(), Some(Error::EmptyKey));
         assert!(matches!(
             store.lock("x".repeat(5_000)).await.err(),

@@ -74,7 +74,7 @@ async fn a_cluster_that_is_created_again_does_not_start_next_to_the_running_one(
     let again = replica(dir.path(), "n1", &addresses[0]);
     again.clone().create_cluster().await.unwrap();
     for _ in 0..2 {
-        let Err(Error::Quarantined { reason }) = again.clone().start().await else {
+        let Err(Error::Quarantined { reason, .. }) = again.clone().start().await else {
             panic!("it started")
         };
         assert!(reason.contains("n1 is a member of cluster"), "{reason}");
@@ -90,7 +90,7 @@ async fn listed_nodes_that_all_lost_their_disks_wait_until_the_archive_is_restor
     let start = async |root: &Path, name, address| {
         let builder = replica(root, name, address).members(&addresses);
         let builder =
-            builder.settings(|config| config.archive_interval = Duration::from_millis(100));
+            builder.configure(|config| config.archive_interval = Duration::from_millis(100));
         builder.archive(bucket.archive()).start().await.unwrap()
     };
 
@@ -193,6 +193,6 @@ async fn a_member_list_without_the_replica_itself_is_rejected() {
     let Some(Error::Config(error)) = listed.start().await.err() else { panic!("not rejected") };
     assert!(error.to_string().contains("`advertise`"), "{error}");
     let creator = replica(dir.path(), "n1", "a:7000").members(["a:7000", "b:7000"]);
-    let reader = creator.settings(|config| config.promotion = Promotion::Never);
+    let reader = creator.configure(|config| config.promotion = Promotion::Never);
     assert!(matches!(reader.start().await.err(), Some(Error::Config(_))));
 }

@@ -7,7 +7,7 @@ use axon_core::migration::{Migration, SourceChange, Step};
 use axon_core::{
     Cluster, Error, KeyRange, KeyValue, LeaseId, Op, Rejection, Revision, Store, WatchEvent,
 };
-use axon_testkit::{replicas, simulate, until};
+use axon_testkit::{fill, replicas, simulate, until};
 use futures_util::{StreamExt, TryStreamExt};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -40,15 +40,11 @@ fn finish(revision: u64) -> Step {
 }
 
 fn stored(key: &'static str, created: u64, modified: u64, version: u64) -> KeyValue {
-    KeyValue {
-        key: key.into(),
-        value: "value".into(),
-        create_revision: Revision(created),
+    fill!(KeyValue {
         mod_revision: Revision(modified),
         version,
-        lease: None,
-        expires_at: None,
-    }
+        ..KeyValue::new(key.into(), "value".into(), Revision(created))
+    })
 }
 
 fn put(key: &'static str, created: u64, modified: u64, version: u64) -> SourceChange {
@@ -231,7 +227,8 @@ fn only_the_migration_writes_and_leases_get_their_time_after_it() {
         let replicas = start(3).await;
         let store = replicas[1].store();
         let lease = LeaseId(42);
-        let leased = SourceChange::Put(KeyValue { lease: Some(lease), ..stored("lock", 9, 9, 1) });
+        let leased =
+            SourceChange::Put(fill!(KeyValue { lease: Some(lease), ..stored("lock", 9, 9, 1) }));
         let granted = BTreeMap::from([(lease, TTL.as_millis() as u64), (LeaseId(43), 1_000)]);
 
         for next in [

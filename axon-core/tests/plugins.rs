@@ -225,7 +225,7 @@ async fn the_builder_and_a_config_have_the_same_effect() {
         assert_eq!(member.peer_address, "node7.example:7001");
     }
     // Settings are validated together, however they were set.
-    let rejected = Cluster::builder().settings(|config| config.heartbeat_interval = DEADLINE);
+    let rejected = Cluster::builder().configure(|config| config.heartbeat_interval = DEADLINE);
     let Some(Error::Config(error)) = rejected.start().await.err() else { panic!("not rejected") };
     assert_eq!(error.setting, "heartbeat_interval");
 }

@@ -224,14 +224,14 @@ fn a_compacted_listing_fails_and_open_streams_continue() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
 
-        let gone = Some(Error::Compacted { requested: page.revision, oldest: newest });
+        let gone = Some(Error::compacted(page.revision, newest));
         let rest = all().cursor(page.next.unwrap());
         assert_eq!(rest.clone().page().await.err(), gone);
         assert_eq!(rest.clone().count().await.err(), gone);
         assert_eq!(rest.stream().await.err(), gone);
-        assert_eq!(all().at(page.revision).list("/").await.err(), gone);
+        assert_eq!(store.prefix("").at(page.revision).list("/").await.err(), gone);
         assert_eq!(store.snapshot_at(page.revision).await.err(), gone);
-        assert_eq!(all().at(newest).page().await.unwrap().items[0].key, "0001");
+        assert_eq!(store.prefix("").at(newest).page().await.unwrap().items[0].key, "0001");
 
         let pairs: Vec<_> = begun.try_collect().await.unwrap();
         assert_eq!((first.version, pairs.len()), (1, 2_999));

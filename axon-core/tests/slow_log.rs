@@ -76,7 +76,7 @@ fn check(cause: WritePhase, writer: usize, wait_max: Duration) {
         let network = MemNetwork::new();
         let describe = |number| {
             crate::disk_space::describe(root.path(), &network, number, &FaultyDisk::new())
-                .settings(|config| config.slow_request = SLOW_REQUEST)
+                .configure(|config| config.slow_request = SLOW_REQUEST)
         };
         let cluster = replicas::start(3, describe).await;
         let store = cluster[writer].store();

@@ -57,7 +57,7 @@ fn a_cluster_that_was_created_again_finds_the_running_one_and_takes_no_writes() 
     let dir = tempfile::tempdir().unwrap();
     simulate(1, async {
         let (_voter, second) = start_voter().await;
-        let second = second.data_dir(dir.path()).settings(|config| config.in_memory = false);
+        let second = second.data_dir(dir.path()).configure(|config| config.in_memory = false);
         let second = second.listen("n2").storage(Arc::new(MemoryEngine::new()));
         second.clone().create_cluster().await.unwrap();
 

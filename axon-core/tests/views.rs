@@ -54,7 +54,7 @@ async fn a_live_view_is_complete_again_after_it_missed_compacted_history() {
     let dir = tempfile::tempdir().unwrap();
     let builder = Cluster::builder().data_dir(dir.path()).init();
     let latest_only = axon_core::config::History::LatestOnly;
-    let cluster = builder.settings(|config| config.history = latest_only).start().await.unwrap();
+    let cluster = builder.configure(|config| config.history = latest_only).start().await.unwrap();
     cluster.wait_ready(DEADLINE).await.unwrap();
     let store = cluster.store();
     let view = store.typed::<u32>("n/").live().await.unwrap();

@@ -95,7 +95,7 @@ impl From<Error> for FatalError {
         };
 
         let line = match &error {
-            Error::Removed { id } => {
+            Error::Removed { id, .. } => {
                 format!("{error}; id {id} cannot be reused: rejoin with an empty directory")
             }
             _ => error.to_string(),

@@ -185,7 +185,7 @@ async fn an_error_does_not_repeat_a_large_request() {
     }
 
     // A transaction would abridge this error, but only after it has taken the memory.
-    assert!(large.parse::<LeaseId>().unwrap_err().len() < 100);
+    assert!(large.parse::<LeaseId>().unwrap_err().to_string().len() < 100);
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Tests the routes under `/kv`, of the cluster and of the process with a single replica.
 
 use axon_core::config::Limits;
+use axon_testkit::fill;
 use axon_testkit::server::{Server, WAIT_MAX};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -379,7 +380,7 @@ async fn health_version_and_metrics_are_served() {
 
 #[tokio::test]
 async fn configured_limits_apply() {
-    let server = Server::with_limits(Limits { key_bytes_max: 3, value_bytes_max: 5 }).await;
+    let server = Server::with_limits(fill!(Limits { key_bytes_max: 3, value_bytes_max: 5 })).await;
     assert_eq!(server.call("PUT", "/kv/abc", &put("12345")).await.status, 200);
     server.call("PUT", "/kv/abcd", &put("1")).await.assert_problem(413, "too_large");
     server.call("PUT", "/kv/a", &put("123456")).await.assert_problem(413, "too_large");

@@ -56,7 +56,7 @@ fn recovery(criterion: &mut Criterion) {
 /// Returns the directory of a replica that was killed after `count` puts.
 async fn kill(count: u64, checkpointed: bool) -> TempDir {
     let data = bench::temporary(OWN);
-    let builder = Cluster::builder().data_dir(data.path()).init().settings(|config| {
+    let builder = Cluster::builder().data_dir(data.path()).init().configure(|config| {
         // No checkpoint but the explicit one.
         config.checkpoint_interval = Duration::from_hours(24);
         config.memory_bytes = Some(4 << 30);

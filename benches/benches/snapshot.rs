@@ -120,7 +120,7 @@ fn transfer(group: &mut BenchmarkGroup<'_, WallTime>, runtime: &Runtime, keys: u
 /// Starts a replica with all keys and a log that begins after most of them.
 async fn short(keys: u64) -> Replicas {
     let cluster = Replicas::start_with(1, &bench::directory(OWN), |_, builder| {
-        builder.settings(|config| config.log_retention_bytes = LOG_BYTES)
+        builder.configure(|config| config.log_retention_bytes = LOG_BYTES)
     })
     .await;
     let values = Arc::new(RandomValues::new(keys));

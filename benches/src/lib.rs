@@ -76,7 +76,7 @@ impl Replicas {
     /// # Panics
     /// When it does not.
     pub async fn add_learner(&mut self) {
-        let builder = self.next().settings(|config| config.promotion = Promotion::Never);
+        let builder = self.next().configure(|config| config.promotion = Promotion::Never);
         self.add(builder).await;
     }
 

@@ -592,7 +592,7 @@ pub fn check(scratch: &Path) {
         let open = move || -> Arc<dyn LogStore> {
             Arc::new(JournalLog::open(&path, LOG_ID).expect("the log opens"))
         };
-        LogUnderTest { open: Box::new(open), durable, fail_next_sync: None }
+        LogUnderTest::new(open)
     });
 
     let open = |path: &Path| JournalState::open(path, LOG_ID).expect("the state opens");

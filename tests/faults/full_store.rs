@@ -65,7 +65,7 @@ async fn fill(store: &Store, value_bytes: usize, expiry: Expiry) -> Check<usize>
             Ok(_) => Ok(WRITE_BYTES),
             Err(Error::DiskFull) => Ok(0),
             // The client has tried another node while the first one waited for space.
-            Err(Error::Indeterminate { cause }) if *cause == Error::DiskFull => Ok(0),
+            Err(Error::Indeterminate { cause, .. }) if *cause == Error::DiskFull => Ok(0),
             Err(error) => Err(format!("a write failed before the disks were full: {error}")),
         }
     };

@@ -3,7 +3,7 @@
 use crate::TestRun;
 use axon_core::config::Limits;
 use axon_core::limits::{COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX};
-use axon_core::{Compare, Error, Expiry, Op, Rejection, Relation, Store, Target, Txn};
+use axon_core::{Compare, Error, Expiry, Op, Rejection, Store};
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup, write_private, write_secret};
 use axon_testkit::harness::http::Call;
 use axon_testkit::harness::node::Node;
@@ -16,7 +16,6 @@ use hyper::Method;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fmt::Display;
-use std::ops::Bound;
 use std::time::{Duration, Instant};
 
 /// The memory of a small node, and the budgets that it derives from that.
@@ -115,7 +114,7 @@ impl Extreme {
                 return Ok(store.txn().when(compares).then(puts).commit().await?.succeeded);
             }
             Self::Depth => {
-                let nest = |inner, _| Op::txn(Txn { then: vec![inner], ..Txn::default() });
+                let nest = |inner, _| Op::txn([], [inner], []);
                 commit(vec![(1..DEPTH_MAX).fold(Op::put("deep", "v"), nest)]).await?;
             }
             Self::Returned => {
@@ -125,11 +124,7 @@ impl Extreme {
                 return Ok(is_too_costly(commit(gets(OPERATIONS_MAX - 1)).await.err()));
             }
             Self::KeptValues => {
-                let keep = |number| Op::PutExpiring {
-                    key: large(number).into(),
-                    value: None,
-                    expiry: Expiry::Keep,
-                };
+                let keep = |number| Op::set_expiry(large(number), Expiry::Keep);
                 try_join_all((0..1_024).map(|_| commit((0..10).map(keep).collect()))).await?;
             }
             Self::ManyKeys => {
@@ -377,15 +372,12 @@ fn small_put() -> Op {
 
 /// Sends one kind of costly request until `ends`. Returns how many have reached the limit or come close.
 async fn send_costly(store: &Store, kind: usize, ends: Instant) -> usize {
-    let each = Target::Each { end: Bound::Unbounded, target: Box::new(Target::Version(0)) };
+    let each = Compare::present("many/").with_range([0xff]);
     let large = |number| format!("large/{number}");
     let value = noise(1_500_000);
 
     let (when, then) = match kind % 5 {
-        0 => (
-            vec![Compare { key: "many/".into(), target: each, relation: Relation::Greater }; 2],
-            vec![small_put()],
-        ),
+        0 => (vec![each; 2], vec![small_put()]),
         1 => (Vec::new(), vec![Op::delete_range(axon_core::KeyRange::prefix("many/"))]),
         // Deliberately read-only, to cover the costly requests that bypass the log.
         2 => (Vec::new(), (0..10).map(|number| Op::get(large(number))).collect()),
@@ -393,12 +385,12 @@ async fn send_costly(store: &Store, kind: usize, ends: Instant) -> usize {
             // Stores long keys and deletes them in turn.
             let prefix = format!("long/{:x}/", rand::random::<u64>());
             let key = |number| format!("{prefix}{number:03}{}", "k".repeat(4_000));
-            let store_or_delete = Txn {
-                when: vec![Compare::version(key(0), Relation::Equal, 0)],
-                then: (0..500).map(|number| Op::put(key(number), "")).collect(),
-                or_else: vec![Op::delete_range(axon_core::KeyRange::prefix(&prefix))],
-            };
-            (Vec::new(), vec![Op::txn(store_or_delete)])
+            let store_or_delete = Op::txn(
+                [Compare::absent(key(0))],
+                (0..500).map(|number| Op::put(key(number), "")),
+                [Op::delete_range(axon_core::KeyRange::prefix(&prefix))],
+            );
+            (Vec::new(), vec![store_or_delete])
         }
         _ => (Vec::new(), (0..10).map(|number| Op::put(large(number), value.clone())).collect()),
     };

@@ -45,7 +45,7 @@ fn problems(cluster: &ClusterReport) -> Vec<String> {
 
 /// Returns the window, the lag and the last verification, as lines.
 pub fn summary(archive: &status::ArchiveStatus) -> Vec<String> {
-    let window = |ArchiveWindow { from, to }: &ArchiveWindow| {
+    let window = |ArchiveWindow { from, to, .. }: &ArchiveWindow| {
         let times = format!("{} to {}", timestamp(from.time), timestamp(to.time));
         format!("restorable  {times}, revisions {} to {}", from.revision, to.revision)
     };
@@ -262,8 +262,10 @@ impl RestorePrefix {
             .map_err(|line| FailureCode::Usage.because(line))?;
 
         let cluster_id = self.from_cluster.unwrap_or(axon.client.cluster_id());
-        let selection =
-            Selection { cluster_id: Some(cluster_id), at: self.at, ignore_fork: self.ignore_fork };
+        let mut selection = Selection::from(self.at);
+        selection.cluster_id = Some(cluster_id);
+        selection.ignore_fork = self.ignore_fork;
+
         let read = archive.read(selection, scratch, progress_bar()).await;
 
         read.map_err(|error| {
@@ -283,9 +285,9 @@ impl RestorePrefix {
         now: &Snapshot,
         archive: &ArchivedStore,
     ) -> Result<RestorePlan> {
-        let rename = |stored: KeyValue| KeyValue {
-            key: [self.destination(), &stored.key[self.prefix.len()..]].concat().into(),
-            ..stored
+        let rename = |mut stored: KeyValue| {
+            stored.key = [self.destination(), &stored.key[self.prefix.len()..]].concat().into();
+            stored
         };
         let mut archived =
             archive.range(&KeyRange::prefix(&self.prefix))?.map(|stored| stored.map(rename));

@@ -6,7 +6,9 @@ use crate::failure::{Failure, FailureCode, Result};
 use crate::values::{Raw, counted, quoted};
 use crate::{interrupt, terminal};
 use axon_core::limits::{COMPARES_MAX, OPERATIONS_MAX};
-use axon_core::{Bytes, Compare, Counted, Error, Expiry, KeyValue, Op, Query, Relation, Revision};
+use axon_core::{
+    Bytes, Compare, Counted, Error, Expiry, KeyValue, Op, Query, Relation, Revision, WholeRange,
+};
 use axon_server::wire::access::Me;
 use indicatif::ProgressBar;
 use std::collections::BTreeMap;
@@ -277,17 +279,23 @@ pub fn report_skipped(keys: u64) {
     }
 }
 
-/// Shows the first keys of `query` with `describe`, and returns the number of all. Fails with
-/// `absent` if there are none. Lock keys are skipped, with a note to the user.
+/// Shows the first keys of `query` with `describe`, and returns the number of all, either now or
+/// `at` a revision. Fails with `absent` if there are none. Lock keys are skipped, with a note to
+/// the user.
 pub async fn preview_query(
-    query: Query,
+    query: Query<WholeRange>,
+    at: Option<Revision>,
     absent: Failure,
     describe: impl Fn(&[u8]) -> String,
 ) -> Result<u64> {
-    let Counted { count, revision, .. } = query.clone().skip_locks().count().await?;
+    let data = match at {
+        Some(revision) => query.clone().at(revision).skip_locks(),
+        None => query.clone().skip_locks(),
+    };
+    let Counted { count, revision, .. } = data.clone().count().await?;
 
     // The note is not worth failing for: on a full disk, the revision may be compacted already.
-    let lock_keys = query.clone().at(revision).count().await.map_or(0, |all| all.count - count);
+    let lock_keys = query.at(revision).count().await.map_or(0, |all| all.count - count);
     if count == 0 && lock_keys > 0 {
         return Err(FailureCode::Absent
             .because("the only matching keys belong to locks or elections")
@@ -299,7 +307,7 @@ pub async fn preview_query(
         return Err(absent);
     }
 
-    let first = query.skip_locks().keys_only().limit(PREVIEW_KEYS).page().await?.items;
+    let first = data.keys_only().limit(PREVIEW_KEYS).page().await?.items;
     preview(first.iter().map(|found| describe(&found.key)), count);
     Ok(count)
 }

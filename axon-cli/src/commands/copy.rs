@@ -63,8 +63,7 @@ impl Remove {
 
         let query = axon.store.prefix(prefix);
         let count =
-            preview_query(query.clone().read_only(), none_below(prefix), |key| key_text(key))
-                .await?;
+            preview_query(query.clone(), None, none_below(prefix), |key| key_text(key)).await?;
         if !self.consent.confirm(axon, format_args!("delete {}", counted(count, "key"))).await? {
             return Ok(());
         }
@@ -95,7 +94,7 @@ async fn remove_keys(axon: &Axon, mut keys: Vec<Raw>) -> Result {
 
     let mut missing = Vec::new();
     for (key, result) in keys.iter().zip(&done.results) {
-        if matches!(result, OpResult::Delete { existed: false }) {
+        if matches!(result, OpResult::Delete { existed: false, .. }) {
             missing.push(key);
         }
     }
@@ -288,10 +287,14 @@ impl CopyArgs {
                 .hint("use a temporary prefix as an intermediate step"));
         }
 
-        let query = values::snapshot(&axon.store, at).await?.prefix(source);
+        let snapshot = values::snapshot(&axon.store, at).await?;
+        let query = snapshot.prefix(source);
         let renamed = |key: &[u8]| Bytes::from([destination, &key[source.len()..]].concat());
         let describe = |key: &[u8]| format!("{} -> {}", key_text(key), key_text(renamed(key)));
-        let count = preview_query(query.clone(), none_below(source), describe).await?;
+
+        let keys = axon.store.prefix(source);
+        let revision = Some(snapshot.revision());
+        let count = preview_query(keys, revision, none_below(source), describe).await?;
         warn_of_existing(axon, destination).await;
 
         let action = format!("{} {}", mode.verb(), counted(count, "key"));

@@ -6,7 +6,7 @@ use crate::connection::Axon;
 use crate::failure::{FailureCode, Result};
 use crate::values::Raw;
 use crate::{interrupt, terminal};
-use axon_core::{Bytes, Expect, KeyValue, Swap};
+use axon_core::{Bytes, Expect, Expiry, KeyValue, Swap};
 use clap::Args;
 use std::io::{IsTerminal, Write};
 use std::path::Path;
@@ -68,7 +68,8 @@ impl EditArgs {
         };
 
         let advice = "the value may have been stored: check with `axon history`";
-        let swap = interrupt::writing(advice, axon.store.put_if(&self.key, expected, new)).await?;
+        let put = axon.store.put_if(&self.key, expected, new).expiry(Expiry::Keep);
+        let swap = interrupt::writing(advice, put).await?;
         if matches!(swap, Swap::Done(_)) {
             file.disable_cleanup(false);
         }

@@ -42,7 +42,9 @@ impl ExportArgs {
         let query = snapshot.range(self.scope.range()?);
 
         if self.dry_run {
-            let count = preview_query(query, self.scope.absent(), |key| key_text(key)).await?;
+            let keys = axon.store.range(self.scope.range()?);
+            let at = Some(snapshot.revision());
+            let count = preview_query(keys, at, self.scope.absent(), |key| key_text(key)).await?;
             terminal::say(format_args!(
                 "would export {} from {}",
                 counted(count, "key"),

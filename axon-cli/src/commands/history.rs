@@ -77,7 +77,7 @@ impl HistoryArgs {
 }
 
 fn version_row(version: KeyVersion) -> [String; 4] {
-    let KeyVersion { revision, key_value, user, time } = version;
+    let KeyVersion { revision, key_value, user, time, .. } = version;
     let value = match key_value {
         Some(stored) => terminal::preview(&stored.value),
         None => "(deleted)".into(),
@@ -409,13 +409,16 @@ async fn value_cell(axon: &Axon, key: &[u8], revision: Revision) -> Result<Strin
 
 fn describe_skip(reason: &SkipReason) -> String {
     match reason {
-        SkipReason::Changed { revision, user: None } => format!("changed at revision {revision}"),
-        SkipReason::Changed { revision, user: Some(user) } => {
+        SkipReason::Changed { revision, user: None, .. } => {
+            format!("changed at revision {revision}")
+        }
+        SkipReason::Changed { revision, user: Some(user), .. } => {
             format!("changed at revision {revision} by {user}")
         }
         SkipReason::Linked => "changed together with a key that has changed again".into(),
         SkipReason::TooLarge => "changed together with too many keys for one transaction".into(),
         SkipReason::Expired => "the key would have expired by now".into(),
         SkipReason::Lock => "part of a lock".into(),
+        other => format!("{other:?}"),
     }
 }

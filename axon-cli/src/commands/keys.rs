@@ -141,7 +141,7 @@ impl PutArgs {
 /// Reports a put, or fails if its condition did not hold.
 pub fn report_put(axon: &Axon, key: &Raw, swap: Swap) -> Result {
     let state = match swap {
-        Swap::Done(Written { revision, previous }) => {
+        Swap::Done(Written { revision, previous, .. }) => {
             let document = kv::Put { revision, previous_revision: previous };
             return axon.done(&document, format_args!("stored at revision {revision}"));
         }
@@ -167,7 +167,7 @@ impl AddArgs {
     pub async fn run(self, axon: &Axon) -> Result {
         let add = Op::add(&self.key, self.amount);
         let done = axon.write_once(async |store| store.txn().then([add]).commit().await).await?;
-        let [OpResult::Add { value }] = done.results[..] else {
+        let [OpResult::Add { value, .. }] = done.results[..] else {
             return Err(crate::failure::malformed("expected a counter value"));
         };
 
@@ -200,9 +200,7 @@ impl Transact {
         };
         let txn = txn::parse(&terminal::read(&self.file)?).map_err(invalid)?;
 
-        let commit = axon.write_once(async |store| {
-            store.txn().when(txn.when).then(txn.then).or_else(txn.or_else).commit().await
-        });
+        let commit = axon.write_once(async |store| store.raw_txn(txn).commit().await);
         let done = commit.await?;
         terminal::json(&txn::TxnAnswer::from(&done))?;
 

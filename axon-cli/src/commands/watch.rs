@@ -78,8 +78,8 @@ impl WatchArgs {
             let Some(event) = event else { return Ok(()) };
 
             match &event {
-                WatchEvent::Progress(revision) => next = next.max(Some(revision.next())),
-                WatchEvent::Resync { from, to } => {
+                WatchEvent::Progress { revision, .. } => next = next.max(Some(revision.next())),
+                WatchEvent::Resync { from, to, .. } => {
                     interrupt::set_state(format!("to skip them, pass --from {}", to.next()));
                     return Err(FailureCode::Failed.because(format!(
                         "revisions {from} to {to} were compacted before they were read, or are too \

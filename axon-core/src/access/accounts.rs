@@ -1,6 +1,6 @@
 //! The users and roles that a migration brings from another store.
 
-use super::{Access, Applied, Edit, Item, PasswordChange, Permission, Role, check_counts};
+use super::{Access, AppliedEdit, Edit, Item, PasswordChange, Permission, Role, check_counts};
 use crate::error::Rejection;
 use crate::error::abridge::abridged;
 use serde::{Deserialize, Serialize};
@@ -67,7 +67,7 @@ impl Access {
     pub(crate) fn import(
         &mut self,
         accounts: Accounts,
-        at: Applied,
+        at: AppliedEdit,
     ) -> Result<Vec<Item>, Rejection> {
         let had_users = !self.users.is_empty();
         let mut items = vec![Item::Disabled];

@@ -7,7 +7,7 @@
 //! role. [`Edit::SetUser`] switches them on instead: whoever uses Axon's own API must not end up
 //! with an open cluster.
 
-use super::{Access, Applied, Edit, Item, PasswordChange, Permission};
+use super::{Access, AppliedEdit, Edit, Item, PasswordChange, Permission};
 use crate::error::Rejection;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -70,7 +70,7 @@ impl Access {
     pub(super) fn amend(
         &mut self,
         amendment: Amendment,
-        at: Applied,
+        at: AppliedEdit,
     ) -> Result<Vec<Item>, Rejection> {
         match amendment {
             Amendment::AddUser { name, .. } if self.users.contains_key(&name) => {
@@ -128,7 +128,7 @@ impl Access {
         role: String,
         old: &[Permission],
         new: Vec<Permission>,
-        at: Applied,
+        at: AppliedEdit,
     ) -> Result<Vec<Item>, Rejection> {
         let before = self.roles.get(&role).ok_or(Rejection::RoleNotFound)?.permissions();
         let removes_any = before.iter().any(|permission| old.contains(permission));
@@ -155,7 +155,7 @@ impl Access {
         name: String,
         password: PasswordChange,
         roles: Option<BTreeSet<String>>,
-        at: Applied,
+        at: AppliedEdit,
     ) -> Result<Vec<Item>, Rejection> {
         // The edit is only checked. Applying it would switch permissions on.
         let edit =
@@ -169,7 +169,7 @@ impl Access {
         &mut self,
         name: String,
         permissions: Vec<Permission>,
-        at: Applied,
+        at: AppliedEdit,
     ) -> Result<Vec<Item>, Rejection> {
         let edit = Edit::SetRole { name, permissions };
         edit.check()?;

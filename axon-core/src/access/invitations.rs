@@ -3,7 +3,7 @@
 //! An invitation proves itself with the cluster's secret, so one can be made without the cluster.
 //! The table lists those that were made through it, and makes sure that each is used once.
 
-use super::{Access, Applied, Item};
+use super::{Access, AppliedEdit, Item};
 use crate::error::{Limit, Rejection};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -49,7 +49,7 @@ impl Access {
         &mut self,
         id: InvitationId,
         open: Option<OpenInvitation>,
-        at: Applied,
+        at: AppliedEdit,
     ) -> Result<Vec<Item>, Rejection> {
         let expired = self.invitations.remove_where(|known| known.deadline_millis <= at.millis);
         let mut items: Vec<Item> = expired.into_iter().map(Item::Invitation).collect();

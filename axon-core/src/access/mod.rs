@@ -72,6 +72,7 @@ pub const ROTATION_SECONDS: u64 = 3600;
 
 /// A person or a program.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(unnameable_types, reason = "a service reaches it only through a hidden variant")]
 pub struct User {
     /// The hash of the password; `None` if the user cannot sign in with one.
     pub password: Option<String>,
@@ -85,7 +86,7 @@ pub struct User {
 
 /// When an edit is applied.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Applied {
+pub(crate) struct AppliedEdit {
     pub(crate) index: LogIndex,
     /// Cluster time.
     pub(crate) millis: u64,
@@ -248,7 +249,7 @@ impl Access {
     ///
     /// # Errors
     /// Why it is rejected. Then `self` may be changed in part: apply it to a copy.
-    pub(crate) fn apply(&mut self, edit: Edit, at: Applied) -> Result<Vec<Item>, Rejection> {
+    pub(crate) fn apply(&mut self, edit: Edit, at: AppliedEdit) -> Result<Vec<Item>, Rejection> {
         let had_users = !self.users.is_empty();
         let items = match edit {
             Edit::SetUser { name, password, roles } => {
@@ -334,7 +335,7 @@ impl Access {
         name: String,
         password: PasswordChange,
         roles: Option<BTreeSet<String>>,
-        at: Applied,
+        at: AppliedEdit,
     ) -> Result<Vec<Item>, Rejection> {
         let mut items = Vec::new();
         if let PasswordChange::Replace(_) = &password {

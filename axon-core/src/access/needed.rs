@@ -2,7 +2,7 @@
 
 use super::Permission;
 use crate::store::Write;
-use crate::txn::{Compare, Op, Read, Target, Txn};
+use crate::txn::{RawCompare, RawOp, Read, Target, Txn};
 use crate::types::KeyRange;
 use bytes::Bytes;
 use std::ops::Bound;
@@ -79,7 +79,7 @@ impl Txn {
     }
 }
 
-fn needed_by_compare(Compare { key, target, .. }: &Compare) -> Permission {
+fn needed_by_compare(RawCompare { key, target, .. }: &RawCompare) -> Permission {
     match target {
         Target::Each { end, .. } => {
             Permission::Read(KeyRange { start: Bound::Included(key.clone()), end: end.clone() })
@@ -88,23 +88,23 @@ fn needed_by_compare(Compare { key, target, .. }: &Compare) -> Permission {
     }
 }
 
-fn needed_by_ops<'a>(ops: impl IntoIterator<Item = &'a Op>) -> Vec<Permission> {
+fn needed_by_ops<'a>(ops: impl IntoIterator<Item = &'a RawOp>) -> Vec<Permission> {
     let mut needed = Vec::new();
     for op in ops {
         match op {
-            Op::Get { key } => needed.push(read(key)),
-            Op::Put { key, .. }
-            | Op::PutExpiring { key, .. }
-            | Op::Delete { key }
-            | Op::LeaveQueue { key } => {
+            RawOp::Get { key } => needed.push(read(key)),
+            RawOp::Put { key, .. }
+            | RawOp::PutExpiring { key, .. }
+            | RawOp::Delete { key }
+            | RawOp::LeaveQueue { key } => {
                 needed.push(write(key));
             }
             // An add returns the sum, which reveals the value.
-            Op::Add { key, .. } => needed.extend([write(key), read(key)]),
-            Op::DeleteRange { range } | Op::DeleteRangeWithLocks { range } => {
+            RawOp::Add { key, .. } => needed.extend([write(key), read(key)]),
+            RawOp::DeleteRange { range } | RawOp::DeleteRangeWithLocks { range } => {
                 needed.push(Permission::Write(range.clone()));
             }
-            Op::Txn(inner) => needed.extend(inner.needed_permissions()),
+            RawOp::Txn(inner) => needed.extend(inner.needed_permissions()),
         }
     }
     needed

@@ -7,6 +7,7 @@ use std::ops::Bound;
 
 /// What a role allows, and what a request needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(unnameable_types, reason = "a service reaches it only through a hidden variant")]
 pub enum Permission {
     /// To read the keys of a range: their values, their history and their changes.
     Read(KeyRange),

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// What must hold for a change to be applied: see [`Edit::Only`](super::Edit::Only) and
 /// [`Change::CheckQuota`](crate::settings::Change::CheckQuota).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(unnameable_types, reason = "only in `Change::CheckQuota`, which is hidden")]
 pub enum Precondition {
     /// The name is not in use.
     Absent,
@@ -25,6 +26,7 @@ pub enum Precondition {
 ///
 /// Equal content has the same fingerprint on every replica, and after a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(unnameable_types, reason = "only in `Change::CheckQuota`, which is hidden")]
 pub struct Fingerprint(pub u64);
 
 impl Precondition {

@@ -25,7 +25,7 @@ const DAY: u64 = 24 * 3600;
 
 impl Access {
     fn edit(&mut self, edit: Edit) -> Result<Vec<Item>, Rejection> {
-        self.apply(edit, Applied::default())
+        self.apply(edit, AppliedEdit::default())
     }
 }
 
@@ -36,7 +36,7 @@ fn token(digest: TokenDigest, user: &str, name: Option<&str>, created: u64) -> N
 
 /// Adds a token at a node whose clock is right.
 fn add(access: &mut Access, token: NewToken) -> Result<Vec<Item>, Rejection> {
-    let at = Applied {
+    let at = AppliedEdit {
         index: LogIndex(token.created),
         millis: token.created * 1_000,
         wall_seconds: token.created,
@@ -277,7 +277,7 @@ fn use_extends_only_a_login_token_that_is_still_valid() {
         assert!(access.tokens[&digest(1)].should_record_use(now));
 
         // The clock of the serving node is behind.
-        let at = Applied { millis: now * 1_000, wall_seconds: now, ..Applied::default() };
+        let at = AppliedEdit { millis: now * 1_000, wall_seconds: now, ..AppliedEdit::default() };
         access.apply(Edit::RecordUse { digest: digest(1), at: 5 }, at).unwrap();
 
         let token = &access.tokens[&digest(1)];
@@ -296,7 +296,7 @@ fn one_clock_ends_no_token() {
         access.edit(Edit::AddToken(token(digest(3), "root", Some("ci"), wrong))).unwrap();
         assert!(access.token(&digest(1), now + ROTATION_SECONDS - 1).is_some());
 
-        let later = Applied { millis: DAY * 1_000, ..Applied::default() };
+        let later = AppliedEdit { millis: DAY * 1_000, ..AppliedEdit::default() };
         access.apply(Edit::AddToken(token(digest(4), "root", None, now + DAY)), later).unwrap();
         assert_eq!(numbers(&access), [4], "nor does it keep one");
     }
@@ -307,7 +307,7 @@ fn a_token_from_a_node_whose_clock_is_behind_has_its_full_lifetime() {
     let now = 1_000 * DAY;
     for name in [None, Some("ci")] {
         let mut access = administered();
-        let at = Applied { wall_seconds: now, ..Applied::default() };
+        let at = AppliedEdit { wall_seconds: now, ..AppliedEdit::default() };
         access.apply(Edit::AddToken(token(digest(1), "root", name, now - DAY)), at).unwrap();
         assert_eq!(access.tokens[&digest(1)].expires, now + DAY);
     }

@@ -7,7 +7,7 @@
 //! a new one at once.
 
 use super::{
-    Access, Applied, Item, LOGIN_TOKEN_SECONDS, LOGIN_TOKENS_OF_USER_MAX, ROTATION_SECONDS,
+    Access, AppliedEdit, Item, LOGIN_TOKEN_SECONDS, LOGIN_TOKENS_OF_USER_MAX, ROTATION_SECONDS,
     TOKENS_MAX, TOKENS_OF_USER_MAX,
 };
 use crate::error::{Limit, Rejection};
@@ -84,7 +84,11 @@ impl Access {
     }
 
     /// Adds a token, and removes those that have expired or must make room for it.
-    pub(super) fn add_token(&mut self, new: NewToken, at: Applied) -> Result<Vec<Item>, Rejection> {
+    pub(super) fn add_token(
+        &mut self,
+        new: NewToken,
+        at: AppliedEdit,
+    ) -> Result<Vec<Item>, Rejection> {
         if !self.users.contains_key(&new.user) {
             return Err(Rejection::UserNotFound);
         }
@@ -124,7 +128,7 @@ impl Access {
 
     /// Makes room for `new` among the user's login tokens, or among the user's tokens of that name.
     /// Of those tokens only the latest stays, and only for a while.
-    fn retire_predecessors(&mut self, new: &NewToken, at: Applied) -> Vec<Item> {
+    fn retire_predecessors(&mut self, new: &NewToken, at: AppliedEdit) -> Vec<Item> {
         // Sorted by expiry, so that those which expire first are removed.
         let before = self.tokens.clone();
         let mut predecessors: Vec<_> = before.iter().collect();
@@ -172,7 +176,12 @@ impl Access {
 
     /// Records the use of a token, and extends it if it is a login token that has not expired.
     /// `now` is the wall clock of the node that has served the request.
-    pub(super) fn record_use(&mut self, digest: TokenDigest, now: u64, at: Applied) -> Vec<Item> {
+    pub(super) fn record_use(
+        &mut self,
+        digest: TokenDigest,
+        now: u64,
+        at: AppliedEdit,
+    ) -> Vec<Item> {
         let Some(token) = self.tokens.get_mut(&digest) else { return Vec::new() };
         let now = now.max(at.wall_seconds);
         token.used = token.used.max(Some(now));
@@ -200,7 +209,7 @@ impl Access {
     }
 
     /// Removes a token: its user signs out.
-    pub(super) fn revoke(&mut self, digest: TokenDigest, at: Applied) -> Vec<Item> {
+    pub(super) fn revoke(&mut self, digest: TokenDigest, at: AppliedEdit) -> Vec<Item> {
         let Some(Token { user, .. }) = self.tokens.remove(&digest) else { return Vec::new() };
         if let Some(user) = self.users.get_mut(&user) {
             user.signed_out = at.index;
@@ -242,7 +251,7 @@ impl Token {
 
     /// Leaves the token valid for at most [`ROTATION_SECONDS`]. `now` is the wall clock of the node
     /// that replaces it.
-    fn supersede(&mut self, now: u64, at: Applied) {
+    fn supersede(&mut self, now: u64, at: AppliedEdit) {
         // That clock may be behind, and must not end the token early. The token's expiry, less the
         // time that it has left in cluster time, is a second estimate of the present.
         let left = self.deadline_millis.saturating_sub(at.millis) / 1_000;

@@ -58,6 +58,7 @@ impl Key {
 
 /// Whether the objects of an archive are encrypted.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub enum Encryption {
     /// They are encrypted and authenticated with this key.
     Key(Key),

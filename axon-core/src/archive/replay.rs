@@ -15,7 +15,7 @@ use crate::raft::engine::entry;
 use crate::raft::engine::offline::Replayer;
 use crate::runtime::{self, AbortOnDrop};
 use crate::storage::{LogRecord, StateStore, StorageEngine};
-use crate::types::{LogIndex, Revision};
+use crate::types::{LogIndex, ParseError, Revision};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -35,6 +35,7 @@ const CONCURRENT_DOWNLOADS: usize = 8;
 
 /// The moment that a restore returns to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum RestorePoint {
     /// The end of the archive.
     Latest,
@@ -46,7 +47,7 @@ pub enum RestorePoint {
 
 /// Parses `latest`, a revision, a time in RFC 3339, or how long ago, such as `10m`.
 impl FromStr for RestorePoint {
-    type Err = &'static str;
+    type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if text == "latest" {
@@ -65,7 +66,9 @@ impl FromStr for RestorePoint {
         if let Ok(time) = chrono::DateTime::parse_from_rfc3339(text) {
             return Ok(Self::Time(time.into()));
         }
-        Err("expected latest, a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00+01:00")
+        Err(ParseError::new(
+            "expected latest, a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00+01:00",
+        ))
     }
 }
 
@@ -93,6 +96,7 @@ impl RestorePoint {
 
 /// What a restore is doing. Fractions go from 0 to 1.
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub enum Progress {
     /// It has loaded this fraction of a base backup.
     BaseBackup(f64),

@@ -27,6 +27,7 @@ use std::sync::Arc;
 
 /// What to restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Selection {
     /// The archived cluster; `None` if the archive has only one.
     pub cluster_id: Option<ClusterId>,

@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The users, roles and tokens that a restored cluster gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum RestoredUsers {
     /// Those of the restored moment, even if they were revoked since.
     Then,

@@ -65,7 +65,6 @@ pub struct Client {
 
 impl Client {
     /// Returns the store of the cluster.
-    #[must_use]
     pub fn store(&self) -> Store {
         Store::new(self.remote.clone(), self.timeout)
     }

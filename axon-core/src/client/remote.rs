@@ -86,7 +86,7 @@ impl Remote {
         let waiting = tokio::time::timeout(deadline.left_to_queue(), self.writes.acquire());
         match Box::pin(waiting).await {
             Ok(permit) => Ok(permit.expect("the semaphore is never closed")),
-            Err(_) => Err(Error::overloaded()),
+            Err(_) => Err(Error::queue_full()),
         }
     }
 
@@ -453,7 +453,9 @@ impl Backend for Remote {
         let runtime = self.runtime.clone();
         let events = stream::try_unfold((subscription, self), |(mut subscription, remote)| async {
             let event = subscription.next().await?;
-            if let WatchEvent::Batch { revision, .. } | WatchEvent::Progress(revision) = event {
+            if let WatchEvent::Batch { revision, .. } | WatchEvent::Progress { revision, .. } =
+                event
+            {
                 remote.observe(revision);
             }
             Ok(Some((event, (subscription, remote))))
@@ -564,7 +566,7 @@ impl Backend for Remote {
                 .with_some("after", after)
                 .with("limit", page_limit);
             let convert = |page: wire::lease::Leases| {
-                let ids = convert_all(page.leases, |lease| lease.id.parse::<LeaseId>())?;
+                let ids = convert_all(page.leases, |lease| Ok(lease.id.parse::<LeaseId>()?))?;
                 Ok((ids, page.next.is_some()))
             };
 

@@ -86,7 +86,7 @@ impl Subscription {
         loop {
             let event = self.receive().await?;
             let is_wanted = match event {
-                WatchEvent::Progress(_) => {
+                WatchEvent::Progress { .. } => {
                     let is_requested = self.progress.take();
                     is_requested || self.is_progress_due()
                 }
@@ -128,7 +128,7 @@ impl Subscription {
         let last = match *event {
             // More batches of the same revision may follow.
             WatchEvent::Batch { .. } if self.is_in_initial_state() => return,
-            WatchEvent::Batch { revision, .. } | WatchEvent::Progress(revision) => revision,
+            WatchEvent::Batch { revision, .. } | WatchEvent::Progress { revision, .. } => revision,
             WatchEvent::Resync { to, .. } => to,
         };
         self.next = self.next.max(Some(last.next()));

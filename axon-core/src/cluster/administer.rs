@@ -37,7 +37,7 @@ impl Cluster {
     /// #     Cluster::builder().in_memory().name(name).transport(Arc::new(network.transport(name)))
     /// # };
     /// # let one = node("one").init().start().await?;
-    /// # let two = node("two").settings(|config| config.promotion = Promotion::Manual);
+    /// # let two = node("two").configure(|config| config.promotion = Promotion::Manual);
     /// # let two = two.join(["one"]).start().await?;
     /// # two.wait_ready(Duration::from_secs(30)).await?;
     /// use axon_core::status::Membership;
@@ -74,13 +74,13 @@ impl Cluster {
     /// #     Cluster::builder().in_memory().name(name).transport(Arc::new(network.transport(name)))
     /// # };
     /// # let one = node("one").init().start().await?;
-    /// # let two = node("two").settings(|config| config.promotion = Promotion::Manual);
+    /// # let two = node("two").configure(|config| config.promotion = Promotion::Manual);
     /// # let two = two.join(["one"]).start().await?;
     /// # two.wait_ready(Duration::from_secs(30)).await?;
     /// let id = two.status()?.node_id;
     /// one.remove(id).await?;
     /// assert_eq!(one.members()?.len(), 1);
-    /// assert_eq!(two.stopped().await, axon_core::Error::Removed { id });
+    /// assert_eq!(two.stopped().await, axon_core::Error::removed(id));
     /// # Ok(()) }
     /// ```
     pub async fn remove(&self, id: NodeId) -> Result<(), Error> {
@@ -148,7 +148,7 @@ impl Cluster {
     /// #     Cluster::builder().in_memory().name(name).transport(Arc::new(network.transport(name)))
     /// # };
     /// # let one = node("one").init().start().await?;
-    /// # let two = node("two").settings(|config| config.promotion = Promotion::Manual);
+    /// # let two = node("two").configure(|config| config.promotion = Promotion::Manual);
     /// # let two = two.join(["one"]).start().await?;
     /// # two.wait_ready(Duration::from_secs(30)).await?;
     /// # one.promote(two.status()?.node_id).await?;

@@ -1,6 +1,6 @@
 //! The builder of a replica: settings by name, and plug-ins.
 //!
-//! It wraps [`Config`]: common settings have a method, and [`Builder::settings`] changes all
+//! It wraps [`Config`]: common settings have a method, and [`Builder::configure`] changes all
 //! others. Plug-ins (a transport, a storage engine and an archive) cannot be compared or printed,
 //! so they are stored beside it.
 
@@ -83,13 +83,13 @@ impl Builder {
     /// use axon_core::config::History;
     /// use axon_core::Cluster;
     ///
-    /// let builder = Cluster::builder().settings(|config| {
+    /// let builder = Cluster::builder().configure(|config| {
     ///     config.history = History::LatestOnly;
     ///     config.memory_bytes = Some(64 << 20);
     /// });
     /// # drop(builder);
     /// ```
-    pub fn settings(mut self, change: impl FnOnce(&mut Config)) -> Self {
+    pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(&mut self.config);
         self
     }

@@ -9,7 +9,7 @@ use crate::local::LocalSnapshot;
 use crate::machine::commands::{OpenClientSession, check_bound_len, check_key_value, check_range};
 use crate::sizes::RETURNED_BYTES_MAX;
 use crate::store::{Deadline, ReadConsistency, ReadOptions, WriteRequest, WriteResult};
-use crate::txn::{Op, Txn};
+use crate::txn::{RawOp, Txn};
 use crate::types::{KeyValue, Limits, Revision, SessionId};
 use bytes::Bytes;
 use std::net::IpAddr;
@@ -269,8 +269,8 @@ impl Cluster {
 fn collect_gets(txn: &Txn, keys: &mut Vec<Bytes>) {
     for op in txn.then.iter().chain(&txn.or_else) {
         match op {
-            Op::Get { key } => keys.push(key.clone()),
-            Op::Txn(inner) => collect_gets(inner, keys),
+            RawOp::Get { key } => keys.push(key.clone()),
+            RawOp::Txn(inner) => collect_gets(inner, keys),
             _ => {}
         }
     }

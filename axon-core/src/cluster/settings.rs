@@ -50,7 +50,7 @@ impl Cluster {
     /// use axon_core::{Error, Rejection};
     /// use axon_core::settings::{Change, Quota};
     ///
-    /// let quota = Quota { keys: Some(1), bytes: None };
+    /// let quota = Quota::new(None, Some(1));
     /// cluster.change_settings([Change::SetQuota { prefix: "shop/".into(), quota }]).await?;
     ///
     /// cluster.store().put("shop/tea", "4").await?;

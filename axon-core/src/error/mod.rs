@@ -7,9 +7,11 @@
 //! * [`ConfigError`] names the invalid setting.
 
 pub(crate) mod abridge;
+mod constructors;
 mod rejection;
 mod storage;
 
+pub use constructors::ValueSource;
 pub use rejection::{Limit, Rejection};
 pub use storage::StorageError;
 pub(crate) use storage::lacks_descriptor;
@@ -22,6 +24,7 @@ use std::time::Duration;
 
 /// Whether a failed write may have been applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "a failure is either certain or not")]
 pub enum ErrorOutcome {
     /// The write was not applied, and never will be.
     NotApplied,
@@ -52,6 +55,7 @@ pub enum ErrorKind {
 
 /// The stage at which a request to a node has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Stage {
     /// Resolving its host name.
     Dns,
@@ -75,17 +79,29 @@ impl Display for Stage {
 }
 
 /// Why a call on [`Store`](crate::Store) or [`Cluster`](crate::Cluster) failed.
+///
+/// A variant with fields may gain more, so end its pattern with `..`. To create one, for example in
+/// a test, call the function with the same name:
+///
+/// ```
+/// use axon_core::{Error, ErrorOutcome};
+///
+/// let error = Error::no_leader(ErrorOutcome::NotApplied);
+/// assert!(matches!(error, Error::NoLeader { .. }) && error.is_retryable());
+/// ```
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// No leader is known: an election is in progress.
     #[error("no leader: an election is in progress; retry shortly")]
+    #[non_exhaustive]
     NoLeader {
         /// Whether the write may have been applied.
         outcome: ErrorOutcome,
     },
     /// Too few voters are reachable for a decision.
     #[error("{alive} of {voters} voters {} reachable, but {needed} are needed", if *alive == 1 { "is" } else { "are" })]
+    #[non_exhaustive]
     NoQuorum {
         /// Reachable voters, including this replica.
         alive: usize,
@@ -98,6 +114,7 @@ pub enum Error {
     },
     /// The deadline passed. A write may still be applied.
     #[error("timed out after {}", humanized(*waited))]
+    #[non_exhaustive]
     Timeout {
         /// How long the call waited.
         waited: Duration,
@@ -106,6 +123,7 @@ pub enum Error {
     },
     /// A transaction has conflicted with other writes until its deadline. It was not applied.
     #[error("timed out after {}: other writes kept changing {key:?}", humanized(*waited))]
+    #[non_exhaustive]
     Contended {
         /// The key of the last conflict, or the start of its range.
         key: Bytes,
@@ -114,6 +132,7 @@ pub enum Error {
     },
     /// The requested revision is compacted.
     #[error("revision {requested} is compacted: the oldest readable revision is {oldest}")]
+    #[non_exhaustive]
     Compacted {
         /// The requested revision.
         requested: Revision,
@@ -125,6 +144,7 @@ pub enum Error {
     /// The values had to be read from the history, which no longer has them; or a repeated call
     /// expects another type of result than the first one.
     #[error("the write was applied at revision {revision}, but its result was lost: {cause}")]
+    #[non_exhaustive]
     ResultLost {
         /// The store's revision after the write.
         revision: Revision,
@@ -133,6 +153,7 @@ pub enum Error {
     },
     /// A batched write has failed after its first batch. Repeat it to apply the rest.
     #[error("the write was partially applied, up to revision {revision}: {cause}")]
+    #[non_exhaustive]
     PartlyApplied {
         /// The store's revision after the last batch that is known to be applied.
         revision: Revision,
@@ -141,6 +162,7 @@ pub enum Error {
     },
     /// The requested revision does not exist yet.
     #[error("revision {requested} is in the future: the newest is {newest}")]
+    #[non_exhaustive]
     FutureRevision {
         /// The requested revision.
         requested: Revision,
@@ -149,12 +171,14 @@ pub enum Error {
     },
     /// The cursor is damaged, or belongs to another query or store.
     #[error("invalid cursor: {reason}; start again without a cursor")]
+    #[non_exhaustive]
     BadCursor {
         /// What is wrong with it.
         reason: String,
     },
     /// Somebody else holds the lock.
     #[error("the lock is held by lease {lease} with token {token}")]
+    #[non_exhaustive]
     Held {
         /// The holder's lease.
         lease: LeaseId,
@@ -163,18 +187,20 @@ pub enum Error {
     },
     /// Nobody holds the lock, or waits for it, with this token.
     #[error("no client with token {token} is holding or waiting for the lock")]
+    #[non_exhaustive]
     NotHeld {
         /// The token.
         token: Revision,
     },
-    /// The time to live of a lease is out of range.
-    #[error("the lease TTL must be between 1 and 9,000,000,000 seconds")]
+    /// The time to live of a key or a lease is out of range.
+    #[error("the TTL must be between 1 and 9,000,000,000 seconds")]
     InvalidTtl,
     /// The call exceeds a limit, or the current data does not allow it.
     #[error(transparent)]
     Rejected(Rejection),
     /// The call is invalid, whatever the store contains.
     #[error("{reason}")]
+    #[non_exhaustive]
     InvalidRequest {
         /// What is wrong with it.
         reason: String,
@@ -184,6 +210,7 @@ pub enum Error {
         "this operation requires cluster version {version}: upgrade all members, then run `axon \
          upgrade finish`"
     )]
+    #[non_exhaustive]
     UpgradeNeeded {
         /// The version that it needs.
         version: u16,
@@ -193,14 +220,18 @@ pub enum Error {
     EmptyKey,
     /// A typed value cannot be encoded or decoded.
     #[error("invalid value{}: {reason}", if key.is_empty() { String::new() } else { format!(" of {key:?}") })]
+    #[non_exhaustive]
     Value {
         /// Its key; empty if it is not known.
         key: Bytes,
-        /// What the codec reports.
+        /// The message of `source`.
         reason: String,
+        /// The error of the codec, which [`source`](std::error::Error::source) returns too.
+        source: ValueSource,
     },
     /// Too many requests are in flight on this replica.
     #[error("too many requests in flight; retry after {}", humanized(*retry_after))]
+    #[non_exhaustive]
     Overloaded {
         /// How long to wait before a retry.
         retry_after: Duration,
@@ -215,6 +246,7 @@ pub enum Error {
     RequestExpired,
     /// This replica has stopped after a fault.
     #[error("this replica has halted: {cause}")]
+    #[non_exhaustive]
     Halted {
         /// The first fault.
         cause: String,
@@ -222,6 +254,7 @@ pub enum Error {
     /// This replica has halted for good, for example because its data directory is a copy of
     /// another replica's. The directory records that, so a restart fails in the same way.
     #[error("this replica is quarantined: {reason}")]
+    #[non_exhaustive]
     Quarantined {
         /// What was found, and what an operator can do.
         reason: String,
@@ -234,6 +267,7 @@ pub enum Error {
     VoteKept,
     /// This replica was removed from the cluster.
     #[error("this replica (id {id}) was removed from the cluster")]
+    #[non_exhaustive]
     Removed {
         /// Its id, which is never reused.
         id: NodeId,
@@ -243,18 +277,21 @@ pub enum Error {
     ShutDown,
     /// The replica is not a member yet: it is joining or catching up.
     #[error("this replica is not ready: {reason}")]
+    #[non_exhaustive]
     NotReady {
         /// What it waits for.
         reason: String,
     },
     /// No member has the requested id or name.
     #[error("member {member} not found")]
+    #[non_exhaustive]
     UnknownMember {
         /// The requested id or name.
         member: String,
     },
     /// The membership change would leave the cluster without a quorum.
     #[error("rejected: {reason}")]
+    #[non_exhaustive]
     WouldLoseQuorum {
         /// How many voters would be left, and how many are needed.
         reason: String,
@@ -268,12 +305,14 @@ pub enum Error {
     },
     /// The membership change is not possible now.
     #[error("rejected: {reason}")]
+    #[non_exhaustive]
     Conflict {
         /// Why.
         reason: String,
     },
     /// A client cannot reach a node.
     #[error("{endpoint}: {stage} failed: {reason}")]
+    #[non_exhaustive]
     Unreachable {
         /// The node's URL.
         endpoint: String,
@@ -284,12 +323,14 @@ pub enum Error {
     },
     /// The node belongs to another cluster than the one that the client expects.
     #[error("{endpoint} belongs to another cluster, or its cluster was restored or recovered")]
+    #[non_exhaustive]
     OtherCluster {
         /// The node's URL.
         endpoint: String,
     },
     /// The client's token or password is missing or wrong.
     #[error("authentication failed: {reason}")]
+    #[non_exhaustive]
     Unauthenticated {
         /// What the node reports.
         reason: String,
@@ -299,12 +340,14 @@ pub enum Error {
     CertificateRequired,
     /// The client's user lacks a permission.
     #[error("permission denied: {reason}")]
+    #[non_exhaustive]
     Forbidden {
         /// What the node reports.
         reason: String,
     },
     /// A node has answered a client with an error that has no variant of its own.
     #[error("{message}")]
+    #[non_exhaustive]
     Server {
         /// The `code` of the problem document.
         code: String,
@@ -315,6 +358,7 @@ pub enum Error {
     },
     /// A client has sent a write, and could not find out whether it was applied.
     #[error("the write may have been applied: {cause}")]
+    #[non_exhaustive]
     Indeterminate {
         /// Why its attempts have failed.
         cause: Box<Self>,
@@ -332,7 +376,7 @@ pub enum Error {
 
 impl Error {
     /// Returns the error for a call that has found a queue full, or has waited in it for too long.
-    pub(crate) const fn overloaded() -> Self {
+    pub(crate) const fn queue_full() -> Self {
         Self::Overloaded { retry_after: Duration::from_millis(100) }
     }
 
@@ -455,13 +499,6 @@ impl From<Rejection> for Error {
             Rejection::Forbidden => Self::Forbidden { reason: rejection.to_string() },
             _ => Self::Rejected(rejection),
         }
-    }
-}
-
-/// So that `?` works in functions that also use `serde_json` themselves.
-impl From<serde_json::Error> for Error {
-    fn from(error: serde_json::Error) -> Self {
-        Self::Value { key: Bytes::new(), reason: error.to_string() }
     }
 }
 
@@ -588,9 +625,17 @@ pub enum RefusalCode {
 /// An invalid setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{setting}: {reason}")]
+#[non_exhaustive]
 pub struct ConfigError {
     /// The setting's name.
     pub setting: &'static str,
     /// What is wrong with it.
     pub reason: String,
+}
+
+impl ConfigError {
+    /// Creates the error for `setting`.
+    pub fn new(setting: &'static str, reason: impl Into<String>) -> Self {
+        Self { setting, reason: reason.into() }
+    }
 }

@@ -13,10 +13,10 @@ use crate::machine::rows::KeyChange;
 use crate::mvcc::View;
 use crate::runtime;
 use crate::storage::Table;
+use crate::store::Expiry;
 use crate::store::undo::{BatchSize, Start};
 use crate::store::{Deadline, PlannedUndo, Restore, SkipReason, Skipped, UNDO_BYTES_MAX, Undo};
-use crate::txn::Expiry;
-use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
+use crate::types::{KeyValue, LeaseId, Revision, key_bytes, millis};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -270,7 +270,7 @@ fn skip_reason(
 
     let has_expired = match old.map(Expiry::of) {
         Some(Expiry::Lease(lease)) => has_ended(view, lease)?,
-        Some(Expiry::At { unix_millis }) => unix_millis <= runtime::wall_clock_millis(),
+        Some(Expiry::At { deadline }) => millis(deadline) <= runtime::wall_clock_millis(),
         _ => false,
     };
     Ok(has_expired.then_some(SkipReason::Expired))

@@ -36,7 +36,7 @@ use crate::store::{
     RESULT_BYTES_MAX, StoredCommit, TxnResult, Write, WriteRequest, WriteResult, Written,
     unexpected,
 };
-use crate::txn::{AdvisoryLock, Expiry, Op, Txn};
+use crate::txn::{AdvisoryLock, RawExpiry, RawOp, Txn};
 use crate::types::{KeyValue, Limits, RequestId, Revision, SessionId};
 use bytes::Bytes;
 use std::net::IpAddr;
@@ -443,9 +443,9 @@ async fn open_session(
 /// Returns the command for `write`. A put with an expiry becomes a transaction of one operation.
 fn command_for(write: Write) -> Command {
     match write {
-        Write::Put { key, value, expiry: Expiry::Never } => Put { key, value }.into(),
+        Write::Put { key, value, expiry: RawExpiry::Never } => Put { key, value }.into(),
         Write::Put { key, value, expiry } => {
-            let put = Op::PutExpiring { key, value: Some(value), expiry };
+            let put = RawOp::PutExpiring { key, value: Some(value), expiry };
             Txn { then: vec![put], ..Txn::default() }.into()
         }
         Write::Delete { key } => Delete { key }.into(),
@@ -534,27 +534,32 @@ fn bounded_reads(view: View) -> impl FnMut(&Bytes, Revision) -> Result<Option<Ke
 }
 
 /// Combines the operations of a branch with their outcomes.
-fn op_results(ops: &[Op], outcomes: Vec<OpOutcome>, read: ReadAt) -> Result<Vec<OpResult>, Error> {
+fn op_results(
+    ops: &[RawOp],
+    outcomes: Vec<OpOutcome>,
+    read: ReadAt,
+) -> Result<Vec<OpResult>, Error> {
     if ops.len() != outcomes.len() {
         return Err(reused_request_id());
     }
 
     let results = ops.iter().zip(outcomes).map(|(op, outcome)| {
         Ok(match (op, outcome) {
-            (Op::Get { .. }, OpOutcome::Got(found)) => OpResult::Get(found),
-            (Op::Get { key }, OpOutcome::GotAt(revision)) => OpResult::Get(read(key, revision)?),
-            (Op::Put { .. } | Op::PutExpiring { .. }, OpOutcome::Put { version, previous }) => {
-                OpResult::Put { version, previous }
-            }
-            (Op::Add { .. }, OpOutcome::Added(value)) => OpResult::Add { value },
-            (Op::Delete { .. } | Op::LeaveQueue { .. }, OpOutcome::Deleted { previous }) => {
+            (RawOp::Get { .. }, OpOutcome::Got(found)) => OpResult::Get(found),
+            (RawOp::Get { key }, OpOutcome::GotAt(revision)) => OpResult::Get(read(key, revision)?),
+            (
+                RawOp::Put { .. } | RawOp::PutExpiring { .. },
+                OpOutcome::Put { version, previous },
+            ) => OpResult::Put { version, previous },
+            (RawOp::Add { .. }, OpOutcome::Added(value)) => OpResult::Add { value },
+            (RawOp::Delete { .. } | RawOp::LeaveQueue { .. }, OpOutcome::Deleted { previous }) => {
                 OpResult::Delete { existed: previous.is_some() }
             }
             (
-                Op::DeleteRange { .. } | Op::DeleteRangeWithLocks { .. },
+                RawOp::DeleteRange { .. } | RawOp::DeleteRangeWithLocks { .. },
                 OpOutcome::DeletedRange { deleted },
             ) => OpResult::DeleteRange { deleted },
-            (Op::Txn(inner), OpOutcome::Txn { succeeded, results }) => {
+            (RawOp::Txn(inner), OpOutcome::Txn { succeeded, results }) => {
                 let ops = if succeeded { &inner.then } else { &inner.or_else };
                 OpResult::Txn { succeeded, results: op_results(ops, results, read)? }
             }

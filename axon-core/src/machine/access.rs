@@ -5,7 +5,7 @@
 
 use super::abort;
 use super::{Context, corrupt};
-use crate::access::{Access, Applied, InvitationId, Item, Role, TokenDigest};
+use crate::access::{Access, AppliedEdit, InvitationId, Item, Role, TokenDigest};
 use crate::error::Rejection;
 use crate::runtime::codec::{self, DecodeError};
 use crate::storage::{Result, Table};
@@ -51,10 +51,10 @@ pub(crate) fn row(access: &Access, item: &Item) -> Option<Bytes> {
 /// returns, as far as they have changed.
 pub(super) fn change(
     context: &mut Context<'_>,
-    edit: impl FnOnce(&mut Access, Applied) -> std::result::Result<Vec<Item>, Rejection>,
+    edit: impl FnOnce(&mut Access, AppliedEdit) -> std::result::Result<Vec<Item>, Rejection>,
 ) -> abort::Result<()> {
     let mut changed = (**context.access).clone();
-    let at = Applied {
+    let at = AppliedEdit {
         index: context.index,
         millis: context.metadata.clock.millis(),
         wall_seconds: context.metadata.wall_clock.millis() / 1_000,

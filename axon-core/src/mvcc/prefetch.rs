@@ -14,7 +14,7 @@ use crate::machine::commands::{Command, LoggedCommand, packed};
 use crate::runtime::{self, codec};
 use crate::storage::merge::KeyRow;
 use crate::storage::{StateView, Table};
-use crate::txn::{Op, Read, Txn};
+use crate::txn::{RawOp, Read, Txn};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::sync::Arc;
@@ -117,14 +117,14 @@ fn collect_txn_keys(txn: Txn, keys: &mut Vec<Bytes>) {
 
     for op in txn.then {
         match op {
-            Op::Get { key }
-            | Op::Put { key, .. }
-            | Op::PutExpiring { key, .. }
-            | Op::Add { key, .. }
-            | Op::Delete { key }
-            | Op::LeaveQueue { key } => keys.push(key),
-            Op::Txn(inner) => collect_txn_keys(*inner, keys),
-            Op::DeleteRange { .. } | Op::DeleteRangeWithLocks { .. } => {}
+            RawOp::Get { key }
+            | RawOp::Put { key, .. }
+            | RawOp::PutExpiring { key, .. }
+            | RawOp::Add { key, .. }
+            | RawOp::Delete { key }
+            | RawOp::LeaveQueue { key } => keys.push(key),
+            RawOp::Txn(inner) => collect_txn_keys(*inner, keys),
+            RawOp::DeleteRange { .. } | RawOp::DeleteRangeWithLocks { .. } => {}
         }
     }
 }

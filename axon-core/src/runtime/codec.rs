@@ -24,6 +24,7 @@ const NESTING_MAX: usize = 40;
 
 /// Why bytes could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(unnameable_types, reason = "a service meets it only in a `From` impl")]
 pub enum DecodeError {
     /// They were written by a newer version of Axon.
     #[error("encoding version {found} is newer than {VERSION}")]
@@ -157,7 +158,7 @@ mod tests {
 
     #[test]
     fn rejects_values_nested_too_deeply() {
-        use crate::txn::{Op as TxnOp, Txn};
+        use crate::txn::{RawOp as TxnOp, Txn};
         let nested = |levels: usize| {
             let op = Command::Delete(Delete { key: Bytes::new() });
             let op = (0..levels).fold(op, |op, _| {

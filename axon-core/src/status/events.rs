@@ -114,6 +114,7 @@ impl EventKind {
 
 /// An event.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Event {
     /// Its number since the replica started, from 1.
     pub seq: u64,
@@ -130,8 +131,8 @@ pub struct Event {
 }
 
 impl Event {
-    /// Creates an event. It gets its number and its time when it is [added](EventBuffer::add).
-    pub(crate) fn new(kind: EventKind, text: impl Into<String>) -> Self {
+    /// Creates an event. Its number and its time are 0 until a replica records it.
+    pub fn new(kind: EventKind, text: impl Into<String>) -> Self {
         Self { seq: 0, time_millis: 0, kind, member: None, term: None, text: text.into() }
     }
 

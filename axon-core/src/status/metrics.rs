@@ -101,6 +101,7 @@ pub struct Metrics {
 
 /// A metric with its value now. Returned by [`Metrics::measurements`].
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub struct Measurement {
     /// Its name, such as `axon_log_syncs_total`.
     pub name: &'static str,
@@ -112,14 +113,29 @@ pub struct Measurement {
     pub value: MeasuredValue,
 }
 
+impl Measurement {
+    /// Creates a measurement, for example of a metric that you export along with Axon's.
+    #[must_use]
+    pub fn new(
+        name: &'static str,
+        help: &'static str,
+        labels: Vec<(&'static str, String)>,
+        value: MeasuredValue,
+    ) -> Self {
+        Self { name, help, labels, value }
+    }
+}
+
 /// The value of a metric.
 #[derive(Debug, Clone, PartialEq)]
+#[allow(clippy::exhaustive_enums, reason = "an exporter must handle each kind")]
 pub enum MeasuredValue {
     /// A monotonic counter.
     Counter(f64),
     /// A gauge, which may rise and fall.
     Gauge(f64),
     /// A histogram.
+    #[non_exhaustive]
     Histogram {
         /// The values.
         values: Box<Histogram>,

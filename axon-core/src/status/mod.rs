@@ -33,6 +33,7 @@ use std::time::{Duration, SystemTime};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
+#[allow(clippy::exhaustive_enums, reason = "Raft defines these roles")]
 pub enum RaftState {
     /// It decides what is appended to the log.
     Leader,
@@ -68,6 +69,7 @@ impl RaftState {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum Membership {
     /// It votes.
     Voter,
@@ -235,6 +237,7 @@ pub struct ArchiveStatus {
 /// A span in which every moment can be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
+#[non_exhaustive]
 pub struct ArchiveWindow {
     /// The first moment.
     pub from: ArchivePoint,
@@ -245,6 +248,7 @@ pub struct ArchiveWindow {
 /// A moment in an archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
+#[non_exhaustive]
 pub struct ArchivePoint {
     /// The store's revision.
     pub revision: Revision,
@@ -252,6 +256,14 @@ pub struct ArchivePoint {
     #[serde(with = "json")]
     #[cfg_attr(feature = "client", schema(value_type = u64))]
     pub time: SystemTime,
+}
+
+impl ArchivePoint {
+    /// Creates the moment at which the store had `revision`.
+    #[must_use]
+    pub fn new(revision: Revision, time: SystemTime) -> Self {
+        Self { revision, time }
+    }
 }
 
 /// The space on the disk of a replica's data directory.

@@ -126,6 +126,7 @@ impl StorageEngine for DiskEngine {
 /// Axon's write-ahead log, for a [`StorageEngine`] that replaces only the state. Call these
 /// functions from the engine's methods of the same names.
 #[derive(Debug)]
+#[allow(clippy::exhaustive_structs, reason = "it has no state")]
 pub struct BuiltinLog;
 
 impl BuiltinLog {

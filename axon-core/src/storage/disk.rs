@@ -22,6 +22,7 @@ const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The space of a disk, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "a plug-in must report all of it")]
 pub struct DiskSpace {
     /// Free bytes that this process may use.
     pub free: u64,
@@ -31,6 +32,7 @@ pub struct DiskSpace {
 
 /// What [`Disk::open`] does about a missing file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "a plug-in must handle each case")]
 pub enum IfMissing {
     /// Creates it, empty.
     Create,
@@ -208,6 +210,7 @@ pub(crate) fn retry_on_shortage<T>(
 
 /// The operating system's file system.
 #[derive(Debug, Clone, Copy, Default)]
+#[allow(clippy::exhaustive_structs, reason = "it has no state")]
 pub struct RealDisk;
 
 impl Disk for RealDisk {

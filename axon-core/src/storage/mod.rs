@@ -95,6 +95,7 @@ pub trait StorageEngine: Send + Sync + 'static {
 
 /// The open stores of a replica.
 #[derive(Clone)]
+#[allow(clippy::exhaustive_structs, reason = "a plug-in must provide all of it")]
 pub struct Storage {
     /// The log.
     pub log: Arc<dyn LogStore>,
@@ -120,6 +121,7 @@ pub type Completion = Box<dyn FnOnce(Result<()>) + Send>;
 
 /// The content of a log when it is opened.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "a plug-in must store all of it")]
 pub struct LogState {
     /// The last purge point passed to [`LogStore::purge`]; `None` before the first purge.
     pub purged: Option<PurgePoint>,
@@ -133,6 +135,7 @@ pub struct LogState {
 
 /// The position up to which a log is purged.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "a plug-in must store all of it")]
 pub struct PurgePoint {
     /// The last purged index.
     pub upto: LogIndex,
@@ -142,6 +145,7 @@ pub struct PurgePoint {
 
 /// A record of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "a plug-in must store all of it")]
 pub struct LogRecord {
     /// Its log index. Records of one append are consecutive.
     pub index: LogIndex,
@@ -151,6 +155,7 @@ pub struct LogRecord {
 
 /// Counters of a log since it was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct LogMetrics {
     /// Records appended.
     pub appended_entries: u64,
@@ -237,6 +242,7 @@ pub trait LogStore: Send + Sync + 'static {
 /// A table of the state, like a column family in `RocksDB`. The numbers are stored: append only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
+#[allow(clippy::exhaustive_enums, reason = "a plug-in must store each table")]
 pub enum Table {
     /// The current version of each key.
     Kv = 1,
@@ -275,6 +281,7 @@ impl Table {
 
 /// A change of a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "a plug-in must store all of it")]
 pub struct RowChange {
     /// The row's table.
     pub table: Table,
@@ -374,6 +381,7 @@ pub struct Reclaim {
 
 /// The order in which a scan returns rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "there are only two")]
 pub enum Direction {
     /// Ascending order of keys.
     Forward,

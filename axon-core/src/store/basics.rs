@@ -1,18 +1,22 @@
 //! The calls on single keys, and the entry points to ranges, watches, transactions and snapshots.
 
 use super::{
-    Deleted, PutRequest, Query, Snapshot, Store, TxnRequest, Watch, WholeRange, Write, WriteResult,
-    unexpected,
+    Applied, Deleted, PutRequest, Query, Snapshot, Store, TxnRequest, Watch, WholeRange, Write,
+    WriteResult, unexpected,
 };
 use crate::error::Error;
+use crate::txn::Txn;
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 use std::time::SystemTime;
 
 impl Store {
     /// Stores `value` under `key`. Await the returned request, which completes once a majority has
-    /// the write on disk. [`lease`](PutRequest::lease) and [`ttl`](PutRequest::ttl) let the key
-    /// expire.
+    /// the write on disk.
+    ///
+    /// Every put replaces the key's expiry, so the key is permanent unless you set a
+    /// [`lease`](PutRequest::lease), a [`ttl`](PutRequest::ttl) or another
+    /// [`expiry`](PutRequest::expiry).
     ///
     /// Not cancel safe: if the future is dropped, the write may still be applied, but only once.
     ///
@@ -54,7 +58,7 @@ impl Store {
     /// ```
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key.as_ref();
-        self.check_key(key)?;
+        self.validate_key(key)?;
         self.runtime().run(self.backend.get(self.read_options(None), key)).await
     }
 
@@ -148,13 +152,11 @@ impl Store {
     /// use axon_core::Op;
     ///
     /// let done = store.txn().then([Op::put("a", "1"), Op::put("b", "2")]).commit().await?;
-    /// let (a, b) = (store.get("a").await?, store.get("b").await?);
-    /// assert!(a.is_some_and(|a| b.is_some_and(|b| a.mod_revision == b.mod_revision)));
-    /// assert!(done.succeeded);
+    /// assert_eq!(store.get("b").await?.expect("just stored").mod_revision, done.revision);
     /// # Ok(()) }
     /// ```
-    pub fn txn(&self) -> TxnRequest {
-        TxnRequest::new(self.clone())
+    pub fn txn(&self) -> TxnRequest<Applied> {
+        TxnRequest::new(self.clone(), Txn::default())
     }
 
     /// Returns a snapshot of the store, for reads that must be consistent with each other.

@@ -1,8 +1,8 @@
 //! Conditional writes of one key.
 
-use super::{Deleted, OpResult, PutRequest, Store, TxnResult, Written, unexpected};
+use super::{Compare, Deleted, Op, OpResult, PutRequest, Store, TxnResult, Written, unexpected};
 use crate::error::Error;
-use crate::txn::{Compare, Expiry, Op, Relation};
+use crate::txn::Relation;
 use crate::types::{KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 
@@ -36,7 +36,18 @@ impl Expect {
 }
 
 /// The result of a conditional write.
+///
+/// A condition that does not hold is not an error, so the compiler warns if you ignore the result:
+///
+/// ```compile_fail
+/// #![deny(unused_must_use)]
+/// # async fn example(store: axon_core::Store) -> Result<(), axon_core::Error> {
+/// store.put_if("owner", axon_core::Expect::Absent, "me").await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use = "the condition may not have held: check for `Swap::Conflict`"]
+#[allow(clippy::exhaustive_enums, reason = "a condition is either true or false")]
 pub enum Swap<T = Written, V = Bytes, K = Bytes> {
     /// The condition was true, and the write is applied.
     Done(T),
@@ -44,9 +55,17 @@ pub enum Swap<T = Written, V = Bytes, K = Bytes> {
     Conflict(Option<KeyValue<V, K>>),
 }
 
+impl<T, V, K> Swap<T, V, K> {
+    /// Reports whether the write was applied.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        matches!(self, Self::Done(_))
+    }
+}
+
 impl Store {
-    /// Stores `value` under `key` if `expected` holds. Await the returned request. The key keeps
-    /// its expiry, unless the request sets another one.
+    /// Stores `value` under `key` if `expected` holds. Await the returned request. Like every
+    /// [`put`](Self::put), this replaces the key's expiry.
     ///
     /// Not cancel safe: if the future is dropped, the write may still be applied.
     ///
@@ -80,7 +99,7 @@ impl Store {
             OpResult::Put { previous, .. } => Some(Written { revision, previous }),
             _ => None,
         };
-        PutRequest::new(Expiry::Keep, move |expiry| async move {
+        PutRequest::new(move |expiry| async move {
             let op = Op::put_expiring(key.clone(), value, expiry);
             store.write_if(key, expected, op, convert).await
         })

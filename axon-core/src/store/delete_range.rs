@@ -1,9 +1,8 @@
 //! Range deletes: atomically as one command, or in batches for a range of any size.
 
-use super::{DeletedRange, OpResult, Store, Write, WriteResult, unexpected};
+use super::{DeletedRange, Op, OpResult, Store, Write, WriteResult, unexpected};
 use crate::error::{Error, Rejection};
 use crate::runtime;
-use crate::txn::Op;
 use crate::types::{KeyRange, Revision};
 
 impl Store {

@@ -27,12 +27,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// let leadership = election.campaign("10.0.0.7:80").await?;
 /// assert_eq!(election.leader().await?.expect("there is one").value, "10.0.0.7:80");
 /// // Applied only while this process leads.
-/// leadership.txn().then([Op::put("plan", "v1")]).commit().await?;
+/// assert!(leadership.txn().then([Op::put("plan", "v1")]).commit().await?.succeeded);
 /// leadership.resign().await?;
 /// assert_eq!(election.leader().await?, None);
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
+#[must_use = "nobody campaigns until you call `campaign`"]
 pub struct Election {
     request: QueueRequest,
 }
@@ -46,7 +47,6 @@ impl Store {
 
 impl Election {
     /// Sets how long a leader that has died stays the leader: at least 1 s, default 10 s.
-    #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.request.ttl = ttl;
         self
@@ -54,7 +54,6 @@ impl Election {
 
     /// Lets this process campaign with `lease`, so that both are lost together. By default each
     /// campaign has its own lease.
-    #[must_use]
     pub fn lease(mut self, lease: &Lease) -> Self {
         self.request.lease = Some(lease.clone());
         self
@@ -62,7 +61,6 @@ impl Election {
 
     /// Like [`lease`](Self::lease), but with etcd's rule: all requests with this lease share one
     /// lock key, and do not exclude each other.
-    #[must_use]
     pub fn reentrant(mut self, lease: &Lease) -> Self {
         self.request.is_reentrant = true;
         self.lease(lease)
@@ -237,7 +235,7 @@ async fn next_changes(mut watcher: Watcher) -> Result<Vec<WatchChange>, Error> {
         match watcher.next().await.ok_or(Error::ShutDown)?? {
             WatchEvent::Batch { changes, .. } => return Ok(changes),
             WatchEvent::Resync { .. } => return Ok(Vec::new()),
-            WatchEvent::Progress(_) => {}
+            WatchEvent::Progress { .. } => {}
         }
     }
 }
@@ -271,8 +269,7 @@ impl Leadership {
     /// Not cancel safe: if the future is dropped, the value may still change.
     ///
     /// # Errors
-    /// [`Rejection::LeaseNotFound`](crate::Rejection::LeaseNotFound) if this process does not lead
-    /// any more; and as [`Store::put`].
+    /// [`Error::NotHeld`] if this process does not lead any more; and as [`Store::put`].
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<Revision, Error> {
         let LockGuard(lock_key) = &self.0;
         lock_key.set_value(value.into()).await

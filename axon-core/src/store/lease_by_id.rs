@@ -2,7 +2,7 @@
 //! a server on behalf of its clients. The handle that keeps its lease alive is in
 //! `lease_handle.rs`.
 
-use super::{DeletedRange, LeaseOp, Store, Write, WriteResult, unexpected};
+use super::{DeletedRange, LeaseOp, Store, Write, WriteResult, check_limit, unexpected};
 use crate::error::{Error, Rejection};
 use crate::txn::ttl_millis;
 use crate::types::LeaseId;
@@ -22,6 +22,14 @@ pub struct LeaseStatus {
     pub ttl: Duration,
     /// How long it lasts from now without being kept alive.
     pub remaining: Duration,
+}
+
+impl LeaseStatus {
+    /// Creates a status, for example in a test.
+    #[must_use]
+    pub fn new(id: LeaseId, ttl: Duration, remaining: Duration) -> Self {
+        Self { id, ttl, remaining }
+    }
 }
 
 /// Grants, revokes and keeps leases alive. Created by [`Store::leases`].
@@ -78,7 +86,16 @@ impl Leases {
     ///
     /// # Errors
     /// As [`grant`](Self::grant).
+    #[cfg(feature = "serve")]
     pub async fn grant_for_lock(
+        &self,
+        id: Option<LeaseId>,
+        ttl: Duration,
+    ) -> Result<LeaseId, Error> {
+        self.create_for_lock(id, ttl).await
+    }
+
+    pub(super) async fn create_for_lock(
         &self,
         id: Option<LeaseId>,
         ttl: Duration,
@@ -144,12 +161,13 @@ impl Leases {
     /// Cancel safe.
     ///
     /// # Errors
-    /// As [`Store::get`].
+    /// [`Error::Config`] for a `limit` of 0; and as [`Store::get`].
     pub async fn list(
         &self,
         after: Option<LeaseId>,
         limit: usize,
     ) -> Result<Vec<LeaseStatus>, Error> {
+        check_limit(limit)?;
         let store = &self.store;
         let limit = limit.min(LEASE_LIMIT_MAX);
         let mut page = Vec::new();
@@ -183,13 +201,14 @@ impl Leases {
     /// Cancel safe.
     ///
     /// # Errors
-    /// As [`Store::get`].
+    /// [`Error::Config`] for a `limit` of 0; and as [`Store::get`].
     pub async fn keys(
         &self,
         id: LeaseId,
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Bytes>, Error> {
+        check_limit(limit)?;
         let store = &self.store;
         let limit = limit.min(LEASE_LIMIT_MAX);
         store

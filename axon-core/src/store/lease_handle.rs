@@ -2,7 +2,7 @@
 //!
 //! A background task renews the lease and publishes its expiry. The expiry is counted from the
 //! moment before each request was sent, so it passes here before it does in the cluster. A handle
-//! from [`Store::foreign_lease`] only observes its lease, and gives no such guarantee. The calls
+//! from `Store::foreign_lease` only observes its lease, and gives no such guarantee. The calls
 //! that take a lease's id are in `lease_by_id.rs`.
 
 use super::{LeaseStatus, Store};
@@ -35,6 +35,7 @@ const DROP_GRACE: Duration = Duration::from_millis(250);
 ///   to live. This process notices that before the cluster ends the lease, unless its own clock
 ///   stands still. See [`Store::lock`] for writes that must not happen after the loss.
 #[derive(Clone)]
+#[must_use = "dropping the last clone revokes the lease"]
 pub struct Lease(Arc<LeaseInner>);
 
 impl fmt::Debug for Lease {
@@ -103,8 +104,13 @@ impl Store {
     ///
     /// # Errors
     /// As [`lease`](Self::lease).
+    #[cfg(feature = "serve")]
     pub async fn lock_lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        self.own_lease(ttl, self.leases().grant_for_lock(None, ttl)).await
+        self.new_lock_lease(ttl).await
+    }
+
+    pub(super) async fn new_lock_lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        self.own_lease(ttl, self.leases().create_for_lock(None, ttl)).await
     }
 
     /// Returns the handle that owns the lease that `grant` creates.
@@ -148,7 +154,7 @@ impl Store {
     /// An earlier call may have left little of its time, or none. So the handle's expiry holds only
     /// once [`Lease::renew`] has succeeded.
     pub(super) async fn joint_lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        let id = self.leases().grant_for_lock(None, ttl).await?;
+        let id = self.leases().create_for_lock(None, ttl).await?;
         let now = self.runtime().poll(runtime::now);
         Ok(self.keep(id, ttl, now, Keeping::Joint))
     }
@@ -191,6 +197,7 @@ impl Store {
     /// assert_eq!(lock.detach(), id);
     /// # Ok(()) }
     /// ```
+    #[cfg(feature = "serve")]
     pub async fn foreign_lease(&self, id: LeaseId) -> Result<Lease, Error> {
         let requested_at = self.runtime().poll(runtime::now);
         let status = self.leases().get(id).await?;

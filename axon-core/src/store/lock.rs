@@ -170,7 +170,6 @@ impl LockGuard {
 
     /// Returns the lease of the lock. Unless you [provided](LockRequest::lease) the lease, it ends
     /// with the lock, and any keys that you attach to it are then removed.
-    #[must_use]
     pub fn lease(&self) -> &Lease {
         &self.0.lease
     }

@@ -22,6 +22,7 @@
 // sorting them.
 mod basics;
 mod conditional;
+mod ops;
 mod optimistic;
 mod put;
 mod txn_request;
@@ -54,6 +55,7 @@ pub(crate) use lease_handle::HeldLeases;
 pub use lease_handle::Lease;
 pub use live::{Entries, Index, IndexEntries, Live};
 pub use lock::{LockGuard, LockRequest};
+pub use ops::{Compare, Expiry, Op};
 pub(crate) use optimistic::Contention;
 pub use optimistic::{PendingPut, RESULT_BYTES_MAX, Transacted, Transaction};
 pub use put::PutRequest;
@@ -65,7 +67,7 @@ pub use query::{
 pub(crate) use snapshot::history_end;
 pub use snapshot::{KeyVersion, Snapshot};
 pub use stream::KeyValueStream;
-pub use txn_request::{OpResult, TxnRequest, TxnResult};
+pub use txn_request::{Applied, OpResult, TxnRequest, TxnResult};
 pub use typed::{Codec, Json, Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch};
 pub(crate) use undo::PlannedUndo;
 pub use undo::{Restore, SkipReason, Skipped, UNDO_BYTES_MAX, Undo, UndoPlan};
@@ -75,7 +77,7 @@ pub use write::{
     Deleted, DeletedRange, IdempotencyKey, StoredCommit, Write, WriteRequest, WriteResult, Written,
 };
 
-use crate::error::{Error, Limit, check_len};
+use crate::error::{ConfigError, Error, Limit, check_len};
 use crate::runtime::{TIMEOUT_MAX, TaskRuntime};
 use crate::types::{Revision, key_bytes};
 use bytes::Bytes;
@@ -104,6 +106,7 @@ pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 /// A handle on the replicated store, either of a replica in this process (`Cluster::store`) or of a
 /// remote cluster (`Store::connect`). Cheap to clone.
 #[derive(Clone)]
+#[must_use = "settings such as a timeout apply only to the handle that is returned"]
 pub struct Store {
     backend: Arc<dyn Backend>,
     consistency: ReadConsistency,
@@ -302,12 +305,25 @@ impl Store {
     ///
     /// # Errors
     /// [`Error::EmptyKey`], [`Rejection::TooLarge`](crate::Rejection::TooLarge).
+    #[cfg(feature = "serve")]
     pub fn check_key(&self, key: &[u8]) -> Result<(), Error> {
+        self.validate_key(key)
+    }
+
+    fn validate_key(&self, key: &[u8]) -> Result<(), Error> {
         if key.is_empty() {
             return Err(Error::EmptyKey);
         }
         check_len(Limit::Key, key.len(), self.backend.key_bytes_max())
     }
+}
+
+/// Rejects a limit of 0, which means "no limit" in etcd and would silently read nothing here.
+fn check_limit(limit: usize) -> Result<(), Error> {
+    if limit == 0 {
+        return Err(ConfigError::new("limit", "must be at least 1").into());
+    }
+    Ok(())
 }
 
 /// Returns the error for a result that does not belong to its call.

@@ -1,9 +1,8 @@
 //! Puts, and when their keys expire.
 
-use super::{Lease, Store, Write, WriteResult, Written, unexpected};
+use super::{Expiry, Lease, Op, Store, Write, WriteResult, Written, unexpected};
 use crate::error::{Error, Rejection};
-use crate::txn::{Expiry, Op};
-use crate::types::{LeaseId, key_bytes};
+use crate::types::LeaseId;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::fmt;
@@ -35,8 +34,8 @@ impl<T> fmt::Debug for PutRequest<T> {
 
 impl PutRequest {
     pub(super) fn unconditional(store: Store, key: Bytes, value: Bytes) -> Self {
-        Self::new(Expiry::Never, move |expiry| async move {
-            let put = Write::Put { key, value, expiry };
+        Self::new(move |expiry| async move {
+            let put = Write::Put { key, value, expiry: expiry.into() };
             match store.runtime().run(store.write(put)).await? {
                 WriteResult::Put(written) => Ok(written),
                 other => Err(unexpected(&other)),
@@ -47,17 +46,17 @@ impl PutRequest {
 
 impl<T> PutRequest<T> {
     /// Creates a request that calls `apply` when it is first polled. `apply` gets the expiry that
-    /// the caller has set by then, or else `expiry`.
-    pub(super) fn new<F>(expiry: Expiry, apply: impl FnOnce(Expiry) -> F + Send + 'static) -> Self
+    /// the caller has set by then.
+    pub(super) fn new<F>(apply: impl FnOnce(Expiry) -> F + Send + 'static) -> Self
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
         let state = PutState::New(Box::new(|expiry| Box::pin(apply(expiry))));
-        Self { expiry, state }
+        Self { expiry: Expiry::Never, state }
     }
 
-    /// Attaches the key to `lease`, so that the key is removed when the lease ends. A later
-    /// [`Store::put`] without a lease detaches it.
+    /// Attaches the key to `lease`, so that the key is removed when the lease ends. A later put
+    /// without a lease detaches it.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -90,7 +89,7 @@ impl<T> PutRequest<T> {
         self.expiry(Expiry::after(ttl))
     }
 
-    /// Sets when the key expires.
+    /// Sets when the key expires. With [`Expiry::Keep`], it keeps its lease or its deadline.
     pub fn expiry(self, expiry: Expiry) -> Self {
         Self { expiry, ..self }
     }
@@ -107,8 +106,7 @@ impl Store {
     /// # Errors
     /// As [`put`](Self::put).
     pub async fn set_ttl(&self, key: impl AsRef<[u8]>, ttl: Duration) -> Result<bool, Error> {
-        let put = Op::PutExpiring { key: key_bytes(key), value: None, expiry: Expiry::after(ttl) };
-        match self.txn().then([put]).commit().await {
+        match self.txn().then([Op::set_expiry(key, Expiry::after(ttl))]).commit().await {
             Ok(_) => Ok(true),
             Err(Error::Rejected(Rejection::KeyNotFound)) => Ok(false),
             Err(error) => Err(error),

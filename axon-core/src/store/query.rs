@@ -6,7 +6,7 @@
 //! pages.
 
 use super::stream::ReadLimits;
-use super::{Cursor, DeletedRange, KeyValueStream, RangeRead, Store, Watch};
+use super::{Cursor, DeletedRange, KeyValueStream, RangeRead, Store, Watch, check_limit};
 use crate::error::{ConfigError, Error, Limit, Rejection};
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
@@ -24,7 +24,8 @@ pub const PAGE_BYTES_MAX: usize = 4 << 20;
 ///
 /// Every read obeys every setting. [`delete`](Query::delete) and [`watch`](Query::watch) act on the
 /// whole range as it is now. So they are available only on a query without settings, and never on
-/// the query of a [`Snapshot`](super::Snapshot). These do not compile:
+/// the query of a [`Snapshot`](super::Snapshot). The same holds for [`at`](Query::at). These do not
+/// compile:
 ///
 /// ```compile_fail,E0599
 /// # fn example(store: axon_core::Store) {
@@ -35,6 +36,12 @@ pub const PAGE_BYTES_MAX: usize = 4 << 20;
 /// ```compile_fail,E0599
 /// # fn example(snapshot: axon_core::Snapshot) {
 /// snapshot.prefix("log/").delete();
+/// # }
+/// ```
+///
+/// ```compile_fail,E0599
+/// # fn example(snapshot: axon_core::Snapshot) {
+/// snapshot.prefix("log/").at(axon_core::Revision(2));
 /// # }
 /// ```
 ///
@@ -51,10 +58,12 @@ pub struct Query<S = ReadOnly> {
 
 /// Marks a [`Query`] without settings, which can also delete or watch its range.
 #[derive(Debug, Clone, Copy)]
+#[allow(clippy::exhaustive_enums, reason = "it has no values")]
 pub enum WholeRange {}
 
 /// Marks a [`Query`] that may have settings, and can only be read.
 #[derive(Debug, Clone, Copy)]
+#[allow(clippy::exhaustive_enums, reason = "it has no values")]
 pub enum ReadOnly {}
 
 /// A page of the key-values of a range, at one revision.
@@ -69,6 +78,14 @@ pub struct Page<V = Bytes, K = Bytes> {
     pub revision: Revision,
 }
 
+impl<V, K> Page<V, K> {
+    /// Creates a page, for example in a test.
+    #[must_use]
+    pub fn new(items: Vec<KeyValue<V, K>>, next: Option<Cursor>, revision: Revision) -> Self {
+        Self { items, next, revision }
+    }
+}
+
 /// The number of keys in a range, at one revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -77,6 +94,14 @@ pub struct Counted {
     pub count: u64,
     /// The revision at which they were counted.
     pub revision: Revision,
+}
+
+impl Counted {
+    /// Creates a result, for example in a test.
+    #[must_use]
+    pub fn new(count: u64, revision: Revision) -> Self {
+        Self { count, revision }
+    }
 }
 
 /// A folder of keys: its own key-values, and the folders in it.
@@ -93,8 +118,22 @@ pub struct Listing {
     pub revision: Revision,
 }
 
+impl Listing {
+    /// Creates a listing, for example in a test.
+    #[must_use]
+    pub fn new(
+        items: Vec<KeyValue>,
+        children: Vec<Child>,
+        next: Option<Cursor>,
+        revision: Revision,
+    ) -> Self {
+        Self { items, children, next, revision }
+    }
+}
+
 /// A folder inside a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Child {
     /// The common prefix of its keys, including the delimiter.
     pub prefix: Bytes,
@@ -105,6 +144,12 @@ pub struct Child {
 impl Child {
     /// The highest count: a child with this count may have more keys.
     pub const COUNT_MAX: u64 = 10_000;
+
+    /// Creates a child, for example in a test.
+    #[must_use]
+    pub fn new(prefix: Bytes, count: u64) -> Self {
+        Self { prefix, count }
+    }
 }
 
 impl<S> Query<S> {
@@ -115,8 +160,9 @@ impl<S> Query<S> {
         Query { store, at, read, limits, state: PhantomData }
     }
 
-    /// Reads at most `items` key-values. A page takes 1 to [`LIMIT_MAX`], and has [`LIMIT_DEFAULT`]
-    /// by default. A stream and a count have no limit by default.
+    /// Reads at most `items` key-values. A page takes up to [`LIMIT_MAX`], and has
+    /// [`LIMIT_DEFAULT`] by default. A stream and a count have no limit by default. Every read
+    /// rejects a limit of 0.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -193,22 +239,6 @@ impl<S> Query<S> {
     /// ```
     pub fn skip_locks(mut self) -> Query {
         self.read.skip_locks = true;
-        self.read_only()
-    }
-
-    /// Reads the range at `revision`.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// let first = store.put("a", "1").await?;
-    /// store.put("a", "2").await?;
-    /// assert_eq!(store.prefix("").at(first.revision).page().await?.items[0].value, "1");
-    /// # Ok(()) }
-    /// ```
-    pub fn at(mut self, revision: Revision) -> Query {
-        self.at = Some(revision);
         self.read_only()
     }
 
@@ -357,6 +387,8 @@ impl<S> Query<S> {
     /// ```
     pub async fn stream(self) -> Result<KeyValueStream, Error> {
         let Self { store, at, read, limits, .. } = self;
+        limits.items.map_or(Ok(()), check_limit)?;
+
         let opening = store.backend.clone().stream(store.read_options(at), read);
         let stream = store.runtime().run(opening).await?;
         Ok(stream.limited(limits))
@@ -368,9 +400,7 @@ impl<S> Query<S> {
         read.limit = limits.items.unwrap_or(LIMIT_DEFAULT);
         read.bytes_max = limits.bytes.map_or(PAGE_BYTES_MAX, |bytes| bytes.min(PAGE_BYTES_MAX));
 
-        if read.limit == 0 {
-            return Err(invalid("limit", "must be at least 1"));
-        }
+        check_limit(read.limit)?;
         if read.limit > LIMIT_MAX {
             return Err(
                 Rejection::TooMany { what: Limit::PageItems, limit: LIMIT_MAX as u64 }.into()
@@ -393,6 +423,22 @@ impl Query<WholeRange> {
             cursor: None,
         };
         Self { store, at: None, read, limits: ReadLimits::default(), state: PhantomData }
+    }
+
+    /// Reads the range at `revision`. Call this before any other setting.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// let first = store.put("a", "1").await?;
+    /// store.put("a", "2").await?;
+    /// assert_eq!(store.prefix("").at(first.revision).page().await?.items[0].value, "1");
+    /// # Ok(()) }
+    /// ```
+    pub fn at(mut self, revision: Revision) -> Query {
+        self.at = Some(revision);
+        self.read_only()
     }
 
     /// Removes the keys of the range atomically, except for lock keys. See [`Store::delete_range`].
@@ -439,5 +485,5 @@ impl Query<WholeRange> {
 }
 
 fn invalid(setting: &'static str, reason: &str) -> Error {
-    Error::Config(ConfigError { setting, reason: reason.to_owned() })
+    ConfigError::new(setting, reason).into()
 }

@@ -20,10 +20,13 @@
 //! * A queue is read from an index (`machine/lock_keys.rs`), so data below its name costs nothing.
 //! * Values are read only for those who ask for them, so large ones do not slow the queue down.
 
-use super::{Lease, OpResult, PAGE_BYTES_MAX, Page, Store, Transaction, TxnRequest, TxnResult};
+use super::{
+    Compare, Expiry, Lease, Op, OpResult, PAGE_BYTES_MAX, Page, Store, Transaction, TxnRequest,
+    TxnResult,
+};
 use crate::error::{Error, ErrorOutcome, Limit, Rejection, check_len};
 use crate::runtime;
-use crate::txn::{Compare, Expiry, Op, Relation, Target, Txn};
+use crate::txn::{RawOp, Relation};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use crate::watch::{WatchChange, WatchEvent};
 use bytes::Bytes;
@@ -149,7 +152,7 @@ impl QueueRequest {
 
         // The guard must be able to revoke the lease after the caller has lost its permissions.
         let store = self.store.trusted();
-        let Some(key) = &self.idempotency_key else { return store.lock_lease(self.ttl).await };
+        let Some(key) = &self.idempotency_key else { return store.new_lock_lease(self.ttl).await };
 
         // The grant does not name the queue, so its key does: two queues never share a lease.
         let key_in_queue = format!("{:032x}{:032x}", xxh3_128(&self.name), xxh3_128(key));
@@ -212,7 +215,7 @@ impl QueueRequest {
         let suffix = if needs_suffix { Some(runtime::random_u128() as u64) } else { None };
 
         // Check the key's length before a lease is granted, assuming the longest id.
-        self.store.check_key(&LeaseId(i64::MAX as u64).lock_key(&self.name, suffix))?;
+        self.store.validate_key(&LeaseId(i64::MAX as u64).lock_key(&self.name, suffix))?;
         let lease = self.lease().await?;
 
         // Create the `LockKey` before the write, so that dropping it removes the key if the write
@@ -240,7 +243,7 @@ impl QueueRequest {
         if is_shared {
             let is_unchanged = Compare::mod_revision(&key, Relation::Equal, stored.revision);
             lock_key.removal =
-                LockKeyRemoval { condition: Some(is_unchanged), op: Op::LeaveQueue { key } };
+                LockKeyRemoval { condition: Some(is_unchanged), op: Op(RawOp::LeaveQueue { key }) };
         } else {
             lock_key.take_ownership();
         }
@@ -275,9 +278,7 @@ impl LockKey {
         // A late attempt must not undo a change of the value. It still stores the key, because the
         // new `mod_revision` keeps the first attempt from removing the lock key.
         if sharing == Sharing::Repeatable {
-            let touch = Op::PutExpiring { key: key.clone(), value: None, expiry: Expiry::Keep };
-            let when = vec![Compare::present(key)];
-            put = Op::Txn(Box::new(Txn { when, then: vec![touch], or_else: vec![put] }));
+            put = Op::txn([Compare::present(key)], [Op::set_expiry(key, Expiry::Keep)], [put]);
         }
 
         loop {
@@ -371,7 +372,7 @@ impl LockKey {
 
     /// Compares the lease of the stored key with that of this lock key.
     fn compare_lease(&self, relation: Relation) -> Compare {
-        Compare { key: self.key.clone(), target: Target::Lease(Some(self.lease.id())), relation }
+        Compare::lease(&self.key, relation, Some(self.lease.id()))
     }
 
     /// Lets `transaction` commit only while the lock key exists.
@@ -387,7 +388,7 @@ impl LockKey {
         let put = Op::put_expiring(self.key.clone(), value, self.lease.id());
         let done = self.txn().then([put]).commit().await?;
         if !done.succeeded {
-            return Err(Rejection::LeaseNotFound { lease: self.lease.id() }.into());
+            return Err(Error::NotHeld { token: self.token });
         }
         Ok(done.revision)
     }
@@ -506,7 +507,9 @@ struct LockKeyRemoval {
 impl LockKeyRemoval {
     async fn commit(&self, store: &Store) -> Result<(), Error> {
         let Self { condition, op } = self.clone();
-        store.trusted().txn().when(condition).then([op]).commit().await?;
+
+        // If the condition does not hold, the key is gone or belongs to somebody else.
+        let _ = store.trusted().txn().when(condition).then([op]).commit().await?;
         Ok(())
     }
 }
@@ -529,9 +532,7 @@ pub(super) async fn edit_lock_key(
     let key = lock_key.ok_or(Error::NotHeld { token })?.key;
 
     let op = match edit {
-        LockKeyEdit::SetValue(value) => {
-            Op::PutExpiring { key: key.clone(), value: Some(value), expiry: Expiry::Keep }
-        }
+        LockKeyEdit::SetValue(value) => Op::put_expiring(&key, value, Expiry::Keep),
         LockKeyEdit::Remove => Op::delete(key.clone()),
     };
 
@@ -564,7 +565,7 @@ async fn watch_for_end(store: &Store, key: &Bytes, from: Revision) -> Result<Wat
                     return Ok(WatchEnd::KeyEnded);
                 }
             }
-            WatchEvent::Progress(_) => {}
+            WatchEvent::Progress { .. } => {}
             WatchEvent::Resync { .. } => return Ok(WatchEnd::MissedChanges),
         }
     }

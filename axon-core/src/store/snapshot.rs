@@ -1,6 +1,6 @@
 //! Snapshots: consistent reads of the current or an earlier revision.
 
-use super::{Query, ReadOptions, Store};
+use super::{Query, ReadOptions, Store, check_limit};
 use crate::error::Error;
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use std::sync::Arc;
@@ -21,6 +21,7 @@ pub struct Snapshot {
 
 /// A current or past version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct KeyVersion {
     /// The revision that made it.
     pub revision: Revision,
@@ -30,6 +31,14 @@ pub struct KeyVersion {
     pub user: Option<Arc<str>>,
     /// [When](super::Store::revision_at) it was made; `None` if that is no longer stored.
     pub time: Option<SystemTime>,
+}
+
+impl KeyVersion {
+    /// Creates a version without a user and a time, for example in a test.
+    #[must_use]
+    pub fn new(revision: Revision, key_value: Option<KeyValue>) -> Self {
+        Self { revision, key_value, user: None, time: None }
+    }
 }
 
 impl Snapshot {
@@ -57,7 +66,7 @@ impl Snapshot {
     /// As [`Store::get`].
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key.as_ref();
-        self.store.check_key(key)?;
+        self.store.validate_key(key)?;
         self.store.runtime().run(self.store.backend.get(self.read_options(), key)).await
     }
 
@@ -80,7 +89,7 @@ impl Snapshot {
     /// Cancel safe.
     ///
     /// # Errors
-    /// As [`Store::get`].
+    /// [`Error::Config`] for a `limit` of 0; and as [`Store::get`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -100,7 +109,8 @@ impl Snapshot {
         limit: usize,
     ) -> Result<Vec<KeyVersion>, Error> {
         let key = key_bytes(key);
-        self.store.check_key(&key)?;
+        self.store.validate_key(&key)?;
+        check_limit(limit)?;
 
         let below = history_end(self.revision, below);
         let history = self.store.backend.history(self.read_options(), key, below, limit);

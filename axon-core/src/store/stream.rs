@@ -12,6 +12,7 @@ use std::task::{Context, Poll};
 /// The key-values of a range at one revision. Created by [`Query::stream`](super::Query::stream).
 ///
 /// It holds a view of the store, and thereby memory and disk space, until it ends or is dropped.
+#[must_use = "a stream does nothing unless it is polled"]
 pub struct KeyValueStream {
     revision: Revision,
     key_values: BoxStream<'static, Result<KeyValue, Error>>,

@@ -3,13 +3,25 @@
 //! A [`Txn`] is complete before it is sent, and takes one round trip. For transactions that compute
 //! their writes from their reads, see `optimistic/`.
 
-use super::{Store, Write, WriteResult, unexpected};
+use super::{Compare, Op, Store, Write, WriteResult, unexpected};
 use crate::error::Error;
-use crate::txn::{Compare, Op, Txn};
+use crate::txn::Txn;
 use crate::types::{KeyValue, Revision};
+use std::marker::PhantomData;
 
-/// What a transaction did.
+/// What a transaction with conditions did.
+///
+/// A condition that does not hold is not an error, so the compiler warns if you ignore the result:
+///
+/// ```compile_fail
+/// #![deny(unused_must_use)]
+/// # async fn example(lock: axon_core::LockGuard) -> Result<(), axon_core::Error> {
+/// lock.txn().then([axon_core::Op::put("report", "done")]).commit().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+#[must_use = "the conditions may not have held: check `succeeded`"]
 pub struct TxnResult {
     /// Whether the compares held.
     pub succeeded: bool,
@@ -19,12 +31,37 @@ pub struct TxnResult {
     pub results: Vec<OpResult>,
 }
 
+impl TxnResult {
+    /// Creates a result, for example in a test.
+    pub fn new(succeeded: bool, revision: Revision, results: Vec<OpResult>) -> Self {
+        Self { succeeded, revision, results }
+    }
+}
+
+/// What a transaction without conditions did.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Applied {
+    /// The store's revision after it; unchanged when it changed nothing.
+    pub revision: Revision,
+    /// One for each operation, in order.
+    pub results: Vec<OpResult>,
+}
+
+impl From<TxnResult> for Applied {
+    fn from(TxnResult { revision, results, .. }: TxnResult) -> Self {
+        Self { revision, results }
+    }
+}
+
 /// What one operation of a transaction did.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum OpResult {
     /// The key-value at that moment; `None` when the key was absent.
     Get(Option<KeyValue>),
     /// The value is stored.
+    #[non_exhaustive]
     Put {
         /// The key's version.
         version: u64,
@@ -32,21 +69,25 @@ pub enum OpResult {
         previous: Option<Revision>,
     },
     /// The sum is stored.
+    #[non_exhaustive]
     Add {
         /// The new value.
         value: i64,
     },
     /// The key is absent.
+    #[non_exhaustive]
     Delete {
         /// Whether the key existed.
         existed: bool,
     },
     /// The keys of the range are absent.
+    #[non_exhaustive]
     DeleteRange {
         /// How many keys were removed.
         deleted: u64,
     },
     /// The inner transaction is done.
+    #[non_exhaustive]
     Txn {
         /// Whether its compares held.
         succeeded: bool,
@@ -55,33 +96,50 @@ pub enum OpResult {
     },
 }
 
+constructors! {
+    impl OpResult {
+        put => Put { version: u64, previous: Option<Revision> }
+        add => Add { value: i64 }
+        delete => Delete { existed: bool }
+        delete_range => DeleteRange { deleted: u64 }
+        txn => Txn { succeeded: bool, results: Vec<Self> }
+    }
+}
+
 /// A builder of transactions. Created by [`Store::txn`].
+///
+/// `R` is the result of the commit: [`Applied`] at first, and [`TxnResult`] once the transaction has
+/// conditions.
 #[derive(Debug, Clone)]
-pub struct TxnRequest {
+#[must_use = "a transaction does nothing until it is committed"]
+pub struct TxnRequest<R = TxnResult> {
     store: Store,
     txn: Txn,
+    result: PhantomData<R>,
 }
 
 impl TxnRequest {
-    pub(super) fn new(store: Store) -> Self {
-        Self { store, txn: Txn::default() }
+    /// Adds operations that are applied when a condition does not hold.
+    pub fn or_else(mut self, ops: impl IntoIterator<Item = Op>) -> Self {
+        self.txn.or_else.extend(ops.into_iter().map(|op| op.0));
+        self
+    }
+}
+
+impl<R: From<TxnResult>> TxnRequest<R> {
+    pub(super) fn new(store: Store, txn: Txn) -> Self {
+        Self { store, txn, result: PhantomData }
     }
 
     /// Adds conditions; all must hold.
-    pub fn when(mut self, compares: impl IntoIterator<Item = Compare>) -> Self {
-        self.txn.when.extend(compares);
-        self
+    pub fn when(mut self, compares: impl IntoIterator<Item = Compare>) -> TxnRequest {
+        self.txn.when.extend(compares.into_iter().map(|compare| compare.0));
+        TxnRequest::new(self.store, self.txn)
     }
 
     /// Adds operations that are applied when all conditions hold.
     pub fn then(mut self, ops: impl IntoIterator<Item = Op>) -> Self {
-        self.txn.then.extend(ops);
-        self
-    }
-
-    /// Adds operations that are applied when a condition does not hold.
-    pub fn or_else(mut self, ops: impl IntoIterator<Item = Op>) -> Self {
-        self.txn.or_else.extend(ops);
+        self.txn.then.extend(ops.into_iter().map(|op| op.0));
         self
     }
 
@@ -118,18 +176,24 @@ impl TxnRequest {
     /// assert_eq!((found.value.as_ref(), found.mod_revision), (b"paid".as_slice(), first.revision));
     /// # Ok(()) }
     /// ```
-    pub async fn commit(self) -> Result<TxnResult, Error> {
-        let Self { store, txn } = self;
+    pub async fn commit(self) -> Result<R, Error> {
+        let Self { store, txn, .. } = self;
         txn.check()?;
 
         match store.runtime().run(store.write(Write::Txn(txn))).await? {
-            WriteResult::Txn(result) => Ok(result),
+            WriteResult::Txn(result) => Ok(result.into()),
             other => Err(unexpected(&other)),
         }
     }
 }
 
 impl Store {
+    /// Creates a transaction from its data.
+    #[cfg(feature = "serve")]
+    pub fn raw_txn(&self, txn: Txn) -> TxnRequest {
+        TxnRequest::new(self.clone(), txn)
+    }
+
     /// Adds `amount` to the number under `key`, and returns the sum. Concurrent adds do not
     /// conflict.
     ///

@@ -9,9 +9,9 @@
 //! undone in part.
 
 use super::optimistic::Committed;
-use super::{Store, Transacted, Transaction};
+use super::{Expiry, Store, Transacted, Transaction};
 use crate::error::{Error, Rejection};
-use crate::txn::{Expiry, OPERATIONS_MAX};
+use crate::txn::OPERATIONS_MAX;
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, Revision};
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -95,6 +95,7 @@ impl From<Revision> for Undo {
 
 /// What an undo would do, or has done. Created by [`Store::undo`].
 #[derive(Debug, Clone)]
+#[must_use = "a plan changes nothing until it is applied, and may then have skipped keys"]
 pub struct UndoPlan {
     store: Store,
     /// The revision at which the plan was made. Once it is applied, the revision after that.
@@ -142,8 +143,10 @@ pub struct Skipped {
 
 /// Why an undo does not restore a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum SkipReason {
     /// A change that is not selected came later.
+    #[non_exhaustive]
     Changed {
         /// The last change of the key.
         revision: Revision,
@@ -160,6 +163,12 @@ pub enum SkipReason {
     Expired,
     /// The key belongs to a lock or an election.
     Lock,
+}
+
+constructors! {
+    impl SkipReason {
+        changed => Changed { revision: Revision, user: Option<Arc<str>> }
+    }
 }
 
 impl Store {

@@ -17,6 +17,7 @@ pub const PROGRESS_INTERVAL_DEFAULT: Duration = Duration::from_secs(10);
 
 /// A builder of watches. Created by [`Store::watch`] and [`Query::watch`](super::Query::watch).
 #[derive(Debug, Clone)]
+#[must_use = "a watch does nothing until it is started"]
 pub struct Watch {
     store: Store,
     interest: Interest,
@@ -41,6 +42,7 @@ pub struct Watch {
 ///
 /// A client's watch resumes on another node by itself. It ends with a retryable error if no node
 /// has served it for the store's timeout, or if it is interrupted during the initial state.
+#[must_use = "dropping the watcher ends the watch"]
 pub struct Watcher {
     pub(crate) events: BoxStream<'static, Result<WatchEvent, Error>>,
     pub(crate) progress: ProgressRequester,
@@ -58,6 +60,7 @@ pub(crate) enum WatchStart {
 
 opaque_debug!(Watcher);
 
+#[cfg(feature = "serve")]
 impl Watcher {
     /// Returns a handle that asks for [`WatchEvent::Progress`] before the interval is over. A
     /// client gets that event within 2 s.
@@ -71,7 +74,7 @@ impl Watcher {
     ///
     /// let mut changes = store.watch("color").start().await?;
     /// changes.progress_requester().request();
-    /// assert!(matches!(changes.next().await, Some(Ok(WatchEvent::Progress(_)))));
+    /// assert!(matches!(changes.next().await, Some(Ok(WatchEvent::Progress { .. }))));
     /// # Ok(()) }
     /// ```
     #[must_use]
@@ -154,7 +157,8 @@ impl Watch {
     ///                 };
     ///             }
     ///         }
-    ///         WatchEvent::Progress(_) => break, // All existing keys are read; the changes follow.
+    ///         // All existing keys are read; the changes follow.
+    ///         WatchEvent::Progress { .. } => break,
     ///         // Too slow: start again with the existing key-values.
     ///         WatchEvent::Resync { .. } => panic!("nothing is that slow here"),
     ///     }
@@ -206,7 +210,7 @@ impl Watch {
     /// let often = std::time::Duration::from_millis(10);
     /// let mut changes = store.watch("color").progress_interval(often).start().await?;
     /// let quiet = changes.next().await.expect("it does not end by itself")?;
-    /// assert_eq!(quiet, WatchEvent::Progress(written.revision));
+    /// assert_eq!(quiet, WatchEvent::progress(written.revision));
     /// # Ok(()) }
     /// ```
     pub fn progress_interval(mut self, interval: Duration) -> Self {
@@ -218,6 +222,7 @@ impl Watch {
     ///
     /// A watcher that is not polled keeps what it has read last. With a budget, a service that has
     /// watchers for many clients can bound the sum of that.
+    #[cfg(feature = "serve")]
     pub fn budget(mut self, budget: Arc<dyn WatchBudget>) -> Self {
         self.interest.budget = Some(budget);
         self
@@ -247,7 +252,7 @@ impl Watch {
 
         // The watch of a single key checks it, as a get does.
         if let Some(key) = interest.range.as_key() {
-            store.check_key(key)?;
+            store.validate_key(key)?;
         }
 
         let start = match (from, initial_state) {
@@ -255,8 +260,8 @@ impl Watch {
             (Some(from), false) => WatchStart::From(from),
             (None, true) => WatchStart::InitialState,
             (Some(_), true) => {
-                let reason = "cannot be combined with the initial state".into();
-                return Err(Error::Config(ConfigError { setting: "from", reason }));
+                let reason = "cannot be combined with the initial state";
+                return Err(ConfigError::new("from", reason).into());
             }
         };
 

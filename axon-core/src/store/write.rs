@@ -2,7 +2,7 @@
 
 use super::TxnResult;
 use crate::error::Error;
-use crate::txn::{AdvisoryLock, Commit, Expiry, Txn};
+use crate::txn::{AdvisoryLock, Commit, RawExpiry, Txn};
 use crate::types::{KeyRange, LeaseId, RequestId, Revision};
 use bytes::Bytes;
 use std::net::IpAddr;
@@ -11,11 +11,20 @@ use std::time::Duration;
 
 /// What a put did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Written {
     /// The revision that stored the value.
     pub revision: Revision,
     /// The revision of the value that it replaced; `None` when the key is new.
     pub previous: Option<Revision>,
+}
+
+impl Written {
+    /// Creates a result, for example in a test.
+    #[must_use]
+    pub fn new(revision: Revision, previous: Option<Revision>) -> Self {
+        Self { revision, previous }
+    }
 }
 
 /// What a delete did.
@@ -28,6 +37,14 @@ pub struct Deleted {
     pub existed: bool,
 }
 
+impl Deleted {
+    /// Creates a result, for example in a test.
+    #[must_use]
+    pub fn new(revision: Revision, existed: bool) -> Self {
+        Self { revision, existed }
+    }
+}
+
 /// What a range delete did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -36,6 +53,14 @@ pub struct DeletedRange {
     pub revision: Revision,
     /// How many keys were removed.
     pub deleted: u64,
+}
+
+impl DeletedRange {
+    /// Creates a result, for example in a test.
+    #[must_use]
+    pub fn new(revision: Revision, deleted: u64) -> Self {
+        Self { revision, deleted }
+    }
 }
 
 /// A change that takes one command in the log.
@@ -48,7 +73,7 @@ pub enum Write {
         /// The value.
         value: Bytes,
         /// When the key expires.
-        expiry: Expiry,
+        expiry: RawExpiry,
     },
     /// Removes a key.
     Delete {

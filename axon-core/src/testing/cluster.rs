@@ -77,7 +77,7 @@ impl TestCluster {
         Self::start_with(|_| {}).await
     }
 
-    /// Like [`start`](Self::start), with other [`settings`](crate::Builder::settings) for all
+    /// Like [`start`](Self::start), with other [`settings`](crate::Builder::configure) for all
     /// replicas. The cluster chooses their names, directories and addresses.
     ///
     /// Cancel safe.
@@ -165,7 +165,6 @@ impl TestCluster {
     /// [retryable](Error::is_retryable) error. So do the calls and watches that the crash
     /// interrupts. Live views catch up afterwards, and leases go on if the replica is back in time.
     /// In contrast, the store of [`replica`](Self::replica) ends with it, as in production.
-    #[must_use]
     pub fn store(&self, number: usize) -> Store {
         let cluster = self.clone();
         let backend = ReconnectingStore {

@@ -32,6 +32,7 @@ const UNLIMITED: u64 = 1 << 50;
 
 /// The error that a failing call returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Fault {
     /// The device failed (`EIO`).
     Io,

@@ -15,6 +15,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
 /// The log to check.
+#[non_exhaustive]
 pub struct LogUnderTest {
     /// Opens the log. The first call opens it empty. Each later call, made after the log was
     /// closed, opens the same log again, or an empty one if it is not durable.
@@ -26,6 +27,13 @@ pub struct LogUnderTest {
 }
 
 opaque_debug!(LogUnderTest);
+
+impl LogUnderTest {
+    /// Describes a durable log that `open` opens, and whose syncs cannot be made to fail.
+    pub fn new(open: impl Fn() -> Arc<dyn LogStore> + 'static) -> Self {
+        Self { open: Box::new(open), durable: true, fail_next_sync: None }
+    }
+}
 
 /// Checks a log; `make` creates a new, empty one for each check.
 ///

@@ -13,6 +13,7 @@ mod cluster;
 mod engine_suite;
 mod faulty_disk;
 mod file_contents;
+#[cfg(feature = "serve")]
 #[doc(hidden)]
 pub mod internals;
 mod log_suite;

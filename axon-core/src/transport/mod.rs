@@ -85,6 +85,7 @@ fn check_length(frame: &Bytes) -> Result<(), TransportError> {
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
+#[non_exhaustive]
 pub enum Lane {
     /// Votes, heartbeats, read indexes, forwarded commands, join requests.
     Control,

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::store::{
     Deleted, DeletedRange, IdempotencyKey, ReadConsistency, Write, WriteResult, Written,
 };
-use crate::txn::{AdvisoryLock, Commit, Op, Read};
+use crate::txn::{AdvisoryLock, Commit, RawOp, Read};
 use crate::types::{LeaseId, RequestId, Revision, SessionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -388,8 +388,8 @@ impl Convert for CommitRequest {
             ReadRequest::Range { keys: Strict(range), count } => Read::Range { range, keys: count },
         });
 
-        let writes: Vec<Op> = self.writes.into_iter().map(Op::from).collect();
-        if writes.iter().any(|op| matches!(op, Op::Get { .. } | Op::Txn(_))) {
+        let writes: Vec<RawOp> = self.writes.into_iter().map(RawOp::from).collect();
+        if writes.iter().any(|op| matches!(op, RawOp::Get { .. } | RawOp::Txn(_))) {
             return Err("`writes` may only put, add and delete".into());
         }
 

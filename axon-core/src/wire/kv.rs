@@ -1,8 +1,8 @@
 //! The responses of the key routes under `/v1`.
 
 use super::text::{Encoding, Text};
+use crate::store::Expiry;
 use crate::store::{Child, KeyVersion};
-use crate::txn::Expiry;
 use crate::types::{KeyValue, Revision};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -165,7 +165,7 @@ pub struct Put {
 
 /// Parses the `lease` of a put: an id, or `keep`.
 pub fn key_lease(text: &str) -> Result<Expiry, String> {
-    if text == "keep" { Ok(Expiry::Keep) } else { text.parse().map(Expiry::Lease) }
+    if text == "keep" { Ok(Expiry::Keep) } else { Ok(Expiry::Lease(text.parse()?)) }
 }
 
 /// The response to `POST /v1/add/{key}`.

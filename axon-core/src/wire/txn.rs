@@ -11,7 +11,7 @@ use super::range::{RangeRequest, exclusive_end};
 use super::strict::{Convert, Strict, bounded_list};
 use super::text::{Encoding, decode, encode, encode_bounds};
 use crate::store::{OpResult, TxnResult};
-use crate::txn::{Compare, Expiry, Op, Relation, Target, Txn};
+use crate::txn::{RawCompare, RawExpiry, RawOp, Relation, Target, Txn};
 use crate::types::{LeaseId, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -92,7 +92,7 @@ impl Convert for TxnRequest {
     type Output = Txn;
 
     fn convert(self) -> Result<Txn, String> {
-        let ops = |list: Vec<OpRequest>| list.into_iter().map(Op::from).collect();
+        let ops = |list: Vec<OpRequest>| list.into_iter().map(RawOp::from).collect();
         Ok(Txn {
             when: self.compare.into_iter().map(|Strict(compare)| compare).collect(),
             then: ops(self.success),
@@ -101,7 +101,7 @@ impl Convert for TxnRequest {
     }
 
     fn of(txn: &Txn) -> Self {
-        let ops = |list: &[Op]| list.iter().map(OpRequest::from).collect();
+        let ops = |list: &[RawOp]| list.iter().map(OpRequest::from).collect();
         let compare = txn.when.iter().cloned().map(Strict).collect();
         Self { compare, success: ops(&txn.then), failure: ops(&txn.or_else) }
     }
@@ -173,9 +173,9 @@ enum RelationRequest {
 }
 
 impl Convert for CompareRequest {
-    type Output = Compare;
+    type Output = RawCompare;
 
-    fn convert(self) -> Result<Compare, String> {
+    fn convert(self) -> Result<RawCompare, String> {
         self.check_fields()?;
 
         let value =
@@ -195,10 +195,10 @@ impl Convert for CompareRequest {
             let end = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
             target = Target::Each { end, target: Box::new(target) };
         }
-        Ok(Compare { key, target, relation: self.op })
+        Ok(RawCompare { key, target, relation: self.op })
     }
 
-    fn of(compare: &Compare) -> Self {
+    fn of(compare: &RawCompare) -> Self {
         let end = match &compare.target {
             // An empty `end` stands for no limit.
             Target::Each { end, .. } => Some(exclusive_end(end).unwrap_or_default()),
@@ -312,11 +312,11 @@ pub(super) enum OpRequest {
     Txn(Strict<TxnRequest>),
 }
 
-impl From<OpRequest> for Op {
+impl From<OpRequest> for RawOp {
     fn from(request: OpRequest) -> Self {
         match request {
             OpRequest::Get(Strict(key)) => Self::get(key),
-            OpRequest::Put(Strict(PutOp { key, value: Some(value), expiry: Expiry::Never })) => {
+            OpRequest::Put(Strict(PutOp { key, value: Some(value), expiry: RawExpiry::Never })) => {
                 Self::Put { key, value }
             }
             OpRequest::Put(Strict(PutOp { key, value, expiry })) => {
@@ -332,22 +332,22 @@ impl From<OpRequest> for Op {
     }
 }
 
-impl From<&Op> for OpRequest {
-    fn from(op: &Op) -> Self {
+impl From<&RawOp> for OpRequest {
+    fn from(op: &RawOp) -> Self {
         match op.clone() {
-            Op::Get { key } => Self::Get(Strict(key)),
-            Op::Put { key, value } => {
-                Self::Put(Strict(PutOp { key, value: Some(value), expiry: Expiry::Never }))
+            RawOp::Get { key } => Self::Get(Strict(key)),
+            RawOp::Put { key, value } => {
+                Self::Put(Strict(PutOp { key, value: Some(value), expiry: RawExpiry::Never }))
             }
-            Op::PutExpiring { key, value, expiry } => {
+            RawOp::PutExpiring { key, value, expiry } => {
                 Self::Put(Strict(PutOp { key, value, expiry }))
             }
-            Op::Add { key, amount } => Self::Add(Strict((key, amount))),
-            Op::Delete { key } => Self::Delete(Strict(key)),
-            Op::DeleteRange { range } => Self::DeleteRange(Strict(range)),
-            Op::DeleteRangeWithLocks { range } => Self::DeleteRangeWithLocks(Strict(range)),
-            Op::LeaveQueue { key } => Self::LeaveQueue(Strict(key)),
-            Op::Txn(txn) => Self::Txn(Strict(*txn)),
+            RawOp::Add { key, amount } => Self::Add(Strict((key, amount))),
+            RawOp::Delete { key } => Self::Delete(Strict(key)),
+            RawOp::DeleteRange { range } => Self::DeleteRange(Strict(range)),
+            RawOp::DeleteRangeWithLocks { range } => Self::DeleteRangeWithLocks(Strict(range)),
+            RawOp::LeaveQueue { key } => Self::LeaveQueue(Strict(key)),
+            RawOp::Txn(txn) => Self::Txn(Strict(*txn)),
         }
     }
 }
@@ -412,7 +412,7 @@ pub(super) struct PutOp {
     pub(super) key: Bytes,
     /// `None` keeps the current value.
     pub(super) value: Option<Bytes>,
-    pub(super) expiry: Expiry,
+    pub(super) expiry: RawExpiry,
 }
 
 impl Convert for PutOpRequest {
@@ -428,11 +428,11 @@ impl Convert for PutOpRequest {
         };
 
         let expiry = match (self.lease.as_deref(), self.ttl_ms, self.expires_at) {
-            (None, None, None) => Expiry::Never,
-            (None, Some(ttl_millis), None) => Expiry::After { ttl_millis },
-            (None, None, Some(unix_millis)) => Expiry::At { unix_millis },
-            (Some("keep_existing"), None, None) => Expiry::KeepExisting,
-            (Some(lease), None, None) => key_lease(lease)?,
+            (None, None, None) => RawExpiry::Never,
+            (None, Some(ttl_millis), None) => RawExpiry::After { ttl_millis },
+            (None, None, Some(unix_millis)) => RawExpiry::At { unix_millis },
+            (Some("keep_existing"), None, None) => RawExpiry::KeepExisting,
+            (Some(lease), None, None) => key_lease(lease)?.into(),
             _ => return Err("`lease`, `ttl_ms` and `expires_at` cannot be combined".into()),
         };
         Ok(PutOp { key, value, expiry })
@@ -449,12 +449,12 @@ impl Convert for PutOpRequest {
         let mut request =
             Self { key, key_encoding, value, keep_value, encoding, ..Self::default() };
         match put.expiry {
-            Expiry::Never => {}
-            Expiry::Keep => request.lease = Some("keep".into()),
-            Expiry::KeepExisting => request.lease = Some("keep_existing".into()),
-            Expiry::Lease(lease) => request.lease = Some(lease.to_string()),
-            Expiry::After { ttl_millis } => request.ttl_ms = Some(ttl_millis),
-            Expiry::At { unix_millis } => request.expires_at = Some(unix_millis),
+            RawExpiry::Never => {}
+            RawExpiry::Keep => request.lease = Some("keep".into()),
+            RawExpiry::KeepExisting => request.lease = Some("keep_existing".into()),
+            RawExpiry::Lease(lease) => request.lease = Some(lease.to_string()),
+            RawExpiry::After { ttl_millis } => request.ttl_ms = Some(ttl_millis),
+            RawExpiry::At { unix_millis } => request.expires_at = Some(unix_millis),
         }
         request
     }

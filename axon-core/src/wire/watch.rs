@@ -132,7 +132,7 @@ impl<'a> From<&'a WatchEvent> for EventLine<'a> {
                 time: time.map(kv::millis),
                 changes: changes.iter().map(Change::from).collect(),
             },
-            WatchEvent::Progress(revision) => Self::Progress { revision: revision.0 },
+            WatchEvent::Progress { revision, .. } => Self::Progress { revision: revision.0 },
             WatchEvent::Resync { from, to } => Self::Resync { from: from.0, to: to.0 },
         }
     }
@@ -149,7 +149,7 @@ impl EventLine<'_> {
                 user: user.map(Into::into),
                 time: time.map(kv::time),
             }),
-            Self::Progress { revision } => Ok(WatchEvent::Progress(Revision(revision))),
+            Self::Progress { revision } => Ok(WatchEvent::progress(Revision(revision))),
             Self::Resync { from, to } => {
                 Ok(WatchEvent::Resync { from: Revision(from), to: Revision(to) })
             }

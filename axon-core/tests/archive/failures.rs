@@ -20,7 +20,7 @@ pub async fn start(buckets: &[&FaultyBucket], settings: fn(&mut Config)) -> Vec<
     let network = MemNetwork::new();
     let describe = |number| {
         let archive = buckets[number as usize - 1].archive();
-        replicas::in_memory(&network, number).settings(settings).archive(archive)
+        replicas::in_memory(&network, number).configure(settings).archive(archive)
     };
     replicas::start(buckets.len() as u64, describe).await
 }
@@ -232,7 +232,7 @@ async fn another_path_begins_a_new_archive_that_cannot_replace_the_first() {
         let archive = Archive::open(path.to_str().unwrap(), Encryption::Plaintext).unwrap();
         let builder = Cluster::builder().data_dir(dir.path().join("data")).init();
         let builder =
-            builder.settings(|config| config.archive_interval = Duration::from_millis(100));
+            builder.configure(|config| config.archive_interval = Duration::from_millis(100));
         builder.archive(archive).start().await.unwrap()
     };
 

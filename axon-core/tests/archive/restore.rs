@@ -8,14 +8,15 @@ use axon_core::backup::{self, RestoreOptions};
 use axon_core::migration::{Migration, SourceChange, Step};
 use axon_core::{Error, KeyValue, Rejection};
 use axon_testkit::bucket::Behaviour;
-use axon_testkit::{ARCHIVE_KEY, copy_directory, simulate};
+use axon_testkit::{ARCHIVE_KEY, copy_directory, fill, simulate};
 use futures_util::future::join_all;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::time::sleep;
 
-const LATEST: Selection =
-    Selection { cluster_id: None, at: RestorePoint::Latest, ignore_fork: false };
+fn select_latest() -> Selection {
+    RestorePoint::Latest.into()
+}
 
 fn other_key() -> Key {
     Key::new(ARCHIVE_KEY.replace('5', "6")).unwrap()
@@ -120,7 +121,10 @@ fn any_missing_damaged_or_swapped_object_is_named_or_not_needed() {
         ];
         for (key, error) in keys {
             let archive = Archive::new(Arc::new(bucket.clone()), key);
-            assert_eq!(archive.read(LATEST, Path::new("unused"), drop).await.err(), Some(error));
+            assert_eq!(
+                archive.read(select_latest(), Path::new("unused"), drop).await.err(),
+                Some(error)
+            );
         }
     });
 }
@@ -191,7 +195,7 @@ fn a_restore_waits_for_a_slow_bucket_but_not_for_a_silent_one() {
             copy.set(behaviour);
 
             let scratch = tempfile::tempdir().unwrap();
-            let restored = copy.archive().read(LATEST, scratch.path(), drop).await;
+            let restored = copy.archive().read(select_latest(), scratch.path(), drop).await;
             assert_eq!(restored.is_ok(), succeeds, "{behaviour:?}: {:?}", restored.err());
         }
     });
@@ -232,7 +236,7 @@ async fn no_cluster_is_restored_into_the_directory_of_a_quarantined_replica() {
 
     let target = Cluster::builder().data_dir(&data_dir);
     let refusal = target
-        .restore_archive(&bucket.archive(), LATEST, None, RestoreOptions::default(), drop)
+        .restore_archive(&bucket.archive(), select_latest(), None, RestoreOptions::default(), drop)
         .await
         .unwrap_err();
     assert!(refusal.to_string().contains("about to rejoin"), "{refusal}");
@@ -240,7 +244,7 @@ async fn no_cluster_is_restored_into_the_directory_of_a_quarantined_replica() {
 
 pub async fn open(path: &Path, bucket: &FaultyBucket) -> Cluster {
     let builder = Cluster::builder().data_dir(path).init().archive(bucket.archive());
-    let builder = builder.settings(|config| config.archive_interval = Duration::from_millis(100));
+    let builder = builder.configure(|config| config.archive_interval = Duration::from_millis(100));
     builder.start().await.unwrap()
 }
 
@@ -277,7 +281,9 @@ async fn a_restored_cluster_has_the_leases_of_then_and_a_folder_of_its_own() {
     let ambiguous = read(&bucket, RestorePoint::Latest).await;
     assert!(matches!(ambiguous, Err(ArchiveError::SeveralClusters(all)) if all.len() == 2));
     for (cluster_id, keys) in [(restored.contents.cluster_id, 0), (Some(restored.cluster_id), 1)] {
-        let store = archive.read(Selection { cluster_id, ..LATEST }, dir.path(), drop).await;
+        let store = archive
+            .read(fill!(Selection { cluster_id, ..select_latest() }), dir.path(), drop)
+            .await;
         assert_eq!(store.unwrap().contents().keys, keys);
     }
 }
@@ -365,15 +371,11 @@ fn a_step_of_a_migration_is_restored_whole_or_not_at_all() {
 
         let put = |revision: u64| {
             let revision = Revision(revision);
-            SourceChange::Put(KeyValue {
-                key: revision.to_string().into(),
-                value: "migrated".into(),
-                create_revision: revision,
-                mod_revision: revision,
-                version: 1,
-                lease: None,
-                expires_at: None,
-            })
+            SourceChange::Put(KeyValue::new(
+                revision.to_string().into(),
+                "migrated".into(),
+                revision,
+            ))
         };
         let apply = |changes: Vec<SourceChange>| Step::Apply {
             after: Revision(changes[0].revision().0 - 1),

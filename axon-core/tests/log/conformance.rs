@@ -20,7 +20,7 @@ fn wal(disk: Arc<dyn Disk>, directory: &Path, config: WalConfig) -> LogUnderTest
     let open = move || -> Arc<dyn LogStore> {
         Arc::new(Wal::open(Arc::clone(&disk), &directory, 7, config).unwrap())
     };
-    LogUnderTest { open: Box::new(open), durable: true, fail_next_sync: None }
+    LogUnderTest::new(open)
 }
 
 #[test]
@@ -59,10 +59,10 @@ fn the_write_ahead_log_on_a_faulty_disk_conforms() {
 
 #[test]
 fn the_log_in_memory_conforms() {
-    check_log(|| LogUnderTest {
-        open: Box::new(|| Arc::new(MemLog::new())),
-        durable: false,
-        fail_next_sync: None,
+    check_log(|| {
+        let mut test = LogUnderTest::new(|| Arc::new(MemLog::new()));
+        test.durable = false;
+        test
     });
 }
 

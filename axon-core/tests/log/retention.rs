@@ -24,7 +24,7 @@ fn a_log_over_its_retention_is_purged_at_checkpoints_but_triggers_none() {
     axon_testkit::simulate(1, async {
         let network = MemNetwork::new();
         let describe = |number| {
-            replicas::in_memory(&network, number).settings(|config| {
+            replicas::in_memory(&network, number).configure(|config| {
                 config.log_retention_bytes = 1 << 20;
                 config.memory_bytes = Some(4 << 30);
                 config.checkpoint_interval = Duration::from_hours(1);
@@ -66,7 +66,7 @@ fn the_retention_holds_across_restarts() {
                 .transport(Arc::new(MemNetwork::new().transport("n1")))
                 .data_dir(directory.path())
                 .storage(Arc::new(DiskEngine::on(disk.clone(), 1 << 20)))
-                .settings(|config| config.log_retention_bytes = RETENTION_BYTES as u64)
+                .configure(|config| config.log_retention_bytes = RETENTION_BYTES as u64)
         };
         describe().create_cluster().await.unwrap();
 
@@ -122,7 +122,7 @@ impl Transport for WithLink {
 fn describe(network: &MemNetwork, number: u64, link: Link) -> Builder {
     let transport = WithLink(network.transport(&format!("n{number}")), link);
     let replica = Cluster::builder().name(format!("node{number}")).transport(Arc::new(transport));
-    replica.in_memory().settings(|config| config.log_retention_bytes = 1 << 20)
+    replica.in_memory().configure(|config| config.log_retention_bytes = 1 << 20)
 }
 
 /// Starts three replicas, cuts the third one off, and writes until it needs a snapshot.
@@ -228,7 +228,7 @@ fn slow(lane: Lane, mut channel: Channel) -> Channel {
 async fn outrun_one(disk: &FaultyDisk, directory: &Path, history: History) -> Vec<Cluster> {
     let network = MemNetwork::new();
     let describe = |number| {
-        let replica = describe(&network, number, slow).settings(|config| {
+        let replica = describe(&network, number, slow).configure(|config| {
             (config.history, config.checkpoint_interval) = (history, Duration::from_secs(1));
         });
         if number > 1 {
@@ -237,7 +237,7 @@ async fn outrun_one(disk: &FaultyDisk, directory: &Path, history: History) -> Ve
         replica
             .data_dir(directory)
             .storage(Arc::new(DiskEngine::on(Arc::new(disk.clone()), 1 << 20)))
-            .settings(|config| (config.in_memory, config.disk_reserve_bytes) = (false, 0))
+            .configure(|config| (config.in_memory, config.disk_reserve_bytes) = (false, 0))
     };
     let replicas = replicas::start(3, describe).await;
     for _ in 0..240 {

@@ -5,7 +5,8 @@ use axon_core::access::{Edit, NewToken, PasswordChange, Permission, TokenDigest}
 use axon_core::internals::machine::commands::{
     EditAccess, ExpireLeases, GrantLease, Idempotent, RevokeLease,
 };
-use axon_core::{Expiry, KeyRange, Op as TxnOp, Rejection, Txn};
+use axon_core::serve::{RawExpiry, RawOp as TxnOp, Txn};
+use axon_core::{KeyRange, Rejection};
 
 fn trusted(edit: Edit) -> Command {
     EditAccess { edit, author: Author::Trusted }.into()
@@ -256,7 +257,7 @@ fn a_user_has_a_limited_number_of_leases() {
     replica.change_settings(SettingsChange::LeasesPerUser(2));
 
     let grant = |id| GrantLease { lease: Some(LeaseId(id)), ttl_millis: 1_000, for_lock: false };
-    let with_ttl = TxnOp::put_expiring("k", "v", Expiry::After { ttl_millis: 1_000 });
+    let with_ttl = TxnOp::put_expiring("k", "v", RawExpiry::After { ttl_millis: 1_000 });
     let with_ttl = Txn { then: vec![with_ttl], ..Txn::default() };
 
     for (command, is_refused) in [

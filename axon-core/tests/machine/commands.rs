@@ -8,10 +8,9 @@ use axon_core::internals::machine::commands::{
 };
 use axon_core::internals::sizes::Sizes;
 use axon_core::internals::types::{RequestId, SessionId};
+use axon_core::serve::{RawCompare, RawExpiry, RawOp as TxnOp, Target, Txn};
 use axon_core::status::Member;
-use axon_core::{
-    Compare, Expiry, KeyRange, LeaseId, NodeId, Op as TxnOp, Relation, Revision, Target, Txn,
-};
+use axon_core::{KeyRange, LeaseId, NodeId, Relation, Revision};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -53,7 +52,7 @@ fn any_value() -> impl Strategy<Value = Bytes> {
     (b'x'..=b'z', len).prop_map(|(byte, len)| vec![byte; len].into())
 }
 
-fn any_compare() -> impl Strategy<Value = Compare> {
+fn any_compare() -> impl Strategy<Value = RawCompare> {
     let target = prop_oneof![
         (0_u64..4).prop_map(Target::Version),
         (0_u64..9).prop_map(|revision| Target::CreateRevision(Revision(revision))),
@@ -62,7 +61,7 @@ fn any_compare() -> impl Strategy<Value = Compare> {
     ];
     let relations = [Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater];
     let relation = proptest::sample::select(relations.to_vec());
-    (any_key(), target, relation).prop_map(|(key, target, relation)| Compare {
+    (any_key(), target, relation).prop_map(|(key, target, relation)| RawCompare {
         key,
         target,
         relation,
@@ -108,12 +107,12 @@ pub fn any_lease() -> impl Strategy<Value = LeaseId> {
 /// A write that uses leases or deadlines, or ends them.
 pub fn any_lease_write() -> impl Strategy<Value = Command> {
     let expiry = prop_oneof![
-        4 => any_lease().prop_map(Expiry::Lease),
-        1 => Just(Expiry::Keep),
-        1 => Just(Expiry::KeepExisting),
-        1 => Just(Expiry::Never),
-        1 => Just(Expiry::After { ttl_millis: 1_000 }),
-        1 => any_number().prop_map(|unix_millis| Expiry::At { unix_millis }),
+        4 => any_lease().prop_map(RawExpiry::Lease),
+        1 => Just(RawExpiry::Keep),
+        1 => Just(RawExpiry::KeepExisting),
+        1 => Just(RawExpiry::Never),
+        1 => Just(RawExpiry::After { ttl_millis: 1_000 }),
+        1 => any_number().prop_map(|unix_millis| RawExpiry::At { unix_millis }),
     ];
     let value = proptest::option::weighted(0.9, any_value());
     let put = (any_key(), value, expiry).prop_map(|(key, value, expiry)| TxnOp::PutExpiring {

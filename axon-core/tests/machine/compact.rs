@@ -7,8 +7,9 @@ use axon_core::internals::machine::commands::{
 };
 use axon_core::internals::runtime::{codec, simulation};
 use axon_core::internals::sizes::SHRINK_MAX;
+use axon_core::serve::{RawExpiry, RawOp, Txn};
 use axon_core::storage::{Result, Table};
-use axon_core::{Expiry, KeyRange, Op, Revision, Txn};
+use axon_core::{KeyRange, Revision};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -93,7 +94,7 @@ fn a_sweep_is_bounded_but_completes_its_first_revision() {
     }
     replica.apply(
         None,
-        Command::Txn(Txn { then: vec![Op::delete_range(KeyRange::all())], ..Txn::default() }),
+        Command::Txn(Txn { then: vec![RawOp::delete_range(KeyRange::all())], ..Txn::default() }),
     );
     replica.put("last", "");
     replica.compact(u64::MAX);
@@ -111,7 +112,7 @@ fn a_sweep_is_bounded_but_completes_its_first_revision() {
 fn a_shared_value_is_removed_with_its_last_version() {
     let mut replica = TestMachine::default();
     replica.put("k", vec![7; LARGE_BYTES]);
-    let keep = Op::PutExpiring { key: "k".into(), value: None, expiry: Expiry::Keep };
+    let keep = RawOp::PutExpiring { key: "k".into(), value: None, expiry: RawExpiry::Keep };
     replica.apply(None, Command::Txn(Txn { then: vec![keep], ..Txn::default() }));
     replica.put("k", "small");
     replica.compact(u64::MAX);

@@ -7,8 +7,9 @@ use axon_core::internals::machine::commands::{
     Command, Idempotent, OpOutcome, OpenSession, Outcome, TxnOutcome,
 };
 use axon_core::internals::types::SessionId;
+use axon_core::serve::{RawOp as TxnOp, Txn};
 use axon_core::settings::Change;
-use axon_core::{Op as TxnOp, Rejection, Revision, Txn};
+use axon_core::{Rejection, Revision};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;

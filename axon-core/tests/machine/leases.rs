@@ -9,8 +9,9 @@ use axon_core::internals::machine::leases::{self, LeaseRow};
 use axon_core::internals::machine::rows::{self, Value};
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::SHRINK_MAX;
+use axon_core::serve::{RawExpiry, RawOp as TxnOp, Txn};
 use axon_core::storage::Table;
-use axon_core::{Expiry, LeaseId, Op as TxnOp, Rejection, Revision, Txn};
+use axon_core::{LeaseId, Rejection, Revision};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -31,7 +32,7 @@ fn txn(then: Vec<TxnOp>) -> Command {
     Command::Txn(Txn { then, ..Txn::default() })
 }
 
-fn attach(key: &'static str, lease: impl Into<Expiry>) -> Command {
+fn attach(key: &'static str, lease: impl Into<RawExpiry>) -> Command {
     txn(vec![TxnOp::put_expiring(key, "v", lease)])
 }
 
@@ -142,7 +143,7 @@ fn a_lease_is_created_once_and_a_missing_one_changes_nothing() {
         Outcome::Rejected(Rejection::LeaseNotFound { lease: B })
     );
     assert_eq!(
-        replica.apply(None, attach("k", Expiry::KeepExisting)),
+        replica.apply(None, attach("k", RawExpiry::KeepExisting)),
         Outcome::Rejected(Rejection::KeyNotFound)
     );
     let keep_value = TxnOp::PutExpiring { key: "k".into(), value: None, expiry: A.into() };
@@ -160,7 +161,7 @@ fn a_put_detaches_its_key_and_the_lease_or_the_value_can_be_kept() {
     replica.apply(None, grant(B));
     replica.apply(None, attach("k", A));
     let lease = |replica: &TestMachine| replica.leases_of_keys().get(b"k".as_slice()).copied();
-    replica.apply(None, attach("k", Expiry::Keep));
+    replica.apply(None, attach("k", RawExpiry::Keep));
     assert_eq!(lease(&replica), Some(A));
     let keep_value = TxnOp::PutExpiring { key: "k".into(), value: None, expiry: B.into() };
     replica.apply(None, txn(vec![keep_value, TxnOp::get("k")]));

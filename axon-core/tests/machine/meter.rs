@@ -10,9 +10,9 @@ use axon_core::internals::machine::commands::{
 use axon_core::internals::runtime::{codec, simulation};
 use axon_core::internals::sizes::{SHRINK_MAX, Sizes};
 use axon_core::internals::types::RequestId;
-use axon_core::serve::{Commit, Read};
+use axon_core::serve::{Commit, RawCompare, RawOp, Read, Target, Txn};
 use axon_core::storage::Table;
-use axon_core::{Compare, KeyRange, Op, Rejection, Relation, Revision, Target, Txn};
+use axon_core::{KeyRange, Rejection, Relation, Revision};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::ops::Bound;
@@ -29,7 +29,7 @@ impl TestMachine {
     }
 }
 
-fn txn(when: Vec<Compare>, then: Vec<Op>) -> Command {
+fn txn(when: Vec<RawCompare>, then: Vec<RawOp>) -> Command {
     Command::Txn(Txn { when, then, or_else: Vec::new() })
 }
 
@@ -65,7 +65,7 @@ proptest! {
 #[test]
 fn later_rows_keep_no_memory_of_a_rejected_command() {
     let mut replica = TestMachine::default();
-    let puts = (0..500).map(|number| Op::put(format!("{number:0250}"), "v"));
+    let puts = (0..500).map(|number| RawOp::put(format!("{number:0250}"), "v"));
     assert!(is_over_budget(&replica.apply_within(200_000, None, txn(vec![], puts.collect()))));
 
     replica.batch.row(|chunk| assert_eq!(chunk.capacity(), 32 << 10, "the chunk is a new one"));
@@ -97,13 +97,13 @@ fn whatever_a_command_reads_writes_or_returns_counts() {
     fill(&mut replica, 200, 0);
     replica.apply(None, put(b"large", &large));
 
-    let same_value = Compare::value("large", Relation::Equal, large.clone());
-    let puts = (0..5).map(|number| Op::put(key(number), large.clone()));
+    let same_value = RawCompare::value("large", Relation::Equal, large.clone());
+    let puts = (0..5).map(|number| RawOp::put(key(number), large.clone()));
     let too_costly = [
         txn(vec![same_value; 5], Vec::new()),
-        txn(Vec::new(), vec![Op::get("large"); 2]),
+        txn(Vec::new(), vec![RawOp::get("large"); 2]),
         txn(Vec::new(), puts.collect()),
-        txn(Vec::new(), vec![Op::delete_range(KeyRange::all())]),
+        txn(Vec::new(), vec![RawOp::delete_range(KeyRange::all())]),
     ];
 
     for (number, command) in too_costly.into_iter().enumerate() {
@@ -136,7 +136,7 @@ fn forty_thousand_short_keys_are_deleted_atomically_however_large_their_values_a
         let mut replica = TestMachine::default();
         fill(&mut replica, 40_000, value_bytes);
 
-        replica.apply(None, txn(Vec::new(), vec![Op::delete_range(KeyRange::all())]));
+        replica.apply(None, txn(Vec::new(), vec![RawOp::delete_range(KeyRange::all())]));
         assert_eq!(replica.count(Table::Kv), 0, "with values of {value_bytes} bytes");
     }
 }
@@ -183,14 +183,14 @@ fn cost_of(command: &Command) -> u64 {
 #[test]
 fn commands_cost_the_same_in_every_release() {
     let target = Target::Each { end: Bound::Unbounded, target: Box::new(Target::Version(1)) };
-    let compare = Compare { key: key(0), target, relation: Relation::Equal };
+    let compare = RawCompare { key: key(0), target, relation: Relation::Equal };
     let commit = Commit {
         revision: Revision(4),
         reads: vec![
             Read::Key { key: key(0), existed: true },
             Read::Range { range: KeyRange::all(), keys: 3 },
         ],
-        writes: vec![Op::put(key(0), "v")],
+        writes: vec![RawOp::put(key(0), "v")],
         stored_result: "result".into(),
     };
 
@@ -204,9 +204,9 @@ fn commands_cost_the_same_in_every_release() {
         ("large value", 1_545, put(b"k", &[b'v'; 1_000])),
         ("long key", 7_869, put(&[b'k'; 1_000], b"v")),
         ("very long key", 78_021, put(&[b'k'; 10_000], b"v")),
-        ("range compare and get", 1_172, txn(vec![compare], vec![Op::get(key(1))])),
+        ("range compare and get", 1_172, txn(vec![compare], vec![RawOp::get(key(1))])),
         ("commit", 2_073, commit.into()),
-        ("atomic range delete", 2_439, txn(vec![], vec![Op::delete_range(KeyRange::all())])),
+        ("atomic range delete", 2_439, txn(vec![], vec![RawOp::delete_range(KeyRange::all())])),
         ("batched range delete", 2_439, DeleteRange { range: KeyRange::all(), limit: 9 }.into()),
         ("authorized put", 542, authorized.into()),
     ];

@@ -7,8 +7,10 @@ use axon_core::internals::machine::commands::{
 };
 use axon_core::internals::machine::rows::{self, VersionKind};
 use axon_core::internals::machine::values;
+use axon_core::serve::{RawCompare, RawOp as TxnOp, Target, Txn};
 use axon_core::storage::Table;
-use axon_core::{Compare, KeyValue, Op as TxnOp, Revision, Target, Txn};
+use axon_core::{KeyValue, Revision};
+use axon_testkit::fill;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,15 +125,12 @@ impl MachineModel {
                 let create_revision = before.map_or(mod_revision, |pair| pair.create_revision);
                 let (key, value) = (key.clone(), value.clone());
                 let lease = None;
-                let pair = KeyValue {
-                    value,
-                    create_revision,
+                let pair = fill!(KeyValue {
                     mod_revision,
                     version,
                     lease,
-                    key,
-                    expires_at: None,
-                };
+                    ..KeyValue::new(key, value, create_revision)
+                });
                 self.now.insert(pair.key.clone(), pair);
                 OpOutcome::Put { version, previous }
             }
@@ -204,7 +203,7 @@ impl MachineModel {
     }
 }
 
-fn holds(pairs: &Pairs, compare: &Compare) -> bool {
+fn holds(pairs: &Pairs, compare: &RawCompare) -> bool {
     let found = pairs.get(&compare.key);
     let number =
         |of: fn(&KeyValue) -> u64, with: u64| compare.relation.holds(&found.map_or(0, of), &with);

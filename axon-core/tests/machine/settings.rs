@@ -2,17 +2,18 @@
 
 use super::commands::any_write;
 use super::*;
+use axon_core::Rejection;
 use axon_core::internals::machine::commands::{CountUsage, Idempotent};
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::SHRINK_MAX;
+use axon_core::serve::{RawExpiry, RawOp, Txn};
 use axon_core::settings::Quota;
-use axon_core::{Expiry, Op, Rejection, Txn};
 
 fn set_quota(prefix: &[u8], bytes: Option<u64>, keys: Option<u64>) -> SettingsChange {
-    SettingsChange::SetQuota { prefix: prefix.to_vec().into(), quota: Quota { bytes, keys } }
+    SettingsChange::SetQuota { prefix: prefix.to_vec().into(), quota: Quota::new(bytes, keys) }
 }
 
-fn txn(then: Vec<Op>) -> Command {
+fn txn(then: Vec<RawOp>) -> Command {
     Txn { then, ..Txn::default() }.into()
 }
 
@@ -46,7 +47,8 @@ fn a_lower_limit_rejects_only_what_is_new() {
     replica.change_settings(SettingsChange::ValueBytesMax(4));
     assert_eq!(replica.apply(None, once), first, "the repetition is answered");
 
-    let keep_value = Op::PutExpiring { key: "long key".into(), value: None, expiry: Expiry::Keep };
+    let keep_value =
+        RawOp::PutExpiring { key: "long key".into(), value: None, expiry: RawExpiry::Keep };
     for (command, is_too_large) in [
         (put(b"other key", b"v"), true),
         (put(b"k", b"value"), true),
@@ -88,13 +90,13 @@ fn a_quota_rejects_only_what_raises_its_usage_above_the_limit() {
     for (command, exceeded) in [
         (put(b"a/1", b"1234567"), None),
         (put(b"a/1", b"12345678"), Some(("a/", "bytes"))),
-        (txn(vec![Op::put("a/2", "1"), Op::delete("a/1")]), None),
+        (txn(vec![RawOp::put("a/2", "1"), RawOp::delete("a/1")]), None),
         (put(b"a/b/1", b""), Some(("a/b/", "keys"))),
         (put(b"a/c", b""), None),
         // This one was over its limit from the start.
         (put(b"b/old", b"far too long!"), Some(("b/", "bytes"))),
         (put(b"b/old", b"too long"), None),
-        (txn(vec![Op::put("c", ""), Op::put("d", "")]), Some(("", "keys"))),
+        (txn(vec![RawOp::put("c", ""), RawOp::put("d", "")]), Some(("", "keys"))),
         (put(b"c", b""), None),
     ] {
         let found = match replica.apply(None, command.clone()) {

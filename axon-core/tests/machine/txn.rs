@@ -11,10 +11,10 @@ use axon_core::internals::runtime::codec;
 use axon_core::internals::sizes::Sizes;
 use axon_core::internals::types::SessionId;
 use axon_core::limits::{COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX};
+use axon_core::serve::{RawCompare, RawOp as TxnOp, Target, Txn};
 use axon_core::storage::Table;
-use axon_core::{
-    Compare, KeyRange, KeyValue, Limit, Op as TxnOp, Rejection, Relation, Revision, Target, Txn,
-};
+use axon_core::{KeyRange, KeyValue, Limit, Rejection, Relation, Revision};
+use axon_testkit::fill;
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -198,7 +198,7 @@ fn a_transaction_is_bounded() {
         "nested operations count, and so does the one that nests them"
     );
 
-    let compares = |count| vec![Compare::absent("k"); count];
+    let compares = |count| vec![RawCompare::absent("k"); count];
     let txn = Txn { when: compares(COMPARES_MAX), ..Txn::default() };
     assert_eq!(too_many(&txn), None);
     let txn = Txn { when: compares(1), then: vec![TxnOp::txn(txn)], ..Txn::default() };
@@ -219,27 +219,19 @@ fn reads_see_earlier_operations_and_compares_do_not() {
     let mut replica = TestMachine::default();
     replica.apply(None, put(b"k", b"old"));
     let inner = Txn {
-        when: vec![Compare::value("k", Relation::Equal, "old"), Compare::absent("gone")],
+        when: vec![RawCompare::value("k", Relation::Equal, "old"), RawCompare::absent("gone")],
         then: vec![TxnOp::get("k")],
         or_else: vec![],
     };
     let txn = Txn {
-        when: vec![Compare::value("k", Relation::Equal, "old")],
+        when: vec![RawCompare::value("k", Relation::Equal, "old")],
         then: vec![TxnOp::get("k"), TxnOp::put("k", "new"), TxnOp::txn(inner)],
         or_else: vec![],
     };
     let pair = |value: &'static str, version: u64| {
         let (create_revision, mod_revision) = (Revision(2), Revision(version + 1));
         let (key, value) = (Bytes::from("k"), Bytes::from(value));
-        KeyValue {
-            key,
-            value,
-            create_revision,
-            mod_revision,
-            version,
-            lease: None,
-            expires_at: None,
-        }
+        fill!(KeyValue { mod_revision, version, ..KeyValue::new(key, value, create_revision) })
     };
     let results = vec![
         OpOutcome::Got(Some(pair("old", 1))),
@@ -279,7 +271,7 @@ fn a_compare_of_a_range_holds_if_it_holds_for_each_key() {
     replica.apply(None, put(b"b1", b"w"));
     let mut holds = |key: &'static str, end: &'static str, target, relation| {
         let target = Target::Each { end: Bound::Excluded(end.into()), target: Box::new(target) };
-        let when = vec![Compare { key: key.into(), target, relation }];
+        let when = vec![RawCompare { key: key.into(), target, relation }];
         match replica.apply(None, Command::Txn(Txn { when, ..Txn::default() })) {
             Outcome::Txn(done) => done.succeeded,
             other => panic!("{other:?}"),
@@ -331,7 +323,7 @@ fn stored_outcomes_keep_their_layout() {
     let mut replica = TestMachine::default();
     let session = replica.open_session();
     let txn = Txn {
-        when: vec![Compare::absent("k")],
+        when: vec![RawCompare::absent("k")],
         then: vec![
             TxnOp::get("k"),
             TxnOp::put("k", "v"),

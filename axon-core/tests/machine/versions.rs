@@ -9,10 +9,10 @@ use axon_core::internals::machine::commands::{
 use axon_core::internals::runtime::{codec, simulation};
 use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::internals::types::SessionId;
-use axon_core::serve::{Commit, Read};
+use axon_core::serve::{Commit, RawCompare, RawExpiry, RawOp, Read, Txn};
 use axon_core::settings::{Change, Quota};
 use axon_core::storage::Table;
-use axon_core::{Compare, Expiry, KeyRange, LeaseId, Op, Rejection, Revision, Txn};
+use axon_core::{KeyRange, LeaseId, Rejection, Revision};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -21,14 +21,14 @@ use std::collections::BTreeMap;
 const A: LeaseId = LeaseId(0xa);
 const B: LeaseId = LeaseId(0xb);
 const TTL_MILLIS: u64 = 1_000;
-const TTL: Expiry = Expiry::After { ttl_millis: TTL_MILLIS };
+const TTL: RawExpiry = RawExpiry::After { ttl_millis: TTL_MILLIS };
 
-fn txn(then: impl Into<Vec<Op>>) -> Command {
+fn txn(then: impl Into<Vec<RawOp>>) -> Command {
     Txn { then: then.into(), ..Txn::default() }.into()
 }
 
-fn set_expiry(key: &'static str, expiry: impl Into<Expiry>) -> Command {
-    txn([Op::PutExpiring { key: key.into(), value: None, expiry: expiry.into() }])
+fn set_expiry(key: &'static str, expiry: impl Into<RawExpiry>) -> Command {
+    txn([RawOp::PutExpiring { key: key.into(), value: None, expiry: expiry.into() }])
 }
 
 fn rejection(outcome: Outcome) -> Option<Rejection> {
@@ -55,25 +55,25 @@ impl TestMachine {
 #[test]
 fn a_put_neither_ends_a_lock_key_nor_makes_an_old_key_one() {
     let changed = Some(Rejection::LockKeyChanged);
-    let enter = |key, lease| Op::put_expiring(key, "", lease);
+    let enter = |key, lease| RawOp::put_expiring(key, "", lease);
 
     for (command, expected) in [
         (put(b"job/a", b""), changed.clone()),
-        (txn([Op::put("job/a", "")]), changed.clone()),
+        (txn([RawOp::put("job/a", "")]), changed.clone()),
         (set_expiry("job/a", B), changed.clone()),
         (set_expiry("job/a", TTL), changed.clone()),
         (set_expiry("job/b", B), changed.clone()),
         (txn([enter("new/a", A), enter("new/b", B)]), Some(Rejection::QueueEnteredTwice)),
         // These leave every fencing token as it is.
         (txn([enter("job/a", A)]), None),
-        (set_expiry("job/a", Expiry::Keep), None),
+        (set_expiry("job/a", RawExpiry::Keep), None),
         (set_expiry("job/b", A), None),
         (txn([enter("one/a", A), enter("other/b", B)]), None),
         (delete(b"job/a"), None),
     ] {
         for (version, expected) in [(1, None), (2, expected)] {
             let mut replica = TestMachine::with_leases(version);
-            replica.apply(None, txn([Op::put("job/b", "data")]));
+            replica.apply(None, txn([RawOp::put("job/b", "data")]));
             replica.apply(None, txn([enter("job/a", A)]));
 
             let outcome = replica.apply(None, command.clone());
@@ -85,8 +85,8 @@ fn a_put_neither_ends_a_lock_key_nor_makes_an_old_key_one() {
 #[test]
 fn a_write_whose_condition_has_failed_is_never_applied_later() {
     let put_if_absent = |fingerprint: u128| {
-        let when = vec![Compare::absent("k")];
-        let then = vec![Op::put("k", fingerprint.to_string())];
+        let when = vec![RawCompare::absent("k")];
+        let then = vec![RawOp::put("k", fingerprint.to_string())];
         let command = Box::new(Txn { when, then, ..Txn::default() }.into());
         Command::from(Idempotent { key: "once".into(), fingerprint, command })
     };
@@ -113,9 +113,9 @@ fn an_expired_key_is_not_revived_while_it_waits_for_its_delete() {
         [(1, None, &all[..]), (2, Some(Rejection::KeyNotFound), &all[..1])]
     {
         let mut replica = TestMachine::at_version(version);
-        replica.apply(None, txn([Op::put_expiring("backlog", "", TTL)]));
+        replica.apply(None, txn([RawOp::put_expiring("backlog", "", TTL)]));
         replica.stamp += 1;
-        let puts = ["session", "same deadline"].map(|key| Op::put_expiring(key, "", TTL));
+        let puts = ["session", "same deadline"].map(|key| RawOp::put_expiring(key, "", TTL));
         replica.apply(None, txn(puts));
 
         replica.stamp += TTL_MILLIS;
@@ -129,7 +129,7 @@ fn an_expired_key_is_not_revived_while_it_waits_for_its_delete() {
 fn a_write_does_not_pay_for_thousands_of_keys_with_the_same_deadline() {
     let mut replica = TestMachine::at_version(2);
     for part in 0..4 {
-        let puts = (0..500).map(|number| Op::put_expiring(format!("{part}/{number}"), "", TTL));
+        let puts = (0..500).map(|number| RawOp::put_expiring(format!("{part}/{number}"), "", TTL));
         replica.apply(None, txn(puts.collect::<Vec<_>>()));
     }
 
@@ -143,7 +143,7 @@ fn a_write_does_not_pay_for_thousands_of_keys_with_the_same_deadline() {
 fn a_batch_of_a_range_delete_does_not_count_expired_keys() {
     for (version, deleted) in [(1, 2), (2, 1)] {
         let mut replica = TestMachine::at_version(version);
-        replica.apply(None, txn([Op::put_expiring("expired", "", TTL), Op::put("live", "")]));
+        replica.apply(None, txn([RawOp::put_expiring("expired", "", TTL), RawOp::put("live", "")]));
 
         replica.stamp += TTL_MILLIS;
         let outcome = replica.apply(None, DeleteRange { range: KeyRange::all(), limit: 9 }.into());
@@ -156,7 +156,7 @@ fn a_batch_of_a_range_delete_does_not_count_expired_keys() {
 /// Any write that reads keys, apart from a batch of a range delete.
 fn any_reading_write() -> impl Strategy<Value = Command> {
     let commit = |read| {
-        let writes = vec![Op::put("committed", "")];
+        let writes = vec![RawOp::put("committed", "")];
         let commit =
             Commit { revision: Revision(2), reads: vec![read], writes, stored_result: "".into() };
         Command::from(commit)
@@ -164,7 +164,7 @@ fn any_reading_write() -> impl Strategy<Value = Command> {
     let write = prop_oneof![
         1 => any_key().prop_map(|key| put(&key, b"v")),
         1 => any_key().prop_map(|key| delete(&key)),
-        1 => any_key().prop_map(|key| txn([Op::add(key, 1)])),
+        1 => any_key().prop_map(|key| txn([RawOp::add(key, 1)])),
         1 => any_key().prop_map(move |key| commit(Read::Key { key, existed: true })),
         1 => (0_u64..5).prop_map(move |keys| commit(Read::Range { range: KeyRange::all(), keys })),
         4 => any_txn().prop_map(Command::Txn),
@@ -193,7 +193,7 @@ proptest! {
     ) {
         let stored: BTreeMap<Bytes, bool> = stored.into_iter().collect();
         let puts = stored.into_iter().map(|(key, expires)| {
-            Op::put_expiring(key, "7", if expires { TTL } else { Expiry::Never })
+            RawOp::put_expiring(key, "7", if expires { TTL } else { RawExpiry::Never })
         });
         let fill = txn(puts.collect::<Vec<_>>());
 
@@ -233,7 +233,7 @@ fn rejections_by_a_quota_with_a_long_prefix_do_not_expire_a_delayed_write() {
 
     for (version, is_expired) in [(1, true), (2, false)] {
         let mut replica = TestMachine::at_version(version);
-        let quota = Quota { bytes: None, keys: Some(0) };
+        let quota = Quota::new(None, Some(0));
         let changes = vec![Change::SetQuota { prefix: prefix.clone(), quota }];
         replica.apply(None, ChangeSettings { changes }.into());
         replica.apply(None, CountUsage.into());
@@ -260,7 +260,7 @@ fn a_revocation_counts_the_keys_that_the_leader_removes_for_it() {
     for (version, is_exact) in [(1, false), (2, true)] {
         let mut replica = TestMachine::with_leases(version);
         for number in 0..KEYS {
-            replica.apply(None, txn([Op::put_expiring(format!("{number:06}"), "v", A)]));
+            replica.apply(None, txn([RawOp::put_expiring(format!("{number:06}"), "v", A)]));
         }
 
         let mut reported = 0;

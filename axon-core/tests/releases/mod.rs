@@ -94,7 +94,7 @@ fn archive_at(path: &Path) -> Archive {
 }
 
 fn replica_at(path: &Path) -> Builder {
-    Cluster::builder().data_dir(path).settings(|config| {
+    Cluster::builder().data_dir(path).configure(|config| {
         config.disk_reserve_bytes = 0;
         config.request_timeout = DEADLINE;
     })

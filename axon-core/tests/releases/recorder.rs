@@ -32,7 +32,7 @@ pub(super) async fn record(target: &Path) {
     let mut read_replicas = Vec::new();
     for name in ["reader", "removed-first", "removed-second"] {
         let builder = Cluster::builder().in_memory().join(["node1"]).zone("west");
-        let builder = builder.settings(|config| config.promotion = Promotion::Never);
+        let builder = builder.configure(|config| config.promotion = Promotion::Never);
         read_replicas.push(start(connect(builder, name)).await);
     }
 
@@ -47,7 +47,7 @@ pub(super) async fn record(target: &Path) {
 
     // The archive starts here, so that its base backup contains the first round. Taking the base
     // backup also writes the last checkpoint.
-    let builder = replica_at(data.path()).archive(archive_at(bucket.path())).settings(|config| {
+    let builder = replica_at(data.path()).archive(archive_at(bucket.path())).configure(|config| {
         config.archive_interval = Duration::from_millis(100);
         config.checkpoint_interval = Duration::from_hours(1);
     });

@@ -13,11 +13,12 @@ use axon_core::access::{
     Author, Authorization, Edit, InvitationId, NewToken, OpenInvitation, PasswordChange,
     Permission, TokenDigest,
 };
-use axon_core::serve::{IdempotencyKey, RequestId, SessionId, Write, WriteRequest, WriteResult};
+use axon_core::serve::{
+    IdempotencyKey, RawExpiry, RawOp, RequestId, SessionId, Txn, Write, WriteRequest, WriteResult,
+};
 use axon_core::settings::{Change, Quota};
 use axon_core::{
-    Bytes, Cluster, Error, Expiry, KeyRange, KeyValue, LeaseId, Op, Rejection, Revision, Store,
-    Transaction, Txn,
+    Bytes, Cluster, Error, KeyRange, KeyValue, LeaseId, Rejection, Revision, Store, Transaction,
 };
 use axon_testkit::{DEADLINE, until};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -28,7 +29,7 @@ pub(super) const SECOND_COMPACTION: Revision = Revision(5);
 const HOUR: Duration = Duration::from_hours(1);
 const KEY_TTL: Duration = Duration::from_hours(200 * 365 * 24);
 const PASSWORD_HASH: &str = "the hash of a password";
-const QUOTA: Quota = Quota { keys: Some(1), bytes: Some(5_000) };
+const QUOTA: Quota = Quota::new(Some(5_000), Some(1));
 
 /// Changes the settings, and writes the revisions that the two compactions remove.
 pub(super) async fn prepare(cluster: &Cluster) {
@@ -339,10 +340,10 @@ impl Round {
     /// Returns writes with different kinds of results. The second grant of `lease` is rejected.
     fn writes(self, lease: LeaseId) -> Vec<Write> {
         let key = Bytes::from(self.key("once/a"));
-        let then = vec![Op::add(self.key("counter"), 1), Op::put(self.key("once/b"), "b")];
+        let then = vec![RawOp::add(self.key("counter"), 1), RawOp::put(self.key("once/b"), "b")];
         let grant = Write::GrantLease { id: Some(lease), ttl_millis: 3_600_000, for_lock: false };
         vec![
-            Write::Put { key: key.clone(), value: "a".into(), expiry: Expiry::Never },
+            Write::Put { key: key.clone(), value: "a".into(), expiry: RawExpiry::Never },
             Write::Delete { key },
             Write::Txn(Txn { when: Vec::new(), then, or_else: Vec::new() }),
             Write::DeleteBatch(KeyRange::prefix(self.key("once/"))),

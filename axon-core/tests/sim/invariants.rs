@@ -136,7 +136,7 @@ impl InvariantChecker {
         let status = match instance.cluster.status() {
             Ok(status) => status,
             Err(Error::NotReady { .. } | Error::ShutDown) => return,
-            Err(Error::Removed { id }) => return self.check_removal_was_requested(number, id),
+            Err(Error::Removed { id, .. }) => return self.check_removal_was_requested(number, id),
             Err(error) => return self.check_halt_is_expected(number, &error.to_string()),
         };
         if let Some(cause) = &status.halted {

@@ -445,7 +445,7 @@ impl Simulation {
         }
 
         simulation::kill(node);
-        Err(Error::NotReady { reason: "its directory stays locked".into() })
+        Err(Error::not_ready("its directory stays locked"))
     }
 
     /// Crashes a replica. `seed` determines which unsynced writes survive.

@@ -7,7 +7,8 @@ use axon_core::internals::mvcc::View;
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::internals::storage::memory::MemState;
-use axon_core::{KeyRange, Op, Revision, Txn};
+use axon_core::serve::{RawOp, Txn};
+use axon_core::{KeyRange, Revision};
 use bytes::Bytes;
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
@@ -59,8 +60,8 @@ fn check(steps: Vec<Step>) {
 
     for step in [Step::Put(KEYS.step_by(2).collect())].into_iter().chain(steps) {
         let command = match step {
-            Step::Put(keys) => txn(keys.into_iter().map(|key| Op::put([key], "v")).collect()),
-            Step::Delete(keys) => txn(vec![Op::delete_range(range(&keys))]),
+            Step::Put(keys) => txn(keys.into_iter().map(|key| RawOp::put([key], "v")).collect()),
+            Step::Delete(keys) => txn(vec![RawOp::delete_range(range(&keys))]),
             Step::Compact(kept) => {
                 let upto = Revision(replica.reader().view().revision().0.saturating_sub(kept));
                 logged(Compact { upto, is_requested: true })
@@ -90,7 +91,7 @@ fn counts_at_two_distant_revisions_keep_their_blocks() {
     simulate(async {
         simulation::set_shrink(SHRINK_MAX);
         let mut replica = TestReplica::open(MemState::new()).unwrap();
-        let put = |key| logged(Txn { then: vec![Op::put([key], "v")], ..Txn::default() });
+        let put = |key| logged(Txn { then: vec![RawOp::put([key], "v")], ..Txn::default() });
 
         // More revisions lie between the two than the range has keys.
         let revisions = [1, 3].map(|rounds| {

@@ -12,6 +12,7 @@ use axon_core::storage::{
     Direction, Replacement, Result, RowChange, Rows, StateStore, StateView, Table,
 };
 use axon_core::{KeyRange, KeyValue, LogIndex, Revision};
+use axon_testkit::fill;
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -57,15 +58,15 @@ impl RevisionModel {
     fn put(&mut self, key: &Bytes, value: &Bytes) {
         let (mut next, revision) = (self.now().clone(), self.revision().next());
         let former = next.get(key);
-        let pair = KeyValue {
-            key: key.clone(),
-            value: value.clone(),
-            create_revision: former.map_or(revision, |former| former.create_revision),
+        let pair = fill!(KeyValue {
             mod_revision: revision,
             version: former.map_or(1, |former| former.version + 1),
-            lease: None,
-            expires_at: None,
-        };
+            ..KeyValue::new(
+                key.clone(),
+                value.clone(),
+                former.map_or(revision, |former| former.create_revision)
+            )
+        });
         next.insert(key.clone(), pair);
         self.0.push(next);
     }

@@ -15,13 +15,15 @@ use axon_core::internals::machine::settings::ConfiguredVoters;
 use axon_core::internals::runtime::codec;
 use axon_core::internals::storage::memory::MemState;
 use axon_core::migration::{self, Migration, Step};
-use axon_core::serve::{AdvisoryLock, Commit, Read, RequestId, SessionId};
+use axon_core::serve::{
+    AdvisoryLock, Commit, RawCompare, RawExpiry, RawOp, Read, RequestId, SessionId, Target, Txn,
+};
 use axon_core::settings::{Change, Quota, Settings};
 use axon_core::status::Member;
 use axon_core::{
-    ClusterId, Compare, Expiry, KeyRange, KeyValue, LeaseId, Limit, LogIndex, NodeId, Op,
-    Rejection, Relation, Revision, Target, Txn,
+    ClusterId, KeyRange, KeyValue, LeaseId, Limit, LogIndex, NodeId, Rejection, Relation, Revision,
 };
+use axon_testkit::fill;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use std::fmt::Debug;
 use std::ops::Bound;
@@ -131,7 +133,7 @@ fn put(key: &'static str, value: &'static str) -> Command {
     Put { key: key.into(), value: value.into() }.into()
 }
 
-fn txn(ops: impl Into<Vec<Op>>) -> Command {
+fn txn(ops: impl Into<Vec<RawOp>>) -> Command {
     Txn { then: ops.into(), ..Txn::default() }.into()
 }
 
@@ -162,15 +164,7 @@ fn migration() -> Vec<Command> {
     let migration = Migration { source: 7, start_revision: Revision(1) };
     let begin = |revision| migrate(Step::Begin { migration, revision: Revision(revision) });
     let apply = |changes| migrate(Step::Apply { after: Revision(1), upto: Revision(2), changes });
-    let created = migration::SourceChange::Put(KeyValue {
-        key: "a".into(),
-        value: "".into(),
-        create_revision: Revision(2),
-        mod_revision: Revision(2),
-        version: 1,
-        lease: None,
-        expires_at: None,
-    });
+    let created = migration::SourceChange::Put(KeyValue::new("a".into(), "".into(), Revision(2)));
 
     vec![
         apply(vec![]),
@@ -191,23 +185,26 @@ fn keys() -> Vec<Command> {
         Idempotent { key: "once".into(), fingerprint, command: Box::new(command) }.into()
     };
     let too_deep = (0..32)
-        .fold(Txn::default(), |inner, _| Txn { then: vec![Op::txn(inner)], ..Txn::default() });
-    let writes = vec![Op::put("large", "x".repeat(600)), Op::add("n", i64::MAX)];
+        .fold(Txn::default(), |inner, _| Txn { then: vec![RawOp::txn(inner)], ..Txn::default() });
+    let writes = vec![RawOp::put("large", "x".repeat(600)), RawOp::add("n", i64::MAX)];
 
     vec![
         Commit { revision: Revision(2), reads: vec![], writes, stored_result: "m".into() }.into(),
-        txn([Op::add("n", 1)]),
-        txn([Op::add("a", 1)]),
-        txn([Op::put("b", "1"), Op::put("b", "2")]),
-        txn([Op::put_expiring("b", "1", Expiry::KeepExisting)]),
-        txn([Op::put_expiring("b", "1", Expiry::After { ttl_millis: 1_000 }), Op::get("a")]),
+        txn([RawOp::add("n", 1)]),
+        txn([RawOp::add("a", 1)]),
+        txn([RawOp::put("b", "1"), RawOp::put("b", "2")]),
+        txn([RawOp::put_expiring("b", "1", RawExpiry::KeepExisting)]),
+        txn([
+            RawOp::put_expiring("b", "1", RawExpiry::After { ttl_millis: 1_000 }),
+            RawOp::get("a"),
+        ]),
         too_deep.into(),
         once(1, RecordHash.into()),
         once(1, put("a", "again")),
         once(2, put("a", "other")),
         grant(Some(LEASE)),
         grant(Some(LEASE)),
-        txn([Op::put_expiring("lock/9", "", LEASE)]),
+        txn([RawOp::put_expiring("lock/9", "", LEASE)]),
         CheckpointLeases { remaining: vec![(LEASE, 7)] }.into(),
         RevokeLease { lease: LEASE }.into(),
         RevokeLease { lease: LEASE }.into(),
@@ -215,17 +212,17 @@ fn keys() -> Vec<Command> {
         AdvisoryLock { id: 1, ranges: vec![KeyRange::prefix("a")], millis: 5 }.into(),
         Delete { key: "n".into() }.into(),
         GrantLease { lease: Some(LeaseId(8)), ttl_millis: 5_000, for_lock: true }.into(),
-        txn([Op::put_expiring("lock/8", "", LeaseId(8))]),
-        txn([Op::LeaveQueue { key: "lock/8".into() }]),
-        txn([Op::put_expiring("lock/8", "", LeaseId(8))]),
+        txn([RawOp::put_expiring("lock/8", "", LeaseId(8))]),
+        txn([RawOp::LeaveQueue { key: "lock/8".into() }]),
+        txn([RawOp::put_expiring("lock/8", "", LeaseId(8))]),
         DeleteRange { range: KeyRange::prefix("l"), limit: 9 }.into(),
-        txn([Op::DeleteRangeWithLocks { range: KeyRange::prefix("l") }]),
+        txn([RawOp::DeleteRangeWithLocks { range: KeyRange::prefix("l") }]),
     ]
 }
 
 fn settings() -> Vec<Command> {
     let change = |change| ChangeSettings { changes: vec![change] }.into();
-    let quota = Quota { bytes: None, keys: Some(0) };
+    let quota = Quota::new(None, Some(0));
 
     vec![
         change(Change::ValueBytesMax(16 << 20)),
@@ -339,7 +336,7 @@ fn setting_variants() -> Vec<Command> {
 fn transaction_variants() -> Vec<Command> {
     let commit = |read| {
         let reads = vec![read];
-        let writes = vec![Op::add("commits", 1)];
+        let writes = vec![RawOp::add("commits", 1)];
         Command::from(Commit { revision: Revision(8), reads, writes, stored_result: "".into() })
     };
 
@@ -353,10 +350,10 @@ fn transaction_variants() -> Vec<Command> {
         compare_every_target(Relation::NotEqual),
         compare_every_target(Relation::Less),
         compare_every_target(Relation::Greater),
-        txn([Op::put_expiring("e", "1", Expiry::At { unix_millis: 60_000 })]),
-        txn([Op::put_expiring("e", "2", Expiry::Keep)]),
-        txn([Op::PutExpiring { key: "e".into(), value: None, expiry: Expiry::Never }]),
-        txn([Op::delete("e"), Op::delete_range(KeyRange::prefix("c"))]),
+        txn([RawOp::put_expiring("e", "1", RawExpiry::At { unix_millis: 60_000 })]),
+        txn([RawOp::put_expiring("e", "2", RawExpiry::Keep)]),
+        txn([RawOp::PutExpiring { key: "e".into(), value: None, expiry: RawExpiry::Never }]),
+        txn([RawOp::delete("e"), RawOp::delete_range(KeyRange::prefix("c"))]),
     ]
 }
 
@@ -375,10 +372,10 @@ fn compare_every_target(relation: Relation) -> Command {
     let mut ops = Vec::new();
     for (number, target) in targets.into_iter().enumerate() {
         let result_key = format!("result/{number}");
-        ops.push(Op::txn(Txn {
-            when: vec![Compare { key: "a".into(), target, relation }],
-            then: vec![Op::put(&result_key, "yes")],
-            or_else: vec![Op::put(&result_key, "no")],
+        ops.push(RawOp::txn(Txn {
+            when: vec![RawCompare { key: "a".into(), target, relation }],
+            then: vec![RawOp::put(&result_key, "yes")],
+            or_else: vec![RawOp::put(&result_key, "no")],
         }));
     }
     txn(ops)
@@ -433,11 +430,11 @@ fn credential_variants() -> Vec<Command> {
 
 fn version_2() -> Vec<Command> {
     let other = LeaseId(7);
-    let enter = |key, lease| Op::put_expiring(key, "", lease);
+    let enter = |key, lease| RawOp::put_expiring(key, "", lease);
     let once = |fingerprint, command| {
         Idempotent { key: "failed".into(), fingerprint, command: Box::new(command) }.into()
     };
-    let failing = Txn { when: vec![Compare::absent("a")], ..Txn::default() };
+    let failing = Txn { when: vec![RawCompare::absent("a")], ..Txn::default() };
 
     vec![
         Upgrade { version: 2 }.into(),
@@ -448,8 +445,8 @@ fn version_2() -> Vec<Command> {
         put("lock/9", ""),
         once(1, failing.into()),
         once(2, put("a", "")),
-        txn([Op::put_expiring("expired", "1", Expiry::At { unix_millis: 0 })]),
-        txn([Op::add("expired", 1)]),
+        txn([RawOp::put_expiring("expired", "1", RawExpiry::At { unix_millis: 0 })]),
+        txn([RawOp::add("expired", 1)]),
         AdoptVoters { configured: ConfiguredVoters(None), voters: 3 }.into(),
         AdoptVoters { configured: ConfiguredVoters(Some(5)), voters: 5 }.into(),
     ]
@@ -461,15 +458,10 @@ fn finished_migration() -> Vec<Command> {
     let unused = LeaseId(8);
 
     let created = |key: &'static str, revision, lease| {
-        migration::SourceChange::Put(KeyValue {
-            key: key.into(),
-            value: "text".into(),
-            create_revision: Revision(revision),
-            mod_revision: Revision(revision),
-            version: 1,
+        migration::SourceChange::Put(fill!(KeyValue {
             lease,
-            expires_at: None,
-        })
+            ..KeyValue::new(key.into(), "text".into(), Revision(revision))
+        }))
     };
     let changes = vec![
         created("a", 3, None),

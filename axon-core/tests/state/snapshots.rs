@@ -6,9 +6,10 @@ use super::support::{
 use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::internals::storage::memory::MemState;
 use axon_core::internals::storage::redb::RedbState;
+use axon_core::serve::{RawOp, Txn};
 use axon_core::storage::disk::RealDisk;
 use axon_core::storage::{StateStore, StorageError};
-use axon_core::{ClusterId, KeyRange, LogIndex, Op, Txn};
+use axon_core::{ClusterId, KeyRange, LogIndex};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -52,7 +53,7 @@ fn a_revision_that_is_larger_than_a_chunk_is_sent_in_several() {
         let keys = (0..200).map(|number| put(&format!("{number:04000}"), ""));
         replica.apply(&[bootstrap()].into_iter().chain(keys).collect::<Vec<_>>());
         replica.apply(&[logged(Txn {
-            then: vec![Op::delete_range(KeyRange::all())],
+            then: vec![RawOp::delete_range(KeyRange::all())],
             ..Txn::default()
         })]);
         assert_eq!(replica.reader().view().totals().rows[0], 0);

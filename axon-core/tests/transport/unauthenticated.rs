@@ -118,7 +118,7 @@ async fn a_replica_without_the_secret_cannot_join_and_reports_why() {
         .await
         .unwrap();
     until("it reports the reason", async || match joining.readiness() {
-        Err(Error::NotReady { reason }) => reason.contains("the secrets differ").then_some(()),
+        Err(Error::NotReady { reason, .. }) => reason.contains("the secrets differ").then_some(()),
         _ => None,
     })
     .await;

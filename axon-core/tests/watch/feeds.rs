@@ -8,8 +8,9 @@ use axon_core::internals::machine::commands::Sweep;
 use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::internals::mvcc::watch::{Feed, Hub, Interest, WatchChange, WatchEvent};
 use axon_core::internals::storage::memory::MemState;
+use axon_core::serve::{RawOp, Txn};
 use axon_core::storage::StateStore;
-use axon_core::{Error, KeyRange, Op, Revision, Txn};
+use axon_core::{Error, KeyRange, Revision};
 use futures_util::{FutureExt, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +88,7 @@ fn a_reader_slower_than_the_history_gets_a_resync() {
         }
         fixture.replica.apply(&[compact(5)]);
         settle().await;
-        let resync = WatchEvent::Resync { from: Revision(3), to: Revision(5) };
+        let resync = WatchEvent::resync(Revision(3), Revision(5));
         assert_eq!(next(&mut feed).await, resync, "from the first change in its range");
         assert_eq!(next_batch(&mut feed).await, 6);
         for revision in 7..=18 {
@@ -128,7 +129,7 @@ fn only_feeds_that_need_swept_revisions_get_a_resync() {
         fixture.replica.apply(&[put("a", "3"), put("a", "4"), put("a", "5"), compact(5), sweep]);
         fixture.replica.apply(&[put("a", "6")]);
         for feed in &mut feeds[..2] {
-            let resync = WatchEvent::Resync { from: Revision(4), to: Revision(5) };
+            let resync = WatchEvent::resync(Revision(4), Revision(5));
             assert_eq!(next(feed).await, resync);
             assert_eq!(next_batch(feed).await, 6);
         }
@@ -162,14 +163,14 @@ fn the_initial_state_comes_first_at_one_revision() {
                     assert!(changes.len() <= 1_000);
                     batches += 1;
                     for change in changes {
-                        let WatchChange::Put { key_value, previous: None } = change else {
+                        let WatchChange::Put { key_value, previous: None, .. } = change else {
                             panic!("an existing pair is a put: {change:?}");
                         };
                         assert_eq!(key_value.value.as_ref(), b"old");
                         keys.push(key_value.key);
                     }
                 }
-                WatchEvent::Progress(revision) => {
+                WatchEvent::Progress { revision, .. } => {
                     assert_eq!(revision, Revision(2_503));
                     break;
                 }
@@ -186,7 +187,7 @@ fn the_initial_state_comes_first_at_one_revision() {
         let nothing = interest(KeyRange::key("absent"));
         let view = fixture.replica.reader().view();
         let mut feed = Feed::with_initial_state(&fixture.hub, nothing, view).unwrap();
-        assert_eq!(next(&mut feed).await, WatchEvent::Progress(Revision(2_506)));
+        assert_eq!(next(&mut feed).await, WatchEvent::progress(Revision(2_506)));
     });
 }
 
@@ -202,15 +203,15 @@ fn a_quiet_feed_sends_correct_progress() {
             waiting = tokio::time::Instant::now();
             (event, waited >= PROGRESS_INTERVAL)
         };
-        assert_eq!(next_timed(&mut feed).await, (WatchEvent::Progress(Revision(1)), true));
+        assert_eq!(next_timed(&mut feed).await, (WatchEvent::progress(Revision(1)), true));
         fixture.replica.apply(&[put("b", "1"), put("c", "1")]);
-        assert_eq!(next_timed(&mut feed).await, (WatchEvent::Progress(Revision(3)), true));
+        assert_eq!(next_timed(&mut feed).await, (WatchEvent::progress(Revision(3)), true));
         tokio::time::sleep(PROGRESS_INTERVAL / 2).await;
         fixture.replica.apply(&[put("a", "1")]);
         assert!(matches!(next_timed(&mut feed).await, (WatchEvent::Batch { .. }, false)));
         assert_eq!(
             next_timed(&mut feed).await,
-            (WatchEvent::Progress(Revision(4)), true),
+            (WatchEvent::progress(Revision(4)), true),
             "since the last event"
         );
     });
@@ -224,7 +225,7 @@ fn a_search_for_a_rare_key_sends_progress() {
 
         // Too many to look up their changes key by key.
         for part in 0..100 {
-            let then = (0..100).map(|key| Op::put(format!("rare/{part}/{key}"), "x")).collect();
+            let then = (0..100).map(|key| RawOp::put(format!("rare/{part}/{key}"), "x")).collect();
             fixture.replica.apply(&[logged(Txn { then, ..Txn::default() })]);
         }
 
@@ -240,7 +241,7 @@ fn a_search_for_a_rare_key_sends_progress() {
         let mut progress = 0;
         loop {
             match next(&mut feed).await {
-                WatchEvent::Progress(revision) => {
+                WatchEvent::Progress { revision, .. } => {
                     assert!(revision.0 <= REVISIONS + 1, "the rare change is still to come");
                     progress += 1;
                 }
@@ -264,7 +265,7 @@ fn a_feed_ends_with_one_error() {
         fixture.replica.apply(&[put("a", "1")]);
         settle().await;
         assert_eq!(next_batch(&mut feeds[1]).await, 2);
-        let cause = Error::Halted { cause: "a bad disk".into() };
+        let cause = Error::halted("a bad disk");
         fixture.hub.close(&cause);
         fixture.hub.close(&Error::ShutDown);
         for feed in &mut feeds {
@@ -339,7 +340,7 @@ fn an_installed_snapshot_delivers_its_changes() {
         for revision in 1_003..=2_001 {
             assert_eq!(next_batch(&mut everything).await, revision);
         }
-        let resync = WatchEvent::Resync { from: Revision(2), to: Revision(1_501) };
+        let resync = WatchEvent::resync(Revision(2), Revision(1_501));
         assert_eq!(next(&mut feed(all())).await, resync);
         behind.apply(&[put("b", "1")]);
         assert_eq!(next_batch(&mut waiting).await, 2_002);

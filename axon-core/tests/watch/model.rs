@@ -9,7 +9,9 @@ use axon_core::internals::machine::commands::{
     TxnOutcome,
 };
 use axon_core::internals::mvcc::watch::{Feed, Interest, WatchChange, WatchEvent};
-use axon_core::{KeyRange, KeyValue, Revision, Txn};
+use axon_core::serve::Txn;
+use axon_core::{KeyRange, KeyValue, Revision};
+use axon_testkit::fill;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use proptest::prelude::*;
@@ -40,25 +42,23 @@ impl WatchModel {
         let (key, value) = (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()));
         let revision = Revision(self.revision() + 1);
         let previous = self.pairs.get(&key).cloned();
-        let key_value = KeyValue {
-            key: key.clone(),
-            value,
-            create_revision: previous
-                .as_ref()
-                .map_or(revision, |key_value| key_value.create_revision),
+        let key_value = fill!(KeyValue {
             mod_revision: revision,
             version: previous.as_ref().map_or(1, |key_value| key_value.version + 1),
-            lease: None,
-            expires_at: None,
-        };
+            ..KeyValue::new(
+                key.clone(),
+                value,
+                previous.as_ref().map_or(revision, |key_value| key_value.create_revision)
+            )
+        });
         self.pairs.insert(key, key_value.clone());
-        WatchChange::Put { key_value, previous }
+        WatchChange::put(key_value, previous)
     }
 
     fn delete(&mut self, key: &[u8]) -> Option<WatchChange> {
         let previous = self.pairs.remove(key)?;
         let revision = Revision(self.revision() + 1);
-        Some(WatchChange::Delete { key: previous.key.clone(), revision, previous: Some(previous) })
+        Some(WatchChange::delete(previous.key.clone(), revision, Some(previous)))
     }
 
     /// Returns the first event of `watcher` from revision `from` on.
@@ -67,14 +67,15 @@ impl WatchModel {
             let changes = self.revisions[revision as usize - 1].iter();
             let inside = changes.filter(|change| watcher.range.contains(change.key()));
             let changes: Vec<_> = inside.cloned().map(|change| watcher.wanted(change)).collect();
-            let revision = Revision(revision);
-            let time = Some(std::time::UNIX_EPOCH);
-            (!changes.is_empty()).then_some(WatchEvent::Batch {
-                revision,
-                changes,
-                user: None,
-                time,
-            })
+            if changes.is_empty() {
+                return None;
+            }
+
+            let mut batch = WatchEvent::batch(Revision(revision), changes);
+            if let WatchEvent::Batch { time, .. } = &mut batch {
+                *time = Some(std::time::UNIX_EPOCH);
+            }
+            Some(batch)
         })
     }
 
@@ -102,10 +103,8 @@ impl CheckedFeed {
     fn wanted(&self, change: WatchChange) -> WatchChange {
         match change {
             change if self.with_previous => change,
-            WatchChange::Put { key_value, .. } => WatchChange::Put { key_value, previous: None },
-            WatchChange::Delete { key, revision, .. } => {
-                WatchChange::Delete { key, revision, previous: None }
-            }
+            WatchChange::Put { key_value, .. } => WatchChange::put(key_value, None),
+            WatchChange::Delete { key, revision, .. } => WatchChange::delete(key, revision, None),
         }
     }
 
@@ -119,7 +118,7 @@ impl CheckedFeed {
                     let rest = initial.split_off(changes.len());
                     assert_eq!(std::mem::replace(initial, rest), changes);
                 }
-                WatchEvent::Progress(revision) => {
+                WatchEvent::Progress { revision, .. } => {
                     assert_eq!(revision.0 + 1, self.next);
                     assert_eq!(*initial, [], "the initial state is complete");
                     self.initial = None;
@@ -140,12 +139,12 @@ impl CheckedFeed {
                 self.with_previous = with_previous;
                 self.next = revision.0 + 1;
             }
-            WatchEvent::Progress(revision) => {
+            WatchEvent::Progress { revision, .. } => {
                 assert!(revision.0 + 1 >= self.next, "it never decreases");
                 assert!(revision.0 < due, "{revision} is delivered before {due}");
                 self.next = revision.0 + 1;
             }
-            WatchEvent::Resync { from, to } => {
+            WatchEvent::Resync { from, to, .. } => {
                 assert!(self.next <= from.0 && from <= to, "{from} to {to} after {}", self.next);
                 assert!(from.0 <= due, "{from}: {due} is missing and not named");
                 assert!(to.0 <= model.compacted, "{to} is still there");
@@ -255,11 +254,11 @@ impl Scenario {
                 let then = keys.into_iter().rev().map(|key| {
                     if self.rng.once_in(3) {
                         changes.extend(self.model.delete(key.as_bytes()));
-                        axon_core::Op::delete(key)
+                        axon_core::serve::RawOp::delete(key)
                     } else {
                         let value = self.value();
                         changes.push(self.model.put(key, &value));
-                        axon_core::Op::put(key, value)
+                        axon_core::serve::RawOp::put(key, value)
                     }
                 });
                 let then = then.collect();
@@ -303,10 +302,7 @@ impl Scenario {
             let next = view.revision().0 + 1;
             let pairs =
                 self.model.pairs.values().filter(|key_value| range.contains(&key_value.key));
-            let put = |key_value: &KeyValue| WatchChange::Put {
-                key_value: key_value.clone(),
-                previous: None,
-            };
+            let put = |key_value: &KeyValue| WatchChange::put(key_value.clone(), None);
             let initial = Some(pairs.map(put).collect());
             let feed = Feed::with_initial_state(hub, interest, view).unwrap();
             self.watchers.push(CheckedFeed { feed, range, with_previous, next, initial });

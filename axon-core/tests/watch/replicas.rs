@@ -23,7 +23,7 @@ async fn next(watcher: &mut Watcher) -> Result<WatchEvent, Error> {
 async fn next_value(watcher: &mut Watcher) -> (u64, String) {
     loop {
         match next(watcher).await.unwrap() {
-            WatchEvent::Progress(_) => {}
+            WatchEvent::Progress { .. } => {}
             WatchEvent::Batch { revision, changes, .. } => {
                 let [WatchChange::Put { key_value, .. }] = changes.as_slice() else {
                     panic!("{changes:?}");
@@ -139,7 +139,7 @@ async fn a_removed_member_ends_its_watches() {
     let id = cluster[2].status().unwrap().node_id;
     let mut watcher = cluster[2].store().watch("k").start().await.unwrap();
     cluster[0].remove(id).await.unwrap();
-    assert_eq!(ended(&mut watcher).await, Error::Removed { id });
+    assert_eq!(ended(&mut watcher).await, Error::removed(id));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -149,22 +149,19 @@ async fn an_impossible_start_revision_is_rejected() {
     let store: Store = cluster.store();
     store.put("k", "1").await.unwrap();
     let start = async |revision: u64| store.watch("k").from(revision).start().await.err();
-    assert_eq!(
-        start(0).await,
-        Some(Error::Compacted { requested: Revision(0), oldest: Revision(1) })
-    );
+    assert_eq!(start(0).await, Some(Error::compacted(Revision(0), Revision(1))));
     assert_eq!(start(1).await, None);
     assert_eq!(start(2).await, None);
     assert_eq!(start(3).await, None);
     let newest = Revision(2);
-    assert_eq!(start(4).await, Some(Error::FutureRevision { requested: Revision(4), newest }));
+    assert_eq!(start(4).await, Some(Error::future_revision(Revision(4), newest)));
     let both = store.watch("k").from(1).with_initial_state().start().await.err();
     assert!(matches!(both, Some(Error::Config(_))), "{both:?}");
     assert_eq!(store.watch("").start().await.err(), Some(Error::EmptyKey));
     let long = store.watch("k".repeat(5_000)).start().await.err();
     assert!(matches!(long, Some(Error::Rejected(Rejection::TooLarge { .. }))), "{long:?}");
     store.compact(newest).await.unwrap();
-    let lost = Error::Compacted { requested: Revision::INITIAL, oldest: newest };
+    let lost = Error::compacted(Revision::INITIAL, newest);
     assert_eq!(start(1).await, Some(lost));
     assert_eq!(cluster.metrics().watchers, 0, "rejected watches leave nothing behind");
 }

@@ -62,6 +62,7 @@ pub fn progress_bar() -> impl Fn(Progress) + Sync {
                 });
                 return;
             }
+            _ => return,
         };
 
         if bar.message() != stage {

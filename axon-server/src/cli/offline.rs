@@ -43,7 +43,7 @@ pub async fn restore(restore: &RestoreCommand) -> Result<(), ArchiveError> {
 
 fn describe_restored(restored: &backup::Restored, restore: &RestoreCommand) -> String {
     let backup::Restored { cluster_id, node_id, revision, contents, .. } = restored;
-    let reached = ArchivePoint { revision: contents.revision, time: contents.time };
+    let reached = ArchivePoint::new(contents.revision, contents.time);
     let keys = contents.keys;
     let access = describe_access(restored, restore);
 

@@ -179,7 +179,7 @@ impl StreamPermit {
 
         let client = &self.progress.client;
         tracing::warn!(%client, "evicted a slow backup or download: other clients are waiting");
-        Err(Error::Overloaded { retry_after: PROTECTED_FOR })
+        Err(Error::overloaded(PROTECTED_FOR))
     }
 }
 

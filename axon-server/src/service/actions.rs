@@ -21,7 +21,7 @@ impl Call {
         let result = self.cluster.change_settings_as(authorization, changes).await;
 
         if let Err(Error::Config(invalid)) = result {
-            let problem = Problem::from(Error::InvalidRequest { reason: invalid.to_string() });
+            let problem = Problem::from(Error::invalid_request(invalid.to_string()));
             return Err(problem.detail("setting", invalid.setting).detail("rule", invalid.reason));
         }
         if let Err(error @ Error::Rejected(Rejection::LimitsExceedCommand)) = result {

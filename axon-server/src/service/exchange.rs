@@ -486,7 +486,7 @@ fn check_and_count_streamed(call: &Call, bytes: usize) -> Result<(), axum::Error
 /// Rejects a request that is meant for another cluster.
 fn check_cluster(call: &Call, expected: &HeaderValue) -> Result<(), Problem> {
     let expected = expected.to_str().unwrap_or_default().parse::<ClusterId>();
-    let expected = expected.map_err(Problem::bad_request)?;
+    let expected = expected.map_err(|error| Problem::bad_request(String::from(error)))?;
 
     // The cached id is much cheaper than the status, but may be from before the replica joined.
     if call.origin().cluster_id == expected || call.cluster.status()?.cluster_id == expected {

@@ -42,11 +42,11 @@ impl Node {
 
         // Members are sorted by id. If several have this name, ask the one with the highest id.
         let member = self.cluster.members()?.into_iter().rfind(|status| status.member.name == name);
-        let member = member.ok_or_else(|| Error::UnknownMember { member: name.into() })?;
+        let member = member.ok_or_else(|| Error::unknown_member(name))?;
 
         // Otherwise each request would wait for its deadline.
         if !member.alive {
-            return Err(Error::NotReady { reason: format!("{name} is unreachable") }.into());
+            return Err(Error::not_ready(format!("{name} is unreachable")).into());
         }
 
         Ok(self.cluster.ask_host(member.id, wire::encode(&question)).await?)
@@ -74,7 +74,7 @@ impl Node {
             }
             #[cfg(feature = "dashboard")]
             Question::Report(query) => {
-                let disabled = || Error::NotReady { reason: "its dashboard is disabled".into() };
+                let disabled = || Error::not_ready("its dashboard is disabled");
                 let monitor = self.monitor.as_ref().ok_or_else(disabled)?;
                 wire::encode(&monitor.report(cluster, super::metrics::counters(self), *query)?)
             }

@@ -215,7 +215,7 @@ struct ScrapeOutput {
 
 impl ScrapeOutput {
     /// Adds a series. The series of one metric must be added one after another.
-    fn add(&mut self, Measurement { name, help, labels, value }: Measurement) {
+    fn add(&mut self, Measurement { name, help, labels, value, .. }: Measurement) {
         let labels = labels.into_iter().map(|(name, value)| {
             let mut label = LabelPair::default();
             label.set_name(name.into());
@@ -235,7 +235,7 @@ impl ScrapeOutput {
                 metric.set_gauge(gauge);
                 MetricType::GAUGE
             }
-            MeasuredValue::Histogram { values, per_unit } => {
+            MeasuredValue::Histogram { values, per_unit, .. } => {
                 metric.set_histogram(histogram(&values, per_unit));
                 MetricType::HISTOGRAM
             }
@@ -249,12 +249,12 @@ impl ScrapeOutput {
 
     fn gauge(&mut self, name: &'static str, help: &'static str, value: f64) {
         let value = MeasuredValue::Gauge(value);
-        self.add(Measurement { name, help, labels: Vec::new(), value });
+        self.add(Measurement::new(name, help, Vec::new(), value));
     }
 
     fn counter(&mut self, name: &'static str, help: &'static str, value: f64) {
         let value = MeasuredValue::Counter(value);
-        self.add(Measurement { name, help, labels: Vec::new(), value });
+        self.add(Measurement::new(name, help, Vec::new(), value));
     }
 
     /// Adds the budgets of connections and memory.
@@ -293,7 +293,7 @@ impl ScrapeOutput {
         for (name, help, figure) in figures {
             for budget in budgets {
                 let labels = vec![("budget", budget.name().into())];
-                self.add(Measurement { name, help, labels, value: figure(budget) });
+                self.add(Measurement::new(name, help, labels, figure(budget)));
             }
         }
     }
@@ -303,12 +303,12 @@ impl ScrapeOutput {
         let Some(tls) = &node.options.tls else { return };
 
         for (reason, count) in tls.failures() {
-            self.add(Measurement {
-                name: "axon_tls_handshake_failures_total",
-                help: "Failed TLS handshakes with clients.",
-                labels: vec![("reason", reason.into())],
-                value: MeasuredValue::Counter(count as f64),
-            });
+            self.add(Measurement::new(
+                "axon_tls_handshake_failures_total",
+                "Failed TLS handshakes with clients.",
+                vec![("reason", reason.into())],
+                MeasuredValue::Counter(count as f64),
+            ));
         }
 
         if let Some(expires) = tls.expires() {

@@ -259,5 +259,5 @@ impl Node {
 
 /// The error of a request that a shutdown interrupts: another node may serve it.
 pub(super) fn shutting_down() -> Error {
-    Error::NotReady { reason: "the server is shutting down".into() }
+    Error::not_ready("the server is shutting down")
 }

@@ -57,14 +57,14 @@ mod tests {
 
     #[test]
     fn events_are_encoded_as_documented() {
-        let events = [status::Event {
+        let text = "node1 (id 1) became leader in term 2";
+        let events = [axon_testkit::fill!(status::Event {
             seq: 3,
             time_millis: 1_700_000_000_500,
-            kind: EventKind::LeaderElected,
             member: Some("node1".into()),
             term: Some(2),
-            text: "node1 (id 1) became leader in term 2".into(),
-        }];
+            ..status::Event::new(EventKind::LeaderElected, text)
+        })];
         let events = Events::new(1_700_000_000_000, &events);
         assert_json(&events, include_str!("../../tests/fixtures/events.json"));
     }

@@ -216,15 +216,11 @@ impl TryFrom<MigratedChange> for migration::SourceChange {
             return Ok(Self::Delete { key, revision: change.revision });
         };
 
-        Ok(Self::Put(KeyValue {
-            key,
-            value: put.value.0.into(),
-            create_revision: put.create_revision,
-            mod_revision: change.revision,
-            version: put.version,
-            lease: put.lease.as_deref().map(parse_lease_id).transpose()?,
-            expires_at: None,
-        }))
+        let mut key_value = KeyValue::new(key, put.value.0.into(), put.create_revision);
+        key_value.mod_revision = change.revision;
+        key_value.version = put.version;
+        key_value.lease = put.lease.as_deref().map(parse_lease_id).transpose()?;
+        Ok(Self::Put(key_value))
     }
 }
 

@@ -332,7 +332,7 @@ impl Problem {
             }
             Error::EmptyKey => self.with_subcode(subcode::EMPTY_KEY),
             Error::InvalidTtl => self.with_subcode(subcode::INVALID_TTL),
-            Error::Overloaded { retry_after } => {
+            Error::Overloaded { retry_after, .. } => {
                 // The header has whole seconds. 0 would make all clients retry immediately.
                 let seconds = retry_after.as_millis().div_ceil(1000).max(1) as u64;
                 self.header(RETRY_AFTER, HeaderValue::from(seconds))
@@ -395,7 +395,7 @@ mod tests {
 
     #[test]
     fn an_unknown_code_stays_retryable() {
-        let problem = Problem::from(Error::Overloaded { retry_after: Duration::ZERO });
+        let problem = Problem::from(Error::overloaded(Duration::ZERO));
         let newer = wire::ProblemDocument { code: "new_code".into(), ..problem.to_document() };
         assert!(newer.into_error().is_retryable());
     }
@@ -407,16 +407,13 @@ mod tests {
         let second = Duration::from_secs(1);
         let storage = StorageError::io("cannot sync", "x", &io::Error::other("y"));
         let transport = TransportError::Timeout { waited: second };
-        let config = ConfigError { setting: "s", reason: reason.clone() };
+        let config = ConfigError::new("s", reason.clone());
         let internal = (500, "internal", false, "not_applied");
 
         check([
-            (Error::NoLeader { outcome: unknown }, (503, "no_leader", true, "unknown")),
-            (
-                Error::Timeout { waited: second, outcome: unknown },
-                (504, "timeout", true, "unknown"),
-            ),
-            (Error::Overloaded { retry_after: second }, (429, "overloaded", true, "not_applied")),
+            (Error::no_leader(unknown), (503, "no_leader", true, "unknown")),
+            (Error::timeout(second, unknown), (504, "timeout", true, "unknown")),
+            (Error::overloaded(second), (429, "overloaded", true, "not_applied")),
             (Error::DiskFull, (507, "disk_full", true, "not_applied")),
             (
                 Error::Rejected(Rejection::QuotaExceeded {
@@ -427,18 +424,18 @@ mod tests {
                 (507, "quota_exceeded", false, "not_applied"),
             ),
             (Error::RequestExpired, (504, "request_expired", false, "unknown")),
-            (Error::Halted { cause: reason.clone() }, (503, "halted", false, "unknown")),
-            (Error::Removed { id: NodeId(4) }, (503, "removed", false, "not_applied")),
+            (Error::halted(reason.clone()), (503, "halted", false, "unknown")),
+            (Error::removed(NodeId(4)), (503, "removed", false, "not_applied")),
             (Error::ShutDown, (503, "not_ready", false, "unknown")),
-            (Error::NotReady { reason: reason.clone() }, (503, "not_ready", true, "not_applied")),
+            (Error::not_ready(reason.clone()), (503, "not_ready", true, "not_applied")),
             (Error::Rejected(Rejection::Migrating), (503, "migrating", true, "not_applied")),
-            (Error::UpgradeNeeded { version: 2 }, (503, "upgrade_needed", true, "not_applied")),
-            (Error::UnknownMember { member: "9".into() }, (404, "not_found", false, "not_applied")),
+            (Error::upgrade_needed(2), (503, "upgrade_needed", true, "not_applied")),
+            (Error::unknown_member("9"), (404, "not_found", false, "not_applied")),
             (
-                Error::WouldLoseQuorum { reason: reason.clone(), alive: 1, needed: 2, voters: 2 },
+                Error::would_lose_quorum(reason.clone(), 1, 2, 2),
                 (409, "conflict", false, "not_applied"),
             ),
-            (Error::Conflict { reason }, (409, "conflict", true, "not_applied")),
+            (Error::conflict(reason), (409, "conflict", true, "not_applied")),
             (Error::Storage(storage), internal),
             (Error::Transport(transport), internal),
             (Error::Config(config), internal),
@@ -468,18 +465,18 @@ mod tests {
                 rejected(409, "lease_exists"),
             ),
             (Error::EmptyKey, rejected(400, "bad_request")),
-            (Error::InvalidRequest { reason: reason.clone() }, rejected(400, "bad_request")),
-            (Error::Compacted { requested, oldest }, rejected(410, "compacted")),
+            (Error::invalid_request(reason.clone()), rejected(400, "bad_request")),
+            (Error::compacted(requested, oldest), rejected(410, "compacted")),
             (
-                Error::ResultLost { revision: requested, cause: Box::new(Error::DiskFull) },
+                Error::result_lost(requested, Error::DiskFull),
                 (500, "result_lost", false, "unknown"),
             ),
             (
-                Error::PartlyApplied { revision: requested, cause: Box::new(Error::DiskFull) },
+                Error::partly_applied(requested, Error::DiskFull),
                 (500, "partly_applied", true, "unknown"),
             ),
-            (Error::FutureRevision { requested, newest }, rejected(400, "future_revision")),
-            (Error::BadCursor { reason }, rejected(400, "bad_cursor")),
+            (Error::future_revision(requested, newest), rejected(400, "future_revision")),
+            (Error::bad_cursor(reason), rejected(400, "bad_cursor")),
             (
                 Error::Rejected(Rejection::DuplicateKey { key: "k".into() }),
                 rejected(400, "duplicate_key"),
@@ -490,10 +487,10 @@ mod tests {
             ),
         ]);
 
-        let alone = Error::WouldLoseQuorum { reason: "why".into(), alive: 1, needed: 2, voters: 2 };
+        let alone = Error::would_lose_quorum("why", 1, 2, 2);
         let alone = parsed(&Problem::from(alone));
         assert_eq!(alone["details"], json!({ "alive": 1, "needed": 2, "voters": 2 }));
-        let gone = parsed(&Problem::from(Error::Compacted { requested, oldest }));
+        let gone = parsed(&Problem::from(Error::compacted(requested, oldest)));
         assert_eq!(gone["details"], json!({ "requested": 7, "oldest": 8 }));
         let binary = parsed(&Problem::from(Error::Rejected(Rejection::DuplicateKey {
             key: (&b"\xff"[..]).into(),
@@ -504,7 +501,7 @@ mod tests {
     #[test]
     fn no_quorum_is_encoded_as_documented() {
         let outcome = ErrorOutcome::NotApplied;
-        let problem = Problem::from(Error::NoQuorum { alive: 1, needed: 2, voters: 3, outcome });
+        let problem = Problem::from(Error::no_quorum(1, 2, 3, outcome));
         let fixture = include_str!("../../tests/fixtures/problem.json");
         assert_eq!(String::from_utf8(problem.document().to_vec()).unwrap(), fixture.trim_end());
     }
@@ -513,7 +510,7 @@ mod tests {
     fn retry_after_is_in_whole_seconds_and_at_least_one() {
         for (millis, header) in [(0, "1"), (1, "1"), (1000, "1"), (1001, "2")] {
             let retry_after = Duration::from_millis(millis);
-            let response = Problem::from(Error::Overloaded { retry_after }).into_response();
+            let response = Problem::from(Error::overloaded(retry_after)).into_response();
             assert_eq!(response.headers()["retry-after"], header);
         }
     }

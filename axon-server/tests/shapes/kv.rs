@@ -3,18 +3,15 @@
 use super::assert_json;
 use axon_core::wire::kv::{Delete, Envelope, Folder, History, HistoryEntry, Page, Put, ValueMode};
 use axon_core::{Bytes, Child, KeyValue, KeyVersion, Revision};
+use axon_testkit::fill;
 use std::time::UNIX_EPOCH;
 
 fn pair(key: &'static [u8], value: &'static [u8]) -> KeyValue {
-    KeyValue {
-        key: Bytes::from_static(key),
-        value: Bytes::from_static(value),
-        create_revision: Revision(3),
+    fill!(KeyValue {
         mod_revision: Revision(17),
         version: 4,
-        lease: None,
-        expires_at: None,
-    }
+        ..KeyValue::new(Bytes::from_static(key), Bytes::from_static(value), Revision(3))
+    })
 }
 
 #[test]
@@ -55,8 +52,8 @@ fn pages_are_encoded_as_documented() {
     let page = Page { items: items(), prefixes: None, next, revision, count: None };
     assert_json(&page, include_str!("../fixtures/page.json"));
     let children = [
-        Child { prefix: Bytes::from("a/"), count: 2 },
-        Child { prefix: Bytes::from(&b"\xff/"[..]), count: Child::COUNT_MAX },
+        Child::new(Bytes::from("a/"), 2),
+        Child::new(Bytes::from(&b"\xff/"[..]), Child::COUNT_MAX),
     ];
     let prefixes = Some(children.iter().map(Folder::from).collect());
     let page = Page { items: items(), prefixes, next: None, revision, count: None };
@@ -68,18 +65,12 @@ fn pages_are_encoded_as_documented() {
 #[test]
 fn histories_are_encoded_as_documented() {
     let versions = [
-        KeyVersion {
-            revision: Revision(21),
-            key_value: None,
+        fill!(KeyVersion {
             user: Some("ada".into()),
             time: Some(UNIX_EPOCH + std::time::Duration::from_secs(9)),
-        },
-        KeyVersion {
-            revision: Revision(17),
-            key_value: Some(pair(b"a", b"..")),
-            user: None,
-            time: None,
-        },
+            ..KeyVersion::new(Revision(21), None)
+        }),
+        KeyVersion::new(Revision(17), Some(pair(b"a", b".."))),
     ];
     let versions = versions.iter().map(|version| HistoryEntry::new(b"a", version));
     let history = History { versions: versions.collect(), next: Some(Revision(17)) };

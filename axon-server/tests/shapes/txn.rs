@@ -2,10 +2,10 @@
 
 use super::assert_json;
 use axon_core::limits::OPERATIONS_MAX;
+use axon_core::serve::{RawCompare, RawOp, Txn};
 use axon_core::wire::txn::{TxnAnswer, TxnJsonError, parse};
-use axon_core::{
-    Bytes, Compare, KeyRange, KeyValue, Op, OpResult, Relation, Revision, Txn, TxnResult,
-};
+use axon_core::{Bytes, KeyRange, KeyValue, OpResult, Relation, Revision, TxnResult};
+use axon_testkit::fill;
 use proptest::prelude::*;
 
 fn fault(body: &str) -> TxnJsonError {
@@ -16,13 +16,13 @@ fn fault(body: &str) -> TxnJsonError {
 fn parses_the_documented_request() {
     let txn = parse(include_bytes!("../fixtures/txn_request.json")).unwrap();
     let expected = Txn {
-        when: vec![Compare::absent("t1")],
+        when: vec![RawCompare::absent("t1")],
         then: vec![
-            Op::put("t1", "1"),
-            Op::delete("t2"),
-            Op::delete_range(KeyRange::prefix("tmp/")),
+            RawOp::put("t1", "1"),
+            RawOp::delete("t2"),
+            RawOp::delete_range(KeyRange::prefix("tmp/")),
         ],
-        or_else: vec![Op::get("t1")],
+        or_else: vec![RawOp::get("t1")],
     };
     assert_eq!(txn, expected);
     assert_eq!(parse(b"{}"), Ok(Txn::default()));
@@ -40,15 +40,15 @@ fn parses_every_target_relation_and_encoding() {
         {"delete_range":{"start":"YQ==","end":"/w==","key_encoding":"base64"}}]}}]}"#;
     let txn = parse(body.as_bytes()).unwrap();
     let when = [
-        Compare::version("a", Relation::Greater, 1),
-        Compare::create_revision("a", Relation::Less, Revision(2)),
-        Compare::mod_revision("a", Relation::NotEqual, Revision(3)),
-        Compare::value(&b"\xff"[..], Relation::Equal, &b"\x00\xff"[..]),
+        RawCompare::version("a", Relation::Greater, 1),
+        RawCompare::create_revision("a", Relation::Less, Revision(2)),
+        RawCompare::mod_revision("a", Relation::NotEqual, Revision(3)),
+        RawCompare::value(&b"\xff"[..], Relation::Equal, &b"\x00\xff"[..]),
     ];
     assert_eq!(txn.when, when);
-    let [Op::Txn(inner)] = &txn.then[..] else { panic!("{txn:?}") };
-    assert_eq!(inner.or_else[0], Op::put(&b"\xff"[..], &b"\0"[..]));
-    let Op::DeleteRange { range } = &inner.or_else[1] else { panic!("{inner:?}") };
+    let [RawOp::Txn(inner)] = &txn.then[..] else { panic!("{txn:?}") };
+    assert_eq!(inner.or_else[0], RawOp::put(&b"\xff"[..], &b"\0"[..]));
+    let RawOp::DeleteRange { range } = &inner.or_else[1] else { panic!("{inner:?}") };
     assert!(range.contains(b"a") && range.contains(b"b") && !range.contains(b"\xff"));
 }
 
@@ -140,28 +140,16 @@ fn a_list_is_parsed_only_until_it_is_too_long() {
 #[test]
 fn responses_are_encoded_as_documented() {
     let revision = Revision(18);
-    let results = vec![
-        OpResult::Put { version: 1, previous: None },
-        OpResult::Delete { existed: false },
-        OpResult::DeleteRange { deleted: 3 },
-    ];
-    let result = TxnResult { succeeded: true, revision, results };
+    let results = vec![OpResult::put(1, None), OpResult::delete(false), OpResult::delete_range(3)];
+    let result = TxnResult::new(true, revision, results);
     assert_json(&TxnAnswer::from(&result), include_str!("../fixtures/txn_answer.json"));
-    let pair = KeyValue {
-        key: Bytes::from("a"),
-        value: Bytes::from(".."),
-        create_revision: Revision(3),
+    let pair = fill!(KeyValue {
         mod_revision: Revision(17),
         version: 4,
-        lease: None,
-        expires_at: None,
-    };
-    let results = vec![
-        OpResult::Get(Some(pair)),
-        OpResult::Get(None),
-        OpResult::Txn { succeeded: true, results: vec![] },
-    ];
-    let result = TxnResult { succeeded: false, revision: Revision(17), results };
+        ..KeyValue::new(Bytes::from("a"), Bytes::from(".."), Revision(3))
+    });
+    let results = vec![OpResult::Get(Some(pair)), OpResult::Get(None), OpResult::txn(true, vec![])];
+    let result = TxnResult::new(false, Revision(17), results);
     assert_json(&TxnAnswer::from(&result), include_str!("../fixtures/txn_failure.json"));
 }
 

@@ -25,7 +25,7 @@ async fn a_failed_connection_names_its_stage() {
     }
     let other = request(&server).cluster_id(ClusterId(7)).await;
     assert!(matches!(other, Err(Error::OtherCluster { .. })), "{other:?}");
-    Store::connect([closed.to_string(), server.address.to_string()]).await.unwrap();
+    let _ = Store::connect([closed.to_string(), server.address.to_string()]).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -155,7 +155,7 @@ async fn a_call_through_a_port_forward_survives_a_lost_connection() {
 
     for advertised in [silent.local_addr().unwrap(), other.address] {
         let builder = axon_core::Cluster::builder().in_memory().init();
-        let builder = builder.settings(|config| config.api_address = advertised.to_string());
+        let builder = builder.configure(|config| config.api_address = advertised.to_string());
         let cluster = builder.start().await.unwrap();
         cluster.wait_ready(WAIT_MAX).await.unwrap();
 

@@ -1,5 +1,6 @@
 //! Leases, locks and elections.
 
+use axon_core::serve::RawOp;
 use axon_core::{Error, Expiry, KeyRange, Op, Rejection, Revision, Store, WatchEvent};
 use axon_testkit::until;
 use futures_util::StreamExt;
@@ -64,7 +65,7 @@ async fn a_deadline_can_be_read_and_extended(store: Store) {
 }
 
 async fn keys_with_the_same_deadline_expire_under_one_revision(store: Store) {
-    let put = |key| Op::put_expiring(key, "v", Expiry::After { ttl_millis: 1_000 });
+    let put = |key| Op::put_expiring(key, "v", Expiry::after(Duration::from_secs(1)));
     let revision = store.txn().then([put("a"), put("b")]).commit().await.unwrap().revision.next();
 
     let mut watcher = store.prefix("").watch().from(revision).start().await.unwrap();
@@ -87,7 +88,7 @@ async fn a_lease_is_kept_alive_and_a_ttl_is_not(store: Store) {
 
 async fn a_lock_passes_on_and_fences_its_former_holder(store: Store) {
     let first = store.lock("job").ttl(MINUTE).await.unwrap();
-    let held = Error::Held { lease: first.lease().id(), token: first.token() };
+    let held = Error::held(first.lease().id(), first.token());
     assert_eq!(store.try_lock("job").await.err(), Some(held));
     let second = tokio::spawn(store.lock("job").ttl(MINUTE).into_future());
     store.unlock("job", first.token()).await.unwrap();
@@ -194,7 +195,7 @@ async fn the_lease_of_a_lock_ends_with_its_lock_key(store: Store) {
         let lease = lock.lease().id();
         store.put("address", "").lease(lease).await.unwrap();
 
-        let whole_range = Op::DeleteRangeWithLocks { range: KeyRange::prefix("job/") };
+        let whole_range = Op::from(RawOp::DeleteRangeWithLocks { range: KeyRange::prefix("job/") });
         let released = match way {
             "unlock" => store.unlock("job", lock.token()).await,
             "delete" => store.delete(lock.key()).await.map(drop),
@@ -237,7 +238,7 @@ async fn the_longest_duration_is_a_valid_timeout(store: Store) {
     store.put("key", "1").await.unwrap();
     store.transact(async |tx| tx.get("key").await).await.unwrap();
     assert_eq!(store.prefix("key").count().await.unwrap().count, 1);
-    store.watch("key").start().await.unwrap();
+    drop(store.watch("key").start().await.unwrap());
 
     let _guard = store.lock_within("job", Duration::MAX).await.unwrap();
     let election = store.election("leader");

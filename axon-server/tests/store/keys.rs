@@ -2,7 +2,7 @@
 
 use axon_core::{
     Bytes, Compare, Error, ErrorOutcome, Expect, Expiry, KeyRange, Limit, Op, OpResult, Rejection,
-    Relation, Revision, Store, Swap, Txn, WatchChange, WatchEvent, Watcher,
+    Relation, Revision, Store, Swap, WatchChange, WatchEvent, Watcher,
 };
 use futures_util::{StreamExt, TryStreamExt};
 use std::ops::Bound;
@@ -36,7 +36,7 @@ async fn any_bytes_are_a_key_or_a_value(store: Store) {
 
 async fn invalid_writes_are_rejected_with_their_reason(store: Store) {
     let commit = async |ops: Vec<Op>| store.txn().then(ops).commit().await.unwrap_err();
-    let keep = Op::PutExpiring { key: "k".into(), value: None, expiry: Expiry::Keep };
+    let keep = Op::set_expiry("k", Expiry::Keep);
     let lease = "2a".parse().unwrap();
     for (error, expected) in [
         (store.put("", "v").await.unwrap_err(), Error::EmptyKey),
@@ -67,21 +67,15 @@ async fn invalid_writes_are_rejected_with_their_reason(store: Store) {
 async fn a_txn_has_the_results_of_its_branch(store: Store) {
     let first = store.put("a", "1").await.unwrap().revision;
     let found = store.get("a").await.unwrap();
-    let inner =
-        Txn { when: vec![Compare::present("b")], or_else: vec![Op::add("n", 2)], ..Txn::default() };
+    let inner = Op::txn([Compare::present("b")], [], [Op::add("n", 2)]);
     let done = (store.txn().when([Compare::mod_revision("a", Relation::Equal, first)]))
-        .then([
-            Op::get("a"),
-            Op::put("a", "2"),
-            Op::txn(inner),
-            Op::delete_range(KeyRange::prefix("x")),
-        ])
+        .then([Op::get("a"), Op::put("a", "2"), inner, Op::delete_range(KeyRange::prefix("x"))])
         .commit();
     let results = [
         OpResult::Get(found),
-        OpResult::Put { version: 2, previous: Some(first) },
-        OpResult::Txn { succeeded: false, results: vec![OpResult::Add { value: 2 }] },
-        OpResult::DeleteRange { deleted: 0 },
+        OpResult::put(2, Some(first)),
+        OpResult::txn(false, vec![OpResult::add(2)]),
+        OpResult::delete_range(0),
     ];
     assert_eq!(done.await.unwrap().results, results);
     let conflict = Swap::Conflict(store.get("a").await.unwrap());
@@ -117,7 +111,7 @@ async fn next(watcher: &mut Watcher) -> Vec<(Bytes, Option<Bytes>)> {
     let pair = |it: &WatchChange| (it.key().clone(), it.previous().map(|it| it.value.clone()));
     match watcher.next().await.unwrap().unwrap() {
         WatchEvent::Batch { changes, .. } => changes.iter().map(pair).collect(),
-        WatchEvent::Progress(_) => Vec::new(),
+        WatchEvent::Progress { .. } => Vec::new(),
         resync @ WatchEvent::Resync { .. } => panic!("{resync:?}"),
     }
 }
@@ -133,7 +127,7 @@ async fn a_watch_has_the_initial_state_changes_and_progress(store: Store) {
     let last = store.delete("w/a").await.unwrap().revision;
     assert_eq!(next(&mut watcher).await, [("w/a".into(), Some("1".into()))]);
     watcher.progress_requester().request();
-    assert_eq!(watcher.next().await, Some(Ok(WatchEvent::Progress(last))));
+    assert_eq!(watcher.next().await, Some(Ok(WatchEvent::progress(last))));
 
     let mut again = store.watch("w/a").from(first).start().await.unwrap();
     assert_eq!(next(&mut again).await, [("w/a".into(), None)]);

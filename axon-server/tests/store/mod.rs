@@ -31,6 +31,7 @@ mod contention;
 mod coordination;
 mod handles;
 mod keys;
+mod pairs;
 mod queries;
 mod transactions;
 mod typed;

@@ -191,7 +191,7 @@ async fn past_revisions_are_readable_and_future_ones_are_rejected(store: Store) 
         assert_eq!((versions[0].revision, &versions[0].key_value), (third, &None));
         assert_eq!(versions.len(), 2);
 
-        let error = Error::FutureRevision { requested: third.next(), newest: third };
+        let error = Error::future_revision(third.next(), third);
         assert_eq!(store.snapshot_at(third.next()).await.err(), Some(error.clone()));
         let query = store.prefix("a").at(third.next());
         assert_eq!(query.clone().page().await.err(), Some(error.clone()));

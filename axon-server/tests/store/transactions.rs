@@ -102,7 +102,7 @@ async fn a_transaction_deletes_a_range_except_for_what_it_stores_later(store: St
         Ok::<_, Error>((tx.revision(), pairs(&tx.prefix("r/").await?)))
     };
 
-    let Transacted { result: (read, seen), revision } =
+    let Transacted { result: (read, seen), revision, .. } =
         store.transact_with_revision(body).await.unwrap();
     let stored = store.prefix("r/").page().await.unwrap();
     assert_eq!([seen, pairs(&stored.items)], ["r/c=2 r/d=5 r/f=1"; 2]);

@@ -97,7 +97,7 @@ async fn an_index_follows_every_kind_of_change(store: Store) {
     lease.revoke().await.unwrap();
     assert_eq!(indexed().await, [4, 3]);
 
-    store.undo(moved.revision).await.unwrap().apply().await.unwrap();
+    let _ = store.undo(moved.revision).await.unwrap().apply().await.unwrap();
     indexed().await;
     assert!(by_city.entries().keys().eq(["", "Oslo"]));
 }

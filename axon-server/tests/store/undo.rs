@@ -40,7 +40,7 @@ async fn an_undo_restores_a_revision_and_can_be_repeated_and_undone(store: Store
     assert_eq!((content(&store).await.as_str(), done.revision), ("a=1 b=1", mistake.next()));
     let again = store.undo(mistake).await.unwrap();
     assert!(again.restore.is_empty() && again.skipped.is_empty());
-    store.undo(done.revision).await.unwrap().apply().await.unwrap();
+    let _ = store.undo(done.revision).await.unwrap().apply().await.unwrap();
     assert_eq!(content(&store).await, "a=2 c=2");
     assert!(matches!(store.undo(Revision(99)).await, Err(Error::FutureRevision { .. })));
     let future = Undo::since(SystemTime::now()).until(Revision(99));
@@ -89,7 +89,7 @@ async fn an_undo_takes_back_no_half_of_a_transfer(store: Store) {
     let plan = store.undo(transfer).await.unwrap();
     assert_eq!(skipped(&plan), [(&b"ann"[..], SkipReason::Linked)]);
 
-    store.undo(Undo::revision(transfer).partial()).await.unwrap().apply().await.unwrap();
+    let _ = store.undo(Undo::revision(transfer).partial()).await.unwrap().apply().await.unwrap();
     assert_eq!(content(&store).await, "ann=9 bob=0");
 
     // A key with a lease does not only end with that.
@@ -144,7 +144,7 @@ async fn an_undo_never_overwrites_the_changes_of_others() {
 
     let store = connect(&server).await;
     let plan = store.undo(Undo::since(since).user("ada").prefix("x/")).await.unwrap();
-    let by_bob = |revision| SkipReason::Changed { revision, user: Some("bob".into()) };
+    let by_bob = |revision| SkipReason::changed(revision, Some("bob".into()));
     assert_eq!(skipped(&plan), [(&b"x/before"[..], by_bob(before))]);
     let after = bob.put("x/after", "bob").await.unwrap().revision;
     let done = plan.apply().await.unwrap();

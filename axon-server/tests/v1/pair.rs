@@ -2,6 +2,7 @@
 
 use super::{JSON, rejects_parameter, request};
 use axon_core::config::Limits;
+use axon_testkit::fill;
 use axon_testkit::server::Server;
 use serde_json::{Value, json};
 
@@ -260,7 +261,7 @@ async fn rejects_unsupported_headers_and_parameters_of_writes() {
 
 #[tokio::test]
 async fn rejects_keys_and_values_over_the_limits() {
-    let server = Server::with_limits(Limits { key_bytes_max: 3, value_bytes_max: 5 }).await;
+    let server = Server::with_limits(fill!(Limits { key_bytes_max: 3, value_bytes_max: 5 })).await;
     let mut client = server.client();
     assert_eq!(client.call_with("PUT", "/v1/kv/%00%00%00", &[], b"12345").await.status, 201);
     for (method, path, body) in [

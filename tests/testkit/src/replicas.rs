@@ -65,7 +65,7 @@ pub async fn start(count: u64, describe: impl Fn(u64) -> Builder) -> Vec<Cluster
 /// Returns a builder that starts the first member of a new cluster.
 async fn create(builder: Builder) -> Builder {
     let mut has_directory = false;
-    let builder = builder.settings(|config| has_directory = config.data_dir.is_some());
+    let builder = builder.configure(|config| has_directory = config.data_dir.is_some());
     if !has_directory {
         return builder.init();
     }

@@ -119,8 +119,9 @@ fn by_name(list: &Value, field: &str) -> BTreeMap<String, Value> {
 
 /// etcd has no deadlines. While it follows, it gets such a key as a permanent one, and its expiry
 /// as a delete.
-fn without_deadline(key_value: KeyValue) -> KeyValue {
-    KeyValue { expires_at: None, ..key_value }
+fn without_deadline(mut key_value: KeyValue) -> KeyValue {
+    key_value.expires_at = None;
+    key_value
 }
 
 fn change_for_etcd(change: WatchChange) -> SourceChange {
@@ -171,7 +172,7 @@ impl MirrorSide for Axon {
                 WatchEvent::Batch { changes, .. } => {
                     Ok(Some(changes.into_iter().map(change_for_etcd).collect()))
                 }
-                WatchEvent::Progress(_) => Ok(None),
+                WatchEvent::Progress { .. } => Ok(None),
                 WatchEvent::Resync { from, .. } => Err(lost(from)),
             })
         });

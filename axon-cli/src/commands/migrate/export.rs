@@ -121,7 +121,7 @@ async fn check_only_expired_since(axon: &Axon, exported: Revision) -> Result {
             {
                 revision
             }
-            Some(WatchEvent::Progress(revision)) => revision,
+            Some(WatchEvent::Progress { revision, .. }) => revision,
             _ => return Err(changed()),
         };
     }

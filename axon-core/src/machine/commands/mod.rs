@@ -356,16 +356,16 @@ mod tests {
         Idempotent { key: "once".into(), fingerprint: 1, command: Box::new(command) }.into()
     }
 
-    fn txn(op: txn::Op) -> Command {
+    fn txn(op: txn::RawOp) -> Command {
         let inner = Txn { then: vec![op], ..Txn::default() };
-        Command::Txn(Txn { or_else: vec![txn::Op::txn(inner)], ..Txn::default() })
+        Command::Txn(Txn { or_else: vec![txn::RawOp::txn(inner)], ..Txn::default() })
     }
 
     #[test]
     fn accepts_what_members_may_send_and_rejects_what_breaks_a_limit() {
         checked(put("key", "value")).unwrap();
         checked(once(put("key", "value"))).unwrap();
-        checked(txn(txn::Op::put("key", "value"))).unwrap();
+        checked(txn(txn::RawOp::put("key", "value"))).unwrap();
         checked(OpenSession).unwrap();
         checked(Sweep { limit: 3 }).unwrap();
         checked(GrantLease { lease: None, ttl_millis: 1_000, for_lock: false }).unwrap();
@@ -378,8 +378,8 @@ mod tests {
             (put("key", "long value"), "value is 10 bytes, but the limit is 8"),
             (Delete { key: "a key".into() }.into(), "key is 5 bytes"),
             (once(put("key", "long value")), "value is 10 bytes"),
-            (txn(txn::Op::put("key", "long value")), "value is 10 bytes"),
-            (txn(txn::Op::get("")), "must not be empty"),
+            (txn(txn::RawOp::put("key", "long value")), "value is 10 bytes"),
+            (txn(txn::RawOp::get("")), "must not be empty"),
             (bootstrap(), "only the first node"),
             (
                 CompareHashes(HashComparison { index: LogIndex(1), reports: Vec::new() }).into(),
@@ -396,7 +396,7 @@ mod tests {
                 "must not be 0",
             ),
             (
-                txn(txn::Op::put_expiring("k", "v", txn::Expiry::After { ttl_millis: 0 })),
+                txn(txn::RawOp::put_expiring("k", "v", txn::RawExpiry::After { ttl_millis: 0 })),
                 "between 1 and 9,000,000,000",
             ),
         ] {
@@ -436,11 +436,11 @@ mod tests {
             recorded,
         });
         let comparison = HashComparison { index: LogIndex(5), reports: reports.collect() };
-        let get = Txn { then: vec![txn::Op::get("k")], ..Txn::default() };
-        let leased = txn::Op::put_expiring("k", "v", LeaseId(9));
+        let get = Txn { then: vec![txn::RawOp::get("k")], ..Txn::default() };
+        let leased = txn::RawOp::put_expiring("k", "v", LeaseId(9));
         let leased = Txn { then: vec![leased], ..Txn::default() };
         let reads = vec![crate::txn::Read::Key { key: "k".into(), existed: true }];
-        let writes = vec![txn::Op::add("k", -1)];
+        let writes = vec![txn::RawOp::add("k", -1)];
         let authorization = Authorization::new(Author::Anonymous, vec![Permission::Admin]);
         let quota = Quota { bytes: Some(5), keys: None };
         let changes = vec![Change::HistoryBytes(6), Change::SetQuota { prefix: "k".into(), quota }];

@@ -21,7 +21,9 @@ use crate::machine::meter::{MeteredRows, returned_cost};
 use crate::machine::rows::{RowReader, VersionRow, put_varint};
 use crate::machine::{Context, Metadata, WriteBatch, corrupt, deadlines, leases, values};
 use crate::storage;
-use crate::txn::{Compare, DEPTH_MAX, Expiry, OPERATIONS_MAX, Op, Relation, Target, Txn, sum};
+use crate::txn::{
+    DEPTH_MAX, OPERATIONS_MAX, RawCompare, RawExpiry, RawOp, Relation, Target, Txn, sum,
+};
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -88,8 +90,8 @@ impl ReplicatedCommand for Txn {
 
     fn is_read_only(&self) -> bool {
         self.then.iter().chain(&self.or_else).all(|op| match op {
-            Op::Get { .. } => true,
-            Op::Txn(inner) => inner.is_read_only(),
+            RawOp::Get { .. } => true,
+            RawOp::Txn(inner) => inner.is_read_only(),
             _ => false,
         })
     }
@@ -136,15 +138,15 @@ impl ReplicatedCommand for Txn {
 }
 
 /// Returns what `ops` may do to the disk space, whichever branches are chosen.
-pub(super) fn space_use<'a>(ops: impl IntoIterator<Item = &'a Op>) -> SpaceUse {
-    let may_store = |op: &Op| match op {
-        Op::Put { .. } | Op::PutExpiring { .. } | Op::Add { .. } => true,
-        Op::Get { .. }
-        | Op::Delete { .. }
-        | Op::LeaveQueue { .. }
-        | Op::DeleteRange { .. }
-        | Op::DeleteRangeWithLocks { .. } => false,
-        Op::Txn(inner) => inner.space_use() == SpaceUse::Takes,
+pub(super) fn space_use<'a>(ops: impl IntoIterator<Item = &'a RawOp>) -> SpaceUse {
+    let may_store = |op: &RawOp| match op {
+        RawOp::Put { .. } | RawOp::PutExpiring { .. } | RawOp::Add { .. } => true,
+        RawOp::Get { .. }
+        | RawOp::Delete { .. }
+        | RawOp::LeaveQueue { .. }
+        | RawOp::DeleteRange { .. }
+        | RawOp::DeleteRangeWithLocks { .. } => false,
+        RawOp::Txn(inner) => inner.space_use() == SpaceUse::Takes,
     };
     if ops.into_iter().any(may_store) { SpaceUse::Takes } else { SpaceUse::Frees }
 }
@@ -160,22 +162,28 @@ pub(super) fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
 
     for op in txn.then.iter().chain(&txn.or_else) {
         match op {
-            Op::Get { key } | Op::Delete { key } | Op::LeaveQueue { key } | Op::Add { key, .. } => {
+            RawOp::Get { key }
+            | RawOp::Delete { key }
+            | RawOp::LeaveQueue { key }
+            | RawOp::Add { key, .. } => {
                 check_key_value(key, &[], limits)?;
             }
-            Op::Put { key, value } => check_key_value(key, value, limits)?,
-            Op::PutExpiring { key, value, expiry } => {
+            RawOp::Put { key, value } => check_key_value(key, value, limits)?,
+            RawOp::PutExpiring { key, value, expiry } => {
                 check_key_value(key, value.as_deref().unwrap_or_default(), limits)?;
                 match expiry {
-                    Expiry::Never | Expiry::Keep | Expiry::KeepExisting | Expiry::At { .. } => {}
-                    Expiry::Lease(lease) => check_lease(*lease)?,
-                    Expiry::After { ttl_millis } => check_ttl(*ttl_millis)?,
+                    RawExpiry::Never
+                    | RawExpiry::Keep
+                    | RawExpiry::KeepExisting
+                    | RawExpiry::At { .. } => {}
+                    RawExpiry::Lease(lease) => check_lease(*lease)?,
+                    RawExpiry::After { ttl_millis } => check_ttl(*ttl_millis)?,
                 }
             }
-            Op::DeleteRange { range } | Op::DeleteRangeWithLocks { range } => {
+            RawOp::DeleteRange { range } | RawOp::DeleteRangeWithLocks { range } => {
                 check_range(range, limits)?;
             }
-            Op::Txn(inner) => check_arguments(inner, limits)?,
+            RawOp::Txn(inner) => check_arguments(inner, limits)?,
         }
     }
     Ok(())
@@ -191,7 +199,7 @@ struct Execution<'a> {
     edited: BTreeMap<Bytes, usize>,
     /// The leases to which it attaches keys.
     attached: BTreeSet<LeaseId>,
-    /// The keys of [`Op::LeaveQueue`].
+    /// The keys of [`RawOp::LeaveQueue`].
     left_queue: BTreeSet<Bytes>,
     /// One for each `GotAt` of the results, in their order: the key-value, or `GotAt` again if that
     /// is too large.
@@ -233,27 +241,27 @@ impl<'a> Execution<'a> {
         Ok(BranchOutcome { succeeded, results })
     }
 
-    fn apply(&mut self, op: Op) -> Result<OpOutcome> {
+    fn apply(&mut self, op: RawOp) -> Result<OpOutcome> {
         match op {
-            Op::Get { key } => self.get(key),
-            Op::Put { key, value } => {
+            RawOp::Get { key } => self.get(key),
+            RawOp::Put { key, value } => {
                 let before = kv::current(self.metadata, self.store, &key)?;
                 Ok(self.put(KeyEdit::new(key, before, ValueEdit::Put(value))))
             }
-            Op::PutExpiring { key, value, expiry } => self.put_expiring(key, value, expiry),
-            Op::Add { key, amount } => self.add(key, amount),
-            Op::Delete { key } => self.delete(key),
-            Op::LeaveQueue { key } => {
+            RawOp::PutExpiring { key, value, expiry } => self.put_expiring(key, value, expiry),
+            RawOp::Add { key, amount } => self.add(key, amount),
+            RawOp::Delete { key } => self.delete(key),
+            RawOp::LeaveQueue { key } => {
                 self.left_queue.insert(key.clone());
                 self.delete(key)
             }
-            Op::DeleteRange { range } => {
+            RawOp::DeleteRange { range } => {
                 self.delete_all(kv::scan_data(self.metadata, self.store, &range)?)
             }
-            Op::DeleteRangeWithLocks { range } => {
+            RawOp::DeleteRangeWithLocks { range } => {
                 self.delete_all(kv::scan(self.metadata, self.store, &range)?)
             }
-            Op::Txn(inner) => {
+            RawOp::Txn(inner) => {
                 let BranchOutcome { succeeded, results } = self.run(*inner)?;
                 Ok(OpOutcome::Txn { succeeded, results })
             }
@@ -280,14 +288,14 @@ impl<'a> Execution<'a> {
         &mut self,
         key: Bytes,
         value: Option<Bytes>,
-        expiry: Expiry,
+        expiry: RawExpiry,
     ) -> Result<OpOutcome> {
         let before = kv::current(self.metadata, self.store, &key)?;
         let current = before.as_ref().map(|before| &before.version);
 
         let value = match (value, current) {
             (None, None) => return Err(Rejection::KeyNotFound.into()),
-            (Some(_), None) if expiry == Expiry::KeepExisting => {
+            (Some(_), None) if expiry == RawExpiry::KeepExisting => {
                 return Err(Rejection::KeyNotFound.into());
             }
             (Some(bytes), _) => ValueEdit::Put(bytes),
@@ -303,21 +311,21 @@ impl<'a> Execution<'a> {
         Ok(self.put(edit))
     }
 
-    fn set_expiry(&mut self, edit: &mut KeyEdit, expiry: Expiry) -> Result<()> {
+    fn set_expiry(&mut self, edit: &mut KeyEdit, expiry: RawExpiry) -> Result<()> {
         match expiry {
-            Expiry::Never => {}
-            Expiry::Keep | Expiry::KeepExisting => edit.keep_expiry(),
-            Expiry::Lease(lease) => {
+            RawExpiry::Never => {}
+            RawExpiry::Keep | RawExpiry::KeepExisting => edit.keep_expiry(),
+            RawExpiry::Lease(lease) => {
                 if leases::read(self.store, lease)?.is_none_or(|known| known.is_ending()) {
                     return Err(Rejection::LeaseNotFound { lease }.into());
                 }
                 self.attached.insert(lease);
                 edit.lease = Some(lease);
             }
-            Expiry::After { ttl_millis } => {
+            RawExpiry::After { ttl_millis } => {
                 edit.deadline = Some(deadlines::after(self.metadata, ttl_millis));
             }
-            Expiry::At { unix_millis } => {
+            RawExpiry::At { unix_millis } => {
                 let left = unix_millis.saturating_sub(self.metadata.expiry_wall_millis);
                 edit.deadline = Some(deadlines::after(self.metadata, left.min(TTL_MILLIS_MAX)));
             }
@@ -414,7 +422,7 @@ impl<'a> Execution<'a> {
     }
 
     /// Reports whether all `compares` hold. Those after the first that fails cost nothing.
-    fn all_hold(&self, compares: &[Compare]) -> Result<bool> {
+    fn all_hold(&self, compares: &[RawCompare]) -> Result<bool> {
         for compare in compares {
             if !self.holds(compare)? {
                 return Ok(false);
@@ -424,8 +432,8 @@ impl<'a> Execution<'a> {
     }
 
     /// Reports whether `compare` holds in the store as it was before the transaction.
-    fn holds(&self, compare: &Compare) -> Result<bool> {
-        let Compare { key, target, relation } = compare;
+    fn holds(&self, compare: &RawCompare) -> Result<bool> {
+        let RawCompare { key, target, relation } = compare;
         let Target::Each { end, target } = target else {
             let found = kv::current(self.metadata, self.store, key)?;
             return self.holds_for(found.as_ref(), target, *relation);

@@ -179,11 +179,11 @@ impl FeedState {
                 NextAction::Read { from, upto } => Box::pin(self.read_changes(from, upto)).await?,
                 // The reader has requested progress. `take` clears that request.
                 NextAction::Wait(through) if self.progress.take() => {
-                    break WatchEvent::Progress(through);
+                    break WatchEvent::progress(through);
                 }
                 NextAction::Skipped(through) | NextAction::Wait(through) => {
                     if self.is_overdue() {
-                        break WatchEvent::Progress(through);
+                        break WatchEvent::progress(through);
                     }
 
                     // There may be more to read: let other tasks run first.
@@ -215,7 +215,7 @@ impl FeedState {
             WatchEvent::Resync { .. } => {
                 self.hub.resyncs.fetch_add(1, Ordering::Relaxed);
             }
-            WatchEvent::Progress(_) => {}
+            WatchEvent::Progress { .. } => {}
         }
     }
 
@@ -326,7 +326,7 @@ impl FeedState {
         self.hub.advance(self.id, through);
 
         if self.ready.is_empty() && self.is_overdue() {
-            self.ready.push_back(WatchEvent::Progress(through));
+            self.ready.push_back(WatchEvent::progress(through));
         }
         Ok(())
     }
@@ -346,7 +346,7 @@ impl FeedState {
         let page = self.read_state(reading, size).await??;
 
         // An empty page ends the initial state.
-        let Some(last) = page.last() else { return Ok(WatchEvent::Progress(revision)) };
+        let Some(last) = page.last() else { return Ok(WatchEvent::progress(revision)) };
         initial.rest.start = Bound::Excluded(last.key.clone());
         self.initial = Some(initial);
 

@@ -64,7 +64,7 @@ impl LeaseClient {
         assert!(queries.len() <= CALL_QUERIES_MAX);
         let begun = runtime::now();
         let (done, answer) = oneshot::channel();
-        self.queue.try_send(PendingQuery { queries, done }).map_err(|_| Error::overloaded())?;
+        self.queue.try_send(PendingQuery { queries, done }).map_err(|_| Error::queue_full())?;
 
         match tokio::time::timeout(timeout, answer).await {
             Ok(answer) => answer.unwrap_or(Err(Error::ShutDown)),

@@ -36,6 +36,7 @@ impl Finding {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
+#[allow(clippy::exhaustive_enums, reason = "these are the three levels of alerting systems")]
 pub enum Severity {
     /// It may be intended, and raises no alert.
     Info,

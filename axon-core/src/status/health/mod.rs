@@ -63,6 +63,7 @@ impl Health {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum HealthState {
     /// It takes writes, and nothing needs attention.
     Healthy,

@@ -63,7 +63,7 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
                 WatchEvent::Batch { changes: part, .. } => {
                     changes.extend(self.blocking(move |this| this.decode_all(&part)).await);
                 }
-                WatchEvent::Progress(revision) => {
+                WatchEvent::Progress { revision, .. } => {
                     self.replace_content(revision, changes).await;
                     return Ok(watcher);
                 }
@@ -148,7 +148,7 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
                     let changes = self.decode_all(&changes);
                     self.view.apply(&Update { revision, changes, is_complete: false });
                 }
-                WatchEvent::Progress(revision) => {
+                WatchEvent::Progress { revision, .. } => {
                     self.view.progress.send_modify(|progress| progress.revision = revision);
                 }
                 WatchEvent::Resync { .. } => return Ok(ControlFlow::Break(())),
@@ -183,8 +183,7 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
 
         let value = match stored {
             Some(key_value) if !key_value.is_lock_key() => {
-                let value =
-                    catch_decoder_panic(&stored_key, || Typed::<T, K, C>::value_of(key_value));
+                let value = catch_decoder_panic(&stored_key, || self.typed.value_of(key_value));
                 match &key {
                     Ok(_) => Some(value.map(Arc::new)),
                     Err(invalid_key) => Some(Err(invalid_key.clone())),
@@ -207,6 +206,6 @@ fn catch_decoder_panic<V>(
 ) -> Result<V, Error> {
     match catch_panic("the decoder", || Ok(decode())) {
         Ok(decoded) => decoded,
-        Err(panic) => Err(Error::Value { key: stored_key.clone(), reason: panic.to_string() }),
+        Err(panic) => Err(Error::value(stored_key.clone(), panic.to_string())),
     }
 }

@@ -34,12 +34,20 @@ pub const RESULT_BYTES_MAX: usize = 4 << 10;
 
 /// The result of a transaction with its revision. Returned by [`Store::transact_with_revision`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Transacted<T> {
     /// What the closure has returned.
     pub result: T,
     /// The revision of the writes. If they changed nothing, a revision at which the reads were
     /// current.
     pub revision: Revision,
+}
+
+impl<T> Transacted<T> {
+    /// Creates a result, for example in a test.
+    pub fn new(result: T, revision: Revision) -> Self {
+        Self { result, revision }
+    }
 }
 
 /// How a transaction has ended.
@@ -127,7 +135,7 @@ impl Store {
         E: From<Error>,
     {
         let encode = |result: &T| {
-            let encoded = Json::encode(result)?;
+            let encoded = Json.encode(result)?;
             check_len(Limit::Result, encoded.len(), RESULT_BYTES_MAX)?;
             Ok(encoded)
         };
@@ -135,7 +143,7 @@ impl Store {
         // A closure has no name to compare, so the idempotency key alone identifies it.
         match self.run_transaction(b"", body, encode).await? {
             Committed::Now(transacted) => Ok(transacted),
-            Committed::Earlier(Transacted { result, revision }) => match Json::decode(&result) {
+            Committed::Earlier(Transacted { result, revision }) => match Json.decode(&result) {
                 Ok(result) => Ok(Transacted { result, revision }),
                 Err(error) => Err(Error::from(error).after_write(revision).into()),
             },
@@ -174,7 +182,7 @@ impl Store {
             }
             let result = result?;
 
-            let mut commit = transaction.into_commit();
+            let mut commit = transaction.into_commit()?;
             if self.idempotency_key.is_some() {
                 commit.stored_result = [&name_hash[..], &encode(&result)?].concat().into();
             } else if commit.writes.is_empty() {

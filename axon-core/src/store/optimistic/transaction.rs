@@ -3,13 +3,14 @@
 use super::write_buffer::WriteBuffer;
 use crate::error::{Error, Limit, check_len};
 use crate::runtime::lock;
-use crate::store::{LIMIT_MAX, Snapshot};
-use crate::txn::{Commit, Expiry, Read};
+use crate::store::ops::check_is_data;
+use crate::store::{Expiry, LIMIT_MAX, Snapshot, check_limit};
+use crate::txn::{Commit, Read};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 /// The most memory for the key-values that one call returns.
@@ -32,6 +33,8 @@ struct TxnAttempt {
     snapshot: Snapshot,
     reads: Mutex<Reads>,
     writes: Mutex<WriteBuffer>,
+    /// The error of the first write that was invalid, but could not return it.
+    invalid_write: OnceLock<Error>,
 }
 
 /// The read set, which the commit validates.
@@ -66,8 +69,12 @@ struct Scanned {
 
 impl Transaction {
     pub(super) fn new(snapshot: Snapshot) -> Self {
-        let attempt =
-            Arc::new(TxnAttempt { snapshot, reads: Mutex::default(), writes: Mutex::default() });
+        let attempt = Arc::new(TxnAttempt {
+            snapshot,
+            reads: Mutex::default(),
+            writes: Mutex::default(),
+            invalid_write: OnceLock::new(),
+        });
         let untracked = Self { attempt: attempt.clone(), untracked: None };
         Self { attempt, untracked: Some(Box::new(untracked)) }
     }
@@ -125,7 +132,7 @@ impl Transaction {
     ///
     /// # Errors
     /// [`Rejection::TooLarge`](crate::Rejection::TooLarge) if the keys and values take more than 64
-    /// MiB in memory.
+    /// MiB in memory; [`Error::Config`] for a `limit` of 0.
     pub async fn range(
         &self,
         range: impl Into<KeyRange>,
@@ -136,11 +143,17 @@ impl Transaction {
         self.select(selection).await
     }
 
-    /// Stores `value` under `key`. The key keeps its expiry, unless the returned put sets another.
+    /// Stores `value` under `key`. As with [`Store::put`](crate::Store::put), the key is then
+    /// permanent, unless you set an expiry on the returned put.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> PendingPut<'_> {
         let key = key_bytes(key);
-        lock(&self.attempt.writes).put(key.clone(), value.into());
-        PendingPut { transaction: self, key }
+        let replaced = lock(&self.attempt.writes).put(key.clone(), value.into());
+        PendingPut { transaction: self, key, replaced, is_typed: false }
+    }
+
+    /// Like [`put`](Self::put), for a value of a [`Typed`](crate::Typed).
+    pub(in crate::store) fn put_typed(&self, key: &[u8], value: Vec<u8>) -> PendingPut<'_> {
+        PendingPut { is_typed: true, ..self.put(key, value) }
     }
 
     /// Adds `amount` to the number under `key`, like [`Store::add`](crate::Store::add). This does
@@ -174,10 +187,14 @@ impl Transaction {
         lock(&self.attempt.reads).is_compacted |= matches!(error, Error::Compacted { .. });
     }
 
-    pub(super) fn into_commit(self) -> Commit {
+    pub(super) fn into_commit(self) -> Result<Commit, Error> {
+        if let Some(error) = self.attempt.invalid_write.get() {
+            return Err(error.clone());
+        }
+
         let writes = std::mem::take(&mut *lock(&self.attempt.writes)).into_ops();
         let reads = std::mem::take(&mut lock(&self.attempt.reads).all);
-        Commit { revision: self.revision(), reads, writes, stored_result: Bytes::new() }
+        Ok(Commit { revision: self.revision(), reads, writes, stored_result: Bytes::new() })
     }
 
     /// Reads a range as it would be after the buffered writes, and adds it to the read set.
@@ -185,7 +202,8 @@ impl Transaction {
         &self,
         selection: RangeSelection,
     ) -> Result<Vec<KeyValue>, Error> {
-        if selection.limit == 0 || selection.range.is_empty() {
+        check_limit(selection.limit)?;
+        if selection.range.is_empty() {
             return Ok(Vec::new());
         }
 
@@ -293,6 +311,9 @@ impl RangeSelection {
 pub struct PendingPut<'a> {
     transaction: &'a Transaction,
     key: Bytes,
+    /// The expiry that the transaction's earlier writes had left the key.
+    replaced: Expiry,
+    is_typed: bool,
 }
 
 impl PendingPut<'_> {
@@ -307,8 +328,16 @@ impl PendingPut<'_> {
         self.expiry(Expiry::after(ttl));
     }
 
-    /// Sets when the key expires. [`Expiry::Never`] makes it permanent.
+    /// Sets when the key expires. With [`Expiry::Keep`], it keeps its lease or its deadline.
     pub fn expiry(self, expiry: Expiry) {
-        lock(&self.transaction.attempt.writes).set_expiry(&self.key, expiry);
+        let attempt = &self.transaction.attempt;
+        if self.is_typed
+            && let Err(error) = check_is_data(&self.key, expiry)
+        {
+            attempt.invalid_write.get_or_init(|| error);
+        }
+
+        let expiry = if expiry == Expiry::Keep { self.replaced } else { expiry };
+        lock(&attempt.writes).set_expiry(&self.key, expiry);
     }
 }

@@ -1,8 +1,9 @@
 //! The writes of a transaction until its commit, combined into one for each key.
 
 use crate::error::{Error, Rejection};
-use crate::txn::{Expiry, Op, sum};
-use crate::types::{KeyRange, KeyValue, Revision, time};
+use crate::store::Expiry;
+use crate::txn::{RawOp, sum};
+use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -24,10 +25,12 @@ enum BufferedWrite {
 }
 
 impl WriteBuffer {
-    /// Stores `value` under `key`, which keeps the expiry that the earlier writes have left it.
-    pub(super) fn put(&mut self, key: Bytes, value: Bytes) {
-        let expiry = self.get(&key).map_or(Expiry::Keep, BufferedWrite::expiry);
-        self.keys.insert(key, BufferedWrite::Put { value, expiry });
+    /// Stores `value` under `key`, which then does not expire. Returns the expiry that the earlier
+    /// writes had left it.
+    pub(super) fn put(&mut self, key: Bytes, value: Bytes) -> Expiry {
+        let replaced = self.get(&key).map_or(Expiry::Keep, BufferedWrite::expiry);
+        self.keys.insert(key, BufferedWrite::Put { value, expiry: Expiry::Never });
+        replaced
     }
 
     /// Sets the expiry of the put of `key`, unless the key was deleted since.
@@ -87,14 +90,13 @@ impl WriteBuffer {
             BufferedWrite::Delete => return Ok(None),
         };
         let expiry = match write.expiry() {
-            Expiry::Keep | Expiry::KeepExisting => stored.map_or(Expiry::Never, Expiry::of),
+            Expiry::Keep => stored.map_or(Expiry::Never, Expiry::of),
             expiry => expiry,
         };
         let lease = if let Expiry::Lease(lease) = expiry { Some(lease) } else { None };
 
         // The deadline of a new time to live is known only at the commit.
-        let expires_at =
-            if let Expiry::At { unix_millis } = expiry { Some(time(unix_millis)) } else { None };
+        let expires_at = if let Expiry::At { deadline } = expiry { Some(deadline) } else { None };
 
         let create_revision = stored.map_or(Revision(0), |stored| stored.create_revision);
         let version = stored.map_or(1, |stored| stored.version + 1);
@@ -110,7 +112,7 @@ impl WriteBuffer {
     }
 
     /// Returns the operations of the commit: the range deletes, then the writes of single keys.
-    pub(super) fn into_ops(self) -> Vec<Op> {
+    pub(super) fn into_ops(self) -> Vec<RawOp> {
         // A commit must not both store and remove a key, so split each deleted range around the
         // keys that were written after it.
         let mut ranges = Vec::new();
@@ -126,12 +128,12 @@ impl WriteBuffer {
 
         let writes = self.keys.into_iter().map(|(key, write)| match write {
             BufferedWrite::Put { value, expiry } => {
-                Op::PutExpiring { key, value: Some(value), expiry }
+                RawOp::PutExpiring { key, value: Some(value), expiry: expiry.into() }
             }
-            BufferedWrite::Add(amount) => Op::Add { key, amount },
-            BufferedWrite::Delete => Op::Delete { key },
+            BufferedWrite::Add(amount) => RawOp::Add { key, amount },
+            BufferedWrite::Delete => RawOp::Delete { key },
         });
-        ranges.into_iter().map(Op::delete_range).chain(writes).collect()
+        ranges.into_iter().map(RawOp::delete_range).chain(writes).collect()
     }
 
     /// Returns the buffered write of `key`, which may be the delete of a range around it.

@@ -3,9 +3,12 @@
 use super::null_check::NullCheck;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::fmt::Display;
+use std::error::Error;
 
 /// Encodes and decodes values of the type `T`. The default is [`Json`].
+///
+/// A codec can have state, such as a schema or an encryption key. `examples/encrypted_values.rs`
+/// encrypts values.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -18,35 +21,40 @@ use std::fmt::Display;
 /// impl Codec<f64> for BigEndian {
 ///     type Error = std::array::TryFromSliceError;
 ///
-///     fn encode(value: &f64) -> Result<Vec<u8>, Self::Error> {
+///     fn encode(&self, value: &f64) -> Result<Vec<u8>, Self::Error> {
 ///         Ok(value.to_be_bytes().to_vec())
 ///     }
 ///
-///     fn decode(bytes: &[u8]) -> Result<f64, Self::Error> {
+///     fn decode(&self, bytes: &[u8]) -> Result<f64, Self::Error> {
 ///         bytes.try_into().map(f64::from_be_bytes)
 ///     }
 /// }
 ///
-/// let limits = store.typed::<f64>("limits/").codec::<BigEndian>();
+/// let limits = store.typed::<f64>("limits/").codec(BigEndian);
 /// limits.put("ada", &f64::INFINITY).await?;
 /// assert_eq!(limits.get("ada").await?, Some(f64::INFINITY));
 /// # Ok(()) }
 /// ```
-pub trait Codec<T>: 'static {
-    /// Why a value cannot be encoded or decoded.
-    type Error: Display;
+pub trait Codec<T>: Send + Sync + 'static {
+    /// Why a value cannot be encoded or decoded. Calls return it as the source of
+    /// [`Error::Value`](crate::Error::Value).
+    type Error: Into<Box<dyn Error + Send + Sync>>;
 
     /// Encodes `value`.
     ///
+    /// If the result differs each time, as with a random nonce, a put that you repeat under an
+    /// [idempotency key](crate::Store::with_idempotency_key) is rejected as a different write. Use
+    /// a [transaction](crate::Store::transact) for such a put.
+    ///
     /// # Errors
     /// If the format cannot represent `value`.
-    fn encode(value: &T) -> Result<Vec<u8>, Self::Error>;
+    fn encode(&self, value: &T) -> Result<Vec<u8>, Self::Error>;
 
     /// Decodes what [`encode`](Self::encode) returned.
     ///
     /// # Errors
     /// If `bytes` are not a `T` in this format.
-    fn decode(bytes: &[u8]) -> Result<T, Self::Error>;
+    fn decode(&self, bytes: &[u8]) -> Result<T, Self::Error>;
 }
 
 /// Values as JSON.
@@ -55,13 +63,14 @@ pub trait Codec<T>: 'static {
 /// `Some(None)`, all of which JSON writes as `null`, and one that its own type cannot decode. All
 /// other floats keep every bit, except that serde may round an `f32` in a flattened struct or in an
 /// internally tagged or untagged enum.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
+#[allow(clippy::exhaustive_structs, reason = "it has no state")]
 pub struct Json;
 
 impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     type Error = serde_json::Error;
 
-    fn encode(value: &T) -> Result<Vec<u8>, Self::Error> {
+    fn encode(&self, value: &T) -> Result<Vec<u8>, Self::Error> {
         value.serialize(NullCheck::default())?;
 
         // Decode the value once, so that nothing is stored that could not be read back.
@@ -70,7 +79,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
         Ok(encoded)
     }
 
-    fn decode(bytes: &[u8]) -> Result<T, Self::Error> {
+    fn decode(&self, bytes: &[u8]) -> Result<T, Self::Error> {
         serde_json::from_slice(bytes)
     }
 }
@@ -97,21 +106,21 @@ mod tests {
     fn a_value_that_would_not_come_back_is_rejected() {
         let deep = (0..200).fold(Value::Null, |inner, _| json!([inner]));
         let rejected = [
-            Json::encode(&f64::NAN),
-            Json::encode(&vec![Some(f64::INFINITY)]),
-            Json::encode(&BTreeMap::from([(1, TestShape::Point(Some(f32::NAN), 0))])),
-            Json::encode(&TestShape::Circle { radius: Some(f64::NEG_INFINITY) }),
-            Json::encode(&Some(None::<u8>)),
-            Json::encode(&Some(())),
-            Json::encode(&Some(Wrapper(None))),
-            Json::encode(&deep),
+            Json.encode(&f64::NAN),
+            Json.encode(&vec![Some(f64::INFINITY)]),
+            Json.encode(&BTreeMap::from([(1, TestShape::Point(Some(f32::NAN), 0))])),
+            Json.encode(&TestShape::Circle { radius: Some(f64::NEG_INFINITY) }),
+            Json.encode(&Some(None::<u8>)),
+            Json.encode(&Some(())),
+            Json.encode(&Some(Wrapper(None))),
+            Json.encode(&deep),
         ];
         for (case, encoded) in rejected.iter().enumerate() {
             assert!(encoded.is_err(), "case {case}");
         }
 
         let accepted = Some((None::<u8>, (), Wrapper(None), i128::MIN));
-        assert!(Json::encode(&accepted).is_ok());
+        assert!(Json.encode(&accepted).is_ok());
     }
 
     proptest! {
@@ -119,7 +128,7 @@ mod tests {
 
         #[test]
         fn any_finite_float_keeps_its_bits(wide in any::<f64>(), narrow in any::<f32>()) {
-            let decoded: (f64, f32) = Json::decode(&Json::encode(&(wide, narrow)).unwrap()).unwrap();
+            let decoded: (f64, f32) = Json.decode(&Json.encode(&(wide, narrow)).unwrap()).unwrap();
             prop_assert_eq!(decoded.0.to_bits(), wide.to_bits());
             prop_assert_eq!(decoded.1.to_bits(), narrow.to_bits());
         }

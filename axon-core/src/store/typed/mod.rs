@@ -11,20 +11,20 @@ pub use query::TypedQuery;
 pub use transaction::TypedTransaction;
 pub use watch::{TypedEvent, TypedWatch};
 
+use super::ops::check_is_data;
 use super::optimistic::Committed;
 use super::{
-    Deleted, Expect, Live, PutRequest, RESULT_BYTES_MAX, Store, Swap, Transacted, Transaction,
-    Written,
+    Deleted, Expect, Expiry, Live, PutRequest, RESULT_BYTES_MAX, Store, Swap, Transacted,
+    Transaction, Written,
 };
 use crate::error::Error;
 use crate::key::{self, AsKey, Key};
 use crate::runtime::lock;
-use crate::txn::Expiry;
 use crate::types::{KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 // Under an idempotency key, an update stores its result for a repeated call. The stored result is
@@ -37,15 +37,22 @@ const IN_HISTORY: u8 = 1;
 
 /// The values of the type `T` under a prefix, with [keys](crate::key) of the type `K`, stored with
 /// the codec `C`. Created by [`Store::typed`]; keys are without the prefix.
+#[must_use]
 pub struct Typed<T, K = String, C = Json> {
     pub(super) store: Store,
     pub(super) prefix: Bytes,
-    types: PhantomData<fn(K, C) -> T>,
+    codec: Arc<C>,
+    types: PhantomData<fn(K) -> T>,
 }
 
 impl<T, K, C> Clone for Typed<T, K, C> {
     fn clone(&self) -> Self {
-        Self { store: self.store.clone(), prefix: self.prefix.clone(), types: PhantomData }
+        Self {
+            store: self.store.clone(),
+            prefix: self.prefix.clone(),
+            codec: self.codec.clone(),
+            types: PhantomData,
+        }
     }
 }
 
@@ -76,19 +83,24 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub fn typed<T>(&self, prefix: impl AsRef<[u8]>) -> Typed<T> {
-        Typed { store: self.clone(), prefix: key_bytes(prefix), types: PhantomData }
+        Typed {
+            store: self.clone(),
+            prefix: key_bytes(prefix),
+            codec: Arc::new(Json),
+            types: PhantomData,
+        }
     }
 }
 
 impl<T, K, C> Typed<T, K, C> {
     /// Returns a handle whose keys have another [type](crate::key), such as `(String, u64)`.
     pub fn keys<L: Key>(self) -> Typed<T, L, C> {
-        Typed { store: self.store, prefix: self.prefix, types: PhantomData }
+        Typed { store: self.store, prefix: self.prefix, codec: self.codec, types: PhantomData }
     }
 
     /// Returns a handle that uses another codec.
-    pub fn codec<D: Codec<T>>(self) -> Typed<T, K, D> {
-        Typed { store: self.store, prefix: self.prefix, types: PhantomData }
+    pub fn codec<D: Codec<T>>(self, codec: D) -> Typed<T, K, D> {
+        Typed { store: self.store, prefix: self.prefix, codec: Arc::new(codec), types: PhantomData }
     }
 }
 
@@ -101,7 +113,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     /// As [`Store::get`]; [`Error::Value`] with the key if the value is invalid.
     pub async fn get(&self, key: impl AsKey<K>) -> Result<Option<T>, Error> {
         let found = self.store.get(self.stored_key(key)).await?;
-        found.map(|stored| Self::value_of(&stored)).transpose()
+        found.map(|stored| self.value_of(&stored)).transpose()
     }
 
     /// Reads the value of `key` with its revisions and its expiry.
@@ -123,9 +135,9 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     pub fn put(&self, key: impl AsKey<K>, value: &T) -> PutRequest {
         let store = self.store.clone();
         let key = self.stored_key(key);
-        let value = Self::encode(&key, value);
+        let value = self.encode(&key, value);
 
-        PutRequest::new(Expiry::Never, move |expiry| async move {
+        PutRequest::new(move |expiry| async move {
             check_is_data(&key, expiry)?;
             store.put(key, value?).expiry(expiry).await
         })
@@ -144,9 +156,9 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     ) -> PutRequest<Swap<Written, T, K>> {
         let typed = self.clone();
         let key = self.stored_key(key);
-        let value = Self::encode(&key, value);
+        let value = self.encode(&key, value);
 
-        PutRequest::new(Expiry::Keep, move |expiry| async move {
+        PutRequest::new(move |expiry| async move {
             check_is_data(&key, expiry)?;
             let swap = typed.store.put_if(key, expected, value?).expiry(expiry).await?;
             typed.swap_of(swap)
@@ -305,15 +317,15 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         let change = Mutex::new(change);
         let body = async |tx: &Transaction| {
             let stored = tx.get(&key).await?;
-            let found = stored.as_ref().map(Self::value_of).transpose()?;
+            let found = stored.as_ref().map(|stored| self.value_of(stored)).transpose()?;
             let Some(mut value) = found.or_else(if_absent) else { return Ok::<_, E>(None) };
 
             lock(&change)(&mut value)?;
-            tx.put(&key, Self::encode(&key, &value)?);
+            tx.put(&key, self.encode(&key, &value)?).expiry(Expiry::Keep);
             Ok(Some(value))
         };
         let encode_stored_result =
-            |value: &Option<T>| Self::encode_stored_result(&key, value.as_ref());
+            |value: &Option<T>| self.encode_stored_result(&key, value.as_ref());
 
         // The key names the transaction, so an idempotency key that is reused for the update of
         // another key is rejected.
@@ -327,10 +339,10 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     }
 
     /// Returns the stored result of an update that has resulted in `value`.
-    fn encode_stored_result(key: &Bytes, value: Option<&T>) -> Result<Vec<u8>, Error> {
+    fn encode_stored_result(&self, key: &Bytes, value: Option<&T>) -> Result<Vec<u8>, Error> {
         let Some(value) = value else { return Ok(Vec::new()) };
 
-        let encoded = Self::encode(key, value)?;
+        let encoded = self.encode(key, value)?;
         if encoded.len() > RESULT_BYTES_MAX {
             return Ok(vec![IN_HISTORY]);
         }
@@ -345,7 +357,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     ) -> Result<Option<T>, Error> {
         match earlier.result.split_first() {
             None => Ok(None),
-            Some((&INLINE, value)) => C::decode(value).map(Some).map_err(|why| invalid(key, why)),
+            Some((&INLINE, value)) => self.decode(key, value).map(Some),
             // The tag is `IN_HISTORY`.
             Some(_) => self.written_by(earlier.revision, key).await,
         }
@@ -363,29 +375,35 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
             // The version is gone. This read fails, and says how far the history goes back.
             None => self.store.snapshot_at(revision).await?.get(key).await?,
         };
-        written.as_ref().map(Self::value_of).transpose()
+        written.as_ref().map(|stored| self.value_of(stored)).transpose()
     }
 
     fn stored_key(&self, key: impl AsKey<K>) -> Bytes {
         key::encode(&self.prefix, &key)
     }
 
-    fn encode(stored_key: &Bytes, value: &T) -> Result<Vec<u8>, Error> {
-        C::encode(value).map_err(|reason| invalid(stored_key, reason))
+    fn encode(&self, stored_key: &Bytes, value: &T) -> Result<Vec<u8>, Error> {
+        self.codec.encode(value).map_err(|error| Error::value(stored_key.clone(), error))
     }
 
     pub(super) fn key_of(&self, stored_key: &Bytes) -> Result<K, Error> {
         let key = stored_key.strip_prefix(&*self.prefix).and_then(key::decode);
-        key.ok_or_else(|| invalid(stored_key, "the key does not match the key type of this prefix"))
+        key.ok_or_else(|| {
+            Error::value(stored_key.clone(), "the key does not match the key type of this prefix")
+        })
     }
 
-    pub(super) fn value_of(stored: &KeyValue) -> Result<T, Error> {
-        C::decode(&stored.value).map_err(|reason| invalid(&stored.key, reason))
+    pub(super) fn value_of(&self, stored: &KeyValue) -> Result<T, Error> {
+        self.decode(&stored.key, &stored.value)
+    }
+
+    fn decode(&self, stored_key: &Bytes, bytes: &[u8]) -> Result<T, Error> {
+        self.codec.decode(bytes).map_err(|error| Error::value(stored_key.clone(), error))
     }
 
     fn entry_of(&self, stored: &KeyValue) -> Result<KeyValue<T, K>, Error> {
         let key = self.key_of(&stored.key)?;
-        let value = Self::value_of(stored)?;
+        let value = self.value_of(stored)?;
 
         let KeyValue { create_revision, mod_revision, version, lease, expires_at, .. } = *stored;
         Ok(KeyValue { key, value, create_revision, mod_revision, version, lease, expires_at })
@@ -409,20 +427,4 @@ fn infallible<T>(mut change: impl FnMut(&mut T)) -> impl FnMut(&mut T) -> Result
         change(value);
         Ok(())
     }
-}
-
-/// Rejects a key that would pass for that of a lock, because range reads would leave it out.
-fn check_is_data(key: &Bytes, expiry: Expiry) -> Result<(), Error> {
-    match expiry {
-        Expiry::Lease(lease) if lease.queue_of(key).is_some() => Err(invalid(
-            key,
-            "a key that is named after its lease is treated as part of a lock: use a different key \
-             name",
-        )),
-        _ => Ok(()),
-    }
-}
-
-fn invalid(key: &Bytes, reason: impl fmt::Display) -> Error {
-    Error::Value { key: key.clone(), reason: reason.to_string() }
 }

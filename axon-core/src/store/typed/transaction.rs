@@ -73,7 +73,7 @@ impl<'a, T: 'static, K: Key, C: Codec<T>> TypedTransaction<'a, T, K, C> {
     /// As [`Transaction::get`]; [`Error::Value`] with the key if the value is invalid.
     pub async fn get(&self, key: impl AsKey<K>) -> Result<Option<T>, Error> {
         let found = self.transaction.get(self.typed.stored_key(key)).await?;
-        found.map(|stored| Typed::<T, K, C>::value_of(&stored)).transpose()
+        found.map(|stored| self.typed.value_of(&stored)).transpose()
     }
 
     /// Reads the value of `key` with its revisions and its expiry.
@@ -90,11 +90,12 @@ impl<'a, T: 'static, K: Key, C: Codec<T>> TypedTransaction<'a, T, K, C> {
     /// Stores `value` under `key`, like [`Transaction::put`].
     ///
     /// # Errors
-    /// [`Error::Value`] if the value cannot be encoded.
+    /// [`Error::Value`] if the value cannot be encoded. The commit fails with that error too if the
+    /// key would be a lock key, as with [`Typed::put`].
     pub fn put(&self, key: impl AsKey<K>, value: &T) -> Result<PendingPut<'a>, Error> {
         let key = self.typed.stored_key(key);
-        let value = Typed::<T, K, C>::encode(&key, value)?;
-        Ok(self.transaction.put(key, value))
+        let value = self.typed.encode(&key, value)?;
+        Ok(self.transaction.put_typed(&key, value))
     }
 
     /// Removes `key`, if it exists.

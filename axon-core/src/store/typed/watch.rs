@@ -108,7 +108,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
                 let changes = changes.iter().map(|change| self.change_of(change)).collect();
                 WatchEvent::Batch { revision, changes, user, time }
             }
-            WatchEvent::Progress(revision) => WatchEvent::Progress(revision),
+            WatchEvent::Progress { revision, .. } => WatchEvent::progress(revision),
             WatchEvent::Resync { from, to } => WatchEvent::Resync { from, to },
         }
     }

@@ -84,6 +84,7 @@ impl Hello {
 
 /// Why a dialer is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(unnameable_types, reason = "a service meets it only in a `From` impl")]
 pub struct Refusal {
     /// The reason, for programs.
     pub code: RefusalCode,

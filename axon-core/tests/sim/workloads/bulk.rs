@@ -15,11 +15,13 @@ use axon_core::access::{Author, Authorization, Edit, Permission};
 use axon_core::internals::Rng;
 use axon_core::internals::machine::meter::{ROW_COST, returned_cost};
 use axon_core::internals::sizes::Sizes;
-use axon_core::serve::{RequestId, SessionId, Write, WriteRequest};
+use axon_core::serve::{
+    RawCompare, RawExpiry, RawOp, RequestId, SessionId, Target, Txn, Write, WriteRequest,
+};
 use axon_core::settings::{Change, Quota};
 use axon_core::{
-    Cluster, Compare, Error, Expiry, KeyRange, Op, Rejection, Relation, Revision, Snapshot, Store,
-    Target, Txn, WatchChange, WatchEvent,
+    Cluster, Error, KeyRange, Rejection, Relation, Revision, Snapshot, Store, WatchChange,
+    WatchEvent,
 };
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -96,10 +98,10 @@ impl BulkClient {
 
             match self.rng.below(12) {
                 0 => self.delete_in_batches(round, group).await,
-                1 => self.commit(vec![Op::delete_range(KeyRange::prefix(group))]).await,
-                2 => self.commit(vec![Op::delete_range(KeyRange::prefix(&self.prefix))]).await,
+                1 => self.commit(vec![RawOp::delete_range(KeyRange::prefix(group))]).await,
+                2 => self.commit(vec![RawOp::delete_range(KeyRange::prefix(&self.prefix))]).await,
                 3 => self.commit(self.each_key_of(&group, keep_value)).await,
-                4 => self.commit(self.each_key_of(&group, Op::get)).await,
+                4 => self.commit(self.each_key_of(&group, RawOp::get)).await,
                 5 => self.commit(vec![compare_each(&group)]).await,
                 6 => self.set_role(round).await,
                 7 => self.add_in_client_session().await,
@@ -118,13 +120,13 @@ impl BulkClient {
     }
 
     /// Returns `op` for each existing key of `group`.
-    fn each_key_of(&self, group: &str, op: fn(Bytes) -> Op) -> Vec<Op> {
+    fn each_key_of(&self, group: &str, op: fn(Bytes) -> RawOp) -> Vec<RawOp> {
         self.keys.keys().filter(|key| key.starts_with(group.as_bytes())).cloned().map(op).collect()
     }
 
     /// Returns puts of anything from one value that is too large, to many values around the largest
     /// size that is stored inline.
-    fn random_puts(&mut self, round: u64, group: &str) -> Vec<Op> {
+    fn random_puts(&mut self, round: u64, group: &str) -> Vec<RawOp> {
         let many = 1 + self.rng.below(GROUP_KEYS);
         let count = one_of(&mut self.rng, &[1, 3, many]);
         let bytes_max = if self.rng.once_in(2) {
@@ -140,20 +142,21 @@ impl BulkClient {
         let put = |number| {
             let mut value = format!("v{round}-{number}.").into_bytes();
             value.resize(value_bytes, b'x');
-            Op::put(format!("{group}{number:0key_bytes$}"), value)
+            RawOp::put(format!("{group}{number:0key_bytes$}"), value)
         };
         (first..first + count).map(put).collect()
     }
 
     /// Commits `ops` in one transaction, checks its outcome, and updates the model.
-    async fn commit(&mut self, ops: Vec<Op>) {
-        let unchanged = Compare::version(self.fence.clone(), Relation::Equal, self.applied);
+    async fn commit(&mut self, ops: Vec<RawOp>) {
+        let unchanged = RawCompare::version(self.fence.clone(), Relation::Equal, self.applied);
         let mut then = ops.clone();
-        then.push(Op::Add { key: self.fence.clone().into(), amount: 1 });
+        then.push(RawOp::Add { key: self.fence.clone().into(), amount: 1 });
+        let txn = Txn { when: vec![unchanged], then, or_else: Vec::new() };
 
         // If the compare fails, an earlier attempt was applied.
         let commit = |store: Store| {
-            let txn = store.as_user(&*self.user).txn().when([unchanged.clone()]).then(then.clone());
+            let txn = store.as_user(&*self.user).raw_txn(txn.clone());
             async move {
                 match txn.commit().await {
                     Err(Error::Rejected(Rejection::QuotaExceeded { .. })) => {
@@ -174,12 +177,12 @@ impl BulkClient {
         }
     }
 
-    fn apply_to_model(&mut self, ops: Vec<Op>) {
+    fn apply_to_model(&mut self, ops: Vec<RawOp>) {
         self.applied += 1;
         for op in ops {
             match op {
-                Op::Put { key, value } => drop(self.keys.insert(key, value)),
-                Op::DeleteRange { range } => self.keys.retain(|key, _| !range.contains(key)),
+                RawOp::Put { key, value } => drop(self.keys.insert(key, value)),
+                RawOp::DeleteRange { range } => self.keys.retain(|key, _| !range.contains(key)),
                 _ => {}
             }
         }
@@ -187,7 +190,7 @@ impl BulkClient {
 
     /// Checks that the quota has rejected `ops` only if they exceed it, and always if they do and
     /// it has counted all keys.
-    fn check_quota(&self, ops: &[Op], outcome: WriteOutcome) {
+    fn check_quota(&self, ops: &[RawOp], outcome: WriteOutcome) {
         let exceeds_quota = self.exceeds_quota(ops);
         let is_wrong = match outcome {
             WriteOutcome::Applied => exceeds_quota && self.is_counted,
@@ -201,7 +204,7 @@ impl BulkClient {
     }
 
     /// Checks the meter's decision against a lower and an upper bound for the cost of `ops`.
-    fn check_cost(&self, ops: &[Op], outcome: WriteOutcome) {
+    fn check_cost(&self, ops: &[RawOp], outcome: WriteOutcome) {
         let is_applied = outcome == WriteOutcome::Applied;
         let least: u64 = ops.iter().map(|op| self.least_cost(op)).sum();
         let most = 20 * ROW_COST + ops.iter().map(|op| self.most_cost(op)).sum::<u64>();
@@ -217,8 +220,9 @@ impl BulkClient {
     }
 
     /// Returns whether `ops` add keys, and leave more than the quota allows.
-    fn exceeds_quota(&self, ops: &[Op]) -> bool {
-        let is_new = |op: &&Op| matches!(op, Op::Put { key, .. } if !self.keys.contains_key(key));
+    fn exceeds_quota(&self, ops: &[RawOp]) -> bool {
+        let is_new =
+            |op: &&RawOp| matches!(op, RawOp::Put { key, .. } if !self.keys.contains_key(key));
         let added = ops.iter().filter(is_new).count();
         added > 0 && self.keys_max.is_some_and(|max| (self.keys.len() + added) as u64 > max)
     }
@@ -227,7 +231,7 @@ impl BulkClient {
     /// newer quota.
     async fn set_quota(&mut self) {
         let keys_max = self.rng.below(GROUPS * GROUP_KEYS / 2);
-        let quota = Quota { keys: Some(keys_max), bytes: None };
+        let quota = Quota::new(None, Some(keys_max));
         let change = Change::SetQuota { prefix: self.prefix.clone().into(), quota };
 
         let set = |cluster: Cluster| {
@@ -259,10 +263,10 @@ impl BulkClient {
     }
 
     /// Returns a lower bound for the cost of `op`.
-    fn least_cost(&self, op: &Op) -> u64 {
+    fn least_cost(&self, op: &RawOp) -> u64 {
         match op {
-            Op::Get { key } => returned_cost(self.keys[key].len()),
-            Op::DeleteRange { range } => {
+            RawOp::Get { key } => returned_cost(self.keys[key].len()),
+            RawOp::DeleteRange { range } => {
                 let keys = self.keys.keys().filter(|key| range.contains(key));
                 keys.map(|key| 4 * (ROW_COST + key.len() as u64)).sum()
             }
@@ -271,15 +275,15 @@ impl BulkClient {
     }
 
     /// Returns an upper bound for the cost of `op`.
-    fn most_cost(&self, op: &Op) -> u64 {
+    fn most_cost(&self, op: &RawOp) -> u64 {
         let row_bytes = 64 + Sizes::current().inline_value_bytes_max;
         let cost = |key: &Bytes, value: &Bytes| {
             6 * ROW_COST + (10 * key.len() + 4 * row_bytes + 5 * value.len()) as u64
         };
 
         match op {
-            Op::Put { key, value } => cost(key, value),
-            Op::Get { key } | Op::PutExpiring { key, .. } => cost(key, &self.keys[key]),
+            RawOp::Put { key, value } => cost(key, value),
+            RawOp::Get { key } | RawOp::PutExpiring { key, .. } => cost(key, &self.keys[key]),
             // A range, which reads no values.
             _ => self.keys.keys().map(|key| cost(key, &Bytes::new())).sum(),
         }
@@ -338,7 +342,7 @@ impl BulkClient {
         };
         self.sim.retry_on_cluster(&mut self.rng, open).await;
 
-        let txn = Txn { then: vec![Op::add(&self.fence, 1)], ..Txn::default() };
+        let txn = Txn { then: vec![RawOp::add(&self.fence, 1)], ..Txn::default() };
         let write = |cluster: Cluster| {
             let request = WriteRequest {
                 write: Write::Txn(txn.clone()),
@@ -415,16 +419,16 @@ fn write_bytes_max() -> u64 {
 }
 
 /// Returns a put that creates a new version of `key` with the same value.
-fn keep_value(key: Bytes) -> Op {
-    Op::PutExpiring { key, value: None, expiry: Expiry::Keep }
+fn keep_value(key: Bytes) -> RawOp {
+    RawOp::PutExpiring { key, value: None, expiry: RawExpiry::Keep }
 }
 
 /// Returns a nested transaction that visits each key of `group`.
-fn compare_each(group: &str) -> Op {
+fn compare_each(group: &str) -> RawOp {
     let end = KeyRange::prefix(group).end;
     let target = Target::Each { end, target: Box::new(Target::Version(0)) };
-    let compare = Compare { key: group.to_owned().into(), target, relation: Relation::Greater };
-    Op::txn(Txn { when: vec![compare], ..Txn::default() })
+    let compare = RawCompare { key: group.to_owned().into(), target, relation: Relation::Greater };
+    RawOp::txn(Txn { when: vec![compare], ..Txn::default() })
 }
 
 /// Returns the outcome of a write, or the error after which it must be retried.
@@ -471,7 +475,7 @@ async fn replay(
     while revision < end {
         match events.try_next().await?.ok_or(Error::ShutDown)? {
             WatchEvent::Resync { .. } => return Ok(None),
-            WatchEvent::Progress(reached) => revision = reached,
+            WatchEvent::Progress { revision: reached, .. } => revision = reached,
             WatchEvent::Batch { revision: reached, changes, .. } => {
                 revision = reached;
                 for change in changes {
@@ -485,7 +489,7 @@ async fn replay(
 
 fn replay_change(keys: &mut Keys, change: WatchChange) {
     let (replaced, previous) = match change {
-        WatchChange::Put { key_value, previous } => {
+        WatchChange::Put { key_value, previous, .. } => {
             (keys.insert(key_value.key, key_value.value), previous)
         }
         WatchChange::Delete { key, previous, .. } => (keys.remove(&key), previous),

@@ -347,12 +347,11 @@ async fn perform(store: &Store, action: ClientAction) -> Result<ClientResponse, 
             txn.commit().await?.into()
         }
         ClientAction::Range { at, .. } => {
-            let query = store.prefix(PREFIX).limit(1_000);
             let query = match at {
-                None => query,
-                Some(at) => query.at(at),
+                None => store.prefix(PREFIX).read_only(),
+                Some(at) => store.prefix(PREFIX).at(at),
             };
-            let page = query.page().await?;
+            let page = query.limit(1_000).page().await?;
             let pairs = page.items.into_iter().map(RangeItem::from).collect();
             ClientResponse::Range { revision: Some(page.revision), pairs }
         }

@@ -85,7 +85,7 @@ impl Tenants {
 
         let repeated = self.commit(&user, PREFIX, work.clone()).await?;
         for answer in [first, repeated] {
-            if answer != Ok(OpResult::Add { value: 1 }) {
+            if answer != Ok(OpResult::add(1)) {
                 self.sim.fail("tenants", format!("{user} has added 1, and gets {answer:?}"));
             }
         }

@@ -81,15 +81,12 @@ pub(crate) fn key_value(key_value: KeyValue) -> messages::KeyValue {
 
 impl From<messages::KeyValue> for KeyValue {
     fn from(message: messages::KeyValue) -> Self {
-        Self {
-            key: message.key,
-            value: message.value,
-            create_revision: Revision(message.create_revision.cast_unsigned()),
-            mod_revision: Revision(message.mod_revision.cast_unsigned()),
-            version: message.version.cast_unsigned(),
-            lease: lease(message.lease),
-            expires_at: None,
-        }
+        let created = Revision(message.create_revision.cast_unsigned());
+        let mut key_value = Self::new(message.key, message.value, created);
+        key_value.mod_revision = Revision(message.mod_revision.cast_unsigned());
+        key_value.version = message.version.cast_unsigned();
+        key_value.lease = lease(message.lease);
+        key_value
     }
 }
 

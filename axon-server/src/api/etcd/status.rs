@@ -199,7 +199,7 @@ impl From<Error> for GrpcStatus {
                 GrpcCode::FailedPrecondition,
                 "etcdserver: re-configuration failed due to not enough started members",
             ),
-            Error::NoLeader { outcome: ErrorOutcome::NotApplied } => Self::NO_LEADER,
+            Error::NoLeader { outcome: ErrorOutcome::NotApplied, .. } => Self::NO_LEADER,
             Error::NoLeader { .. } => Self::new(
                 GrpcCode::Unavailable,
                 "etcdserver: request timed out, possibly due to previous leader failure",
@@ -249,5 +249,5 @@ impl From<Problem> for GrpcStatus {
 
 /// The error for a response that does not match its request: a bug.
 pub(super) fn mismatched() -> GrpcStatus {
-    Error::Halted { cause: "the response does not match the request".into() }.into()
+    Error::halted("the response does not match the request").into()
 }

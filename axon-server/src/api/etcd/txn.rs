@@ -22,8 +22,8 @@ use super::status::{GrpcCode, GrpcStatus, mismatched};
 use crate::net::Permit;
 use crate::service::Call;
 use axon_core::limits::PAGE_BYTES_MAX;
-use axon_core::serve::LocalSnapshot;
-use axon_core::{Error, Expiry, KeyRange, KeyValue, Op, OpResult, Relation, Revision, Target, Txn};
+use axon_core::serve::{LocalSnapshot, RawCompare, RawExpiry, RawOp, Target, Txn};
+use axon_core::{Error, KeyRange, KeyValue, OpResult, Relation, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::vec;
@@ -85,8 +85,7 @@ async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<AppliedTxn<'
         snapshots.insert(revision, Ok(call.cluster.snapshot_at(revision).await?));
     }
 
-    let Txn { when, then, or_else } = txn;
-    let done = call.store.txn().when(when).then(then).or_else(or_else).commit().await?;
+    let done = call.store.raw_txn(txn).commit().await?;
 
     // A transaction makes one revision if it changes anything, and otherwise none.
     let changes = count_changes(&done.results);
@@ -152,10 +151,10 @@ fn count_bytes(results: &[OpResult]) -> usize {
 fn count_changes(results: &[OpResult]) -> usize {
     let counts = results.iter().map(|result| match result {
         OpResult::Get(_) => 0,
-        OpResult::Put { .. } | OpResult::Add { .. } => 1,
-        OpResult::Delete { existed } => usize::from(*existed),
-        OpResult::DeleteRange { deleted } => usize::from(*deleted > 0),
+        OpResult::Delete { existed, .. } => usize::from(*existed),
+        OpResult::DeleteRange { deleted, .. } => usize::from(*deleted > 0),
         OpResult::Txn { results, .. } => count_changes(results),
+        _ => 1,
     });
     counts.sum()
 }
@@ -219,28 +218,28 @@ impl TxnPlan {
     }
 
     /// Converts the operations of a branch. [`Responder::op`] takes their results in this order.
-    fn branch(&mut self, requests: &[RequestOp]) -> Result<Vec<Op>, GrpcStatus> {
+    fn branch(&mut self, requests: &[RequestOp]) -> Result<Vec<RawOp>, GrpcStatus> {
         let mut ops = Vec::new();
         for request in requests {
             if let Some(range) = &request.request_range {
                 self.range(range, &mut ops);
             } else if let Some(put) = &request.request_put {
                 if put.prev_kv {
-                    ops.push(Op::get(put.key.clone()));
+                    ops.push(RawOp::get(put.key.clone()));
                 }
                 ops.push(convert_put(put));
             } else if let Some(delete) = &request.request_delete_range {
                 self.delete(delete, &mut ops);
             } else if let Some(inner) = &request.request_txn {
-                ops.push(Op::txn(self.txn(inner)?));
+                ops.push(RawOp::txn(self.txn(inner)?));
             }
         }
         Ok(ops)
     }
 
-    fn range(&mut self, request: &RangeRequest, ops: &mut Vec<Op>) {
+    fn range(&mut self, request: &RangeRequest, ops: &mut Vec<RawOp>) {
         if request.is_get() {
-            ops.push(Op::get(request.key.clone()));
+            ops.push(RawOp::get(request.key.clone()));
         } else {
             self.revisions.extend(convert::requested_revision(request.revision));
             self.reads_ranges = true;
@@ -248,32 +247,32 @@ impl TxnPlan {
         }
     }
 
-    fn delete(&mut self, request: &DeleteRangeRequest, ops: &mut Vec<Op>) {
+    fn delete(&mut self, request: &DeleteRangeRequest, ops: &mut Vec<RawOp>) {
         if request.range_end.is_empty() {
             if request.prev_kv {
-                ops.push(Op::get(request.key.clone()));
+                ops.push(RawOp::get(request.key.clone()));
             }
-            ops.push(Op::delete(request.key.clone()));
+            ops.push(RawOp::delete(request.key.clone()));
         } else {
             self.reads_ranges |= request.prev_kv;
             let range = convert::range(&request.key, &request.range_end);
-            ops.push(Op::DeleteRangeWithLocks { range });
+            ops.push(RawOp::DeleteRangeWithLocks { range });
         }
     }
 }
 
-/// Converts a put. Only `Op::PutExpiring` can keep the current value, so `ignore_value` needs it
+/// Converts a put. Only `RawOp::PutExpiring` can keep the current value, so `ignore_value` needs it
 /// even without a lease.
-fn convert_put(put: &PutRequest) -> Op {
+fn convert_put(put: &PutRequest) -> RawOp {
     let expiry = match convert::lease(put.lease) {
-        _ if put.ignore_lease => Expiry::KeepExisting,
-        Some(lease) => Expiry::Lease(lease),
-        None if put.ignore_value => Expiry::Never,
-        None => return Op::put(put.key.clone(), put.value.clone()),
+        _ if put.ignore_lease => RawExpiry::KeepExisting,
+        Some(lease) => RawExpiry::Lease(lease),
+        None if put.ignore_value => RawExpiry::Never,
+        None => return RawOp::put(put.key.clone(), put.value.clone()),
     };
 
     let value = if put.ignore_value { None } else { Some(put.value.clone()) };
-    Op::PutExpiring { key: put.key.clone(), value, expiry }
+    RawOp::PutExpiring { key: put.key.clone(), value, expiry }
 }
 
 /// A number and a relation that never hold for a key's number.
@@ -281,7 +280,7 @@ const NEVER: (u64, Relation) = (0, Relation::Less);
 /// A number and a relation that hold for every key's number.
 const ALWAYS: (u64, Relation) = (u64::MAX, Relation::NotEqual);
 
-fn convert_compare(compare: &Compare) -> Result<axon_core::Compare, GrpcStatus> {
+fn convert_compare(compare: &Compare) -> Result<RawCompare, GrpcStatus> {
     let relation = match compare.result {
         CompareResult::EQUAL => Relation::Equal,
         CompareResult::GREATER => Relation::Greater,
@@ -320,19 +319,19 @@ fn convert_compare(compare: &Compare) -> Result<axon_core::Compare, GrpcStatus> 
 
     let key = compare.key.clone();
     if compare.range_end.is_empty() {
-        return Ok(axon_core::Compare { key, target, relation });
+        return Ok(RawCompare { key, target, relation });
     }
     let end = convert::range(&key, &compare.range_end).end;
-    Ok(axon_core::Compare { key, target: Target::Each { end, target: Box::new(target) }, relation })
+    Ok(RawCompare { key, target: Target::Each { end, target: Box::new(target) }, relation })
 }
 
 /// Converts a compare with a number that may be negative. Core's numbers are unsigned, so a compare
 /// with a negative one holds for every key or for none.
 fn unsigned_number(value: i64, relation: Relation) -> (u64, Relation) {
-    match (u64::try_from(value), relation) {
-        (Ok(value), relation) => (value, relation),
-        (Err(_), Relation::Greater | Relation::NotEqual) => ALWAYS,
-        (Err(_), Relation::Less | Relation::Equal) => NEVER,
+    match u64::try_from(value) {
+        Ok(value) => (value, relation),
+        Err(_) if relation.holds(&0, &value) => ALWAYS,
+        Err(_) => NEVER,
     }
 }
 
@@ -399,7 +398,7 @@ impl Responder<'_> {
         } else if let Some(delete) = &request.request_delete_range {
             Ok((MessageField::RESPONSE_DELETE_RANGE, self.delete(delete, results).await?))
         } else if let Some(inner) = &request.request_txn
-            && let Some(OpResult::Txn { succeeded, results }) = results.next()
+            && let Some(OpResult::Txn { succeeded, results, .. }) = results.next()
         {
             // A nested transaction has an empty header.
             let header = Some(ResponseHeader::default());
@@ -450,8 +449,8 @@ impl Responder<'_> {
 
         let previous = if prev_kv && is_single_key { take_found(results)? } else { None };
         let deleted = match results.next() {
-            Some(OpResult::Delete { existed }) => i64::from(existed),
-            Some(OpResult::DeleteRange { deleted }) => deleted.cast_signed(),
+            Some(OpResult::Delete { existed, .. }) => i64::from(existed),
+            Some(OpResult::DeleteRange { deleted, .. }) => deleted.cast_signed(),
             _ => return Err(mismatched()),
         };
 

@@ -380,7 +380,7 @@ impl BatchContext {
             }
         };
 
-        let late = Error::Timeout { waited: timeout, outcome: ErrorOutcome::NotApplied };
+        let late = Error::timeout(timeout, ErrorOutcome::NotApplied);
         tokio::time::timeout(timeout, taking).await.unwrap_or(Err(late))
     }
 
@@ -530,7 +530,7 @@ impl BatchContext {
         let waited = request.timeout;
         request.timeout = waited.saturating_sub(self.begun.elapsed());
         if request.timeout.is_zero() {
-            return Err(Error::Timeout { waited, outcome: ErrorOutcome::NotApplied }.into());
+            return Err(Error::timeout(waited, ErrorOutcome::NotApplied).into());
         }
 
         // A write carries only its own permissions into the log, not those of the whole batch. But

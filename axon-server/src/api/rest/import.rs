@@ -9,7 +9,7 @@ use crate::net::receive::ReceivedBody;
 use crate::service::Call;
 use crate::wire::import::{ImportAction, ImportLine, Imported};
 use crate::wire::json::parse_object;
-use crate::wire::kv::millis;
+use crate::wire::kv::{millis, time};
 use crate::wire::problem::{Code, Problem};
 use crate::wire::text::decode;
 use axon_core::access::Permission;
@@ -164,7 +164,7 @@ impl ImportEntries {
         }
 
         call.cluster.check_put(&key, &value)?;
-        let expiry = line.expires_at.map_or(Expiry::Keep, |unix_millis| Expiry::At { unix_millis });
+        let expiry = line.expires_at.map_or(Expiry::Keep, |at| Expiry::at(time(at)));
         self.values.insert(key, NewValue { value, expiry });
         Ok(())
     }

@@ -211,9 +211,11 @@ impl ListParams {
     fn query(&self, call: &Call) -> Result<Query, Problem> {
         let store = call.store.with_consistency(self.freshness.consistency());
 
-        // The methods below return a read-only query, which is another type. Convert to it first,
-        // so that `query` has the same type whichever of them are called.
-        let mut query = store.range(self.keys.range()?).read_only();
+        let whole_range = store.range(self.keys.range()?);
+        let mut query = match self.freshness.revision {
+            Some(revision) => whole_range.at(revision),
+            None => whole_range.read_only(),
+        };
 
         if let Some(items) = self.limit {
             query = query.limit(items);
@@ -223,9 +225,6 @@ impl ListParams {
         }
         if let Some(cursor) = &self.cursor {
             query = query.cursor(cursor.clone());
-        }
-        if let Some(revision) = self.freshness.revision {
-            query = query.at(revision);
         }
         if self.reverse {
             query = query.reverse();

@@ -99,7 +99,7 @@ pub(crate) async fn put_quota(call: Arc<Call>, request: Request) -> Answer {
     if let Some(precondition) = precondition {
         changes.push(Change::CheckQuota { prefix: prefix.clone(), precondition });
     }
-    let quota = Quota { bytes: limits.bytes_max, keys: limits.keys_max };
+    let quota = Quota::new(limits.bytes_max, limits.keys_max);
     changes.push(Change::SetQuota { prefix, quota });
 
     call.change_settings(changes).await?;

@@ -48,8 +48,7 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
         call.reserve(bytes).await?;
     }
 
-    let transaction = store.txn().when(txn.when).then(txn.then).or_else(txn.or_else);
-    let result = transaction.commit().await?;
+    let result = store.raw_txn(txn).commit().await?;
     Ok(with_revision(result.revision, json(&txn::TxnAnswer::from(&result))))
 }
 

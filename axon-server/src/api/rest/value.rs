@@ -18,6 +18,7 @@ use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use std::sync::Arc;
+use std::time::Duration;
 
 const RAW: &str = "application/octet-stream";
 
@@ -153,7 +154,7 @@ pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
     let written = match condition {
         None => store.put(key, value).expiry(expiry).await?,
         // Boxed, so that the future of a plain put stays small.
-        Some(compare) => Box::pin(put_if(&store, compare, value, expiry)).await?,
+        Some(compare) => Box::pin(put_if(&store, &key, compare, value, expiry)).await?,
     };
 
     let mut response =
@@ -176,27 +177,28 @@ fn parse_expiry(query: Option<&str>) -> Result<Expiry, Problem> {
 
     match (lease, ttl, expires_at) {
         (lease, None, None) => Ok(lease.unwrap_or_default()),
-        (None, Some(seconds), None) => Ok(Expiry::After { ttl_millis: seconds as u64 * 1_000 }),
-        (None, None, Some(unix_millis)) => Ok(Expiry::At { unix_millis }),
+        (None, Some(seconds), None) => Ok(Expiry::after(Duration::from_secs(seconds as u64))),
+        (None, None, Some(unix_millis)) => Ok(Expiry::at(kv::time(unix_millis))),
         (_, _, None) => Err(invalid("ttl", "cannot be combined with `lease`")),
         _ => Err(invalid("expires_at", "cannot be combined with `lease` or `ttl`")),
     }
 }
 
-/// Stores `value` under the key of `compare`, if that holds.
+/// Stores `value` under `key` if `compare` holds.
 async fn put_if(
     store: &Store,
+    key: &[u8],
     compare: Compare,
     value: Bytes,
     expiry: Expiry,
 ) -> Result<Written, Problem> {
     let op = match expiry {
-        Expiry::Never => Op::put(&compare.key, value),
-        expiry => Op::put_expiring(&compare.key, value, expiry),
+        Expiry::Never => Op::put(key, value),
+        expiry => Op::put_expiring(key, value, expiry),
     };
 
-    match apply_if(store, compare, op).await? {
-        (revision, OpResult::Put { previous, .. }) => Ok(Written { revision, previous }),
+    match apply_if(store, key, compare, op).await? {
+        (revision, OpResult::Put { previous, .. }) => Ok(Written::new(revision, previous)),
         (_, other) => unreachable!("{other:?} is not the result of a put"),
     }
 }
@@ -224,8 +226,8 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
     let store = conditions::idempotent(&call.store, request.headers())?;
     let (revision, existed) = match condition {
         None => store.delete(key).await.map(|deleted| (deleted.revision, deleted.existed))?,
-        Some(compare) => match apply_if(&store, compare, Op::delete(key)).await? {
-            (revision, OpResult::Delete { existed }) => (revision, existed),
+        Some(compare) => match apply_if(&store, &key, compare, Op::delete(&key)).await? {
+            (revision, OpResult::Delete { existed, .. }) => (revision, existed),
             (_, other) => unreachable!("{other:?} is not the result of a delete"),
         },
     };
@@ -263,7 +265,7 @@ pub(crate) async fn add(call: Arc<Call>, request: Request) -> Answer {
 
     let store = conditions::idempotent(&call.store, request.headers())?;
     let done = store.txn().then([Op::add(key, amount)]).commit().await?;
-    let [OpResult::Add { value }] = done.results[..] else { unreachable!("it has one add") };
+    let [OpResult::Add { value, .. }] = done.results[..] else { unreachable!("it has one add") };
     Ok(with_revision(done.revision, json(&kv::Added { value, revision: done.revision })))
 }
 
@@ -286,11 +288,11 @@ async fn authorize_change(
 /// current revision.
 async fn apply_if(
     store: &Store,
+    key: &[u8],
     compare: Compare,
     op: Op,
 ) -> Result<(Revision, OpResult), Problem> {
-    let read = Op::get(compare.key.clone());
-    let mut done = store.txn().when([compare]).then([op]).or_else([read]).commit().await?;
+    let mut done = store.txn().when([compare]).then([op]).or_else([Op::get(key)]).commit().await?;
 
     match done.results.pop().expect("each branch has one operation") {
         OpResult::Get(found) => {

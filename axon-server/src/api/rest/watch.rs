@@ -338,7 +338,7 @@ where
     /// [`write_changes`](Self::write_changes).
     fn write_event(&mut self, event: WatchEvent, chunk: &mut Vec<u8>) {
         match event {
-            WatchEvent::Batch { revision, changes, user, time } => {
+            WatchEvent::Batch { revision, changes, user, time, .. } => {
                 let id = if self.is_initial_state { None } else { Some(revision) };
                 self.write_head("change", id, chunk);
                 append(chunk, format_args!(r#""revision":{revision},"#));
@@ -362,13 +362,13 @@ where
                     needs_comma: false,
                 });
             }
-            WatchEvent::Progress(revision) => {
+            WatchEvent::Progress { revision, .. } => {
                 self.is_initial_state = false;
                 self.write_head("progress", Some(revision), chunk);
                 append(chunk, format_args!(r#""revision":{revision}"#));
                 self.write_tail(chunk);
             }
-            WatchEvent::Resync { from, to } => {
+            WatchEvent::Resync { from, to, .. } => {
                 self.write_head("resync", Some(to), chunk);
                 append(chunk, format_args!(r#""from":{from},"to":{to}"#));
                 self.write_tail(chunk);

@@ -132,8 +132,11 @@ impl RestoreArgs {
 
         let archive = values.archive()?.ok_or("--archive is missing")?;
         let at = self.at.ok_or("--at is missing: pass latest, a revision or a time")?;
-        let selection =
-            Selection { cluster_id: self.from_cluster, at, ignore_fork: self.ignore_fork };
+
+        let mut selection = Selection::from(at);
+        selection.cluster_id = self.from_cluster;
+        selection.ignore_fork = self.ignore_fork;
+
         let users = self
             .users
             .map(|when| if when == "then" { RestoredUsers::Then } else { RestoredUsers::Latest });
@@ -186,8 +189,11 @@ impl RestoreCommand {
 
         let data_dir = values.config.data_dir.clone().ok_or_else(|| missing("data-dir"))?;
         let name = values.name.clone().ok_or_else(|| missing("name"))?;
-        let options =
-            RestoreOptions { cluster_id: values.cluster_id, drop_tokens: args.drop_tokens };
+
+        let mut options = RestoreOptions::default();
+        options.cluster_id = values.cluster_id;
+        options.drop_tokens = args.drop_tokens;
+
         let source = args.source(&values).map_err(ArgsError::Usage)?;
         Ok(Self { name, data_dir, options, source })
     }

@@ -86,7 +86,7 @@ impl ScrapeOutput {
     /// Adds a gauge that is always 1, and carries `text` in its `label`.
     fn info(&mut self, name: &'static str, help: &'static str, label: &'static str, text: String) {
         let labels = vec![(label, text)];
-        self.add(Measurement { name, help, labels, value: MeasuredValue::Gauge(1.0) });
+        self.add(Measurement::new(name, help, labels, MeasuredValue::Gauge(1.0)));
     }
 }
 

@@ -4,9 +4,9 @@
 use super::action::{ClientOutcome, ClientResponse, FoundKey, KeyCondition, KnownFields, Operand};
 use super::record::{RecordedChange, WatchMessage};
 use axon_core::internals::mvcc::watch::{WatchChange, WatchEvent};
+use axon_core::serve::{RawCompare, Target};
 use axon_core::{
-    Compare, Deleted, Error, ErrorOutcome, KeyValue, OpResult, Revision, Swap, Target, TxnResult,
-    Written,
+    Compare, Deleted, Error, ErrorOutcome, KeyValue, OpResult, Revision, Swap, TxnResult, Written,
 };
 
 /// Returns a present key of which at most the revision and the version are known.
@@ -52,18 +52,16 @@ impl From<TxnResult> for ClientResponse {
     fn from(result: TxnResult) -> Self {
         let found = |result| match result {
             OpResult::Get(found) => found.into(),
-            OpResult::Put { version, previous } => match previous {
+            OpResult::Put { version, previous, .. } => match previous {
                 Some(previous) => present(Some(previous), version.checked_sub(1)),
                 None => FoundKey::Absent,
             },
-            OpResult::Delete { existed: true } => present(None, None),
-            OpResult::Delete { existed: false } => FoundKey::Absent,
-            OpResult::Add { .. } | OpResult::DeleteRange { .. } | OpResult::Txn { .. } => {
-                FoundKey::Unknown
-            }
+            OpResult::Delete { existed: true, .. } => present(None, None),
+            OpResult::Delete { existed: false, .. } => FoundKey::Absent,
+            _ => FoundKey::Unknown,
         };
 
-        let TxnResult { succeeded, revision, results } = result;
+        let TxnResult { succeeded, revision, results, .. } = result;
         let results = results.into_iter().map(found).collect();
         Self::Txn { succeeded, revision: Some(revision), results }
     }
@@ -82,6 +80,7 @@ impl From<&Error> for ClientOutcome {
 impl From<Compare> for KeyCondition {
     /// Panics for the targets that [`Operand`] does not support.
     fn from(compare: Compare) -> Self {
+        let compare = RawCompare::from(compare);
         let operand = match compare.target {
             Target::Version(version) => Operand::Version(version),
             Target::CreateRevision(revision) => Operand::CreateRevision(revision),
@@ -102,7 +101,7 @@ impl From<WatchChange> for RecordedChange {
         };
 
         match change {
-            WatchChange::Put { key_value, previous } => Self {
+            WatchChange::Put { key_value, previous, .. } => Self {
                 key: key_value.key.clone(),
                 after: Some(key_value.into()),
                 before: before(previous),
@@ -121,8 +120,8 @@ impl From<WatchEvent> for WatchMessage {
                 let changes = changes.into_iter().map(RecordedChange::from).collect();
                 Self::Batch { revision, changes }
             }
-            WatchEvent::Progress(revision) => Self::Progress(revision),
-            WatchEvent::Resync { from, to } => Self::Resync { from, to },
+            WatchEvent::Progress { revision, .. } => Self::Progress(revision),
+            WatchEvent::Resync { from, to, .. } => Self::Resync { from, to },
         }
     }
 }

@@ -86,8 +86,9 @@ impl Feeds {
             // later one, but that must wait until the progress is reported.
             let received = self.receive().await;
             if let Some(barrier) = &mut self.barrier
-                && let Ok(WatchEvent::Batch { revision, .. } | WatchEvent::Progress(revision)) =
-                    received.event
+                && let Ok(
+                    WatchEvent::Batch { revision, .. } | WatchEvent::Progress { revision, .. },
+                ) = received.event
                 && revision >= barrier.revision
             {
                 barrier.behind.remove(&received.watch_id);

@@ -178,12 +178,12 @@ impl WatchStream {
                     self.error = Some(error.into());
                     return;
                 }
-                FeedUpdate::Event(id, Ok(WatchEvent::Progress(at))) => {
+                FeedUpdate::Event(id, Ok(WatchEvent::Progress { revision: at, .. })) => {
                     return self.on_progress(id, at);
                 }
                 // Core has skipped changes, which etcd's clients know only as a compaction. A watch
                 // can start at a compacted revision, but not at a single one that is too large.
-                FeedUpdate::Event(id, Ok(WatchEvent::Resync { from, to })) => {
+                FeedUpdate::Event(id, Ok(WatchEvent::Resync { from, to, .. })) => {
                     return self.cancel(id, to, revision(to.max(from.next())));
                 }
                 FeedUpdate::Event(id, Ok(WatchEvent::Batch { revision, changes, .. })) => {
@@ -451,12 +451,12 @@ fn rejection(cancel_reason: String) -> WatchResponse {
 
 fn convert_change(change: WatchChange) -> Event {
     match change {
-        WatchChange::Put { key_value, previous } => Event {
+        WatchChange::Put { key_value, previous, .. } => Event {
             kind: EventType::PUT,
             kv: Some(convert::key_value(key_value)),
             prev_kv: previous.map(convert::key_value),
         },
-        WatchChange::Delete { key, revision: at, previous } => Event {
+        WatchChange::Delete { key, revision: at, previous, .. } => Event {
             kind: EventType::DELETE,
             kv: Some(KeyValue { key, mod_revision: revision(at), ..KeyValue::default() }),
             prev_kv: previous.map(convert::key_value),

@@ -8,29 +8,20 @@ use futures_util::stream;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 fn pair(key: &'static str, value: impl Into<Bytes>, revision: u64) -> KeyValue {
-    KeyValue {
-        key: Bytes::from(key),
-        value: value.into(),
-        create_revision: Revision(revision),
-        mod_revision: Revision(revision),
-        version: 1,
-        lease: None,
-        expires_at: None,
-    }
+    KeyValue::new(Bytes::from(key), value.into(), Revision(revision))
 }
 
 fn put(key: &'static str, value: impl Into<Bytes>, revision: u64) -> WatchChange {
-    WatchChange::Put { key_value: pair(key, value, revision), previous: None }
+    WatchChange::put(pair(key, value, revision), None)
 }
 
 #[allow(clippy::unnecessary_wraps, reason = "the item type of a watch")]
 fn batch(revision: u64, changes: Vec<WatchChange>) -> Result<WatchEvent, Problem> {
-    Ok(WatchEvent::Batch {
-        revision: Revision(revision),
-        changes,
-        user: Some("ada".into()),
-        time: None,
-    })
+    let mut batch = WatchEvent::batch(Revision(revision), changes);
+    if let WatchEvent::Batch { user, .. } = &mut batch {
+        *user = Some("ada".into());
+    }
+    Ok(batch)
 }
 
 /// Returns the response body for `events`, after which the replica stops.
@@ -48,13 +39,13 @@ async fn body(
 
 fn example() -> Vec<Result<WatchEvent, Problem>> {
     let previous = Some(pair("b", "old", 3));
-    let deleted = WatchChange::Delete { key: Bytes::from("b"), revision: Revision(18), previous };
+    let deleted = WatchChange::delete(Bytes::from("b"), Revision(18), previous);
     vec![
         batch(18, vec![put("a", "1\n", 18), deleted]),
         batch(19, vec![put("c", &b"\xff"[..], 19)]),
-        Ok(WatchEvent::Progress(Revision(21))),
-        Ok(WatchEvent::Resync { from: Revision(22), to: Revision(30) }),
-        Err(Error::Halted { cause: "x".into() }.into()),
+        Ok(WatchEvent::progress(Revision(21))),
+        Ok(WatchEvent::resync(Revision(22), Revision(30))),
+        Err(Error::halted("x").into()),
     ]
 }
 
@@ -75,7 +66,7 @@ async fn the_initial_state_has_no_ids_before_its_progress() {
     let events = vec![
         batch(7, vec![put("a", "1", 2)]),
         batch(7, vec![put("b", "2", 7)]),
-        Ok(WatchEvent::Progress(Revision(7))),
+        Ok(WatchEvent::progress(Revision(7))),
         batch(8, vec![put("a", "3", 8)]),
     ];
     let text = body(StreamFormat::ServerSentEvents, true, events).await;

@@ -48,7 +48,7 @@ pub struct Worker {
 impl Worker {
     pub async fn run(&self) -> Check {
         let builder = Cluster::builder().data_dir(&self.data_dir);
-        let builder = builder.settings(|config| config.history = History::LatestOnly);
+        let builder = builder.configure(|config| config.history = History::LatestOnly);
         let system = System::new(ClientApi::Embedded(Replicas::single(builder).await));
         let work = RequestSettings::new(self.keys, VALUE_BYTES, 0);
         let mut client = system.clients(1, 0).remove(0);

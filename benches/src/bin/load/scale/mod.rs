@@ -126,7 +126,7 @@ async fn measure_all(
 async fn values(args: &ScaleArgs, directory: &Path, results: &mut Results) -> Check {
     for bytes in [16, 256, 4_096, 65_536, 1_048_576] {
         let replicas = Replicas::start_with(3, directory, |_, builder| {
-            builder.settings(|config| {
+            builder.configure(|config| {
                 config.history = History::LatestOnly;
                 config.log_retention_bytes = VALUES_BYTES as u64;
             })

@@ -87,7 +87,7 @@ impl Watchers {
                 loop {
                     match watch.next().await {
                         Some(Ok(WatchEvent::Batch { .. })) => events.add_permits(1),
-                        Some(Ok(WatchEvent::Progress(_))) => {}
+                        Some(Ok(WatchEvent::Progress { .. })) => {}
                         other => return format!("a watcher received {other:?}"),
                     }
                 }

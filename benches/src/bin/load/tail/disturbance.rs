@@ -71,7 +71,7 @@ impl DisturbedCluster {
     pub async fn start(parent: &Path, work: &RequestSettings) -> Self {
         let disk = SlowDisk::default();
         let mut replicas = Replicas::start_with(3, parent, |at, builder| {
-            let builder = builder.settings(|config| {
+            let builder = builder.configure(|config| {
                 config.log_retention_bytes = SHORT_LOG;
                 config.history = History::Keep { bytes: u64::MAX, age: NEVER };
             });
@@ -122,7 +122,7 @@ impl DisturbedCluster {
     /// Restarts the replicas with or without automatic checkpoints.
     pub async fn set_automatic_checkpoints(&mut self, automatic: bool) -> Check {
         let defaults = |builder: Builder| {
-            builder.settings(|config| {
+            builder.configure(|config| {
                 let defaults = Config::default();
                 config.checkpoint_interval = defaults.checkpoint_interval;
                 config.memory_bytes = defaults.memory_bytes;
@@ -202,7 +202,7 @@ impl DisturbedCluster {
 
 /// Disables checkpoints and purges.
 fn quiet(builder: Builder) -> Builder {
-    builder.settings(|config| {
+    builder.configure(|config| {
         config.log_retention_bytes = Config::default().log_retention_bytes;
         config.checkpoint_interval = NEVER;
         config.memory_bytes = Some(4 * ENOUGH_BYTES);

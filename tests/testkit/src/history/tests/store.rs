@@ -129,15 +129,11 @@ impl ReferenceStore {
                 TxnStep::Get { .. } => {}
                 TxnStep::Put { value, .. } => {
                     let before = pairs.get(key);
-                    let pair = KeyValue {
-                        key: key.clone(),
-                        value: value.clone(),
-                        create_revision: before.map_or(revision, |before| before.create_revision),
-                        mod_revision: revision,
-                        version: before.map_or(0, |before| before.version) + 1,
-                        lease: None,
-                        expires_at: None,
-                    };
+                    let mut pair = KeyValue::new(key.clone(), value.clone(), revision);
+                    if let Some(before) = before {
+                        pair.create_revision = before.create_revision;
+                        pair.version = before.version + 1;
+                    }
                     change(Some(pair.clone().into()));
                     pairs.insert(key.clone(), pair);
                 }
