@@ -30,6 +30,7 @@ export RUST_TEST_THREADS ?= $(shell echo $$(( $(CORES) + 3 )))
 NPM       := npm --prefix ui-svelte run
 PROGRAMS  := -p axon-server -p axon-launcher -p axon-cli --features axon-server/jemalloc
 CLIENT    := -p axon-core --no-default-features --features client
+STABLE    := archive,client,discovery,tcp,testing
 SIM       := cargo test --profile sim -p axon-core --test sim -- --nocapture --test-threads 1
 SUBMAKE    = $(MAKE) --no-print-directory $(MFLAGS)
 
@@ -44,7 +45,7 @@ TORTURE_TESTS := log::corruption:: log::power_cuts:: state::
 SIM_WORKLOADS := despite_faults bank_transfers
 
 # The targets that `test-deep` and the scheduled workflow run. Keep each under 40 minutes on two cores, excluding its build.
-DEEP_PARTS := large-tests test-e2e slow-tests torture browser-tests browser-deep downstream fuzz clients \
+DEEP_PARTS := large-tests test-e2e slow-tests torture browser-tests browser-deep downstream semver fuzz clients \
 	sim-workloads sim-scenarios mutants faults-safety faults-operations faults-load steady upgrade-test s3 \
 	etcd-diff etcd-suite etcd-common etcd-migrate kubernetes-storage kubernetes
 
@@ -197,6 +198,9 @@ cross: ## Check that the library compiles for macOS and Windows
 	rustup target add $(SYSTEMS)
 	TARGET_CC=true TARGET_AR=true cargo check -p axon-core --features tcp $(addprefix --target ,$(SYSTEMS))
 
+semver: ## Check that the library's API is compatible with an older revision; builds cargo-semver-checks (FROM=v0.2.0)
+	scripts/semver.sh $(TARGET)/semver $(STABLE) $(FROM)
+
 deny: ## Check dependencies for licence problems and security advisories; installs cargo-deny with micromamba
 	@scripts/need-conda.sh $(TARGET)/deny cargo-deny 'cargo-deny>=0.19'
 	PATH="$$PATH:$(TARGET)/deny/bin" cargo deny check
@@ -265,10 +269,12 @@ ui-tests:
 	$(NPM) test:unit -- --reporter dot
 
 # `--all-features` hides warnings about code that only tests use, so the server is also checked as users build it.
+# The lints for the stable API apply only without the feature `serve`.
 rust-lints:
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --all-features -- -D warnings
 	cargo clippy -p axon-server -- -D warnings -A clippy::pedantic
+	cargo clippy -p axon-core --features $(STABLE) -- -D warnings -A clippy::pedantic
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --all-features
 	cargo check -p axon-core
 	! cargo tree $(CLIENT) --edges normal | grep -E 'openraft|redb'
