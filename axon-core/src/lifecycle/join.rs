@@ -315,7 +315,9 @@ struct JoinFailure {
 #[derive(Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Relevance {
     #[default]
-    NoCluster,
+    /// The peer has no cluster, or names another peer to ask.
+    Uninvolved,
+    Unreachable,
     Ordinary,
     Rejection,
 }
@@ -323,8 +325,11 @@ enum Relevance {
 impl JoinFailure {
     fn record(&mut self, address: &str, reply: &Result<PeerReply, TransportError>) {
         let relevance = match reply {
-            Ok(PeerReply::NoCluster { .. }) => Relevance::NoCluster,
+            Ok(PeerReply::NoCluster { .. } | PeerReply::Elsewhere { leader: Some(_), .. }) => {
+                Relevance::Uninvolved
+            }
             Ok(PeerReply::Refused { .. } | PeerReply::Removed) => Relevance::Rejection,
+            Err(TransportError::Unreachable { .. }) => Relevance::Unreachable,
             _ => Relevance::Ordinary,
         };
 
