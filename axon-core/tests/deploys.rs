@@ -186,6 +186,25 @@ fn a_new_number_of_voters_takes_effect_once_all_members_have_it() {
 }
 
 #[test]
+fn a_scale_down_may_follow_the_deploy_of_fewer_voters_at_once() {
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let old = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
+        sleep(Duration::from_secs(1)).await;
+
+        let mut new = Vec::new();
+        for number in 4..=6 {
+            let builder = replicas::in_memory(&network, number).voters(1).join(["n3"]);
+            new.push(start(number, builder).await);
+        }
+        shut_down(&old).await;
+
+        shut_down(&new[..2]).await;
+        new[2].store().put("k", "v").await.unwrap();
+    });
+}
+
+#[test]
 fn the_last_vote_stays_on_the_first_listed_member() {
     simulate(1, async {
         let network = MemNetwork::new();

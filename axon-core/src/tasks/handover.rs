@@ -25,6 +25,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 const HANDOVER_DEADLINE: Duration = Duration::from_secs(20);
 /// How long a member may take to confirm that it has heard of the shutdown, on a fast network.
 const NOTICE_DEADLINE: Duration = Duration::from_secs(1);
+/// How long the leader may take to adopt the members' number of voters, on a fast network.
+const ADOPTION_TIME: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Waits until a replica whose shutdown has `begun` has no vote, or nobody can take it.
@@ -48,7 +50,7 @@ pub(crate) async fn run(replica: &Replica, begun: Instant) -> Result<(), Error> 
     };
     let giving_up = async {
         loop {
-            match outlook(replica) {
+            match outlook(replica, begun) {
                 Outlook::Possible => sleep(RETRY_INTERVAL).await,
                 outlook => return outlook,
             }
@@ -88,7 +90,7 @@ enum Outlook {
     CutOff,
 }
 
-fn outlook(replica: &Replica) -> Outlook {
+fn outlook(replica: &Replica, begun: Instant) -> Outlook {
     let peers = replica.peers();
 
     // A vote that an operator has assigned stays where it is.
@@ -99,7 +101,11 @@ fn outlook(replica: &Replica) -> Outlook {
 
     // During a change, this replica does not know yet who will have a vote.
     let is_changing = replica.configs().len() > 1;
-    let has_surplus = replica.voter_count() > replica.voters_wanted();
+
+    // A scale-down may follow the deploy of a lower number before the leader has adopted it.
+    let is_early = begun.elapsed() < replica.deadline(ADOPTION_TIME);
+    let configured = replica.configured_voters().filter(|_| is_early).unwrap_or(usize::MAX);
+    let has_surplus = replica.voter_count() > replica.voters_wanted().min(configured);
 
     // A member that has just joined may have yet to answer its first ping.
     let stays = |id| match peers.report(id) {
