@@ -17,7 +17,7 @@ command -v cargo-semver-checks >/dev/null || cargo install --locked --debug --ro
 # Writes the API of the source tree in the current directory to the file $1. All trees share their
 # compiled dependencies.
 describe() {
-    touch axon-core/src/lib.rs
+    cargo clean --quiet --target-dir "$directory/build" -p axon-core
     RUSTC_BOOTSTRAP=1 cargo rustdoc --target-dir "$directory/build" -p axon-core --lib --features "$features" -- \
         -Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow
     mv "$directory/build/doc/axon_core.json" "$1"
