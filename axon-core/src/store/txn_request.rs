@@ -108,8 +108,8 @@ constructors! {
 
 /// A builder of transactions. Created by [`Store::txn`].
 ///
-/// `R` is the result of the commit: [`Applied`] at first, and [`TxnResult`] once the transaction has
-/// conditions.
+/// `R` is the result of the commit: [`Applied`] at first, and [`TxnResult`] once the transaction
+/// has conditions.
 #[derive(Debug, Clone)]
 #[must_use = "a transaction does nothing until it is committed"]
 pub struct TxnRequest<R = TxnResult> {

@@ -112,9 +112,9 @@ fn outlook(replica: &Replica, begun: Instant) -> Outlook {
         Some(report) => !report.pong.is_stopping,
         None => peers.is_newcomer(id),
     };
+    let any_member_will_do = is_changing || has_surplus;
     let mut successors = replica.members();
-    successors
-        .retain(|entry| stays(entry.id) && (entry.is_standby() || is_changing || has_surplus));
+    successors.retain(|entry| stays(entry.id) && (entry.is_standby() || any_member_will_do));
 
     // A member that has been silent only briefly may be restarting, or be cut off.
     let may_be_running = |id| match peers.report(id) {

@@ -188,8 +188,8 @@ impl Planner {
         Some(MembershipPlan { step: PlanStep::Demote(*id), text })
     }
 
-    /// Moves the votes of the voters that stop or have failed. With slow disks, there is no time for
-    /// one change after the other.
+    /// Moves the votes of the voters that stop or have failed. With slow disks, there is no time
+    /// for one change after the other.
     fn relieve_voters(&self) -> Option<MembershipPlan> {
         let mut trades: Vec<Trade> = Vec::new();
         let mut texts = Vec::new();
