@@ -156,6 +156,18 @@ fn a_single_process_is_deployed_without_a_setting() {
 }
 
 #[test]
+fn the_third_process_of_a_new_cluster_is_ready_once_it_votes() {
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let _first = start(1, replicas::in_memory(&network, 1).init()).await;
+        let _second = add(&network, 2).await;
+        sleep(Duration::from_secs(1)).await;
+
+        assert_eq!(voters(&add(&network, 3).await), [1, 2, 3]);
+    });
+}
+
+#[test]
 fn a_new_number_of_voters_takes_effect_once_all_members_have_it() {
     simulate(1, async {
         let network = MemNetwork::new();

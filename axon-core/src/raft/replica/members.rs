@@ -8,7 +8,6 @@ use crate::error::Error;
 use crate::raft::engine::members::{Candidates, MemberEntry, wants_more_voters};
 use crate::raft::engine::position::decode_position;
 use crate::raft::engine::types::Membership;
-use crate::raft::peers::PeerReport;
 use crate::types::NodeId;
 use openraft::rt::WatchReceiver;
 use std::collections::BTreeSet;
@@ -80,12 +79,15 @@ impl Replica {
             |id| self.member(id).is_some_and(|entry| entry.member.name == self.config.name);
         let voters = self.voters();
 
-        // Only the later of two standbys waits, so that the earlier one stays ready.
+        // Only the later of two standbys waits, so that the earlier one stays ready. One that has
+        // not been pinged yet is probably ready.
+        let unreachable = self.peers.unreachable();
         let is_earlier_and_ready = |entry: &&MemberEntry| {
-            let report = self.peers.report(entry.id).filter(PeerReport::is_alive);
-            let is_ready = report.is_some_and(|report| {
-                report.pong.health.unready.is_none() && !report.pong.is_stopping
-            });
+            let is_ready = match self.peers.report(entry.id) {
+                Some(report) if report.pong.is_stopping => false,
+                Some(report) => report.is_alive() && report.pong.health.unready.is_none(),
+                None => !unreachable.contains(&entry.id),
+            };
             entry.is_standby() && entry.id < self.id() && is_ready
         };
         let may_be_listed =
