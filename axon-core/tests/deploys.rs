@@ -40,6 +40,11 @@ async fn shut_down(replicas: &[Cluster]) {
     try_join_all(replicas.iter().map(Cluster::shutdown)).await.unwrap();
 }
 
+/// Writes once the pings of `replica` have shown that the quorum is back, which takes a moment.
+async fn write_after_outage(replica: &Cluster) {
+    until("a write succeeds", async || replica.store().put("k", "v").await.ok()).await;
+}
+
 #[test]
 fn stopping_voters_wait_out_an_outage() {
     for cut in [Cut::Stall, Cut::Break] {
@@ -53,7 +58,8 @@ fn stopping_voters_wait_out_an_outage() {
                 network.heal();
             };
             tokio::join!(shut_down(&all[..3]), outage);
-            all[3].store().put("k", "v").await.unwrap();
+            assert_eq!(voters(&all[3]), [4, 5, 6]);
+            write_after_outage(&all[3]).await;
         });
     }
 }
@@ -71,7 +77,7 @@ fn a_stopping_voter_waits_for_a_standby_that_it_has_not_pinged_yet() {
             network.heal();
         };
         tokio::join!(shut_down(std::slice::from_ref(&old)), outage);
-        new.store().put("k", "v").await.unwrap();
+        write_after_outage(&new).await;
     });
 }
 
