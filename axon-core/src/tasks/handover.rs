@@ -104,8 +104,9 @@ fn outlook(replica: &Replica, begun: Instant) -> Outlook {
 
     // A scale-down may follow the deploy of a lower number before the leader has adopted it.
     let is_early = begun.elapsed() < replica.deadline(ADOPTION_TIME);
-    let configured = replica.configured_voters().filter(|_| is_early).unwrap_or(usize::MAX);
-    let has_surplus = replica.voter_count() > replica.voters_wanted().min(configured);
+    let count = replica.voter_count();
+    let exceeds_own = replica.configured_voters().is_some_and(|configured| count > configured);
+    let has_surplus = count > replica.voters_wanted() || (is_early && exceeds_own);
 
     // A member that has just joined may have yet to answer its first ping.
     let stays = |id| match peers.report(id) {

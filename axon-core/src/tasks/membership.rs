@@ -522,13 +522,14 @@ async fn check_running(replica: &Replica, id: NodeId) -> Result<(), PeerReply> {
     let name = find_member(replica, id)?.member.name;
     let answers = probe(replica, &[id], Until::AllAnswer).await == [id];
 
-    match replica.peers().report(id).filter(|_| answers) {
-        None => Err(unavailable(format!("{name} is unreachable"))),
-        Some(report) if report.pong.is_stopping => {
-            Err(unavailable(format!("{name} is shutting down")))
-        }
-        Some(_) => Ok(()),
+    let report = match replica.peers().report(id) {
+        Some(report) if answers => report,
+        _ => return Err(unavailable(format!("{name} is unreachable"))),
+    };
+    if report.pong.is_stopping {
+        return Err(unavailable(format!("{name} is shutting down")));
     }
+    Ok(())
 }
 
 /// Raises the cluster version. The request is queued with the membership changes, so that nobody
