@@ -394,12 +394,12 @@ impl Error {
 
     /// Wraps this error for a write that was applied at `revision`, but whose result is lost.
     pub(crate) fn after_write(self, revision: Revision) -> Self {
-        Self::ResultLost { revision, cause: Box::new(self) }
+        Self::result_lost(revision, self)
     }
 
     /// Wraps this error for a write whose batches up to `revision` were applied.
     pub(crate) fn after_batch(self, revision: Revision) -> Self {
-        Self::PartlyApplied { revision, cause: Box::new(self) }
+        Self::partly_applied(revision, self)
     }
 
     /// Makes the [outcome](Self::outcome) unknown, because an attempt may have been applied.
