@@ -63,9 +63,6 @@ impl Embedded {
     }
 
     async fn send(&self, request: BenchRequest) -> Check {
-        // A local read never waits. Without this, 64 clients would occupy all threads of the runtime, and its
-        // timers would not run.
-        tokio::task::coop::consume_budget().await;
         // The name of the variant.
         let kind = |error: axon_core::Error| {
             let text = format!("{error:?}");

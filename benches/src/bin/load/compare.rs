@@ -5,10 +5,11 @@
 //! within each pair. All targets get the same requests. The load generator shares the machine with the
 //! servers, so it reports its own CPU time, too.
 
+use crate::drive::LoadResults;
 use crate::report::{Figures, OutputArgs, Results};
 use crate::system::{ClientApi, System};
 use crate::work::{BenchOp, RequestSettings, name};
-use crate::{Check, drive, etcd_cluster, seconds, watch};
+use crate::{Check, bare, drive, etcd_cluster, seconds, watch};
 use axon_benches::Replicas;
 use axon_testkit::harness::cluster::NODES;
 use clap::ValueEnum;
@@ -18,6 +19,10 @@ use std::time::Duration;
 
 /// Clients that fill a store.
 const FILLERS: usize = 64;
+
+/// The rows of a single client.
+const ON_LEADER: &str = "1, leader";
+const ON_FOLLOWER: &str = "1, follower";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum CompareTarget {
@@ -37,12 +42,14 @@ pub enum CompareTarget {
     Etcd,
     /// The same, through one client of the crate `etcd-client`: only puts and gets, and only their rate.
     EtcdClient,
+    /// The limit of the machine: the exchange of one put or get between three threads, without a store.
+    Bare,
 }
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct CompareArgs {
     /// What to measure; the ratios are those of the first to each other one
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["axon", "etcd", "embedded"])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["embedded", "bare", "axon", "etcd"])]
     targets: Vec<CompareTarget>,
     /// The requests of the clients
     #[arg(long, value_enum, value_delimiter = ',', default_values = ["put", "get"])]
@@ -126,6 +133,7 @@ async fn series(
 ) -> Check {
     let connections = args.etcd_connections;
     let system = match target {
+        CompareTarget::Bare => return measure_bare(args, directory, op, results),
         CompareTarget::Axon if !args.axon_endpoints.is_empty() => {
             let authorization = args.token.as_ref().map(|token| format!("Bearer {token}"));
             System::new(ClientApi::Axon { nodes: args.axon_endpoints.clone(), authorization })
@@ -169,21 +177,62 @@ async fn series(
             drive::fill(&system, &work, FILLERS).await?;
         }
     }
-    for clients in &args.clients {
-        // With few clients it matters whether they call the leader. The first client calls the leader in the
-        // first pair and followers in the next two, of every target.
-        let first = system.leader().await?.unwrap_or(0) + pair;
-        let load = (op, *clients);
+    for placement in placements(args, pair) {
+        let Placement { row, clients, from_leader } = placement;
+        let first = system.leader().await?.unwrap_or(0) + from_leader;
         let figures = match op {
             _ if target == CompareTarget::EtcdClient => {
-                etcd_client(args, &system, op, *clients).await?
+                etcd_client(args, &system, op, clients).await?
             }
-            BenchOp::Watch => watch::measure(&system, *clients, first, args.seconds).await?,
-            _ => drive::measure(&system, &work, load, first, args.warmup, args.seconds).await?,
+            BenchOp::Watch => watch::measure(&system, clients, first, args.seconds).await?,
+            _ => {
+                let load = (op, clients);
+                drive::measure(&system, &work, load, first, args.warmup, args.seconds).await?
+            }
         };
-        results.add(&name(&op), clients, &name(&target), figures);
+        results.add(&name(&op), &row, &name(&target), figures);
     }
     system.stop().await;
+    Ok(())
+}
+
+/// The clients of one row of the results.
+struct Placement {
+    row: String,
+    clients: usize,
+    /// How many nodes after the leader the first client calls.
+    from_leader: usize,
+}
+
+/// Returns the rows to measure. With few clients it matters whether they call the leader, so a
+/// single client gets two rows. Otherwise, the first client moves to the next node with each pair.
+fn placements(args: &CompareArgs, pair: usize) -> Vec<Placement> {
+    let mut placements = Vec::new();
+    for clients in args.clients.iter().copied() {
+        if clients == 1 {
+            placements.push(Placement { row: ON_LEADER.into(), clients, from_leader: 0 });
+            placements.push(Placement { row: ON_FOLLOWER.into(), clients, from_leader: 1 });
+        } else {
+            placements.push(Placement { row: clients.to_string(), clients, from_leader: pair });
+        }
+    }
+    placements
+}
+
+/// Measures the bare exchange, as the limit for both rows of a single client.
+fn measure_bare(args: &CompareArgs, directory: &Path, op: BenchOp, results: &mut Results) -> Check {
+    let directory = match op {
+        BenchOp::Put => Some(directory),
+        BenchOp::Get => None,
+        _ => return Err("only puts and gets have a bare exchange".into()),
+    };
+    let latencies = tokio::task::block_in_place(|| bare::measure(directory, args.seconds));
+    let latencies = latencies.map_err(|error| error.to_string())?;
+
+    let figures = LoadResults::of(op == BenchOp::Put, &latencies).figures(latencies.iter().sum());
+    for row in [ON_LEADER, ON_FOLLOWER] {
+        results.add(&name(&op), &row, &name(&CompareTarget::Bare), figures.clone());
+    }
     Ok(())
 }
 

@@ -65,6 +65,15 @@ impl Default for LoadResults {
 }
 
 impl LoadResults {
+    /// Returns the results of successful puts, or gets, that took so long.
+    pub fn of(is_put: bool, latencies: &[Duration]) -> Self {
+        let mut results = Self { operations: latencies.len() as u64, ..Self::default() };
+        for latency in latencies {
+            results.record(is_put, *latency);
+        }
+        results
+    }
+
     fn record(&mut self, is_put: bool, latency: Duration) {
         let latencies = if is_put { &mut self.puts } else { &mut self.gets };
         latencies.saturating_record(latency.as_nanos() as u64);

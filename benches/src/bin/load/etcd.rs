@@ -66,14 +66,15 @@ impl EtcdClient {
         self.0.unary(RANGE, request).await
     }
 
-    /// Reads a key or a range as the only operation of a transaction.
-    pub async fn range_in_txn(&self, request: RangeRequest) -> Check<RangeResponse> {
-        let read = RequestOp { request_range: Some(request), ..RequestOp::default() };
-        let txn = TxnRequest { success: vec![read], ..TxnRequest::default() };
-        let mut response: TxnResponse = self.0.unary(TXN, txn).await?;
+    /// Makes `reads` in one transaction, and returns how many key-values they have found.
+    pub async fn read_in_txn(&self, reads: Vec<RangeRequest>) -> Check<usize> {
+        let op = |read| RequestOp { request_range: Some(read), ..RequestOp::default() };
+        let success = reads.into_iter().map(op).collect();
+        let request = TxnRequest { success, ..TxnRequest::default() };
+        let response: TxnResponse = self.0.unary(TXN, request).await?;
 
-        let found = response.responses.pop().and_then(|op| op.response_range);
-        Ok(found.ok_or("no range in the response")?)
+        let ranges = response.responses.iter().filter_map(|op| op.response_range.as_ref());
+        Ok(ranges.map(|range| range.kvs.len()).sum())
     }
 
     /// Updates a key as Kubernetes does: a conflict returns the key, and the update is repeated.

@@ -7,6 +7,7 @@
 //! measures puts during checkpoints, snapshots and restarts. They share the loop of requests
 //! ([`drive`]) and the tables ([`report`]).
 
+mod bare;
 mod client;
 mod compare;
 mod drive;

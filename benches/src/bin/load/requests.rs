@@ -22,6 +22,7 @@ const PAGE_KEYS: u64 = 500;
 const SORTED_KEYS: u64 = 20_000;
 const LIST_KEYS: u64 = 50_000;
 const LIST_VALUE_BYTES: usize = 400;
+const TXN_GETS: u64 = 5;
 const OVERWRITES: usize = 7;
 const DELETED_KEYS: u64 = 60_000;
 /// The keys of one delete, within Axon's limit for a write.
@@ -56,7 +57,7 @@ enum ReadKind {
     OldRevision,
     /// 20,000 values of 4 KiB, sorted by value
     Sorted,
-    /// A transaction of one get
+    /// A transaction of five gets
     Txn,
     /// The first key after 60,000 that were just deleted
     AfterDeletes,
@@ -160,12 +161,8 @@ impl ReadKind {
                 })
             }
             Self::Txn => {
-                fill(1, SMALL_VALUE_BYTES).await?;
-                Ok(RangeRequest {
-                    key: RequestSettings::key(0).into(),
-                    limit: 1,
-                    ..RangeRequest::default()
-                })
+                fill(TXN_GETS, SMALL_VALUE_BYTES).await?;
+                Ok(page(0, TXN_GETS))
             }
             Self::AfterDeletes => {
                 fill(DELETED_KEYS + 1, SMALL_VALUE_BYTES).await?;
@@ -177,10 +174,12 @@ impl ReadKind {
     /// Sends the request, and checks that it returns as many keys as its limit.
     async fn send(self, client: &EtcdClient, request: &RangeRequest) -> Check {
         let found = if self == Self::Txn {
-            client.range_in_txn(request.clone()).await?
+            let key = |number| RequestSettings::key(number).into();
+            let get = |number| RangeRequest { key: key(number), ..RangeRequest::default() };
+            client.read_in_txn((0..TXN_GETS).map(get).collect()).await?
         } else {
-            client.range(request.clone()).await?
+            client.range(request.clone()).await?.kvs.len()
         };
-        check_count(found.kvs.len(), request.limit.cast_unsigned())
+        check_count(found, request.limit.cast_unsigned())
     }
 }

@@ -1,7 +1,8 @@
 //! `load resume`: how long watches take to catch up from an old revision.
 //!
 //! The store has 500 quiet ranges of 100 keys, and a busy range that gets 20,000 puts. Afterwards
-//! each quiet range gets one put, whose event shows that its watcher has caught up.
+//! each quiet range gets one put, whose event shows that its watcher has caught up. The last
+//! watch replays the transactions of 128 puts that have filled the store.
 
 use crate::Check;
 use crate::client::DEADLINE;
@@ -60,9 +61,10 @@ pub async fn run(args: &ResumeArgs) -> Check {
 }
 
 /// Writes the history, and returns the watches to measure with their names.
-async fn prepare(system: &System) -> Check<[(&'static str, Watches); 2]> {
+async fn prepare(system: &System) -> Check<[(&'static str, Watches); 3]> {
     let client = system.connect(system.until_leader().await?);
     let work = RequestSettings::new(BUSY_KEYS + WATCHERS * QUIET_KEYS, VALUE_BYTES, 0);
+    let fill_revision = client.revision().await? + 1;
     fill_in_batches(&client, &work).await?;
     let start_revision = client.revision().await? + 1;
 
@@ -74,9 +76,11 @@ async fn prepare(system: &System) -> Check<[(&'static str, Watches); 2]> {
 
     let quiet = firsts.map(|first| first..first + QUIET_KEYS).collect();
     let busy = std::iter::once(0..BUSY_KEYS).collect();
+    let all = std::iter::once(0..work.keys).collect();
     Ok([
         ("500 quiet ranges", Watches { ranges: quiet, start_revision, events: 1 }),
         ("20,000 events", Watches { ranges: busy, start_revision, events: BUSY_PUTS }),
+        ("transactions", Watches { ranges: all, start_revision: fill_revision, events: work.keys }),
     ])
 }
 
