@@ -39,6 +39,16 @@ mod unix {
         }
     }
 
+    /// Reports whether `path` exists, without reading its timestamps. Since Linux 6.13, the next
+    /// write after such a read updates them, which can cost each sync a write of the inode.
+    pub(crate) fn exists(path: &Path) -> io::Result<bool> {
+        match rustix::fs::access(path, rustix::fs::Access::EXISTS) {
+            Ok(()) => Ok(true),
+            Err(Errno::NOENT) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Returns the bytes of the blocks of a file.
     pub(crate) fn allocated(file: &File) -> io::Result<u64> {
         // stat(2) counts in units of 512 bytes, whatever the block size of the file system.
@@ -78,6 +88,10 @@ mod unix {
 mod windows {
     use super::{File, FreeAndTotal, Path, io};
     use std::os::windows::fs::FileExt;
+
+    pub(crate) fn exists(path: &Path) -> io::Result<bool> {
+        path.try_exists()
+    }
 
     pub(crate) fn read_exact_at(file: &File, mut rest: &mut [u8], mut at: u64) -> io::Result<()> {
         while !rest.is_empty() {

@@ -230,7 +230,7 @@ impl Disk for RealDisk {
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        path.try_exists()
+        system::exists(path)
     }
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
