@@ -328,6 +328,8 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<PeerRequest> {
         PeerRequest::FinishUpgrade,
         PeerRequest::Release(id),
         PeerRequest::ConfiguredVoters,
+        PeerRequest::Term,
+        PeerRequest::ReadIndexInTerm(0),
         PeerRequest::Transfer(Some(nobody)),
         PeerRequest::Gossip { from: String::new(), message: "".into() },
         PeerRequest::RecordedHash(LogIndex(1)),
@@ -358,6 +360,8 @@ fn senders(request: &PeerRequest) -> &'static [&'static str] {
         | PeerRequest::Remove(_)
         | PeerRequest::Release(_)
         | PeerRequest::ConfiguredVoters
+        | PeerRequest::Term
+        | PeerRequest::ReadIndexInTerm(_)
         | PeerRequest::FinishUpgrade
         | PeerRequest::Transfer(_)
         | PeerRequest::Gossip { .. }

@@ -19,6 +19,7 @@
 //! * [`replica`] connects these parts. Code that needs the whole replica is there rather than next
 //!   to its topic, or the modules would use each other in cycles.
 
+mod confirm;
 mod election;
 pub(crate) mod engine;
 mod expiry_clock;

@@ -143,6 +143,8 @@ async fn dispatch(
     // Commands that wait for the retry timer, and commands for the next batch.
     let mut parked: VecDeque<PendingCommand> = VecDeque::new();
     let mut next = Vec::new();
+    // Whether the last batch had several commands. A lone caller has nobody to wait for.
+    let mut has_several_callers = false;
 
     loop {
         // New commands must not overtake parked ones.
@@ -164,7 +166,9 @@ async fn dispatch(
                 // tokio runs a woken task right after the task that woke it, before other callers
                 // that are ready. Yielding lets those share the batch, which gives 14 % more puts
                 // a second with 16 clients, and 9 % more with 64.
-                tokio::task::yield_now().await;
+                if has_several_callers {
+                    tokio::task::yield_now().await;
+                }
             }
             _ = slots.acquire(), if !has_slot => continue,
             // The timer also runs while all slots are taken, so that waiting commands expire.
@@ -192,6 +196,8 @@ async fn dispatch(
             parked.extend(next.drain(..));
             continue;
         };
+
+        has_several_callers = next.len() > 1;
 
         // The batches that get no slot stay in `next`.
         for batch in split_into_batches(std::mem::take(&mut next)) {

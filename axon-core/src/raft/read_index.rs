@@ -1,16 +1,18 @@
 //! `ReadIndex`: a read on any replica sees every write that was acknowledged before the read began.
 //!
 //! A round asks the leader for its commit index, and the leader first confirms with a quorum that
-//! it still leads (Raft thesis, section 6.4). One round serves all reads that wait when it begins.
-//! Then this replica waits until it has applied that index, and reads locally: the data never
-//! crosses the network.
+//! it still leads ([`confirm`]). One round serves all reads that wait when it begins. Then this
+//! replica waits until it has applied that index, and reads locally: the data never crosses
+//! the network.
 //!
 //! Reads have no timers of their own: the task that holds them checks their deadlines as it waits.
 
-use super::leader::{Confirmation, LeaderClient, LeaderLocation};
+use super::confirm;
+use super::leader::{LeaderClient, LeaderLocation};
 use super::peers::message::{PeerReply, PeerRequest};
 use super::peers::timing::Overlap;
 use crate::error::{Error, ErrorOutcome};
+use crate::machine::metadata::VERSION_2;
 use crate::runtime;
 use crate::types::LogIndex;
 use std::ops::ControlFlow;
@@ -100,10 +102,15 @@ async fn run_rounds(
 ) {
     let overlap = Overlap::new();
     let mut waiting = Vec::new();
+    // Whether the last round had several reads. A lone caller has nobody to wait for.
+    let mut has_several_callers = false;
 
     // Wait for a read, unless some have arrived during the previous round.
     while !waiting.is_empty() || queue.recv_many(&mut waiting, usize::MAX).await > 0 {
-        collect_ready(&mut queue, &mut waiting).await;
+        if has_several_callers {
+            collect_ready(&mut queue, &mut waiting).await;
+        }
+        has_several_callers = waiting.len() > 1;
         let batch = std::mem::take(&mut waiting);
 
         // Each result comes with a `Receipt`. The channel is closed once all of them are dropped.
@@ -123,7 +130,9 @@ async fn run_rounds(
 
         // The callers may read again as soon as they have their results, and yielding does not
         // reach those on the host's runtime. With 64 tasks, this wait gives a third more gets.
-        let _ = timeout(CALLERS_WAIT_MAX, receipts.closed()).await;
+        if has_several_callers {
+            let _ = timeout(CALLERS_WAIT_MAX, receipts.closed()).await;
+        }
     }
 }
 
@@ -230,30 +239,22 @@ async fn ask_leader(
     leader: &LeaderLocation,
 ) -> Result<LogIndex, RoundError> {
     match leader {
-        LeaderLocation::Here => confirm(leader_client).await,
+        LeaderLocation::Here => {
+            let confirmed = confirm::read_index(leader_client).await.map_err(RoundError::Fatal)?;
+            confirmed.ok_or(RoundError::Retry)
+        }
         LeaderLocation::At(id, address) => {
-            match leader_client
-                .peers
-                .ask(*id, address, &PeerRequest::ReadIndex, ROUND_DEADLINE)
-                .await
-            {
+            let request = if leader_client.reader.cluster_version() >= VERSION_2 {
+                PeerRequest::ReadIndexInTerm(leader_client.log.promised_term())
+            } else {
+                PeerRequest::ReadIndex
+            };
+
+            match leader_client.peers.ask(*id, address, &request, ROUND_DEADLINE).await {
                 Ok(PeerReply::ReadIndex(index)) => Ok(LogIndex(index)),
                 _ => Err(RoundError::Retry),
             }
         }
-    }
-}
-
-/// Confirms with a quorum that this replica is the leader, and returns the read index.
-async fn confirm(leader_client: &LeaderClient) -> Result<LogIndex, RoundError> {
-    if leader_client.expiry_clock.has_backlog() {
-        return Err(RoundError::Retry);
-    }
-
-    match leader_client.confirm().await {
-        Ok(Some(Confirmation { index, .. })) => Ok(index),
-        Ok(None) => Err(RoundError::Retry),
-        Err(halted) => Err(RoundError::Fatal(halted)),
     }
 }
 

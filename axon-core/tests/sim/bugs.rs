@@ -28,7 +28,7 @@ pub struct Patch {
 }
 
 /// Every bug.
-pub const BUGS: [Bug; 41] = [
+pub const BUGS: [Bug; 44] = [
     // The planner moves votes even if that improves nothing.
     Bug {
         name: "EndlessSwaps",
@@ -189,7 +189,7 @@ pub const BUGS: [Bug; 41] = [
         edits: &[
             Patch {
                 file: "raft/read_index.rs",
-                code: "match leader_client.confirm().await",
+                code: "let confirmed = confirm::read_index(leader_client)",
                 with: "use openraft::rt::WatchReceiver;
                     type Leases = std::collections::BTreeMap<u64, u64>;
                     thread_local!(static LEASES: std::cell::RefCell<Leases> = Default::default());
@@ -202,10 +202,36 @@ pub const BUGS: [Bug; 41] = [
             },
             Patch {
                 file: "raft/read_index.rs",
-                code: "=> Ok(index),",
-                with: "=> { LEASES.with_borrow_mut(|leases| leases.insert(id, now() + 150)); Ok(index) }",
+                code: "confirmed.ok_or(",
+                with: "confirmed.inspect(|_| { LEASES.with_borrow_mut(|leases| leases.insert(id, now() + 150)); }).ok_or(",
             },
         ],
+    },
+    // A voter that has entered a later term still confirms a read index.
+    Bug {
+        name: "IgnoreLaterTerm",
+        run,
+        edits: &[Patch {
+            file: "raft/confirm.rs",
+            code: "report.term <= self.term",
+            with: "($CODE || $BUG)",
+        }],
+    },
+    // A voter that cannot be reached confirms a read index.
+    Bug {
+        name: "SilenceConfirms",
+        run,
+        edits: &[Patch { file: "raft/confirm.rs", code: "_ => None,", with: "_ => $BUG.then_some(0)," }],
+    },
+    // A new leader returns the commit index that it had as a follower.
+    Bug {
+        name: "OutdatedCommit",
+        run,
+        edits: &[Patch {
+            file: "raft/confirm.rs",
+            code: "committed.committed_leader_id().term == term",
+            with: "$CODE || $BUG",
+        }],
     },
     // An unanswered vote request counts as granted.
     Bug {

@@ -4,8 +4,10 @@
 //! are never serialized, so that a new release cannot change a file or a message.
 
 use super::types::{LogId, Membership, Vote};
-use crate::runtime::codec::DecodeError;
+use crate::error::StorageError;
+use crate::runtime::codec::{self, DecodeError};
 use crate::types::Member;
+use bytes::Bytes;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,4 +79,26 @@ impl TryFrom<EncodedMembership> for Membership {
         Self::new(encoded.voters, encoded.members)
             .map_err(|error| DecodeError::Malformed(error.to_string()))
     }
+}
+
+pub(crate) fn encode_log_id(log_id: &LogId) -> Bytes {
+    codec::encode(&EncodedLogId::from(*log_id))
+}
+
+pub(crate) fn decode_log_id(bytes: &[u8]) -> Result<LogId, StorageError> {
+    let log_id: EncodedLogId = codec::decode(bytes).map_err(|error| corrupt(&error))?;
+    Ok(log_id.into())
+}
+
+pub(crate) fn encode_vote(vote: &Vote) -> Bytes {
+    codec::encode(&EncodedVote::from(*vote))
+}
+
+pub(super) fn decode_vote(bytes: &[u8]) -> Result<Vote, StorageError> {
+    let vote: EncodedVote = codec::decode(bytes).map_err(|error| corrupt(&error))?;
+    Ok(vote.into())
+}
+
+fn corrupt(error: &DecodeError) -> StorageError {
+    StorageError::corrupt("the log", error.to_string())
 }

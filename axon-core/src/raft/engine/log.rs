@@ -17,14 +17,14 @@
 //! What a faulty leader can violate is an error, not an assertion: entries are consecutive (the
 //! store checks that), applied entries are not truncated, and a purge ends at the checkpoint.
 
-use super::encoding::{EncodedLogId, EncodedVote};
+use super::encoding::{decode_log_id, decode_vote, encode_log_id, encode_vote};
 use super::entry;
 use super::log_size::LogSize;
 use super::log_times::LogTimes;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::error::StorageError;
 use crate::mvcc::StateReader;
-use crate::runtime::{self, codec, lock};
+use crate::runtime::{self, lock};
 use crate::sizes::Sizes;
 use crate::status::WritePhase;
 use crate::storage::{Completion, LogRecord, LogStore, PurgePoint};
@@ -64,6 +64,10 @@ struct LogTail {
     purged: Option<LogId>,
     last: Option<LogId>,
     vote: Option<Vote>,
+    /// See [`Log::promised_term`].
+    promised_term: u64,
+    /// See [`Log::last_membership_index`].
+    last_membership_index: u64,
     committed: Option<LogId>,
     /// The latest entries, without gaps.
     cache: VecDeque<CachedEntry>,
@@ -121,8 +125,11 @@ impl Log {
             _ => purged,
         };
 
+        let vote = opened.vote.as_deref().map(decode_vote).transpose()?;
         let tail = LogTail {
-            vote: opened.vote.as_deref().map(decode_vote).transpose()?,
+            vote,
+            promised_term: vote.map_or(0, |vote| vote.leader_id.term),
+            last_membership_index: 0,
             committed: opened.committed.as_deref().map(decode_log_id).transpose()?,
             durable: last.as_ref().map_or(0, |last| last.index),
             purged,
@@ -146,6 +153,22 @@ impl Log {
     pub(crate) fn is_pristine(&self) -> bool {
         let tail = self.tail();
         tail.last.is_none() && tail.vote.is_none()
+    }
+
+    /// Returns the latest term that this replica has entered. It is raised before the vote of that
+    /// term is stored, and so before any peer learns of it.
+    pub(crate) fn promised_term(&self) -> u64 {
+        self.tail().promised_term
+    }
+
+    /// Returns the last entry that this replica knows to be committed.
+    pub(crate) fn committed(&self) -> Option<LogId> {
+        self.tail().committed
+    }
+
+    /// Returns the index of the last membership that was appended since the start, or else 0.
+    pub(crate) fn last_membership_index(&self) -> u64 {
+        self.tail().last_membership_index
     }
 
     /// Returns the index of the last purged entry.
@@ -336,6 +359,9 @@ impl LogTail {
         let encoded_bytes = entry::encoded_len(&entry);
         self.size.append(entry.log_id.index, encoded_bytes as u64);
         self.last = Some(entry.log_id);
+        if let EntryPayload::Membership(_) = entry.payload {
+            self.last_membership_index = entry.log_id.index;
+        }
 
         let bytes = encoded_bytes + size_of::<CachedEntry>();
         self.cache_bytes += bytes;
@@ -389,6 +415,9 @@ impl LogTail {
         self.last = self.last.min(last).max(self.purged);
         self.durable = self.durable.min(self.last_index());
         self.size.truncate_after(self.last_index());
+        if self.last_membership_index > self.last_index() {
+            self.last_membership_index = 0;
+        }
         self.truncations += 1;
     }
 
@@ -480,6 +509,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         let stored = self.tail().vote;
         let term = stored.map_or(0, |vote| vote.leader_id.term);
         assert!(vote.leader_id.term >= term, "the term goes back from {term} to {vote}");
+        self.tail().promised_term = vote.leader_id.term;
 
         let (sender, saved) = oneshot::channel();
         let done = self.track(move |result| {
@@ -629,24 +659,6 @@ fn encode_record(entry: &Entry) -> LogRecord {
 
 pub(crate) fn decode_record(record: LogRecord) -> Result<Entry, StorageError> {
     entry::decode(record.index.0, record.payload)
-}
-
-pub(crate) fn encode_log_id(log_id: &LogId) -> Bytes {
-    codec::encode(&EncodedLogId::from(*log_id))
-}
-
-pub(crate) fn decode_log_id(bytes: &[u8]) -> Result<LogId, StorageError> {
-    let log_id: EncodedLogId = codec::decode(bytes).map_err(|error| corrupt(error.to_string()))?;
-    Ok(log_id.into())
-}
-
-pub(crate) fn encode_vote(vote: &Vote) -> Bytes {
-    codec::encode(&EncodedVote::from(*vote))
-}
-
-fn decode_vote(bytes: &[u8]) -> Result<Vote, StorageError> {
-    let vote: EncodedVote = codec::decode(bytes).map_err(|error| corrupt(error.to_string()))?;
-    Ok(vote.into())
 }
 
 fn corrupt(reason: String) -> StorageError {

@@ -16,8 +16,9 @@
 
 use super::apply::{Applier, EntryBatch};
 use super::clock::ClusterClock;
+use super::encoding::{decode_log_id, encode_log_id, encode_vote};
 use super::entry;
-use super::log::{decode_log_id, decode_record, encode_log_id, encode_vote};
+use super::log::decode_record;
 use super::members::MemberEntry;
 use super::position::{decode_position, encode_position};
 use super::types::{LogId, StoredMembership, Vote};

@@ -1,8 +1,7 @@
 //! Converts between openraft's log id and membership, and the [`Position`] that the state stores.
 //! To the state, both are opaque bytes.
 
-use super::encoding::{EncodedLogId, EncodedMembership};
-use super::log::encode_log_id;
+use super::encoding::{EncodedLogId, EncodedMembership, encode_log_id};
 use super::types::{LogId, StoredMembership};
 use crate::error::StorageError;
 use crate::mvcc::Position;

@@ -8,6 +8,11 @@ use super::types::TypeConfig;
 use openraft::alias::WatchReceiverOf;
 use openraft::metrics::RaftServerMetrics;
 use openraft::rt::{RecvError, WatchReceiver};
+use std::time::Duration;
+
+/// How long updates are ignored after one without a change. Otherwise every append would wake each
+/// watching task of a follower.
+const RECHECK_DELAY: Duration = Duration::from_millis(5);
 
 /// The vote, the role and the membership of a replica.
 pub(crate) type RoleMetrics = RaftServerMetrics<TypeConfig>;
@@ -35,12 +40,21 @@ impl RoleWatch {
         loop {
             self.receiver.changed().await?;
 
-            let latest = self.receiver.borrow_watched();
-            if !is_same_role(&latest, &self.current) {
-                self.current = latest.clone();
+            if self.update() {
                 return Ok(());
             }
+            tokio::time::sleep(RECHECK_DELAY).await;
         }
+    }
+
+    /// Takes over the latest role, and returns whether it differs.
+    fn update(&mut self) -> bool {
+        let latest = self.receiver.borrow_watched();
+        let has_changed = !is_same_role(&latest, &self.current);
+        if has_changed {
+            self.current = latest.clone();
+        }
+        has_changed
     }
 }
 

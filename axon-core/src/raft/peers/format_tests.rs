@@ -88,6 +88,8 @@ fn requests() -> Vec<PeerRequest> {
         PeerRequest::Introduce("p".into()),
         PeerRequest::Release(ID),
         PeerRequest::ConfiguredVoters,
+        PeerRequest::Term,
+        PeerRequest::ReadIndexInTerm(3),
     ]
 }
 
@@ -143,6 +145,7 @@ fn replies() -> Vec<PeerReply> {
         PeerReply::Host("h".into()),
         PeerReply::Forgotten(text()),
         PeerReply::ConfiguredVoters(Some(3)),
+        PeerReply::Term(3),
     ]
 }
 

@@ -89,6 +89,10 @@ pub(crate) enum PeerRequest {
     Release(NodeId),
     /// Asks for the number of voters in the peer's own settings. Needs cluster version 2.
     ConfiguredVoters,
+    /// Asks for the latest term that the peer has entered. Needs cluster version 2.
+    Term,
+    /// Like `ReadIndex`, with the latest term that the sender has entered. Needs cluster version 2.
+    ReadIndexInTerm(u64),
 }
 
 /// A query about a lease.
@@ -189,6 +193,7 @@ pub(crate) enum PeerReply {
     /// rejoin, and the leader has this address.
     Forgotten(String),
     ConfiguredVoters(Option<usize>),
+    Term(u64),
 }
 
 /// The reply to a ping, in which a replica describes itself.
@@ -295,6 +300,17 @@ impl PeerRequest {
 }
 
 impl Control {
+    /// Reports whether a follower sends this for the writes or reads of its callers.
+    pub(crate) fn is_call(&self) -> bool {
+        match self {
+            Self::Forward { .. } => true,
+            Self::Request(request) => {
+                matches!(**request, PeerRequest::ReadIndex | PeerRequest::ReadIndexInTerm(_))
+            }
+            Self::Heartbeat { .. } => false,
+        }
+    }
+
     pub(crate) fn decode(mut frame: Bytes) -> Result<Self, String> {
         if frame.is_empty() {
             return Err("an empty request".into());

@@ -30,6 +30,7 @@ pub(crate) use ping::watch_each_other;
 
 use crate::config::Config;
 use crate::error::{RefusalCode, TransportError};
+use crate::raft::engine::types::LogId;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::runtime::{self, lock};
 use crate::status::Quorum;
@@ -42,7 +43,7 @@ use contact::LeaderContact;
 use peer::Peer;
 use rollbacks::Rollbacks;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use timing::{REQUEST_ROUND_TRIPS, Timing};
@@ -53,6 +54,8 @@ use tokio::time::Instant;
 const CLOCK_DEVIATION_MILLIS_MAX: u64 = 1_000;
 /// The quorum of a replica that knows no other voter.
 const SINGLE_VOTER: Quorum = Quorum { alive: 1, needed: 1, voters: 1, lost: false };
+/// How long after its last call a follower is expected to serve more.
+const CALL_VALID: Duration = Duration::from_secs(1);
 /// The most clients for addresses of no member: joining nodes, and members that have moved.
 const OTHER_CLIENTS_MAX: usize = 32;
 
@@ -99,6 +102,7 @@ pub(crate) struct Peers {
     /// The index up to which openraft was told to purge the log. openraft postpones a purge while a
     /// replication stream has yet to send one of these entries, so such a stream is ended.
     pub(crate) purge_index: AtomicU64,
+    announced_commit: AtomicU64,
 }
 
 impl Peers {
@@ -116,6 +120,7 @@ impl Peers {
             contact: LeaderContact::default(),
             rollbacks: Rollbacks::default(),
             purge_index: AtomicU64::new(0),
+            announced_commit: AtomicU64::new(0),
         }
     }
 
@@ -129,6 +134,16 @@ impl Peers {
 
     pub(crate) fn contact(&self) -> &LeaderContact {
         &self.contact
+    }
+
+    /// Records the commit index of an append, before it is sent.
+    fn announce_commit(&self, commit: Option<LogId>) {
+        self.announced_commit.fetch_max(commit.map_or(0, |id| id.index), Ordering::SeqCst);
+    }
+
+    /// Returns the highest commit index that this replica has sent to a follower.
+    pub(crate) fn announced_commit(&self) -> u64 {
+        self.announced_commit.load(Ordering::SeqCst)
     }
 
     pub(crate) fn rollbacks(&self) -> &Rollbacks {
@@ -327,6 +342,19 @@ impl Peers {
             // Pings fail in the same way, or the leader is merely slow.
             Err(_) => {}
         }
+    }
+
+    /// Records that the follower `id` has forwarded writes, or asked for a read index.
+    pub(crate) fn record_call(&self, id: NodeId) {
+        if let Some(peer) = lock(&self.table).get_mut(&id) {
+            peer.last_call = Some(runtime::now());
+        }
+    }
+
+    /// Reports whether the follower `id` has lately served calls that needed this leader.
+    fn serves_calls(&self, id: NodeId) -> bool {
+        let last_call = lock(&self.table).get(&id).and_then(|peer| peer.last_call);
+        last_call.is_some_and(|at| at.elapsed() < CALL_VALID)
     }
 
     /// Returns why `id` is unreachable, if it is. New connections may fail while an old one works.

@@ -3,6 +3,11 @@
 //! Each follower has its own replication channel. Appends are sent on it without waiting for their
 //! replies, which arrive in order. Heartbeats and votes use the control lane, so that they never
 //! wait behind a batch.
+//!
+//! After each commit, openraft sends an append without entries, which only has the new commit index.
+//! While writes follow each other closely, the next append brings the same news. So the empty one
+//! is held back for up to [`COMMIT_DELAY_MAX`], unless the follower serves calls that may wait for
+//! it.
 
 use super::Peers;
 use super::message::{self, PeerReply, PeerRequest};
@@ -27,10 +32,11 @@ use openraft::raft::{
 use openraft::{OptionalSend, RaftNetworkFactory};
 use std::collections::VecDeque;
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep};
 
 /// The most bytes of unacknowledged appends to one follower.
 const PIPELINE_BYTES_MAX: usize = 8 << 20;
@@ -45,6 +51,8 @@ const APPEND_DEADLINE: Duration = Duration::from_secs(5);
 /// The slowest link. An append counts as sent when it is in the buffers of the kernel and of
 /// proxies, so most of it may still be on its way.
 const LINK_BYTES_PER_SECOND_MIN: f64 = 256.0 * 1024.0;
+/// How long a commit index may wait for the next entries, counted from the previous ones.
+const COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
 /// The delay after a failed snapshot. The cause, such as a full disk, tends to last.
 const SNAPSHOT_BACKOFF: Backoff =
     Backoff { min: Duration::from_millis(100), max: Duration::from_secs(5) };
@@ -148,6 +156,7 @@ impl PeerConnection {
         self.acknowledged = request.prev_log_id.map(|id| id.index);
 
         let client = self.peers.client(self.id, &self.address());
+        self.peers.announce_commit(request.leader_commit);
         let frame = message::encode_heartbeat(&request, self.peers.is_acknowledged());
         let deadline = self.peers.deadline_for(self.id, self.peers.timing().heartbeat_deadline());
         let reply = client.request(frame, deadline).await.map_err(rpc_error)?;
@@ -239,6 +248,12 @@ struct Pipeline<'n, S> {
     oldest_since: Instant,
     /// The leader's term.
     term: u64,
+    /// When entries were last sent.
+    entries_sent: Option<Instant>,
+    /// An append without entries, which the next append replaces.
+    held: Option<AppendEntriesRequest<TypeConfig>>,
+    /// Ends when more entries are no longer expected. Moving one timer is cheaper than creating one.
+    hold_timer: Pin<Box<Sleep>>,
 }
 
 impl<'n, S> Pipeline<'n, S>
@@ -255,6 +270,9 @@ where
             unacknowledged_bytes: 0,
             oldest_since: runtime::now(),
             term: 0,
+            entries_sent: None,
+            held: None,
+            hold_timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
         }
     }
 
@@ -270,6 +288,7 @@ where
             // The follower also closes the channel after an error, so the next stream dials again.
             self.channel = None;
             self.ended = true;
+            self.held = None;
             self.unacknowledged.clear();
             self.connection.window = PIPELINE_APPENDS_MIN;
         }
@@ -308,11 +327,41 @@ where
                 biased;
                 frame = answer => return self.acknowledge(frame).map(Some),
                 request = self.input.next(), if may_send => match request {
-                    Some(request) => self.send(&request).await?,
-                    None => self.ended = true,
+                    Some(request) => self.send_or_hold(request).await?,
+                    None => {
+                        self.ended = true;
+                        self.send_held().await?;
+                    }
                 },
+                () = &mut self.hold_timer, if self.held.is_some() => self.send_held().await?,
             }
         }
+    }
+
+    /// Sends `request`, unless it has no entries and more are expected soon.
+    async fn send_or_hold(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<()> {
+        let now = runtime::now();
+        if request.entries.is_empty() {
+            let expects_entries = now < self.hold_timer.deadline();
+            if expects_entries && !self.connection.peers.serves_calls(self.connection.id) {
+                self.held = Some(request);
+                return Ok(());
+            }
+        } else {
+            // The commit of a single write is announced at once.
+            let previous = self.entries_sent.replace(now);
+            if previous.is_some_and(|previous| now < previous + COMMIT_DELAY_MAX) {
+                self.hold_timer.as_mut().reset(now + COMMIT_DELAY_MAX);
+            }
+        }
+
+        self.held = None;
+        self.send(&request).await
+    }
+
+    async fn send_held(&mut self) -> Result<()> {
+        let Some(held) = self.held.take() else { return Ok(()) };
+        self.send(&held).await
     }
 
     /// Reports whether the window has room for another append.
@@ -349,6 +398,7 @@ where
             None => self.channel.insert(self.connection.dial(self.connection.lane).await?),
         };
 
+        self.connection.peers.announce_commit(request.leader_commit);
         let frame = message::encode_append(request);
         self.term = request.vote.leader_id.term;
         self.unacknowledged_bytes += frame.len();
@@ -478,11 +528,14 @@ impl NetBackoff<TypeConfig> for PeerConnection {
 mod tests {
     use super::*;
     use crate::config::Config;
+    use crate::raft::engine::entry::log_id;
+    use crate::raft::engine::types::Entry;
     use crate::raft::peers::Myself;
     use crate::transport::memory::MemNetwork;
     use crate::types::ClusterId;
     use bytes::Bytes;
     use futures_util::sink;
+    use openraft::EntryPayload;
     use std::cell::Cell;
 
     fn connection() -> PeerConnection {
@@ -542,6 +595,50 @@ mod tests {
         assert_eq!(lost_appends(&mut connection, 0).await, PIPELINE_APPENDS_MIN);
         assert_eq!(lost_appends(&mut connection, 10).await, PIPELINE_APPENDS_MIN + 10);
         assert_eq!(lost_appends(&mut connection, 1_000).await, PIPELINE_APPENDS_MAX);
+    }
+
+    /// Passes appends to a follower, each at its millisecond and with so many entries. Returns the
+    /// same two numbers for the appends that are sent.
+    async fn sent_appends(
+        connection: &mut PeerConnection,
+        appends: &[(u64, u64)],
+    ) -> Vec<(u64, u64)> {
+        let begun = runtime::now();
+        let sent = Arc::new(Mutex::new(Vec::new()));
+        let sink = sink::unfold(sent.clone(), move |sent, frame| async move {
+            let entries = message::decode_append(frame).expect("it is an append").entries;
+            runtime::lock(&sent).push((begun.elapsed().as_millis() as u64, entries.len() as u64));
+            Ok(sent)
+        });
+        let channel = Channel::new(Box::pin(sink), Box::pin(stream::pending()));
+
+        let input = stream::iter(appends).then(async |(millis, entries)| {
+            tokio::time::sleep_until(begun + Duration::from_millis(*millis)).await;
+            let blank = |index| Entry { log_id: log_id(2, index), payload: EntryPayload::Blank };
+            AppendEntriesRequest { entries: (0..*entries).map(blank).collect(), ..empty_append() }
+        });
+        let input = Box::pin(input.chain(stream::pending()));
+
+        // The follower never answers, so this ends at the deadline of the first append.
+        Pipeline::new(connection, Some(channel), input).next().await;
+        runtime::lock(&sent).clone()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_index_waits_briefly_for_the_next_entries_in_a_series_of_writes() {
+        let single_writes = [(0, 1), (1, 0), (5, 1), (6, 0)];
+        let series = [(0, 1), (1, 1), (1, 0), (2, 1), (2, 0)];
+
+        assert_eq!(sent_appends(&mut connection(), &single_writes).await, single_writes);
+        assert_eq!(
+            sent_appends(&mut connection(), &series).await,
+            [(0, 1), (1, 1), (2, 1), (4, 0)]
+        );
+
+        let mut serving = connection();
+        serving.peers.client(serving.id, "n2");
+        serving.peers.record_call(serving.id);
+        assert_eq!(sent_appends(&mut serving, &series).await, series);
     }
 
     #[tokio::test(start_paused = true)]

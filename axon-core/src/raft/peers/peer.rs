@@ -57,6 +57,8 @@ pub(super) struct Peer {
     pub(super) append_bytes: usize,
     /// When the connection was lost with the last writes that were forwarded to it.
     pub(super) forward_failed: Option<Instant>,
+    /// When it last forwarded writes to this replica, or asked it for a read index.
+    pub(super) last_call: Option<Instant>,
     /// How many test connections in a row have failed while it answered pings.
     pub(super) failed_dials: u32,
     /// When it first answered after each restart.
@@ -81,6 +83,7 @@ impl Peer {
             round_trips: RoundTrips::default(),
             append_bytes: 0,
             forward_failed: None,
+            last_call: None,
             failed_dials: 0,
             restarts: VecDeque::new(),
             failures: BTreeMap::new(),

@@ -13,6 +13,7 @@
 use super::Replica;
 use super::receive_snapshot::receive;
 use crate::error::{RefusalCode, TransportError};
+use crate::raft::confirm::{self, TermReport};
 use crate::raft::election;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::{TypeConfig, without_log};
@@ -196,6 +197,11 @@ impl Handler for Replica {
         if let Err(refusal) = self.authorize(peer, &message) {
             return codec::encode(&refusal);
         }
+        if let Some(id) = peer.node_id
+            && message.is_call()
+        {
+            self.peers.record_call(id);
+        }
 
         match message {
             Control::Forward { commands, .. } if self.check_not_fenced().is_err() => {
@@ -336,18 +342,16 @@ impl Replica {
                     Err(fatal) => halted(fatal),
                 }
             }
-            PeerRequest::ReadIndex | PeerRequest::Leases(_)
+            PeerRequest::ReadIndex | PeerRequest::ReadIndexInTerm(_) | PeerRequest::Leases(_)
                 if let Err(error) = self.check_not_fenced() =>
             {
                 PeerReply::Unavailable(error.to_string())
             }
-            PeerRequest::ReadIndex if self.is_leader() => {
-                match self.read_index.index(self.deadline(READ_INDEX_DEADLINE)).await {
-                    Ok(index) => PeerReply::ReadIndex(index.0),
-                    Err(error) => PeerReply::Unavailable(error.to_string()),
-                }
+            PeerRequest::ReadIndex => self.answer_read_index(None).await,
+            PeerRequest::ReadIndexInTerm(term) => {
+                self.answer_read_index(peer.node_id.map(|voter| TermReport { voter, term })).await
             }
-            PeerRequest::ReadIndex => self.not_leader(),
+            PeerRequest::Term => PeerReply::Term(self.log.promised_term()),
             PeerRequest::Leases(queries) => match self.lease_client.answer(queries).await {
                 Some(answers) => PeerReply::Leases(answers),
                 None => self.not_leader(),
@@ -377,6 +381,24 @@ impl Replica {
             | PeerRequest::Remove(_)
             | PeerRequest::FinishUpgrade
             | PeerRequest::Transfer(_) => self.submit_change(request).await,
+        }
+    }
+
+    /// Returns the read index, at once if the follower's `report` completes a quorum.
+    async fn answer_read_index(&self, report: Option<TermReport>) -> PeerReply {
+        if !self.is_leader() {
+            return self.not_leader();
+        }
+
+        if let Some(report) = report
+            && let Some(index) = confirm::read_index_with(&self.leader_client, report)
+        {
+            return PeerReply::ReadIndex(index.0);
+        }
+
+        match self.read_index.index(self.deadline(READ_INDEX_DEADLINE)).await {
+            Ok(index) => PeerReply::ReadIndex(index.0),
+            Err(error) => PeerReply::Unavailable(error.to_string()),
         }
     }
 

@@ -336,7 +336,10 @@ impl ClientShared {
         while let Some(first) = queue.recv().await {
             // Let other callers submit their requests first, so that one system call writes all of
             // them (64 clients: 6 % more puts a second).
-            tokio::task::yield_now().await;
+            let has_other_callers = !lock(written).is_empty();
+            if has_other_callers {
+                tokio::task::yield_now().await;
+            }
 
             let mut next = Some(first);
             while let Some(QueuedRequest { number, body, responder }) = next {
