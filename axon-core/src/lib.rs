@@ -201,7 +201,7 @@ pub mod serve {
     pub use crate::{
         local::{LocalSnapshot, PageOptions, ScanPage},
         machine::commands::CLUSTER_VERSION,
-        mvcc::KeyCounter,
+        mvcc::{KeyCounter, KeyValueRef, StoredValue},
     };
 }
 

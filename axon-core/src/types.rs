@@ -283,7 +283,9 @@ impl KeyValue {
     pub fn size(&self) -> usize {
         self.key.len() + self.value.len()
     }
+}
 
+impl<V, K: AsRef<[u8]>> KeyValue<V, K> {
     /// Reports whether the key is in the queue of a lock or an election, rather than data.
     #[must_use]
     pub fn is_lock_key(&self) -> bool {
@@ -293,7 +295,7 @@ impl KeyValue {
     /// Returns the name of the lock or the election whose queue the key is in.
     #[must_use]
     pub fn queue(&self) -> Option<&[u8]> {
-        self.lease?.queue_of(&self.key)
+        self.lease?.queue_of(self.key.as_ref())
     }
 }
 

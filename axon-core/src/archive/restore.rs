@@ -18,10 +18,11 @@ use crate::config::Config;
 use crate::error::Error;
 use crate::mvcc::{Summary, View};
 use crate::runtime;
+use crate::storage::StateStore;
 use crate::storage::builtin::DiskEngine;
 use crate::storage::identity::SCRATCH;
-use crate::storage::{Direction, StateStore};
 use crate::types::{ClusterId, KeyRange, KeyValue};
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -122,6 +123,9 @@ pub struct ArchivedStore {
 
 opaque_debug!(ArchivedStore);
 
+/// How many bytes of keys and values [`ArchivedStore::range`] reads at a time.
+const PAGE_BYTES: usize = 256 << 10;
+
 impl ArchivedStore {
     /// Returns its revision, its time and its size.
     pub fn contents(&self) -> &Contents {
@@ -136,12 +140,25 @@ impl ArchivedStore {
         &'a self,
         range: &KeyRange,
     ) -> Result<impl Iterator<Item = Result<KeyValue, Error>> + use<'a>, Error> {
-        let keys = self.view.walk(range, self.view.revision(), Direction::Forward)?;
-        let key_values = keys.map(|found| {
-            let (key, version) = found?;
-            Ok(version.map(|version| self.view.key_value(key, &version)).transpose()?)
-        });
-        Ok(key_values.filter_map(Result::transpose))
+        let mut rest = range.clone();
+        let mut read_page = move || {
+            let page = self.view.page_at(&rest, self.view.revision(), usize::MAX, PAGE_BYTES)?;
+            if let Some(last) = page.last() {
+                rest.start = Bound::Excluded(last.key.clone());
+            }
+            Ok(page.into_iter())
+        };
+
+        let mut page = read_page()?;
+        Ok(std::iter::from_fn(move || {
+            if page.as_slice().is_empty() {
+                page = match read_page() {
+                    Ok(next) => next,
+                    Err(error) => return Some(Err(error)),
+                };
+            }
+            page.next().map(Ok)
+        }))
     }
 }
 

@@ -38,7 +38,9 @@ impl Local {
         options: ReadOptions,
         read: &RangeRead,
     ) -> Result<Counted, Error> {
-        let query = self.start_query(options, read, NO_DELIMITER).await?;
+        let mut query = self.start_query(options, read, NO_DELIMITER).await?;
+        query.scan_options.keys_only = true;
+
         let revision = query.snapshot.revision();
         let Some(rest) = &query.rest else { return Ok(Counted { count: 0, revision }) };
 
@@ -122,7 +124,11 @@ impl Local {
         Ok(StartedQuery {
             snapshot,
             rest,
-            scan_options: ScanOptions { reverse: *reverse, skip_locks: read.skip_locks },
+            scan_options: ScanOptions {
+                reverse: *reverse,
+                skip_locks: read.skip_locks,
+                keys_only: read.keys_only,
+            },
             cluster,
             fingerprint,
             threads: self.handle.short_scans.clone(),
@@ -147,7 +153,7 @@ impl StartedQuery {
     /// Reads a page of key-values, without children.
     async fn read_page(&self, read: &RangeRead) -> Result<Listing, Error> {
         let capacity = Capacity { items: read.limit, bytes: read.bytes_max };
-        let page = KeyValues { items: Vec::new(), capacity, keys_only: read.keys_only };
+        let page = KeyValues { items: Vec::new(), capacity };
         let Collected { collector: KeyValues { items, .. }, has_more } = self.collect(page).await?;
 
         let next = match items.last() {
@@ -166,7 +172,6 @@ impl StartedQuery {
             children: Vec::new(),
             last: None,
             capacity: Capacity { items: read.limit, bytes: read.bytes_max },
-            keys_only: read.keys_only,
         };
         let Collected { collector, has_more } = self.collect(folder).await?;
         let FolderCollector { items, children, last, .. } = collector;
@@ -190,7 +195,10 @@ impl StartedQuery {
     }
 
     /// Reads until `collector` is full or the range ends.
-    async fn collect<C: Collector>(&self, collector: C) -> Result<Collected<C>, Error> {
+    async fn collect<C: Collector + Send + 'static>(
+        &self,
+        collector: C,
+    ) -> Result<Collected<C>, Error> {
         let Some(rest) = &self.rest else { return Ok(Collected { collector, has_more: false }) };
         let scan = self.snapshot.scan(rest.clone(), self.scan_options)?;
         scan.collect(collector, &self.threads, self.deadline).await

@@ -9,8 +9,7 @@
 //! counts the keys of each.
 
 use crate::error::Error;
-use crate::machine::rows::VersionRow;
-use crate::mvcc::View;
+use crate::mvcc::{KeyValueRef, View};
 use crate::runtime::ScanPool;
 use crate::storage;
 use crate::storage::Direction;
@@ -18,19 +17,22 @@ use crate::store::cursor::CursorPosition;
 use crate::store::{Child, Deadline};
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
-use std::collections::VecDeque;
+use std::ops::ControlFlow;
 
 /// The limits of a page: a few milliseconds of a thread.
 pub(super) const SCAN_PAGE_ROWS: usize = 1_000;
 const SCAN_PAGE_BYTES: usize = 256 << 10;
 
 /// Receives the key-values of a scan.
-pub(super) trait Collector: Send + 'static {
-    /// Reports whether the collector needs no values, which then do not count towards a page.
-    fn keys_only(&self) -> bool;
+pub(super) trait Collector {
+    /// Takes a key-value, and returns how to continue.
+    fn take(&mut self, found: &KeyValueRef<'_>) -> storage::Result<Flow>;
+}
 
-    /// Takes a key of `view`, and returns how to continue.
-    fn take(&mut self, view: &View, key: Bytes, version: &VersionRow) -> storage::Result<Flow>;
+impl<F: FnMut(&KeyValueRef<'_>) -> storage::Result<Flow>> Collector for F {
+    fn take(&mut self, found: &KeyValueRef<'_>) -> storage::Result<Flow> {
+        self(found)
+    }
 }
 
 /// How a scan continues.
@@ -68,6 +70,8 @@ pub(super) struct Scan {
 pub(super) struct ScanOptions {
     pub(super) reverse: bool,
     pub(super) skip_locks: bool,
+    /// Whether the values are left empty, and so do not count towards a page.
+    pub(super) keys_only: bool,
 }
 
 /// What a page has read so far.
@@ -127,42 +131,42 @@ impl Scan {
         collector: &mut impl Collector,
         usage: &mut PageUsage,
     ) -> storage::Result<WalkEnd> {
-        let ScanOptions { reverse, skip_locks } = self.options;
-        let keys_only = collector.keys_only();
-
+        let ScanOptions { reverse, skip_locks, keys_only } = self.options;
         let direction = if reverse { Direction::Reverse } else { Direction::Forward };
-        for found in self.view.walk(&self.rest, self.at, direction)? {
-            // A key without a version is absent at this revision, but its row still takes time.
-            let (key, version) = found?;
+
+        let mut end = WalkEnd::EndOfRange;
+        let _ = self.view.walk(&self.rest, self.at, direction, |walked| {
+            // A key that is absent at this revision still takes time.
+            let key = walked.key;
             usage.rows += 1;
-            usage.bytes += match &version {
-                Some(version) => size(&key, version, keys_only),
-                None => key.len(),
-            };
+            usage.bytes += key.len();
 
-            // The collector consumes the key. Copy it only if the scan must resume after it.
-            let last_key = if usage.is_over_budget() { Some(key.clone()) } else { None };
-
-            if let Some(version) = &version
-                && !(skip_locks && version.is_lock_key(&key))
-            {
-                match collector.take(&self.view, key, version)? {
-                    Flow::Continue => {}
-                    Flow::Skip(prefix) => return Ok(WalkEnd::At(CursorPosition::Child(prefix))),
-                    Flow::Full => return Ok(WalkEnd::CollectorFull),
+            let mut flow = Flow::Continue;
+            if let Some(mut found) = walked.key_value()? {
+                if keys_only {
+                    found.value.clear();
+                }
+                usage.bytes += found.value.size();
+                if !(skip_locks && found.is_lock_key()) {
+                    flow = collector.take(&found)?;
                 }
             }
-            if let Some(last_key) = last_key {
-                return Ok(WalkEnd::At(CursorPosition::Key(last_key)));
-            }
-        }
-        Ok(WalkEnd::EndOfRange)
+
+            end = match flow {
+                Flow::Continue if !usage.is_over_budget() => return Ok(ControlFlow::Continue(())),
+                Flow::Continue => WalkEnd::At(CursorPosition::Key(Bytes::copy_from_slice(key))),
+                Flow::Skip(prefix) => WalkEnd::At(CursorPosition::Child(prefix)),
+                Flow::Full => WalkEnd::CollectorFull,
+            };
+            Ok(ControlFlow::Break(()))
+        })?;
+        Ok(end)
     }
 
     /// Reads until `collector` is full or the range ends.
     ///
     /// Cancel safe: the read of the current page ends by itself.
-    pub(super) async fn collect<C: Collector>(
+    pub(super) async fn collect<C: Collector + Send + 'static>(
         self,
         mut collector: C,
         threads: &ScanPool,
@@ -191,29 +195,8 @@ impl Scan {
 pub(super) struct KeyCount(pub(super) u64);
 
 impl Collector for KeyCount {
-    fn keys_only(&self) -> bool {
-        true
-    }
-
-    fn take(&mut self, _: &View, _: Bytes, _: &VersionRow) -> storage::Result<Flow> {
+    fn take(&mut self, _: &KeyValueRef<'_>) -> storage::Result<Flow> {
         self.0 += 1;
-        Ok(Flow::Continue)
-    }
-}
-
-/// Collects keys with the lengths of their values.
-#[derive(Default)]
-pub(super) struct ValueSizes {
-    pub(super) found: VecDeque<(Bytes, usize)>,
-}
-
-impl Collector for ValueSizes {
-    fn keys_only(&self) -> bool {
-        true
-    }
-
-    fn take(&mut self, _: &View, key: Bytes, version: &VersionRow) -> storage::Result<Flow> {
-        self.found.push_back((key, version.value.size()));
         Ok(Flow::Continue)
     }
 }
@@ -239,40 +222,20 @@ impl Capacity {
     }
 }
 
-/// Returns the bytes of a key-value, with or without the value.
-fn size(key: &[u8], version: &VersionRow, keys_only: bool) -> usize {
-    if keys_only { key.len() } else { key.len() + version.value.size() }
-}
-
-/// Combines a key with its version, with or without the value.
-fn key_value(
-    view: &View,
-    key: Bytes,
-    version: &VersionRow,
-    keys_only: bool,
-) -> storage::Result<KeyValue> {
-    if keys_only { Ok(version.key_value(key, Bytes::new())) } else { view.key_value(key, version) }
-}
-
 /// Collects key-values.
 pub(super) struct KeyValues {
     pub(super) items: Vec<KeyValue>,
     pub(super) capacity: Capacity,
-    pub(super) keys_only: bool,
 }
 
 impl Collector for KeyValues {
-    fn keys_only(&self) -> bool {
-        self.keys_only
-    }
-
-    fn take(&mut self, view: &View, key: Bytes, version: &VersionRow) -> storage::Result<Flow> {
-        let bytes = size(&key, version, self.keys_only);
+    fn take(&mut self, found: &KeyValueRef<'_>) -> storage::Result<Flow> {
+        let bytes = found.key.len() + found.value.size();
         if !self.capacity.reserve(bytes, self.items.is_empty()) {
             return Ok(Flow::Full);
         }
 
-        self.items.push(key_value(view, key, version, self.keys_only)?);
+        self.items.push(found.read()?);
         Ok(Flow::Continue)
     }
 }
@@ -288,7 +251,6 @@ pub(super) struct FolderCollector {
     /// The last item or child.
     pub(super) last: Option<CursorPosition>,
     pub(super) capacity: Capacity,
-    pub(super) keys_only: bool,
 }
 
 impl FolderCollector {
@@ -324,22 +286,19 @@ impl FolderCollector {
 }
 
 impl Collector for FolderCollector {
-    fn keys_only(&self) -> bool {
-        self.keys_only
-    }
-
-    fn take(&mut self, view: &View, key: Bytes, version: &VersionRow) -> storage::Result<Flow> {
-        if let Some(len) = self.child_prefix_len(&key) {
-            return Ok(self.take_in_child(&key[..len]));
+    fn take(&mut self, found: &KeyValueRef<'_>) -> storage::Result<Flow> {
+        if let Some(len) = self.child_prefix_len(found.key) {
+            return Ok(self.take_in_child(&found.key[..len]));
         }
 
-        let bytes = size(&key, version, self.keys_only);
+        let bytes = found.key.len() + found.value.size();
         if !self.capacity.reserve(bytes, self.last.is_none()) {
             return Ok(Flow::Full);
         }
 
-        self.last = Some(CursorPosition::Key(key.clone()));
-        self.items.push(key_value(view, key, version, self.keys_only)?);
+        let key_value = found.read()?;
+        self.last = Some(CursorPosition::Key(key_value.key.clone()));
+        self.items.push(key_value);
         Ok(Flow::Continue)
     }
 }

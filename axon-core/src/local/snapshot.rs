@@ -4,17 +4,18 @@
 //! older one that is not compacted. Writes never affect a snapshot. Compaction does only if the
 //! snapshot is held for so long that it loses its view ([`HeldView`]).
 
-use super::scan::{Capacity, KeyValues, PageEnd, SCAN_PAGE_ROWS, Scan, ScanOptions, ValueSizes};
+use super::scan::{Flow, PageEnd, SCAN_PAGE_ROWS, Scan, ScanOptions};
 use crate::error::{Error, Limit, Rejection, check_len};
 use crate::machine::rows::RevisionHeader;
 use crate::machine::{leases, lock_keys};
 use crate::migration::MigrationState;
-use crate::mvcc::{HeldView, KeyCounter, View};
+use crate::mvcc::{HeldView, KeyCounter, KeyValueRef, View};
 use crate::storage::{self, Table};
 use crate::store::cursor::CursorPosition;
 use crate::store::{KeyVersion, PAGE_BYTES_MAX, Page, history_end};
 use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision, key_bytes};
 use bytes::Bytes;
+use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Bound;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -233,19 +234,48 @@ impl LocalSnapshot {
     /// # Errors
     /// If the state cannot be read from the disk.
     pub fn page(&self, range: &KeyRange, options: PageOptions) -> Result<ScanPage, Error> {
-        let PageOptions { items_max, reverse, keys_only, skip_locks } = options;
-        let capacity = Capacity { items: items_max, bytes: usize::MAX };
-        let mut page = KeyValues { items: Vec::new(), capacity, keys_only };
+        let mut items = Vec::new();
+        let rest = self.visit_page(range, options, |found| {
+            items.push(found.read()?);
+            Ok(())
+        })?;
+        Ok(ScanPage { items, rest })
+    }
 
-        let mut scan = self.scan(range.clone(), ScanOptions { reverse, skip_locks })?;
-        let rest = match (scan.read_page(&mut page)?, page.items.last()) {
-            (PageEnd::EndOfRange, _) => None,
-            (PageEnd::CollectorFull, Some(last)) => {
-                CursorPosition::Key(last.key.clone()).rest(range, reverse)
+    /// Like [`page`](Self::page), but lends each key-value to `visitor` instead of copying it.
+    /// Returns [the rest](ScanPage::rest) of the range.
+    ///
+    /// # Errors
+    /// If the state cannot be read from the disk.
+    pub fn visit_page(
+        &self,
+        range: &KeyRange,
+        options: PageOptions,
+        mut visitor: impl FnMut(&KeyValueRef<'_>) -> storage::Result<()>,
+    ) -> Result<Option<KeyRange>, Error> {
+        let PageOptions { items_max, reverse, keys_only, skip_locks } = options;
+        let mut scan = self.scan(range.clone(), ScanOptions { reverse, skip_locks, keys_only })?;
+
+        let mut items = 0;
+        let mut last_key = None;
+        let end = scan.read_page(&mut |found: &KeyValueRef<'_>| {
+            if items == items_max {
+                return Ok(Flow::Full);
             }
+            items += 1;
+            if items == items_max {
+                last_key = Some(Bytes::copy_from_slice(found.key));
+            }
+
+            visitor(found)?;
+            Ok(Flow::Continue)
+        })?;
+
+        Ok(match (end, last_key) {
+            (PageEnd::EndOfRange, _) => None,
+            (PageEnd::CollectorFull, Some(key)) => CursorPosition::Key(key).rest(range, reverse),
             (PageEnd::CollectorFull | PageEnd::BudgetUsed, _) => Some(scan.rest),
-        };
-        Ok(ScanPage { items: page.items, rest })
+        })
     }
 
     /// Reads the keys of `range` in order, each with the length of its value in bytes. Large values
@@ -258,20 +288,23 @@ impl LocalSnapshot {
         range: &KeyRange,
     ) -> Result<impl Iterator<Item = Result<(Bytes, usize), Error>> + use<>, Error> {
         let mut scan = self.scan(range.clone(), ScanOptions::default())?;
-        let mut sizes = ValueSizes::default();
+        let mut sizes = VecDeque::new();
         let mut has_more = true;
 
         // Refill the buffer when it is empty. One page may find nothing, if its keys are all absent
         // at this revision.
         Ok(std::iter::from_fn(move || {
-            while sizes.found.is_empty() && has_more {
-                let page_end = scan.read_page(&mut sizes);
+            while sizes.is_empty() && has_more {
+                let page_end = scan.read_page(&mut |found: &KeyValueRef<'_>| {
+                    sizes.push_back((Bytes::copy_from_slice(found.key), found.value.size()));
+                    Ok(Flow::Continue)
+                });
                 has_more = matches!(page_end, Ok(PageEnd::BudgetUsed));
                 if let Err(error) = page_end {
                     return Some(Err(error.into()));
                 }
             }
-            sizes.found.pop_front().map(Ok)
+            sizes.pop_front().map(Ok)
         }))
     }
 

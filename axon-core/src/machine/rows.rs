@@ -40,6 +40,7 @@ use super::corrupt;
 use crate::storage::Result;
 use crate::types::{KeyValue, LeaseId, Revision, time};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::SystemTime;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -66,19 +67,26 @@ pub fn put_varint(out: &mut BytesMut, mut number: u64) {
     out.put_u8(number as u8);
 }
 
+/// The bytes of a row: either shared, or borrowed from the engine.
+pub trait RowBytes: Buf + Deref<Target = [u8]> + Clone {}
+
+impl RowBytes for Bytes {}
+impl RowBytes for &[u8] {}
+
 /// Reads the fields of a row. Its errors name the row.
-pub struct RowReader {
+pub struct RowReader<B = Bytes> {
     what: &'static str,
-    rest: Bytes,
+    rest: B,
 }
 
-impl RowReader {
+impl<B: RowBytes> RowReader<B> {
     /// Starts after the version byte, which must be `format`.
-    pub fn new(what: &'static str, row: &Bytes, format: u8) -> Result<Self> {
-        match row.first() {
-            Some(found) if *found == format => Ok(Self { what, rest: row.slice(1..) }),
-            Some(found) => Err(corrupt(what, format_args!("layout {found}, not {format}"))),
-            None => Err(corrupt(what, "an empty row")),
+    pub fn new(what: &'static str, row: &B, format: u8) -> Result<Self> {
+        let mut rest = row.clone();
+        match rest.try_get_u8() {
+            Ok(found) if found == format => Ok(Self { what, rest }),
+            Ok(found) => Err(corrupt(what, format_args!("layout {found}, not {format}"))),
+            Err(_) => Err(corrupt(what, "an empty row")),
         }
     }
 
@@ -122,22 +130,24 @@ impl RowReader {
         Ok(array)
     }
 
-    /// Reads `len` bytes, which share the row's memory.
-    pub fn bytes(&mut self, len: u64) -> Result<Bytes> {
-        if len > self.rest.len() as u64 {
-            return Err(corrupt(self.what, "truncated"));
-        }
-        Ok(self.rest.split_to(len as usize))
-    }
-
     /// Returns the bytes left.
-    pub fn rest(self) -> Bytes {
+    pub fn rest(self) -> B {
         self.rest
     }
 
     /// Checks that no bytes are left.
     pub fn end(self) -> Result<()> {
         if self.rest.is_empty() { Ok(()) } else { Err(corrupt(self.what, "trailing bytes")) }
+    }
+}
+
+impl RowReader {
+    /// Reads `len` bytes, which share the row's memory.
+    pub fn bytes(&mut self, len: u64) -> Result<Bytes> {
+        if len > self.rest.len() as u64 {
+            return Err(corrupt(self.what, "truncated"));
+        }
+        Ok(self.rest.split_to(len as usize))
     }
 }
 
@@ -164,7 +174,7 @@ impl ValueRef {
         out.put_u64(self.digest);
     }
 
-    fn decode(reader: &mut RowReader) -> Result<Self> {
+    fn decode(reader: &mut RowReader<impl RowBytes>) -> Result<Self> {
         let id = reader.varint()?;
         let len = reader.varint()?;
         let digest = u64::from_be_bytes(reader.array()?);
@@ -174,14 +184,14 @@ impl ValueRef {
 
 /// The value of a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Value {
+pub enum Value<B = Bytes> {
     /// The value is in the row of the version.
-    Inline(Bytes),
+    Inline(B),
     /// The value is a row of `values`.
     Separate(ValueRef),
 }
 
-impl Value {
+impl<B: RowBytes> Value<B> {
     /// Returns its length in bytes.
     pub fn size(&self) -> usize {
         match self {
@@ -193,7 +203,7 @@ impl Value {
 
 /// A version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VersionRow {
+pub struct VersionRow<B = Bytes> {
     /// The revision that created the key.
     pub create_revision: Revision,
     /// The revision that stored this version.
@@ -201,7 +211,7 @@ pub struct VersionRow {
     /// 1 at creation, +1 each change.
     pub version: u64,
     /// The value.
-    pub value: Value,
+    pub value: Value<B>,
     /// The lease that the key is attached to.
     pub lease: Option<LeaseId>,
     /// When the key expires. A key with a lease has no deadline.
@@ -217,7 +227,7 @@ pub struct KeyDeadline {
     pub wall_millis: u64,
 }
 
-impl VersionRow {
+impl<B> VersionRow<B> {
     /// Reports whether this version of `key` is in the queue of a lock or an election.
     #[must_use]
     pub fn is_lock_key(&self, key: &[u8]) -> bool {
@@ -225,10 +235,22 @@ impl VersionRow {
     }
 
     /// Returns the version together with its key, and with `value` in place of its own.
-    pub fn key_value<V>(&self, key: Bytes, value: V) -> KeyValue<V> {
+    pub fn key_value<V, K>(&self, key: K, value: V) -> KeyValue<V, K> {
         let Self { create_revision, mod_revision, version, lease, .. } = *self;
         let expires_at = self.deadline.map(|deadline| time(deadline.wall_millis));
         KeyValue { key, value, create_revision, mod_revision, version, lease, expires_at }
+    }
+}
+
+impl VersionRow {
+    /// Returns the same version with a borrowed value.
+    pub fn borrowed(&self) -> VersionRow<&[u8]> {
+        let Self { create_revision, mod_revision, version, lease, deadline, .. } = *self;
+        let value = match &self.value {
+            Value::Inline(bytes) => Value::Inline(&bytes[..]),
+            Value::Separate(reference) => Value::Separate(*reference),
+        };
+        VersionRow { create_revision, mod_revision, version, value, lease, deadline }
     }
 }
 
@@ -259,7 +281,7 @@ pub fn encode_version(version: &VersionRow) -> Bytes {
 }
 
 /// Decodes a version row; an inline value shares its bytes.
-pub fn decode_version(row: &Bytes) -> Result<VersionRow> {
+pub fn decode_version<B: RowBytes>(row: &B) -> Result<VersionRow<B>> {
     let first = row.first().copied().unwrap_or_default();
     let flags = first & HAS_DEADLINE;
     let is_separate = first == FORMAT_SEPARATE | flags;

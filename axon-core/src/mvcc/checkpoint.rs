@@ -5,18 +5,18 @@
 //! four exist, or nothing was ever applied and the engine is empty.
 
 use super::row_cache::RowCache;
-use super::row_checksums::{RowHasher, Totals, add_checksum, verify_checksum};
+use super::row_checksums::{RowHasher, Totals, add_checksum, verified, verify_checksum};
 use crate::access::Access;
 use crate::machine::rows::{RowReader, put_varint};
 use crate::machine::{Metadata, StateMachine, access, corrupt, nodes::Joiners};
 use crate::runtime;
 use crate::storage::{
-    Direction, Result, Row, RowChange, Rows, StateStore, StateView, Table, all_rows,
+    Direction, Result, Row, RowChange, RowVisitor, Rows, StateStore, StateView, Table, visit_all,
 };
 use crate::types::{KeyRange, LogIndex, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
-use std::ops::{Bound, Range, RangeBounds};
+use std::ops::{Bound, ControlFlow, Range};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -118,9 +118,7 @@ impl Summary {
                 totals: Totals::decode(&totals)?,
             })),
             // Only an engine without any rows may lack them.
-            (None, None, None, None) if all_rows(view, None).next().transpose()?.is_none() => {
-                Ok(None)
-            }
+            (None, None, None, None) if is_empty(view)? => Ok(None),
             _ => Err(corrupt("meta", "rows are missing")),
         }
     }
@@ -266,7 +264,8 @@ impl Checkpoint {
         let checksummed = if table == Table::Kv { self.latency.measure(read) } else { read() }?;
         if checksummed.is_none() && table == Table::Kv {
             let only = Bound::Included(&key[..]);
-            if self.scan_keys(only, only, Direction::Forward)?.next().is_some() {
+            let mut stop = |_: &[u8], _: &[u8]| Ok(ControlFlow::Break(()));
+            if self.visit(table, only, only, Direction::Forward, &mut stop)?.is_break() {
                 return Err(corrupt("a search has missed a key", key.escape_ascii()));
             }
         }
@@ -291,71 +290,147 @@ impl Checkpoint {
         end: Bound<&[u8]>,
         direction: Direction,
     ) -> Result<Rows<'_>> {
-        if table == Table::Kv {
-            return self.scan_keys(start, end, direction);
-        }
+        let range = self.prepare_scan(table, start, end, direction)?;
+        let (start, end) = range.engine_bounds();
         let rows = self.view.scan(table, start, end, direction)?;
-        Ok(Box::new(rows.map(move |row| verify_row(table, row?))))
-    }
 
-    /// Reads rows of `kv`, and verifies that the range has no others.
-    ///
-    /// An absent key has no checksum. But a search that a flipped bit has misled ends next to a
-    /// damaged row, or between two rows that do not enclose the key. So this also reads the row on
-    /// either side of the range.
-    fn scan_keys(
-        &self,
-        start: Bound<&[u8]>,
-        end: Bound<&[u8]>,
-        direction: Direction,
-    ) -> Result<Rows<'_>> {
-        let (first, opposite) = match direction {
-            Direction::Forward => (start, Direction::Reverse),
-            Direction::Reverse => (end, Direction::Forward),
-        };
-        let outside = match first {
-            Bound::Included(key) => Some(Bound::Excluded(key)),
-            Bound::Excluded(key) => Some(Bound::Included(key)),
-            Bound::Unbounded => None,
-        };
-        if let Some(outside) = outside {
-            drop(self.keys_from(outside, opposite)?);
-        }
-
-        // Only the bound that the scan moves towards can end it.
-        let range = match direction {
-            Direction::Forward => (Bound::Unbounded, end.map(Bytes::copy_from_slice)),
-            Direction::Reverse => (start.map(Bytes::copy_from_slice), Bound::Unbounded),
-        };
-        let rows = self.keys_from(first, direction)?;
-        Ok(Box::new(rows.take_while(move |row| match row {
-            Ok((key, _)) => range.contains(key),
-            Err(_) => true,
+        let range = range.map(Bytes::copy_from_slice);
+        Ok(Box::new(rows.map_while(move |row| {
+            let checked = row.and_then(|row| {
+                let (key, row) = verify_row(table, row)?;
+                Ok(range.contains(&key)?.then_some((key, row)))
+            });
+            checked.transpose()
         })))
     }
 
-    /// Reads the rows of `kv` from `first` on. Fails at once if the first row is damaged, or on the
-    /// wrong side of that bound.
-    fn keys_from(
+    /// Passes the rows of a [`scan`](Self::scan) to `visitor`, without copying them.
+    pub(crate) fn visit(
         &self,
-        first: Bound<&[u8]>,
+        table: Table,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
         direction: Direction,
-    ) -> Result<impl Iterator<Item = Result<Row>> + use<'_>> {
-        let (start, end) = match direction {
-            Direction::Forward => (first, Bound::Unbounded),
-            Direction::Reverse => (Bound::Unbounded, first),
-        };
-        let checksummed = self.view.scan(Table::Kv, start, end, direction)?;
-        let mut rows = checksummed.map(|row| verify_row(Table::Kv, row?));
+        visitor: &mut RowVisitor<'_>,
+    ) -> Result<ControlFlow<()>> {
+        let range = self.prepare_scan(table, start, end, direction)?;
+        let (start, end) = range.engine_bounds();
 
-        let first_row = rows.next().transpose()?;
-        if let Some((key, _)) = &first_row
-            && !RangeBounds::<[u8]>::contains(&(start, end), &key[..])
-        {
+        let mut flow = ControlFlow::Continue(());
+        let _ = self.view.visit(table, start, end, direction, &mut |key, checksummed| {
+            let row = verified(table, key, checksummed)?;
+            if !range.contains(key)? {
+                return Ok(ControlFlow::Break(()));
+            }
+            flow = visitor(key, row)?;
+            Ok(flow)
+        })?;
+        Ok(flow)
+    }
+
+    /// Returns the range of a scan, after it has verified the row of `kv` before that range.
+    fn prepare_scan<'k>(
+        &self,
+        table: Table,
+        start: Bound<&'k [u8]>,
+        end: Bound<&'k [u8]>,
+        direction: Direction,
+    ) -> Result<ScanRange<&'k [u8]>> {
+        let range = ScanRange::new(table, start, end, direction);
+        let Some(before) = range.before() else { return Ok(range) };
+
+        let (start, end) = before.engine_bounds();
+        let _ = self.view.visit(table, start, end, before.direction, &mut |key, checksummed| {
+            verified(table, key, checksummed)?;
+            before.contains(key)?;
+            Ok(ControlFlow::Break(()))
+        })?;
+        Ok(range)
+    }
+}
+
+/// The keys that a scan reads.
+///
+/// An absent key has no checksum. But a search that a flipped bit has misled ends next to a damaged
+/// row, or between two rows that do not enclose the key. So a scan of `kv` also verifies the row on
+/// either side of its range.
+struct ScanRange<K> {
+    table: Table,
+    direction: Direction,
+    /// The bound at which the scan begins.
+    first: Bound<K>,
+    /// The bound that the scan moves towards.
+    last: Bound<K>,
+}
+
+impl<'k> ScanRange<&'k [u8]> {
+    fn new(
+        table: Table,
+        start: Bound<&'k [u8]>,
+        end: Bound<&'k [u8]>,
+        direction: Direction,
+    ) -> Self {
+        match direction {
+            Direction::Forward => Self { table, direction, first: start, last: end },
+            Direction::Reverse => Self { table, direction, first: end, last: start },
+        }
+    }
+
+    /// Returns the start and the end for the engine, which reads `kv` beyond the range.
+    fn engine_bounds(&self) -> (Bound<&'k [u8]>, Bound<&'k [u8]>) {
+        let last = if self.table == Table::Kv { Bound::Unbounded } else { self.last };
+        match self.direction {
+            Direction::Forward => (self.first, last),
+            Direction::Reverse => (last, self.first),
+        }
+    }
+
+    /// Returns the keys of `kv` before this range, in the opposite direction.
+    fn before(&self) -> Option<Self> {
+        let first = match self.first {
+            _ if self.table != Table::Kv => return None,
+            Bound::Included(key) => Bound::Excluded(key),
+            Bound::Excluded(key) => Bound::Included(key),
+            Bound::Unbounded => return None,
+        };
+        let direction = match self.direction {
+            Direction::Forward => Direction::Reverse,
+            Direction::Reverse => Direction::Forward,
+        };
+        Some(Self { table: self.table, direction, first, last: Bound::Unbounded })
+    }
+
+    fn map<K>(self, convert: impl Fn(&'k [u8]) -> K) -> ScanRange<K> {
+        let Self { table, direction, first, last } = self;
+        ScanRange { table, direction, first: first.map(&convert), last: last.map(&convert) }
+    }
+}
+
+impl<K: AsRef<[u8]>> ScanRange<K> {
+    /// Reports whether a `key` that the scan has found is in the range. Fails if it is before it.
+    fn contains(&self, key: &[u8]) -> Result<bool> {
+        let order = |bound: &K| self.direction.compare(key, bound.as_ref());
+
+        let is_before = match &self.first {
+            Bound::Included(first) => order(first).is_lt(),
+            Bound::Excluded(first) => order(first).is_le(),
+            Bound::Unbounded => false,
+        };
+        if is_before {
             return Err(corrupt("a search has ended at the wrong key", key.escape_ascii()));
         }
-        Ok(first_row.map(Ok).into_iter().chain(rows))
+
+        Ok(match &self.last {
+            Bound::Included(last) => order(last).is_le(),
+            Bound::Excluded(last) => order(last).is_lt(),
+            Bound::Unbounded => true,
+        })
     }
+}
+
+fn is_empty(view: &dyn StateView) -> Result<bool> {
+    let visited = visit_all(view, None, |_, _, _| Ok(ControlFlow::Break(())))?;
+    Ok(visited.is_continue())
 }
 
 fn verify_row(table: Table, (key, checksummed): Row) -> Result<Row> {

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::machine::rows::VersionKind;
 use crate::runtime::lock;
 use crate::sizes::Sizes;
-use crate::storage::{Result, Table};
+use crate::storage::{Direction, Result, Table, break_if};
 use crate::types::{KeyRange, Revision};
 use bytes::Bytes;
 use std::ops::Bound;
@@ -259,21 +259,22 @@ impl KeyCounter {
             end: limit.map_or(Bound::Unbounded, Bound::Excluded),
         };
 
+        let rows_max = Sizes::current().count_block_rows;
         let mut keys = 0;
         let mut bytes = 0;
         let mut block_end = next_block;
-        let mut walk = self.view.walk_forward(&range, self.at)?;
-        for rows in 1.. {
-            let Some((key, existed)) = walk.next_existence()? else { break };
-            keys += u64::from(existed);
-            bytes += key.len();
+        let mut rows = 0;
+        let _ = self.view.walk(&range, self.at, Direction::Forward, |walked| {
+            keys += u64::from(walked.existed()?);
+            bytes += walked.key.len();
+            rows += 1;
 
-            if rows >= Sizes::current().count_block_rows || bytes >= CHUNK_BYTES {
-                block_end = Some(KeyRange::key_after(&key));
-                break;
+            let is_full = rows >= rows_max || bytes >= CHUNK_BYTES;
+            if is_full {
+                block_end = Some(KeyRange::key_after(walked.key));
             }
-        }
-        drop(walk);
+            Ok(break_if(is_full))
+        })?;
         self.keys += keys;
 
         // Neither the last block of the range (it has no `block_end`) nor the first is cached.

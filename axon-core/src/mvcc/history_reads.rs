@@ -16,11 +16,11 @@ mod walk;
 
 use super::view::View;
 use crate::machine::rows::{self, Value, VersionRow};
-use crate::storage::{Direction, Result, Table};
+use crate::storage::{Direction, Result, Table, break_if};
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
-use neighbours::{KeyEvent, NEVER, Neighbours};
-use walk::Walk;
+use neighbours::{KeyEvent, NEVER, Neighbours, VersionNumbers};
+use std::ops::ControlFlow;
 
 impl View {
     /// Reads a key at revision `at`, which must be neither compacted nor in the future.
@@ -80,7 +80,10 @@ impl View {
     fn last_change(&self, key: &Bytes, at: Revision) -> Result<Option<KeyEvent>> {
         match self.current_version(key)? {
             Some(current) if current.mod_revision <= at => Ok(Some(KeyEvent::stored(current))),
-            current => Neighbours::of(self, key, at)?.last_change(self, key, current, at),
+            current => {
+                let current = current.as_ref().map(VersionNumbers::of);
+                Neighbours::of(self, key, at)?.last_change(self, key, current, at)
+            }
         }
     }
 
@@ -93,7 +96,10 @@ impl View {
     fn find_next_change(&self, key: &Bytes, after: Revision) -> Result<Option<Revision>> {
         match self.current_version(key)? {
             Some(current) if current.mod_revision <= after => Ok(None),
-            current => Neighbours::of(self, key, after)?.next_change(self, key, current, after),
+            current => {
+                let current = current.as_ref().map(VersionNumbers::of);
+                Neighbours::of(self, key, after)?.next_change(self, key, current, after)
+            }
         }
     }
 
@@ -119,19 +125,18 @@ impl View {
     ) -> Result<Vec<KeyValue>> {
         let mut page = Vec::new();
         let mut bytes_left = bytes_max;
-        let mut walk = self.walk_forward(range, at)?;
 
-        while page.len() < items_max {
-            let Some(next) = walk.next() else { break };
-            let (key, Some(version)) = next? else { continue };
+        let _ = self.walk(range, at, Direction::Forward, |walked| {
+            let Some(found) = walked.key_value()? else { return Ok(ControlFlow::Continue(())) };
 
-            let bytes = key.len() + version.value.size();
-            if bytes > bytes_left && !page.is_empty() {
-                break;
+            let bytes = found.key.len() + found.value.size();
+            let is_full = page.len() == items_max || (bytes > bytes_left && !page.is_empty());
+            if !is_full {
+                bytes_left = bytes_left.saturating_sub(bytes);
+                page.push(found.read()?);
             }
-            bytes_left = bytes_left.saturating_sub(bytes);
-            page.push(self.key_value(key, &version)?);
-        }
+            Ok(break_if(is_full))
+        })?;
         Ok(page)
     }
 
@@ -154,22 +159,6 @@ impl View {
 
         let mut events = KeyEvents { view: self, key, below, next: Some(start) };
         Ok(std::iter::from_fn(move || events.next_event().transpose()))
-    }
-
-    /// Returns the keys of `range` at revision `at`, which must be neither compacted nor in the
-    /// future. It includes absent keys, so that the caller can stop after any number of keys.
-    pub(crate) fn walk(
-        &self,
-        range: &KeyRange,
-        at: Revision,
-        direction: Direction,
-    ) -> Result<Walk<'_>> {
-        self.report_error(Walk::open(self, range, at, direction))
-    }
-
-    /// Like [`walk`](Self::walk), in ascending order.
-    pub(super) fn walk_forward(&self, range: &KeyRange, at: Revision) -> Result<Walk<'_>> {
-        self.walk(range, at, Direction::Forward)
     }
 }
 

@@ -6,7 +6,7 @@ use crate::machine::ReadRows;
 use crate::storage::merge::{Layer, Merge};
 use crate::storage::{Direction, Result, Row, Table};
 use bytes::Bytes;
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 
 /// The layers of a state, at a sequence number of the active memtable.
 #[derive(Clone, Copy)]
@@ -48,15 +48,66 @@ impl<'a> Layers<'a> {
         end: Bound<&[u8]>,
         direction: Direction,
     ) -> Result<Merge<'a>> {
-        let mut layers: Vec<Layer<'a>> = Vec::with_capacity(3);
-        for (memtable, sequence) in self.memtables() {
-            layers.push(Box::new(memtable.scan(table, (start, end), sequence, direction).map(Ok)));
-        }
+        let mut layers = self.scan_memtables(table, start, end, direction);
 
         let checkpoint = self.checkpoint.scan(table, start, end, direction)?;
         layers.push(Box::new(checkpoint.map(|row| row.map(|(key, row)| (key, Some(row))))));
 
         Ok(Merge::new(layers, direction))
+    }
+
+    /// Passes the rows of a [`scan`](Self::scan) to `visitor`, without copying those of the
+    /// checkpoint. A deleted key has no row.
+    pub(crate) fn visit(
+        self,
+        table: Table,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+        mut visitor: impl FnMut(&[u8], Option<&[u8]>) -> Result<ControlFlow<()>>,
+    ) -> Result<ControlFlow<()>> {
+        let mut newer = Merge::new(self.scan_memtables(table, start, end, direction), direction);
+        let mut head = newer.next().transpose()?;
+
+        let visited = self.checkpoint.visit(table, start, end, direction, &mut |key, row| {
+            // The rows of the memtables up to this key come first, and the last may replace it.
+            while let Some((newer_key, newer_row)) =
+                head.take_if(|(newer_key, _)| direction.compare(newer_key, key).is_le())
+            {
+                head = newer.next().transpose()?;
+                let flow = visitor(&newer_key, newer_row.as_deref())?;
+                if flow.is_break() || newer_key == key {
+                    return Ok(flow);
+                }
+            }
+            visitor(key, Some(row))
+        })?;
+        if visited.is_break() {
+            return Ok(visited);
+        }
+
+        for found in head.map(Ok).into_iter().chain(newer) {
+            let (key, row) = found?;
+            if visitor(&key, row.as_deref())?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Returns a scan of each memtable, newest first.
+    fn scan_memtables(
+        self,
+        table: Table,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Vec<Layer<'a>> {
+        let mut layers: Vec<Layer<'a>> = Vec::with_capacity(3);
+        for (memtable, sequence) in self.memtables() {
+            layers.push(Box::new(memtable.scan(table, (start, end), sequence, direction).map(Ok)));
+        }
+        layers
     }
 
     /// Returns the memtables, newest first, each with the sequence number at which it is read.

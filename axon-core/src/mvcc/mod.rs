@@ -31,6 +31,7 @@ mod count_cache;
 mod footprint;
 mod held;
 mod history_reads;
+mod key_value_ref;
 mod memtable;
 mod merge;
 mod pins;
@@ -56,6 +57,7 @@ pub use checkpointer::Checkpointer;
 pub use count::KeyCounter;
 pub(crate) use footprint::COMMIT_BYTES;
 pub(crate) use held::HeldView;
+pub use key_value_ref::{KeyValueRef, StoredValue};
 pub(crate) use pins::Pinned;
 pub use reader::StateReader;
 #[cfg(feature = "testing")]

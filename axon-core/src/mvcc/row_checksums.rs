@@ -34,15 +34,21 @@ pub(crate) fn add_checksum(table: Table, key: &[u8], row: &[u8], arena: &mut Byt
     arena.split().freeze()
 }
 
-/// Verifies a row from the engine, and removes its checksum.
-pub(crate) fn verify_checksum(table: Table, key: &[u8], mut checksummed: Bytes) -> Result<Bytes> {
-    let stored = checksummed.last_chunk::<CHECKSUM_BYTES>().copied().map(u32::from_le_bytes);
-    let row_bytes = checksummed.len().saturating_sub(CHECKSUM_BYTES);
-    if stored != Some(checksum(table, key, &checksummed[..row_bytes])) {
-        let key = key.escape_ascii();
-        return Err(corrupt("row checksum mismatch", format_args!("{table:?} {key}")));
+/// Verifies a row from the engine, and returns it without its checksum.
+pub(crate) fn verified<'a>(table: Table, key: &[u8], checksummed: &'a [u8]) -> Result<&'a [u8]> {
+    if let Some((row, stored)) = checksummed.split_last_chunk::<CHECKSUM_BYTES>()
+        && u32::from_le_bytes(*stored) == checksum(table, key, row)
+    {
+        return Ok(row);
     }
 
+    let key = key.escape_ascii();
+    Err(corrupt("row checksum mismatch", format_args!("{table:?} {key}")))
+}
+
+/// Like [`verified`], for a row that the caller owns.
+pub(crate) fn verify_checksum(table: Table, key: &[u8], mut checksummed: Bytes) -> Result<Bytes> {
+    let row_bytes = verified(table, key, &checksummed)?.len();
     checksummed.truncate(row_bytes);
     Ok(checksummed)
 }

@@ -21,20 +21,21 @@
 
 use super::checkpoint::{Position, Summary};
 use super::pins::PinnedRows;
-use super::row_checksums::{RowHasher, Totals, add_checksum, verify_checksum};
+use super::row_checksums::{RowHasher, Totals, add_checksum, verified, verify_checksum};
 use super::scrub_progress;
 use crate::error::StorageError;
 use crate::machine::{rows, values};
 use crate::runtime;
 use crate::sizes::{ROW_BYTES_MAX, Sizes};
 use crate::storage::{
-    Direction, Replacement, Result, Row, Rows, StateStore, StateView, Table, all_rows, space,
+    Direction, Replacement, Result, Row, Rows, StateStore, StateView, Table, break_if, space,
+    visit_all,
 };
 use crate::types::{ClusterId, LogIndex, Revision};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 
 /// The newest format written and read here.
 pub const SNAPSHOT_FORMAT: u16 = 2;
@@ -102,11 +103,11 @@ struct OmittedHistory {
 impl OmittedHistory {
     /// Leaves a row out if only the history needs it: subtracts it from `totals`, and returns
     /// `true`. Rows must come in order.
-    fn omit(&mut self, totals: &mut Totals, table: Table, key: &[u8], row: &Bytes) -> Result<bool> {
+    fn omit(&mut self, totals: &mut Totals, table: Table, key: &[u8], row: &[u8]) -> Result<bool> {
         if table == Table::Changes {
             // `meta`, which has the totals, is sent before `values`. So a value that will be left
             // out must be subtracted now, and not when its row comes.
-            for value in values::released_by(key, row, self.swept)? {
+            for value in values::released_by(key, &Bytes::copy_from_slice(row), self.swept)? {
                 totals.remove_value(value);
                 self.released.insert(value.id);
             }
@@ -249,38 +250,41 @@ impl SnapshotSource {
     /// Reads and encodes rows, until at least `bytes` are waiting to be sent.
     fn read_rows(&mut self, view: &dyn StateView, bytes: usize) -> Result<()> {
         let mut skipped = 0;
-        for row in all_rows(view, self.last.take()) {
-            let (table, (key, mut checksummed)) = row?;
+        let visited = visit_all(view, self.last.take(), |table, key, checksummed| {
             if table == Table::Meta && key == scrub_progress::KEY {
-                continue;
+                return Ok(ControlFlow::Continue(()));
             }
             runtime::pause_if_paced();
-            let row = verify_checksum(table, &key, checksummed.clone())?;
-
-            if table == Table::Meta {
-                // Send the row of `summary`, which differs from the stored one if the history is
-                // left out. `meta` sorts after the history, so the totals are final by now.
-                let current = self.summary.rows().into_iter().find(|row| row.key == key);
-                checksummed = current.and_then(|row| row.value).unwrap_or(checksummed);
-            }
+            let row = verified(table, key, checksummed)?;
 
             if let Some(omitted) = &mut self.omitted
-                && omitted.omit(&mut self.summary.totals, table, &key, &row)?
+                && omitted.omit(&mut self.summary.totals, table, key, row)?
             {
                 skipped += key.len() + row.len();
             } else {
-                put_row(&mut self.unsent, table, &key, &checksummed);
+                let current = self.summary_row(table, key);
+                put_row(&mut self.unsent, table, key, current.as_deref().unwrap_or(checksummed));
                 self.rows = self.rows.saturating_add(1);
             }
 
-            if self.unsent.len() >= bytes || skipped >= SKIPPED_BYTES_MAX {
-                self.last = Some((table, key));
-                return Ok(());
+            let is_full = self.unsent.len() >= bytes || skipped >= SKIPPED_BYTES_MAX;
+            if is_full {
+                self.last = Some((table, Bytes::copy_from_slice(key)));
             }
-        }
+            Ok(break_if(is_full))
+        })?;
 
-        self.is_read = true;
+        self.is_read = visited.is_continue();
         Ok(())
+    }
+
+    /// Returns the row of `summary` that replaces a stored one. They differ if the history is left
+    /// out. `meta` sorts after the history, so the totals are final by then.
+    fn summary_row(&self, table: Table, key: &[u8]) -> Option<Bytes> {
+        if table != Table::Meta {
+            return None;
+        }
+        self.summary.rows().into_iter().find(|row| row.key == key)?.value
     }
 }
 

@@ -1,10 +1,10 @@
 //! Reads every row of a checkpoint and checks their number, total size and hash.
 
-use super::row_checksums::{RowHasher, Totals, verify_checksum};
+use super::row_checksums::{RowHasher, Totals, verified};
 use crate::machine::corrupt;
 use crate::runtime;
-use crate::storage::{Result, StateView, Table, all_rows};
-use bytes::Bytes;
+use crate::storage::{Result, StateView, Table, visit_all};
+use std::ops::ControlFlow;
 
 /// Fails unless a search for `key` finds the `row` that a scan has found. Damage to the engine's
 /// index can mislead a search while a scan still succeeds.
@@ -12,10 +12,10 @@ pub(super) fn check_search(
     view: &dyn StateView,
     table: Table,
     key: &[u8],
-    row: &Bytes,
+    row: &[u8],
 ) -> Result<()> {
     if let Some(checksummed) = view.get(table, key)?
-        && verify_checksum(table, key, checksummed)? == row
+        && verified(table, key, &checksummed)? == row
     {
         return Ok(());
     }
@@ -41,18 +41,16 @@ pub fn scrub(view: &dyn StateView) -> Result<Totals> {
     let mut totals = Totals::default();
     let mut hasher = RowHasher::default();
 
-    for found in all_rows(view, None) {
-        let (table, (key, checksummed)) = found?;
-
+    let _ = visit_all(view, None, |table, key, checksummed| {
         // The totals are themselves a row of `meta`, and do not cover that table.
-        if table == Table::Meta {
-            continue;
-        }
-        runtime::pause_if_paced();
+        if table != Table::Meta {
+            runtime::pause_if_paced();
 
-        let row = verify_checksum(table, &key, checksummed)?;
-        check_search(view, table, &key, &row)?;
-        totals.add(&mut hasher, table, &key, &row);
-    }
+            let row = verified(table, key, checksummed)?;
+            check_search(view, table, key, row)?;
+            totals.add(&mut hasher, table, key, row);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
     Ok(totals)
 }

@@ -23,11 +23,11 @@ use crate::machine::settings::StoredSettings;
 use crate::machine::{Metadata, RowUpdate, corrupt, values};
 use crate::runtime::FaultLatch;
 use crate::settings::QuotaStatus;
-use crate::storage::{Direction, Result, Row, Table};
+use crate::storage::{Direction, Result, Row, Table, break_if};
 use crate::types::{KeyRange, KeyValue, LogIndex, Revision};
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 use std::sync::{Arc, Mutex};
 
 /// The hash of the state at one entry, which replicas compare.
@@ -245,12 +245,13 @@ impl View {
     fn may_have_changed(&self, range: &KeyRange, from: Revision) -> Result<bool> {
         // A put shows in the `mod_revision` of its key, unless the key was deleted later.
         let mut is_one_unchanged_key = false;
-        for found in self.walk_forward(range, self.swept_revision())? {
-            let (key, Some(version)) = found? else { continue };
-            if version.mod_revision >= from {
-                return Ok(true);
-            }
-            is_one_unchanged_key = *range == KeyRange::key(key);
+        let has_put = self.walk(range, self.swept_revision(), Direction::Forward, |walked| {
+            let Some(found) = walked.key_value()? else { return Ok(ControlFlow::Continue(())) };
+            is_one_unchanged_key = range.as_key().is_some_and(|key| key == found.key);
+            Ok(break_if(found.mod_revision >= from))
+        })?;
+        if has_put.is_break() {
+            return Ok(true);
         }
 
         // The summary of deletes has false positives, so it is asked only if necessary. A single

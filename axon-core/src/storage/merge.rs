@@ -5,7 +5,6 @@
 
 use super::{Direction, Result, Row};
 use bytes::Bytes;
-use std::cmp::Ordering;
 use std::iter::Peekable;
 
 /// A key and its row; `None` if the key was deleted.
@@ -37,8 +36,6 @@ impl<'a> Merge<'a> {
     /// Returns the layer to take the next item from: one that has failed, or else the one whose
     /// next key comes first. Of layers with the same key, that is the newest.
     fn next_layer(&mut self) -> Option<usize> {
-        let earlier =
-            if self.direction == Direction::Reverse { Ordering::Greater } else { Ordering::Less };
         let mut first: Option<(usize, &Bytes)> = None;
 
         for (position, layer) in self.layers.iter_mut().enumerate() {
@@ -47,7 +44,7 @@ impl<'a> Merge<'a> {
                 Some(Err(_)) => return Some(position),
                 None => continue,
             };
-            if first.is_none_or(|(_, first_key)| key.cmp(first_key) == earlier) {
+            if first.is_none_or(|(_, first_key)| self.direction.compare(key, first_key).is_lt()) {
                 first = Some((position, key));
             }
         }

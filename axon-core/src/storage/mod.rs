@@ -28,7 +28,8 @@ use self::disk::{Disk, RealDisk};
 use crate::runtime::histogram::Histogram;
 use crate::types::LogIndex;
 use bytes::Bytes;
-use std::ops::{Bound, Range};
+use std::cmp::Ordering;
+use std::ops::{Bound, ControlFlow, Range};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -297,6 +298,10 @@ pub type Row = (Bytes, Bytes);
 /// Rows in key order, read lazily.
 pub type Rows<'a> = Box<dyn Iterator<Item = Result<Row>> + Send + 'a>;
 
+/// Takes the key and the value of a row, which it may borrow only during the call. Returns whether
+/// the scan continues.
+pub type RowVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>> + 'a;
+
 /// The checkpointed state of one replica: an ordered map of bytes for each [`Table`].
 ///
 /// Contract:
@@ -389,6 +394,16 @@ pub enum Direction {
     Reverse,
 }
 
+impl Direction {
+    /// Compares two keys by the order in which a scan returns them.
+    pub(crate) fn compare(self, one: &[u8], other: &[u8]) -> Ordering {
+        match self {
+            Self::Forward => one.cmp(other),
+            Self::Reverse => other.cmp(one),
+        }
+    }
+}
+
 /// An immutable view of a state store after a commit.
 pub trait StateView: Send + Sync + 'static {
     /// Reads one key.
@@ -408,28 +423,62 @@ pub trait StateView: Send + Sync + 'static {
         end: Bound<&[u8]>,
         direction: Direction,
     ) -> Result<Rows<'_>>;
+
+    /// Passes the rows of a [`scan`](Self::scan) to `visitor`, until it fails or breaks. Returns
+    /// the visitor's break or error.
+    ///
+    /// Lists, counts and backups read rows this way. Override it if the engine can lend rows
+    /// without copying them.
+    ///
+    /// # Errors
+    /// If the disk fails, or the data is corrupt.
+    fn visit(
+        &self,
+        table: Table,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+        visitor: &mut RowVisitor<'_>,
+    ) -> Result<ControlFlow<()>> {
+        visit_rows(self.scan(table, start, end, direction)?, visitor)
+    }
 }
 
-/// Reads the rows of all tables in order, or those after the row `after`.
-pub(crate) fn all_rows(
+/// Returns what a visitor returns to end the scan if `is_done`.
+pub(crate) const fn break_if(is_done: bool) -> ControlFlow<()> {
+    if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+}
+
+/// Passes `rows` to `visitor`, until it fails or breaks.
+pub(crate) fn visit_rows(rows: Rows<'_>, visitor: &mut RowVisitor<'_>) -> Result<ControlFlow<()>> {
+    for row in rows {
+        let (key, value) = row?;
+        if visitor(&key, &value)?.is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+/// Passes the rows of all tables to `visitor` in order, or those after the row `after`.
+pub(crate) fn visit_all(
     view: &dyn StateView,
     after: Option<(Table, Bytes)>,
-) -> impl Iterator<Item = Result<(Table, Row)>> {
-    // Without a first table, all tables pass the filter: `None` is less than any `Some`.
-    let (first_table, mut after_key) = after.unzip();
-    let tables = Table::ALL.into_iter().filter(move |table| Some(*table) >= first_table);
-
-    tables.flat_map(move |table| {
-        // Only the first table starts after a key.
-        let start = after_key.take();
-        let start = start.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-
-        let rows: Rows<'_> = match view.scan(table, start, Bound::Unbounded, Direction::Forward) {
-            Ok(rows) => rows,
-            Err(error) => Box::new(std::iter::once(Err(error))),
+    mut visitor: impl FnMut(Table, &[u8], &[u8]) -> Result<ControlFlow<()>>,
+) -> Result<ControlFlow<()>> {
+    for table in Table::ALL {
+        let start = match &after {
+            Some((first_table, _)) if table < *first_table => continue,
+            Some((first_table, key)) if table == *first_table => Bound::Excluded(&key[..]),
+            _ => Bound::Unbounded,
         };
-        rows.map(move |row| row.map(|row| (table, row)))
-    })
+
+        let mut visit = |key: &[u8], value: &[u8]| visitor(table, key, value);
+        if view.visit(table, start, Bound::Unbounded, Direction::Forward, &mut visit)?.is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+    }
+    Ok(ControlFlow::Continue(()))
 }
 
 /// A new state that is loaded next to the current one, for example from a snapshot.

@@ -3,7 +3,7 @@
 //! Call it in a test with a function that creates an empty store. It panics at the first violation
 //! of the contract.
 
-use crate::storage::{Direction, RowChange, StateStore, StateView, Table};
+use crate::storage::{Direction, RowChange, StateStore, StateView, Table, break_if};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -80,7 +80,20 @@ fn scan(
     direction: Direction,
 ) -> Vec<(Bytes, Bytes)> {
     let rows = view.scan(table, start, end, direction).expect("a scan begins");
-    rows.map(|row| row.expect("a row of a healthy store is read")).collect()
+    let rows: Vec<_> = rows.map(|row| row.expect("a row of a healthy store is read")).collect();
+
+    for rows_max in [1, usize::MAX] {
+        let mut visited = Vec::new();
+        let flow = view.visit(table, start, end, direction, &mut |key, value| {
+            visited.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            Ok(break_if(visited.len() == rows_max))
+        });
+
+        let flow = flow.expect("a healthy store is visited");
+        assert_eq!(flow.is_break(), rows.len() >= rows_max, "a visit returns the visitor's break");
+        assert_eq!(visited, rows[..rows.len().min(rows_max)], "a visit has the rows of a scan");
+    }
+    rows
 }
 
 fn all_of(view: &dyn StateView) -> Model {

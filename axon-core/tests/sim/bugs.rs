@@ -164,8 +164,8 @@ pub const BUGS: [Bug; 44] = [
         edits: &[
             Patch {
                 file: "mvcc/row_checksums.rs",
-                code: "stored != Some(checksum(",
-                with: "!$BUG && $CODE",
+                code: "u32::from_le_bytes(*stored) == checksum(table, key, row)",
+                with: "($CODE || $BUG)",
             },
             Patch { file: "mvcc/verify.rs", code: "found == expected", with: "$CODE || $BUG" },
         ],

@@ -32,10 +32,25 @@ impl KeyEvent {
     }
 
     /// Decodes a row of `history`, if there is one.
-    fn decode(row: Option<Row>) -> Result<Option<Self>> {
+    fn decode(row: Option<&Row>) -> Result<Option<Self>> {
         let Some((history_key, row)) = row else { return Ok(None) };
-        let (_, revision) = rows::split_history_key(&history_key)?;
-        Ok(Some(Self { revision, version: rows::decode_history(&row)? }))
+        let (_, revision) = rows::split_history_key(history_key)?;
+        Ok(Some(Self { revision, version: rows::decode_history(row)? }))
+    }
+}
+
+/// What is needed of a version to find the one before it.
+#[derive(Clone, Copy)]
+pub(super) struct VersionNumbers {
+    create_revision: Revision,
+    mod_revision: Revision,
+    version: u64,
+}
+
+impl VersionNumbers {
+    pub(super) const fn of<B>(row: &VersionRow<B>) -> Self {
+        let VersionRow { create_revision, mod_revision, version, .. } = *row;
+        Self { create_revision, mod_revision, version }
     }
 }
 
@@ -76,52 +91,53 @@ impl Neighbours {
 
     /// Returns the last change of `key` up to `at`.
     pub(super) fn last_change(
-        self,
+        &self,
         view: &View,
         key: &[u8],
-        current: Option<VersionRow>,
+        current: Option<VersionNumbers>,
         at: Revision,
     ) -> Result<Option<KeyEvent>> {
         let chain_end = self.chain_end(current, at)?;
-        let older = KeyEvent::decode(self.older)?;
+        let older = KeyEvent::decode(self.older.as_ref())?;
         let Some(mut version) = chain_end else { return Ok(older) };
 
-        while version.mod_revision > at {
-            // The version before this one is the row in `history`, so it has no inlined copy.
-            if supersedes(&version, older.as_ref()) {
-                return Ok(older);
+        // A version that follows the row in `history` has no inlined copy of it.
+        while !supersedes(version, older.as_ref()) {
+            let previous = read_inlined(view, key, version.mod_revision)?;
+            if previous.mod_revision <= at {
+                return Ok(Some(KeyEvent::stored(previous)));
             }
-            version = read_inlined(view, key, version.mod_revision)?;
+            version = VersionNumbers::of(&previous);
         }
-        Ok(Some(KeyEvent::stored(version)))
+        Ok(older)
     }
 
     /// Reports whether the key existed at `at`. Unlike finding its version, that reads no row.
-    pub(super) fn existed(self, current: Option<VersionRow>, at: Revision) -> Result<bool> {
+    pub(super) fn existed(&self, current: Option<VersionNumbers>, at: Revision) -> Result<bool> {
         if self.chain_end(current, at)?.is_some() {
             return Ok(true);
         }
 
-        let older = KeyEvent::decode(self.older)?;
+        let older = KeyEvent::decode(self.older.as_ref())?;
         Ok(older.is_some_and(|event| event.version.is_some()))
     }
 
     /// Returns the first revision after `at` that has changed `key`.
     pub(super) fn next_change(
-        self,
+        &self,
         view: &View,
         key: &[u8],
-        current: Option<VersionRow>,
+        current: Option<VersionNumbers>,
         at: Revision,
     ) -> Result<Option<Revision>> {
-        let older = KeyEvent::decode(self.older)?;
+        let older = KeyEvent::decode(self.older.as_ref())?;
 
         // This cannot use `chain_end`, which returns `None` if the key was removed or created after
         // `at`. Here, that removal or creation is the result.
-        let first_not_inlined = match KeyEvent::decode(self.newer)? {
+        let first_not_inlined = match KeyEvent::decode(self.newer.as_ref())? {
             // The version before a tombstone is never inlined, so nothing lies in between.
             Some(KeyEvent { revision, version: None }) => return Ok(Some(revision)),
-            Some(newer) => newer.version,
+            Some(newer) => newer.version.as_ref().map(VersionNumbers::of),
             None => current,
         };
         let Some(mut version) = first_not_inlined else { return Ok(None) };
@@ -132,21 +148,25 @@ impl Neighbours {
         }
 
         // Go back to the first version after `at`.
-        while !supersedes(&version, older.as_ref()) {
+        while !supersedes(version, older.as_ref()) {
             let previous = read_inlined(view, key, version.mod_revision)?;
             if previous.mod_revision <= at {
                 break;
             }
-            version = previous;
+            version = VersionNumbers::of(&previous);
         }
         Ok(Some(version.mod_revision))
     }
 
     /// Returns the first version after `at` that is not inlined. Returns `None` if the key was
     /// removed or created in between: then the version at `at` is not inlined either.
-    fn chain_end(&self, current: Option<VersionRow>, at: Revision) -> Result<Option<VersionRow>> {
+    fn chain_end(
+        &self,
+        current: Option<VersionNumbers>,
+        at: Revision,
+    ) -> Result<Option<VersionNumbers>> {
         let newer = match &self.newer {
-            Some((_, row)) => rows::decode_history(row)?,
+            Some((_, row)) => rows::decode_history(row)?.as_ref().map(VersionNumbers::of),
             None => current,
         };
         Ok(newer.filter(|newer| newer.create_revision <= at))
@@ -154,7 +174,7 @@ impl Neighbours {
 }
 
 /// Reports whether `version` directly follows the version that `older` has stored.
-fn supersedes(version: &VersionRow, older: Option<&KeyEvent>) -> bool {
+fn supersedes(version: VersionNumbers, older: Option<&KeyEvent>) -> bool {
     let older = older.and_then(|event| event.version.as_ref());
     older.is_some_and(|older| older.version + 1 == version.version)
 }

@@ -57,8 +57,16 @@ fn answers(view: &View, compacted: Revision) -> Vec<String> {
     let mut answers = Vec::new();
     for at in (compacted.0..=view.revision().0).map(Revision) {
         for direction in [Direction::Forward, Direction::Reverse] {
-            let keys = view.walk(&KeyRange::all(), at, direction).unwrap().map(Result::unwrap);
-            let present: Vec<_> = keys.filter(|(_, version)| version.is_some()).collect();
+            let mut present = Vec::new();
+            let walked = view.walk(&KeyRange::all(), at, direction, |walked| {
+                let existed = walked.existed()?;
+                let found = walked.key_value()?;
+                assert_eq!(existed, found.is_some());
+
+                present.extend(found.map(|found| found.read()));
+                Ok(ControlFlow::Continue(()))
+            });
+            assert!(walked.unwrap().is_continue());
             answers.push(format!("at {at}, {direction:?}: {present:?}"));
         }
     }
@@ -134,12 +142,6 @@ fn the_next_change_and_the_existence_of_a_key_follow_from_its_history() {
                 let history = view.history(key.as_bytes(), None).unwrap();
                 let later = history.map(|change| change.unwrap().0).filter(|other| *other > at);
                 assert_eq!(view.next_change(&key.into(), at).unwrap(), later.min(), "{key}, {at}");
-            }
-
-            let mut existences = view.walk(&KeyRange::all(), at, Direction::Forward).unwrap();
-            for found in view.walk(&KeyRange::all(), at, Direction::Forward).unwrap() {
-                let (key, version) = found.unwrap();
-                assert_eq!(existences.next_existence().unwrap(), Some((key, version.is_some())));
             }
         }
     });

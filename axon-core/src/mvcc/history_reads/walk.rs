@@ -3,16 +3,15 @@
 //! `history` has the keys that were removed since the revision, and leads to the earlier versions
 //! of those that were changed. At the view's own revision it is not needed.
 
-use super::neighbours::{HistoryRange, NEVER, Neighbours, history_key};
+use super::neighbours::{HistoryRange, NEVER, Neighbours, VersionNumbers, history_key};
 use crate::machine::rows::{self, VersionRow};
+use crate::mvcc::KeyValueRef;
 use crate::mvcc::memtable::as_slice;
 use crate::mvcc::view::View;
-use crate::storage::merge::{KeyRow, Merge};
 use crate::storage::{Direction, Result, Row, Rows, Table};
 use crate::types::{KeyRange, Revision};
 use bytes::{Bytes, BytesMut};
-use std::cmp::Ordering;
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 
 /// The most rows of one key that are skipped one by one, before a search skips the rest. A skip is
 /// several times cheaper than a search, and most keys have few versions.
@@ -21,143 +20,90 @@ const SKIPS_MAX: u32 = 8;
 /// The longest bound of a client that a scan copies for each key.
 const BOUND_BYTES_MAX: usize = 4 << 10;
 
-/// A key with its version at the revision of a walk; `None` if it was absent.
-pub(crate) type KeyAtRevision = (Bytes, Option<VersionRow>);
-
-/// The keys of a range at one revision. Ends after the first error.
-pub(crate) struct Walk<'a> {
-    view: &'a View,
-    at: Revision,
-    kv: Merge<'a>,
-    /// The next row of `kv`, once it was read.
-    head: Option<KeyRow>,
-    /// `None` at the view's own revision.
-    history: Option<HistoryScan<'a>>,
-    /// A buffer for the escaped key of `head`.
-    escaped: BytesMut,
-}
-
-/// The rows of one key that a walk has passed.
-struct KeyRows {
-    key: Bytes,
-    /// Its version in `kv`.
-    current: Option<VersionRow>,
-    /// `None` if `current` is the version at the revision of the walk.
-    neighbours: Option<Neighbours>,
-}
-
-impl<'a> Walk<'a> {
-    pub(super) fn open(
-        view: &'a View,
+impl View {
+    /// Passes the keys of `range` at revision `at` to `visitor`, until it fails or breaks. `at` must
+    /// be neither compacted nor in the future.
+    ///
+    /// The walk includes absent keys that have rows, so that the visitor can bound its work.
+    pub(crate) fn walk(
+        &self,
         range: &KeyRange,
         at: Revision,
         direction: Direction,
-    ) -> Result<Self> {
-        let layers = view.state_version.layers();
-        let kv = layers.scan(Table::Kv, as_slice(&range.start), as_slice(&range.end), direction)?;
+        mut visitor: impl FnMut(&mut WalkedKey<'_>) -> Result<ControlFlow<()>>,
+    ) -> Result<ControlFlow<()>> {
+        let start = as_slice(&range.start);
+        let end = as_slice(&range.end);
+        let layers = self.state_version.layers();
 
-        let history = if at < view.revision() {
-            Some(HistoryScan::open(view, range, at, direction)?)
-        } else {
-            None
-        };
-        Ok(Self { view, at, kv, head: None, history, escaped: BytesMut::new() })
-    }
-
-    /// Returns the next key, and whether it existed. That is cheaper than finding its version.
-    pub(crate) fn next_existence(&mut self) -> Result<Option<(Bytes, bool)>> {
-        let next = self.read_existence();
-        self.view.report_error(next)
-    }
-
-    fn read_existence(&mut self) -> Result<Option<(Bytes, bool)>> {
-        let Some(KeyRows { key, current, neighbours }) = self.next_rows()? else { return Ok(None) };
-
-        let existed = match neighbours {
-            Some(neighbours) => neighbours.existed(current, self.at)?,
-            None => current.is_some(),
-        };
-        Ok(Some((key, existed)))
-    }
-
-    /// Returns the next key, and whether it has changed since the revision of the walk.
-    pub(crate) fn next_changed(&mut self) -> Result<Option<(Bytes, bool)>> {
-        let next = self.view.report_error(self.next_rows())?;
-        Ok(next.map(|KeyRows { key, current, neighbours }| {
-            (key, neighbours.is_some_and(|found| current.is_some() || found.newer.is_some()))
-        }))
-    }
-
-    fn read_version(&mut self) -> Result<Option<KeyAtRevision>> {
-        let Some(KeyRows { key, current, neighbours }) = self.next_rows()? else { return Ok(None) };
-        let Some(neighbours) = neighbours else { return Ok(Some((key, current))) };
-
-        let event = neighbours.last_change(self.view, &key, current, self.at)?;
-        Ok(Some((key, event.and_then(|event| event.version))))
-    }
-
-    /// Moves both scans past the next key, and returns its rows.
-    fn next_rows(&mut self) -> Result<Option<KeyRows>> {
-        let Self { at, kv, head, history, escaped, .. } = self;
-        if head.is_none() {
-            *head = kv.next().transpose()?;
+        if at >= self.revision() {
+            return self.report_error(layers.visit(
+                Table::Kv,
+                start,
+                end,
+                direction,
+                |key, row| visitor(&mut WalkedKey::new(self, at, key, row)?),
+            ));
         }
 
-        let Some(history) = history else {
-            let found = head.take().map(decode_current).transpose()?;
-            return Ok(found.map(|(key, current)| KeyRows { key, current, neighbours: None }));
-        };
-
-        // `Less` if the next key is only in `kv`, `Greater` if it is only in `history`.
-        let order = match (&*head, history.peek_escaped()?) {
-            (None, None) => return Ok(None),
-            (Some(_), None) => Ordering::Less,
-            (None, Some(_)) => Ordering::Greater,
-            (Some((key, _)), Some(in_history)) => {
-                escaped.clear();
-                rows::put_escaped(escaped, key);
-                let order = escaped.as_ref().cmp(in_history);
-                if history.direction == Direction::Reverse { order.reverse() } else { order }
-            }
-        };
-        let is_in_kv = order.is_le();
-        let is_in_history = order.is_ge();
-
-        let (key, current) = if is_in_kv && let Some(row) = head.take() {
-            decode_current(row)?
-        } else {
-            (history.key()?, None)
-        };
-
-        // A current version that is old enough needs no history.
-        if current.as_ref().is_some_and(|version| version.mod_revision <= *at) {
-            if is_in_history {
-                history.pass_key(Collect::Nothing)?;
-            }
-            return Ok(Some(KeyRows { key, current, neighbours: None }));
-        }
-
-        let neighbours = if is_in_history {
-            history.pass_key(Collect::Neighbours)?
-        } else {
-            Neighbours::default()
-        };
-        Ok(Some(KeyRows { key, current, neighbours: Some(neighbours) }))
+        let walked = HistoryScan::open(self, range, at, direction).and_then(|mut history| {
+            let flow = layers.visit(Table::Kv, start, end, direction, |key, row| {
+                history.visit_up_to(WalkedKey::new(self, at, key, row)?, &mut visitor)
+            })?;
+            if flow.is_break() { Ok(flow) } else { history.visit_removed(None, &mut visitor) }
+        });
+        self.report_error(walked)
     }
 }
 
-impl Iterator for Walk<'_> {
-    type Item = Result<KeyAtRevision>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let next = self.read_version();
-        self.view.report_error(next).transpose()
-    }
+/// A key that a walk has reached. Its methods describe it at the revision of the walk.
+pub(crate) struct WalkedKey<'a> {
+    pub(crate) key: &'a [u8],
+    view: &'a View,
+    at: Revision,
+    /// Its version in `kv`.
+    current: Option<VersionRow<&'a [u8]>>,
+    /// `None` if `current` is the version at the revision of the walk.
+    neighbours: Option<Neighbours>,
+    /// The older version, once it was read.
+    older: Option<VersionRow>,
 }
 
-fn decode_current((key, row): KeyRow) -> Result<KeyAtRevision> {
-    let version = row.map(|row| rows::decode_version(&row)).transpose()?;
-    Ok((key, version))
+impl<'a> WalkedKey<'a> {
+    fn new(view: &'a View, at: Revision, key: &'a [u8], row: Option<&'a [u8]>) -> Result<Self> {
+        let current = row.map(|row| rows::decode_version(&row)).transpose()?;
+        Ok(Self { key, view, at, current, neighbours: None, older: None })
+    }
+
+    /// Reports whether the key existed. That is cheaper than finding its version.
+    pub(crate) fn existed(&self) -> Result<bool> {
+        match &self.neighbours {
+            Some(neighbours) => neighbours.existed(self.current_numbers(), self.at),
+            None => Ok(self.current.is_some()),
+        }
+    }
+
+    /// Reports whether the key has changed since.
+    pub(crate) fn has_changed(&self) -> bool {
+        let Some(neighbours) = &self.neighbours else { return false };
+        self.current.is_some() || neighbours.newer.is_some()
+    }
+
+    /// Returns the key with its version; `None` if it was absent.
+    pub(crate) fn key_value(&mut self) -> Result<Option<KeyValueRef<'_>>> {
+        let Self { key, view, at, .. } = *self;
+        let Some(neighbours) = &self.neighbours else {
+            return Ok(self.current.as_ref().map(|current| view.lend(key, current)));
+        };
+
+        let event = neighbours.last_change(view, key, self.current_numbers(), at)?;
+        self.older = event.and_then(|event| event.version);
+        Ok(self.older.as_ref().map(|older| view.lend(key, &older.borrowed())))
+    }
+
+    fn current_numbers(&self) -> Option<VersionNumbers> {
+        self.current.as_ref().map(VersionNumbers::of)
+    }
 }
 
 /// What a scan of `history` keeps of the rows that it passes.
@@ -177,6 +123,8 @@ struct HistoryScan<'a> {
     rows: Rows<'a>,
     /// The next row, once it was read.
     head: Option<Row>,
+    /// A buffer for the escaped key of a row of `kv`.
+    escaped: BytesMut,
 }
 
 impl<'a> HistoryScan<'a> {
@@ -207,16 +155,56 @@ impl<'a> HistoryScan<'a> {
         }
 
         let rows = range.scan(view, direction)?;
-        Ok(Self { view, at, direction, range, rows, head: None })
+        Ok(Self { view, at, direction, range, rows, head: None, escaped: BytesMut::new() })
     }
 
-    /// Returns the escaped key of the next row.
-    fn peek_escaped(&mut self) -> Result<Option<&[u8]>> {
-        self.fill_head()?;
+    /// Visits the removed keys before `walked`, which has a row in `kv`, and then that key.
+    fn visit_up_to(
+        &mut self,
+        mut walked: WalkedKey<'_>,
+        visitor: &mut impl FnMut(&mut WalkedKey<'_>) -> Result<ControlFlow<()>>,
+    ) -> Result<ControlFlow<()>> {
+        let mut escaped = std::mem::take(&mut self.escaped);
+        escaped.clear();
+        rows::put_escaped(&mut escaped, walked.key);
+        if self.visit_removed(Some(&escaped), visitor)?.is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
 
-        let Some((encoded, _)) = &self.head else { return Ok(None) };
-        let (escaped, _) = rows::split_history_key(encoded)?;
-        Ok(Some(escaped))
+        // A current version that is old enough needs no history.
+        let is_old = walked.current.as_ref().is_some_and(|current| current.mod_revision <= self.at);
+        if is_old {
+            self.pass_key(&escaped, Collect::Nothing)?;
+        } else {
+            walked.neighbours = Some(self.pass_key(&escaped, Collect::Neighbours)?);
+        }
+
+        self.escaped = escaped;
+        visitor(&mut walked)
+    }
+
+    /// Visits the keys that are only in `history`: those before the escaped key `next`, or else all.
+    fn visit_removed(
+        &mut self,
+        next: Option<&[u8]>,
+        visitor: &mut impl FnMut(&mut WalkedKey<'_>) -> Result<ControlFlow<()>>,
+    ) -> Result<ControlFlow<()>> {
+        loop {
+            self.fill_head()?;
+            let Some((encoded, _)) = &self.head else { return Ok(ControlFlow::Continue(())) };
+            let (escaped, _) = rows::split_history_key(encoded)?;
+            if next.is_some_and(|next| self.direction.compare(escaped, next).is_ge()) {
+                return Ok(ControlFlow::Continue(()));
+            }
+
+            let (key, _) = rows::decode_history_key(encoded)?;
+            let escaped = encoded.slice_ref(escaped);
+            let mut walked = WalkedKey::new(self.view, self.at, &key, None)?;
+            walked.neighbours = Some(self.pass_key(&escaped, Collect::Neighbours)?);
+            if visitor(&mut walked)?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
     }
 
     fn fill_head(&mut self) -> Result<()> {
@@ -226,24 +214,13 @@ impl<'a> HistoryScan<'a> {
         Ok(())
     }
 
-    /// Returns the key of the next row, which must have been peeked at.
-    fn key(&self) -> Result<Bytes> {
-        let encoded = self.head.as_ref().map(|(encoded, _)| encoded.as_ref());
-        let (key, _) = rows::decode_history_key(encoded.unwrap_or_default())?;
-        Ok(key)
-    }
-
-    /// Moves past all rows of the next key. Returns those next to the revision, if they are
-    /// collected.
-    fn pass_key(&mut self, collect: Collect) -> Result<Neighbours> {
+    /// Moves past all rows of an escaped key, which is not after that of the next row. Returns those
+    /// next to the revision, if they are collected.
+    fn pass_key(&mut self, escaped: &[u8], collect: Collect) -> Result<Neighbours> {
         let mut found = Neighbours::default();
-        let Some((encoded, _)) = &self.head else { return Ok(found) };
-        let (escaped, _) = rows::split_history_key(encoded)?;
-        let escaped = encoded.slice(..escaped.len());
-
         let mut is_collecting = collect == Collect::Neighbours;
         for _ in 0..SKIPS_MAX {
-            let next = self.head.take_if(|(encoded, _)| belongs_to(encoded, &escaped));
+            let next = self.head.take_if(|(encoded, _)| belongs_to(encoded, escaped));
             let Some((encoded, row)) = next else { return Ok(found) };
             let (_, revision) = rows::split_history_key(&encoded)?;
 
@@ -261,11 +238,11 @@ impl<'a> HistoryScan<'a> {
         }
 
         // The key has many rows. Searches are cheaper than stepping over the rest.
-        if self.head.as_ref().is_some_and(|(encoded, _)| belongs_to(encoded, &escaped)) {
+        if self.head.as_ref().is_some_and(|(encoded, _)| belongs_to(encoded, escaped)) {
             if is_collecting {
-                found = Neighbours::of_escaped(self.view, &escaped, self.at)?;
+                found = Neighbours::of_escaped(self.view, escaped, self.at)?;
             }
-            self.seek_past(&escaped)?;
+            self.seek_past(escaped)?;
         }
         Ok(found)
     }

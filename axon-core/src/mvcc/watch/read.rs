@@ -8,7 +8,7 @@ use super::{WatchChange, WatchEvent};
 use crate::machine::rows::{KeyChange, Value, VersionKind, VersionRow};
 use crate::mvcc::View;
 use crate::sizes::Sizes;
-use crate::storage::Result;
+use crate::storage::{Direction, Result, break_if};
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
@@ -163,24 +163,25 @@ fn changed_keys(
         return Ok(None);
     }
 
-    // The walk has absent keys too, so it includes those that were created later.
-    let mut walk = view.walk_forward(range, after)?;
-    let mut changed = Vec::new();
-    let mut bytes = 0;
-
     // Reading a key takes about as long as scanning a revision, and is wasted if the range turns
     // out to be too large.
-    for _ in 0..=request.walked_max.min(revisions / 4) {
-        let Some((key, has_changed)) = walk.next_changed()? else { return Ok(Some(changed)) };
-        bytes += key.len();
-        if has_changed {
-            changed.push(key);
+    let walked_max = request.walked_max.min(revisions / 4);
+    let mut walked_keys = 0;
+    let mut bytes = 0;
+    let mut changed = Vec::new();
+
+    // The walk has absent keys too, so it includes those that were created later.
+    let gave_up = view.walk(range, after, Direction::Forward, |walked| {
+        walked_keys += 1;
+        bytes += walked.key.len();
+        if walked.has_changed() {
+            changed.push(Bytes::copy_from_slice(walked.key));
         }
-        if changed.len() as u64 > changed_max || bytes > KEYS_BYTES_MAX {
-            break;
-        }
-    }
-    Ok(None)
+
+        let has_too_many = walked_keys > walked_max || changed.len() as u64 > changed_max;
+        Ok(break_if(has_too_many || bytes > KEYS_BYTES_MAX))
+    })?;
+    Ok(gave_up.is_continue().then_some(changed))
 }
 
 /// Some keys, each under the revision that changes it next.

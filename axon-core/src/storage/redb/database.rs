@@ -7,11 +7,13 @@ use super::paced::Closed;
 use crate::error::StorageError;
 use crate::storage::disk::DiskFile;
 use crate::storage::merge::{Layer, Merge};
-use crate::storage::{Direction, Result, RowChange, Rows, StateView, Table, is_inverted};
+use crate::storage::{
+    Direction, Result, RowChange, RowVisitor, Rows, StateView, Table, is_inverted, visit_rows,
+};
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use std::io;
-use std::ops::{Bound, Deref, DerefMut};
+use std::ops::{Bound, ControlFlow, Deref, DerefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -458,6 +460,37 @@ impl StateView for Tables {
         let applied = Box::new(applied.map(|row| row.map(|(key, row)| (key, Some(row)))));
         let deferred = self.scan_deferred(table, start, end, direction)?;
         Ok(Box::new(Merge::new(vec![deferred, applied], direction).present()))
+    }
+
+    fn visit(
+        &self,
+        table: Table,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+        visitor: &mut RowVisitor<'_>,
+    ) -> Result<ControlFlow<()>> {
+        let OpenTables { applied, deferred } = &self.by_table[table.index()];
+        if deferred.is_some() || is_inverted(start, end) {
+            return visit_rows(self.scan(table, start, end, direction)?, visitor);
+        }
+
+        let path = &self.database.path;
+        let mut rows =
+            PanicGuard::new(guarded(path, || Ok(applied.range::<&[u8]>((start, end))?))?);
+        loop {
+            let next = guarded(path, || {
+                let is_reverse = direction == Direction::Reverse;
+                Ok(if is_reverse { rows.next_back() } else { rows.next() }.transpose()?)
+            })?;
+            let Some((key, row)) = next else { return Ok(ControlFlow::Continue(())) };
+
+            // The visitor is not guarded, because its panic would be no sign of damage.
+            let (key, row) = guarded(path, || Ok((key.value(), row.value())))?;
+            if visitor(key, row)?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
     }
 }
 

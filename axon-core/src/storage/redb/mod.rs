@@ -22,7 +22,8 @@ pub use values::VALUES_NAME;
 
 use super::disk::{Disk, IfMissing};
 use super::{
-    Direction, Reclaim, Replacement, Result, RowChange, Rows, StateStore, StateView, Table,
+    Direction, Reclaim, Replacement, Result, RowChange, RowVisitor, Rows, StateStore, StateView,
+    Table, visit_rows,
 };
 use crate::error::StorageError;
 use crate::runtime::lock;
@@ -33,7 +34,7 @@ use deferred::PageBudget;
 use load::{RedbReplacement, remove_leftover};
 use paced::Closed;
 use shrink::{FreePages, Shrinker};
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use values::{RecentBlocks, Tolerance, ValueDirectory, ValueLog, ValuesEdit, ValuesManifest};
@@ -327,6 +328,20 @@ impl StateView for RedbView {
         match table {
             Table::Values => self.values().scan(start, end, direction),
             _ => self.tables.scan(table, start, end, direction),
+        }
+    }
+
+    fn visit(
+        &self,
+        table: Table,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+        visitor: &mut RowVisitor<'_>,
+    ) -> Result<ControlFlow<()>> {
+        match table {
+            Table::Values => visit_rows(self.values().scan(start, end, direction)?, visitor),
+            _ => self.tables.visit(table, start, end, direction, visitor),
         }
     }
 }

@@ -17,7 +17,7 @@ use super::load::{BulkLoad, remove_leftover};
 use super::{COMMIT_BYTES, NEW_FILE_NAME, RedbState, RedbView};
 use crate::error::StorageError;
 use crate::runtime::{self, lock};
-use crate::storage::{Result, RowChange, StateStore, StateView, Table, all_rows};
+use crate::storage::{Result, RowChange, StateStore, StateView, Table, break_if, visit_all};
 use bytes::Bytes;
 use std::sync::{Arc, Weak};
 
@@ -166,18 +166,17 @@ impl FileCopy {
         }
 
         let mut bytes = 0;
-        for row in all_rows(view, self.upto.clone()) {
-            let (table, (key, value)) = row?;
+        let visited = visit_all(view, self.upto.clone(), |table, key, value| {
             runtime::pause_if_paced();
-
             bytes += (key.len() + value.len()) as u64;
-            self.load.change(RowChange { table, key: key.clone(), value: Some(value) })?;
+
+            let key = Bytes::copy_from_slice(key);
+            let value = Some(Bytes::copy_from_slice(value));
+            self.load.change(RowChange { table, key: key.clone(), value })?;
             self.upto = Some((table, key));
-            if bytes >= bytes_max {
-                return Ok(CopyProgress::Unfinished);
-            }
-        }
-        Ok(CopyProgress::Finished)
+            Ok(break_if(bytes >= bytes_max))
+        })?;
+        Ok(if visited.is_break() { CopyProgress::Unfinished } else { CopyProgress::Finished })
     }
 }
 

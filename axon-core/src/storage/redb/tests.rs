@@ -3,7 +3,6 @@
 use super::*;
 use crate::runtime::simulation;
 use crate::sizes::{SHRINK_MAX, Sizes};
-use crate::storage::all_rows;
 use crate::storage::disk::IfMissing;
 use crate::testing::FaultyDisk;
 use crate::testing::internals::Rng;
@@ -33,9 +32,9 @@ fn value_files(disk: &FaultyDisk) -> Vec<PathBuf> {
 }
 
 fn values(view: &dyn StateView) -> Model {
-    let rows = all_rows(view, None).map(Result::unwrap);
+    let rows = view.scan(Table::Values, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
     let id = |key: &[u8]| u64::from_be_bytes(key.try_into().unwrap());
-    rows.map(|(_, (key, value))| (id(&key), value)).collect()
+    rows.unwrap().map(Result::unwrap).map(|(key, value)| (id(&key), value)).collect()
 }
 
 /// Overwrites keys at random. Most of them are hot, and a few are never written again.
