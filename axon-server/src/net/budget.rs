@@ -379,6 +379,15 @@ impl Permit {
     }
 }
 
+impl Clone for Permit {
+    /// Charges the same amount again, as [`force`](Self::force) does.
+    fn clone(&self) -> Self {
+        let mut clone = self.budget.permit(self.account.clone());
+        clone.force(self.amount);
+        clone
+    }
+}
+
 impl Drop for Permit {
     fn drop(&mut self) {
         self.shrink_to(0);
@@ -405,4 +414,4 @@ impl Drop for UnreadFrame {
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;

@@ -33,6 +33,8 @@ mod unread;
 pub use accept::{Connection, ConnectionLimits, raise_open_files_limit};
 pub use body::{BodyHandle, map_data};
 pub(crate) use budget::network;
+#[cfg(test)]
+pub(crate) use budget::tests::permit;
 pub use budget::{Budget, BudgetAccount, ClientId, Permit};
 pub use conn::drive;
 pub use drain::RequestBody;

@@ -69,13 +69,18 @@ pub(super) fn range(key: &Bytes, end: &Bytes) -> KeyRange {
 }
 
 pub(crate) fn key_value(key_value: KeyValue) -> messages::KeyValue {
+    let numbers = numbers(&key_value);
+    messages::KeyValue { key: key_value.key, value: key_value.value, ..numbers }
+}
+
+/// Converts all of `key_value` except for its key and its value.
+pub(super) fn numbers<V, K>(key_value: &KeyValue<V, K>) -> messages::KeyValue {
     messages::KeyValue {
-        key: key_value.key,
         create_revision: revision(key_value.create_revision),
         mod_revision: revision(key_value.mod_revision),
         version: key_value.version.cast_signed(),
-        value: key_value.value,
         lease: key_value.lease.map_or(0, |lease| lease.0.cast_signed()),
+        ..messages::KeyValue::default()
     }
 }
 

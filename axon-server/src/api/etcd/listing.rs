@@ -4,34 +4,36 @@
 //! Each call of [`RangeListing::next_chunk`] reads a few pages, after which the thread is free for
 //! other requests.
 //!
-//! A listing in the order of keys takes one pass over the range. Any other order takes a pass for
-//! every [`SORT_BYTES_MAX`] of the result: each pass keeps the first entries that come after those
-//! of the pass before. Equal entries stay in the order of their keys.
+//! A listing in the order of keys lends each key-value as it reads the range. In any other order, a
+//! [`Sorter`] first collects the keys, and the listing then reads their key-values one by one.
 //!
 //! etcd returns the number of keys in the whole range with every page. So a listing that has
 //! reached its limit goes on to count.
 
 use super::convert;
-use super::messages::{KeyValue, RangeRequest, SortOrder, SortTarget};
-use axon_core::serve::{KeyCounter, LocalSnapshot, PageOptions, ScanPage};
-use axon_core::{Error, KeyRange};
+use super::messages::{RangeRequest, SortOrder, SortTarget};
+use super::sorter::{SortEntry, Sorter};
+use crate::service::Call;
+use axon_core::serve::{KeyCounter, KeyValueRef, LocalSnapshot, PageOptions};
+use axon_core::storage::StorageError;
+use axon_core::{Error, KeyRange, KeyValue};
 use bytes::Bytes;
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::sync::Arc;
 
 /// How much is read for a chunk, roughly.
 const CHUNK_BYTES: usize = 256 << 10;
 /// The least that a read counts towards a chunk. Even one that returns nothing takes time.
 const READ_BYTES_MIN: usize = CHUNK_BYTES / 4;
-/// The memory of a key-value besides its key and its value.
+/// What a key-value counts towards a chunk besides its key and its value.
 const ENTRY_BYTES: usize = 128;
-/// The memory for sorting.
-const SORT_BYTES_MAX: usize = 4 << 20;
 
-/// Returns about how much memory `key_value` takes, in bytes.
-fn memory(key_value: &KeyValue) -> usize {
-    ENTRY_BYTES + key_value.key.len() + key_value.value.len()
+/// Takes the key-values of a listing.
+pub(super) type Visitor<'a> = dyn FnMut(&KeyValueRef<'_>) -> Result<(), StorageError> + 'a;
+
+/// Returns how much `found` counts towards a chunk.
+fn chunk_bytes(found: &KeyValueRef<'_>) -> usize {
+    ENTRY_BYTES + found.key.len() + found.value.size()
 }
 
 /// The store as a read sees it.
@@ -45,7 +47,7 @@ pub(super) struct ReadSource {
 /// What a transaction has changed before one of its reads.
 #[derive(Clone)]
 pub(super) struct TxnChanges {
-    pub(super) ranges: Vec<KeyRange>,
+    pub(super) ranges: Arc<[KeyRange]>,
     /// The store after the transaction, from which the keys in `ranges` are read.
     pub(super) after: LocalSnapshot,
 }
@@ -57,40 +59,65 @@ impl From<LocalSnapshot> for ReadSource {
 }
 
 impl ReadSource {
-    /// Reads the first key-values of `range`.
-    fn page(&self, range: &KeyRange, options: PageOptions) -> Result<ScanPage, Error> {
-        let before = self.snapshot.page(range, options)?;
-        let Some(TxnChanges { ranges, after }) = &self.changed else { return Ok(before) };
-        let after = after.page(range, options)?;
+    /// Visits the first key-values of `range`, and returns the rest of the range.
+    fn visit_page(
+        &self,
+        range: &KeyRange,
+        options: PageOptions,
+        visitor: &mut Visitor<'_>,
+    ) -> Result<Option<KeyRange>, Error> {
+        let Some(TxnChanges { ranges, after }) = &self.changed else {
+            return self.snapshot.visit_page(range, options, visitor);
+        };
 
         // In the middle of a transaction, the keys that it has changed so far come from the store
-        // after it, and all others from the store before it.
-        let is_changed = |key: &Bytes| ranges.iter().any(|range| range.contains(key));
-        let mut items = before.items;
-        items.retain(|found| !is_changed(&found.key));
-        items.extend(after.items.into_iter().filter(|found| is_changed(&found.key)));
-        items.sort_by(|one, other| one.key.cmp(&other.key));
-        if options.reverse {
-            items.reverse();
-        }
+        // after it, and all others from the store before it. A page has only one kind.
+        let (part, beyond) = split_at_change(range, ranges, options.reverse);
+        let part_start = first_key(&part);
+        let is_changed = ranges.iter().any(|changed| changed.contains(&part_start));
+        let snapshot = if is_changed { after } else { &self.snapshot };
 
-        // The merged page is complete only as far as both pages reach.
-        let rests = before.rest.into_iter().chain(after.rest);
-        let rest = if options.reverse {
-            rests.max_by_key(|rest| key_of(&rest.end))
-        } else {
-            rests.min_by_key(|rest| key_of(&rest.start))
-        };
-        if let Some(rest) = &rest {
-            items.retain(|found| !rest.contains(&found.key));
-        }
-        Ok(ScanPage { items, rest })
+        Ok(match snapshot.visit_page(&part, options, visitor)? {
+            Some(rest) if options.reverse => Some(KeyRange { start: range.start.clone(), ..rest }),
+            Some(rest) => Some(KeyRange { end: range.end.clone(), ..rest }),
+            None => beyond,
+        })
     }
 }
 
-fn key_of(bound: &Bound<Bytes>) -> Option<Bytes> {
-    match bound {
-        Bound::Included(key) | Bound::Excluded(key) => Some(key.clone()),
+/// Splits `range` where a scan of it first enters or leaves one of the `changed` ranges. Returns the
+/// part up to there, and the rest.
+fn split_at_change(
+    range: &KeyRange,
+    changed: &[KeyRange],
+    reverse: bool,
+) -> (KeyRange, Option<KeyRange>) {
+    let start = first_key(range);
+    let edges = changed.iter().flat_map(|changed| [Some(first_key(changed)), end_key(changed)]);
+    let inside = edges.flatten().filter(|edge| *edge > start && range.contains(edge));
+
+    let nearest = if reverse { inside.max() } else { inside.min() };
+    let Some(edge) = nearest else { return (range.clone(), None) };
+
+    let lower = KeyRange { start: range.start.clone(), end: Bound::Excluded(edge.clone()) };
+    let upper = KeyRange { start: Bound::Included(edge), end: range.end.clone() };
+    if reverse { (upper, Some(lower)) } else { (lower, Some(upper)) }
+}
+
+/// Returns the lowest key that is not before `range`.
+fn first_key(range: &KeyRange) -> Bytes {
+    match &range.start {
+        Bound::Included(key) => key.clone(),
+        Bound::Excluded(key) => KeyRange::key_after(key),
+        Bound::Unbounded => Bytes::new(),
+    }
+}
+
+/// Returns the lowest key after `range`, if there is one.
+fn end_key(range: &KeyRange) -> Option<Bytes> {
+    match &range.end {
+        Bound::Included(key) => Some(KeyRange::key_after(key)),
+        Bound::Excluded(key) => Some(key.clone()),
         Bound::Unbounded => None,
     }
 }
@@ -120,14 +147,14 @@ pub(super) struct RangeListing {
 }
 
 impl RangeListing {
-    pub(super) fn new(source: ReadSource, request: RangeRequest) -> Self {
+    pub(super) fn new(call: &Call, source: ReadSource, request: RangeRequest) -> Self {
         let is_sorted = request.sort_target != SortTarget::KEY && !request.count_only;
         Self {
             source,
             rest: request.range(),
             seen: 0,
             left: request.items_max(),
-            sorter: is_sorted.then(Sorter::default),
+            sorter: is_sorted.then(|| Sorter::new(call.response_permit())),
             last_key: None,
             counter: None,
             count: None,
@@ -137,29 +164,35 @@ impl RangeListing {
         }
     }
 
-    /// Reports whether the listing sorts, and so holds up to [`SORT_BYTES_MAX`] once it has begun.
-    pub(super) const fn is_sorted(&self) -> bool {
-        self.sorter.is_some()
+    /// Reports whether the listing must sort more keys before it can return any.
+    pub(super) fn is_sorting(&self) -> bool {
+        !self.is_done && self.sorter.as_ref().is_some_and(|sorter| !sorter.is_complete())
     }
 
-    /// Returns the next key-values. There may be none although the listing is not done.
-    pub(super) fn next_chunk(&mut self) -> Result<Vec<KeyValue>, Error> {
-        let mut found = Vec::new();
+    /// Returns the memory that the listing holds for sorting.
+    pub(super) fn sort_bytes(&self) -> usize {
+        self.sorter.as_ref().map_or(0, Sorter::bytes)
+    }
+
+    /// Passes the next key-values to `visitor`. There may be none although the listing is not done,
+    /// and there are none while it [is sorting](Self::is_sorting).
+    pub(super) fn next_chunk(&mut self, visitor: &mut Visitor<'_>) -> Result<(), Error> {
+        let was_sorting = self.is_sorting();
         let mut bytes = 0;
 
-        while !self.is_done && bytes < CHUNK_BYTES {
+        while !self.is_done && bytes < CHUNK_BYTES && self.is_sorting() == was_sorting {
             bytes += match &self.sorter {
-                Some(sorter) if sorter.is_complete => self.take_sorted(&mut found)?,
+                Some(sorter) if sorter.is_complete() => self.take_sorted(visitor)?,
                 // The limit is reached, and only the count is left. A counter reads one snapshot.
-                // So in the middle of a transaction, which merges two, `read_page` counts instead.
+                // So in the middle of a transaction, which reads two, `read_page` counts instead.
                 _ if self.more && self.source.changed.is_none() => self.count_keys()?,
-                _ => self.read_page(&mut found)?,
+                _ => self.read_page(visitor)?,
             };
 
             // Beyond the limit, the count is all that the response still needs.
             self.is_done |= self.more && self.count.is_some();
         }
-        Ok(found)
+        Ok(())
     }
 
     /// Continues to count the range. Returns how many bytes would take as long to read.
@@ -181,33 +214,35 @@ impl RangeListing {
     }
 
     /// Continues the pass. Returns how much that counts towards the chunk.
-    fn read_page(&mut self, found: &mut Vec<KeyValue>) -> Result<usize, Error> {
-        let page = self.source.page(&self.rest, self.page_options())?;
+    fn read_page(&mut self, visitor: &mut Visitor<'_>) -> Result<usize, Error> {
+        let source = self.source.clone();
+        let range = self.rest.clone();
 
         let mut bytes = 0;
-        for key_value in page.items.into_iter().map(convert::key_value) {
-            bytes += memory(&key_value);
+        let rest = source.visit_page(&range, self.page_options(), &mut |found| {
+            bytes += chunk_bytes(found);
             self.seen += 1;
-            if !self.request.selects(&key_value) {
-                continue;
+            if !self.request.selects(found) {
+                return Ok(());
             }
 
             match &mut self.sorter {
                 Some(sorter) if self.seen <= self.request.sorted_max() => {
-                    sorter.add(self.request.sort_entry(key_value), self.left);
+                    sorter.add(SortEntry::of(&self.request, found)?, self.left);
                 }
                 // Beyond `sorted_max`, keys are only counted.
                 Some(_) => {}
-                None => self.select(key_value, found),
+                None => self.select(found, visitor)?,
             }
-        }
+            Ok(())
+        })?;
 
-        if let Some(rest) = page.rest {
+        if let Some(rest) = rest {
             self.rest = rest;
         } else {
             self.count = Some(self.seen as u64);
             match &mut self.sorter {
-                Some(sorter) => sorter.is_complete = true,
+                Some(sorter) => sorter.complete(),
                 None => self.is_done = true,
             }
         }
@@ -237,121 +272,43 @@ impl RangeListing {
 
     /// Takes the next entry of a complete pass, or begins another pass. Returns the bytes that it
     /// has read.
-    fn take_sorted(&mut self, found: &mut Vec<KeyValue>) -> Result<usize, Error> {
+    fn take_sorted(&mut self, visitor: &mut Visitor<'_>) -> Result<usize, Error> {
         let sorter = self.sorter.as_mut().expect("the listing is sorted");
         let Some(key) = sorter.pop() else {
-            // Another pass is needed only if this one has left out an entry.
-            self.is_done = sorter.cutoff.take().is_none();
-            sorter.is_complete = false;
+            self.is_done = !sorter.start_next_pass();
             self.rest = self.request.range();
             self.seen = 0;
             return Ok(0);
         };
 
         // The sorter has kept only the key, so the key-value is read again.
-        let keys_only = self.request.keys_only;
-        let options = PageOptions { items_max: 1, keys_only, ..PageOptions::default() };
-        let mut page = self.source.page(&KeyRange::key(key), options)?;
-        let key_value = convert::key_value(page.items.pop().expect("a snapshot never changes"));
+        let options = PageOptions { keys_only: self.request.keys_only, ..PageOptions::default() };
+        let mut bytes = 0;
+        self.source.clone().visit_page(&KeyRange::key(key), options, &mut |found| {
+            bytes = chunk_bytes(found);
+            self.select(found, visitor)
+        })?;
 
-        let bytes = memory(&key_value);
-        self.select(key_value, found);
+        assert!(bytes > 0, "a key has disappeared from a snapshot");
         Ok(bytes)
     }
 
-    /// Adds `key_value` to the result, unless the limit is reached.
-    fn select(&mut self, key_value: KeyValue, found: &mut Vec<KeyValue>) {
-        match self.left.checked_sub(1) {
-            Some(left) => {
-                self.left = left;
-                if left == 0 {
-                    self.last_key = Some(key_value.key.clone());
-                }
-                found.push(self.request.project(key_value));
-            }
-            None => self.more = true,
-        }
-    }
-}
-
-/// The position of a key-value in an order other than that of keys.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct SortEntry {
-    rank: Rank,
-    /// Decides between equal ranks.
-    key: Bytes,
-}
-
-/// What a key-value is sorted by, in the requested direction.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
-    Ascending(SortKey),
-    Descending(Reverse<SortKey>),
-}
-
-/// The sort target of a key-value. All entries of a listing have the same variant.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum SortKey {
-    Number(i64),
-    Value(Bytes),
-}
-
-impl SortEntry {
-    /// Returns about how much memory it takes, in bytes.
-    fn memory(&self) -> usize {
-        let (Rank::Ascending(sort_key) | Rank::Descending(Reverse(sort_key))) = &self.rank;
-        let value_bytes = match sort_key {
-            SortKey::Number(_) => 0,
-            SortKey::Value(value) => value.len(),
-        };
-        ENTRY_BYTES + self.key.len() + value_bytes
-    }
-}
-
-/// The first entries of a pass.
-#[derive(Clone, Default)]
-struct Sorter {
-    entries: BTreeSet<SortEntry>,
-    /// The memory of `entries`.
-    bytes: usize,
-    /// The last entry that was returned.
-    last: Option<SortEntry>,
-    /// The first entry that did not fit.
-    cutoff: Option<SortEntry>,
-    /// Whether the pass has read the whole range.
-    is_complete: bool,
-}
-
-impl Sorter {
-    /// Adds `entry` if it belongs to this pass. Keeps the first entries that fit into memory, and
-    /// at most one more than `left`: that one tells whether the limit leaves something out.
-    fn add(&mut self, entry: SortEntry, left: usize) {
-        let was_returned = self.last.as_ref().is_some_and(|last| entry <= *last);
-        let is_cut_off = self.cutoff.as_ref().is_some_and(|cutoff| entry >= *cutoff);
-        if was_returned || is_cut_off {
-            return;
+    /// Passes `found` to `visitor`, unless the limit is reached.
+    fn select(
+        &mut self,
+        found: &KeyValueRef<'_>,
+        visitor: &mut Visitor<'_>,
+    ) -> Result<(), StorageError> {
+        if self.left == 0 {
+            self.more = true;
+            return Ok(());
         }
 
-        self.bytes += entry.memory();
-        self.entries.insert(entry);
-
-        // One entry always stays, so that each pass makes progress.
-        while self.entries.len() > 1
-            && (self.bytes > SORT_BYTES_MAX || self.entries.len() - 1 > left)
-        {
-            self.cutoff = self.entries.pop_last();
-            self.bytes -= self.cutoff.as_ref().map_or(0, SortEntry::memory);
+        self.left -= 1;
+        if self.left == 0 {
+            self.last_key = Some(Bytes::copy_from_slice(found.key));
         }
-    }
-
-    /// Removes the first entry, and returns its key.
-    fn pop(&mut self) -> Option<Bytes> {
-        let first = self.entries.pop_first()?;
-        self.bytes -= first.memory();
-
-        let key = first.key.clone();
-        self.last = Some(first);
-        Some(key)
+        visitor(found)
     }
 }
 
@@ -396,30 +353,40 @@ impl RangeRequest {
     }
 
     /// Reports whether `key_value` passes the filters. A bound of 0 is none.
-    pub(super) fn selects(&self, key_value: &KeyValue) -> bool {
-        let within =
-            |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
+    pub(super) fn selects<V, K>(&self, key_value: &KeyValue<V, K>) -> bool {
+        let within = |revision, min, max| {
+            let revision = convert::revision(revision);
+            (min == 0 || revision >= min) && (max == 0 || revision <= max)
+        };
         within(key_value.mod_revision, self.min_mod_revision, self.max_mod_revision)
             && within(key_value.create_revision, self.min_create_revision, self.max_create_revision)
     }
+}
 
-    /// Returns what the response has of `key_value`.
-    pub(super) fn project(&self, key_value: KeyValue) -> KeyValue {
-        if self.keys_only { KeyValue { value: Bytes::new(), ..key_value } } else { key_value }
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    /// Returns the position of `key_value` in the requested order.
-    fn sort_entry(&self, key_value: KeyValue) -> SortEntry {
-        let sort_key = match self.sort_target {
-            SortTarget::VERSION => SortKey::Number(key_value.version),
-            SortTarget::CREATE => SortKey::Number(key_value.create_revision),
-            SortTarget::MOD => SortKey::Number(key_value.mod_revision),
-            _ => SortKey::Value(key_value.value),
-        };
-        let rank = match self.sort_order {
-            SortOrder::DESCEND => Rank::Descending(Reverse(sort_key)),
-            _ => Rank::Ascending(sort_key),
-        };
-        SortEntry { rank, key: key_value.key }
+    #[test]
+    fn each_part_of_a_range_has_either_changed_keys_or_unchanged_ones() {
+        let changed = [KeyRange::key("b"), KeyRange::prefix("d"), KeyRange::key("d1")];
+        let keys = ["a", "b", "b0", "c", "d", "d1", "d2", "e"];
+        let expected = ["a", "b", "b0 c", "d", "d1", "d2", "e"];
+
+        for reverse in [false, true] {
+            let mut parts = Vec::new();
+            let mut rest = Some(KeyRange::all());
+            while let Some(range) = rest {
+                let part;
+                (part, rest) = split_at_change(&range, &changed, reverse);
+                let found = keys.into_iter().filter(|key| part.contains(key.as_bytes()));
+                parts.push(found.collect::<Vec<_>>().join(" "));
+            }
+
+            if reverse {
+                parts.reverse();
+            }
+            assert_eq!(parts, expected);
+        }
     }
 }

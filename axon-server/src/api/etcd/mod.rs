@@ -32,6 +32,7 @@ pub(super) mod range_stream;
 mod reply;
 mod requests;
 pub(super) mod rpc;
+mod sorter;
 mod status;
 pub(super) mod txn;
 pub(super) mod watch;

@@ -98,10 +98,16 @@ impl RangeRequest {
     ) -> RangeResponse {
         // The count ignores the filters.
         let count = found.is_some().into();
-        let kvs = match found.map(convert::key_value) {
-            Some(found) if !self.count_only && self.selects(&found) => vec![self.project(found)],
-            _ => Vec::new(),
-        };
+        let mut kvs = Vec::new();
+        if let Some(mut found) = found
+            && !self.count_only
+            && self.selects(&found)
+        {
+            if self.keys_only {
+                found.value.clear();
+            }
+            kvs.push(convert::key_value(found));
+        }
         RangeResponse { header, kvs, more: false, count }
     }
 
@@ -112,10 +118,10 @@ impl RangeRequest {
         source: ReadSource,
         header: Option<ResponseHeader>,
     ) -> Result<GrpcReply, GrpcStatus> {
-        let respond = |done: &RangeListing, kvs| {
+        let respond = |done: &RangeListing| {
             let count = done.count.unwrap_or_default().cast_signed();
-            RangeResponse { header, kvs, more: done.more && !self.count_only, count }
+            RangeResponse { header, kvs: Vec::new(), more: done.more && !self.count_only, count }
         };
-        lister.list(RangeListing::new(source, self.clone()), MessageField::KVS, respond).await
+        lister.list(source, self.clone(), MessageField::KVS, respond).await
     }
 }

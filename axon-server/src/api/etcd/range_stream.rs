@@ -4,7 +4,7 @@
 //! begins with its length ([`reply`](super::reply)).
 
 use super::access::Needs;
-use super::convert::header;
+use super::convert::{self, header};
 use super::listing::RangeListing;
 use super::messages::{
     KeyValue, RangeRequest, RangeResponse, RangeStreamResponse, SortOrder, SortTarget,
@@ -13,7 +13,7 @@ use super::range::{RangeSnapshot, snapshot};
 use super::requests::Requests;
 use super::status::{GrpcCode, GrpcStatus};
 use crate::service::Call;
-use axon_core::Revision;
+use axon_core::{Error, Revision};
 use futures_util::{Stream, TryStreamExt, stream};
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ impl RangeDownload {
 
         let RangeSnapshot { snapshot, newest } = snapshot(&call, &request).await?;
         let count_only = request.count_only;
-        let listing = RangeListing::new(snapshot.into(), request);
+        let listing = RangeListing::new(&call, snapshot.into(), request);
         Ok(Self { call, listing, newest, count_only, has_permit: false })
     }
 
@@ -69,15 +69,18 @@ impl RangeDownload {
             return Ok(None);
         }
 
-        let (mut listing, mut kvs) = self.read().await?;
-        if !listing.is_done && !self.has_permit {
+        let start = if self.has_permit { None } else { Some(self.listing.clone()) };
+        let (mut listing, mut kvs) = read(&self.call, self.listing).await?;
+        if let Some(start) = start
+            && !listing.is_done
+        {
             // It must hold no memory while it waits for the permit: the running downloads need that
             // memory to finish. So the part is dropped, and read again.
             drop((listing, kvs));
             let held_bytes = 0;
             self.call.start_download(held_bytes).await?;
             self.has_permit = true;
-            (listing, kvs) = self.read().await?;
+            (listing, kvs) = read(&self.call, start).await?;
         }
 
         let mut part = RangeResponse { kvs, ..RangeResponse::default() };
@@ -90,17 +93,25 @@ impl RangeDownload {
         self.listing = listing;
         Ok(Some((RangeStreamResponse { range_response: Some(part) }, self)))
     }
+}
 
-    /// Returns the next key-values, and the listing after them. `self.listing` stays where it is.
-    async fn read(&self) -> Result<(RangeListing, Vec<KeyValue>), GrpcStatus> {
-        self.call.reserve_page().await?;
+/// Returns the next key-values of `listing`, and the listing after them.
+async fn read(
+    call: &Call,
+    mut listing: RangeListing,
+) -> Result<(RangeListing, Vec<KeyValue>), GrpcStatus> {
+    call.reserve_page().await?;
 
-        let mut listing = self.listing.clone();
-        let mut kvs = Vec::new();
-        while kvs.is_empty() && !listing.is_done {
-            let read = move || listing.next_chunk().map(|found| (listing, found));
-            (listing, kvs) = self.call.cluster.bulk_scan(read).await?;
-        }
-        Ok((listing, kvs))
+    let mut kvs = Vec::new();
+    while kvs.is_empty() && !listing.is_done {
+        let read = move || {
+            listing.next_chunk(&mut |found| {
+                kvs.push(convert::key_value(found.read()?));
+                Ok(())
+            })?;
+            Ok::<_, Error>((listing, kvs))
+        };
+        (listing, kvs) = call.cluster.bulk_scan(read).await?;
     }
+    Ok((listing, kvs))
 }

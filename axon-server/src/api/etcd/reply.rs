@@ -1,16 +1,18 @@
 //! Responses with ranges, which may be larger than memory.
 //!
 //! gRPC announces the length of a message, and so does each message inside it. So a large range is
-//! read twice from its snapshot: first to count its bytes, and again while it is sent.
+//! read twice from its snapshot: first to count its bytes, without its large values, and again while
+//! it is sent.
 //!
 //! * A response holds at most [`INLINE_BYTES_MAX`] of ranges in memory, and one chunk. The next
 //!   chunk is built when the client has accepted the previous one.
 //! * A larger response is a [download](Call::start_download), and waits for a permit.
 //! * After an error the stream is reset, so the client notices that the response is incomplete.
 
+use super::convert;
 use super::format::{Format, Respond};
-use super::listing::RangeListing;
-use super::messages::KeyValue;
+use super::listing::{RangeListing, ReadSource};
+use super::messages::RangeRequest;
 use super::proto::Record;
 use super::status::{GrpcCode, GrpcStatus};
 use crate::net::Permit;
@@ -18,6 +20,8 @@ use crate::service::Call;
 use crate::wire;
 use axon_core::Error;
 use axon_core::limits::PAGE_BYTES_MAX;
+use axon_core::serve::KeyValueRef;
+use axon_core::storage::StorageError;
 use axum::body::Body;
 use axum::http::Response;
 use bytes::Bytes;
@@ -26,7 +30,6 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use prost::{Message, encode_length_delimiter, length_delimiter_len};
 use std::collections::VecDeque;
-use std::convert::identity;
 use std::sync::Arc;
 
 /// The most memory for the ranges of a response that is built at once. The rest of the page that
@@ -37,7 +40,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// The largest message of gRPC.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// A field that holds messages, and that a [`GrpcReply`] encodes by hand.
+/// A field that holds messages or bytes, and that a [`GrpcReply`] encodes by hand.
 #[derive(Clone, Copy)]
 pub(super) struct MessageField {
     /// Below 16, so that it takes one byte.
@@ -54,13 +57,17 @@ impl MessageField {
     /// `TxnResponse::responses`.
     pub(super) const RESPONSES: Self = Self { tag: 3, name: "responses" };
 
+    // The fields of `KeyValue` that have bytes.
+    const KEY: Self = Self { tag: 1, name: "key" };
+    const VALUE: Self = Self { tag: 5, name: "value" };
+
     // The fields of `ResponseOp`.
     pub(super) const RESPONSE_RANGE: Self = Self { tag: 1, name: "response_range" };
     pub(super) const RESPONSE_PUT: Self = Self { tag: 2, name: "response_put" };
     pub(super) const RESPONSE_DELETE_RANGE: Self = Self { tag: 3, name: "response_delete_range" };
     pub(super) const RESPONSE_TXN: Self = Self { tag: 4, name: "response_txn" };
 
-    /// Appends what precedes a message of `bytes` in protocol buffers.
+    /// Appends what precedes a content of `bytes` in protocol buffers.
     fn begin(self, bytes: usize, out: &mut Vec<u8>) {
         const LENGTH_DELIMITED: u8 = 2;
         out.push(self.tag << 3 | LENGTH_DELIMITED);
@@ -78,20 +85,38 @@ struct ItemEncoder {
 }
 
 impl ItemEncoder {
-    fn append(&mut self, key_values: Vec<KeyValue>, out: &mut Vec<u8>) {
-        for key_value in key_values {
-            if self.format == Format::Grpc {
-                self.field.begin(key_value.encoded_len(), out);
-                key_value.encode(out).expect("a vector grows");
-            } else {
-                if self.has_begun {
-                    out.push(b',');
-                }
-                wire::append(out, &key_value);
+    fn append(&mut self, found: &KeyValueRef<'_>, out: &mut Vec<u8>) -> Result<(), StorageError> {
+        let is_first = !std::mem::replace(&mut self.has_begun, true);
+        if self.format == Format::Json {
+            if !is_first {
+                out.push(b',');
             }
-            self.has_begun = true;
+            wire::append(out, &convert::key_value(found.read()?));
+            return Ok(());
         }
+
+        self.field.begin(message_bytes(found), out);
+        MessageField::KEY.begin(found.key.len(), out);
+        out.extend_from_slice(found.key);
+        convert::numbers(found).encode_raw(out);
+
+        if found.value.size() > 0 {
+            MessageField::VALUE.begin(found.value.size(), out);
+            found.value.append_to(out)?;
+        }
+        Ok(())
     }
+}
+
+/// Returns the length of `found` as a `KeyValue` in protocol buffers, which omit an empty value.
+fn message_bytes(found: &KeyValueRef<'_>) -> usize {
+    let value_bytes = if found.value.size() > 0 { field_bytes(found.value.size()) } else { 0 };
+    field_bytes(found.key.len()) + convert::numbers(found).encoded_len() + value_bytes
+}
+
+/// Returns the length of a field in protocol buffers: a tag of one byte, a length, and the content.
+fn field_bytes(content_bytes: usize) -> usize {
+    1 + length_delimiter_len(content_bytes) + content_bytes
 }
 
 /// An encoded message, except for its large ranges.
@@ -206,7 +231,7 @@ impl GrpcReply {
     /// follow the range if those were its last. Blocks on the disk.
     fn fill_chunk(&mut self, chunk: &mut Vec<u8>) -> Result<(), Error> {
         if let Some(ReplyPart::KeyValues { encoder, listing }) = self.parts.front_mut() {
-            encoder.append(listing.next_chunk()?, chunk);
+            listing.next_chunk(&mut |found| encoder.append(found, chunk))?;
             if listing.is_done {
                 self.parts.pop_front();
             }
@@ -296,99 +321,101 @@ impl<'a> Lister<'a> {
         Self { call, held_bytes, streamed_bytes: 0, has_begun: false }
     }
 
-    /// Returns a reply that has the result of `listing` in `field`.
-    ///
-    /// `message` builds the message from the finished listing and its key-values. It gets none if
-    /// these took several chunks, because they are then encoded chunk by chunk.
+    /// Returns a reply that has the result of `request` in `field`. `message` builds the rest of the
+    /// message from the finished listing.
     pub(super) async fn list<M: Record>(
         &mut self,
-        mut listing: RangeListing,
+        source: ReadSource,
+        request: RangeRequest,
         field: MessageField,
-        message: impl FnOnce(&RangeListing, Vec<KeyValue>) -> M,
+        message: impl FnOnce(&RangeListing) -> M,
     ) -> Result<GrpcReply, GrpcStatus> {
         let format = Format::of(self.call);
+        let encoder = ItemEncoder { format, field, has_begun: false };
 
-        // `listing` stays at the start, for the case that the range is read again.
-        let (mut progress, found) = self.read_chunk(listing.clone(), identity).await?;
-        let mut measured_bytes = field_bytes(&found);
-        let room = INLINE_BYTES_MAX.saturating_sub(self.held_bytes);
-        if progress.is_done && measured_bytes <= room {
-            let reply = GrpcReply::of(format, &message(&progress, found));
-            self.held_bytes += reply.bytes;
-            return Ok(reply);
-        }
+        let unsorted = RangeListing::new(self.call, source, request);
+        let sorted = self.sort(&unsorted).await?;
+        let items = Some(Vec::new());
+        let mut reading = Reading { listing: sorted.clone(), bytes: 0, encoder, items };
+
+        // `listing` stays at the start, for the case that the range is read again. A response keeps
+        // the sorted keys of only one range until then.
+        let mut listing = if self.streamed_bytes == 0 { sorted } else { unsorted };
 
         // A result that fits into memory is read only once.
-        let mut encoder = ItemEncoder { format, field, has_begun: false };
-        let mut items = Vec::with_capacity(measured_bytes);
-        encoder.append(found, &mut items);
+        let room = INLINE_BYTES_MAX.saturating_sub(self.held_bytes);
+        while !reading.listing.is_done && reading.items_bytes() <= room {
+            reading = self.read_chunk(reading).await?;
+        }
 
-        while items.len() <= room {
-            if progress.is_done {
+        let fits = reading.items_bytes() <= room;
+        let part = match reading.items.take() {
+            Some(items) if fits => {
                 self.held_bytes += items.len();
-                let reply = GrpcReply::of(format, &message(&progress, Vec::new()));
-                return Ok(reply.with_items(field, ReplyPart::Encoded(items), measured_bytes));
+                ReplyPart::Encoded(items)
             }
+            // No budget covers the items while the download waits for its permit.
+            items => {
+                drop(items);
+                self.call.start_download(self.held_bytes).await?;
+                reading = self.measure(reading).await?;
 
-            let append = move |found: Vec<KeyValue>| {
-                let bytes = measured_bytes + field_bytes(&found);
-                encoder.append(found, &mut items);
-                (encoder, items, bytes)
-            };
-            (progress, (encoder, items, measured_bytes)) =
-                self.read_chunk(progress, append).await?;
-        }
+                // The second reading need not count again.
+                listing.count = reading.listing.count;
+                ReplyPart::KeyValues { encoder, listing: Box::new(listing) }
+            }
+        };
 
-        // No budget covers the key-values or a sorter while the download waits for its permit, so
-        // both are dropped. A sorted listing must therefore be measured from its start.
-        drop(items);
-        if listing.is_sorted() {
-            progress = listing.clone();
-            measured_bytes = 0;
-        }
-        self.call.start_download(self.held_bytes).await?;
-
-        let (done, bytes) = self.measure(progress, measured_bytes).await?;
-
-        // The second reading need not count again.
-        listing.count = done.count;
-        let encoder = ItemEncoder { has_begun: false, ..encoder };
-        let part = ReplyPart::KeyValues { encoder, listing: Box::new(listing) };
-        Ok(GrpcReply::of(format, &message(&done, Vec::new())).with_items(field, part, bytes))
+        let reply = GrpcReply::of(format, &message(&reading.listing));
+        Ok(reply.with_items(field, part, reading.bytes))
     }
 
-    /// Runs `listing` to its end, and adds the [length](field_bytes) of its remaining key-values to
-    /// `bytes`.
-    async fn measure(
-        &mut self,
-        mut listing: RangeListing,
-        mut bytes: usize,
-    ) -> Result<(RangeListing, usize), GrpcStatus> {
+    /// Runs a copy of `start` until it can return key-values.
+    async fn sort(&mut self, start: &RangeListing) -> Result<RangeListing, GrpcStatus> {
+        let mut listing = start.clone();
+        let mut is_download = false;
+
+        while listing.is_sorting() {
+            let read = move || listing.next_chunk(&mut |_| Ok(())).map(|()| listing);
+            listing = self.scan(read).await?;
+
+            // A large sort is a download from its start, so that it never waits with its memory.
+            if !is_download && listing.sort_bytes() > CHUNK_BYTES {
+                listing = start.clone();
+                self.call.start_download(self.held_bytes).await?;
+                is_download = true;
+            } else {
+                self.call.record_download(CHUNK_BYTES)?;
+            }
+        }
+        Ok(listing)
+    }
+
+    /// Continues `reading` to its end.
+    async fn measure(&mut self, mut reading: Reading) -> Result<Reading, GrpcStatus> {
         loop {
-            if self.held_bytes + self.streamed_bytes + bytes > MESSAGE_BYTES_MAX {
+            if self.held_bytes + self.streamed_bytes + reading.bytes > MESSAGE_BYTES_MAX {
                 let error = "etcdserver: the response is larger than 2 GiB: set a limit";
                 return Err(GrpcStatus::new(GrpcCode::ResourceExhausted, error));
             }
-            if listing.is_done {
-                self.streamed_bytes += bytes;
-                return Ok((listing, bytes));
+            if reading.listing.is_done {
+                self.streamed_bytes += reading.bytes;
+                return Ok(reading);
             }
 
-            let step_bytes;
-            (listing, step_bytes) = self.read_chunk(listing, |found| field_bytes(&found)).await?;
-            self.call.record_download(step_bytes)?;
-            bytes += step_bytes;
+            let bytes_before = reading.bytes;
+            reading = self.read_chunk(reading).await?;
+            self.call.record_download(reading.bytes - bytes_before)?;
         }
     }
 
-    /// Reads a chunk of `listing`, and passes its key-values to `consume` on the same thread. The
-    /// first chunk of a response does not queue behind long ranges.
-    async fn read_chunk<T: Send + 'static>(
-        &mut self,
-        mut listing: RangeListing,
-        consume: impl FnOnce(Vec<KeyValue>) -> T + Send + 'static,
-    ) -> Result<(RangeListing, T), Error> {
-        let read = move || listing.next_chunk().map(|found| (listing, consume(found)));
+    async fn read_chunk(&mut self, mut reading: Reading) -> Result<Reading, Error> {
+        self.scan(move || reading.next_chunk().map(|()| reading)).await
+    }
+
+    /// Runs `read` on a thread that may block. The first chunk of a response does not queue behind
+    /// long ranges.
+    async fn scan<T: Send + 'static>(&mut self, read: impl FnOnce() -> T + Send + 'static) -> T {
         if self.has_begun {
             return self.call.cluster.bulk_scan(read).await;
         }
@@ -398,9 +425,27 @@ impl<'a> Lister<'a> {
     }
 }
 
-/// Returns the length of `key_values` as a field in protocol buffers: each has a tag of one byte,
-/// its length, and its content.
-fn field_bytes(key_values: &[KeyValue]) -> usize {
-    let lengths = key_values.iter().map(Message::encoded_len);
-    lengths.map(|bytes| 1 + length_delimiter_len(bytes) + bytes).sum()
+/// The first reading of a range, which finds its length.
+struct Reading {
+    listing: RangeListing,
+    /// The length of the key-values so far in protocol buffers.
+    bytes: usize,
+    encoder: ItemEncoder,
+    /// The encoded key-values so far; `None` once they are too large to keep.
+    items: Option<Vec<u8>>,
+}
+
+impl Reading {
+    fn items_bytes(&self) -> usize {
+        self.items.as_ref().map_or(0, Vec::len)
+    }
+
+    /// Blocks on the disk.
+    fn next_chunk(&mut self) -> Result<(), Error> {
+        let Self { listing, bytes, encoder, items } = self;
+        listing.next_chunk(&mut |found| {
+            *bytes += field_bytes(message_bytes(found));
+            items.as_mut().map_or(Ok(()), |items| encoder.append(found, items))
+        })
+    }
 }

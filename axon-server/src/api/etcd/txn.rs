@@ -12,7 +12,7 @@
 
 use super::convert::{self, header};
 use super::format::Format;
-use super::listing::{RangeListing, ReadSource, TxnChanges};
+use super::listing::{ReadSource, TxnChanges};
 use super::messages::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
@@ -468,10 +468,10 @@ impl Responder<'_> {
             return Ok(GrpcReply::of(self.format, &response(prev_kvs)));
         };
 
+        let request = RangeRequest { key, range_end, ..RangeRequest::default() };
         let listing =
-            RangeListing::new(source, RangeRequest { key, range_end, ..RangeRequest::default() });
-        Box::pin(self.lister.list(listing, MessageField::PREV_KVS, |_, found| response(found)))
-            .await
+            self.lister.list(source, request, MessageField::PREV_KVS, |_| response(vec![]));
+        Box::pin(listing).await
     }
 
     /// Records the change of an operation.
@@ -500,8 +500,10 @@ impl Responder<'_> {
             return Ok(self.snapshot(self.before)?.into());
         }
 
-        let changed =
-            TxnChanges { ranges: self.changed.clone(), after: self.snapshot(self.after)? };
+        let changed = TxnChanges {
+            ranges: self.changed.as_slice().into(),
+            after: self.snapshot(self.after)?,
+        };
         Ok(ReadSource { snapshot: self.snapshot(self.before)?, changed: Some(changed) })
     }
 

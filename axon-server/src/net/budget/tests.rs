@@ -5,7 +5,7 @@ use futures_util::FutureExt;
 use std::pin::pin;
 
 /// Returns an empty permit on a new connection of `user`.
-pub(in crate::net) fn permit(budget: &Budget, user: &str) -> Permit {
+pub(crate) fn permit(budget: &Budget, user: &str) -> Permit {
     budget.permit(BudgetAccount { client: ClientId::User(user.into()), closer: Arc::default() })
 }
 
