@@ -287,6 +287,13 @@ impl Permit {
         self.amount
     }
 
+    /// Moves up to `amount` into a new permit, and releases the rest.
+    pub(crate) fn take(&mut self, amount: usize) -> Self {
+        self.shrink_to(amount);
+        let empty = self.budget.permit(self.account.clone());
+        std::mem::replace(self, empty)
+    }
+
     /// Waits until the permit holds `amount`, or the largest share if that is less.
     ///
     /// Cancel safe.

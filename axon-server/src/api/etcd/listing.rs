@@ -13,7 +13,7 @@
 use super::convert;
 use super::messages::{RangeRequest, SortOrder, SortTarget};
 use super::sorter::{SortEntry, Sorter};
-use crate::service::Call;
+use crate::net::Permit;
 use axon_core::serve::{KeyCounter, KeyValueRef, LocalSnapshot, PageOptions};
 use axon_core::storage::StorageError;
 use axon_core::{Error, KeyRange, KeyValue};
@@ -147,14 +147,14 @@ pub(super) struct RangeListing {
 }
 
 impl RangeListing {
-    pub(super) fn new(call: &Call, source: ReadSource, request: RangeRequest) -> Self {
+    pub(super) fn new(source: ReadSource, request: RangeRequest) -> Self {
         let is_sorted = request.sort_target != SortTarget::KEY && !request.count_only;
         Self {
             source,
             rest: request.range(),
             seen: 0,
             left: request.items_max(),
-            sorter: is_sorted.then(|| Sorter::new(call.response_permit())),
+            sorter: is_sorted.then(Sorter::default),
             last_key: None,
             counter: None,
             count: None,
@@ -169,9 +169,19 @@ impl RangeListing {
         !self.is_done && self.sorter.as_ref().is_some_and(|sorter| !sorter.is_complete())
     }
 
-    /// Returns the memory that the listing holds for sorting.
-    pub(super) fn sort_bytes(&self) -> usize {
-        self.sorter.as_ref().map_or(0, Sorter::bytes)
+    /// Reports whether the order is other than that of keys.
+    pub(super) const fn is_sorted(&self) -> bool {
+        self.sorter.is_some()
+    }
+
+    /// Reports whether the listing has too little memory to sort in one pass.
+    pub(super) fn has_overflowed(&self) -> bool {
+        self.sorter.as_ref().is_some_and(Sorter::has_overflowed)
+    }
+
+    /// Lets a sorted listing that has not begun charge more memory to an empty permit.
+    pub(super) fn with_extra_memory(self, permit: Permit) -> Self {
+        Self { sorter: Some(Sorter::with_extra_memory(permit)), ..self }
     }
 
     /// Passes the next key-values to `visitor`. There may be none although the listing is not done,

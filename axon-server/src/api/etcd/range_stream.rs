@@ -60,7 +60,7 @@ impl RangeDownload {
 
         let RangeSnapshot { snapshot, newest } = snapshot(&call, &request).await?;
         let count_only = request.count_only;
-        let listing = RangeListing::new(&call, snapshot.into(), request);
+        let listing = RangeListing::new(snapshot.into(), request);
         Ok(Self { call, listing, newest, count_only, has_permit: false })
     }
 

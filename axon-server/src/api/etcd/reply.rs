@@ -333,60 +333,58 @@ impl<'a> Lister<'a> {
         let format = Format::of(self.call);
         let encoder = ItemEncoder { format, field, has_begun: false };
 
-        let unsorted = RangeListing::new(self.call, source, request);
-        let sorted = self.sort(&unsorted).await?;
+        let start = RangeListing::new(source, request);
         let items = Some(Vec::new());
-        let mut reading = Reading { listing: sorted.clone(), bytes: 0, encoder, items };
-
-        // `listing` stays at the start, for the case that the range is read again. A response keeps
-        // the sorted keys of only one range until then.
-        let mut listing = if self.streamed_bytes == 0 { sorted } else { unsorted };
+        let mut reading = Reading { listing: start.clone(), bytes: 0, encoder, items };
 
         // A result that fits into memory is read only once.
         let room = INLINE_BYTES_MAX.saturating_sub(self.held_bytes);
-        while !reading.listing.is_done && reading.items_bytes() <= room {
+        let fits =
+            |reading: &Reading| reading.items_bytes() <= room && !reading.listing.has_overflowed();
+        while !reading.listing.is_done && fits(&reading) {
             reading = self.read_chunk(reading).await?;
         }
 
-        let fits = reading.items_bytes() <= room;
-        let part = match reading.items.take() {
-            Some(items) if fits => {
-                self.held_bytes += items.len();
-                ReplyPart::Encoded(items)
-            }
-            // No budget covers the items while the download waits for its permit.
-            items => {
-                drop(items);
-                self.call.start_download(self.held_bytes).await?;
-                reading = self.measure(reading).await?;
+        if fits(&reading)
+            && let Some(items) = reading.items.take()
+        {
+            self.held_bytes += items.len();
+            let reply = GrpcReply::of(format, &message(&reading.listing));
+            return Ok(reply.with_items(field, ReplyPart::Encoded(items), reading.bytes));
+        }
 
-                // The second reading need not count again.
-                listing.count = reading.listing.count;
-                ReplyPart::KeyValues { encoder, listing: Box::new(listing) }
-            }
-        };
+        // No budget covers the items and the sorted keys while the download waits for its permit.
+        reading.items = None;
+        if start.is_sorted() {
+            reading = Reading { listing: start.clone(), bytes: 0, encoder, items: None };
+        }
+        self.call.start_download(self.held_bytes).await?;
 
+        let mut listing = start;
+        if listing.is_sorted() {
+            listing = listing.with_extra_memory(self.call.response_permit());
+            reading.listing = self.sort(listing.clone()).await?;
+
+            // The second reading need not sort again. But a response keeps only one range's keys.
+            if self.streamed_bytes == 0 {
+                listing = reading.listing.clone();
+            }
+        }
+        reading = self.measure(reading).await?;
+
+        // The second reading need not count again.
+        listing.count = reading.listing.count;
+        let part = ReplyPart::KeyValues { encoder, listing: Box::new(listing) };
         let reply = GrpcReply::of(format, &message(&reading.listing));
         Ok(reply.with_items(field, part, reading.bytes))
     }
 
-    /// Runs a copy of `start` until it can return key-values.
-    async fn sort(&mut self, start: &RangeListing) -> Result<RangeListing, GrpcStatus> {
-        let mut listing = start.clone();
-        let mut is_download = false;
-
+    /// Runs `listing` until it can return key-values.
+    async fn sort(&mut self, mut listing: RangeListing) -> Result<RangeListing, GrpcStatus> {
         while listing.is_sorting() {
             let read = move || listing.next_chunk(&mut |_| Ok(())).map(|()| listing);
             listing = self.scan(read).await?;
-
-            // A large sort is a download from its start, so that it never waits with its memory.
-            if !is_download && listing.sort_bytes() > CHUNK_BYTES {
-                listing = start.clone();
-                self.call.start_download(self.held_bytes).await?;
-                is_download = true;
-            } else {
-                self.call.record_download(CHUNK_BYTES)?;
-            }
+            self.call.record_download(CHUNK_BYTES)?;
         }
         Ok(listing)
     }
