@@ -5,17 +5,20 @@
 
 use super::bucket::Bucket;
 use super::error::{ArchiveError, Result};
-use crate::runtime::{AbortOnDrop, TaskRuntime};
+use crate::runtime::{self, AbortOnDrop, TaskRuntime};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsCredentialProvider};
 use object_store::local::LocalFileSystem;
-use object_store::path::Path;
+use object_store::path::{Path, PathPart};
 use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 use std::collections::BTreeMap;
 use std::env;
+use std::fs::{self, Metadata};
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -38,6 +41,8 @@ type SharedStore = Arc<dyn ObjectStore>;
 pub(super) struct ObjectBucket {
     url: String,
     store: SharedStore,
+    /// The directory, if the bucket is one.
+    directory: Option<PathBuf>,
     credentials: Option<AwsCredentialProvider>,
     runtime: TaskRuntime,
     received_bytes: Arc<AtomicU64>,
@@ -67,7 +72,9 @@ impl ObjectBucket {
         let prefix = Path::from_absolute_path(&path).map_err(|error| error.to_string())?;
 
         let files = LocalFileSystem::new().with_fsync(true);
-        Self::new(path.display().to_string(), Arc::new(PrefixStore::new(files, prefix)), None)
+        let store = Arc::new(PrefixStore::new(files, prefix));
+        let bucket = Self::new(path.display().to_string(), store, None)?;
+        Ok(Self { directory: Some(path), ..bucket })
     }
 
     fn new(
@@ -78,7 +85,14 @@ impl ObjectBucket {
         let threads = 1;
         let runtime = TaskRuntime::start(threads)
             .map_err(|error| format!("cannot start a thread: {error}"))?;
-        Ok(Self { url, store, credentials, runtime, received_bytes: Arc::default() })
+        Ok(Self {
+            url,
+            store,
+            directory: None,
+            credentials,
+            runtime,
+            received_bytes: Arc::default(),
+        })
     }
 
     /// Runs `request` on the runtime of the bucket. Dropping the future aborts it.
@@ -108,6 +122,21 @@ impl ObjectBucket {
             })
         }));
         task.await.map_err(|error| ArchiveError::Unavailable(error.to_string()))?
+    }
+
+    /// Returns the names of the entries of `directory` that are `wanted`. A listing of
+    /// `object_store` would fail because of a single name that is not valid for an object.
+    async fn list_directory(
+        &self,
+        directory: PathBuf,
+        wanted: fn(&Metadata) -> bool,
+    ) -> Result<Vec<String>> {
+        let list = |_, _| async move {
+            let listing = runtime::blocking(move || object_names(&directory, wanted));
+            let failed = |error: io::Error| Error::Generic { store: "file", source: error.into() };
+            listing.await.map_err(failed)
+        };
+        self.send("", list).await
     }
 }
 
@@ -170,6 +199,10 @@ impl Bucket for ObjectBucket {
     }
 
     async fn list(&self, folder: &str) -> Result<Vec<String>> {
+        if let Some(directory) = &self.directory {
+            return self.list_directory(directory.join(folder), Metadata::is_file).await;
+        }
+
         let list = |store: SharedStore, folder| async move {
             store.list(Some(&folder)).map_ok(|object| name(&object.location)).try_collect().await
         };
@@ -177,9 +210,42 @@ impl Bucket for ObjectBucket {
     }
 
     async fn folders(&self) -> Result<Vec<String>> {
+        if let Some(directory) = &self.directory {
+            return self.list_directory(directory.clone(), Metadata::is_dir).await;
+        }
+
         let list = |store: SharedStore, _| async move { store.list_with_delimiter(None).await };
         Ok(self.send("", list).await?.common_prefixes.iter().map(name).collect())
     }
+}
+
+fn object_names(
+    directory: &std::path::Path,
+    wanted: fn(&Metadata) -> bool,
+) -> io::Result<Vec<String>> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+
+    let mut names = Vec::new();
+    for entry in entries {
+        let entry = entry?;
+        let Ok(name) = entry.file_name().into_string() else { continue };
+
+        // The name of an unfinished upload has a `#`.
+        if name.contains('#') || PathPart::parse(&name).is_err() {
+            continue;
+        }
+
+        match fs::metadata(entry.path()) {
+            Ok(metadata) if wanted(&metadata) => names.push(name),
+            // Another replica may have deleted it meanwhile.
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(names)
 }
 
 fn name(path: &Path) -> String {
@@ -208,7 +274,7 @@ fn no_credentials(error: &Error) -> ArchiveError {
 }
 
 /// Returns an absolute path without `..`. Its last parts need not exist.
-fn resolve(path: &str) -> std::io::Result<std::path::PathBuf> {
+fn resolve(path: &str) -> io::Result<PathBuf> {
     let path = std::path::absolute(path)?;
 
     // Only the part up to the last `..` is canonicalized, because that requires it to exist.
@@ -288,7 +354,7 @@ fn profile() -> BTreeMap<String, String> {
         [("AWS_CONFIG_FILE", ".aws/config"), ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials")]
     {
         let path = env::var_os(variable).or_else(|| Some(env::home_dir()?.join(file).into()));
-        let text = path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
+        let text = path.and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default();
 
         let after_heading =
             text.lines().map(str::trim).skip_while(|line| !is_heading(line)).skip(1);
@@ -299,4 +365,27 @@ fn profile() -> BTreeMap<String, String> {
         }
     }
     settings
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use std::ffi::OsStr;
+    use std::os::unix::ffi::OsStrExt;
+
+    #[tokio::test]
+    async fn a_directory_is_listed_without_the_names_that_no_object_has() {
+        let root = tempfile::tempdir().unwrap();
+        let bucket = ObjectBucket::open(root.path().to_str().unwrap()).unwrap();
+        bucket.put("folder/object", Bytes::new()).await.unwrap();
+        for name in [&b"Icon\r"[..], b"caf\xe9", b"object#1"] {
+            fs::write(root.path().join(OsStr::from_bytes(name)), "").unwrap();
+            fs::write(root.path().join("folder").join(OsStr::from_bytes(name)), "").unwrap();
+        }
+
+        assert_eq!(bucket.folders().await.unwrap(), ["folder"]);
+        assert_eq!(bucket.list("folder").await.unwrap(), ["object"]);
+        assert!(bucket.list("absent").await.unwrap().is_empty());
+    }
 }
