@@ -81,9 +81,11 @@ export const rotateToken = ({ user, name }: { user: string; name: string }) =>
 export const deleteToken = ({ user, name }: { user: string; name: string }) =>
 	request<unknown>('DELETE', `/v1/tokens/${encodeURIComponent(user)}/${encodeURIComponent(name)}`);
 
-/** The invitations that can still be used. */
-export const listInvitations = async () =>
-	(await request<{ invitations: Invitation[] }>('GET', '/v1/invitations')).invitations;
+/** The invitations that can still be used, and the IDs of nodes that have used one but not joined. */
+export const listInvitations = () =>
+	request<{ invitations: Invitation[]; joining: number[] }>('GET', '/v1/invitations');
+
+export const revokeAdmission = (id: number) => request<unknown>('DELETE', `/v1/members/${id}`);
 
 export const createInvitation = () => request<NewInvitation>('POST', '/v1/invitations');
 

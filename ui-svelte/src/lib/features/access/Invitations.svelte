@@ -1,10 +1,11 @@
-<!-- The open invitations for nodes that an operator starts. -->
+<!-- The open invitations for nodes that an operator starts, and the nodes that are joining. -->
 <script lang="ts">
 	import Plus from '@lucide/svelte/icons/plus';
 	import Trash from '@lucide/svelte/icons/trash-2';
 	import {
 		createInvitation,
 		listInvitations,
+		revokeAdmission,
 		revokeInvitation,
 		type Invitation
 	} from '$lib/api/access';
@@ -21,6 +22,8 @@
 
 	/** Newest first. */
 	let invitations = $state.raw<Invitation[]>([]);
+	/** The IDs of the nodes that have used an invitation, but are not members yet. */
+	let joining = $state.raw<number[]>([]);
 	let error = $state.raw<unknown>(null);
 	/** The tokens of the invitations that were created on this page, by ID. The server lists none. */
 	const tokens = $state<Record<string, string>>({});
@@ -30,7 +33,8 @@
 	async function load() {
 		try {
 			const listed = await listInvitations();
-			invitations = listed.sort((a, b) => b.expires - a.expires);
+			invitations = listed.invitations.sort((a, b) => b.expires - a.expires);
+			joining = listed.joining;
 			error = null;
 		} catch (reason) {
 			error = reason;
@@ -49,9 +53,9 @@
 		await load();
 	}
 
-	async function revoke(id: string) {
+	async function revoke(revoking: Promise<unknown>) {
 		try {
-			await revokeInvitation(id);
+			await revoking;
 		} catch (reason) {
 			toasts.add({ tone: 'crit', ...problemText(reason, 'The invitation was not revoked') });
 		}
@@ -81,12 +85,28 @@
 					</p>
 				</div>
 				{#if command}<Copy text={command} label="Copy command" />{/if}
-				<IconButton icon={Trash} label="Revoke the invitation" onclick={() => revoke(id)} />
+				<IconButton
+					icon={Trash}
+					label="Revoke the invitation"
+					onclick={() => revoke(revokeInvitation(id))}
+				/>
 			</li>
 		{:else}
 			<li class="text-sm text-ink-3">
 				An invitation is a single-use join token for a node that you start yourself. It is valid for
 				an hour and does not disclose the cluster secret.
+			</li>
+		{/each}
+		{#each joining as id (id)}
+			<li class="flex items-start gap-2 py-1.5 text-xs">
+				<p class="min-w-0 flex-1">
+					The node with ID <span class="num">{id}</span> has used an invitation, but has not joined yet.
+				</p>
+				<IconButton
+					icon={Trash}
+					label="Revoke the admission"
+					onclick={() => revoke(revokeAdmission(id))}
+				/>
 			</li>
 		{/each}
 	</ul>
