@@ -1,9 +1,12 @@
 //! What no command may do, asserted after each one.
 //!
 //! These hold for any command on any state, so that neither a client nor a peer can violate them.
+//!
+//! A failed assertion halts every replica at the same entry. So those that take time, or that only
+//! concern counters, are checked in tests and in the simulation alone.
 
 use super::commands::Outcome;
-use super::{Metadata, WriteBatch};
+use super::{Metadata, WriteBatch, leases};
 use crate::storage::Table;
 
 /// Asserts that a command with `outcome` may have led from `before` to `after`, and written
@@ -19,6 +22,42 @@ pub(super) fn assert_transition(
 
     let same_cluster = before.cluster_id.is_none() || before.cluster_id == after.cluster_id;
     assert!(same_cluster, "the cluster id changes");
+
+    if cfg!(debug_assertions) {
+        assert_nothing_goes_back(before, after);
+        assert_lease_counts(before, after, batch);
+    }
+}
+
+/// Asserts that no id is handed out twice, and that the cluster's time and version only grow.
+fn assert_nothing_goes_back(before: &Metadata, after: &Metadata) {
+    assert!(after.last_node_id >= before.last_node_id, "the last node id goes back");
+    assert!(after.next_value_id >= before.next_value_id, "the next value id goes back");
+    assert!(after.clock.millis() >= before.clock.millis(), "the cluster's time goes back");
+
+    // The command that creates the cluster also sets its first version.
+    let is_created = before.cluster_id.is_some();
+    let goes_back = is_created && after.cluster_version < before.cluster_version;
+    assert!(!goes_back, "the cluster version goes back");
+}
+
+/// Asserts that the numbers of leases and of leased keys have changed as their rows have.
+fn assert_lease_counts(before: &Metadata, after: &Metadata, batch: &WriteBatch) {
+    let count_after = |kind: u8, mut count: u64| {
+        for change in &batch.changes {
+            if change.table == Table::System && change.key.starts_with(&[kind]) {
+                count += u64::from(change.new.is_some());
+                count -= u64::from(change.old.is_some());
+            }
+        }
+        count
+    };
+
+    let leases = count_after(leases::LEASE, before.leases);
+    assert_eq!(after.leases, leases, "the leases are miscounted");
+    let leased_keys = count_after(leases::LEASED_KEY, before.leased_keys);
+    assert_eq!(after.leased_keys, leased_keys, "the leased keys are miscounted");
+    assert!(after.lock_keys <= after.leased_keys, "a lock key has no lease");
 }
 
 /// Asserts that each new revision has a row in `changes`, and that a rejected command has made

@@ -166,6 +166,8 @@ impl KeyEdit {
     /// version, `inlined` is the copy in it.
     fn write(self, metadata: &mut Metadata, batch: &mut WriteBatch, inlined: Option<Bytes>) {
         let revision = metadata.revision;
+        debug_assert!(self.previous() < Some(revision), "a version supersedes a later one");
+        debug_assert!(self.lease.is_none() || self.deadline.is_none(), "a key expires in two ways");
 
         let lease_before = self.before.as_ref().and_then(|before| before.version.lease);
         if lease_before != self.lease {
@@ -247,6 +249,7 @@ where
         return metadata.revision;
     }
 
+    debug_assert!(has_distinct_keys(edits.as_ref()), "a key has two versions in one revision");
     let revision = metadata.revision.next();
     metadata.revision = revision;
 
@@ -256,6 +259,11 @@ where
         edit.write(metadata, batch, inlined.next().flatten());
     }
     revision
+}
+
+fn has_distinct_keys(edits: &[KeyEdit]) -> bool {
+    let mut keys = BTreeSet::new();
+    edits.iter().all(|edit| keys.insert(&edit.key))
 }
 
 /// Writes the row of `changes` for the current revision. Returns the version that it has inlined

@@ -137,6 +137,8 @@ impl<'a> MeteredRows<'a> {
     /// Rejects the command now if a later charge of `cost` would reject it.
     pub fn check_remaining(&self, cost: u64) -> Result<()> {
         let cost_limit = self.cost_limit.get();
+        debug_assert!(self.cost.get() <= cost_limit, "a command has gone on beyond its limit");
+
         if cost > cost_limit - self.cost.get() {
             return Err(Rejection::TooCostly { limit: cost_limit }.into());
         }

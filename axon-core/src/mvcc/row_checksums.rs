@@ -187,6 +187,9 @@ impl Totals {
 
     fn discount(&mut self, table: Table, RowDigest { hash, bytes }: RowDigest) {
         let index = table.index();
+        let is_counted = self.rows[index] > 0 && self.bytes[index] >= bytes;
+        debug_assert!(is_counted, "a row of {table:?} is removed that was never added");
+
         self.hash = self.hash.wrapping_sub(hash);
         self.rows[index] = self.rows[index].saturating_sub(1);
         self.bytes[index] = self.bytes[index].saturating_sub(bytes);

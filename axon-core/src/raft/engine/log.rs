@@ -300,9 +300,10 @@ impl Log {
         if start >= first_cached {
             return Ok(tail.cached(start..end, bytes_max));
         }
+        let stored = LogIndex(start)..LogIndex(end.min(first_cached));
+        debug_assert!(stored.end.0 <= tail.durable + 1, "an entry is neither cached nor durable");
         drop(tail);
 
-        let stored = LogIndex(start)..LogIndex(end.min(first_cached));
         let records = self.shared.store.read(stored.clone(), bytes_max);
         let entries = records.and_then(|records| records.into_iter().map(decode_record).collect());
 
@@ -346,6 +347,7 @@ impl Log {
     }
 
     fn publish_durable(&self, tail: &LogTail) {
+        assert!(tail.durable <= tail.last_index(), "the log is durable beyond its end");
         self.shared.durable.send_replace(LogIndex(tail.durable));
     }
 }
@@ -507,7 +509,7 @@ impl RaftLogStorage<TypeConfig> for Log {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let stored = self.tail().vote;
-        let term = stored.map_or(0, |vote| vote.leader_id.term);
+        let term = self.promised_term();
         assert!(vote.leader_id.term >= term, "the term goes back from {term} to {vote}");
         self.tail().promised_term = vote.leader_id.term;
 

@@ -227,6 +227,11 @@ impl LeaseDeadlines {
             let leases: Vec<_> = queued.filter(is_expired).take(count).collect();
             let Some((first, others)) = leases.split_first() else { continue };
 
+            debug_assert!(
+                leases.iter().all(|lease| self.leases[lease].ends <= now),
+                "a lease expires before its time"
+            );
+
             // The first lease was served and goes to the back. The others keep their positions.
             for lease in others.iter().rev() {
                 queue.push_front(*lease);
@@ -246,6 +251,7 @@ impl LeaseDeadlines {
             self.queue.pop();
             let known = self.leases.get_mut(&lease).filter(|known| known.queued == queued);
             let Some(known) = known else { continue };
+            debug_assert!(known.queued <= known.ends, "a lease is queued for after its end");
 
             if known.ends <= now {
                 known.expired = true;

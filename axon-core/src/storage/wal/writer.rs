@@ -341,6 +341,7 @@ impl WalWriter {
         let group_bytes = (MARKER_BYTES + repeated_bytes + bytes) as u64;
         let needed = whole_blocks(FIRST_GROUP_OFFSET + group_bytes) + MARKER_BYTES as u64;
         let next = Arc::new(self.common.pool.take_after(&self.segment, needed, self.fill())?);
+        assert!(next.id > self.segment.id, "the log continues in an earlier segment");
 
         self.offset = FIRST_GROUP_OFFSET;
         self.segment = Arc::clone(&next);
