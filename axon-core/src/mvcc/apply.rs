@@ -114,7 +114,7 @@ impl ApplyState {
     }
 
     /// Applies a batch of entries, the last of which is at `position`.
-    pub(super) fn apply(
+    pub(super) fn apply_batch(
         &mut self,
         entries: &[StateEntry],
         position: Position,
@@ -126,6 +126,9 @@ impl ApplyState {
             self.apply_entry(entry, &mut outcomes)?;
         }
         self.write_deferred_rows()?;
+
+        let revision = self.machine.metadata.revision;
+        assert!(revision >= self.state_version.metadata.revision, "the revision goes back");
 
         self.state_version.position = position;
         self.state_version.metadata = self.machine.metadata.clone();

@@ -48,15 +48,15 @@ struct TimerAction {
 }
 
 /// Runs the timer until the state is dropped.
-pub(super) async fn run(inner: Weak<SharedState>) {
+pub(super) async fn run(shared: Weak<SharedState>) {
     let mut trigger = Trigger::Time { bytes_before: 0 };
 
-    while let Some(inner) = inner.upgrade() {
+    while let Some(shared) = shared.upgrade() {
         // Subscribe first, so that a batch after the check below is not missed.
-        let mut applied = inner.applied.subscribe();
+        let mut applied = shared.applied.subscribe();
 
         // A long command holds the lock for seconds, and heartbeats must go on meanwhile.
-        let action = runtime::blocking(move || on_timer(&inner, trigger)).await;
+        let action = runtime::blocking(move || on_timer(&shared, trigger)).await;
         if action.should_trim {
             runtime::blocking(runtime::memory::trim).await;
         }
@@ -73,41 +73,41 @@ pub(super) async fn run(inner: Weak<SharedState>) {
 }
 
 /// Starts a checkpoint if one is due, and decides what the timer does next.
-fn on_timer(inner: &Arc<SharedState>, trigger: Trigger) -> TimerAction {
-    let mut core = inner.core();
-    let slow_scans = core.state_version.active.slow_scans.clone();
-    let memtable_bytes = core.state_version.active.bytes();
+fn on_timer(shared: &Arc<SharedState>, trigger: Trigger) -> TimerAction {
+    let mut apply = shared.lock_apply();
+    let slow_scans = apply.state_version.active.slow_scans.clone();
+    let memtable_bytes = apply.state_version.active.bytes();
 
     if let Trigger::Time { bytes_before } = trigger
-        && let due @ Some(_) = next_check(inner, &core, bytes_before)
+        && let due @ Some(_) = next_check(shared, &apply, bytes_before)
     {
         return TimerAction { due, slow_scans, memtable_bytes, should_trim: false };
     }
 
-    let is_quiet = core.checkpoint_phase.is_none() && memtable_bytes < QUIET_BYTES;
-    let should_trim = is_quiet && core.freed_bytes >= TRIM_BYTES;
+    let is_quiet = apply.checkpoint_phase.is_none() && memtable_bytes < QUIET_BYTES;
+    let should_trim = is_quiet && apply.freed_bytes >= TRIM_BYTES;
     if should_trim {
-        core.freed_bytes = 0;
-        core.state_version.active.shrink();
+        apply.freed_bytes = 0;
+        apply.state_version.active.shrink();
     }
 
-    checkpointer::begin(inner, &mut core);
+    checkpointer::begin(shared, &mut apply);
 
-    let is_written = core.checkpoint_phase.is_none() && core.dirty_since.is_none();
-    let due = (!is_written).then(|| runtime::now() + inner.config.checkpoint_interval);
-    TimerAction { due, slow_scans, memtable_bytes: core.state_version.active.bytes(), should_trim }
+    let is_written = apply.checkpoint_phase.is_none() && apply.dirty_since.is_none();
+    let due = (!is_written).then(|| runtime::now() + shared.config.checkpoint_interval);
+    TimerAction { due, slow_scans, memtable_bytes: apply.state_version.active.bytes(), should_trim }
 }
 
 /// Returns until when the changes in the memtable may wait; `None` if there is no reason to wait.
-fn next_check(inner: &SharedState, core: &ApplyState, bytes_before: usize) -> Option<Instant> {
-    let interval = inner.config.checkpoint_interval;
-    let since = core.dirty_since?;
+fn next_check(shared: &SharedState, apply: &ApplyState, bytes_before: usize) -> Option<Instant> {
+    let interval = shared.config.checkpoint_interval;
+    let since = apply.dirty_since?;
     if since.elapsed() < interval {
         return Some(since + interval);
     }
 
-    let full_bytes = inner.budget(core).checkpoint_bytes;
-    let is_large = core.state_version.totals.table_bytes_of(Table::Kv) > full_bytes as u64;
-    let grows_quickly = core.state_version.active.bytes() > bytes_before + full_bytes / CHECKS_MAX;
+    let full_bytes = shared.budget(apply).checkpoint_bytes;
+    let is_large = apply.state_version.totals.table_bytes_of(Table::Kv) > full_bytes as u64;
+    let grows_quickly = apply.state_version.active.bytes() > bytes_before + full_bytes / CHECKS_MAX;
     (is_large && grows_quickly).then(|| runtime::now() + interval / CHECKS_PER_INTERVAL)
 }

@@ -127,7 +127,7 @@ pub(crate) type LeaseChange = (LeaseId, Option<Bytes>);
 pub(crate) struct SharedState {
     store: Arc<dyn StateStore>,
     config: Arc<Config>,
-    core: Mutex<ApplyState>,
+    apply: Mutex<ApplyState>,
     faults: FaultLatch,
     scrubbed_at_open: bool,
 
@@ -170,8 +170,8 @@ pub(crate) struct SharedState {
 }
 
 impl SharedState {
-    fn core(&self) -> MutexGuard<'_, ApplyState> {
-        self.core.lock().unwrap_or_else(|poisoned| {
+    fn lock_apply(&self) -> MutexGuard<'_, ApplyState> {
+        self.apply.lock().unwrap_or_else(|poisoned| {
             // The thread that panicked may have applied half a batch.
             self.faults.latch(&StorageError::mismatch("the state", "a panic interrupted a batch"));
             poisoned.into_inner()
@@ -179,25 +179,25 @@ impl SharedState {
     }
 
     /// Returns the limits of the memtables.
-    fn budget(&self, core: &ApplyState) -> MemoryBudget {
-        self.config.memory_for(core.state_version.totals.rows[Table::Kv.index()])
+    fn budget(&self, apply: &ApplyState) -> MemoryBudget {
+        self.config.memory_for(apply.state_version.totals.rows[Table::Kv.index()])
     }
 
     /// Makes the current state of `core` visible to readers.
-    fn publish(&self, core: &mut ApplyState) {
+    fn publish(&self, apply: &mut ApplyState) {
         // Users come first. Otherwise a reader could see data that was written after the first user
         // was added, and still believe that there are no users.
-        self.publish_access(&core.machine.access);
+        self.publish_access(&apply.machine.access);
 
         let view = View {
-            state_version: Arc::new(core.state_version.clone()),
+            state_version: Arc::new(apply.state_version.clone()),
             faults: self.faults.clone(),
         };
 
         // The changes of leases and the view are published under one lock, so that
         // `StateReader::follow_leases` gets exactly the changes after its view.
         let mut lease_changes = lock(&self.lease_changes);
-        self.queue_lease_changes(&mut lease_changes, std::mem::take(&mut core.lease_changes));
+        self.queue_lease_changes(&mut lease_changes, std::mem::take(&mut apply.lease_changes));
 
         let mut published = self.published.write().unwrap_or_else(PoisonError::into_inner);
         let former = std::mem::replace(&mut *published, view.into());
@@ -279,7 +279,7 @@ impl SharedState {
         let mut faults = self.faults.subscribe();
 
         loop {
-            let found = check(&mut self.core());
+            let found = check(&mut self.lock_apply());
             if let Some(found) = found {
                 return found;
             }
@@ -293,12 +293,12 @@ impl SharedState {
 
     /// Prevents new checkpoints, cancels one that still waits, and waits for one that commits.
     async fn stop_checkpoints(&self) {
-        self.wait_until(|core| {
-            core.checkpoints_stopped = true;
-            if core.checkpoint_phase == Some(CheckpointPhase::Waiting) {
-                core.checkpoint_phase = None;
+        self.wait_until(|apply| {
+            apply.checkpoints_stopped = true;
+            if apply.checkpoint_phase == Some(CheckpointPhase::Waiting) {
+                apply.checkpoint_phase = None;
             }
-            core.checkpoint_phase.is_none().then_some(())
+            apply.checkpoint_phase.is_none().then_some(())
         })
         .await;
     }
@@ -307,7 +307,7 @@ impl SharedState {
 /// The state of one replica. Its owner applies entries; everyone else reads through a
 /// [`StateReader`].
 pub struct State {
-    inner: Arc<SharedState>,
+    shared: Arc<SharedState>,
     _checkpoint_timer: AbortOnDrop,
 }
 
@@ -335,12 +335,12 @@ impl State {
             faults.report_failed_read(&damage.cause);
         }
 
-        let core = ApplyState::load(view, &config)?;
+        let apply = ApplyState::load(view, &config)?;
         let pacer = Pacer::default();
         let view =
-            View { state_version: Arc::new(core.state_version.clone()), faults: faults.clone() };
+            View { state_version: Arc::new(apply.state_version.clone()), faults: faults.clone() };
 
-        let inner = Arc::new(SharedState {
+        let shared = Arc::new(SharedState {
             store,
             config,
             published: RwLock::new(view.into()),
@@ -349,8 +349,8 @@ impl State {
             lease_changes: Mutex::default(),
             leases_changed: Notify::new(),
             faults,
-            applied: Sender::new(core.state_version.position.index),
-            access: Sender::new(core.machine.access.clone()),
+            applied: Sender::new(apply.state_version.position.index),
+            access: Sender::new(apply.machine.access.clone()),
             compared: Sender::default(),
             advisory_locks: AdvisoryLocks::default(),
             checkpoint_changed: Sender::default(),
@@ -369,12 +369,12 @@ impl State {
             is_urgent: AtomicBool::new(false),
             is_offline: AtomicBool::new(false),
             checkpoint_micros: Mutex::default(),
-            core: Mutex::new(core),
+            apply: Mutex::new(apply),
         });
-        inner.measure_free_space();
+        shared.measure_free_space();
 
-        let timer = inner.faults.spawn(Box::pin(checkpoint_timer::run(Arc::downgrade(&inner))));
-        Ok(Self { inner, _checkpoint_timer: AbortOnDrop::new(timer) })
+        let timer = shared.faults.spawn(Box::pin(checkpoint_timer::run(Arc::downgrade(&shared))));
+        Ok(Self { shared, _checkpoint_timer: AbortOnDrop::new(timer) })
     }
 
     /// Applies a batch of entries, the last of which is at `position`. Returns an outcome for each
@@ -385,33 +385,34 @@ impl State {
     /// # Errors
     /// The first fault, also on all later calls: the replica must halt.
     pub fn apply(&mut self, entries: &[StateEntry], position: Position) -> Result<Vec<Outcome>> {
-        let inner = &self.inner;
-        inner.faults.check()?;
+        let shared = &self.shared;
+        shared.faults.check()?;
 
-        let mut core = inner.core();
-        let outcomes = runtime::catch_panic("the state machine", || core.apply(entries, position))
-            .inspect_err(|error| inner.faults.latch(error))?;
-        core.dirty_since.get_or_insert_with(runtime::now);
+        let mut apply = shared.lock_apply();
+        let outcomes =
+            runtime::catch_panic("the state machine", || apply.apply_batch(entries, position))
+                .inspect_err(|error| shared.faults.latch(error))?;
+        apply.dirty_since.get_or_insert_with(runtime::now);
 
-        inner.publish(&mut core);
-        if let Some(comparison) = core.comparison.take() {
-            inner.compared.send_replace(Some(comparison));
+        shared.publish(&mut apply);
+        if let Some(comparison) = apply.comparison.take() {
+            shared.compared.send_replace(Some(comparison));
         }
-        for announced in core.advisory_locks.drain(..) {
-            inner.advisory_locks.record(announced);
+        for announced in apply.advisory_locks.drain(..) {
+            shared.advisory_locks.record(announced);
         }
 
         // The index is announced last, so that whoever waits for it sees all of the above.
-        inner.applied_entries.fetch_add(entries.len() as u64, Ordering::Relaxed);
-        inner.applied.send_replace(core.state_version.position.index);
+        shared.applied_entries.fetch_add(entries.len() as u64, Ordering::Relaxed);
+        shared.applied.send_replace(apply.state_version.position.index);
 
-        checkpointer::schedule(inner, &mut core);
+        checkpointer::schedule(shared, &mut apply);
         Ok(outcomes)
     }
 
     /// Makes `revision` the last one: later commands have no effect. Only for a restore.
     pub(crate) fn stop_at(&mut self, revision: Revision) {
-        self.inner.core().batch.last_revision = Some(revision);
+        self.shared.lock_apply().batch.last_revision = Some(revision);
     }
 
     /// Waits until the memtable can take another batch.
@@ -419,21 +420,21 @@ impl State {
     /// It waits only while a checkpoint is running, and the active memtable is full or might
     /// outgrow the free disk space.
     pub async fn wait_for_capacity(&mut self) {
-        let inner = &self.inner;
-        let has_capacity = |core: &mut ApplyState| {
+        let shared = &self.shared;
+        let has_capacity = |apply: &mut ApplyState| {
             let is_full =
-                core.state_version.active.bytes() >= inner.budget(core).memtable_bytes_max;
+                apply.state_version.active.bytes() >= shared.budget(apply).memtable_bytes_max;
 
             // `make_room` starts a checkpoint if disk space is short. A full memtable has started
             // one already, unless the previous one still runs.
-            let needs_room = is_full || checkpointer::make_room(inner, core);
+            let needs_room = is_full || checkpointer::make_room(shared, apply);
 
             // Only a running checkpoint can make room, and after a fault none will.
             let must_wait =
-                needs_room && core.checkpoint_phase.is_some() && inner.faults.check().is_ok();
+                needs_room && apply.checkpoint_phase.is_some() && shared.faults.check().is_ok();
             if must_wait { None } else { Some(()) }
         };
-        inner.wait_until(has_capacity).await;
+        shared.wait_until(has_capacity).await;
     }
 
     /// Replaces the state by a snapshot, atomically for readers.
@@ -443,8 +444,8 @@ impl State {
     /// # Errors
     /// A snapshot that is older than the applied state is rejected, and changes nothing.
     pub async fn install(&mut self, snapshot: VerifiedSnapshot) -> Result<()> {
-        let inner = &self.inner;
-        inner.faults.check()?;
+        let shared = &self.shared;
+        shared.faults.check()?;
 
         let applied = self.position();
         if !snapshot.position().covers(&applied) {
@@ -457,44 +458,44 @@ impl State {
         }
 
         // The rows of a checkpoint would be mixed with the snapshot's.
-        inner.stop_checkpoints().await;
+        shared.stop_checkpoints().await;
 
-        let store = inner.store.clone();
-        let config = inner.config.clone();
+        let store = shared.store.clone();
+        let config = shared.config.clone();
         let loaded = runtime::paced(move || {
             snapshot.install()?;
             ApplyState::load(store.view()?, &config)
         })
         .await
-        .inspect_err(|error| inner.faults.latch(error))?;
+        .inspect_err(|error| shared.faults.latch(error))?;
 
         // The new core allows checkpoints again.
-        let mut core = inner.core();
-        *core = loaded;
-        inner.publish(&mut core);
+        let mut apply = shared.lock_apply();
+        *apply = loaded;
+        shared.publish(&mut apply);
 
         // A snapshot has no changes of leases, so whoever follows them must start over.
-        *lock(&inner.lease_changes) = None;
-        inner.applied.send_replace(core.state_version.position.index);
-        drop(core);
+        *lock(&shared.lease_changes) = None;
+        shared.applied.send_replace(apply.state_version.position.index);
+        drop(apply);
 
-        inner.checkpoint_changed.send_replace(());
+        shared.checkpoint_changed.send_replace(());
         Ok(())
     }
 
     /// Returns the position of the last applied entry.
     pub fn position(&self) -> Position {
-        self.inner.state_version().position.clone()
+        self.shared.state_version().position.clone()
     }
 
     /// Returns a handle for reads.
     pub fn reader(&self) -> StateReader {
-        StateReader { inner: self.inner.clone() }
+        StateReader { shared: self.shared.clone() }
     }
 
     /// Returns a handle for checkpoints.
     pub fn checkpointer(&self) -> Checkpointer {
-        Checkpointer { inner: self.inner.clone() }
+        Checkpointer { shared: self.shared.clone() }
     }
 }
 

@@ -33,12 +33,12 @@ const PROBE_INTERVAL: usize = 32;
 impl State {
     /// Reports whether recent reads were slow enough to make a [prefetch](Self::prefetch) pay off.
     pub fn reads_wait_for_disk(&self) -> bool {
-        self.inner.state_version().checkpoint.latency.is_high()
+        self.shared.state_version().checkpoint.latency.is_high()
     }
 
     /// Caches the rows of the keys that the [packed] commands of `entries` name. Cancel safe.
     pub async fn prefetch(&self, entries: Vec<Bytes>) {
-        let state_version = self.inner.state_version();
+        let state_version = self.shared.state_version();
 
         let mut keys = Vec::new();
         for encoded in entries.iter().flat_map(|commands| packed::unpack(commands)) {

@@ -28,7 +28,7 @@ const SAVE_BYTES: u64 = 256 << 20;
 
 /// A running scrub. It does nothing between two chunks. Only one may run on a state at a time.
 pub struct Scrub {
-    inner: Arc<SharedState>,
+    shared: Arc<SharedState>,
     position: Position,
     hasher: RowHasher,
     rows_read: u64,
@@ -44,9 +44,9 @@ impl Scrub {
             return None;
         }
 
-        let inner = reader.inner.clone();
+        let shared = reader.shared.clone();
         let hasher = RowHasher::default();
-        Some(Self { inner, position, hasher, rows_read: 0, bytes_read: 0, was_resumed: false })
+        Some(Self { shared, position, hasher, rows_read: 0, bytes_read: 0, was_resumed: false })
     }
 
     /// Reads about `bytes` more, but at least one row. Returns `true` when all rows were read and
@@ -55,29 +55,29 @@ impl Scrub {
     /// # Errors
     /// The corruption that was found, or a failure of the disk. The next call starts a new scrub.
     pub fn verify_chunk(&mut self, bytes: u64) -> Result<bool> {
-        let mut core = self.inner.core();
-        let state_version = core.state_version.clone();
-        let mut covered = core.scrub.begin_chunk();
-        drop(core);
+        let mut apply = self.shared.lock_apply();
+        let state_version = apply.state_version.clone();
+        let mut covered = apply.scrub.begin_chunk();
+        drop(apply);
 
         self.was_resumed |= self.rows_read == 0 && covered.unread.is_some();
         let saves_before = self.bytes_read / SAVE_BYTES;
         let result = self.read(&state_version, &mut covered, bytes);
         self.position = state_version.checkpoint.position.clone();
 
-        let mut core = self.inner.core();
+        let mut apply = self.shared.lock_apply();
         if result == Ok(false) {
-            core.scrub.end_chunk(covered);
+            apply.scrub.end_chunk(covered);
         } else {
-            core.scrub = ScrubProgress::default();
+            apply.scrub = ScrubProgress::default();
         }
-        if self.bytes_read / SAVE_BYTES > saves_before && core.dirty_since.is_none() {
-            core.dirty_since = Some(runtime::now());
-            checkpointer::begin(&self.inner, &mut core);
+        if self.bytes_read / SAVE_BYTES > saves_before && apply.dirty_since.is_none() {
+            apply.dirty_since = Some(runtime::now());
+            checkpointer::begin(&self.shared, &mut apply);
         }
-        drop(core);
+        drop(apply);
 
-        result.inspect_err(|error| self.inner.faults.report_failed_read(error))
+        result.inspect_err(|error| self.shared.faults.report_failed_read(error))
     }
 
     /// Extends `covered` by about `bytes`. Returns `true` if it has reached the end.

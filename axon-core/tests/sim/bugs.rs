@@ -139,10 +139,10 @@ pub const BUGS: [Bug; 44] = [
         run,
         edits: &[Patch {
             file: "mvcc/checkpointer.rs",
-            code: "inner.store.commit(",
+            code: "shared.store.commit(",
             with: "if $BUG {
-                    inner.store.commit(&mut changes.by_ref().filter(|row| row.table != Table::Meta))?;
-                    inner.store.commit(&mut self.changes(Table::Meta))?;
+                    shared.store.commit(&mut changes.by_ref().filter(|row| row.table != Table::Meta))?;
+                    shared.store.commit(&mut self.changes(Table::Meta))?;
                 }
                 $CODE",
         }],

@@ -83,7 +83,7 @@ fn answers(view: &View, compacted: Revision) -> Vec<String> {
 /// Deletes the rows that a sweep up to `compacted` deletes: superseded versions and tombstones.
 fn sweep(state: &State, compacted: Revision) -> View {
     let view = state.reader().view();
-    let mut core = state.inner.core();
+    let mut apply = state.shared.lock_apply();
 
     for change in view.changes(Revision(1)).unwrap() {
         let (revision, changed) = change.unwrap();
@@ -93,14 +93,14 @@ fn sweep(state: &State, compacted: Revision) -> View {
                 if revision <= compacted {
                     let key = rows::encode_history_key(&key, gone);
                     let change = RowUpdate { table: Table::History, key, old: None, new: None };
-                    core.state_version.insert(change);
+                    apply.state_version.insert(change);
                 }
             }
         }
     }
 
     let swept =
-        View { state_version: Arc::new(core.state_version.clone()), faults: view.faults.clone() };
+        View { state_version: Arc::new(apply.state_version.clone()), faults: view.faults.clone() };
     swept.with_revisions(compacted, view.revision())
 }
 
