@@ -8,5 +8,6 @@ mod commands;
 mod help;
 mod migrate;
 mod migrate_export;
+mod migrate_lag;
 mod migrate_prefix;
 mod shell;

@@ -23,14 +23,14 @@ use tokio::time::interval;
 const LEASE_TTL: Duration = Duration::from_hours(1);
 
 /// An etcd, a new Axon, and a shell for both.
-struct TestStores {
+pub struct TestStores {
     etcd: EtcdProcess,
     axon: Server,
-    shell: Shell,
+    pub shell: Shell,
 }
 
 impl TestStores {
-    async fn start(etcd_flags: &[&str]) -> Self {
+    pub async fn start(etcd_flags: &[&str]) -> Self {
         let axon = Server::start().await;
         Self {
             etcd: EtcdProcess::start_with(etcd_flags).await,
@@ -39,11 +39,11 @@ impl TestStores {
         }
     }
 
-    fn store(&self) -> Store {
+    pub fn store(&self) -> Store {
         self.axon.cluster.store()
     }
 
-    fn line(&self, command: &str) -> String {
+    pub fn line(&self, command: &str) -> String {
         format!("ETCDCTL_ENDPOINTS={} axon migrate {command}", self.etcd.address)
     }
 
@@ -52,28 +52,28 @@ impl TestStores {
     }
 
     /// Starts `copy` or `back`, and waits until it has caught up.
-    async fn follow(&self, command: &str) -> ShellJob {
+    pub async fn follow(&self, command: &str) -> ShellJob {
         let job = self.shell.start(&self.line(command));
         job.until_printed(" is following ").await;
         job
     }
 
     /// Copies etcd, and lets Axon take the writes.
-    async fn switch(&self) {
+    pub async fn switch(&self) {
         let copy = self.follow("copy").await;
         self.expect("switch --yes", 0, "point the clients to Axon").await;
         expect_end(copy, 0, "Axon now accepts writes").await;
     }
 
     /// Calls etcd, which must succeed.
-    async fn call(&self, method: &str, request: Value) -> Value {
+    pub async fn call(&self, method: &str, request: Value) -> Value {
         let answer = call(&mut Client::to(self.etcd.address), method, &request).await;
         assert!(answer["header"].is_object(), "{method}: {answer}");
         answer
     }
 
     /// Puts a key into etcd, and returns the revision.
-    async fn put(&self, key: &str, value: &str) -> Value {
+    pub async fn put(&self, key: &str, value: &str) -> Value {
         let request = json!({"key": encoded(key), "value": encoded(value)});
         self.call("kv/put", request).await["header"]["revision"].take()
     }
@@ -108,7 +108,7 @@ pub async fn contents(address: SocketAddr) -> Value {
     all
 }
 
-async fn expect_end(job: ShellJob, code: i32, part: &str) {
+pub async fn expect_end(job: ShellJob, code: i32, part: &str) {
     let (found, printed) = job.end().await;
     assert!(
         found == code && printed.contains(part),

@@ -291,10 +291,16 @@ impl FaultTarget<'_> {
         self.start_follower_without_repair(id)
     }
 
-    /// Restarts a node with a flipped bit in a value that only its scrub reads.
+    /// Restarts a node with a flipped bit that it cannot repair.
     async fn corrupt_state(&mut self) -> Check {
-        const VALUE: &str = "a value that will be damaged";
         let id = self.cluster.status_number(1, "node_id").await?;
+        self.flip_bit().await?;
+        self.start_follower_without_repair(id)
+    }
+
+    /// Stops the second node, and damages a value that only its scrub reads.
+    pub async fn flip_bit(&mut self) -> Check {
+        const VALUE: &str = "a value that will be damaged";
         self.put("damaged", VALUE).await?;
         self.cluster.until_caught_up().await?;
         self.cluster.nodes[1].end(Signal::TERM).await?;
@@ -304,7 +310,7 @@ impl FaultTarget<'_> {
         fs::write(path, damaged).map_err(text)?;
 
         self.cluster.nodes[1].args.push("--scrub-bytes-max=0".into());
-        self.start_follower_without_repair(id)
+        Ok(())
     }
 
     /// Starts a damaged follower whose repair fails, so that it exits. A successful repair would

@@ -11,9 +11,11 @@ use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::http::Call;
 use axon_testkit::harness::{Check, WAIT_MAX, command, v1};
 use axon_testkit::{ensure, try_until};
-use faults::{FAULTS, FaultCase, FaultTarget};
+use faults::{FAULTS, FaultCase, FaultTarget, Prerequisites};
 use futures_util::future::try_join_all;
 use observers::Observers;
+use serde_json::Value;
+use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
@@ -32,6 +34,11 @@ pub async fn run(run: &TestRun) -> Check<String> {
     }
 
     let mut figures = format!("{count} faults had their finding everywhere");
+    if is_chosen("a follower repairs itself") {
+        run.on(Prerequisites::Nothing.setup(&run.directory())?, check_repair).await?;
+        figures = format!("{figures}; a repair was reported");
+    }
+
     if is_chosen("full load") {
         let archive = tempfile::tempdir_in(run.directory()).map_err(|error| error.to_string())?;
         let archive_flag = format!("--archive={}", archive.path().display());
@@ -75,6 +82,28 @@ async fn check(run: &TestRun, fault: &FaultCase) -> Check<Duration> {
         Ok(took)
     })
     .await
+}
+
+/// Checks that a repair, which may be over before anybody has seen its finding, stays in the event
+/// log of another node as an error with its cause.
+async fn check_repair(cluster: &mut Cluster) -> Check {
+    FaultTarget { cluster, archive: Path::new(""), strace: None }.flip_bit().await?;
+    cluster.start_node(1)?;
+
+    try_until("the repair is in the event log", WAIT_MAX, async || {
+        let page = cluster.http.get_json(cluster.nodes[0].address(), "/api/v1/events").await?;
+        let is_repair = |event: &Value| {
+            let text = event["text"].as_str().unwrap_or_default();
+            let names_cause = text.contains("node2 was quarantined") && text.contains("checksum");
+            names_cause && event["severity"] == "error"
+        };
+
+        let events = page["events"].as_array().ok_or("no events")?;
+        ensure!(events.iter().any(is_repair), "it has {page}");
+        Ok(Some(()))
+    })
+    .await?;
+    cluster.until_ready().await
 }
 
 /// Sends a few puts a second to each node, until the result is dropped.
