@@ -199,6 +199,7 @@ pub mod serve {
 
     #[cfg(feature = "replica")]
     pub use crate::{
+        deadlines::{SHUTDOWN_DEADLINE, SHUTDOWN_GRACE},
         local::{LocalSnapshot, PageOptions, ScanPage},
         machine::commands::CLUSTER_VERSION,
         mvcc::{KeyCounter, KeyValueRef, StoredValue},
@@ -245,6 +246,7 @@ cfg_if! {
     if #[cfg(feature = "replica")] {
         mod admission;
         mod cluster;
+        mod deadlines;
         mod fencing;
         mod lifecycle;
         mod local;

@@ -497,3 +497,18 @@ fn replicas_whose_directories_were_deleted_acknowledge_nothing_and_give_a_backup
         assert_eq!(backup::inspect(&file[..]).unwrap().keys, 3);
     });
 }
+
+#[test]
+fn a_replica_whose_state_file_was_deleted_acknowledges_nothing_and_gives_a_backup() {
+    simulate(1, async {
+        let nodes = DamageCluster::start(1).await;
+        let replica = &nodes.replicas[0];
+        fs::remove_file(nodes.directory(0).join("state.redb")).unwrap();
+        sleep(Duration::from_secs(30)).await;
+
+        replica.store().put("refused", "v").await.unwrap_err();
+        assert!(replica.health().unwrap().finding("directory_deleted").is_some());
+        let file = download(replica.local_backup().await.unwrap()).await.unwrap();
+        assert_eq!(backup::inspect(&file[..]).unwrap().keys, 2);
+    });
+}

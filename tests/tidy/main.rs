@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 const LAYERS: [(&str, &str); 5] = [
     (
         "axon-core",
-        "types key error runtime sizes txn watch session store admission wire client access migration transport storage settings config status \
+        "types key error runtime sizes deadlines txn watch session store admission wire client access migration transport storage settings config status \
          fencing machine mvcc raft backup archive discovery tasks lifecycle local cluster testing",
     ),
     (

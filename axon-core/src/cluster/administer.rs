@@ -4,12 +4,13 @@
 use super::{Cluster, RETRY_INTERVAL};
 use crate::backup::Backup;
 use crate::error::{Error, ErrorOutcome};
+use crate::lifecycle::wiring::leader_finder;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::raft::replica::Replica;
+use crate::raft::upgrade::upgrade_status;
 use crate::runtime;
 use crate::status::UpgradeStatus;
 use crate::store::ReadConsistency;
-use crate::tasks::announce;
 use crate::types::{LogIndex, NodeId};
 use std::time::Duration;
 
@@ -103,7 +104,8 @@ impl Cluster {
             // On a lagging replica, the name may still belong to a member that was replaced.
             catch_up(&replica).await;
 
-            let named = replica.members().into_iter().filter(|entry| entry.member.name == name);
+            let named =
+                replica.raft.members().into_iter().filter(|entry| entry.member.name == name);
             let ids: Vec<NodeId> = named.map(|entry| entry.id).collect();
             match ids[..] {
                 [] => Err(Error::UnknownMember { member: name }),
@@ -126,7 +128,7 @@ impl Cluster {
     /// Cancel safe: leadership moves even if the future is dropped.
     pub async fn step_down(&self) {
         let Ok(replica) = self.inner.replica() else { return };
-        let stepping = async move { replica.step_down("shutting down").await };
+        let stepping = async move { replica.changes.step_down("shutting down").await };
         let _ = self.inner.runtime.spawn(stepping).await;
     }
 
@@ -185,12 +187,12 @@ impl Cluster {
     /// ```
     pub async fn checkpoint(&self) -> Result<LogIndex, Error> {
         let replica = self.inner.joined_replica().await?;
-        if !replica.checkpointer().has_disk_space() {
+        if !replica.checkpointer.has_disk_space() {
             return Err(Error::DiskFull);
         }
 
         let position =
-            self.inner.run(async move { replica.checkpointer().checkpoint_now().await }).await?;
+            self.inner.run(async move { replica.checkpointer.checkpoint_now().await }).await?;
         Ok(position.index)
     }
 
@@ -239,8 +241,8 @@ impl Cluster {
 
         let beginning = async move {
             let source = match consistency {
-                ReadConsistency::Local => replica.local_snapshot(timeout).await?,
-                _ => replica.snapshot(timeout).await?,
+                ReadConsistency::Local => replica.exporter.local_snapshot(timeout).await?,
+                _ => replica.exporter.snapshot(timeout).await?,
             };
             Ok::<_, Error>(Backup::new(&replica, source, runtime))
         };
@@ -252,7 +254,7 @@ impl Cluster {
     /// # Errors
     /// If the replica is joining or has stopped.
     pub fn upgrade_status(&self) -> Result<UpgradeStatus, Error> {
-        Ok(self.inner.replica()?.upgrade_status())
+        Ok(upgrade_status(&self.inner.replica()?.health))
     }
 
     /// Raises the cluster version to the newest one that the members support, and returns it. Until
@@ -272,7 +274,7 @@ impl Cluster {
     async fn check_member(&self, id: NodeId) -> Result<(), Error> {
         let replica = self.inner.joined_replica().await?;
         let checking = async move {
-            let is_known = || replica.member(id).is_some() || replica.reader().is_joining(id);
+            let is_known = || replica.raft.member(id).is_some() || replica.reader.is_joining(id);
             if is_known() || (catch_up(&replica).await && is_known()) {
                 return Ok(());
             }
@@ -298,7 +300,7 @@ async fn ask_until_decided(
     let begun = runtime::now();
     loop {
         let seeds = &[];
-        let reply = announce::ask_leader(replica, request, seeds).await;
+        let reply = leader_finder(replica).ask_leader(request, seeds).await;
         let timed_out = begun.elapsed() >= timeout;
 
         match reply {
@@ -308,8 +310,8 @@ async fn ask_until_decided(
             PeerReply::Refused { reason } => return Err(Error::Conflict { reason }),
             PeerReply::Unavailable(reason) if timed_out => return Err(Error::Conflict { reason }),
             PeerReply::Unavailable(_) | PeerReply::NotLeader(_) => {
-                if timed_out || replica.peers().quorum().lost {
-                    return Err(replica.unavailable(begun, ErrorOutcome::NotApplied));
+                if timed_out || replica.peers.quorum().lost {
+                    return Err(replica.raft.unavailable(begun, ErrorOutcome::NotApplied));
                 }
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
@@ -317,7 +319,7 @@ async fn ask_until_decided(
                 // The next caller must see the change on this replica, too. But a removed replica
                 // receives no more entries.
                 let removes_itself =
-                    matches!(request, PeerRequest::Remove(id) if *id == replica.id());
+                    matches!(request, PeerRequest::Remove(id) if *id == replica.raft.id());
                 if !removes_itself {
                     catch_up(replica).await;
                 }
@@ -331,12 +333,12 @@ async fn ask_until_decided(
 /// Waits briefly until this replica has applied everything that was committed before the call.
 /// Reports whether it has.
 async fn catch_up(replica: &Replica) -> bool {
-    let deadline = replica.deadline(CATCH_UP_DEADLINE);
+    let deadline = replica.peers.deadline(CATCH_UP_DEADLINE);
     let applying = async {
-        let Ok(index) = replica.linearize(deadline).await else { return false };
+        let Ok(index) = replica.client.linearize(deadline).await else { return false };
 
         // The state has the index now, but the metrics of the Raft core may not show it yet.
-        replica.wait_until_applied(index).await;
+        replica.raft.wait_until_applied(index).await;
         true
     };
     tokio::time::timeout(deadline, applying).await.unwrap_or(false)

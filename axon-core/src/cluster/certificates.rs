@@ -57,7 +57,7 @@ impl Cluster {
         let host = host.to_owned();
 
         let allocating = async move {
-            let cluster_id = replica.peers().myself().cluster_id;
+            let cluster_id = replica.peers.myself().cluster_id;
             let nonce = runtime::random_u128();
             let allocated = allocate_node_id(&replica, nonce, timeout).await;
             allocated.map(|node_id| Subject { cluster_id, node_id, nonce, public_key, host })
@@ -88,7 +88,7 @@ impl Cluster {
         // signed the old certificate, and the first one signs the new one.
         let authorities = secret.authorities();
         let signer = signer(old).filter(|signer| authorities.contains(signer));
-        if signer.is_none() || !old.is_for(replica.peers().myself().cluster_id, id) {
+        if signer.is_none() || !old.is_for(replica.peers.myself().cluster_id, id) {
             return Err(conflict(
                 "the certificate was not issued by this cluster, or the cluster secret was rotated",
             ));
@@ -97,16 +97,16 @@ impl Cluster {
         let keeps_signer = signer == Some(authorities[0]);
         let subject = old.subject.clone();
         let checking = async move {
-            replica.linearize(timeout).await?;
+            replica.client.linearize(timeout).await?;
             let unknown = || Error::UnknownMember { member: id.to_string() };
-            let member = replica.member(id).ok_or_else(unknown)?.member;
+            let member = replica.raft.member(id).ok_or_else(unknown)?.member;
             if keeps_signer {
                 return Ok(());
             }
 
             // The old secret may have leaked, and a certificate that was forged with it must not
             // outlive it. So the member has to prove that the key is its own.
-            let channel = replica.peers().dial(id, &member.peer_address, Lane::Control).await;
+            let channel = replica.peers.dial(id, &member.peer_address, Lane::Control).await;
             match channel.ok().and_then(|channel| channel.certificate) {
                 Some(shown) if shown.subject == subject => Ok(()),
                 _ => Err(conflict("the member at the registered address did not present this key")),
@@ -129,7 +129,7 @@ async fn allocate_node_id(
 
     let begun = runtime::now();
     loop {
-        match replica.propose(&command, timeout).await? {
+        match replica.client.propose(&command, timeout).await? {
             Outcome::NodeAllocated(node_id) => return Ok(node_id),
             // A new cluster serves writes a moment before it allocates ids.
             Outcome::Rejected(Rejection::NotBootstrapped) if begun.elapsed() < timeout => {

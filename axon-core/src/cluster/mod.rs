@@ -130,7 +130,7 @@ impl Cluster {
     /// this replica is the leader.
     pub(crate) fn skip_time(&self, time: Duration) {
         if let Ok(running) = self.inner.running() {
-            running.replica.cluster_clock().skip(time);
+            running.replica.cluster_clock.skip(time);
 
             let clock = running.replica.expiry_clock();
             clock.advance_to(clock.now_millis() + time.as_millis() as u64);
@@ -148,7 +148,7 @@ impl Cluster {
     #[doc(hidden)]
     pub fn evict(&self, key: &[u8]) {
         if let Ok(running) = self.inner.running() {
-            let view = running.replica.reader().view();
+            let view = running.replica.reader.view();
             view.state_version.checkpoint.cache.remove(crate::storage::Table::Kv, key);
         }
     }
@@ -157,7 +157,7 @@ impl Cluster {
     /// checkpoint has replaced it, and nothing pins its memory and its pages.
     #[doc(hidden)]
     pub fn weak_checkpoint(&self) -> Option<std::sync::Weak<dyn Send + Sync>> {
-        let view = self.inner.running().ok()?.replica.reader().view();
+        let view = self.inner.running().ok()?.replica.reader.view();
         Some(Arc::downgrade(&view.state_version.checkpoint) as _)
     }
 

@@ -3,12 +3,12 @@
 use super::seen_nodes::seen_nodes;
 use super::{Cluster, RETRY_INTERVAL};
 use crate::error::Error;
+use crate::raft::health::findings;
 use crate::runtime;
 use crate::status::events::RecentEvents;
 use crate::status::{
     ClusterView, FindingKind, Health, MemberStatus, Metrics, SeenNode, Status, health,
 };
-use crate::tasks::findings;
 use crate::types::{ClusterId, NodeId};
 use std::time::Duration;
 
@@ -50,8 +50,8 @@ impl Cluster {
         };
         if let Ok(running) = self.inner.running() {
             metrics.status = Some(running.replica.status());
-            metrics.health = Some(running.replica.view().health());
-            metrics.alerts = running.replica.alerts();
+            metrics.health = Some(running.replica.health.view().health());
+            metrics.alerts = running.replica.health.alerts();
             running.replica.add_metrics(&mut metrics);
 
             let watches = running.hub.metrics();
@@ -78,8 +78,8 @@ impl Cluster {
     #[cfg(feature = "serve")]
     pub fn joining(&self) -> Result<Vec<NodeId>, Error> {
         let replica = &self.inner.running()?.replica;
-        let mut ids = replica.reader().joining();
-        ids.retain(|id| replica.member(*id).is_none());
+        let mut ids = replica.reader.joining();
+        ids.retain(|id| replica.raft.member(*id).is_none());
         Ok(ids)
     }
 
@@ -101,7 +101,7 @@ impl Cluster {
     /// As [`status`](Self::status).
     pub fn events(&self, after: u64) -> Result<RecentEvents, Error> {
         let running = self.inner.running()?;
-        let events = running.replica.events();
+        let events = &running.replica.events;
         Ok(RecentEvents { events: events.after(after), boot: events.boot() })
     }
 
@@ -122,7 +122,7 @@ impl Cluster {
             let catching_up = async {
                 // Readiness tolerates some lag, so also catch up as a linearizable read does.
                 self.readiness()?;
-                self.inner.replica()?.linearize(left).await
+                self.inner.replica()?.client.linearize(left).await
             };
             let reason = match catching_up.await {
                 Ok(_) => return Ok(()),
@@ -161,7 +161,7 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub fn readiness(&self) -> Result<(), Error> {
-        self.inner.running()?.replica.readiness()
+        self.inner.running()?.replica.health.readiness()
     }
 
     /// Returns the id of the first cluster that this one descends from, through any number of
@@ -171,7 +171,7 @@ impl Cluster {
     /// As [`status`](Self::status).
     #[cfg(feature = "serve")]
     pub fn ancestor(&self) -> Result<Option<ClusterId>, Error> {
-        Ok(self.inner.running()?.replica.reader().view().metadata().ancestor)
+        Ok(self.inner.running()?.replica.reader.view().metadata().ancestor)
     }
 
     /// Returns the health of the cluster: whether it takes writes, how many failures it tolerates,
@@ -195,7 +195,7 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub fn health(&self) -> Result<Health, Error> {
-        Ok(self.inner.running()?.replica.view().health())
+        Ok(self.inner.running()?.replica.health.view().health())
     }
 
     /// Returns the reports from which [`health`](Self::health) is derived, to ask what it would be
@@ -217,7 +217,7 @@ impl Cluster {
     /// ```
     #[cfg(feature = "serve")]
     pub fn view(&self) -> Result<ClusterView, Error> {
-        Ok(self.inner.running()?.replica.view())
+        Ok(self.inner.running()?.replica.health.view())
     }
 
     /// Returns all kinds of findings that this release makes.

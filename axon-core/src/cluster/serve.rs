@@ -8,7 +8,7 @@ use crate::error::{Error, Limit, check_len};
 use crate::local::LocalSnapshot;
 use crate::machine::commands::{OpenClientSession, check_bound_len, check_key_value, check_range};
 use crate::sizes::RETURNED_BYTES_MAX;
-use crate::store::{Deadline, ReadConsistency, ReadOptions, WriteRequest, WriteResult};
+use crate::store::{Deadline, ReadConsistency, ReadOptions, TxnResult, WriteRequest, WriteResult};
 use crate::txn::{RawOp, Txn};
 use crate::types::{KeyValue, Limits, Revision, SessionId};
 use bytes::Bytes;
@@ -46,6 +46,18 @@ impl Cluster {
     /// As [`Store::snapshot`](crate::Store::snapshot).
     pub async fn read_barrier(&self) -> Result<(), Error> {
         self.catch_up().await
+    }
+
+    /// Runs a transaction that only reads on what this replica has applied. It needs no quorum, and
+    /// may miss acknowledged writes. The caller must check the permissions.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// [`Error::InvalidRequest`] if the transaction writes; and as
+    /// [`TxnRequest::commit`](crate::TxnRequest::commit).
+    pub async fn local_txn(&self, txn: Txn) -> Result<TxnResult, Error> {
+        self.inner.runtime.run(self.local.local_txn(txn, self.request_timeout())).await
     }
 
     /// Returns a snapshot of this replica at `revision`.

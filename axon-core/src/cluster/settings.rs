@@ -16,10 +16,10 @@ impl Cluster {
     /// [`Error::NotReady`] while the replica is joining.
     pub fn settings(&self) -> Result<Settings, Error> {
         let replica = self.inner.replica()?;
-        match replica.reader().settings() {
+        match replica.reader.settings() {
             Some(stored) => Ok(stored.current.clone()),
             // This replica has created the cluster, and is about to record these.
-            None if replica.has_joined() => Ok(replica.initial_settings().clone()),
+            None if replica.raft.has_joined() => Ok(Settings::clone(&replica.initial_settings)),
             None => Err(Error::catching_up()),
         }
     }
@@ -32,7 +32,7 @@ impl Cluster {
     pub fn quotas(&self) -> Result<Vec<QuotaStatus>, Error> {
         // Fail as `settings` does, because a replica that is still joining would list no quotas.
         self.settings()?;
-        Ok(self.inner.replica()?.reader().quotas().statuses().collect())
+        Ok(self.inner.replica()?.reader.quotas().statuses().collect())
     }
 
     /// Changes settings and quotas, all or none. Returns once this replica has applied it.

@@ -23,7 +23,7 @@ use crate::error::RefusalCode;
 use crate::fencing::{NoCluster, Poll};
 use crate::raft::peers::message::{Control, PeerReply, PeerRequest};
 use crate::runtime::{self, codec, lock};
-use crate::storage::identity::quarantine::Quarantine;
+use crate::storage::identity::quarantine::{Cause, Quarantine};
 use crate::transport::rpc::{self, Handler, Hello, Refusal};
 use crate::transport::unauthenticated::Unauthenticated;
 use crate::transport::{Lane, Transport};
@@ -53,7 +53,7 @@ pub(crate) struct JoiningNode {
     creator: Option<String>,
     /// The only cluster that it may join: the one that it expects, or has left for a repair.
     cluster_id: Option<ClusterId>,
-    /// Why its files are quarantined, if it rejoins its cluster under a new id.
+    /// What is wrong with its files, if that is why it rejoins its cluster under a new id.
     quarantine: Option<String>,
     decision: Mutex<Decision>,
     /// The address of the last member that has introduced itself, and when it did.
@@ -81,12 +81,13 @@ impl JoiningNode {
         let decision =
             if cluster_id.is_some() { Decision::Made } else { Decision::Open { replies: 0 } };
 
+        let damaged = quarantine.filter(|quarantine| quarantine.cause != Cause::Forgotten);
         Self {
             name: config.name.clone(),
             nonce,
             creator,
             cluster_id,
-            quarantine: quarantine.map(|quarantine| quarantine.reason.clone()),
+            quarantine: damaged.map(|quarantine| quarantine.reason.clone()),
             decision: Mutex::new(decision),
             introduced: Mutex::default(),
         }
@@ -136,6 +137,17 @@ impl JoiningNode {
         is_unchanged
     }
 
+    /// Describes what this node is doing, once it no longer answers that it has no cluster.
+    fn activity(&self) -> &'static str {
+        if self.quarantine.is_some() {
+            "this node needs a repair as well, and no node can rejoin while the cluster has no quorum"
+        } else if self.cluster_id.is_some() {
+            "this node is waiting to join as well"
+        } else {
+            "this node is joining or creating a cluster"
+        }
+    }
+
     /// Answers the join request of the node at the address `dialer`.
     fn reply_to(&self, dialer: &str) -> PeerReply {
         if let Some(member) = self.introduced_member() {
@@ -144,7 +156,7 @@ impl JoiningNode {
 
         let mut decision = lock(&self.decision);
         let Decision::Open { replies } = &mut *decision else {
-            return PeerReply::Unavailable("this node is joining or creating a cluster".into());
+            return PeerReply::Unavailable(self.activity().into());
         };
 
         // Only a reply that the creator may get can lead to a new cluster. Without a list of its
@@ -311,7 +323,8 @@ mod tests {
         let config = Config { expected_cluster_id: Some(ClusterId(1)), ..config(&["a", "b"]) };
         let joining_node = JoiningNode::new(&config, 7, None);
 
-        assert!(matches!(joining_node.reply_to("a"), PeerReply::Unavailable(_)));
+        let PeerReply::Unavailable(reason) = joining_node.reply_to("a") else { panic!() };
+        assert!(!reason.contains("creating"), "{reason}");
         assert!(joining_node.try_decide(joining_node.decision()));
         assert!(!joining_node.is_creator("a"));
     }

@@ -10,7 +10,11 @@ use crate::config::Config;
 use crate::discovery::{
     Discovery, DiscoveryHost, Gossip, LocalNode, LocalState, MESSAGE_BYTES_MAX, NodeInfo,
 };
+use crate::mvcc::StateReader;
+use crate::raft::peers::Peers;
+use crate::raft::peers::gossip_link::GossipLink;
 use crate::raft::peers::message::PeerRequest;
+use crate::raft::reader::RaftReader;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, simulation};
 use crate::status::SeenNode;
@@ -41,8 +45,8 @@ impl GossipHandle {
 }
 
 /// Starts the gossip with the members and the seeds. It ends with the replica.
-pub(crate) fn start(replica: &Arc<Replica>, config: &Config, member: &Member) -> GossipHandle {
-    let myself = replica.peers().myself();
+pub(crate) fn start(replica: &Replica, config: &Config, member: &Member) -> GossipHandle {
+    let myself = replica.peers.myself();
     let (discovery, queue) = Discovery::new(LocalNode {
         cluster_id: myself.cluster_id,
         id: myself.id,
@@ -60,7 +64,7 @@ pub(crate) fn start(replica: &Arc<Replica>, config: &Config, member: &Member) ->
     }
 
     let inbox = discovery.inbox();
-    replica.gossip().set_listener(Box::new(move |from, message| {
+    replica.gossip.set_listener(Box::new(move |from, message| {
         // Checked here as well, so that the queue is bounded in bytes.
         if message.len() <= MESSAGE_BYTES_MAX {
             let _ = inbox.try_send(Gossip { from, message });
@@ -68,17 +72,23 @@ pub(crate) fn start(replica: &Arc<Replica>, config: &Config, member: &Member) ->
     }));
 
     let host = ReplicaHost {
-        replica: replica.clone(),
+        raft: replica.raft.clone(),
+        reader: replica.reader.clone(),
+        peers: replica.peers.clone(),
+        gossip: replica.gossip.clone(),
         from: member.peer_address.clone(),
         in_flight: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
     };
-    replica.spawn(discovery.clone().run(runtime::wall_clock_millis(), queue, Arc::new(host)));
+    replica.tasks.spawn(discovery.clone().run(runtime::wall_clock_millis(), queue, Arc::new(host)));
     GossipHandle(discovery)
 }
 
 /// The replica, as discovery sees it.
 struct ReplicaHost {
-    replica: Arc<Replica>,
+    raft: Arc<RaftReader>,
+    reader: StateReader,
+    peers: Arc<Peers>,
+    gossip: Arc<GossipLink>,
     /// The peer address of this replica.
     from: String,
     in_flight: Arc<Semaphore>,
@@ -87,7 +97,7 @@ struct ReplicaHost {
 impl DiscoveryHost for ReplicaHost {
     fn send(&self, address: &str, message: Bytes) {
         let Ok(permit) = self.in_flight.clone().try_acquire_owned() else { return };
-        let client = self.replica.peers().client_at(address);
+        let client = self.peers.client_at(address);
         let request = PeerRequest::Gossip { from: self.from.clone(), message };
         runtime::spawn(async move {
             // The response is empty; waiting for it limits the messages in flight.
@@ -98,26 +108,26 @@ impl DiscoveryHost for ReplicaHost {
 
     fn state(&self) -> LocalState {
         LocalState {
-            raft_state: self.replica.raft_state().as_str(),
-            applied_index: LogIndex(self.replica.reader().applied().borrow().0),
+            raft_state: self.raft.raft_state().as_str(),
+            applied_index: LogIndex(self.reader.applied().borrow().0),
         }
     }
 
     fn addresses(&self) -> Vec<String> {
-        let members = self.replica.members().into_iter();
-        let members = members.map(|entry| self.replica.peers().address_of(entry.id, &entry.member));
-        self.replica.peers().seeds().into_iter().chain(members).collect()
+        let members = self.raft.members().into_iter();
+        let members = members.map(|entry| self.peers.address_of(entry.id, &entry.member));
+        self.peers.seeds().into_iter().chain(members).collect()
     }
 
     fn update(&self, nodes: &[NodeInfo]) {
         for info in nodes.iter().filter(|info| info.alive) {
             let NodeInfo { id, generation, peer_address, .. } = info;
-            self.replica.peers().update_address(*id, *generation, peer_address);
+            self.peers.update_address(*id, *generation, peer_address);
         }
 
         let alive = nodes.iter().filter(|info| info.alive);
         let alive = alive.map(|info| (info.id, info.peer_address.clone()));
-        self.replica.gossip().set_alive_members(alive.collect());
+        self.gossip.set_alive_members(alive.collect());
     }
 }
 

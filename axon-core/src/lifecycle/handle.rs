@@ -165,7 +165,7 @@ impl Handle {
     /// Returns the running replica, or why there is none or its state is suspected corrupt.
     pub(crate) fn replica(&self) -> Result<Arc<Replica>, Error> {
         let replica = self.running()?.replica.clone();
-        match replica.state_health().corrupt_error() {
+        match replica.files.corrupt_error() {
             Some(error) => Err(error),
             None => Ok(replica),
         }

@@ -13,6 +13,7 @@
 use super::bootstrap::{self, JoiningNode, PollRounds};
 use super::startup::{self, Environment, OpenedReplica};
 use crate::config::{Config, Origin};
+use crate::deadlines::{CHANGE_DEADLINE, JOIN_PAUSE_MAX};
 use crate::error::{Error, StorageError, TransportError};
 use crate::fencing::{self, Evidence, Verdict};
 use crate::raft::peers;
@@ -30,14 +31,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The delay between two rounds of join requests.
-const JOIN_BACKOFF: Backoff =
-    Backoff { min: Duration::from_millis(200), max: Duration::from_secs(4) };
+const JOIN_BACKOFF: Backoff = Backoff { min: Duration::from_millis(200), max: JOIN_PAUSE_MAX };
 /// The most addresses from members that a joining node remembers.
 const LEARNED_ADDRESSES_MAX: usize = 32;
 /// The most addresses tried in one round.
 const REQUESTS_PER_ROUND_MAX: usize = 64;
-/// The timeout of one join request.
-const JOIN_REQUEST_DEADLINE: Duration = Duration::from_secs(10);
 
 /// What a replica needs to join a cluster.
 pub(super) struct Joiner<'a> {
@@ -237,7 +235,7 @@ impl Joiner<'_> {
         let hello = Hello { cluster_id, ..joining_node.hello() };
 
         let transport = &self.environment.transport;
-        peers::ask_address(transport, address, hello, &request, JOIN_REQUEST_DEADLINE).await
+        peers::ask_address(transport, address, hello, &request, CHANGE_DEADLINE).await
     }
 
     /// Runs one round: sends the request to each address once, and to the leader next if an answer
@@ -339,7 +337,9 @@ impl JoinFailure {
             Ok(PeerReply::Elsewhere { leader: Some(leader), .. }) => {
                 format!("{address} redirects to the leader at {leader}")
             }
-            Ok(PeerReply::Elsewhere { .. }) => format!("{address} does not know of a leader"),
+            Ok(PeerReply::Elsewhere { .. }) => {
+                format!("{address} does not know of a leader: the cluster may have no quorum")
+            }
             Ok(PeerReply::Refused { reason } | PeerReply::Unavailable(reason)) => {
                 format!("{address}: {reason}")
             }

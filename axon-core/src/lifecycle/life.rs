@@ -15,7 +15,9 @@ use super::plugins::Plugins;
 use super::repair;
 use super::resources::Resources;
 use super::startup::{self, Environment, OpenedReplica};
+use super::wiring::Wiring;
 use crate::config::{Config, Origin};
+use crate::deadlines::{REVOKE_DEADLINE, SHUTDOWN_GRACE};
 use crate::error::{ConfigError, Error};
 use crate::fencing::Fence;
 use crate::machine::commands::CLUSTER_VERSION;
@@ -32,11 +34,8 @@ use crate::storage::Storage;
 use crate::storage::identity::quarantine::{Cause, Quarantine};
 use crate::storage::identity::{DataDir, Identity};
 use crate::store::HeldLeases;
-use crate::tasks::fencing::{FencingTask, stored_fence};
-use crate::tasks::{
-    self, announce, compaction, disk_space, findings, handover, integrity, leadership, membership,
-    scrub, settings, stale_watches,
-};
+use crate::tasks::fencing::{FencingParts, FencingTask, stored_fence};
+use crate::tasks::handover;
 use crate::transport::Transport;
 use crate::types::Member;
 use futures_util::FutureExt;
@@ -46,11 +45,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
-/// How long a start waits for another replica of this process to release its directory or address.
-/// After that, it fails because they are in use.
-const RELEASE_DEADLINE: Duration = Duration::from_secs(30);
-/// How long a shutdown tries to revoke the leases of this process, on a fast network.
-const REVOKE_DEADLINE: Duration = Duration::from_secs(2);
 /// How long a start waits to learn whether its replica is still a member.
 const RECOGNIZED_WITHIN: Duration = Duration::from_secs(2);
 /// How long the transport may take to close.
@@ -142,7 +136,9 @@ impl Lifecycle {
         plugins: Plugins,
         started: oneshot::Sender<Result<Arc<dyn Transport>, Error>>,
     ) {
-        let released = tokio::time::timeout(RELEASE_DEADLINE, self.resources.wait_until_free());
+        // Another replica of this process may still be stopping. If it has not released the directory
+        // or the address in time, the start fails because they are in use.
+        let released = tokio::time::timeout(SHUTDOWN_GRACE, self.resources.wait_until_free());
         tokio::select! {
             _ = released => {}
             _ = stop_requested(&mut self.stop) => return,
@@ -224,11 +220,14 @@ impl Lifecycle {
                 None => return Ok(self.stop_on_request(&running.replica, Error::ShutDown).await),
             };
 
-            let reason = match quarantine.cause {
-                Cause::Damaged | Cause::Duplicate => format!("repairing: {}", quarantine.reason),
-                Cause::Forgotten => format!("rejoining: {}", quarantine.reason),
+            let reason = if quarantine.cause == Cause::Forgotten {
+                format!("rejoining: {}", quarantine.reason)
+            } else {
+                let reason = format!("repairing: {}", quarantine.reason);
+                running.replica.files.mark_corrupt(&reason);
+                reason
             };
-            running.replica.state_health().mark_corrupt(&reason);
+            running.replica.files.mark_replaced();
             running.retire(&Error::NotReady { reason: reason.clone() });
             let _ = self.phase.send_replace(ReplicaPhase::Joining(reason));
             running.replica.stop(StopMode::Immediate).await?;
@@ -258,11 +257,12 @@ impl Lifecycle {
         if mode == StopMode::Orderly {
             let begun = runtime::now();
             replica.mark_stopping();
-            self.held_leases.release_all(replica.deadline(REVOKE_DEADLINE)).await;
-            handed_over = handover::run(replica, begun).await;
-            replica.step_down("shutting down").await;
-            replica.finish_commands().await;
-            replica.archiving().finish().await;
+            self.held_leases.release_all(replica.peers.deadline(REVOKE_DEADLINE)).await;
+            let wiring = Wiring { replica, config: &self.config };
+            handed_over = handover::run(&wiring.handover(), begun).await;
+            replica.changes.step_down("shutting down").await;
+            replica.client.finish_commands().await;
+            replica.finish_archiving().await;
         }
         ReplicaPhase::Stopped { cause, result: replica.stop(mode).await.and(handed_over) }
     }
@@ -352,12 +352,12 @@ impl Lifecycle {
 
         if let Some(former) = quarantine {
             let replica = &started.running.replica;
-            let text = former.repaired_text(&config.name, replica.id());
+            let text = former.repaired_text(&config.name, replica.raft.id());
             let kind = match former.cause {
                 Cause::Damaged | Cause::Duplicate => EventKind::Quarantined,
                 Cause::Forgotten => EventKind::MembershipAdjusted,
             };
-            replica.events().record(kind, text);
+            replica.events.record(kind, text);
         }
         Ok(started)
     }
@@ -374,64 +374,68 @@ impl Lifecycle {
 
         let fence = watch::Sender::new(stored_fence(&config, directory.as_deref()));
         let parts = self.replica_parts(environment, &identity, storage, fence.subscribe());
-        let (replica, changes) = raft::start(parts).await?;
+        let (replica, channels) = raft::start(parts).await?;
+        let wiring = Wiring { replica: &replica, config: &config };
 
         // A copy or a second cluster must find out before it campaigns, serves or archives.
-        let mut fencing = FencingTask::start(
-            replica.clone(),
-            config.clone(),
-            identity.clone(),
-            directory.clone(),
+        let mut fencing = FencingTask::start(FencingParts {
+            raft: replica.raft.clone(),
+            peers: replica.peers.clone(),
+            config: config.clone(),
+            identity: identity.clone(),
+            directory: directory.clone(),
+            claims: channels.claims,
+            ticks: replica.ticks.clone(),
             fence,
-        );
+        });
         if let Err(quarantine) = fencing.first_check().await {
             return Err(self.fence(environment, &replica, quarantine).await);
         }
 
         replica.start_elections();
-        if identity.created_cluster() && replica.is_pristine() {
-            replica.initialize(member.clone()).await?;
+        if identity.created_cluster() && replica.raft.is_pristine() {
+            replica.admin.initialize(member.clone()).await?;
         }
 
         #[cfg(feature = "archive")]
         if let Some(archive) = environment.plugins.archive.clone() {
             let plugged = environment.plugins.storage.clone();
             let engine = |config: &Config| startup::storage_engine(config, plugged);
-            crate::archive::archiver::start(&replica, archive, config.clone(), engine);
+            let parts = wiring.archiver(channels.archiving);
+            let stop = channels.archive_stop;
+            crate::archive::archiver::start(
+                &replica.tasks,
+                parts,
+                stop,
+                archive,
+                config.clone(),
+                engine,
+            );
         }
 
-        replica.spawn(membership::serve(
-            replica.clone(),
-            changes,
-            member.clone(),
-            config.remove_after,
-        ));
-        replica.spawn(compaction::run(replica.clone()));
-        replica.spawn(settings::run(replica.clone()));
-        replica.spawn(integrity::compare(replica.clone(), config.compare_revisions));
-        replica.spawn(scrub::run(replica.clone(), config.clone()));
-        replica.spawn(tasks::repair::check_current_data(replica.clone(), config.clone()));
-        replica.spawn(disk_space::watch(replica.clone(), reserve, config.clone()));
-        replica.spawn(leadership::run(replica.clone(), config.clone()));
-        replica.spawn(findings::run(replica.clone(), config.clone()));
+        wiring.spawn_membership(channels.changes, member.clone());
+        wiring.spawn_leader_tasks();
+        wiring.spawn_scrubs(channels.last_scrub);
+        wiring.spawn_disk_tasks(reserve, channels.disk_speed);
+        wiring.spawn_findings(self.host.clone(), channels.findings);
         if let Some(directory) = directory {
-            replica.spawn(repair::maintain(replica.clone(), directory.clone(), identity.clone()));
+            wiring.spawn_directory_task(directory.clone(), identity.clone());
         }
 
         let addresses = [&addresses, config.origin.addresses()].concat();
-        replica.spawn(replica.peers().clone().resolve_seeds(addresses, replica.ticks()));
+        replica.tasks.spawn(replica.peers.clone().resolve_seeds(addresses, replica.ticks.clone()));
         let gossip = gossip::start(&replica, &config, member);
-
-        let hub = Hub::new(replica.reader().clone());
-        replica.spawn(hub.clone().run());
-        replica.spawn(stale_watches::run(replica.clone(), hub.clone()));
+        let hub = wiring.spawn_watches();
 
         // These run while `serve` waits for the end of the replica.
-        let member = member.clone();
-        let departure = announce::run(replica.clone(), identity.nonce(), member);
-        let directory = directory.clone();
-        let ended =
-            end::wait(replica.clone(), config, directory, identity, departure, fencing.run());
+        let conditions = end::Conditions {
+            repair: wiring.repair(),
+            integrity: wiring.integrity(),
+            departure: wiring.announce(identity.nonce(), member.clone()),
+            fencing,
+        };
+        let task = wiring.end(environment.engine.clone());
+        let ended = end::wait(task, conditions, directory.clone(), identity);
 
         let running = Arc::new(RunningReplica { replica, hub, gossip });
         Ok(StartedReplica { running, ended: Box::pin(ended) })
@@ -472,12 +476,12 @@ impl Lifecycle {
 /// Waits a moment for a leader, if the cluster may have forgotten `replica` while it was down. It
 /// would then rejoin, and calls that had begun on the old replica would fail.
 async fn wait_until_recognized(replica: &Replica) {
-    if !replica.members().iter().any(MemberEntry::is_standby) {
+    if !replica.raft.members().iter().any(MemberEntry::is_standby) {
         return;
     }
 
     let begun = runtime::now();
-    while !replica.peers().has_leader() && begun.elapsed() < RECOGNIZED_WITHIN {
+    while !replica.peers.has_leader() && begun.elapsed() < RECOGNIZED_WITHIN {
         tokio::time::sleep(RECOGNIZED_WITHIN / 100).await;
     }
 }

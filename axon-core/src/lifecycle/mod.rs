@@ -18,3 +18,4 @@ pub mod recovery;
 mod repair;
 pub(crate) mod resources;
 pub(crate) mod startup;
+pub(crate) mod wiring;

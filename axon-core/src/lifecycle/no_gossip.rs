@@ -5,7 +5,6 @@ use crate::config::Config;
 use crate::raft::replica::Replica;
 use crate::status::SeenNode;
 use crate::types::Member;
-use std::sync::Arc;
 
 pub(crate) struct GossipHandle;
 
@@ -18,6 +17,6 @@ impl GossipHandle {
     pub(crate) fn retire(&self) {}
 }
 
-pub(crate) fn start(_: &Arc<Replica>, _: &Config, _: &Member) -> GossipHandle {
+pub(crate) fn start(_: &Replica, _: &Config, _: &Member) -> GossipHandle {
     GossipHandle
 }

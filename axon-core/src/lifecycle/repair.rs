@@ -13,8 +13,11 @@ use crate::config::Config;
 use crate::error::{Error, StorageError};
 use crate::fencing::Evidence;
 use crate::mvcc::salvage;
+use crate::raft::disk_guard::DiskGuard;
 use crate::raft::engine::offline;
-use crate::raft::replica::Replica;
+use crate::raft::health::Health;
+use crate::raft::reader::RaftReader;
+use crate::raft::ticker::Ticks;
 use crate::runtime;
 use crate::storage::Storage;
 use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
@@ -64,7 +67,13 @@ pub(super) async fn open(
 ) -> Result<Option<OpenedReplica>, Error> {
     let Some(quarantine) = quarantine else { return environment.open(config).await };
     startup::judge(config, Evidence::Quarantined(quarantine))?;
-    tracing::warn!("the files of id {} are quarantined: {}", quarantine.node_id, quarantine.reason);
+
+    let Quarantine { node_id, reason, .. } = quarantine;
+    if quarantine.cause == Cause::Forgotten {
+        tracing::info!("id {node_id} rejoins as a new member: {reason}");
+    } else {
+        tracing::warn!("the files of id {node_id} are quarantined: {reason}");
+    }
 
     match quarantine.resolution {
         Resolution::Rejoin { cleared: true, .. } => environment.open(config).await,
@@ -136,16 +145,24 @@ fn replace_state(
     Ok(salvage::copy_current(&*storage.state.view()?, &*storage.state)?)
 }
 
+/// What the task reads that maintains the data directory.
+pub(super) struct DirectoryTask {
+    pub(super) raft: Arc<RaftReader>,
+    pub(super) health: Arc<Health>,
+    pub(super) disk_guard: Arc<DiskGuard>,
+    pub(super) ticks: Ticks,
+}
+
 /// Keeps the directory ready for a repair while the replica runs, and clears up after the last one.
-pub(super) async fn maintain(replica: Arc<Replica>, directory: Arc<DataDir>, identity: Identity) {
-    let mut ticks = replica.ticks();
+pub(super) async fn maintain(task: DirectoryTask, directory: Arc<DataDir>, identity: Identity) {
+    let mut ticks = task.ticks.clone();
     let mut recorded = None;
     let mut may_have_old_files = true;
 
     loop {
         // A joining replica does not know the members yet.
-        let peers = replica.rejoin_addresses();
-        if replica.member(replica.id()).is_some() && recorded.as_ref() != Some(&peers) {
+        let peers = task.raft.rejoin_addresses();
+        if task.raft.member(task.raft.id()).is_some() && recorded.as_ref() != Some(&peers) {
             let identity = identity.clone();
             let addresses = peers.clone();
             let record = move |directory: &DataDir| directory.record_member(&identity, &addresses);
@@ -154,8 +171,10 @@ pub(super) async fn maintain(replica: Arc<Replica>, directory: Arc<DataDir>, ide
             }
         }
 
-        let is_under_pressure = replica.disk_guard().policy().own.level >= DiskPressure::Moderate;
-        if may_have_old_files && (is_under_pressure || replica.refused_snapshot_bytes().is_some()) {
+        let is_under_pressure = task.disk_guard.policy().own.level >= DiskPressure::Moderate;
+        if may_have_old_files
+            && (is_under_pressure || task.health.refused_snapshot_bytes().is_some())
+        {
             may_have_old_files = !attempt(&directory, DataDir::remove_quarantined_files).await;
         }
         ticks.next().await;

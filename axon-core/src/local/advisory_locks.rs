@@ -23,7 +23,7 @@ impl Local {
         timeout: Duration,
     ) -> Duration {
         let Ok(replica) = self.handle.replica() else { return timeout };
-        let locks = replica.reader().advisory_locks();
+        let locks = replica.reader.advisory_locks();
         if locks.is_empty() {
             return timeout;
         }
@@ -50,9 +50,9 @@ impl Local {
         // A follower may get the outcome before it has applied the entry, and would not know the
         // lock yet.
         let replica = self.handle.replica()?;
-        replica.linearize(deadline.left()).await?;
+        replica.client.linearize(deadline.left()).await?;
 
-        let waiting = replica.reader().advisory_locks().wait_for_own(lock.id);
+        let waiting = replica.reader.advisory_locks().wait_for_own(lock.id);
         let _ = tokio::time::timeout(deadline.left() / 2, waiting).await;
         Ok(())
     }

@@ -123,15 +123,16 @@ impl Local {
 
         match options.consistency {
             ReadConsistency::Linearizable => {
-                replica.linearize(left).await?;
-                if replica.reader().is_migrating() {
+                replica.client.linearize(left).await?;
+                if replica.reader.is_migrating() {
                     return Err(Rejection::Migrating.into());
                 }
             }
             ReadConsistency::AtLeast(revision) => await_revision(&replica, revision, left).await?,
-            ReadConsistency::Local if replica.has_joined() || replica.id() == NodeId::FIRST => {}
+            ReadConsistency::Local
+                if replica.raft.has_joined() || replica.raft.id() == NodeId::FIRST => {}
             // While a replica copies the state, existing keys would look absent.
-            ReadConsistency::Local => Box::pin(replica.wait_until_joined(left)).await?,
+            ReadConsistency::Local => Box::pin(replica.raft.wait_until_joined(left)).await?,
         }
         Ok(LocalSnapshot::new(newest_view(&replica)?))
     }
@@ -265,8 +266,8 @@ impl Local {
 
 /// Returns the newest view, unless the replica has stopped.
 fn newest_view(replica: &Replica) -> Result<HeldView> {
-    replica.check_running()?;
-    Ok(replica.reader().held_view())
+    replica.health.check_running()?;
+    Ok(replica.reader.held_view())
 }
 
 /// Runs `read` on a thread of `pool`, and stops waiting for it at `deadline`.
@@ -284,10 +285,10 @@ async fn view_with(replica: &Replica, revision: Revision, timeout: Duration) -> 
     // Either this replica is behind, or the revision is in the future. Waiting for a future
     // revision would only time out. So also catch up as for a linearizable read: if the view then
     // still lacks the revision, it does not exist.
-    if replica.reader().view().revision() < revision {
+    if replica.reader.view().revision() < revision {
         tokio::select! {
             reached = await_revision(replica, revision, timeout) => reached?,
-            linearized = replica.linearize(timeout) => linearized.map(drop)?,
+            linearized = replica.client.linearize(timeout) => linearized.map(drop)?,
         }
     }
     newest_view(replica)
@@ -295,9 +296,9 @@ async fn view_with(replica: &Replica, revision: Revision, timeout: Duration) -> 
 
 /// Waits until the replica has applied `revision`.
 async fn await_revision(replica: &Replica, revision: Revision, timeout: Duration) -> Result<()> {
-    let mut applied = replica.reader().applied();
+    let mut applied = replica.reader.applied();
     let reached = async {
-        while replica.reader().view().revision() < revision {
+        while replica.reader.view().revision() < revision {
             if applied.changed().await.is_err() {
                 return Err(Error::ShutDown);
             }
@@ -370,7 +371,7 @@ impl Backend for Local {
         let view = snapshot.view()?;
         let pinned = Self {
             handle: self.handle.clone(),
-            pinned: Some((view.revision(), self.handle.replica()?.reader().pin(view))),
+            pinned: Some((view.revision(), self.handle.replica()?.reader.pin(view))),
             authorize: self.authorize.clone(),
         };
         Ok((snapshot.revision(), Arc::new(pinned)))
@@ -432,7 +433,7 @@ impl Backend for Local {
 
         let hub = self.handle.hub()?;
         let feed = if start == WatchStart::InitialState {
-            Feed::with_initial_state(&hub, interest, replica.reader().held_view())?
+            Feed::with_initial_state(&hub, interest, replica.reader.held_view())?
         } else {
             Feed::from(&hub, interest, next)?
         };
@@ -488,15 +489,15 @@ impl Backend for Local {
         op: LeaseOp,
     ) -> Result<Vec<Option<LeaseStatus>>> {
         let (replica, left) = self.wait_for_replica(timeout).await?;
-        replica.check_not_fenced()?;
+        replica.health.check_not_fenced()?;
 
         let renew = op == LeaseOp::KeepAlive;
         let calls = ids.chunks(CALL_QUERIES_MAX).map(|ids| {
             let queries = ids.iter().map(|&lease| LeaseQuery { lease, renew });
-            replica.lease_client().ask(queries.collect(), left)
+            replica.lease_client.ask(queries.collect(), left)
         });
         let answers = try_join_all(calls).await;
-        let times = answers.map_err(|error| replica.unless_repairing(error))?.concat();
+        let times = answers.map_err(|error| replica.health.unless_repairing(error))?.concat();
 
         // During a migration, the source decides when a lease ends. A holder whose keepalive
         // succeeded here would keep a lock that the source gives to another client.

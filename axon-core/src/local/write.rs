@@ -28,7 +28,7 @@ use crate::mvcc::View;
 use crate::raft::proposer::Admitted;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, codec};
-use crate::sizes::RETURNED_BYTES_MAX;
+use crate::sizes::{RETURNED_BYTES_MAX, Sizes};
 use crate::status::write_timer::{WritePhase, WriteTimer};
 use crate::storage::Table;
 use crate::store::{
@@ -172,14 +172,14 @@ impl Local {
     ) -> Result<Option<Outcome>, Error> {
         let IdempotencyLookup { key, fingerprint, authorization } = lookup;
         let replica = self.handle.replica()?;
-        replica.linearize(timeout).await?;
+        replica.client.linearize(timeout).await?;
 
         // A caller that has lost its permission must not learn the outcome either.
-        if replica.reader().access().check_authorization(&authorization).is_err() {
+        if replica.reader.access().check_authorization(&authorization).is_err() {
             return Ok(None);
         }
 
-        let view = replica.reader().view();
+        let view = replica.reader.view();
         let find = move || {
             let row = |row: &Bytes| view.row(Table::System, row);
             idempotency::earlier_outcome(&key, fingerprint, view.metadata().clock, row)
@@ -254,7 +254,7 @@ impl Local {
                 _ if command.command.is_read_only() => {
                     Box::pin(self.evaluate(&replica, command.clone(), admitted, deadline)).await
                 }
-                Some(_) => replica.propose_admitted(&command, Some(admitted), timeout).await,
+                Some(_) => replica.client.propose_admitted(&command, Some(admitted), timeout).await,
                 None => self.propose_in_session(&replica, &mut command, admitted, timeout).await,
             };
 
@@ -291,15 +291,38 @@ impl Local {
         deadline: Deadline,
     ) -> Result<Outcome, Error> {
         admitted.timer.discard();
-        replica.linearize(deadline.left()).await?;
-        replica.check_running()?;
+        replica.client.linearize(deadline.left()).await?;
+        replica.health.check_running()?;
 
-        let reader = replica.reader().clone();
+        let reader = replica.reader.clone();
         let evaluate = move || {
             let _admitted = admitted;
             Ok(reader.evaluate(command)?)
         };
         run_until(deadline, &self.handle.short_scans, evaluate).await
+    }
+
+    /// Runs a transaction that only reads on what this replica has applied.
+    pub(crate) async fn local_txn(&self, txn: Txn, timeout: Duration) -> Result<TxnResult, Error> {
+        let command = Command::from(txn.clone());
+        command.check(&self.highest_limits())?;
+        if !command.is_read_only() {
+            let reason = "a local transaction must not write".into();
+            return Err(Error::InvalidRequest { reason });
+        }
+
+        let replica = self.handle.replica()?;
+        replica.health.check_running()?;
+
+        let reader = replica.reader.clone();
+        let command =
+            LoggedCommand { cost_limit: Sizes::current().cost_max, request: None, command };
+        let evaluate = move || Ok(reader.evaluate(command)?);
+        match run_until(Deadline::after(timeout), &self.handle.short_scans, evaluate).await? {
+            Outcome::Txn(outcome) => self.complete_txn(txn, outcome, timeout).await,
+            Outcome::Rejected(rejection) => Err(rejection.into()),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Rejects a command that is invalid, or exceeds the highest limits that the cluster has ever
@@ -318,7 +341,7 @@ impl Local {
         // and check again.
         let deadline = Deadline::after(timeout);
         let Ok(replica) = self.handle.replica() else { return Err(error) };
-        let _ = Box::pin(replica.linearize(timeout)).await;
+        let _ = Box::pin(replica.client.linearize(timeout)).await;
 
         command.check(&self.highest_limits())?;
         Ok(deadline.left())
@@ -326,7 +349,7 @@ impl Local {
 
     /// Returns the highest limits that the cluster has ever had, as far as this replica knows.
     pub(crate) fn highest_limits(&self) -> Limits {
-        let stored = self.handle.replica().ok().and_then(|replica| replica.reader().settings());
+        let stored = self.handle.replica().ok().and_then(|replica| replica.reader.settings());
         stored.map_or(self.handle.config().limits, |stored| stored.highest_limits)
     }
 
@@ -351,7 +374,11 @@ impl Local {
             let ticket = session.ticket(sequence_numbers, deadline.left_to_queue(), open).await?;
             command.request = Some(ticket.id);
 
-            match replica.propose_admitted(command, Some(admitted.clone()), deadline.left()).await {
+            match replica
+                .client
+                .propose_admitted(command, Some(admitted.clone()), deadline.left())
+                .await
+            {
                 // The command was sent once and not applied, so a new id cannot duplicate it.
                 Ok(Outcome::Expired) => session.forget(ticket.id.session),
                 // The proposer has retried, and an earlier attempt may have been applied.
@@ -385,7 +412,7 @@ impl Local {
         let reading = async {
             let replica = self.handle.replica()?;
             super::await_revision(&replica, latest, timeout).await?;
-            let view = replica.reader().view();
+            let view = replica.reader.view();
             self.scan(move || op_results(&ops, results, &mut bounded_reads(view))).await
         };
 
@@ -429,12 +456,12 @@ async fn open_session(
 ) -> Result<SessionId, Error> {
     // Seed the cluster's settings if nobody has yet. Every write needs a session, so no write
     // comes before them.
-    if replica.reader().settings().is_none() {
-        replica.bootstrap(deadline.left()).await?;
+    if replica.reader.settings().is_none() {
+        replica.client.bootstrap(deadline.left()).await?;
     }
 
     let open = LoggedCommand::repeatable(OpenSession);
-    match replica.propose_admitted(&open, Some(admitted.clone()), deadline.left()).await? {
+    match replica.client.propose_admitted(&open, Some(admitted.clone()), deadline.left()).await? {
         Outcome::SessionOpened(session) => Ok(session),
         other => Err(unexpected(&other)),
     }

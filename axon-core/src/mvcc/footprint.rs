@@ -5,7 +5,7 @@
 //! side by side first ([`StateStore::merge_deferred`]).
 //!
 //! Each replica reports its free space less the footprint of its memtables. The leader admits only
-//! what a majority has room for (`raft/health/disk_guard.rs`).
+//! what a majority has room for (`raft/disk_guard.rs`).
 
 use crate::machine::meter::long_key_cost;
 use crate::storage::{StateStore, Table};

@@ -250,7 +250,7 @@ impl SnapshotSource {
     /// Reads and encodes rows, until at least `bytes` are waiting to be sent.
     fn read_rows(&mut self, view: &dyn StateView, bytes: usize) -> Result<()> {
         let mut skipped = 0;
-        let visited = visit_all(view, self.last.take(), |table, key, checksummed| {
+        let visited = visit_all(view, self.last.take().as_ref(), |table, key, checksummed| {
             if table == Table::Meta && key == scrub_progress::KEY {
                 return Ok(ControlFlow::Continue(()));
             }

@@ -18,6 +18,7 @@
 use super::leader::{Confirmation, LeaderClient};
 use super::peers::message::{PeerReply, PeerRequest};
 use super::peers::{Peers, is_majority};
+use crate::deadlines::CONFIRM_DEADLINE;
 use crate::error::Error;
 use crate::machine::metadata::VERSION_2;
 use crate::types::{LogIndex, NodeId};
@@ -30,8 +31,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a voter may take to report its term, on a fast network.
-const REPORT_DEADLINE: Duration = Duration::from_millis(500);
 /// How much longer than a round trip a voter may take before another one is asked too.
 const HEDGE_DELAY: Duration = Duration::from_millis(5);
 
@@ -95,7 +94,9 @@ impl<'a> Round<'a> {
         // A follower may have applied an entry that this replica's log doesn't show as committed yet.
         let index = LogIndex(committed.index.max(peers.announced_commit()));
 
-        // Until a leader has committed an entry of its own, its commit index may be outdated.
+        // Until a leader has committed an entry of its own, its commit index may be outdated. So
+        // may the one that a restarted leader has stored, which is why it leads only in a new term
+        // (`enable_leader_restore`).
         let has_committed = committed.committed_leader_id().term == term;
         let is_leading = metrics.state == ServerState::Leader && log.promised_term() == term;
 
@@ -173,7 +174,7 @@ impl<'a> Round<'a> {
 }
 
 async fn ask_term(peers: &Peers, voter: NodeId) -> Option<u64> {
-    match peers.ask(voter, &peers.address(voter)?, &PeerRequest::Term, REPORT_DEADLINE).await {
+    match peers.ask(voter, &peers.address(voter)?, &PeerRequest::Term, CONFIRM_DEADLINE).await {
         Ok(PeerReply::Term(term)) => Some(term),
         _ => None,
     }

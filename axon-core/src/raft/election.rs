@@ -14,7 +14,7 @@
 //! * **Check quorum** (section 6.2): a leader that no quorum acknowledges appends nothing, and its
 //!   heartbeats no longer keep followers from electing another leader. It still sends them, so it
 //!   resumes as soon as a quorum answers. A follower that answers but receives no entries does not
-//!   count towards the quorum (`health/followers.rs`), and a leader that has lost its quorum this
+//!   count towards the quorum (`followers.rs`), and a leader that has lost its quorum this
 //!   way waits longer than the others before it campaigns.
 //! * **Crashed leaders**: the kernel closes the connections of a process that has died. A follower
 //!   that then cannot open a new one forgets its leader, and starts a pre-vote at once. A majority
@@ -27,7 +27,7 @@
 use super::engine::apply::Raft;
 use super::engine::role::{RoleMetrics, RoleWatch};
 use super::engine::types::{LogId, StoredMembership, TypeConfig, Vote, without_log};
-use super::health::followers::FollowerSample;
+use super::followers::FollowerSample;
 use super::leader::{LeaderClient, LeaderLocation, halted};
 use super::peers::contact::PreVote;
 use super::peers::message::{PeerReply, PeerRequest};

@@ -1,7 +1,7 @@
 //! The clock by which keys with a time to live expire.
 //!
 //! It advances with the monotonic clock, so a wall clock that jumps has no effect. A replica that
-//! starts does not know the time until `replica/expiry.rs` has synchronized its clock.
+//! starts does not know the time until `expiry.rs` has synchronized its clock.
 
 use crate::runtime::{self, lock};
 use std::sync::Mutex;

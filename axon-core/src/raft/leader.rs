@@ -4,25 +4,24 @@
 //! checked first: every replica would halt at a command that it cannot decode, and again at each
 //! restart.
 
+use super::disk_guard::{DiskGuard, Verdict};
 use super::engine::apply::Raft;
 use super::engine::clock::ClusterClock;
 use super::engine::log::Log;
 use super::engine::types::{Proposal, TypeConfig, without_log};
 use super::expiry_clock::ExpiryClock;
-use super::health::disk_guard::{DiskGuard, Verdict};
-use super::health::followers::Followers;
-use super::health::lag::Lag;
+use super::followers::Followers;
+use super::lag::Lag;
 use super::peers::Peers;
 use super::peers::message::{BatchReply, BatchTraces, Proposed};
 use super::peers::network::SYNC_DEADLINE;
+use crate::deadlines::CONFIRM_DEADLINE;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::clock::Stamp;
-use crate::machine::commands;
-use crate::machine::commands::{Command, LoggedCommand, Outcome, packed};
+use crate::machine::commands::{self, Command, LoggedCommand, Outcome, packed};
 use crate::mvcc::StateReader;
-use crate::runtime;
-use crate::runtime::codec;
 use crate::runtime::trace::Trace;
+use crate::runtime::{self, codec};
 use crate::sizes::Sizes;
 use crate::status::write_timer::SlowLog;
 use crate::status::{Quorum, ReplicaCounters, WritePhase};
@@ -41,8 +40,6 @@ use tokio::time::Instant;
 
 /// The longest time for a housekeeping command.
 const HOUSEKEEPING_DEADLINE: Duration = Duration::from_secs(5);
-/// How long a quorum may take to confirm the leader on a fast network.
-pub(crate) const CONFIRM_DEADLINE: Duration = Duration::from_millis(500);
 /// How long a new leader may take to apply what its predecessors wrote, before it tries again.
 const CATCH_UP_DEADLINE: Duration = Duration::from_secs(5);
 /// How often a request to the leader checks that it is still the leader.
@@ -54,13 +51,13 @@ pub(crate) struct LeaderClient {
     pub(crate) log: Log,
     pub(crate) peers: Arc<Peers>,
     pub(crate) clock: Arc<ClusterClock>,
-    pub(crate) expiry_clock: ExpiryClock,
+    pub(crate) expiry_clock: Arc<ExpiryClock>,
     pub(crate) reader: StateReader,
     pub(crate) disk_guard: Arc<DiskGuard>,
     pub(crate) lag: Lag,
     pub(crate) followers: Followers,
-    pub(crate) counters: ReplicaCounters,
-    slow_log: SlowLog,
+    pub(crate) counters: Arc<ReplicaCounters>,
+    pub(super) slow_log: SlowLog,
 }
 
 /// The leader, as seen from this replica.
@@ -86,29 +83,6 @@ pub(crate) struct Confirmation {
 }
 
 impl LeaderClient {
-    pub(crate) fn new(
-        raft: Raft,
-        log: Log,
-        peers: Arc<Peers>,
-        clock: Arc<ClusterClock>,
-        reader: StateReader,
-        slow_log: SlowLog,
-    ) -> Self {
-        Self {
-            raft,
-            log,
-            peers,
-            clock,
-            expiry_clock: ExpiryClock::new(),
-            reader,
-            disk_guard: Arc::default(),
-            lag: Lag::default(),
-            followers: Followers::default(),
-            counters: ReplicaCounters::default(),
-            slow_log,
-        }
-    }
-
     /// Returns the leader, if known.
     pub(crate) fn leader(&self) -> Option<LeaderLocation> {
         let metrics = self.raft.metrics();
@@ -303,7 +277,7 @@ impl LeaderClient {
         let begun = runtime::now();
         let unavailable = || self.unavailable(begun, ErrorOutcome::NotApplied);
 
-        let deadline = self.peers.timing().deadline(CONFIRM_DEADLINE);
+        let deadline = self.peers.deadline(CONFIRM_DEADLINE);
         let confirmed = tokio::time::timeout(deadline, self.confirm()).await.unwrap_or(Ok(None))?;
         let Confirmation { term, index } = confirmed.ok_or_else(unavailable)?;
 
@@ -335,7 +309,7 @@ impl LeaderClient {
         }
     }
 
-    /// Writes a command of this leader's [housekeeping](super::health::disk_guard), as soon as
+    /// Writes a command of this leader's [housekeeping](super::disk_guard), as soon as
     /// there is room for it, and waits until it is applied. The command must be safe to apply
     /// twice.
     pub(crate) async fn write_housekeeping(&self, command: Command) -> Result<(), Error> {

@@ -12,24 +12,42 @@
 //! The modules, lowest first:
 //!
 //! * [`engine`] adapts openraft to Axon's storage, and [`peers`] adapts it to Axon's transport.
-//! * [`health`] knows whether this replica can serve, and [`expiry_clock`] when keys expire.
-//! * [`leader`] and [`proposer`] are the path of writes, [`read_index`] that of linearizable reads,
-//!   and [`lease`] that of keepalives.
+//! * [`lag`], [`followers`] and [`disk_guard`] track who keeps up, and what fits on the disks.
+//! * [`leader`] and [`proposer`] are the path of writes, [`read_index`] and [`confirm`] that of
+//!   linearizable reads, and [`lease`] that of keepalives.
 //! * [`election`] has Raft's timers, and [`ticker`] the timer of all other periodic work.
-//! * [`replica`] connects these parts. Code that needs the whole replica is there rather than next
-//!   to its topic, or the modules would use each other in cycles.
+//! * The parts that other layers use, each with the least that it needs: [`reader`] reads what Raft
+//!   knows, [`health`] judges this replica, [`client`] writes and reads, [`changes`] requests and
+//!   [`admin`] makes changes of membership, and [`exporter`] serves backups.
+//! * The tasks: [`server`] answers peers, and [`purge`], [`expiry`] and [`event_detector`] run at
+//!   each tick.
+//! * [`replica`] connects all of these.
 
+pub(crate) mod admin;
+pub(crate) mod archiving;
+pub(crate) mod changes;
+pub(crate) mod client;
 mod confirm;
+pub(crate) mod disk_guard;
 mod election;
 pub(crate) mod engine;
+mod event_detector;
+mod expiry;
 mod expiry_clock;
+pub(crate) mod exporter;
+mod followers;
 pub(crate) mod health;
+mod lag;
 pub(crate) mod leader;
 pub(crate) mod lease;
 pub(crate) mod peers;
 pub(crate) mod proposer;
+mod purge;
 pub(crate) mod read_index;
+pub(crate) mod reader;
 pub(crate) mod replica;
+mod server;
 pub(crate) mod ticker;
+pub(crate) mod upgrade;
 
 pub(crate) use replica::{ReplicaParts, start};

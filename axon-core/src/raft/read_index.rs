@@ -11,6 +11,7 @@ use super::confirm;
 use super::leader::{LeaderClient, LeaderLocation};
 use super::peers::message::{PeerReply, PeerRequest};
 use super::peers::timing::Overlap;
+use crate::deadlines::CONFIRM_DEADLINE;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::metadata::VERSION_2;
 use crate::runtime;
@@ -27,8 +28,6 @@ use tokio::time::{Instant, timeout};
 const YIELDS_MAX: usize = 4;
 /// How long a round waits for the callers of the previous one.
 const CALLERS_WAIT_MAX: Duration = Duration::from_millis(1);
-/// How long a round may take on a fast network before it is repeated.
-const ROUND_DEADLINE: Duration = Duration::from_millis(500);
 /// The pause after a round that failed, and between two checks of the deadlines.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -223,7 +222,7 @@ async fn retry_rounds(
 /// Asks the leader once for the read index. Gives up if the leader is slow or has been replaced.
 async fn run_round(leader_client: &LeaderClient) -> Result<LogIndex, RoundError> {
     let leader = leader_client.leader().ok_or(RoundError::Retry)?;
-    let deadline = leader_client.peers.timing().deadline(ROUND_DEADLINE);
+    let deadline = leader_client.peers.deadline(CONFIRM_DEADLINE);
     let slow_or_replaced = timeout(deadline, leader_client.wait_until_replaced(&leader));
 
     tokio::select! {
@@ -250,7 +249,7 @@ async fn ask_leader(
                 PeerRequest::ReadIndex
             };
 
-            match leader_client.peers.ask(*id, address, &request, ROUND_DEADLINE).await {
+            match leader_client.peers.ask(*id, address, &request, CONFIRM_DEADLINE).await {
                 Ok(PeerReply::ReadIndex(index)) => Ok(LogIndex(index)),
                 _ => Err(RoundError::Retry),
             }

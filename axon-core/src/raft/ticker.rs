@@ -7,13 +7,13 @@
 use super::engine::apply::Raft;
 use super::engine::log::Log;
 use super::engine::role::RoleWatch;
+use crate::deadlines::TICK;
 use crate::runtime;
 use openraft::rt::WatchReceiver;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-pub(crate) const TICK: Duration = Duration::from_millis(250);
 const TICK_AT_REST: Duration = Duration::from_secs(2);
 
 /// The ticks for one task. All ticks that the task misses while it works count as one.

@@ -11,6 +11,7 @@
 
 mod backoff;
 pub mod codec;
+mod condition_timer;
 mod faults;
 pub(crate) mod histogram;
 mod keyed_mutex;
@@ -22,9 +23,11 @@ mod scan_pool;
 pub mod simulation;
 mod stagger;
 pub(crate) mod system;
+mod task_set;
 pub(crate) mod trace;
 
 pub use backoff::Backoff;
+pub(crate) use condition_timer::ConditionTimer;
 pub(crate) use faults::{FaultLatch, catch_panic};
 pub use keyed_mutex::{KeyedGuard, KeyedMutex};
 pub use log_limiter::LogRateLimiter;
@@ -32,6 +35,7 @@ pub use pacing::pause_if_paced;
 pub(crate) use pacing::{Pace, Pacer, pace};
 pub(crate) use scan_pool::ScanPool;
 pub use stagger::{STAGGER, first_success};
+pub(crate) use task_set::TaskSet;
 
 use futures_util::FutureExt;
 use pin_project_lite::pin_project;

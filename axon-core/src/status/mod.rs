@@ -223,6 +223,10 @@ pub struct ArchiveStatus {
     pub encrypted: bool,
     /// What can be restored, oldest first: one window, unless there are gaps or damage.
     pub windows: Vec<ArchiveWindow>,
+    /// The last log entry that this replica has seen in the archive. Axon 0.1 does not report it.
+    #[serde(default)]
+    #[cfg_attr(feature = "client", schema(value_type = Option<u64>))]
+    pub archived_index: Option<LogIndex>,
     /// How long ago this replica applied the oldest entry that it has not seen in the archive; zero
     /// if there is none.
     #[serde(rename = "lag_ms", with = "json")]

@@ -106,6 +106,11 @@ impl StorageEngine for DiskEngine {
         FILES.contains(&name)
     }
 
+    /// The log checks for its own files with each sync.
+    fn is_deleted(&self, directory: &Path) -> bool {
+        matches!(self.disk.exists(&directory.join(STATE_NAME)), Ok(false))
+    }
+
     fn create(&self, directory: &Path, log_id: u128) -> Result<()> {
         self.clear(directory)?;
         Wal::create(&self.disk, &directory.join(LOG_NAME), log_id, WalConfig::default())?;

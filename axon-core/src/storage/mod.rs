@@ -86,6 +86,13 @@ pub trait StorageEngine: Send + Sync + 'static {
     /// repair or a recovery moves these aside, and a failed restore deletes them.
     fn owns(&self, name: &str) -> bool;
 
+    /// Reports whether a file that the open stores need was certainly deleted from `directory`.
+    /// Core asks every few seconds. If so, the replica acknowledges no more writes, and keeps its
+    /// stores open for a last backup.
+    fn is_deleted(&self, _directory: &Path) -> bool {
+        false
+    }
+
     /// Returns the disk of the data directory, or `None` if the engine uses no disk space. Core
     /// watches its free space: below a watermark the replica rejects writes, so that the engine
     /// does not run into a full disk.
@@ -463,11 +470,11 @@ pub(crate) fn visit_rows(rows: Rows<'_>, visitor: &mut RowVisitor<'_>) -> Result
 /// Passes the rows of all tables to `visitor` in order, or those after the row `after`.
 pub(crate) fn visit_all(
     view: &dyn StateView,
-    after: Option<(Table, Bytes)>,
+    after: Option<&(Table, Bytes)>,
     mut visitor: impl FnMut(Table, &[u8], &[u8]) -> Result<ControlFlow<()>>,
 ) -> Result<ControlFlow<()>> {
     for table in Table::ALL {
-        let start = match &after {
+        let start = match after {
             Some((first_table, _)) if table < *first_table => continue,
             Some((first_table, key)) if table == *first_table => Bound::Excluded(&key[..]),
             _ => Bound::Unbounded,

@@ -1,13 +1,13 @@
 //! Keeps a replica working as its disk fills up.
 //!
-//! One task measures the disk at each tick, and sets the policy that `raft/health/disk_guard.rs`
+//! One task measures the disk at each tick, and sets the policy that `raft/disk_guard.rs`
 //! enforces. The [`DiskPressure`] rises as the free space falls below each of the [`Watermarks`].
 //! Each level gives up something more valuable than the one before:
 //!
-//! * **Mild**: the log that nobody needs (`raft/replica/purge.rs`), and the old checkpoints that
+//! * **Mild**: the log that nobody needs (`raft/purge.rs`), and the old checkpoints that
 //!   long readers keep (`mvcc/pins.rs`).
 //! * **Moderate**: the garbage in the state, and the oldest history if a majority is at this level
-//!   (`compaction.rs`). The history stays if it is too small to make up for what is missing.
+//!   (`compaction/budget.rs`).
 //! * **High**: writes that add data. The disk is reported as low on space. A leader hands over
 //!   (`leadership.rs`), and a follower takes no commands while a majority has space without it. If
 //!   there is no such majority, the leader rejects commands that add data. The reserve is released,
@@ -18,21 +18,21 @@
 //! the state.
 //!
 //! Voters report their disks when they are pinged. One that does not answer counts as full when
-//! writes are admitted. But the history is not shortened on its account for [`ABSENCE_GRACE`].
+//! writes are admitted.
 //!
 //! When space is available again, the replica recovers without a restart or a command. The log and
 //! the checkpoints wait for space instead of failing: see `storage/wal/pool.rs` and
 //! `mvcc/checkpointer.rs`.
 
-use super::condition_timer::ConditionTimer;
 use crate::config::Config;
+use crate::deadlines::TICK;
 use crate::error::StorageError;
-use crate::mvcc::{COMMIT_BYTES, Checkpointer};
-use crate::raft::health::disk_guard::WritePolicy;
-use crate::raft::peers::{PeerReport, is_majority};
-use crate::raft::replica::Replica;
-use crate::raft::ticker::TICK;
-use crate::runtime;
+use crate::mvcc::{COMMIT_BYTES, Checkpointer, StateReader};
+use crate::raft::disk_guard::{DiskGuard, WritePolicy};
+use crate::raft::peers::{PeerReport, Peers, is_majority};
+use crate::raft::reader::RaftReader;
+use crate::raft::ticker::Ticks;
+use crate::runtime::{self, ConditionTimer};
 use crate::sizes::Sizes;
 use crate::status::events::{EventBuffer, EventKind};
 use crate::storage::disk::DiskSpace;
@@ -49,18 +49,9 @@ const MARGIN_BYTES: u64 = 64 << 20;
 const RESERVE_BYTES_MIN: u64 = 2 * COMMIT_BYTES;
 /// How long writes wait for the log and the history to give way, before they are rejected.
 const GRACE: Duration = Duration::from_secs(2);
-/// How long the history is kept for voters that do not answer, and may have space. Writes may fail
-/// meanwhile, but a restart must not cost the history.
-const ABSENCE_GRACE: Duration = Duration::from_mins(10);
 /// A peer's state counts as smaller if it is below this replica's by more than one part in this
 /// many. Without a margin, any write that frees a few bytes would make a full replica replicate.
 const SMALLER_DIVISOR: u64 = 32;
-/// A fresh copy is worthwhile if the files exceed the leader's by more than one part in this many.
-const BLOATED_DIVISOR: u64 = 8;
-/// Unused bytes in the state file that are normal even on a full disk.
-const UNUSED_BYTES_MAX: u64 = 128 << 20;
-/// On a small disk, that limit is the size of the disk divided by this.
-const UNUSED_DIVISOR: u64 = 8;
 
 /// The free space below which each level of [`DiskPressure`] begins. Each includes the reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -227,35 +218,37 @@ impl OwnDisk {
     }
 }
 
+/// What the task reads, and the guard whose policy it sets.
+pub(crate) struct DiskSpaceTask {
+    pub(crate) raft: Arc<RaftReader>,
+    pub(crate) reader: StateReader,
+    pub(crate) checkpointer: Checkpointer,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) disk_guard: Arc<DiskGuard>,
+    pub(crate) config: Arc<Config>,
+    pub(crate) events: Arc<EventBuffer>,
+    pub(crate) ticks: Ticks,
+}
+
 /// Checks the disk of `reserve`, if there is one, and the disks of the other voters, until the
 /// replica stops.
-pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, config: Arc<Config>) {
-    let checkpointer = replica.checkpointer().clone();
+pub(crate) async fn watch(task: DiskSpaceTask, reserve: Option<Reserve>) {
+    let config = task.config.clone();
+    let checkpointer = task.checkpointer.clone();
     let disk =
         reserve.map(|reserve| OwnDisk { reserve, checkpointer: checkpointer.clone(), config });
-    let mut ticks = replica.ticks();
+    let mut ticks = task.ticks.clone();
     let mut high_pressure = ConditionTimer::default();
-    let mut moderate_pressure = ConditionTimer::default();
 
     loop {
-        let mut policy = replica.disk_guard().policy();
+        let mut policy = task.disk_guard.policy();
         if let Some(disk) = &disk {
-            policy = disk.update(policy, replica.events()).await;
+            policy = disk.update(policy, &task.events).await;
         }
-        policy = among_voters(&replica, policy);
+        policy = among_voters(&task, policy);
 
         policy.rejects_writes = high_pressure.record_and_check(policy.majority.is_low(), GRACE);
-
-        // `among_voters` keeps the history if silent voters may give a majority space. If they stay
-        // away, the voters that answer need the space, so the history is shortened after all.
-        let is_under_pressure = policy.majority.level >= DiskPressure::Moderate;
-        if moderate_pressure.record_and_check(is_under_pressure, ABSENCE_GRACE) {
-            policy.shortens_history = true;
-        }
-        if replica.reader().view().history_disk_bytes() < policy.majority.shortfall {
-            policy.shortens_history = false;
-        }
-        replica.disk_guard().set_policy(policy);
+        task.disk_guard.set_policy(policy);
 
         // A checkpoint lets the log be purged, and returns the space of removed rows. Apply checks
         // the room as well, but does not run when another process fills the disk.
@@ -273,39 +266,9 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
     }
 }
 
-/// Returns the unused bytes in the state file, if the disk is low and they take a large part of it.
-/// The file has then had no space to shrink.
-pub(super) fn unreclaimed_bytes(replica: &Replica) -> Option<u64> {
-    let disk = replica.disk_status()?;
-    let unused_bytes = replica.checkpointer().reusable_bytes();
-
-    let normal_bytes = UNUSED_BYTES_MAX.min(disk.total / UNUSED_DIVISOR);
-    (disk.low && unused_bytes > normal_bytes).then_some(unused_bytes)
-}
-
-/// Reports whether this replica lacks the space to catch up or to shrink its files, but would have
-/// enough for the leader's state if it gave up its own.
-pub(super) fn fits_only_afresh(replica: &Replica, config: &Config) -> bool {
-    let leader = replica.leader().and_then(|leader| replica.peers().report(leader.id));
-    let Some(leader) = leader else { return false };
-    let Some(disk) = replica.disk_status() else { return false };
-
-    // These are the real sizes of files. With a cautious estimate, a state that fits on the
-    // leader's disk would not fit on an equal one, and this replica would stay behind for good.
-    let policy = replica.disk_guard().policy();
-    let own_bytes = policy.state_disk_bytes + replica.checkpointer().reusable_bytes();
-    let copy_bytes = leader.pong.state_disk_bytes.max(leader.pong.state_bytes);
-
-    let is_bloated = own_bytes > copy_bytes + copy_bytes / BLOATED_DIVISOR;
-    let is_stuck = replica.refused_snapshot_bytes().is_some()
-        || replica.checkpointer().is_postponed()
-        || unreclaimed_bytes(replica).is_some()
-        || (policy.pauses_replication && is_bloated);
-
-    // The log does not count as freed, because the new replica needs one, too.
-    let needed_bytes = copy_bytes + Watermarks::of(config, disk.total).resume;
-    let freed_bytes = own_bytes + policy.reserve_bytes;
-    is_stuck && disk.free < needed_bytes && disk.free + freed_bytes >= needed_bytes
+/// Returns the free space at which a disk of `total` bytes accepts writes again.
+pub(super) fn resume_bytes(config: &Config, total: u64) -> u64 {
+    Watermarks::of(config, total).resume
 }
 
 fn record_change(events: &EventBuffer, space: DiskSpace, own: Headroom) {
@@ -325,20 +288,20 @@ fn record_change(events: &EventBuffer, space: DiskSpace, own: Headroom) {
 }
 
 /// Combines what this disk allows with the disks of the other members.
-fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
-    let own_bytes = replica.reader().view().totals().all_bytes();
-    let mut disks = BTreeMap::from([(replica.id(), policy.own)]);
+fn among_voters(task: &DiskSpaceTask, policy: WritePolicy) -> WritePolicy {
+    let own_bytes = task.reader.view().totals().all_bytes();
+    let mut disks = BTreeMap::from([(task.raft.id(), policy.own)]);
     let mut lacks_deletes = false;
 
-    for id in replica.member_ids() {
-        let Some(report) = replica.peers().report(id).filter(PeerReport::is_alive) else {
+    for id in task.raft.member_ids() {
+        let Some(report) = task.peers.report(id).filter(PeerReport::is_alive) else {
             continue;
         };
         disks.insert(id, report.pong.disk);
 
         // A peer that is ahead and has a smaller state has applied deletes that this one lacks.
         let is_smaller = report.pong.state_bytes < own_bytes - own_bytes / SMALLER_DIVISOR;
-        let is_ahead = report.pong.applied_index > replica.reader().applied().borrow().0;
+        let is_ahead = report.pong.applied_index > task.reader.applied().borrow().0;
         if is_smaller && is_ahead {
             lacks_deletes = true;
         }
@@ -349,17 +312,16 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
     let can_free_space = lacks_deletes && policy.own.room > 0;
     let is_full = policy.own.is_low() && !can_free_space;
 
-    let configs = replica.configs();
+    let configs = task.raft.configs();
     let stays_with_space = |id: NodeId| {
-        let stays = replica.peers().report(id).is_some_and(|report| !report.pong.is_stopping);
-        stays && replica.peers().has_space(id)
+        let stays = task.peers.report(id).is_some_and(|report| !report.pong.is_stopping);
+        stays && task.peers.has_space(id)
     };
-    let is_dispensable = !replica.is_leader() && is_majority(&configs, stays_with_space);
-    let may_have_space = |id| disks.get(&id).is_none_or(|disk| disk.level < DiskPressure::Moderate);
+    let is_dispensable = !task.raft.is_leader() && is_majority(&configs, stays_with_space);
 
     // Entries are committed by the voters that keep up, so it is their disks that must hold them.
     let mut current_disks = disks.clone();
-    for id in replica.followers_behind() {
+    for id in task.raft.followers_behind() {
         current_disks.remove(&id);
     }
     let majority = of_majority(&configs, &current_disks).or_else(|| of_majority(&configs, &disks));
@@ -371,7 +333,6 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
     WritePolicy {
         majority: majority.unwrap_or(last_known),
         pauses_replication: is_full && is_dispensable,
-        shortens_history: !is_majority(&configs, may_have_space),
         ..policy
     }
 }

@@ -9,13 +9,14 @@
 //! * A blocked replica stores where it has found other clusters, so a restart does not release it.
 
 use crate::config::{Config, Origin};
+use crate::deadlines::TICK;
 use crate::fencing::{
     self, Claim, Evidence, Fence, INTRODUCTION_INTERVAL, Observations, Occupant, Verdict,
 };
 use crate::raft::peers::Peers;
 use crate::raft::peers::message::PeerRequest;
-use crate::raft::replica::Replica;
-use crate::raft::ticker::{TICK, Ticks};
+use crate::raft::reader::RaftReader;
+use crate::raft::ticker::Ticks;
 use crate::runtime;
 use crate::storage::identity::quarantine::Quarantine;
 use crate::storage::identity::{DataDir, Identity};
@@ -29,9 +30,23 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+/// What the checks read, and where they publish the result.
+pub(crate) struct FencingParts {
+    pub(crate) raft: Arc<RaftReader>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) config: Arc<Config>,
+    pub(crate) identity: Identity,
+    pub(crate) directory: Option<Arc<DataDir>>,
+    pub(crate) claims: watch::Receiver<Option<Claim>>,
+    pub(crate) ticks: Ticks,
+    /// Has the [stored](stored_fence) value at first.
+    pub(crate) fence: watch::Sender<Fence>,
+}
+
 /// The checks of one replica.
 pub(crate) struct FencingTask {
-    replica: Arc<Replica>,
+    raft: Arc<RaftReader>,
+    peers: Arc<Peers>,
     config: Arc<Config>,
     identity: Identity,
     directory: Option<Arc<DataDir>>,
@@ -81,21 +96,17 @@ pub(crate) fn stored_fence(config: &Config, directory: Option<&DataDir>) -> Fenc
 }
 
 impl FencingTask {
-    /// Starts the first round. `fence` has the [stored](stored_fence) value.
-    pub(crate) fn start(
-        replica: Arc<Replica>,
-        config: Arc<Config>,
-        identity: Identity,
-        directory: Option<Arc<DataDir>>,
-        fence: watch::Sender<Fence>,
-    ) -> Self {
+    /// Starts the first round.
+    pub(crate) fn start(parts: FencingParts) -> Self {
+        let FencingParts { raft, peers, config, identity, directory, claims, ticks, fence } = parts;
         let stored = fence.borrow().other_clusters.clone();
         let neighbours = stored.into_iter().map(|address| (address, Occupant::OtherCluster));
 
         let mut task = Self {
-            claims: replica.claims(),
-            ticks: replica.ticks(),
-            replica,
+            raft,
+            peers,
+            claims,
+            ticks,
             config,
             identity,
             directory,
@@ -145,10 +156,6 @@ impl FencingTask {
         }
     }
 
-    fn peers(&self) -> &Arc<Peers> {
-        self.replica.peers()
-    }
-
     /// Waits for new evidence, but not beyond `deadline`. Starts the next round if it is due.
     async fn gather(&mut self, deadline: Instant) {
         tokio::select! {
@@ -166,8 +173,8 @@ impl FencingTask {
     /// Judges the evidence, and publishes the verdict unless it is pending.
     async fn decide(&mut self) -> Verdict {
         self.seen.running_for = self.started.elapsed();
-        self.seen.member_count = self.replica.member_ids().len();
-        self.seen.voter_count = self.replica.voter_count();
+        self.seen.member_count = self.raft.member_ids().len();
+        self.seen.voter_count = self.raft.voter_count();
 
         let verdict = fencing::decide(&self.config, Evidence::Replica(&self.identity, &self.seen));
         self.seen.claim = None;
@@ -203,7 +210,7 @@ impl FencingTask {
         let has_names = matches!(self.config.origin, Origin::Join(_))
             && !configured.iter().all(|address| self.is_live_member(address));
         if has_names {
-            let peers = self.peers().clone();
+            let peers = self.peers.clone();
             let names = configured.to_vec();
             let resolving =
                 async move { ProbeResult::Resolved(peers.resolve_others(&names).await) };
@@ -218,12 +225,12 @@ impl FencingTask {
 
     fn probe_own_addresses(&mut self) {
         // A replica in memory has no directory that could be copied.
-        let peers = self.peers().clone();
+        let peers = self.peers.clone();
         if self.directory.is_none() || self.config.listen.is_none() {
             return;
         }
 
-        let registered = self.replica.member(self.identity.node_id);
+        let registered = self.raft.member(self.identity.node_id);
         let mut addresses = vec![peers.myself().peer_address.clone()];
         addresses.extend(registered.map(|entry| entry.member.peer_address));
         addresses.retain(|address| !address.is_empty());
@@ -238,7 +245,7 @@ impl FencingTask {
     }
 
     fn set_configured_neighbours(&mut self) {
-        let own_address = &self.peers().myself().peer_address;
+        let own_address = &self.peers.myself().peer_address;
         let others = self.config.origin.addresses().iter().filter(|other| *other != own_address);
         self.set_neighbours(others.cloned().collect());
     }
@@ -256,7 +263,7 @@ impl FencingTask {
                 continue;
             }
             let address = address.clone();
-            let peers = self.peers().clone();
+            let peers = self.peers.clone();
             self.probes.push(Box::pin(async move {
                 let hello = peers.introduce(&address).await;
                 ProbeResult::Neighbour { address, begun, hello }
@@ -266,7 +273,7 @@ impl FencingTask {
 
     /// Reports whether `address` is this replica's, or that of a member that answers pings there.
     fn is_live_member(&self, address: &str) -> bool {
-        let peers = self.peers();
+        let peers = &self.peers;
         address == peers.myself().peer_address
             || peers.member_at(address).is_some_and(|id| peers.is_alive(id))
     }
@@ -286,7 +293,7 @@ impl FencingTask {
 
     /// Returns the boot number of the member `id`, if it is alive.
     fn boot_of(&self, id: NodeId) -> Option<u64> {
-        let report = self.peers().report(id)?;
+        let report = self.peers.report(id)?;
         report.is_alive().then_some(report.pong.boot)
     }
 
@@ -334,7 +341,7 @@ impl FencingTask {
         let Some(id) = hello.node_id else { return Occupant::Empty };
 
         if cluster_id != self.identity.cluster_id {
-            let members = self.replica.members();
+            let members = self.raft.members();
             let is_namesake = members.iter().any(|entry| entry.member.name == hello.name);
             let is_recreated = is_namesake && id == NodeId::FIRST;
             return if is_recreated { Occupant::Recreated } else { Occupant::OtherCluster };

@@ -7,42 +7,49 @@
 //!   It doesn't wait if the whole cluster is stopping, since then no standby stays.
 //! * A standby waits for the leader's answer too, because the leader may be promoting it.
 
-use super::announce::ask_leader;
-use super::membership::SETTLED_AFTER;
-use crate::config::Promotion;
+use super::leader_finder::LeaderFinder;
+use crate::config::{Config, Promotion};
+use crate::deadlines::{ADOPTION_TIME, HANDOVER_DEADLINE, SETTLED_AFTER, TICK};
 use crate::error::Error;
 use crate::raft::engine::members::MemberEntry;
-use crate::raft::peers::is_majority;
+use crate::raft::health::Health;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
-use crate::raft::replica::Replica;
-use crate::raft::ticker::TICK;
+use crate::raft::peers::{Peers, is_majority};
+use crate::raft::reader::RaftReader;
+use crate::types::NodeId;
 use futures_util::future::join_all;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// How long after the start of a shutdown the replica gives up. That leaves time for the rest of it
-/// within the 30 s that Kubernetes allows by default.
-const HANDOVER_DEADLINE: Duration = Duration::from_secs(20);
 /// How long a member may take to confirm that it has heard of the shutdown, on a fast network.
 const NOTICE_DEADLINE: Duration = Duration::from_secs(1);
-/// How long the leader may take to adopt the members' number of voters, on a fast network.
-const ADOPTION_TIME: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
+/// What a handover reads, and how it reaches the leader.
+pub(crate) struct HandoverTask {
+    pub(crate) raft: Arc<RaftReader>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) config: Arc<Config>,
+    pub(crate) finder: LeaderFinder,
+}
+
 /// Waits until a replica whose shutdown has `begun` has no vote, or nobody can take it.
-pub(crate) async fn run(replica: &Replica, begun: Instant) -> Result<(), Error> {
-    if replica.fault().is_some() {
+pub(crate) async fn run(task: &HandoverTask, begun: Instant) -> Result<(), Error> {
+    if task.health.fault().is_some() {
         return Ok(());
     }
 
-    let request = PeerRequest::Release(replica.id());
-    let mut others = replica.members();
-    others.retain(|entry| entry.id != replica.id());
-    join_all(others.iter().map(|entry| notify(replica, entry, &request))).await;
+    let request = PeerRequest::Release(task.raft.id());
+    let mut others = task.raft.members();
+    others.retain(|entry| entry.id != task.raft.id());
+    join_all(others.iter().map(|entry| notify(task, entry, &request))).await;
 
     let asking = async {
         while !matches!(
-            ask_leader(replica, &request, &[]).await,
+            task.finder.ask_leader(&request, &[]).await,
             PeerReply::Done | PeerReply::Removed
         ) {
             sleep(RETRY_INTERVAL).await;
@@ -50,7 +57,7 @@ pub(crate) async fn run(replica: &Replica, begun: Instant) -> Result<(), Error> 
     };
     let giving_up = async {
         loop {
-            match outlook(replica, begun) {
+            match evidence(task, begun).outlook() {
                 Outlook::Possible => sleep(RETRY_INTERVAL).await,
                 outlook => return outlook,
             }
@@ -63,12 +70,12 @@ pub(crate) async fn run(replica: &Replica, begun: Instant) -> Result<(), Error> 
         () = asking => false,
         () = sleep_until(begun + HANDOVER_DEADLINE) => true,
     };
-    if has_failed && replica.is_voter() { Err(Error::VoteKept) } else { Ok(()) }
+    if has_failed && task.raft.is_voter() { Err(Error::VoteKept) } else { Ok(()) }
 }
 
 /// Tells a member of the shutdown, unless it is known to be down.
-async fn notify(replica: &Replica, entry: &MemberEntry, request: &PeerRequest) {
-    let peers = replica.peers();
+async fn notify(task: &HandoverTask, entry: &MemberEntry, request: &PeerRequest) {
+    let peers = &task.peers;
     let address = peers.address_of(entry.id, &entry.member);
 
     // It may have joined since the last round of pings.
@@ -81,7 +88,7 @@ async fn notify(replica: &Replica, entry: &MemberEntry, request: &PeerRequest) {
 }
 
 /// Whether the vote of this replica can be moved, if it has one.
-#[derive(PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 enum Outlook {
     Possible,
     /// No member stays that could take it.
@@ -90,44 +97,114 @@ enum Outlook {
     CutOff,
 }
 
-fn outlook(replica: &Replica, begun: Instant) -> Outlook {
-    let peers = replica.peers();
+/// What the [`Outlook`] depends on.
+struct Evidence {
+    /// Whether an operator has assigned the vote of this replica.
+    is_manual: bool,
+    /// Whether the cluster can do with fewer voters.
+    has_surplus: bool,
+    configs: Vec<BTreeSet<u64>>,
+    members: Vec<MemberState>,
+}
 
-    // A vote that an operator has assigned stays where it is.
-    let own_entry = replica.member(replica.id());
-    if own_entry.is_some_and(|own| own.member.promotion == Promotion::Manual) {
-        return Outlook::NoSuccessor;
-    }
+struct MemberState {
+    id: NodeId,
+    is_standby: bool,
+    /// Whether it is another member, and is not known to be shutting down.
+    stays: bool,
+    may_be_running: bool,
+}
 
-    // During a change, this replica does not know yet who will have a vote.
-    let is_changing = replica.configs().len() > 1;
+fn evidence(task: &HandoverTask, begun: Instant) -> Evidence {
+    let HandoverTask { raft, peers, config, .. } = task;
 
     // A scale-down may follow the deploy of a lower number before the leader has adopted it.
-    let is_early = begun.elapsed() < replica.deadline(ADOPTION_TIME);
-    let count = replica.voter_count();
-    let exceeds_own = replica.configured_voters().is_some_and(|configured| count > configured);
-    let has_surplus = count > replica.voters_wanted() || (is_early && exceeds_own);
+    let is_early = begun.elapsed() < peers.deadline(ADOPTION_TIME);
+    let count = raft.voter_count();
+    let exceeds_own = config.voters.is_some_and(|configured| count > configured);
 
-    // A member that has just joined may have yet to answer its first ping.
-    let stays = |id| match peers.report(id) {
-        Some(report) => !report.pong.is_stopping,
-        None => peers.is_newcomer(id),
-    };
-    let any_member_will_do = is_changing || has_surplus;
-    let mut successors = replica.members();
-    successors.retain(|entry| stays(entry.id) && (entry.is_standby() || any_member_will_do));
+    let mut members = Vec::new();
+    for entry in raft.members() {
+        let id = entry.id;
+        let (stays, may_be_running) = match peers.report(id) {
+            // A member that has been silent only briefly may be restarting, or be cut off.
+            Some(report) => (!report.pong.is_stopping, report.received.elapsed() < SETTLED_AFTER),
+            // A member that has just joined may have yet to answer its first ping.
+            None => (peers.is_newcomer(id), id == raft.id() || peers.is_newcomer(id)),
+        };
+        members.push(MemberState { id, is_standby: entry.is_standby(), stays, may_be_running });
+    }
 
-    // A member that has been silent only briefly may be restarting, or be cut off.
-    let may_be_running = |id| match peers.report(id) {
-        Some(report) => report.received.elapsed() < SETTLED_AFTER,
-        None => id == replica.id() || peers.is_newcomer(id),
-    };
+    let own_entry = raft.member(raft.id());
+    Evidence {
+        is_manual: own_entry.is_some_and(|own| own.member.promotion == Promotion::Manual),
+        has_surplus: count > raft.voters_wanted() || (is_early && exceeds_own),
+        configs: raft.configs(),
+        members,
+    }
+}
 
-    if !successors.is_empty() && !is_majority(&replica.configs(), may_be_running) {
-        Outlook::CutOff
-    } else if successors.iter().any(|entry| may_be_running(entry.id)) {
-        Outlook::Possible
-    } else {
-        Outlook::NoSuccessor
+impl Evidence {
+    fn outlook(&self) -> Outlook {
+        if self.is_manual {
+            return Outlook::NoSuccessor;
+        }
+
+        // During a change, this replica does not know yet who will have a vote.
+        let any_member_will_do = self.configs.len() > 1 || self.has_surplus;
+        let can_succeed =
+            |member: &&MemberState| member.stays && (member.is_standby || any_member_will_do);
+        let successors: Vec<_> = self.members.iter().filter(can_succeed).collect();
+
+        let may_be_running =
+            |id| self.members.iter().any(|member| member.id == id && member.may_be_running);
+        if !successors.is_empty() && !is_majority(&self.configs, may_be_running) {
+            Outlook::CutOff
+        } else if successors.iter().any(|member| member.may_be_running) {
+            Outlook::Possible
+        } else {
+            Outlook::NoSuccessor
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Outlook::{CutOff, NoSuccessor, Possible};
+    use super::*;
+
+    /// Each letter is a member that is `r`unning, `s`topping, or long `g`one. The first three vote.
+    fn members(letters: &str) -> Evidence {
+        let member = |(id, letter)| MemberState {
+            id: NodeId(id),
+            is_standby: id > 3,
+            stays: letter != 's',
+            may_be_running: letter != 'g',
+        };
+        Evidence {
+            is_manual: false,
+            has_surplus: false,
+            configs: vec![BTreeSet::from([1, 2, 3])],
+            members: (1..).zip(letters.chars()).map(member).collect(),
+        }
+    }
+
+    #[test]
+    fn a_stopping_voter_waits_while_somebody_may_take_its_vote() {
+        let joint = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([2, 3])];
+
+        for (case, evidence, expected) in [
+            ("a standby runs", members("srrr"), Possible),
+            ("there is no standby", members("srr"), NoSuccessor),
+            ("the standby is gone", members("srrg"), NoSuccessor),
+            ("the whole cluster stops", members("ssss"), NoSuccessor),
+            ("there has long been no quorum", members("sggr"), CutOff),
+            ("no quorum, and no standby", members("sgg"), NoSuccessor),
+            ("a voter too many", Evidence { has_surplus: true, ..members("srr") }, Possible),
+            ("a change of voters", Evidence { configs: joint, ..members("srr") }, Possible),
+            ("an assigned vote", Evidence { is_manual: true, ..members("srrr") }, NoSuccessor),
+        ] {
+            assert_eq!(evidence.outlook(), expected, "{case}");
+        }
     }
 }

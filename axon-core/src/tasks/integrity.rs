@@ -24,15 +24,24 @@
 //! A wrong row may be served until the next comparison if a write depends on it, and otherwise
 //! until a scrub reaches it, which takes at most the interval plus the duration of a scrub.
 
+use crate::config::Config;
 use crate::error::Error;
 use crate::machine::commands::{
     Command, CompareHashes, HashComparison, HashReport, LoggedCommand, RecordHash, RecordedHash,
 };
-use crate::mvcc::HashRecord;
+use crate::mvcc::{HashRecord, StateReader};
+use crate::raft::admin::RaftAdmin;
+use crate::raft::changes::ChangeQueue;
+use crate::raft::client::RaftClient;
+use crate::raft::health::Health;
+use crate::raft::health::files::FileHealth;
+use crate::raft::peers::Peers;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
-use crate::raft::replica::Replica;
+use crate::raft::reader::RaftReader;
+use crate::raft::ticker::Ticks;
 use crate::runtime;
-use crate::status::events::{Event, EventKind};
+use crate::status::ReplicaCounters;
+use crate::status::events::{Event, EventBuffer, EventKind};
 use crate::storage::identity::DataDir;
 use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
 use crate::types::{LogIndex, Member, NodeId, Revision};
@@ -106,27 +115,46 @@ fn evaluate(reports: &[HashReport]) -> ComparisonResult {
     }
 }
 
-/// While this replica is the leader, compares the members' states every `interval` revisions; never
-/// if that is 0. Runs until the replica stops.
-pub(crate) async fn compare(replica: Arc<Replica>, interval: u64) {
+/// What the comparisons read, and the parts with which this replica halts after one.
+#[derive(Clone)]
+pub(crate) struct IntegrityTask {
+    pub(crate) raft: Arc<RaftReader>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) client: Arc<RaftClient>,
+    pub(crate) admin: Arc<RaftAdmin>,
+    pub(crate) changes: Arc<ChangeQueue>,
+    pub(crate) reader: StateReader,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) files: Arc<FileHealth>,
+    pub(crate) config: Arc<Config>,
+    pub(crate) events: Arc<EventBuffer>,
+    pub(crate) counters: Arc<ReplicaCounters>,
+    pub(crate) ticks: Ticks,
+}
+
+/// While this replica is the leader, compares the members' states every `compare_revisions`
+/// revisions; never if that is 0. Runs until the replica stops.
+pub(crate) async fn compare(task: IntegrityTask) {
+    let interval = task.config.compare_revisions;
+
     // The entry of the last hash record that needs no comparison any more.
     let mut compared = LogIndex(0);
     let mut retry_at = None;
-    let mut ticks = replica.ticks();
+    let mut ticks = task.ticks.clone();
 
     loop {
         ticks.next().await;
-        if !replica.is_leader() {
+        if !task.raft.is_leader() {
             continue;
         }
         // `evaluate` knows only one majority. A joint configuration has two, so wait until it ends.
-        if replica.configs().len() > 1 || replica.member_ids().len() < 2 {
+        if task.raft.configs().len() > 1 || task.raft.member_ids().len() < 2 {
             continue;
         }
 
         // A new leader does not repeat a comparison that its predecessor finished.
-        let last_hash_record = replica.reader().last_hash_record();
-        let decided = replica.reader().compared().borrow().as_ref().map(|decided| decided.index);
+        let last_hash_record = task.reader.last_hash_record();
+        let decided = task.reader.compared().borrow().as_ref().map(|decided| decided.index);
         compared = compared.max(decided.unwrap_or_default());
 
         // Hashes were recorded and not compared yet.
@@ -134,7 +162,7 @@ pub(crate) async fn compare(replica: Arc<Replica>, interval: u64) {
             last_hash_record.filter(|hash_record| hash_record.index > compared)
         {
             compared = hash_record.index;
-            retry_at = match compare_recorded(&replica, hash_record, retry_at.is_some()).await {
+            retry_at = match compare_recorded(&task, hash_record, retry_at.is_some()).await {
                 RoundOutcome::Finished => None,
                 RoundOutcome::Repeat => Some(runtime::now() + RETRY_AFTER),
             };
@@ -144,11 +172,11 @@ pub(crate) async fn compare(replica: Arc<Replica>, interval: u64) {
         // Start a comparison. Once its entry is applied, a later iteration collects the hashes.
         let recorded_revision =
             last_hash_record.map_or(Revision::INITIAL, |hash_record| hash_record.revision);
-        let written = replica.reader().view().revision().0.saturating_sub(recorded_revision.0);
+        let written = task.reader.view().revision().0.saturating_sub(recorded_revision.0);
         let is_due = interval > 0 && written >= interval;
         let is_retry_due = retry_at.is_some_and(|at| runtime::now() >= at);
         if (is_due || is_retry_due)
-            && let Err(error) = propose(&replica, RecordHash).await
+            && let Err(error) = propose(&task, RecordHash).await
         {
             tracing::debug!("cannot compare state hashes now: {error}");
             tokio::time::sleep(RETRY_AFTER).await;
@@ -156,8 +184,8 @@ pub(crate) async fn compare(replica: Arc<Replica>, interval: u64) {
     }
 }
 
-async fn propose(replica: &Replica, command: impl Into<Command>) -> Result<(), Error> {
-    replica.propose(&LoggedCommand::repeatable(command), PROPOSE_DEADLINE).await.map(drop)
+async fn propose(task: &IntegrityTask, command: impl Into<Command>) -> Result<(), Error> {
+    task.client.propose(&LoggedCommand::repeatable(command), PROPOSE_DEADLINE).await.map(drop)
 }
 
 /// How a round of a comparison has ended.
@@ -170,35 +198,35 @@ enum RoundOutcome {
 /// Collects the hashes that the members have recorded, and distributes them if they differ. A retry
 /// does not record again that there is no majority.
 async fn compare_recorded(
-    replica: &Replica,
+    task: &IntegrityTask,
     hash_record: HashRecord,
     is_retry: bool,
 ) -> RoundOutcome {
     let index = hash_record.index;
-    let members = replica.members();
+    let members = task.raft.members();
     let reports = members.iter().map(|entry| async move {
-        let recorded = recorded_by(replica, entry.id, &entry.member, index).await;
+        let recorded = recorded_by(task, entry.id, &entry.member, index).await;
         HashReport { id: entry.id, votes: entry.is_voter, recorded }
     });
     let comparison = HashComparison { index, reports: join_all(reports).await };
-    replica.counters().state_comparisons.fetch_add(1, Ordering::Relaxed);
+    task.counters.state_comparisons.fetch_add(1, Ordering::Relaxed);
 
     let result = evaluate(&comparison.reports);
     if result == ComparisonResult::Equal {
         return RoundOutcome::Finished;
     }
-    replica.counters().state_differences.fetch_add(1, Ordering::Relaxed);
+    task.counters.state_differences.fetch_add(1, Ordering::Relaxed);
 
     if result == ComparisonResult::Open {
         if !is_retry {
             let text =
                 format!("state hashes differ as of entry {index}, and there is no majority yet");
-            replica.events().record(EventKind::StateDiffers, text);
+            task.events.record(EventKind::StateDiffers, text);
         }
         return RoundOutcome::Repeat;
     }
 
-    match propose(replica, CompareHashes(comparison)).await {
+    match propose(task, CompareHashes(comparison)).await {
         Ok(()) => RoundOutcome::Finished,
         Err(_) => RoundOutcome::Repeat,
     }
@@ -206,20 +234,20 @@ async fn compare_recorded(
 
 /// Returns what the member `id` has recorded at `index`. Waits a while for it to apply that entry.
 async fn recorded_by(
-    replica: &Replica,
+    task: &IntegrityTask,
     id: NodeId,
     member: &Member,
     index: LogIndex,
 ) -> RecordedHash {
-    if id == replica.id() {
-        return replica.state_hash_at(index).await;
+    if id == task.raft.id() {
+        return task.health.state_hash_at(index).await;
     }
 
     let deadline = runtime::now() + ANSWER_DEADLINE;
-    let address = replica.peers().address_of(id, member);
-    while replica.peers().is_alive(id) && runtime::now() < deadline {
+    let address = task.peers.address_of(id, member);
+    while task.peers.is_alive(id) && runtime::now() < deadline {
         let request = PeerRequest::RecordedHash(index);
-        match replica.peers().ask(id, &address, &request, ASK_DEADLINE).await {
+        match task.peers.ask(id, &address, &request, ASK_DEADLINE).await {
             Ok(PeerReply::RecordedHash(recorded)) if recorded != RecordedHash::Nothing => {
                 return recorded;
             }
@@ -237,44 +265,44 @@ pub(crate) struct HaltOrder {
 }
 
 /// Returns when this replica must halt, because of a comparison or because it was rolled back.
-pub(crate) async fn must_halt(replica: &Replica) -> HaltOrder {
+pub(crate) async fn must_halt(task: &IntegrityTask) -> HaltOrder {
     tokio::select! {
         biased;
-        halt_order = lost_comparison(replica) => halt_order,
-        witness = replica.peers().rollbacks().wait_for_witness() => rolled_back(replica, witness),
+        halt_order = lost_comparison(task) => halt_order,
+        witness = task.peers.rollbacks().wait_for_witness() => rolled_back(task, witness),
     }
 }
 
-fn rolled_back(replica: &Replica, witness: NodeId) -> HaltOrder {
-    let myself = replica.id();
+fn rolled_back(task: &IntegrityTask, witness: NodeId) -> HaltOrder {
+    let myself = task.raft.id();
     HaltOrder {
         reason: format!(
             "id {witness} has found that id {myself} lacks entries which it had acknowledged, so \
              its directory is an old copy"
         ),
-        resolution: rejoin_through_others(replica, &[myself]),
+        resolution: rejoin_through_others(task, &[myself]),
     }
 }
 
 /// Returns how to rejoin through all members but the `excluded` ones.
-fn rejoin_through_others(replica: &Replica, excluded: &[NodeId]) -> Resolution {
-    let others = replica.members().into_iter().filter(|entry| !excluded.contains(&entry.id));
-    let addresses = others.map(|entry| replica.peers().address_of(entry.id, &entry.member));
+fn rejoin_through_others(task: &IntegrityTask, excluded: &[NodeId]) -> Resolution {
+    let others = task.raft.members().into_iter().filter(|entry| !excluded.contains(&entry.id));
+    let addresses = others.map(|entry| task.peers.address_of(entry.id, &entry.member));
     let addresses = addresses.filter(|address| !address.is_empty()).collect();
     Resolution::Rejoin { addresses, cleared: false }
 }
 
 /// Returns when a comparison requires this replica to halt. Until then, records the differences
 /// that each comparison finds.
-async fn lost_comparison(replica: &Replica) -> HaltOrder {
-    let mut compared = replica.reader().compared();
+async fn lost_comparison(task: &IntegrityTask) -> HaltOrder {
+    let mut compared = task.reader.compared();
     // Comparisons in the log at the start were recorded before, but still apply.
-    let recorded_up_to = replica.last_log_index();
+    let recorded_up_to = task.raft.last_log_index();
 
     loop {
         let comparison = compared.borrow_and_update().clone();
         if let Some(comparison) = comparison
-            && let Some(halt_order) = check_comparison(replica, &comparison, recorded_up_to)
+            && let Some(halt_order) = check_comparison(task, &comparison, recorded_up_to)
         {
             return halt_order;
         }
@@ -289,22 +317,22 @@ async fn lost_comparison(replica: &Replica) -> HaltOrder {
 /// Returns the order to halt, if `comparison` requires that of this replica. Records its result as
 /// an event, unless its index is at most `recorded_up_to`.
 fn check_comparison(
-    replica: &Replica,
+    task: &IntegrityTask,
     comparison: &HashComparison,
     recorded_up_to: LogIndex,
 ) -> Option<HaltOrder> {
     let HashComparison { index, reports } = comparison;
-    let myself = replica.id();
+    let myself = task.raft.id();
 
     // A new member replays the comparisons from before its time. They are not news.
     let took_part = reports.iter().any(|report| report.id == myself);
     let record = |member: Option<&Member>, text: String| {
         if took_part && *index > recorded_up_to {
-            replica.events().add(Event::new(EventKind::StateDiffers, text).about(member));
+            task.events.add(Event::new(EventKind::StateDiffers, text).about(member));
         }
     };
 
-    let members = replica.members();
+    let members = task.raft.members();
     let find = |id| members.iter().find(|entry| entry.id == id).map(|entry| &entry.member);
     let describe = |id: NodeId| match find(id) {
         Some(member) => format!("{} (id {id})", member.name),
@@ -328,7 +356,7 @@ fn check_comparison(
                 reason: format!(
                     "the state hash of id {myself} differs from the majority as of entry {index}"
                 ),
-                resolution: rejoin_through_others(replica, &differ),
+                resolution: rejoin_through_others(task, &differ),
             })
         }
         ComparisonResult::Contradiction => {
@@ -353,19 +381,19 @@ fn check_comparison(
 
 /// Quarantines this replica's files, transfers leadership, and stops its Raft core.
 pub(crate) async fn quarantine(
-    replica: &Replica,
+    task: &IntegrityTask,
     directory: Option<Arc<DataDir>>,
     halt_order: HaltOrder,
 ) -> Quarantine {
     let HaltOrder { reason, resolution } = halt_order;
-    replica.state_health().mark_corrupt(&reason);
-    replica.events().record(EventKind::Quarantined, format!("this replica is halting: {reason}"));
+    task.files.mark_corrupt(&reason);
+    task.events.record(EventKind::Quarantined, format!("this replica is halting: {reason}"));
 
     let rejoins = matches!(resolution, Resolution::Rejoin { .. });
     let quarantine = Quarantine {
         cause: Cause::Damaged,
-        cluster_id: replica.peers().myself().cluster_id,
-        node_id: replica.id(),
+        cluster_id: task.peers.myself().cluster_id,
+        node_id: task.raft.id(),
         reason,
         resolution,
     };
@@ -378,11 +406,11 @@ pub(crate) async fn quarantine(
     }
 
     if rejoins {
-        replica.step_down("leader is quarantined").await;
+        task.changes.step_down("leader is quarantined").await;
     } else {
         tokio::time::sleep(HALT_DELAY).await;
     }
-    replica.stop_core().await;
+    task.admin.stop_core().await;
     quarantine
 }
 

@@ -19,7 +19,7 @@
 //! * Such a joining node replaces the old member in one change: a learner when it is added, a voter
 //!   when it is promoted. A member that answers is never replaced, and a member that has not been
 //!   pinged yet does not count as dead.
-//! * A copy of a member's data directory neither moves that member (`raft/replica/announcements.rs`)
+//! * A copy of a member's data directory neither moves that member (`raft/changes/announcements.rs`)
 //!   nor replaces it. The copy is told to halt.
 //! * A removal that would leave fewer reachable voters than a quorum is rejected. So is a removal
 //!   or a promotion that would make the quorum depend on a full disk: that replica has paused
@@ -47,24 +47,30 @@
 mod planner;
 mod probe;
 mod roles;
+mod transfer;
 
-pub(super) use planner::SETTLED_AFTER;
-
-use super::leadership::wants_to_lead;
 use crate::config::Promotion;
+use crate::deadlines::{CHANGE_DEADLINE, RESUME_CHANGE_DEADLINE};
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::commands::{
     AllocateNode, BanNode, ChangeSettings, LoggedCommand, Outcome, SettleNode,
 };
+use crate::mvcc::StateReader;
+use crate::raft::admin::RaftAdmin;
+use crate::raft::changes::MembershipChange;
+use crate::raft::client::RaftClient;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::ChangeMembers;
+use crate::raft::health::Health;
+use crate::raft::peers::Peers;
 use crate::raft::peers::message::{Announcement, PeerJoinRequest, PeerReply, PeerRequest};
-use crate::raft::replica::change::{change_membership, reassign_votes};
-use crate::raft::replica::{MembershipChange, Replica};
-use crate::runtime;
-use crate::settings;
+use crate::raft::reader::RaftReader;
+use crate::raft::ticker::Ticks;
+use crate::raft::upgrade::upgrade_status;
+use crate::status::events::EventBuffer;
 use crate::status::{Majority, MemberChange};
 use crate::types::{Limits, Member, NodeId};
+use crate::{runtime, settings};
 use probe::{Until, probe};
 use roles::RoleTracker;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,18 +78,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use transfer::transfer;
 
-/// The timeout of a membership change.
-const CHANGE_DEADLINE: Duration = Duration::from_secs(10);
-/// The timeout of a repair on a fast network, after which it starts again.
-const REPAIR_DEADLINE: Duration = Duration::from_secs(2);
 /// How long a name is reserved for a joining node with a new id, until it announces itself.
 const NAME_RESERVED: Duration = Duration::from_secs(5);
+
+/// What the task reads, and the parts with which it changes the membership.
+pub(crate) struct MembershipTask {
+    pub(crate) raft: Arc<RaftReader>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) client: Arc<RaftClient>,
+    pub(crate) admin: Arc<RaftAdmin>,
+    pub(crate) reader: StateReader,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) events: Arc<EventBuffer>,
+    pub(crate) ticks: Ticks,
+}
 
 /// Handles membership changes, one at a time, until the replica stops. `member` is this replica's
 /// intended entry in the membership.
 pub(crate) async fn serve(
-    replica: Arc<Replica>,
+    task: MembershipTask,
     mut queue: mpsc::Receiver<MembershipChange>,
     member: Member,
     remove_after: Option<Duration>,
@@ -91,21 +106,21 @@ pub(crate) async fn serve(
     let roles = RoleTracker::new(remove_after);
     let mut coordinator =
         Coordinator { member, roles, repaired_term: None, reserved: BTreeMap::new() };
-    let mut ticks = replica.ticks();
+    let mut ticks = task.ticks.clone();
 
     loop {
         tokio::select! {
             biased;
             change = queue.recv() => {
                 let Some(MembershipChange { request, why, reply }) = change else { return };
-                let decision = coordinator.decide(&replica, request, why);
+                let decision = coordinator.decide(&task, request, why);
 
                 // A change that times out may be half done: the repair completes it.
                 let answer = tokio::time::timeout(CHANGE_DEADLINE, decision).await;
                 let timed_out = |_| unavailable("the membership change timed out");
                 let _ = reply.send(answer.unwrap_or_else(timed_out));
             }
-            () = ticks.next() => coordinator.tick(&replica).await,
+            () = ticks.next() => coordinator.tick(&task).await,
         }
     }
 }
@@ -149,12 +164,12 @@ enum MayReplace {
 
 impl Coordinator {
     /// Makes the changes that nobody asks for.
-    async fn tick(&mut self, replica: &Replica) {
-        if let Err(error) = self.repair(replica).await {
+    async fn tick(&mut self, task: &MembershipTask) {
+        if let Err(error) = self.repair(task).await {
             return tracing::debug!("this leader is not ready to change the membership: {error}");
         }
 
-        let changing = tokio::time::timeout(CHANGE_DEADLINE, self.roles.tick(replica));
+        let changing = tokio::time::timeout(CHANGE_DEADLINE, self.roles.tick(task));
         if let Ok(Err(reply)) = changing.await {
             tracing::debug!("a planned membership change was postponed: {reply:?}");
         }
@@ -163,33 +178,33 @@ impl Coordinator {
     /// Carries out `request` if this replica is the leader. `why` is the reason for a transfer.
     async fn decide(
         &mut self,
-        replica: &Replica,
+        task: &MembershipTask,
         request: PeerRequest,
         why: Option<String>,
     ) -> PeerReply {
-        if !replica.is_leader() {
-            return replica.not_leader();
+        if !task.raft.is_leader() {
+            return task.raft.not_leader();
         }
 
         // Leadership may move without a repair: the next leader does it.
         let needs_repair = !matches!(request, PeerRequest::Transfer(_));
-        if needs_repair && let Err(error) = self.repair(replica).await {
+        if needs_repair && let Err(error) = self.repair(task).await {
             return unavailable(format!(
                 "this leader was just elected, or is partitioned: {error}"
             ));
         }
 
         let decided = match request {
-            PeerRequest::Join(join) => self.admit(replica, join, MayReplace::AtSameAddress).await,
-            PeerRequest::Replace(join) => self.admit(replica, join, MayReplace::AtAnyAddress).await,
-            PeerRequest::Announce(announcement) => handle_announcement(replica, announcement).await,
-            PeerRequest::Promote(id) => promote_on_request(replica, id).await,
-            PeerRequest::Release(id) => self.roles.release(replica, id).await,
-            PeerRequest::Remove(id) => remove(replica, id).await,
-            PeerRequest::FinishUpgrade => finish_upgrade(replica).await,
+            PeerRequest::Join(join) => self.admit(task, join, MayReplace::AtSameAddress).await,
+            PeerRequest::Replace(join) => self.admit(task, join, MayReplace::AtAnyAddress).await,
+            PeerRequest::Announce(announcement) => handle_announcement(task, announcement).await,
+            PeerRequest::Promote(id) => promote_on_request(task, id).await,
+            PeerRequest::Release(id) => self.roles.release(task, id).await,
+            PeerRequest::Remove(id) => remove(task, id).await,
+            PeerRequest::FinishUpgrade => finish_upgrade(task).await,
             PeerRequest::Transfer(to) => {
                 let why = why.unwrap_or_else(|| "requested by an operator".into());
-                transfer(replica, to, &why).await.map(PeerReply::Leader)
+                transfer(task, to, &why).await.map(PeerReply::Leader)
             }
             _ => Err(PeerReply::Unsupported("this is not a membership change".into())),
         };
@@ -198,17 +213,17 @@ impl Coordinator {
 
     /// Completes the changes that were left unfinished, if this replica is the leader. In each
     /// term, it first catches up with its predecessors, even if nothing seems to need a repair.
-    async fn repair(&mut self, replica: &Replica) -> Result<(), Error> {
-        let term = replica.metrics().current_term;
-        if !replica.is_leader() {
+    async fn repair(&mut self, task: &MembershipTask) -> Result<(), Error> {
+        let term = task.raft.term();
+        if !task.raft.is_leader() {
             self.repaired_term = None;
             return Ok(());
         }
-        if self.repaired_term == Some(term) && self.next_repair(replica).is_none() {
+        if self.repaired_term == Some(term) && self.next_repair(task).is_none() {
             return Ok(());
         }
 
-        let quorum = replica.peers().quorum();
+        let quorum = task.peers.quorum();
         if quorum.lost {
             return Err(Error::NoQuorum {
                 alive: quorum.alive,
@@ -218,34 +233,32 @@ impl Coordinator {
             });
         }
 
-        let waited = replica.deadline(REPAIR_DEADLINE);
+        let waited = task.peers.deadline(RESUME_CHANGE_DEADLINE);
         let timed_out = Error::Timeout { waited, outcome: ErrorOutcome::Unknown };
-        tokio::time::timeout(waited, self.apply_repairs(replica))
-            .await
-            .unwrap_or(Err(timed_out))?;
+        tokio::time::timeout(waited, self.apply_repairs(task)).await.unwrap_or(Err(timed_out))?;
         self.repaired_term = Some(term);
         Ok(())
     }
 
-    async fn apply_repairs(&self, replica: &Replica) -> Result<(), Error> {
+    async fn apply_repairs(&self, task: &MembershipTask) -> Result<(), Error> {
         // This waits until the replica has applied everything that its predecessors have done. In a
         // new cluster, it also records the id and the settings.
-        replica.bootstrap(replica.deadline(REPAIR_DEADLINE)).await?;
+        task.client.bootstrap(task.peers.deadline(RESUME_CHANGE_DEADLINE)).await?;
 
-        while let Some(change) = self.next_repair(replica) {
+        while let Some(change) = self.next_repair(task) {
             let done = match change {
-                ChangeMembers::ReplaceAllVoters(voters) if !voters.contains(&replica.id().0) => {
-                    transfer(replica, None, "leader is giving up its vote").await.map(drop)
+                ChangeMembers::ReplaceAllVoters(voters) if !voters.contains(&task.raft.id().0) => {
+                    transfer(task, None, "leader is giving up its vote").await.map(drop)
                 }
-                ChangeMembers::ReplaceAllVoters(voters) if !removes_voter(replica, &voters) => {
-                    reassign_votes(replica, voters).await
+                ChangeMembers::ReplaceAllVoters(voters) if !removes_voter(task, &voters) => {
+                    task.admin.reassign_votes(voters).await
                 }
                 change => {
                     tracing::info!("repairing the membership: {change:?}");
-                    change_membership(replica, change).await
+                    task.admin.change_membership(change).await
                 }
             };
-            if done.is_err() || !replica.is_leader() {
+            if done.is_err() || !task.raft.is_leader() {
                 return Err(Error::NoLeader { outcome: ErrorOutcome::Unknown });
             }
         }
@@ -254,29 +267,29 @@ impl Coordinator {
 
     /// Returns the next change that the membership needs: the end of a joint configuration, or an
     /// update of this replica's own entry.
-    fn next_repair(&self, replica: &Replica) -> Option<ChangeMembers> {
-        if let [_, new_voters] = replica.configs().as_slice() {
+    fn next_repair(&self, task: &MembershipTask) -> Option<ChangeMembers> {
+        if let [_, new_voters] = task.raft.configs().as_slice() {
             return Some(ChangeMembers::ReplaceAllVoters(new_voters.clone()));
         }
 
-        let known = replica.member(replica.id())?.member;
+        let known = task.raft.member(task.raft.id())?.member;
         if known == self.member {
             return None;
         }
-        Some(ChangeMembers::SetNodes(BTreeMap::from([(replica.id().0, self.member.clone())])))
+        Some(ChangeMembers::SetNodes(BTreeMap::from([(task.raft.id().0, self.member.clone())])))
     }
 
     /// Allocates an id for a joining node.
     async fn admit(
         &mut self,
-        replica: &Replica,
+        task: &MembershipTask,
         join: PeerJoinRequest,
         may_replace: MayReplace,
     ) -> Decided {
         // Each new member would count for this cluster, before an operator has chosen one to keep.
-        replica.check_not_fenced().map_err(unavailable)?;
+        task.health.check_not_fenced().map_err(unavailable)?;
 
-        let version = replica.reader().cluster_version();
+        let version = task.reader.cluster_version();
         if join.member.cluster_version < version {
             return Err(rejected(format!(
                 "{} supports cluster version {}, but this cluster uses {version}: use a newer \
@@ -286,8 +299,8 @@ impl Coordinator {
         }
 
         // A bad disk is a common reason for a removal, which a repair must not undo.
-        if let Some(id) = join.former_id.filter(|id| replica.is_removed(*id))
-            && must_stay_out(replica, id, &join.member)
+        if let Some(id) = join.former_id.filter(|id| task.raft.is_removed(*id))
+            && must_stay_out(task, id, &join.member)
         {
             return Err(rejected(format!(
                 "{} (id {id}) was removed: to add it again, start it with an empty directory",
@@ -295,13 +308,13 @@ impl Coordinator {
             )));
         }
 
-        self.reserve_name(replica, &join, may_replace).await?;
+        self.reserve_name(task, &join, may_replace).await?;
 
         let PeerJoinRequest { nonce, member, .. } = join;
         let command = LoggedCommand::repeatable(AllocateNode { nonce, member });
-        match replica.propose(&command, CHANGE_DEADLINE).await.map_err(unavailable)? {
+        match task.client.propose(&command, CHANGE_DEADLINE).await.map_err(unavailable)? {
             Outcome::NodeAllocated(id) => {
-                Ok(PeerReply::Joined { cluster_id: replica.peers().myself().cluster_id, id })
+                Ok(PeerReply::Joined { cluster_id: task.peers.myself().cluster_id, id })
             }
             Outcome::Rejected(rejection) => Err(unavailable(rejection)),
             other => Err(unavailable(format!("unexpected outcome: {other:?}"))),
@@ -312,21 +325,21 @@ impl Coordinator {
     /// it.
     async fn reserve_name(
         &mut self,
-        replica: &Replica,
+        task: &MembershipTask,
         join: &PeerJoinRequest,
         may_replace: MayReplace,
     ) -> Result<(), PeerReply> {
         let Member { name, peer_address, .. } = &join.member;
 
         // A member with the same nonce is the joining node itself, which repeats its request.
-        let members = replica.members();
+        let members = task.raft.members();
         let namesakes = members.iter().filter(|known| {
-            known.member.name == *name && !replica.reader().is_joining_with(known.id, join.nonce)
+            known.member.name == *name && !task.reader.is_joining_with(known.id, join.nonce)
         });
 
         let ids: Vec<NodeId> = namesakes.clone().map(|known| known.id).collect();
-        if let Some(id) = probe(replica, &ids, Until::AnyAnswers).await.first() {
-            let address = replica.peers().address(*id).unwrap_or_default();
+        if let Some(id) = probe(task, &ids, Until::AnyAnswers).await.first() {
+            let address = task.peers.address(*id).unwrap_or_default();
 
             // A replica stops before it rejoins, so this node has a copy of that member's files.
             if join.former_id == Some(*id) {
@@ -364,68 +377,73 @@ impl Coordinator {
 
 /// Reports whether the replica `id` was removed by an operator, or replaced by another member with
 /// its name.
-fn must_stay_out(replica: &Replica, id: NodeId, member: &Member) -> bool {
+fn must_stay_out(task: &MembershipTask, id: NodeId, member: &Member) -> bool {
     let is_successor = |other: &MemberEntry| other.id > id && other.member.name == member.name;
-    replica.reader().is_banned(id) || replica.members().iter().any(is_successor)
+    task.reader.is_banned(id) || task.raft.members().iter().any(is_successor)
 }
 
 /// Reports whether the change to `new_voters` is a removal or a replacement, rather than a swap.
-fn removes_voter(replica: &Replica, new_voters: &BTreeSet<u64>) -> bool {
-    replica.members().iter().any(|MemberEntry { id, member, is_voter }| {
+fn removes_voter(task: &MembershipTask, new_voters: &BTreeSet<u64>) -> bool {
+    task.raft.members().iter().any(|MemberEntry { id, member, is_voter }| {
         let loses_vote = *is_voter && !new_voters.contains(&id.0);
-        loses_vote && must_stay_out(replica, *id, member)
+        loses_vote && must_stay_out(task, *id, member)
     })
 }
 
 /// Handles the announcement of a replica: a joining node becomes a learner, a member that has moved
 /// gets its new address, and a removed one is told so.
-async fn handle_announcement(replica: &Replica, announcement: Announcement) -> Decided {
+async fn handle_announcement(task: &MembershipTask, announcement: Announcement) -> Decided {
     let Announcement { id, nonce, member } = announcement;
-    if let Some(known) = replica.member(id) {
-        return update_member(replica, id, known.member, member).await;
+    if let Some(known) = task.raft.member(id) {
+        return update_member(task, id, known.member, member).await;
     }
-    if replica.reader().is_joining_with(id, nonce) {
-        return add_learner(replica, id, member).await;
+    if task.reader.is_joining_with(id, nonce) {
+        return add_learner(task, id, member).await;
     }
 
     // The membership here may be older than a quorum's: make sure before reporting a removal.
-    let index = replica.linearize(CHANGE_DEADLINE).await.map_err(unavailable)?;
-    replica.wait_until_applied(index).await;
-    if replica.member(id).is_some() || replica.reader().is_joining_with(id, nonce) {
+    let index = task.client.linearize(CHANGE_DEADLINE).await.map_err(unavailable)?;
+    task.raft.wait_until_applied(index).await;
+    if task.raft.member(id).is_some() || task.reader.is_joining_with(id, nonce) {
         return Err(unavailable("the membership has changed: retry"));
     }
 
     // The certificate of an invited node is valid for no other id.
-    if member.is_invited || must_stay_out(replica, id, &member) {
+    if member.is_invited || must_stay_out(task, id, &member) {
         return Err(PeerReply::Removed);
     }
-    Err(PeerReply::Forgotten(replica.peers().myself().peer_address.clone()))
+    Err(PeerReply::Forgotten(task.peers.myself().peer_address.clone()))
 }
 
 /// Replaces the `known` entry of a member by the `announced` one.
-async fn update_member(replica: &Replica, id: NodeId, known: Member, announced: Member) -> Decided {
+async fn update_member(
+    task: &MembershipTask,
+    id: NodeId,
+    known: Member,
+    announced: Member,
+) -> Decided {
     if known == announced {
         return Ok(PeerReply::Done);
     }
 
     let change = ChangeMembers::SetNodes(BTreeMap::from([(id.0, announced)]));
-    change_membership(replica, change).await?;
+    task.admin.change_membership(change).await?;
     Ok(PeerReply::Done)
 }
 
 /// Adds a joining node as a learner, in place of dead learners with the same name.
-async fn add_learner(replica: &Replica, id: NodeId, member: Member) -> Decided {
+async fn add_learner(task: &MembershipTask, id: NodeId, member: Member) -> Decided {
     let mut namesakes = Vec::new();
-    for other in replica.members() {
+    for other in task.raft.members() {
         if !other.is_voter && other.member.name == member.name {
             namesakes.push(other.id);
         }
     }
 
-    let alive = probe(replica, &namesakes, Until::AllAnswer).await;
+    let alive = probe(task, &namesakes, Until::AllAnswer).await;
     let mut replaced = BTreeSet::new();
     for dead in namesakes.into_iter().filter(|other| !alive.contains(other)) {
-        delete_nonce(replica, dead).await?;
+        delete_nonce(task, dead).await?;
         replaced.insert(dead.0);
     }
 
@@ -434,41 +452,41 @@ async fn add_learner(replica: &Replica, id: NodeId, member: Member) -> Decided {
         ChangeMembers::AddNodes(BTreeMap::from([(id.0, member)])),
         ChangeMembers::RemoveNodes(replaced),
     ]);
-    change_membership(replica, change).await?;
+    task.admin.change_membership(change).await?;
     Ok(PeerReply::Done)
 }
 
 /// Promotes a learner for an operator. Its lag was checked before the request was queued.
-async fn promote_on_request(replica: &Replica, id: NodeId) -> Decided {
-    if !find_member(replica, id)?.is_voter {
-        check_promotable(replica, id).await?;
-        promote(replica, id).await?;
+async fn promote_on_request(task: &MembershipTask, id: NodeId) -> Decided {
+    if !find_member(task, id)?.is_voter {
+        check_promotable(task, id).await?;
+        promote(task, id).await?;
     }
 
     // Otherwise the planner would take a vote away again.
-    if replica.voter_count() > replica.voters_wanted() {
-        let changes = vec![settings::Change::Voters(replica.voter_count())];
+    if task.raft.voter_count() > task.raft.voters_wanted() {
+        let changes = vec![settings::Change::Voters(task.raft.voter_count())];
         let command = LoggedCommand::repeatable(ChangeSettings { changes });
         command.command.check(&Limits::default()).map_err(|error| rejected(error.to_string()))?;
-        replica.propose(&command, CHANGE_DEADLINE).await.map_err(unavailable)?;
+        task.client.propose(&command, CHANGE_DEADLINE).await.map_err(unavailable)?;
     }
     Ok(PeerReply::Done)
 }
 
-fn find_member(replica: &Replica, id: NodeId) -> Result<MemberEntry, PeerReply> {
-    replica.member(id).ok_or_else(|| rejected(format!("no member has the id {id}")))
+fn find_member(task: &MembershipTask, id: NodeId) -> Result<MemberEntry, PeerReply> {
+    task.raft.member(id).ok_or_else(|| rejected(format!("no member has the id {id}")))
 }
 
 /// Makes a learner a voter, and removes dead members with the same name.
-async fn promote(replica: &Replica, id: NodeId) -> Decided {
-    let member = find_member(replica, id)?.member;
-    let members = replica.members();
+async fn promote(task: &MembershipTask, id: NodeId) -> Decided {
+    let member = find_member(task, id)?.member;
+    let members = task.raft.members();
     let namesakes: Vec<NodeId> = members
         .iter()
         .filter(|other| other.id != id && other.member.name == member.name)
         .map(|other| other.id)
         .collect();
-    if let Some(other) = probe(replica, &namesakes, Until::AnyAnswers).await.first() {
+    if let Some(other) = probe(task, &namesakes, Until::AnyAnswers).await.first() {
         return Err(rejected(format!(
             "{} (id {other}) has the same name and is running: remove one of the two first",
             member.name
@@ -477,7 +495,7 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
 
     // The replaced members lose their nonces as well, or they could join again.
     for settled in namesakes.iter().chain([&id]) {
-        delete_nonce(replica, *settled).await?;
+        delete_nonce(task, *settled).await?;
     }
 
     let mut voters = BTreeSet::from([id.0]);
@@ -496,33 +514,33 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
         ChangeMembers::RemoveNodes(replaced_learners),
         ChangeMembers::ReplaceAllVoters(voters),
     ]);
-    change_membership(replica, change).await?;
+    task.admin.change_membership(change).await?;
     Ok(PeerReply::Done)
 }
 
 /// Rejects the promotion of a learner that must not vote, is unreachable or shutting down, or is
 /// low on disk space.
-async fn check_promotable(replica: &Replica, id: NodeId) -> Result<(), PeerReply> {
-    let Member { name, promotion, .. } = find_member(replica, id)?.member;
+async fn check_promotable(task: &MembershipTask, id: NodeId) -> Result<(), PeerReply> {
+    let Member { name, promotion, .. } = find_member(task, id)?.member;
     if promotion == Promotion::Never {
         return Err(rejected(format!(
             "{name} is a read replica and never votes: restart it without that setting first"
         )));
     }
 
-    check_running(replica, id).await?;
-    if !replica.peers().has_space(id) {
+    check_running(task, id).await?;
+    if !task.peers.has_space(id) {
         return Err(rejected(format!("{name} is low on disk space: free up space first")));
     }
     Ok(())
 }
 
 /// Fails if a member is unreachable or shutting down at this moment.
-async fn check_running(replica: &Replica, id: NodeId) -> Result<(), PeerReply> {
-    let name = find_member(replica, id)?.member.name;
-    let answers = probe(replica, &[id], Until::AllAnswer).await == [id];
+async fn check_running(task: &MembershipTask, id: NodeId) -> Result<(), PeerReply> {
+    let name = find_member(task, id)?.member.name;
+    let answers = probe(task, &[id], Until::AllAnswer).await == [id];
 
-    let report = match replica.peers().report(id) {
+    let report = match task.peers.report(id) {
         Some(report) if answers => report,
         _ => return Err(unavailable(format!("{name} is unreachable"))),
     };
@@ -534,12 +552,12 @@ async fn check_running(replica: &Replica, id: NodeId) -> Result<(), PeerReply> {
 
 /// Raises the cluster version. The request is queued with the membership changes, so that nobody
 /// joins meanwhile.
-async fn finish_upgrade(replica: &Replica) -> Decided {
+async fn finish_upgrade(task: &MembershipTask) -> Decided {
     // The probe comes first, so that the status is computed from fresh reports.
-    let ids = replica.member_ids();
-    let alive = probe(replica, &ids, Until::AllAnswer).await;
+    let ids = task.raft.member_ids();
+    let alive = probe(task, &ids, Until::AllAnswer).await;
 
-    let status = replica.upgrade_status();
+    let status = upgrade_status(&task.health);
     if !status.obstacles.is_empty() {
         return Err(rejected(status.obstacles.join("; ")));
     }
@@ -547,44 +565,44 @@ async fn finish_upgrade(replica: &Replica) -> Decided {
         return Err(unavailable("a member is not responding"));
     }
 
-    replica.upgrade_to(status.target, CHANGE_DEADLINE).await.map_err(unavailable)?;
+    task.client.upgrade_to(status.target, CHANGE_DEADLINE).await.map_err(unavailable)?;
     Ok(PeerReply::Done)
 }
 
 /// Deletes a joining node's nonce, if there is one. From then on, its id belongs to a member or to
 /// nobody.
-async fn delete_nonce(replica: &Replica, id: NodeId) -> Result<(), PeerReply> {
-    if !replica.reader().is_joining(id) {
+async fn delete_nonce(task: &MembershipTask, id: NodeId) -> Result<(), PeerReply> {
+    if !task.reader.is_joining(id) {
         return Ok(());
     }
     let command = LoggedCommand::repeatable(SettleNode { id });
-    replica.propose(&command, CHANGE_DEADLINE).await.map(drop).map_err(unavailable)
+    task.client.propose(&command, CHANGE_DEADLINE).await.map(drop).map_err(unavailable)
 }
 
 /// Deletes the nonce of `id`, and keeps its replica from rejoining after the removal.
-pub(crate) async fn ban(replica: &Replica, id: NodeId) -> Result<(), PeerReply> {
+async fn ban(task: &MembershipTask, id: NodeId) -> Result<(), PeerReply> {
     let command = LoggedCommand::repeatable(BanNode { id });
-    replica.propose(&command, CHANGE_DEADLINE).await.map(drop).map_err(unavailable)
+    task.client.propose(&command, CHANGE_DEADLINE).await.map(drop).map_err(unavailable)
 }
 
 /// Removes a member. If it is the leader, leadership moves first.
-async fn remove(replica: &Replica, id: NodeId) -> Decided {
-    let Some(MemberEntry { member, is_voter, .. }) = replica.member(id) else {
+async fn remove(task: &MembershipTask, id: NodeId) -> Decided {
+    let Some(MemberEntry { member, is_voter, .. }) = task.raft.member(id) else {
         // An invited node has its id before it is a member. Without its nonce it cannot join.
-        ban(replica, id).await?;
+        ban(task, id).await?;
         return Ok(PeerReply::Done);
     };
 
     let change = if is_voter {
-        let mut rest: BTreeSet<u64> = replica.voters().into_iter().map(|voter| voter.0).collect();
+        let mut rest: BTreeSet<u64> = task.raft.voters().into_iter().map(|voter| voter.0).collect();
         rest.remove(&id.0);
-        check_quorum_without(replica, id, &member.name, &rest).await?;
+        check_quorum_without(task, id, &member.name, &rest).await?;
 
         // The sender repeats its request, and the new leader handles it.
-        if id == replica.id() {
-            let leader = transfer(replica, None, "leader is being removed").await?;
+        if id == task.raft.id() {
+            let leader = transfer(task, None, "leader is being removed").await?;
             tracing::info!("transferred leadership to {leader} before removing this replica");
-            return Err(replica.not_leader());
+            return Err(task.raft.not_leader());
         }
         ChangeMembers::ReplaceAllVoters(rest)
     } else {
@@ -592,25 +610,25 @@ async fn remove(replica: &Replica, id: NodeId) -> Decided {
     };
 
     // The ban goes first. Otherwise the replica could come back in between.
-    ban(replica, id).await?;
-    change_membership(replica, change).await?;
+    ban(task, id).await?;
+    task.admin.change_membership(change).await?;
     tracing::info!("{} (id {id}) was removed", member.name);
     Ok(PeerReply::Done)
 }
 
 /// Rejects a removal after which the voters `rest` could not commit writes.
 async fn check_quorum_without(
-    replica: &Replica,
+    task: &MembershipTask,
     removed: NodeId,
     name: &str,
     rest: &BTreeSet<u64>,
 ) -> Result<(), PeerReply> {
     let rest: Vec<NodeId> = rest.iter().copied().map(NodeId).collect();
-    let answered = probe(replica, &rest, Until::AllAnswer).await;
+    let answered = probe(task, &rest, Until::AllAnswer).await;
 
     // The view is based on earlier pings, and may show a voter as alive that has just missed the
     // probe. Count those as stopped.
-    let mut view = replica.view();
+    let mut view = task.health.view();
     for silent in rest.iter().filter(|id| !answered.contains(id)) {
         view = view.after(MemberChange::Stop(*silent));
     }
@@ -628,48 +646,4 @@ async fn check_quorum_without(
         _ => format!("without {name}, {alive} of {voters} voters {state}, and {needed} are needed"),
     };
     Err(PeerReply::WouldLoseQuorum { reason, alive, needed, voters })
-}
-
-/// Transfers leadership to `to`, or to the reachable voter with the shortest lag, and records
-/// `why`. Returns the new leader.
-async fn transfer(replica: &Replica, to: Option<NodeId>, why: &str) -> Result<NodeId, PeerReply> {
-    if to == Some(replica.id()) {
-        return Ok(replica.id());
-    }
-
-    // In a joint configuration, these are the new voters.
-    let voters = replica.configs().pop().unwrap_or_default();
-    let others = voters.iter().copied().map(NodeId).filter(|id| *id != replica.id());
-
-    let view = replica.view();
-    let (preferred, fallback): (Vec<NodeId>, Vec<NodeId>) = others
-        .filter(|id| to.is_none_or(|to| to == *id))
-        .partition(|id| wants_to_lead(replica, *id) && view.is_working(*id));
-
-    let mut candidates = probe(replica, &preferred, Until::AnyAnswers).await;
-    if candidates.is_empty() {
-        candidates = probe(replica, &fallback, Until::AnyAnswers).await;
-    }
-
-    let Some(target) = candidates.into_iter().max_by_key(|id| replica.matched_index(*id)) else {
-        return Err(rejected(why_no_target(replica, to, &voters)));
-    };
-    replica.transfer_leadership_to(target, why).await.map_err(unavailable)
-}
-
-/// Explains why leadership cannot move to `to`, or to any of the `voters`.
-fn why_no_target(replica: &Replica, to: Option<NodeId>, voters: &BTreeSet<u64>) -> String {
-    if let Some(to) = to {
-        return format!("{to} is not a reachable voter");
-    }
-    if voters.len() < 2 {
-        return "there is no other voter".into();
-    }
-
-    let alive = voters.iter().filter(|id| replica.peers().is_alive(NodeId(**id))).count();
-    let total = voters.len();
-    let needed = total / 2 + 1;
-    format!(
-        "no other voter can take over: {alive} of {total} voters are reachable, {needed} are needed"
-    )
 }

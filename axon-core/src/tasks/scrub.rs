@@ -7,13 +7,15 @@
 
 use crate::config::Config;
 use crate::error::StorageError;
-use crate::mvcc::Scrub;
-use crate::raft::replica::Replica;
+use crate::mvcc::{Scrub, StateReader};
+use crate::raft::health::files::Scrubbed;
 use crate::runtime;
-use crate::status::events::EventKind;
+use crate::status::ReplicaCounters;
+use crate::status::events::{EventBuffer, EventKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Bytes that a scrub reads in one chunk.
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -22,15 +24,25 @@ const FIRST_SCRUB_AFTER: Duration = Duration::from_secs(30);
 /// The pause before a scrub is tried again after a shortage.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
 
+/// What the task reads, and where it reports.
+pub(crate) struct ScrubTask {
+    pub(crate) reader: StateReader,
+    pub(crate) config: Arc<Config>,
+    pub(crate) events: Arc<EventBuffer>,
+    pub(crate) counters: Arc<ReplicaCounters>,
+    pub(crate) last_scrub: watch::Sender<Option<Scrubbed>>,
+}
+
 /// Scrubs the checkpoint repeatedly, until the replica stops or the checkpoint is damaged.
-pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
-    let was_scrubbed = replica.reader().was_scrubbed_at_open();
+pub(crate) async fn run(task: ScrubTask) {
+    let config = &task.config;
+    let was_scrubbed = task.reader.was_scrubbed_at_open();
     let soon = FIRST_SCRUB_AFTER.min(config.scrub_interval);
     let mut pause = if was_scrubbed { config.scrub_interval } else { soon };
 
     loop {
         tokio::time::sleep(pause).await;
-        pause = match scrub_once(&replica, config.scrub_bytes_per_second).await {
+        pause = match scrub_once(&task, config.scrub_bytes_per_second).await {
             // The rows that it read before the restart may have been damaged since.
             Ok(Some(scrub)) if scrub.was_resumed() => soon,
             Ok(_) => config.scrub_interval,
@@ -43,10 +55,10 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
 
 /// Returns the completed scrub; `None` if nothing is on disk yet.
 async fn scrub_once(
-    replica: &Replica,
+    task: &ScrubTask,
     bytes_per_second: u64,
 ) -> Result<Option<Scrub>, StorageError> {
-    let Some(mut scrub) = Scrub::begin(replica.reader()) else { return Ok(None) };
+    let Some(mut scrub) = Scrub::begin(&task.reader) else { return Ok(None) };
     let begun = runtime::now();
 
     loop {
@@ -61,18 +73,18 @@ async fn scrub_once(
 
         let rows = scrub.rows_read();
         let bytes = scrub.bytes_read();
-        replica.counters().scrubbed_bytes.fetch_add(bytes - bytes_before, Ordering::Relaxed);
+        task.counters.scrubbed_bytes.fetch_add(bytes - bytes_before, Ordering::Relaxed);
         if is_complete {
             let index = scrub.position().index;
-            replica.counters().scrubs.fetch_add(1, Ordering::Relaxed);
-            replica.state_health().record_scrub(index);
+            task.counters.scrubs.fetch_add(1, Ordering::Relaxed);
+            task.last_scrub.send_replace(Some(Scrubbed { index, ended: runtime::now() }));
 
             let seconds = begun.elapsed().as_secs();
             let text = format!(
                 "scrub verified the state as of entry {index}: {rows} rows, {} MiB, in {seconds} s",
                 bytes >> 20
             );
-            replica.events().record(EventKind::Scrubbed, text);
+            task.events.record(EventKind::Scrubbed, text);
             return Ok(Some(scrub));
         }
 

@@ -2,10 +2,14 @@
 //! from a quiet store otherwise. The task waits longer than an election takes, so watches survive
 //! a change of leader.
 
+use crate::deadlines::TICK;
 use crate::error::{Error, ErrorOutcome};
+use crate::mvcc::StateReader;
 use crate::mvcc::watch::Hub;
-use crate::raft::replica::Replica;
-use crate::raft::ticker::TICK;
+use crate::raft::health::Health;
+use crate::raft::peers::Peers;
+use crate::raft::reader::RaftReader;
+use crate::raft::ticker::Ticks;
 use crate::runtime;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,43 +17,54 @@ use std::time::Duration;
 /// Election timeouts after which the watches end.
 const ELECTION_TIMEOUTS: u32 = 3;
 
+/// What the task reads, and the watches that it ends.
+pub(crate) struct StaleWatchesTask {
+    pub(crate) raft: Arc<RaftReader>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) reader: StateReader,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) ticks: Ticks,
+    pub(crate) hub: Arc<Hub>,
+}
+
 /// Runs until the replica stops.
-pub(crate) async fn run(replica: Arc<Replica>, hub: Arc<Hub>) {
+pub(crate) async fn run(task: StaleWatchesTask) {
     // Counted in checks, not by the clock: a process that was suspended has not missed its leader.
     let mut lasted = Duration::ZERO;
-    let applied = replica.reader().applied();
-    let mut ticks = replica.ticks();
+    let applied = task.reader.applied();
+    let mut ticks = task.ticks.clone();
 
     loop {
         let before = *applied.borrow();
         ticks.after(TICK).await;
         let has_applied = *applied.borrow() > before;
 
-        let cause = why_stale(&replica, has_applied);
+        let cause = why_stale(&task, has_applied);
         lasted = if cause.is_some() { lasted + TICK } else { Duration::ZERO };
 
-        let limit = ELECTION_TIMEOUTS * replica.peers().timing().election_timeout().end;
-        hub.set_stale(if lasted >= limit { cause } else { None });
+        let limit = ELECTION_TIMEOUTS * task.peers.timing().election_timeout().end;
+        task.hub.set_stale(if lasted >= limit { cause } else { None });
     }
 }
 
 /// Returns why the replica's watchers should go elsewhere. One that is catching up may keep them.
-fn why_stale(replica: &Replica, has_applied: bool) -> Option<Error> {
+fn why_stale(task: &StaleWatchesTask, has_applied: bool) -> Option<Error> {
     let not_ready =
         |reason: &str| Error::NotReady { reason: format!("{reason}: use another replica") };
 
-    if !replica.peers().has_leader() {
-        return Some(match replica.unavailable(runtime::now(), ErrorOutcome::NotApplied) {
+    if !task.peers.has_leader() {
+        return Some(match task.raft.unavailable(runtime::now(), ErrorOutcome::NotApplied) {
             error @ Error::NoQuorum { .. } => error,
             _ => not_ready("no contact with a leader"),
         });
     }
 
-    let can_follow = replica.check_not_fenced().and_then(|()| replica.check_leader_reachable());
-    if let Some(error) = replica.paused().or(can_follow.err()) {
+    let can_follow =
+        task.health.check_not_fenced().and_then(|()| task.health.check_leader_reachable());
+    if let Some(error) = task.health.paused().or(can_follow.err()) {
         return Some(error);
     }
 
-    let is_stuck = !replica.is_caught_up() && !has_applied;
+    let is_stuck = !task.raft.is_caught_up() && !has_applied;
     is_stuck.then(|| not_ready("log entries are not arriving from the leader"))
 }

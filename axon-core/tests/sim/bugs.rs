@@ -64,11 +64,11 @@ pub const BUGS: [Bug; 44] = [
         name: "AckBeforeCommit",
         run,
         edits: &[Patch {
-            file: "raft/replica/mod.rs",
+            file: "raft/client.rs",
             code: "let trace = Trace::current()",
             with: "use crate::machine::commands::{Command, PutOutcome};
-                if $BUG && self.is_leader() && let Command::Put(put) = &command.command {
-                    let view = self.reader.view();
+                if $BUG && self.health.raft.is_leader() && let Command::Put(put) = &command.command {
+                    let view = self.leader_client.reader.view();
                     let previous = view.get(&put.key)?.map(|pair| pair.mod_revision);
                     let guess = Outcome::Put(PutOutcome { revision: view.revision().next(), previous });
                     let proposed = Box::pin(self.proposer.propose(encoded, None, timeout, None));
@@ -101,9 +101,9 @@ pub const BUGS: [Bug; 44] = [
         name: "LocalReads",
         run,
         edits: &[Patch {
-            file: "raft/replica/mod.rs",
-            code: "let Some(paused) = self.paused()",
-            with: "if $BUG { return Ok(self.reader.view().position().index); } $CODE",
+            file: "raft/client.rs",
+            code: "let Some(paused) = self.health.paused()",
+            with: "if $BUG { return Ok(self.leader_client.reader.view().position().index); } $CODE",
         }],
     },
     // The sync marker after the last group is in the same block as that group.

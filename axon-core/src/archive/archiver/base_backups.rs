@@ -20,7 +20,7 @@ const PART_ATTEMPTS: usize = 5;
 
 /// Runs until the replica stops.
 pub(super) async fn run(archiver: Arc<Archiver>) {
-    let mut ticks = archiver.replica.ticks();
+    let mut ticks = archiver.parts.ticks.clone();
     let mut listed_at: Option<Instant> = None;
 
     loop {
@@ -72,15 +72,15 @@ async fn list_and_upload(archiver: &Archiver) -> Result<()> {
 /// Uploads a snapshot of the state: its parts, and then the manifest that completes the base
 /// backup.
 async fn upload(archiver: &Archiver) -> Result<()> {
-    let Archiver { replica, folder, config, .. } = archiver;
-    let source = replica.snapshot(config.request_timeout).await?;
+    let Archiver { parts, folder, config, .. } = archiver;
+    let source = parts.exporter.snapshot(config.request_timeout).await?;
     let summary = source.summary();
     let point = Point::of_checkpoint(summary);
 
     // Wait until the archived log has reached this state, and was compared with this replica's log.
     // Otherwise a copy of the cluster could add a base backup that does not belong to the archived
     // log.
-    let mut ticks = replica.ticks();
+    let mut ticks = parts.ticks.clone();
     let log_reaches_it = async {
         while archiver.known().catalog.head.index < point.index {
             ticks.next().await;

@@ -18,8 +18,8 @@ pub(super) async fn mark(archiver: &Archiver) -> Result<()> {
 
 /// Goes back through the segments until one ends with entries that this replica has, too.
 async fn last_shared_point(archiver: &Archiver) -> Result<Option<Point>> {
-    let Archiver { replica, folder, .. } = archiver;
-    let applied = *replica.reader().applied().borrow();
+    let Archiver { parts, folder, .. } = archiver;
+    let applied = *parts.reader.applied().borrow();
 
     let firsts = folder.segments().await?.into_iter().rev();
     for first in firsts.filter(|first| *first <= applied) {
@@ -30,7 +30,7 @@ async fn last_shared_point(archiver: &Archiver) -> Result<Option<Point>> {
         {
             return Ok(Some(head.point));
         }
-        if !replica.has_entry(first) {
+        if !parts.exporter.has_entry(first) {
             break;
         }
     }
@@ -42,10 +42,10 @@ async fn last_shared_point(archiver: &Archiver) -> Result<Option<Point>> {
 pub(super) async fn has_same_log(archiver: &Archiver, head: &Head) -> Result<Option<bool>> {
     let Some(theirs) = head.fingerprint else { return Ok(None) };
 
-    let replica = archiver.replica.clone();
+    let exporter = archiver.parts.exporter.clone();
     let range = theirs.first..=head.index;
     let bytes_max = usize::MAX;
-    let records = runtime::blocking(move || replica.read_applied(range, bytes_max)).await?;
+    let records = runtime::blocking(move || exporter.read_applied(range, bytes_max)).await?;
 
     let is_complete = records.last().is_some_and(|last| last.index == head.index);
     Ok(is_complete.then(|| records.iter().fold(None, LogDigest::after) == Some(theirs)))

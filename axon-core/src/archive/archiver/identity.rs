@@ -16,13 +16,13 @@ use xxhash_rust::xxh3::xxh3_128;
 /// Returns the id of the archive, which it begins if the location is new. Returns `None` if that
 /// has to wait for a quorum.
 pub(super) async fn establish(archiver: &Archiver) -> Result<Option<u128>> {
-    let Archiver { replica, folder, config, .. } = archiver;
+    let Archiver { parts, folder, config, .. } = archiver;
     if let Some(id) = recorded(archiver).await? {
         return Ok(Some(id));
     }
 
     // A replica that lags may not have applied the record yet.
-    if replica.bootstrap(config.request_timeout).await.is_err() {
+    if parts.client.bootstrap(config.request_timeout).await.is_err() {
         return Ok(None);
     }
     if let Some(id) = recorded(archiver).await? {
@@ -36,8 +36,8 @@ pub(super) async fn establish(archiver: &Archiver) -> Result<Option<u128>> {
     // Another replica may be faster, so only the state tells which id counts.
     let record = RecordArchive { location: location(archiver), id };
     let recording = async {
-        replica.propose(&LoggedCommand::repeatable(record), config.request_timeout).await?;
-        replica.linearize(config.request_timeout).await
+        parts.client.propose(&LoggedCommand::repeatable(record), config.request_timeout).await?;
+        parts.client.linearize(config.request_timeout).await
     };
     if let Err(error) = recording.await {
         tracing::debug!("postponed recording the archive: {error}");
@@ -56,7 +56,7 @@ pub(super) async fn check(archiver: &Archiver, id: u128) -> Result<()> {
 
 /// Reads the id of the archive from this replica's state.
 async fn recorded(archiver: &Archiver) -> Result<Option<u128>> {
-    let view = archiver.replica.reader().view();
+    let view = archiver.parts.reader.view();
     let key = RecordArchive::row_key(location(archiver));
     let row = runtime::blocking(move || view.row(Table::System, &key)).await?;
 

@@ -10,23 +10,24 @@
 //! * A replica compares each new head with its own log. If they differ, it marks the [`fork`] and
 //!   stops archiving.
 //! * A replica keeps its log until it has seen it in the archive, within the limits that
-//!   `raft/replica/purge.rs` sets. When no replica has the next entry any more, the chain continues
+//!   `raft/purge.rs` sets. When no replica has the next entry any more, the chain continues
 //!   after a gap, which is a segment without entries.
 
-use super::{ArchiveJob, Archiver, ArchiverRole, fork, identity};
+use super::{ArchiveJob, Archiver, ArchiverParts, ArchiverRole, fork, identity};
 use crate::archive::error::{ArchiveError, Result};
 use crate::archive::folder::separate_damage;
 use crate::archive::objects::{
     ArchiveSegment, BLOCK_BYTES, EntryBlock, HEAD, Head, OBJECT_BYTES, Point,
 };
 use crate::archive::users;
-use crate::raft::replica::Replica;
+use crate::raft::exporter::Exporter;
 use crate::raft::ticker::Ticks;
 use crate::runtime;
 use crate::storage::space::DiskPressure;
 use crate::types::LogIndex;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 /// Any replica writes when the head is behind it, and has not changed for this many intervals.
@@ -44,16 +45,15 @@ const HURRIED_INTERVAL: Duration = Duration::from_millis(500);
 const ENTRY_BYTES_MAX: u64 = 64 << 20;
 
 /// Runs until the replica stops, or the archive turns out to be another's.
-pub(super) async fn run(archiver: Arc<Archiver>) {
-    let replica = &archiver.replica;
-    let mut stopping = replica.archiving().stopping();
-    let mut ticks = replica.ticks();
-    while !(replica.has_joined() || *stopping.borrow()) {
+pub(super) async fn run(archiver: Arc<Archiver>, mut stopping: watch::Receiver<bool>) {
+    let parts = &archiver.parts;
+    let mut ticks = parts.ticks.clone();
+    while !(parts.raft.has_joined() || *stopping.borrow()) {
         ticks.next().await;
     }
 
     let mut writer = SegmentWriter::new(&archiver);
-    while replica.fault().is_none() && replica.state_health().corrupt.get().is_none() {
+    while parts.health.fault().is_none() && parts.files.corrupt.get().is_none() {
         let due = runtime::now() + archiver.config.archive_interval;
         writer.is_last_round = *stopping.borrow();
         let mut result = writer.round().await;
@@ -72,7 +72,7 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
 
         // Pings report this id, so that peers leave a role only to a replica that can write.
         let writable_id = if round == Some(UploadOutcome::Unable) { None } else { writer.id };
-        replica.archiving().state().writable_id = writable_id;
+        parts.state.send_modify(|state| state.writable_id = writable_id);
 
         // A backlog is uploaded without a pause, even in the last round.
         if round == Some(UploadOutcome::More) {
@@ -84,7 +84,7 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
 
         tokio::select! {
             () = sleep_until(due) => {}
-            () = space_is_needed(replica, &mut ticks), if round == Some(UploadOutcome::Done) => {
+            () = space_is_needed(parts, &mut ticks), if round == Some(UploadOutcome::Done) => {
                 // Otherwise early rounds would shorten the wait before a takeover or a gap.
                 writer.unchanged = writer.unchanged.saturating_sub(1);
             }
@@ -92,18 +92,18 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
         }
     }
 
-    replica.archiving().state().writable_id = None;
+    parts.state.send_modify(|state| state.writable_id = None);
 }
 
 /// Waits until there is disk pressure and more entries are applied. They can be purged only once
 /// they are archived.
-async fn space_is_needed(replica: &Replica, ticks: &mut Ticks) {
-    let applied = || *replica.reader().applied().borrow();
+async fn space_is_needed(parts: &ArchiverParts, ticks: &mut Ticks) {
+    let applied = || *parts.reader.applied().borrow();
     let applied_before = applied();
 
     loop {
         ticks.after(HURRIED_INTERVAL).await;
-        let is_under_pressure = replica.disk_guard().policy().own.level >= DiskPressure::Mild;
+        let is_under_pressure = parts.disk_guard.policy().own.level >= DiskPressure::Mild;
         if is_under_pressure && applied() > applied_before {
             return;
         }
@@ -166,8 +166,8 @@ impl<'a> SegmentWriter<'a> {
 
     /// Reads the head, and uploads at most one segment.
     async fn round(&mut self) -> Result<UploadOutcome> {
-        let replica = &self.archiver.replica;
-        if !replica.has_joined() {
+        let parts = &self.archiver.parts;
+        if !parts.raft.has_joined() {
             return Ok(UploadOutcome::Unable);
         }
         let Some(archive_id) = self.identify().await? else { return Ok(UploadOutcome::Unable) };
@@ -178,10 +178,10 @@ impl<'a> SegmentWriter<'a> {
             return Ok(UploadOutcome::Unable);
         }
 
-        let has_new_entries = self.head.index < *replica.reader().applied().borrow();
+        let has_new_entries = self.head.index < *parts.reader.applied().borrow();
         let is_new_archive = self.head.is_empty();
         let continues_chain = has_new_entries && !is_new_archive;
-        if continues_chain && !replica.has_entry(self.head.index.next()) {
+        if continues_chain && !parts.exporter.has_entry(self.head.index.next()) {
             if self.is_next_entry_lost(archive_id) {
                 return self.write(NextSegment::Gap).await;
             }
@@ -206,7 +206,7 @@ impl<'a> SegmentWriter<'a> {
     fn is_next_entry_lost(&self, archive_id: u128) -> bool {
         let waited = self.archiver.config.archive_interval * self.unchanged;
         let has_waited_enough = self.unchanged >= GAP_INTERVALS && waited >= GAP_AFTER_MIN;
-        let is_alone = self.archiver.replica.member_ids().len() == 1;
+        let is_alone = self.archiver.parts.raft.member_ids().len() == 1;
         (has_waited_enough || is_alone) && self.archiver.peers_with(archive_id).next().is_none()
     }
 
@@ -281,19 +281,19 @@ impl<'a> SegmentWriter<'a> {
 
     /// Tries to apply everything that was committed before the call, and reports whether it has.
     async fn catch_up(&self) -> bool {
-        let replica = &self.archiver.replica;
+        let parts = &self.archiver.parts;
         if self.is_last_round {
             return false;
         }
 
         // This waits as a linearizable read does. In a new cluster, it also records the settings.
-        replica.bootstrap(replica.deadline(QUORUM_DEADLINE)).await.is_ok()
+        parts.client.bootstrap(parts.peers.deadline(QUORUM_DEADLINE)).await.is_ok()
     }
 
     /// Compares the head with this replica's log, and publishes it if they agree. Returns `false`
     /// if the replica is too far behind to tell.
     async fn check_and_publish_head(&self) -> Result<bool> {
-        let replica = &self.archiver.replica;
+        let parts = &self.archiver.parts;
         let head = &self.head;
         if self.archiver.known().catalog.head == *head {
             return Ok(true);
@@ -301,7 +301,7 @@ impl<'a> SegmentWriter<'a> {
 
         // Only committed entries are archived. So a head that is ahead of a replica which has
         // caught up is from another log.
-        let is_behind = || *replica.reader().applied().borrow() < head.index;
+        let is_behind = || *parts.reader.applied().borrow() < head.index;
         let has_caught_up = is_behind() && self.catch_up().await;
         if is_behind() {
             return if has_caught_up { Err(ArchiveError::Diverged(head.index)) } else { Ok(false) };
@@ -312,14 +312,14 @@ impl<'a> SegmentWriter<'a> {
 
         // The log keeps the entries of the fingerprint as well, for the next comparison.
         let needed = head.fingerprint.map_or(head.index.next(), |fingerprint| fingerprint.first);
-        replica.archiving().state().needed = Some(needed);
+        parts.state.send_modify(|state| state.needed = Some(needed));
         self.archiver.known().catalog.head = head.clone();
         Ok(true)
     }
 
     /// Returns the current state of this replica.
     async fn observe(&self) -> UploadTarget {
-        let reader = self.archiver.replica.reader();
+        let reader = &self.archiver.parts.reader;
         let now = runtime::wall_clock_millis();
         let has_caught_up = self.catch_up().await;
 
@@ -382,9 +382,9 @@ impl<'a> SegmentWriter<'a> {
         match link {
             NextSegment::Gap => segment.head.skip(target.point),
             NextSegment::Entries => {
-                let replica = self.archiver.replica.clone();
+                let exporter = self.archiver.parts.exporter.clone();
                 segment =
-                    runtime::paced(move || fill(segment, &replica, target.point.index)).await?;
+                    runtime::paced(move || fill(segment, &exporter, target.point.index)).await?;
             }
         }
 
@@ -399,7 +399,11 @@ impl<'a> SegmentWriter<'a> {
 
 /// Adds the entries up to `last` to `segment`, as far as they fit and the log has them. Blocks on
 /// the disk.
-fn fill(mut segment: ArchiveSegment, replica: &Replica, last: LogIndex) -> Result<ArchiveSegment> {
+fn fill(
+    mut segment: ArchiveSegment,
+    exporter: &Exporter,
+    last: LogIndex,
+) -> Result<ArchiveSegment> {
     let ArchiveSegment { head, blocks } = &mut segment;
     let log_bytes_max = head.log_bytes + ENTRY_BYTES_MAX;
     let mut bytes = 0;
@@ -410,7 +414,7 @@ fn fill(mut segment: ArchiveSegment, replica: &Replica, last: LogIndex) -> Resul
             break;
         }
 
-        let records = replica.read_applied(head.index.next()..=last, BLOCK_BYTES)?;
+        let records = exporter.read_applied(head.index.next()..=last, BLOCK_BYTES)?;
         if records.is_empty() {
             break;
         }

@@ -23,40 +23,67 @@ use super::catalog::Catalog;
 use super::error::{ArchiveError, Result};
 use super::folder::ArchiveFolder;
 use crate::config::Config;
-use crate::raft::replica::Replica;
-use crate::runtime::{self, lock};
+use crate::mvcc::StateReader;
+use crate::raft::archiving::ArchivingState;
+use crate::raft::client::RaftClient;
+use crate::raft::disk_guard::DiskGuard;
+use crate::raft::exporter::Exporter;
+use crate::raft::health::Health;
+use crate::raft::health::files::FileHealth;
+use crate::raft::peers::Peers;
+use crate::raft::reader::RaftReader;
+use crate::raft::ticker::Ticks;
+use crate::runtime::{self, TaskSet, lock};
 use crate::storage::StorageEngine;
 use crate::types::NodeId;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Starts the tasks. `scratch_engine` creates the engine for a temporary state, into which the
-/// archive is restored to verify it.
+/// What the archiver reads of its replica, and where it reports.
+pub(crate) struct ArchiverParts {
+    pub(crate) raft: Arc<RaftReader>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) client: Arc<RaftClient>,
+    pub(crate) exporter: Arc<Exporter>,
+    pub(crate) reader: StateReader,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) disk_guard: Arc<DiskGuard>,
+    pub(crate) files: Arc<FileHealth>,
+    pub(crate) ticks: Ticks,
+    pub(crate) state: watch::Sender<ArchivingState>,
+}
+
+/// Starts the archiver's `tasks`. It uploads the last entries once `stopping` turns `true`.
+/// `scratch_engine` creates the engine for a temporary state, into which the archive is restored to
+/// verify it.
 pub(crate) fn start(
-    replica: &Arc<Replica>,
+    tasks: &TaskSet,
+    parts: ArchiverParts,
+    stopping: watch::Receiver<bool>,
     archive: Archive,
     config: Arc<Config>,
     scratch_engine: impl FnOnce(&Config) -> Arc<dyn StorageEngine>,
 ) {
     let archiver = Arc::new(Archiver {
-        replica: replica.clone(),
-        folder: ArchiveFolder { archive, cluster_id: replica.peers().myself().cluster_id },
+        folder: ArchiveFolder { archive, cluster_id: parts.peers.myself().cluster_id },
+        parts,
         config,
         known: Mutex::default(),
         listing: tokio::sync::Mutex::default(),
     });
-    replica.spawn(report::run(archiver.clone()));
-    replica.spawn(log::run(archiver.clone()));
-    replica.spawn(base_backups::run(archiver.clone()));
+    tasks.spawn(report::run(archiver.clone()));
+    tasks.spawn(log::run(archiver.clone(), stopping));
+    tasks.spawn(base_backups::run(archiver.clone()));
 
     let engine = scratch_engine(&verification::config(&archiver.config));
-    replica.spawn(verification::run(archiver, engine));
+    tasks.spawn(verification::run(archiver, engine));
 }
 
 /// What the tasks share.
 struct Archiver {
-    replica: Arc<Replica>,
+    parts: ArchiverParts,
     folder: ArchiveFolder,
     config: Arc<Config>,
     known: Mutex<Known>,
@@ -114,8 +141,8 @@ impl Archiver {
 
     /// Returns the reachable peers that can write the archive `id`.
     fn peers_with(&self, id: u128) -> impl Iterator<Item = NodeId> {
-        self.replica.member_ids().into_iter().filter(move |member| {
-            let report = self.replica.peers().report(*member);
+        self.parts.raft.member_ids().into_iter().filter(move |member| {
+            let report = self.parts.peers.report(*member);
             report.is_some_and(|report| report.is_alive() && report.pong.archive == Some(id))
         })
     }
@@ -123,7 +150,7 @@ impl Archiver {
     /// Reports whether this replica is the first choice for `role`, among those that can write the
     /// archive `id`. Of equally suited replicas, that is the one with the highest node id.
     fn is_chosen(&self, id: u128, role: ArchiverRole) -> bool {
-        let leader = self.replica.leader().map(|leader| leader.id);
+        let leader = self.parts.raft.leader().map(|leader| leader.id);
         let rank = |member| {
             let is_preferred = match role {
                 ArchiverRole::LogWriter => Some(member) == leader,
@@ -131,13 +158,13 @@ impl Archiver {
             };
             (is_preferred, member)
         };
-        self.peers_with(id).all(|peer| rank(peer) <= rank(self.replica.id()))
+        self.peers_with(id).all(|peer| rank(peer) <= rank(self.parts.raft.id()))
     }
 
     /// Reports whether this replica is the chosen maintainer, and does not lag behind its leader.
     fn is_maintainer(&self) -> bool {
-        let Some(id) = self.replica.archiving().state().writable_id else { return false };
-        self.is_chosen(id, ArchiverRole::Maintainer) && self.replica.is_caught_up()
+        let Some(id) = self.parts.state.borrow().writable_id else { return false };
+        self.is_chosen(id, ArchiverRole::Maintainer) && self.parts.raft.is_caught_up()
     }
 
     /// Brings the base backups in the catalog up to date, and looks for the mark of a fork.

@@ -5,7 +5,7 @@ use super::{ArchiveJob, Archiver, JobFailure, Known};
 use crate::archive::encryption::Encryption;
 use crate::archive::error::ArchiveError;
 use crate::archive::objects::{BaseBackup, time};
-use crate::raft::replica::archiving::ArchiveProblems;
+use crate::raft::archiving::ArchiveProblems;
 use crate::runtime;
 use crate::status::{ArchivePoint, ArchiveStatus};
 use crate::types::LogIndex;
@@ -23,7 +23,7 @@ const SAMPLES_MAX: usize = 4096;
 
 /// Runs until the replica stops.
 pub(super) async fn run(archiver: Arc<Archiver>) {
-    let mut ticks = archiver.replica.ticks();
+    let mut ticks = archiver.parts.ticks.clone();
     let mut backlog = Backlog::default();
     let mut successes = Successes { digest: 0, changed_at: runtime::now() };
 
@@ -35,8 +35,8 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
 
 /// Hands the current status and problems to the replica.
 fn publish(archiver: &Archiver, backlog: &mut Backlog, successes: &mut Successes) {
-    let Archiver { replica, folder, config, .. } = archiver;
-    let applied = *replica.reader().applied().borrow();
+    let Archiver { parts, folder, config, .. } = archiver;
+    let applied = *parts.reader.applied().borrow();
     let mut known = archiver.known();
     known.lag = backlog.update_lag(applied, known.catalog.head.index);
     successes.update(&known.catalog.backups);
@@ -45,6 +45,7 @@ fn publish(archiver: &Archiver, backlog: &mut Backlog, successes: &mut Successes
         url: folder.archive.bucket.url(),
         encrypted: matches!(folder.archive.encryption, Encryption::Key(_)),
         windows: known.catalog.windows(),
+        archived_index: Some(known.catalog.head.index),
         lag: known.lag,
         verified: known.catalog.verified_millis().map(time),
     };
@@ -58,9 +59,10 @@ fn publish(archiver: &Archiver, backlog: &mut Backlog, successes: &mut Successes
         unverified: unverified(&known, interval, successes.changed_at.elapsed()),
     };
 
-    let mut state = replica.archiving().state();
-    state.status = Some(status);
-    state.problems = problems;
+    parts.state.send_modify(|state| {
+        state.status = Some(status);
+        state.problems = problems;
+    });
 }
 
 /// Notices when the successful verifications change. The times in them cannot tell how recent they

@@ -36,7 +36,7 @@ pub(super) async fn run(archiver: Arc<Archiver>, engine: Arc<dyn StorageEngine>)
     let leftover = TempDir(config(&archiver.config).data_dir);
     runtime::blocking(move || drop(leftover)).await;
 
-    let mut ticks = archiver.replica.ticks();
+    let mut ticks = archiver.parts.ticks.clone();
     let mut deleted_before = LogIndex(0);
     let mut doublings = 0;
     loop {
@@ -140,12 +140,12 @@ async fn verify(replay: &Replay<'_>, backup: &BaseBackup, end: &Point) -> Result
 /// Returns an error at once unless twice `bytes` are free, and otherwise as soon as the replica
 /// needs the space. Until then it stays pending, so that it can race a verification.
 async fn out_of_space(archiver: &Archiver, path: PathBuf, bytes: u64) -> ArchiveError {
-    let replica = &archiver.replica;
-    let mut ticks = replica.ticks();
+    let parts = &archiver.parts;
+    let mut ticks = parts.ticks.clone();
 
     // `bytes` is an estimate. If it is too low, the disk pressure rises before the copy is done.
-    let free_bytes = replica.disk_status().map_or(u64::MAX, |disk| disk.free);
-    while free_bytes > bytes && replica.disk_guard().policy().own.level == DiskPressure::Normal {
+    let free_bytes = parts.health.disk_status().map_or(u64::MAX, |disk| disk.free);
+    while free_bytes > bytes && parts.disk_guard.policy().own.level == DiskPressure::Normal {
         ticks.next().await;
     }
 

@@ -26,7 +26,7 @@ impl ReplicatedCommand for Upgrade {
     }
 
     /// Always refuses. Only commands from clients and other replicas are checked; the leader
-    /// proposes its own `Upgrade` directly, in `Replica::upgrade_to`.
+    /// proposes its own `Upgrade` directly, in `RaftClient::upgrade_to`.
     fn check(&self, _: &Limits) -> Checked {
         Err(invalid_request("only the leader can raise the cluster version"))
     }

@@ -85,10 +85,10 @@ mod tests {
     use crate::raft::engine::entry::log_id;
     use crate::raft::peers::message::{PeerReply, PeerRequest, encode_heartbeat};
     use crate::raft::replica::StopMode;
-    use crate::raft::replica::change::tests::start_alone;
+    use crate::raft::replica::tests::start_alone;
     use crate::runtime::codec;
     use crate::transport::Lane;
-    use crate::transport::rpc::{Handler, Hello};
+    use crate::transport::rpc::Hello;
     use crate::types::ClusterId;
     use openraft::raft::{TransferLeaderRequest, VoteRequest};
 
@@ -112,7 +112,7 @@ mod tests {
     #[tokio::test]
     async fn one_message_with_the_highest_term_changes_nothing() {
         let replica = start_alone().await;
-        let term = replica.plausibility().term;
+        let term = replica.raft.plausibility().term;
         let peer = Hello::new(Some(ClusterId(1)), Some(NodeId(2)), "two", Lane::Control);
         let vote = Vote::new(u64::MAX, 2);
         let append = AppendEntriesRequest {
@@ -133,8 +133,8 @@ mod tests {
             assert!(matches!(reply, PeerReply::Refused { .. }), "{reply:?}");
         }
 
-        assert!(replica.is_leader());
-        assert_eq!(replica.plausibility().term, term);
+        assert!(replica.raft.is_leader());
+        assert_eq!(replica.raft.plausibility().term, term);
         replica.stop(StopMode::Orderly).await.unwrap();
     }
 }

@@ -169,6 +169,6 @@ async fn ask_lessor(
 ) -> Option<Answers> {
     let (reply, answers) = oneshot::channel();
     lessor.try_send(LeaseCall { queries, reply }).ok()?;
-    let deadline = leader_client.peers.timing().deadline(ANSWER_DEADLINE);
+    let deadline = leader_client.peers.deadline(ANSWER_DEADLINE);
     tokio::time::timeout(deadline, answers).await.ok()?.ok()
 }

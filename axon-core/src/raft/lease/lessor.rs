@@ -22,11 +22,12 @@
 
 use super::client::LeaseCall;
 use super::deadlines::{LeaseClock, LeaseDeadlines};
+use crate::deadlines::CONFIRM_DEADLINE;
 use crate::error::Error;
 use crate::machine::commands::{CheckpointLeases, Command, ExpireLeases, LoggedCommand};
 use crate::machine::leases::{self, LeaseRow};
 use crate::mvcc::{StateReader, View};
-use crate::raft::leader::{CONFIRM_DEADLINE, LeaderClient};
+use crate::raft::leader::LeaderClient;
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::raft::ticker::Ticks;
 use crate::runtime;
@@ -217,7 +218,7 @@ impl<'a> Lessor<'a> {
     }
 
     /// Reports whether leases may be expired and checkpointed now. The leader's own writes have a
-    /// budget for each tick, which shrinks as the disks fill (`health/disk_guard.rs`).
+    /// budget for each tick, which shrinks as the disks fill (`raft/disk_guard.rs`).
     fn may_write(&self) -> bool {
         !self.is_paused && self.leader_client.disk_guard.allows_housekeeping()
     }
@@ -277,7 +278,7 @@ impl<'a> Lessor<'a> {
         // Count the renewed time from before the confirmation. A successor may begin as soon as the
         // quorum has answered, and could end a lease before a deadline that is counted from later.
         let received = self.clock.now();
-        let deadline = self.leader_client.peers.timing().deadline(CONFIRM_DEADLINE);
+        let deadline = self.leader_client.peers.deadline(CONFIRM_DEADLINE);
         match tokio::time::timeout(deadline, self.leader_client.confirm()).await {
             Ok(Ok(Some(confirmation))) if confirmation.term == self.term => {}
             // This replica leads in another term, or has halted.

@@ -1,16 +1,14 @@
 //! The recent join requests that a replica has received, stored so that operators can see them.
 
+use crate::deadlines::JOIN_LISTED_FOR;
 use crate::runtime::{self, lock};
 use crate::types::Member;
 use std::collections::VecDeque;
 use std::sync::Mutex;
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// The most joining nodes that are stored.
 const REQUESTS_MAX: usize = 16;
-/// How long a join request is shown: somewhat longer than a joining node's pause between rounds.
-const RECENT_WITHIN: Duration = Duration::from_secs(15);
 
 /// A node that sent a join request, and when.
 #[derive(Debug, Clone)]
@@ -29,7 +27,7 @@ impl JoinRequests {
     /// Returns the recent join requests, one per node.
     pub(crate) fn recent(&self) -> Vec<RecentJoinRequest> {
         let recent = lock(&self.recent);
-        recent.iter().filter(|request| request.at.elapsed() < RECENT_WITHIN).cloned().collect()
+        recent.iter().filter(|request| request.at.elapsed() < JOIN_LISTED_FOR).cloned().collect()
     }
 
     pub(crate) fn record(&self, member: &Member) {

@@ -28,10 +28,9 @@ pub(crate) mod votes;
 pub(crate) use peer::PeerReport;
 pub(crate) use ping::watch_each_other;
 
+use super::engine::types::LogId;
 use crate::config::Config;
 use crate::error::{RefusalCode, TransportError};
-use crate::raft::engine::types::LogId;
-use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::runtime::{self, lock};
 use crate::status::Quorum;
 use crate::transport::rpc::{self, Hello, RpcClient};
@@ -40,6 +39,7 @@ use crate::types::{ClusterId, Member, NodeId};
 use addresses::PeerAddresses;
 use bytes::Bytes;
 use contact::LeaderContact;
+use message::{PeerReply, PeerRequest};
 use peer::Peer;
 use rollbacks::Rollbacks;
 use std::collections::{BTreeMap, BTreeSet};
@@ -130,6 +130,11 @@ impl Peers {
 
     pub(crate) fn timing(&self) -> &Timing {
         &self.timing
+    }
+
+    /// Returns how long a request to the voters may take, if it may take `base` on a fast network.
+    pub(crate) fn deadline(&self, base: Duration) -> Duration {
+        self.timing.deadline(base)
     }
 
     pub(crate) fn contact(&self) -> &LeaderContact {
@@ -244,7 +249,7 @@ impl Peers {
         clients.entry(address.to_owned()).or_insert_with(make).clone()
     }
 
-    fn new_client(&self, address: &str, expected: Option<NodeId>) -> Arc<RpcClient> {
+    pub(crate) fn new_client(&self, address: &str, expected: Option<NodeId>) -> Arc<RpcClient> {
         let hello = self.myself.hello(Lane::Control);
         Arc::new(RpcClient::new(self.transport.clone(), address, hello, expected))
     }

@@ -11,6 +11,7 @@
 
 use super::Peers;
 use super::message::{self, PeerReply, PeerRequest};
+use crate::deadlines::APPEND_DEADLINE;
 use crate::error::TransportError;
 use crate::raft::engine::plausible::check_term;
 use crate::raft::engine::snapshot::{self, SnapshotCounters};
@@ -45,9 +46,6 @@ const PIPELINE_APPENDS_MAX: usize = 256;
 /// The same after a failed append. A break loses all unacknowledged appends, so a link that keeps
 /// breaking within a full window would never advance the follower.
 const PIPELINE_APPENDS_MIN: usize = 16;
-/// How long the oldest append may stay unacknowledged, besides the time for its bytes and for the
-/// follower's syncs.
-const APPEND_DEADLINE: Duration = Duration::from_secs(5);
 /// The slowest link. An append counts as sent when it is in the buffers of the kernel and of
 /// proxies, so most of it may still be on its way.
 const LINK_BYTES_PER_SECOND_MIN: f64 = 256.0 * 1024.0;
@@ -326,13 +324,14 @@ where
             tokio::select! {
                 biased;
                 frame = answer => return self.acknowledge(frame).map(Some),
-                request = self.input.next(), if may_send => match request {
-                    Some(request) => self.send_or_hold(request).await?,
-                    None => {
+                request = self.input.next(), if may_send => {
+                    if let Some(request) = request {
+                        self.send_or_hold(request).await?;
+                    } else {
                         self.ended = true;
                         self.send_held().await?;
                     }
-                },
+                }
                 () = &mut self.hold_timer, if self.held.is_some() => self.send_held().await?,
             }
         }

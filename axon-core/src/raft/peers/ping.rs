@@ -3,14 +3,15 @@
 //! At each tick, a voter pings all members. A learner pings the voters, and one of the other
 //! learners round-robin, so that its traffic does not grow with the cluster.
 //!
-//! A lost quorum is reported only after [`QUORUM_GRACE`], so that a restart or an election does not
+//! A lost quorum is reported only after [`UNREACHABLE_AFTER`], so that a restart or an election does not
 //! count as one.
 
 use super::message::{PeerReply, PeerRequest, Pong};
 use super::{PeerReport, Peers};
+use crate::deadlines::{ALIVE_WITHIN, TICK, UNREACHABLE_AFTER};
 use crate::error::{RefusalCode, TransportError};
 use crate::raft::engine::members::MemberEntry;
-use crate::raft::ticker::{TICK, Ticks};
+use crate::raft::ticker::Ticks;
 use crate::runtime::{self, lock};
 use crate::transport::Lane;
 use crate::types::{Member, NodeId};
@@ -19,12 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a peer counts as alive after its last reply, unless the election timeout is longer.
-const ALIVE_WITHIN: Duration = Duration::from_secs(1);
-/// How long too few voters must be alive before the quorum counts as lost.
-const QUORUM_GRACE: Duration = Duration::from_millis(750);
-/// The same before a round trip is measured. The first ping waits for a dial, and may take five
-/// round trips of 400 ms.
+/// Replaces [`UNREACHABLE_AFTER`] until a round trip is measured. The first ping waits for a dial,
+/// and may take five round trips of 400 ms.
 const FIRST_QUORUM_GRACE: Duration = Duration::from_secs(2);
 /// How often a voter checks that it can still open connections to the other voters.
 const TEST_DIAL_INTERVAL: Duration = Duration::from_secs(10);
@@ -98,7 +95,11 @@ impl Peers {
     fn quorum_grace(&self, members: &[MemberEntry]) -> Duration {
         let is_round_trip_known =
             members.iter().any(|entry| entry.is_voter && self.round_trip(entry.id).is_some());
-        if is_round_trip_known { self.timing.deadline(QUORUM_GRACE) } else { FIRST_QUORUM_GRACE }
+        if is_round_trip_known {
+            self.timing.deadline(UNREACHABLE_AFTER)
+        } else {
+            FIRST_QUORUM_GRACE
+        }
     }
 
     /// Starts the pings of the tick with the number `round`.

@@ -16,21 +16,35 @@ use crate::raft::engine::types::LogId;
 use crate::runtime::codec;
 use crate::storage::LogStore;
 use openraft::EntryPayload;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// What a replica knows about the revocations in its log.
+pub(super) struct Revocations {
+    /// The last entry that may revoke access, and was not known to be committed at the start.
+    unsettled: Option<LogId>,
+    /// Caches [`Replica::knows_access`].
+    are_settled: AtomicBool,
+}
+
+impl Revocations {
+    pub(super) const fn new(unsettled: Option<LogId>) -> Self {
+        Self { unsettled, are_settled: AtomicBool::new(false) }
+    }
+}
 
 impl Replica {
     /// Reports whether this replica has joined, and has applied or discarded each revocation that
     /// its log had at the start.
     pub(crate) fn knows_access(&self) -> bool {
-        if self.access_known.load(Ordering::Acquire) {
+        if self.revocations.are_settled.load(Ordering::Acquire) {
             return true;
         }
 
         // Log ids compare by their terms first, so this also holds if a new leader has replaced the
         // entry.
         let Ok((applied, _)) = decode_position(self.reader.view().position()) else { return false };
-        let is_known = self.has_joined() && applied >= self.unsettled_revocation;
-        self.access_known.fetch_or(is_known, Ordering::Release);
+        let is_known = self.raft.has_joined() && applied >= self.revocations.unsettled;
+        self.revocations.are_settled.fetch_or(is_known, Ordering::Release);
         is_known
     }
 }

@@ -1,31 +1,41 @@
 //! Starts a replica: opens its log and state, connects its parts, and spawns its tasks.
 
-use super::archiving::Archiving;
-use super::{MembershipChange, Replica};
-use super::{event_detector, expiry, inbound, purge, revocations};
+use super::Replica;
+use super::revocations::{self, Revocations};
 use crate::config::Config;
 use crate::error::{Error, StorageError};
-use crate::fencing::Fence;
-use crate::mvcc::{State, StateReader};
+use crate::fencing::{Claim, Fence};
+use crate::mvcc::{Checkpointer, State, StateReader};
+use crate::raft::admin::RaftAdmin;
+use crate::raft::archiving::ArchivingState;
+use crate::raft::changes::{ChangeQueue, MembershipChange};
+use crate::raft::client::RaftClient;
+use crate::raft::disk_guard::{DiskGuard, DiskSpeed};
 use crate::raft::engine::apply::{Applier, Raft};
 use crate::raft::engine::clock::ClusterClock;
 use crate::raft::engine::log::Log;
 use crate::raft::engine::snapshot::SnapshotCounters;
 use crate::raft::engine::snapshot::incoming::IncomingSnapshots;
 use crate::raft::engine::types::{LogId, without_log};
-use crate::raft::health::state_health::StateHealth;
+use crate::raft::event_detector::{self, EventTask};
+use crate::raft::expiry::{self, ExpiryTask};
+use crate::raft::expiry_clock::ExpiryClock;
+use crate::raft::exporter::Exporter;
+use crate::raft::followers::Followers;
+use crate::raft::health::files::{RefusedSnapshot, Scrubbed};
+use crate::raft::health::{Findings, Health, HealthSources};
+use crate::raft::lag::Lag;
 use crate::raft::leader::{LeaderClient, halted};
 use crate::raft::lease::client::{LeaseCall, LeaseClient};
 use crate::raft::lease::lessor;
-use crate::raft::peers::gossip_link::GossipLink;
 use crate::raft::peers::host::HostHooks;
-use crate::raft::peers::join_requests::JoinRequests;
 use crate::raft::peers::network::{NetworkFactory, SYNC_DEADLINE};
 use crate::raft::peers::{Myself, Peers};
-use crate::raft::proposer::Proposer;
-use crate::raft::read_index::ReadIndex;
+use crate::raft::purge::{self, PurgeTask};
+use crate::raft::reader::{RaftReader, measure_lag};
+use crate::raft::server::{self, PeerServer};
 use crate::raft::ticker::ticker;
-use crate::runtime;
+use crate::runtime::{self, TaskSet};
 use crate::settings::Settings;
 use crate::status::events::EventBuffer;
 use crate::status::write_timer::SlowLog;
@@ -33,8 +43,7 @@ use crate::storage::Storage;
 use crate::transport::Transport;
 use crate::types::{LogIndex, Member};
 use openraft::SnapshotPolicy;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
@@ -57,11 +66,24 @@ pub(crate) struct ReplicaParts {
     pub(crate) fence: watch::Receiver<Fence>,
 }
 
-/// Starts a replica from its storage. Also returns the queue of changes of membership, which
-/// `tasks/membership.rs` serves. The caller must [start its elections](Replica::start_elections).
-pub(crate) async fn start(
-    parts: ReplicaParts,
-) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
+/// The ends of the channels that belong to the tasks which the caller of [`start`] spawns.
+pub(crate) struct TaskChannels {
+    pub(crate) changes: mpsc::Receiver<MembershipChange>,
+    /// The latest claim of another cluster that this replica is its member.
+    pub(crate) claims: watch::Receiver<Option<Claim>>,
+    pub(crate) disk_speed: watch::Sender<DiskSpeed>,
+    pub(crate) findings: watch::Sender<Findings>,
+    pub(crate) last_scrub: watch::Sender<Option<Scrubbed>>,
+    #[cfg_attr(not(feature = "archive"), allow(dead_code, reason = "for the archiver"))]
+    pub(crate) archiving: watch::Sender<ArchivingState>,
+    /// Turns `true` when the replica stops. The replica then waits a moment for this to be dropped.
+    #[cfg_attr(not(feature = "archive"), allow(dead_code, reason = "for the archiver"))]
+    pub(crate) archive_stop: watch::Receiver<bool>,
+}
+
+/// Starts a replica from its storage. The caller must [start its
+/// elections](Replica::start_elections).
+pub(crate) async fn start(parts: ReplicaParts) -> Result<(Arc<Replica>, TaskChannels), Error> {
     // The log publishes how far it is durable, and checkpoints wait for that.
     let (durable, durable_receiver) = watch::channel(LogIndex(0));
     let store = parts.storage.state.clone();
@@ -136,96 +158,254 @@ async fn start_core(
     Ok(StartedRaft { raft, log, peers, clock, events, snapshots, unsettled_revocation })
 }
 
-/// Starts the Raft core and the tasks around it.
+/// Starts the Raft core, connects the parts around it, and spawns their tasks.
 async fn assemble(
     parts: ReplicaParts,
     state: State,
     durable: watch::Sender<LogIndex>,
-) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
+) -> Result<(Arc<Replica>, TaskChannels), Error> {
     let reader = state.reader();
     let checkpointer = state.checkpointer();
-    let StartedRaft { raft, log, peers, clock, events, snapshots, unsettled_revocation } =
-        Box::pin(start_core(&parts, state, durable)).await?;
-    let ReplicaParts {
-        own_entry, storage, transport, config, initial_settings, host, fence, ..
-    } = parts;
-    let archiving = Archiving::new(initial_settings.archive_expected);
+    let started = Box::pin(start_core(&parts, state, durable)).await?;
 
-    // The paths of writes, linearizable reads and keepalives.
-    let leader_client = Arc::new(LeaderClient::new(
-        raft.clone(),
-        log.clone(),
-        peers.clone(),
-        clock,
-        reader.clone(),
-        SlowLog::new(config.clone()),
-    ));
-    let proposer = Proposer::start(leader_client.clone());
-    let read_index = ReadIndex::start(leader_client.clone(), reader.applied());
-    let (lessor, lease_calls) = mpsc::channel(lessor::CALLS_MAX);
-    let lease_client = LeaseClient::start(leader_client.clone(), lessor);
-
-    let (changes, queued_changes) = mpsc::channel(CHANGES_MAX);
-    let (ticks, ticking) = ticker(&raft, log.clone());
-    let replica = Arc::new(Replica {
-        raft,
-        ticks,
-        transport,
-        peers,
-        leader_client,
-        read_index,
-        lease_client,
-        reader,
-        checkpointer,
-        state_store: storage.state,
-        snapshots,
-        incoming_snapshots: IncomingSnapshots::new(),
-        events,
-        join_requests: JoinRequests::default(),
-        gossip: GossipLink::default(),
-        claims: watch::Sender::default(),
-        fence,
-        host,
-        state_health: StateHealth::default(),
-        archiving,
-        refused_snapshot: Mutex::default(),
-        findings: Mutex::default(),
-        alerts: Mutex::default(),
-        own_entry,
-        initial_settings,
-        proposer,
-        log,
-        log_store: storage.log,
-        config,
+    let (queue, changes) = mpsc::channel(CHANGES_MAX);
+    let claims = watch::Sender::default();
+    let archive_stop = watch::Sender::new(false);
+    let channels = TaskChannels {
         changes,
-        tasks: Mutex::new(Some(Vec::new())),
-        stopping: AtomicBool::new(false),
-        joined: AtomicBool::new(false),
-        unsettled_revocation,
-        access_known: AtomicBool::new(false),
-    });
+        claims: claims.subscribe(),
+        disk_speed: watch::Sender::default(),
+        findings: watch::Sender::default(),
+        last_scrub: watch::Sender::default(),
+        archiving: watch::Sender::new(ArchivingState::new(parts.initial_settings.archive_expected)),
+        archive_stop: archive_stop.subscribe(),
+    };
 
-    replica.spawn(ticking);
-    spawn_tasks(&replica, lease_calls);
-    Ok((replica, queued_changes))
+    let stopping = watch::Sender::new(false);
+    let refused_snapshot = watch::Sender::default();
+    let sources = HealthSources {
+        fence: parts.fence.clone(),
+        findings: channels.findings.subscribe(),
+        last_scrub: channels.last_scrub.subscribe(),
+        refused_snapshot: refused_snapshot.subscribe(),
+        archiving: channels.archiving.subscribe(),
+        stopping: stopping.subscribe(),
+    };
+
+    let disk_guard = DiskGuard::new(channels.disk_speed.subscribe());
+    let leader_client = Arc::new(leader_client(&parts, &started, reader, disk_guard));
+    let health = Arc::new(health(&parts, &leader_client, checkpointer, sources));
+
+    let (lessor, lease_calls) = mpsc::channel(lessor::CALLS_MAX);
+    let senders = Senders { queue, lessor, stopping, archive_stop };
+    let replica = Arc::new(connect(&parts, started, leader_client, health, senders));
+
+    let server = replica.peer_server(parts.host, claims, refused_snapshot);
+    replica.tasks.spawn(server::accept(Arc::new(server)));
+    replica.spawn_tasks(lease_calls);
+    Ok((replica, channels))
 }
 
-/// Spawns the tasks that serve peers, ping them, purge the log, expire leases and keys, and detect
-/// events.
-fn spawn_tasks(replica: &Arc<Replica>, lease_calls: mpsc::Receiver<LeaseCall>) {
-    replica.spawn(inbound::accept(replica.clone()));
+fn leader_client(
+    parts: &ReplicaParts,
+    started: &StartedRaft,
+    reader: StateReader,
+    disk_guard: DiskGuard,
+) -> LeaderClient {
+    LeaderClient {
+        raft: started.raft.clone(),
+        log: started.log.clone(),
+        peers: started.peers.clone(),
+        clock: started.clock.clone(),
+        expiry_clock: Arc::new(ExpiryClock::new()),
+        reader,
+        disk_guard: Arc::new(disk_guard),
+        lag: Lag::default(),
+        followers: Followers::default(),
+        counters: Arc::default(),
+        slow_log: SlowLog::new(parts.config.clone()),
+    }
+}
 
-    let monitored = replica.clone();
-    let membership = move || (monitored.members(), monitored.configs());
-    replica.spawn(replica.peers.clone().monitor(replica.ticks(), membership));
+fn health(
+    parts: &ReplicaParts,
+    leader_client: &Arc<LeaderClient>,
+    checkpointer: Checkpointer,
+    sources: HealthSources,
+) -> Health {
+    let ReplicaParts { storage, config, own_entry, .. } = parts;
+    Health {
+        raft: Arc::new(RaftReader::new(leader_client.clone(), storage.log.clone(), config.clone())),
+        reader: leader_client.reader.clone(),
+        checkpointer,
+        peers: leader_client.peers.clone(),
+        disk_guard: leader_client.disk_guard.clone(),
+        files: Arc::default(),
+        expiry_clock: leader_client.expiry_clock.clone(),
+        incoming_snapshots: Arc::new(IncomingSnapshots::new()),
+        config: config.clone(),
+        own_entry: own_entry.clone(),
+        sources,
+    }
+}
 
-    replica.spawn(purge::run(replica.clone()));
+/// The ends of the channels on which the parts of a replica send.
+struct Senders {
+    queue: mpsc::Sender<MembershipChange>,
+    lessor: mpsc::Sender<LeaseCall>,
+    stopping: watch::Sender<bool>,
+    archive_stop: watch::Sender<bool>,
+}
 
-    let leader_client = replica.leader_client.clone();
-    replica.spawn(lessor::run(leader_client, replica.reader.clone(), replica.ticks(), lease_calls));
-    replica.spawn(expiry::run(replica.clone()));
+/// Creates the parts that act on the cluster, and the ticker.
+fn connect(
+    parts: &ReplicaParts,
+    started: StartedRaft,
+    leader_client: Arc<LeaderClient>,
+    health: Arc<Health>,
+    senders: Senders,
+) -> Replica {
+    let StartedRaft { raft: core, log, peers, clock, events, snapshots, unsettled_revocation } =
+        started;
+    let Health { raft, reader, checkpointer, .. } = &*health;
+    let initial_settings = Arc::new(parts.initial_settings.clone());
+    let client = RaftClient::start(leader_client.clone(), health.clone(), initial_settings.clone());
+    let client = Arc::new(client);
 
-    replica.spawn(event_detector::run(replica.clone()));
+    let tasks = TaskSet::new(reader.fault_latch().clone());
+    let (ticks, ticking) = ticker(&core, log.clone());
+    tasks.spawn(ticking);
+
+    let changes = ChangeQueue {
+        queue: senders.queue,
+        raft: raft.clone(),
+        client: client.clone(),
+        reader: reader.clone(),
+        peers: peers.clone(),
+        events: events.clone(),
+    };
+    let admin =
+        RaftAdmin { core, raft: raft.clone(), peers: peers.clone(), events: events.clone() };
+    let exporter = Exporter {
+        log,
+        raft: raft.clone(),
+        client: client.clone(),
+        health: health.clone(),
+        reader: reader.clone(),
+        checkpointer: checkpointer.clone(),
+    };
+
+    Replica {
+        raft: raft.clone(),
+        reader: reader.clone(),
+        client,
+        lease_client: Arc::new(LeaseClient::start(leader_client.clone(), senders.lessor)),
+        changes: Arc::new(changes),
+        admin: Arc::new(admin),
+        exporter: Arc::new(exporter),
+        checkpointer: checkpointer.clone(),
+        peers,
+        join_requests: Arc::default(),
+        gossip: Arc::default(),
+        disk_guard: health.disk_guard.clone(),
+        files: health.files.clone(),
+        cluster_clock: clock,
+        events,
+        counters: leader_client.counters.clone(),
+        initial_settings,
+        ticks,
+        tasks,
+        health,
+        leader_client,
+        storage: parts.storage.clone(),
+        snapshots,
+        revocations: Revocations::new(unsettled_revocation),
+        stopping: senders.stopping,
+        archive_stop: senders.archive_stop,
+    }
+}
+
+impl Replica {
+    pub(super) fn peer_server(
+        &self,
+        host: HostHooks,
+        claims: watch::Sender<Option<Claim>>,
+        refused_snapshot: watch::Sender<Option<RefusedSnapshot>>,
+    ) -> PeerServer {
+        PeerServer {
+            core: self.leader_client.raft.clone(),
+            raft: self.raft.clone(),
+            health: self.health.clone(),
+            client: self.client.clone(),
+            changes: self.changes.clone(),
+            leader_client: self.leader_client.clone(),
+            lease_client: self.lease_client.clone(),
+            reader: self.reader.clone(),
+            state_store: self.storage.state.clone(),
+            peers: self.peers.clone(),
+            disk_guard: self.disk_guard.clone(),
+            snapshots: self.snapshots.clone(),
+            incoming_snapshots: self.health.incoming_snapshots.clone(),
+            join_requests: self.join_requests.clone(),
+            gossip: self.gossip.clone(),
+            host,
+            config: self.health.config.clone(),
+            events: self.events.clone(),
+            tasks: self.tasks.clone(),
+            claims,
+            refused_snapshot,
+        }
+    }
+
+    /// Spawns the tasks that ping peers, measure the lag, purge the log, expire leases and keys, and
+    /// detect events.
+    fn spawn_tasks(&self, lease_calls: mpsc::Receiver<LeaseCall>) {
+        let Self { tasks, ticks, .. } = self;
+
+        let raft = self.raft.clone();
+        let membership = move || (raft.members(), raft.configs());
+        tasks.spawn(self.peers.clone().monitor(ticks.clone(), membership));
+        tasks.spawn(measure_lag(self.raft.clone(), ticks.clone()));
+
+        tasks.spawn(purge::run(PurgeTask {
+            raft: self.raft.clone(),
+            health: self.health.clone(),
+            reader: self.reader.clone(),
+            checkpointer: self.checkpointer.clone(),
+            peers: self.peers.clone(),
+            disk_guard: self.disk_guard.clone(),
+            config: self.health.config.clone(),
+            ticks: self.ticks.clone(),
+            archiving: self.health.sources.archiving.clone(),
+            log: self.leader_client.log.clone(),
+            core: self.leader_client.raft.clone(),
+        }));
+
+        let leader_client = self.leader_client.clone();
+        tasks.spawn(lessor::run(leader_client, self.reader.clone(), ticks.clone(), lease_calls));
+        tasks.spawn(expiry::run(self.expiry_task()));
+
+        tasks.spawn(event_detector::run(EventTask {
+            raft: self.raft.clone(),
+            peers: self.peers.clone(),
+            events: self.events.clone(),
+            counters: self.counters.clone(),
+            ticks: self.ticks.clone(),
+            leader_client: self.leader_client.clone(),
+        }));
+    }
+
+    pub(super) fn expiry_task(&self) -> ExpiryTask {
+        ExpiryTask {
+            raft: self.raft.clone(),
+            reader: self.reader.clone(),
+            peers: self.peers.clone(),
+            disk_guard: self.disk_guard.clone(),
+            expiry_clock: self.leader_client.expiry_clock.clone(),
+            ticks: self.ticks.clone(),
+            leader_client: self.leader_client.clone(),
+        }
+    }
 }
 
 fn openraft_config(config: &Config) -> openraft::Config {
@@ -280,10 +460,16 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::raft::replica::StopMode;
-    use crate::raft::replica::change::tests::start_alone;
+    use crate::raft::replica::tests::start_alone;
+    use std::time::Duration;
 
     async fn assert_halts(replica: &Replica) {
-        let fault = tokio::time::timeout(Duration::from_mins(1), replica.faulted()).await.unwrap();
+        let fault = tokio::time::timeout(
+            Duration::from_mins(1),
+            replica.health.faulted(replica.ticks.clone()),
+        )
+        .await
+        .unwrap();
         assert!(fault.to_string().contains("panicked: broken invariant"), "{fault}");
         replica.stop(StopMode::Orderly).await.unwrap();
     }
@@ -291,14 +477,14 @@ mod tests {
     #[tokio::test]
     async fn a_panic_in_the_raft_core_halts_the_replica_with_its_message() {
         let replica = start_alone().await;
-        replica.raft.external_request(|_| panic!("broken invariant")).await.unwrap();
+        replica.leader_client.raft.external_request(|_| panic!("broken invariant")).await.unwrap();
         assert_halts(&replica).await;
     }
 
     #[tokio::test]
     async fn a_panic_in_the_child_of_a_task_halts_the_replica_with_its_message() {
         let replica = start_alone().await;
-        replica.spawn(async { drop(runtime::spawn(async { panic!("broken invariant") })) });
+        replica.tasks.spawn(async { drop(runtime::spawn(async { panic!("broken invariant") })) });
         assert_halts(&replica).await;
     }
 }

@@ -423,7 +423,7 @@ fn disk_stalled(_: &ClusterFacts<'_>, member: &MemberView) -> Option<String> {
 
 fn directory_deleted(_: &ClusterFacts<'_>, member: &MemberView) -> Option<String> {
     let is_deleted = member.report.as_ref()?.disk == DiskState::Deleted;
-    is_deleted.then(|| format!("the data directory of {} was deleted", member.name))
+    is_deleted.then(|| format!("data files of {} were deleted", member.name))
 }
 
 fn secret_missing(facts: &ClusterFacts<'_>) -> Option<String> {

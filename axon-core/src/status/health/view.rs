@@ -72,7 +72,7 @@ pub enum DiskState {
     Full,
     /// A write does not become durable.
     Stalled,
-    /// The data directory was deleted.
+    /// The data directory, or a file in it, was deleted.
     Deleted,
 }
 

@@ -1,6 +1,5 @@
-//! Quarantine of a replica's files, because they are damaged, rolled back, or differ from the
-//! majority's, because the cluster has removed their id, or because they are a copy. The file
-//! `quarantine` records it.
+//! Quarantine of a replica's files, because they are damaged, rolled back, differ from the
+//! majority's, or are a copy. The file `quarantine` records it.
 //!
 //! Usually the replica joins its cluster again as a new node. Once a leader has accepted it, the
 //! old files move into `quarantined-ID`, where ID is the old id.
@@ -9,6 +8,10 @@
 //! * The file records the progress of the replacement, so that a start can continue an interrupted
 //!   one. It is removed once the new node is a member, whose log then knows the others.
 //! * The files of the last quarantine are retained for analysis while the disk has space for them.
+//!
+//! A replica that the cluster has [forgotten](Cause::Forgotten) uses the same record, because it
+//! must not create a cluster either. Nothing is wrong with its files, so they are not retained, and
+//! nothing that an operator sees speaks of a quarantine.
 
 use super::{ADDRESSES, DataDir, JOINING_NAME, LOCK_NAME, REPLICA_FILES, list_names, sync_dir};
 use crate::error::StorageError;
@@ -138,6 +141,10 @@ impl DataDir {
 
         self.write_quarantine(quarantine)?;
         self.set_aside(&quarantine.old_files_dir(), engine)?;
+        if quarantine.cause == Cause::Forgotten {
+            let path = self.path().join(quarantine.old_files_dir());
+            fs::remove_dir_all(&path).map_err(StorageError::wrap("cannot remove", &path))?;
+        }
 
         let resolution = Resolution::Rejoin { addresses: addresses.clone(), cleared: true };
         self.write_quarantine(&Quarantine { resolution, ..quarantine.clone() })
@@ -279,6 +286,14 @@ mod tests {
         let others = set(["identity", "lock", "peers", "quarantined-3", "reserve"]);
         assert_eq!(names(dir.path()), others);
         assert_eq!(data.identity().unwrap(), Some(identity(4)));
+    }
+
+    #[test]
+    fn a_forgotten_replica_retains_no_files() {
+        let (dir, data) = halted();
+        data.write_quarantine(&Quarantine { cause: Cause::Forgotten, ..rejoin() }).unwrap();
+        clear(&data);
+        assert_eq!(names(dir.path()), set(["lock", "quarantine", "reserve"]));
     }
 
     #[test]

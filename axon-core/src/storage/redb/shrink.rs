@@ -166,7 +166,7 @@ impl FileCopy {
         }
 
         let mut bytes = 0;
-        let visited = visit_all(view, self.upto.clone(), |table, key, value| {
+        let visited = visit_all(view, self.upto.clone().as_ref(), |table, key, value| {
             runtime::pause_if_paced();
             bytes += (key.len() + value.len()) as u64;
 

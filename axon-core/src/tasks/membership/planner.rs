@@ -14,15 +14,13 @@
 #[cfg(test)]
 mod tests;
 
+use crate::deadlines::SETTLED_AFTER;
 use crate::raft::engine::members::{Candidates, wants_more_voters};
 use crate::status::{ClusterView, DiskState, MemberChange};
 use crate::types::{Member, NodeId, Promotion};
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// How long a voter must have failed before it is replaced, and how long a standby must have worked
-/// before it takes the vote of a running voter. A restart is over sooner.
-pub(crate) const SETTLED_AFTER: Duration = Duration::from_secs(30);
 /// How long a standby may be gone, unless `remove_after` is set.
 const STANDBY_FORGOTTEN_AFTER: Duration = Duration::from_mins(10);
 /// The most members that wait to be forgotten. Frequent deploys leave many behind, and may replace

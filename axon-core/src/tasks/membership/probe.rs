@@ -1,15 +1,13 @@
 //! Finds out which members answer at this moment, before a change that depends on them.
 
-use crate::raft::replica::Replica;
+use super::MembershipTask;
+use crate::deadlines::ANSWERED_WITHIN;
 use crate::runtime;
 use crate::types::NodeId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::time::Duration;
 
-/// How long a leader waits for members that have not answered yet before it decides that they are
-/// dead. It is longer than a ping takes.
-const ANSWERED_WITHIN: Duration = Duration::from_millis(1_500);
 /// The pause between two rounds of pings during that wait.
 const ANSWERED_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -25,15 +23,15 @@ pub(super) enum Until {
 /// Each one is pinged, since an answer from a second ago is too old for a decision. Members that
 /// have never answered are pinged again for [`ANSWERED_WITHIN`]: they have just joined or moved, or
 /// this replica has just started.
-pub(super) async fn probe(replica: &Replica, ids: &[NodeId], until: Until) -> Vec<NodeId> {
+pub(super) async fn probe(task: &MembershipTask, ids: &[NodeId], until: Until) -> Vec<NodeId> {
     let enough = match until {
         Until::AnyAnswers => 1,
         Until::AllAnswer => ids.len(),
     };
 
     let began = runtime::now();
-    let peers = replica.peers();
-    let has_answered = |id: &NodeId| *id == replica.id() || peers.has_answered_since(*id, began);
+    let peers = &task.peers;
+    let has_answered = |id: &NodeId| *id == task.raft.id() || peers.has_answered_since(*id, began);
 
     loop {
         // One round of concurrent pings. The answers are counted again after each ping ends.
@@ -41,7 +39,7 @@ pub(super) async fn probe(replica: &Replica, ids: &[NodeId], until: Until) -> Ve
         let mut pings: FuturesUnordered<_> = silent.map(|id| peers.ping_member(id)).collect();
         loop {
             let alive: Vec<NodeId> = ids.iter().copied().filter(has_answered).collect();
-            if alive.len() >= enough || began.elapsed() >= replica.deadline(ANSWERED_WITHIN) {
+            if alive.len() >= enough || began.elapsed() >= task.peers.deadline(ANSWERED_WITHIN) {
                 return alive;
             }
             if pings.next().await.is_none() {

@@ -8,18 +8,15 @@
 //! shuts down says so in its reports, and then waits in the leader's queue
 //! ([`RoleTracker::release`]). So it either gets no vote, or learns of it before it stops.
 
-use super::planner::{
-    MemberState, MembershipPlan, Observed, PlanStep, Planner, SETTLED_AFTER, Trade,
-};
+use super::planner::{MemberState, MembershipPlan, Observed, PlanStep, Planner, Trade};
 use super::{
-    Decided, check_promotable, check_quorum_without, check_running, delete_nonce, promote,
-    transfer, unavailable,
+    Decided, MembershipTask, check_promotable, check_quorum_without, check_running, delete_nonce,
+    promote, transfer, unavailable,
 };
+use crate::deadlines::SETTLED_AFTER;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::ChangeMembers;
 use crate::raft::peers::message::PeerReply;
-use crate::raft::replica::Replica;
-use crate::raft::replica::change::{change_membership, enter_joint_config, reassign_votes};
 use crate::runtime;
 use crate::status::ClusterView;
 use crate::status::events::EventKind;
@@ -92,38 +89,38 @@ impl RoleTracker {
     }
 
     /// Observes the members, and makes the next change if this replica is the leader.
-    pub(super) async fn tick(&mut self, replica: &Replica) -> Result<(), PeerReply> {
-        if replica.is_leader() && replica.can_reassign_votes() {
-            if let Some(plan) = self.planner(replica).next() {
-                self.carry_out(replica, plan).await?;
+    pub(super) async fn tick(&mut self, task: &MembershipTask) -> Result<(), PeerReply> {
+        if task.raft.is_leader() && task.raft.can_reassign_votes() {
+            if let Some(plan) = self.planner(task).next() {
+                self.carry_out(task, plan).await?;
             }
         } else if self.observed_at.elapsed() >= INTERVAL {
-            self.observe(replica);
+            self.observe(task);
         }
         Ok(())
     }
 
     /// Takes a step to move the vote of `id`, which is shutting down. Succeeds once it has none.
-    pub(super) async fn release(&mut self, replica: &Replica, id: NodeId) -> Decided {
-        let is_voter = || replica.voters().contains(&id);
+    pub(super) async fn release(&mut self, task: &MembershipTask, id: NodeId) -> Decided {
+        let is_voter = || task.raft.voters().contains(&id);
         if is_voter() {
-            self.tick(replica).await?;
+            self.tick(task).await?;
         }
 
         // A change that has timed out may still be lost, and its vote may be needed until then.
-        if is_voter() || !replica.is_membership_committed() {
+        if is_voter() || !task.raft.is_membership_committed() {
             return Err(unavailable("no standby has taken the vote yet"));
         }
         Ok(PeerReply::Done)
     }
 
     /// Updates the records, and returns the view that they are based on.
-    fn observe(&mut self, replica: &Replica) -> ClusterView {
-        let longest = if replica.peers().has_leader() { 2 * INTERVAL } else { Duration::ZERO };
+    fn observe(&mut self, task: &MembershipTask) -> ClusterView {
+        let longest = if task.peers.has_leader() { 2 * INTERVAL } else { Duration::ZERO };
         let elapsed = self.observed_at.elapsed().min(longest);
         self.observed_at = runtime::now();
 
-        let view = replica.view();
+        let view = task.health.view();
         self.records.retain(|id, _| view.member(*id).is_some());
 
         for id in view.members.iter().map(|member| member.id) {
@@ -135,7 +132,7 @@ impl RoleTracker {
                 MemberState::Gone
             };
 
-            let boot = replica.peers().report(id).map(|report| report.pong.boot);
+            let boot = task.peers.report(id).map(|report| report.pong.boot);
             self.records
                 .entry(id)
                 .and_modify(|record| record.update(condition, boot, elapsed))
@@ -145,15 +142,15 @@ impl RoleTracker {
     }
 
     /// Observes the members, and returns what the next decision depends on.
-    fn planner(&mut self, replica: &Replica) -> Planner {
-        let view = self.observe(replica);
+    fn planner(&mut self, task: &MembershipTask) -> Planner {
+        let view = self.observe(task);
 
         let mut members = Vec::new();
-        for MemberEntry { id, member, .. } in replica.members() {
+        for MemberEntry { id, member, .. } in task.raft.members() {
             let Some(record) = self.records.get(&id) else { continue };
-            let pong = replica.report(id).map(|report| report.pong);
+            let pong = task.health.report(id).map(|report| report.pong);
 
-            let is_connected = replica.peers().is_alive(id) && replica.matched_index(id).is_some();
+            let is_connected = task.peers.is_alive(id) && task.raft.matched_index(id).is_some();
             let is_passed_over =
                 record.passed_over_at.is_some_and(|at| at.elapsed() < PASSED_OVER_FOR);
 
@@ -172,9 +169,9 @@ impl RoleTracker {
         Planner {
             view,
             members,
-            leader: replica.id(),
-            voters_wanted: replica.voters_wanted(),
-            is_cluster_new: replica.is_cluster_new(),
+            leader: task.raft.id(),
+            voters_wanted: task.raft.voters_wanted(),
+            is_cluster_new: task.raft.is_cluster_new(),
             remove_after: self.remove_after,
         }
     }
@@ -182,71 +179,70 @@ impl RoleTracker {
     /// Checks `plan` against fresh reports, and makes the change.
     async fn carry_out(
         &mut self,
-        replica: &Replica,
+        task: &MembershipTask,
         plan: MembershipPlan,
     ) -> Result<(), PeerReply> {
         let MembershipPlan { step, text } = plan;
-        let mut voters: BTreeSet<u64> = replica.voters().into_iter().map(|id| id.0).collect();
+        let mut voters: BTreeSet<u64> = task.raft.voters().into_iter().map(|id| id.0).collect();
 
         match step {
             PlanStep::Promote(standby) => {
-                self.confirm_successors(replica, &[standby]).await?;
-                check_promotable(replica, standby).await?;
-                promote(replica, standby).await?;
+                self.confirm_successors(task, &[standby]).await?;
+                check_promotable(task, standby).await?;
+                promote(task, standby).await?;
             }
             PlanStep::Swap(trades) => {
                 let standbys: Vec<NodeId> = trades.iter().map(|trade| trade.standby).collect();
-                self.confirm_successors(replica, &standbys).await?;
+                self.confirm_successors(task, &standbys).await?;
 
                 for Trade { voter, standby } in trades {
-                    step_aside(replica, voter).await?;
+                    step_aside(task, voter).await?;
                     voters.remove(&voter.0);
                     voters.insert(standby.0);
                 }
-                try_join_all(standbys.iter().map(|standby| delete_nonce(replica, *standby)))
-                    .await?;
-                reassign_votes(replica, voters).await?;
+                try_join_all(standbys.iter().map(|standby| delete_nonce(task, *standby))).await?;
+                task.admin.reassign_votes(voters).await?;
             }
             // The standby can be elected in the joint configuration, and then completes the change.
             PlanStep::SwapLeader(standby) => {
-                self.confirm_successors(replica, &[standby]).await?;
-                delete_nonce(replica, standby).await?;
+                self.confirm_successors(task, &[standby]).await?;
+                delete_nonce(task, standby).await?;
 
-                voters.remove(&replica.id().0);
+                voters.remove(&task.raft.id().0);
                 voters.insert(standby.0);
-                enter_joint_config(replica, voters).await?;
+                task.admin.enter_joint_config(voters).await?;
             }
             PlanStep::Demote(voter) => {
                 voters.remove(&voter.0);
-                if replica.report(voter).is_none_or(|report| !report.pong.is_stopping) {
-                    check_quorum_without(replica, voter, "the demoted voter", &voters).await?;
+                if task.health.report(voter).is_none_or(|report| !report.pong.is_stopping) {
+                    check_quorum_without(task, voter, "the demoted voter", &voters).await?;
                 }
-                step_aside(replica, voter).await?;
-                reassign_votes(replica, voters).await?;
+                step_aside(task, voter).await?;
+                task.admin.reassign_votes(voters).await?;
             }
             PlanStep::Forget(id) => {
                 // It may have returned since the last tick, and already count as ready.
-                replica.peers().ping_member(id).await;
-                if replica.peers().is_alive(id) {
+                task.peers.ping_member(id).await;
+                if task.peers.is_alive(id) {
                     return Err(unavailable(format!("id {id} has returned")));
                 }
 
-                delete_nonce(replica, id).await?;
-                change_membership(replica, ChangeMembers::RemoveNodes([id.0].into())).await?;
+                delete_nonce(task, id).await?;
+                task.admin.change_membership(ChangeMembers::RemoveNodes([id.0].into())).await?;
             }
         }
 
-        replica.events().record(EventKind::MembershipAdjusted, text);
+        task.events.record(EventKind::MembershipAdjusted, text);
         Ok(())
     }
 
     /// Fails unless each of `standbys` has the log and is running at this moment.
     async fn confirm_successors(
         &mut self,
-        replica: &Replica,
+        task: &MembershipTask,
         standbys: &[NodeId],
     ) -> Result<(), PeerReply> {
-        let checks = standbys.iter().map(|standby| is_successor(replica, *standby));
+        let checks = standbys.iter().map(|standby| is_successor(task, *standby));
         let confirmed = join_all(checks).await;
 
         let mut result = Ok(());
@@ -261,17 +257,17 @@ impl RoleTracker {
     }
 }
 
-async fn is_successor(replica: &Replica, standby: NodeId) -> bool {
-    replica.has_caught_up(standby).await && check_running(replica, standby).await.is_ok()
+async fn is_successor(task: &MembershipTask, standby: NodeId) -> bool {
+    task.raft.has_caught_up(standby).await && check_running(task, standby).await.is_ok()
 }
 
 /// If `voter`, which is to lose its vote, is this leader, leaves the change to another leader.
-async fn step_aside(replica: &Replica, voter: NodeId) -> Result<(), PeerReply> {
-    if voter != replica.id() {
+async fn step_aside(task: &MembershipTask, voter: NodeId) -> Result<(), PeerReply> {
+    if voter != task.raft.id() {
         return Ok(());
     }
-    transfer(replica, None, "leader is giving up its vote").await?;
-    Err(replica.not_leader())
+    transfer(task, None, "leader is giving up its vote").await?;
+    Err(task.raft.not_leader())
 }
 
 #[cfg(test)]

@@ -4,22 +4,23 @@ use super::ReplicaFacts;
 use crate::config::{Origin, Promotion};
 
 pub(super) fn differs(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let members = facts.replica.members();
+    let members = facts.health.raft.members();
     let mut differences = Vec::new();
 
-    let votes = members.iter().any(|entry| entry.is_voter && entry.id == facts.replica.id());
-    if votes && facts.config.promotion == Promotion::Never {
+    let votes = members.iter().any(|entry| entry.is_voter && entry.id == facts.health.raft.id());
+    if votes && facts.health.config.promotion == Promotion::Never {
         differences.push("is configured as a read replica, but is a voter".to_owned());
     }
 
-    let wanted = facts.replica.voters_wanted();
-    if let Some(configured) = facts.config.voters.filter(|configured| *configured != wanted) {
+    let wanted = facts.health.raft.voters_wanted();
+    if let Some(configured) = facts.health.config.voters.filter(|configured| *configured != wanted)
+    {
         differences.push(format!(
             "is configured for {configured} voters, but the cluster's setting is {wanted}"
         ));
     }
 
-    if let Origin::Members(listed) = &facts.config.origin
+    if let Origin::Members(listed) = &facts.health.config.origin
         && !members.is_empty()
     {
         for address in listed {
@@ -33,10 +34,10 @@ pub(super) fn differs(facts: &ReplicaFacts<'_>) -> Option<String> {
 }
 
 pub(super) fn too_few_voters(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let count = facts.replica.voter_count();
-    let wanted = facts.replica.voters_wanted();
+    let count = facts.health.raft.voter_count();
+    let wanted = facts.health.raft.voters_wanted();
 
     // A single voter has the finding `single_voter` instead.
-    let has_too_few = facts.replica.is_leader() && (2..wanted).contains(&count);
+    let has_too_few = facts.health.raft.is_leader() && (2..wanted).contains(&count);
     has_too_few.then(|| format!("the cluster has {count} of {wanted} voters"))
 }

@@ -4,16 +4,17 @@
 //! A finding is reported once it has lasted for [`ongoing::REPORTED_AFTER`], so that a start or a
 //! join causes none. The task also logs when any finding about the cluster begins and ends.
 
+mod disk;
 mod membership;
 mod ongoing;
 
-use super::disk_space::unreclaimed_bytes;
-use crate::config::Config;
+use super::{Findings, Health};
+use crate::deadlines::FOLLOWER_BEHIND_AFTER;
 use crate::error::quota_name;
 use crate::raft::engine::members::MemberEntry;
-use crate::raft::health::followers::BEHIND_AFTER;
 use crate::raft::peers::PeerReport;
-use crate::raft::replica::Replica;
+use crate::raft::peers::host::HostHooks;
+use crate::raft::ticker::Ticks;
 use crate::runtime;
 use crate::settings::QuotaStatus;
 use crate::status::Severity::{Critical, Info, Warning};
@@ -22,14 +23,13 @@ use crate::types::NodeId;
 use ongoing::{Ongoing, log_changes};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// The interval between checks.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Number of elections, or of restarts of one member, within [`REPEATED_WITHIN`] that is a finding.
 const REPEATED_COUNT: usize = 3;
 const REPEATED_WITHIN: Duration = Duration::from_mins(1);
-/// The free space that is ample on a disk of any size, beside that for a copy of the state.
-const AMPLE_BYTES: u64 = 1 << 30;
 /// The offset from the median of the members' clocks that is a finding.
 const CLOCK_SKEW_MILLIS: u64 = 2_000;
 /// The round trip from the leader at which a voter counts as distant.
@@ -39,8 +39,9 @@ const EXPIRES_SOON: Duration = Duration::from_hours(14 * 24);
 
 /// What the checks look at.
 struct ReplicaFacts<'a> {
-    replica: &'a Replica,
-    config: &'a Config,
+    health: &'a Health,
+    host: &'a HostHooks,
+    has_archive: bool,
     /// The longest recent time for which this process did not run.
     stall: Duration,
 }
@@ -158,7 +159,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
                      and one copy of the state fits, NAME discards its files and rejoins \
                      automatically",
         },
-        ReplicaCheck::Myself(disk_too_small),
+        ReplicaCheck::Myself(disk::too_small),
     ),
     (
         FindingKind {
@@ -170,7 +171,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             remedy: "expand the disk on NAME, or free up space; `axon du` shows what is using \
                      space in the store",
         },
-        ReplicaCheck::Myself(disk_nearly_full),
+        ReplicaCheck::Myself(disk::nearly_full),
     ),
     (
         FindingKind {
@@ -180,7 +181,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             meaning: "A member's log syncs take longer than `sync-p99-max`.",
             remedy: "move NAME's data directory to an SSD that is not busy with other work",
         },
-        ReplicaCheck::Myself(slow_disk),
+        ReplicaCheck::Myself(disk::slow),
     ),
     (
         FindingKind {
@@ -270,7 +271,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             remedy: "fix the reported cause; in the meantime, take a backup with `axon backup \
                      save`",
         },
-        ReplicaCheck::Myself(|facts| facts.replica.archiving().state().problems.error.clone()),
+        ReplicaCheck::Myself(|facts| facts.health.archiving().problems.error.clone()),
     ),
     (
         FindingKind {
@@ -294,7 +295,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             remedy: "if the bucket was unreachable, raise `archive-backlog-bytes` to cover an \
                      outage of that length; if the gap followed a repair, no action is needed",
         },
-        ReplicaCheck::Cluster(|facts| facts.replica.archiving().state().problems.gap.clone()),
+        ReplicaCheck::Cluster(|facts| facts.health.archiving().problems.gap.clone()),
     ),
     (
         FindingKind {
@@ -306,9 +307,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             remedy: "take a backup, check what else writes to the bucket, and read the followers' \
                      logs",
         },
-        ReplicaCheck::Cluster(|facts| {
-            facts.replica.archiving().state().problems.unverified.clone()
-        }),
+        ReplicaCheck::Cluster(|facts| facts.health.archiving().problems.unverified.clone()),
     ),
 ];
 
@@ -317,15 +316,25 @@ pub(crate) fn kinds() -> impl Iterator<Item = FindingKind> {
     RULES.iter().map(|(kind, _)| *kind)
 }
 
+/// What the checks read, and where their results go.
+pub(crate) struct FindingsTask {
+    pub(crate) health: Arc<Health>,
+    pub(crate) host: HostHooks,
+    /// Whether this replica was given an archive.
+    pub(crate) has_archive: bool,
+    pub(crate) ticks: Ticks,
+    pub(crate) findings: watch::Sender<Findings>,
+}
+
 /// Runs until the replica stops.
-pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
+pub(crate) async fn run(task: FindingsTask) {
+    let FindingsTask { health, host, has_archive, mut ticks, findings } = task;
     let mut stall = Duration::ZERO;
     let mut stalled_at = runtime::now();
     let mut own = Ongoing::default();
     let mut cluster = Ongoing::default();
     let mut logged = Vec::new();
 
-    let mut ticks = replica.ticks();
     loop {
         // A late tick means that this process did not run. The longest recent delay is kept.
         let late = ticks.after(INTERVAL).await;
@@ -335,13 +344,13 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
         }
 
         // This replica's own findings go into its report.
-        let facts = ReplicaFacts { replica: &replica, config: &config, stall };
+        let facts = ReplicaFacts { health: &health, host: &host, has_archive, stall };
         own.update(facts.findings());
-        replica.set_findings(own.lasting());
+        findings.send_modify(|findings| findings.own = own.lasting());
 
         // Alerts and the log cover the findings of all reports, and those derived from them.
-        cluster.update(replica.view().health().findings);
-        replica.set_alerts(cluster.alerts());
+        cluster.update(health.view().health().findings);
+        findings.send_modify(|findings| findings.alerts = cluster.alerts());
 
         let lasting = cluster.lasting();
         log_changes(&logged, &lasting);
@@ -351,8 +360,8 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
 
 impl ReplicaFacts<'_> {
     fn findings(&self) -> Vec<Finding> {
-        let myself = self.replica.peers().myself();
-        let members = self.replica.members();
+        let myself = self.health.peers.myself();
+        let members = self.health.raft.members();
 
         let mut findings = Vec::new();
         for (kind, check) in RULES {
@@ -376,13 +385,13 @@ impl ReplicaFacts<'_> {
 
     /// Returns the latest reports of the members that answer, this replica included.
     fn reports(&self) -> impl Iterator<Item = PeerReport> {
-        let ids = self.replica.member_ids().into_iter();
-        ids.filter_map(|id| self.replica.report(id)).filter(PeerReport::is_alive)
+        let ids = self.health.raft.member_ids().into_iter();
+        ids.filter_map(|id| self.health.report(id)).filter(PeerReport::is_alive)
     }
 }
 
 fn other_cluster(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let addresses = Vec::from_iter(facts.replica.other_clusters());
+    let addresses = Vec::from_iter(facts.health.other_clusters());
     if addresses.is_empty() {
         return None;
     }
@@ -390,42 +399,43 @@ fn other_cluster(facts: &ReplicaFacts<'_>) -> Option<String> {
 }
 
 fn state_corrupt(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
-    let own = facts.replica.integrity().corruption.filter(|_| id == facts.replica.id());
-    let reason = own.or_else(|| facts.replica.peers().quarantine_reason(id))?;
+    let own = facts.health.integrity().corruption.filter(|_| id == facts.health.raft.id());
+    let reason = own.or_else(|| facts.health.peers.quarantine_reason(id))?;
     Some(format!("is waiting to be repaired: {reason}"))
 }
 
 fn rolled_back(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
-    let has_lost_entries = facts.replica.peers().rollbacks().is_rolled_back(id);
+    let has_lost_entries = facts.health.peers.rollbacks().is_rolled_back(id);
     has_lost_entries.then(|| "has lost entries that it had acknowledged".into())
 }
 
 fn member_behind(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
-    let replica = facts.replica;
+    let health = facts.health;
 
     // On a link that loses large packets, the connection breaks again and again. The finding must
     // last through that, so any recent answer counts.
-    let has_answered = replica.peers().report(id)?.received.elapsed() < BEHIND_AFTER;
-    if !has_answered || !replica.followers_behind().contains(&id) {
+    let has_answered = health.peers.report(id)?.received.elapsed() < FOLLOWER_BEHIND_AFTER;
+    if !has_answered || !health.raft.followers_behind().contains(&id) {
         return None;
     }
 
     // A new standby first copies the state, which may take minutes.
-    if replica.member(id)?.is_standby() && replica.matched_index(id).is_none() {
+    if health.raft.member(id)?.is_standby() && health.raft.matched_index(id).is_none() {
         return None;
     }
 
-    let lag = replica.last_log_index().0.saturating_sub(replica.matched_index(id).unwrap_or(0));
+    let lag =
+        health.raft.last_log_index().0.saturating_sub(health.raft.matched_index(id).unwrap_or(0));
     Some(format!("is not keeping up with the leader: it is {lag} entries behind"))
 }
 
 fn repeated_restarts(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
-    let count = facts.replica.peers().restarts_within(id, REPEATED_WITHIN);
+    let count = facts.health.peers.restarts_within(id, REPEATED_WITHIN);
     (count >= REPEATED_COUNT).then(|| format!("has restarted {count} times in the last minute"))
 }
 
 fn repeated_elections(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let peers = facts.replica.peers();
+    let peers = &facts.health.peers;
     let count = peers.contact().elections_since(runtime::now().checked_sub(REPEATED_WITHIN));
     if count < REPEATED_COUNT {
         return None;
@@ -436,7 +446,7 @@ fn repeated_elections(facts: &ReplicaFacts<'_>) -> Option<String> {
     let round_trip = peers.timing().round_trip();
 
     // Blame the first delay that is a sizeable part of an election timeout.
-    let long = facts.config.election_timeout_min / 3;
+    let long = facts.health.config.election_timeout_min / 3;
     let cause = if facts.stall >= long {
         format!("{} was stalled for {} ms", peers.myself().name, facts.stall.as_millis())
     } else if sync >= long {
@@ -449,45 +459,8 @@ fn repeated_elections(facts: &ReplicaFacts<'_>) -> Option<String> {
     Some(format!("{count} elections in the last minute: {cause}"))
 }
 
-fn disk_too_small(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let replica = facts.replica;
-
-    if let Some(bytes) = replica.refused_snapshot_bytes() {
-        Some(format!("is behind, and has no space for a snapshot of {} MiB", bytes >> 20))
-    } else if replica.checkpointer().is_postponed() {
-        Some("has no space for its next checkpoint".into())
-    } else if let Some(unused_bytes) = unreclaimed_bytes(replica) {
-        let unused_mib = unused_bytes >> 20;
-        Some(format!(
-            "has no space for a copy of its state file, of which {unused_mib} MiB are unused"
-        ))
-    } else {
-        None
-    }
-}
-
-fn disk_nearly_full(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let disk = facts.replica.disk_status()?;
-
-    // A small store may share a large disk, of which a tenth is far more than it needs.
-    let state_bytes = facts.replica.reader().view().totals().all_bytes();
-    let wanted = (state_bytes + AMPLE_BYTES).min(disk.total / 10);
-
-    // A disk that is low has the finding `disk_full` instead.
-    let is_nearly_full = !disk.low && disk.free < wanted;
-    is_nearly_full.then(|| format!("has {} of {} MiB free", disk.free >> 20, disk.total >> 20))
-}
-
-fn slow_disk(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let p99 = Duration::from_micros(facts.replica.log_metrics().sync_p99_micros);
-
-    // A stalled disk has the finding `disk_stalled` instead.
-    let is_slow = p99 > facts.config.sync_p99_max && !facts.replica.disk_guard().is_stalled();
-    is_slow.then(|| format!("takes up to {} ms to sync its log", p99.as_millis()))
-}
-
 fn quota_nearly_full(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let quotas = facts.replica.reader().quotas();
+    let quotas = facts.health.reader.quotas();
     let nearly_full: Vec<_> = quotas.statuses().filter(QuotaStatus::is_nearly_full).collect();
     let fullest = nearly_full.iter().max_by(|one, other| one.share().total_cmp(&other.share()))?;
 
@@ -501,7 +474,7 @@ fn quota_nearly_full(facts: &ReplicaFacts<'_>) -> Option<String> {
 }
 
 fn migrating(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let is_migrating = facts.replica.reader().is_migrating();
+    let is_migrating = facts.health.reader.is_migrating();
     is_migrating.then(|| "the cluster is following etcd and serves only local reads".into())
 }
 
@@ -521,7 +494,7 @@ fn clock_skew(facts: &ReplicaFacts<'_>) -> Option<String> {
 }
 
 fn certificate_expiring(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let expires = facts.replica.host().certificate_expiry()?;
+    let expires = facts.host.certificate_expiry()?;
     let left = expires.saturating_sub(Duration::from_millis(runtime::wall_clock_millis()));
 
     if left.is_zero() {
@@ -532,8 +505,8 @@ fn certificate_expiring(facts: &ReplicaFacts<'_>) -> Option<String> {
 }
 
 fn token_expiring(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let access = facts.replica.reader().access();
-    let now = facts.replica.peers().wall_clock_millis() / 1_000;
+    let access = facts.health.reader.access();
+    let now = facts.health.peers.wall_clock_millis() / 1_000;
     let expiring = access.expiring_tokens(now, EXPIRES_SOON);
     let first = expiring.iter().min_by_key(|token| token.expires)?;
 
@@ -549,20 +522,20 @@ fn token_expiring(facts: &ReplicaFacts<'_>) -> Option<String> {
 }
 
 fn distant_voter(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
-    let replica = facts.replica;
-    let is_voter = replica.member(id)?.is_voter;
-    if !replica.is_leader() || !is_voter || !replica.peers().is_alive(id) {
+    let health = facts.health;
+    let is_voter = health.raft.member(id)?.is_voter;
+    if !health.raft.is_leader() || !is_voter || !health.peers.is_alive(id) {
         return None;
     }
 
     // The shortest one does not include the time for which a busy process has not run.
-    let round_trip = replica.peers().shortest_round_trip(id)?;
+    let round_trip = health.peers.shortest_round_trip(id)?;
     (round_trip >= DISTANT)
         .then(|| format!("is {} ms away from the leader", round_trip.as_millis()))
 }
 
 fn archive_missing(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let is_missing = facts.replica.expects_archive() && !facts.replica.has_archive();
+    let is_missing = facts.health.reader.expects_archive() && !facts.has_archive;
     is_missing.then(|| "has no archive, but the cluster expects one".into())
 }
 
@@ -570,7 +543,7 @@ fn archive_lag(facts: &ReplicaFacts<'_>) -> Option<String> {
     // A replica that cannot read the archive does not see what the others add to it.
     let others_can_write = facts.reports().any(|report| report.pong.archive.is_some());
 
-    let state = facts.replica.archiving().state();
+    let state = facts.health.archiving();
     if state.writable_id.is_none() && others_can_write {
         return None;
     }

@@ -3,9 +3,10 @@
 //! Unless a method says otherwise, it uses the effective membership: the last one in the log,
 //! whether or not it is committed.
 
-use super::Replica;
+use super::RaftReader;
+use crate::deadlines::CLUSTER_NEW_FOR;
 use crate::error::Error;
-use crate::raft::engine::members::{Candidates, MemberEntry, wants_more_voters};
+use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::position::decode_position;
 use crate::raft::engine::types::Membership;
 use crate::types::NodeId;
@@ -14,10 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How long the first processes of a service may take to start.
-const CLUSTER_NEW_FOR: Duration = Duration::from_secs(30);
-
-impl Replica {
+impl RaftReader {
     /// Returns the current addresses of the other members; none if only this replica votes, since
     /// no other could then admit it as a new member.
     pub(crate) fn rejoin_addresses(&self) -> Vec<String> {
@@ -60,7 +58,10 @@ impl Replica {
 
     /// Returns how many voters the cluster should have.
     pub(crate) fn voters_wanted(&self) -> usize {
-        self.reader.settings().map_or(self.initial_settings.voters, |stored| stored.current.voters)
+        match self.reader.settings() {
+            Some(stored) => stored.current.voters,
+            None => self.config.initial_settings().voters,
+        }
     }
 
     /// Reports whether there is a choice of voters, because not all members vote or have to.
@@ -68,48 +69,14 @@ impl Replica {
         self.member_ids().len() > self.voter_count().min(self.voters_wanted())
     }
 
-    /// Returns the number of voters in this replica's own configuration, if it has one.
-    pub(crate) fn configured_voters(&self) -> Option<usize> {
-        self.config.voters
-    }
-
-    /// Reports whether this standby is about to get a vacant vote, or replaces a voter.
-    pub(super) fn has_vacant_vote(&self) -> bool {
-        let is_namesake =
-            |id| self.member(id).is_some_and(|entry| entry.member.name == self.config.name);
-        let voters = self.voters();
-
-        // Only the later of two standbys waits, so that the earlier one stays ready. One that has
-        // not been pinged yet is probably ready.
-        let unreachable = self.peers.unreachable();
-        let is_earlier_and_ready = |entry: &&MemberEntry| {
-            let is_ready = match self.peers.report(entry.id) {
-                Some(report) if report.pong.is_stopping => false,
-                Some(report) => report.is_alive() && report.pong.health.unready.is_none(),
-                None => !unreachable.contains(&entry.id),
-            };
-            entry.is_standby() && entry.id < self.id() && is_ready
-        };
-        let may_be_listed =
-            |id: &NodeId| self.peers.report(*id).is_none_or(|report| report.pong.is_listed);
-        let standbys = 1 + self.members().iter().filter(is_earlier_and_ready).count();
-        let candidates = Candidates {
-            lasting: if self.is_cluster_new() { standbys } else { 0 },
-            are_listed: self.config.is_listed() && voters.iter().all(may_be_listed),
-        };
-
-        wants_more_voters(voters.len(), self.voters_wanted(), candidates)
-            || voters.into_iter().any(is_namesake)
-    }
-
     /// Reports whether the cluster has only just been created, so that it cannot be in a deploy.
     pub(crate) fn is_cluster_new(&self) -> bool {
-        Duration::from_millis(self.cluster_clock().now_millis()) < CLUSTER_NEW_FOR
+        Duration::from_millis(self.leader_client.clock.now_millis()) < CLUSTER_NEW_FOR
     }
 
     /// Reports whether the effective membership is committed.
     pub(crate) fn is_membership_committed(&self) -> bool {
-        let metrics = self.raft.metrics();
+        let metrics = self.leader_client.raft.metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.log_id() == metrics.committed_membership_config.log_id()
     }
@@ -120,14 +87,14 @@ impl Replica {
     }
 
     fn with_membership<T>(&self, read: impl FnOnce(&Membership) -> T) -> T {
-        let metrics = self.raft.metrics();
+        let metrics = self.leader_client.raft.metrics();
         let metrics = metrics.borrow_watched();
         read(metrics.membership_config.membership())
     }
 
     /// Returns the leader, if it is known and a member.
     pub(crate) fn leader(&self) -> Option<MemberEntry> {
-        let metrics = self.raft.metrics();
+        let metrics = self.leader_client.raft.metrics();
         let metrics = metrics.borrow_watched();
         let id = self.leader_client.leadership(&metrics)?.id;
         MemberEntry::find(metrics.membership_config.membership(), id)
@@ -168,7 +135,7 @@ impl Replica {
     }
 
     fn may_be_member(&self, id: NodeId) -> bool {
-        let metrics = self.raft.metrics();
+        let metrics = self.leader_client.raft.metrics();
         let metrics = metrics.borrow_watched();
 
         // A removal counts once it is committed. Until then the member may be elected, and must be
@@ -182,7 +149,7 @@ impl Replica {
     }
 
     /// Rejects the sender of a message if it was removed.
-    pub(super) fn check_not_removed(&self, sender: Option<NodeId>) -> Result<(), String> {
+    pub(crate) fn check_not_removed(&self, sender: Option<NodeId>) -> Result<(), String> {
         match sender {
             Some(id) if self.is_removed(id) => {
                 Err(format!("id {id} was removed from this cluster"))

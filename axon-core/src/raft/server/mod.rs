@@ -10,16 +10,36 @@
 //! * Votes and log ids that no cluster reaches are rejected before Raft sees them.
 //! * Every channel has its own task, and an error ends only that channel.
 
-use super::Replica;
-use super::receive_snapshot::receive;
+mod receive_snapshot;
+
+use super::changes::ChangeQueue;
+use super::client::RaftClient;
+use super::confirm::{self, TermReport};
+use super::disk_guard::{DiskGuard, HoldBypass};
+use super::election;
+use super::engine::apply::Raft;
+use super::engine::members::MemberEntry;
+use super::engine::snapshot::SnapshotCounters;
+use super::engine::snapshot::incoming::IncomingSnapshots;
+use super::engine::types::{TypeConfig, without_log};
+use super::health::Health;
+use super::health::files::RefusedSnapshot;
+use super::leader::LeaderClient;
+use super::lease::client::LeaseClient;
+use super::peers::Peers;
+use super::peers::gossip_link::GossipLink;
+use super::peers::host::HostHooks;
+use super::peers::join_requests::JoinRequests;
+use super::peers::message::{self, BatchReply, Control, PeerReply, PeerRequest};
+use super::reader::RaftReader;
+use crate::config::Config;
+use crate::deadlines::READ_INDEX_DEADLINE;
 use crate::error::{RefusalCode, TransportError};
-use crate::raft::confirm::{self, TermReport};
-use crate::raft::election;
-use crate::raft::engine::members::MemberEntry;
-use crate::raft::engine::types::{TypeConfig, without_log};
-use crate::raft::health::disk_guard::HoldBypass;
-use crate::raft::peers::message::{self, BatchReply, Control, PeerReply, PeerRequest};
-use crate::runtime::{self, codec};
+use crate::fencing::Claim;
+use crate::mvcc::StateReader;
+use crate::runtime::{self, TaskSet, codec};
+use crate::status::events::{EventBuffer, EventKind};
+use crate::storage::StateStore;
 use crate::transport::rpc::{self, Handler, Hello, Refusal};
 use crate::transport::unauthenticated::Unauthenticated;
 use crate::transport::{Channel, FrameStream, Lane, with_io_deadline};
@@ -28,8 +48,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt, stream};
 use openraft::raft::AppendEntriesRequest;
+use receive_snapshot::receive;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// How long a peer may take to send its handshake.
 const HELLO_DEADLINE: Duration = Duration::from_secs(5);
@@ -39,34 +61,57 @@ const UNAUTHENTICATED_MAX: usize = 128;
 const REQUESTS_IN_FLIGHT_MAX: usize = 1024;
 /// How long the Raft core may take to process a heartbeat. The sender gives up sooner.
 const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
-/// How long the leader may take to determine a read index on a fast network. The peer then asks
-/// again.
-const READ_INDEX_DEADLINE: Duration = Duration::from_secs(2);
 /// The most addresses of members in the reply to a join request.
 const ADDRESSES_MAX: usize = 16;
 
+/// Serves the requests of peers.
+pub(super) struct PeerServer {
+    pub(super) core: Raft,
+    pub(super) raft: Arc<RaftReader>,
+    pub(super) health: Arc<Health>,
+    pub(super) client: Arc<RaftClient>,
+    pub(super) changes: Arc<ChangeQueue>,
+    pub(super) leader_client: Arc<LeaderClient>,
+    pub(super) lease_client: Arc<LeaseClient>,
+    pub(super) reader: StateReader,
+    pub(super) state_store: Arc<dyn StateStore>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) disk_guard: Arc<DiskGuard>,
+    pub(super) snapshots: Arc<SnapshotCounters>,
+    pub(super) incoming_snapshots: Arc<IncomingSnapshots>,
+    pub(super) join_requests: Arc<JoinRequests>,
+    pub(super) gossip: Arc<GossipLink>,
+    pub(super) host: HostHooks,
+    pub(super) config: Arc<Config>,
+    pub(super) events: Arc<EventBuffer>,
+    pub(super) tasks: TaskSet,
+    /// Publishes the latest claim of another cluster that this replica is its member.
+    pub(super) claims: watch::Sender<Option<Claim>>,
+    /// Publishes the last snapshot for which the disk had no space.
+    pub(super) refused_snapshot: watch::Sender<Option<RefusedSnapshot>>,
+}
+
 /// Accepts channels until the transport is closed.
-pub(crate) async fn accept(replica: Arc<Replica>) {
+pub(super) async fn accept(server: Arc<PeerServer>) {
     let mut unauthenticated = Unauthenticated::new(UNAUTHENTICATED_MAX);
-    while let Ok(channel) = replica.transport.accept().await {
+    while let Ok(channel) = server.peers.transport.accept().await {
         // A channel has no address, so all of them count as one client, `()`.
-        unauthenticated.admit((), accept_peer(replica.clone(), channel));
+        unauthenticated.admit((), accept_peer(server.clone(), channel));
     }
 }
 
 /// Accepts the handshake of a member or a joining node, and spawns a task that serves it. The
 /// replica ends that task when it stops, so that a stopped replica replies to nobody.
-async fn accept_peer(replica: Arc<Replica>, channel: Channel) {
-    match rpc::accept(channel, HELLO_DEADLINE, |hello| answer_hello(&replica, hello)).await {
+async fn accept_peer(server: Arc<PeerServer>, channel: Channel) {
+    match rpc::accept(channel, HELLO_DEADLINE, |hello| answer_hello(&server, hello)).await {
         Ok((peer, channel)) => {
-            let served = replica.clone();
-            replica.spawn(async move {
+            server.tasks.clone().spawn(async move {
                 let member = peer.node_id;
-                if let Err(error) = serve(&served, peer, channel).await {
+                if let Err(error) = serve(&server, peer, channel).await {
                     tracing::debug!("peer channel closed: {error}");
                 }
                 if let Some(id) = member {
-                    election::probe_leader(&served.leader_client, id).await;
+                    election::probe_leader(&server.leader_client, id).await;
                 }
             });
         }
@@ -83,8 +128,8 @@ async fn accept_peer(replica: Arc<Replica>, channel: Channel) {
 }
 
 /// Returns this replica's half of the handshake, or why the sender of `hello` is rejected.
-fn answer_hello(replica: &Replica, hello: &Hello) -> Result<Hello, Refusal> {
-    let myself = replica.peers.myself();
+fn answer_hello(server: &PeerServer, hello: &Hello) -> Result<Hello, Refusal> {
+    let myself = server.peers.myself();
     if let Some(id) = hello.cluster_id
         && id != myself.cluster_id
     {
@@ -103,7 +148,7 @@ fn answer_hello(replica: &Replica, hello: &Hello) -> Result<Hello, Refusal> {
         return Err(Refusal { code: RefusalCode::NotMember, reason });
     }
 
-    if let Some(id) = replica.removed_id(hello) {
+    if let Some(id) = server.removed_id(hello) {
         if !is_control {
             let reason = format!("id {id} was removed from this cluster");
             return Err(Refusal { code: RefusalCode::Removed, reason });
@@ -116,32 +161,32 @@ fn answer_hello(replica: &Replica, hello: &Hello) -> Result<Hello, Refusal> {
 }
 
 async fn serve(
-    replica: &Arc<Replica>,
+    server: &Arc<PeerServer>,
     peer: Hello,
     channel: Channel,
 ) -> Result<(), TransportError> {
     match peer.lane {
-        Lane::Control => rpc::serve(peer, channel, replica.clone(), REQUESTS_IN_FLIGHT_MAX).await,
-        Lane::Replication => append_entries(replica, peer.node_id, channel).await,
-        Lane::Snapshot => receive(replica, peer.node_id, channel).await,
+        Lane::Control => rpc::serve(peer, channel, server.clone(), REQUESTS_IN_FLIGHT_MAX).await,
+        Lane::Replication => append_entries(server, peer.node_id, channel).await,
+        Lane::Snapshot => receive(server, peer.node_id, channel).await,
     }
 }
 
 /// Passes a leader's stream of appends to the Raft core, and sends the results back in order.
 async fn append_entries(
-    replica: &Arc<Replica>,
+    server: &Arc<PeerServer>,
     leader: Option<NodeId>,
     channel: Channel,
 ) -> Result<(), TransportError> {
     let Channel { mut sink, stream, .. } = channel;
     let incoming =
-        IncomingAppends { replica: replica.clone(), leader, stream, bypass: HoldBypass::default() };
+        IncomingAppends { server: server.clone(), leader, stream, bypass: HoldBypass::default() };
     let appends = stream::unfold(incoming, |mut incoming| async move {
         let append = incoming.next().await?;
         Some((append, incoming))
     });
 
-    let mut results = std::pin::pin!(replica.raft.stream_append(appends));
+    let mut results = std::pin::pin!(server.core.stream_append(appends));
     while let Some(result) = without_log(results.next()).await {
         let Ok(result) = result else { break };
         tracing::trace!(target: "axon_phases", "append acknowledged");
@@ -157,7 +202,7 @@ async fn append_entries(
 
 /// The appends that arrive on one replication channel.
 struct IncomingAppends {
-    replica: Arc<Replica>,
+    server: Arc<PeerServer>,
     leader: Option<NodeId>,
     stream: FrameStream,
     bypass: HoldBypass,
@@ -174,21 +219,21 @@ impl IncomingAppends {
                 return None;
             }
         };
-        self.replica.record_contact(&append);
+        self.server.record_contact(&append);
 
-        let is_admitted = self.replica.disk_guard().wait_to_append(&append, &mut self.bypass).await;
+        let is_admitted = self.server.disk_guard.wait_to_append(&append, &mut self.bypass).await;
         is_admitted.then_some(append)
     }
 
     fn decode(&self, frame: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, String> {
         let append = message::decode_append(frame)?;
-        self.replica.check_append(self.leader, &append)?;
+        self.server.check_append(self.leader, &append)?;
         Ok(append)
     }
 }
 
 #[async_trait]
-impl Handler for Replica {
+impl Handler for PeerServer {
     async fn handle(&self, peer: &Hello, body: Bytes) -> Bytes {
         let message = match Control::decode(body) {
             Ok(message) => message,
@@ -204,7 +249,7 @@ impl Handler for Replica {
         }
 
         match message {
-            Control::Forward { commands, .. } if self.check_not_fenced().is_err() => {
+            Control::Forward { commands, .. } if self.health.check_not_fenced().is_err() => {
                 codec::encode(&BatchReply::not_leader(commands.len()))
             }
             Control::Forward { commands, traces } => {
@@ -235,10 +280,10 @@ fn halted(fatal: impl std::fmt::Display) -> PeerReply {
     PeerReply::Unavailable(format!("this replica has halted: {fatal}"))
 }
 
-impl Replica {
+impl PeerServer {
     /// Returns the id of a peer that was removed.
     fn removed_id(&self, peer: &Hello) -> Option<NodeId> {
-        peer.node_id.or(peer.certified).filter(|id| self.is_removed(*id))
+        peer.node_id.or(peer.certified).filter(|id| self.raft.is_removed(*id))
     }
 
     /// Decides whether `peer` may send `message`.
@@ -264,11 +309,11 @@ impl Replica {
     /// other id.
     async fn refuse_certified_join(&self, id: NodeId, nonce: u128) -> Option<PeerReply> {
         // A read barrier, so that this replica knows of every id that was assigned or used.
-        if let Err(error) = self.linearize(self.deadline(READ_INDEX_DEADLINE)).await {
+        if let Err(error) = self.client.linearize(self.peers.deadline(READ_INDEX_DEADLINE)).await {
             return Some(PeerReply::Unavailable(error.to_string()));
         }
 
-        let is_unused = self.reader.is_joining_with(id, nonce) && self.member(id).is_none();
+        let is_unused = self.reader.is_joining_with(id, nonce) && self.raft.member(id).is_none();
         if is_unused { None } else { Some(PeerReply::Removed) }
     }
 
@@ -278,8 +323,8 @@ impl Replica {
         leader: Option<NodeId>,
         append: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), String> {
-        self.check_not_removed(leader)?;
-        self.plausibility().check_append(leader, append)
+        self.raft.check_not_removed(leader)?;
+        self.raft.plausibility().check_append(leader, append)
     }
 
     /// Checks that `peer` may send the vote in `request`, if there is one.
@@ -291,7 +336,7 @@ impl Replica {
             PeerRequest::TransferLeader(request) => (request.vote, request.last_log_id),
             _ => return Ok(()),
         };
-        self.plausibility().check(peer.node_id, &vote.into(), &last_log_id.map(Into::into))
+        self.raft.plausibility().check(peer.node_id, &vote.into(), &last_log_id.map(Into::into))
     }
 
     /// Restarts the election timer, unless the sender of `append` was deposed.
@@ -302,11 +347,11 @@ impl Replica {
     }
 
     async fn heartbeat(&self, append: AppendEntriesRequest<TypeConfig>) -> PeerReply {
-        self.leader_client.disk_guard.record_heartbeat(&append);
+        self.disk_guard.record_heartbeat(&append);
         self.leader_client.lag.record_heartbeat(&append);
 
         // A Raft core whose disk is stalled never answers, and requests must not pile up.
-        let appended = without_log(self.raft.append_entries(append));
+        let appended = without_log(self.core.append_entries(append));
         match tokio::time::timeout(HEARTBEAT_DEADLINE, appended).await {
             Ok(Ok(result)) => PeerReply::Appended(message::encode_appended(&result)),
             Ok(Err(_)) => PeerReply::Unavailable("this replica has halted".into()),
@@ -337,13 +382,13 @@ impl Replica {
                 PeerReply::Vote(election::pre_vote(&self.leader_client, &request.into()).into())
             }
             PeerRequest::TransferLeader(request) => {
-                match without_log(self.raft.handle_transfer_leader(request.into())).await {
+                match without_log(self.core.handle_transfer_leader(request.into())).await {
                     Ok(result) => PeerReply::Transferred(result.map_err(|error| error.to_string())),
                     Err(fatal) => halted(fatal),
                 }
             }
             PeerRequest::ReadIndex | PeerRequest::ReadIndexInTerm(_) | PeerRequest::Leases(_)
-                if let Err(error) = self.check_not_fenced() =>
+                if let Err(error) = self.health.check_not_fenced() =>
             {
                 PeerReply::Unavailable(error.to_string())
             }
@@ -351,15 +396,15 @@ impl Replica {
             PeerRequest::ReadIndexInTerm(term) => {
                 self.answer_read_index(peer.node_id.map(|voter| TermReport { voter, term })).await
             }
-            PeerRequest::Term => PeerReply::Term(self.log.promised_term()),
+            PeerRequest::Term => PeerReply::Term(self.leader_client.log.promised_term()),
             PeerRequest::Leases(queries) => match self.lease_client.answer(queries).await {
                 Some(answers) => PeerReply::Leases(answers),
-                None => self.not_leader(),
+                None => self.raft.not_leader(),
             },
             PeerRequest::Host(request) => self.host.reply(&request),
-            PeerRequest::Ping => PeerReply::Pong(Box::new(self.pong())),
+            PeerRequest::Ping => PeerReply::Pong(Box::new(self.health.pong())),
             PeerRequest::RecordedHash(index) => {
-                PeerReply::RecordedHash(self.state_hash_at(index).await)
+                PeerReply::RecordedHash(self.health.state_hash_at(index).await)
             }
             PeerRequest::Join(_) | PeerRequest::Replace(_) => {
                 self.answer_join_request(request).await
@@ -380,14 +425,14 @@ impl Replica {
             | PeerRequest::Promote(_)
             | PeerRequest::Remove(_)
             | PeerRequest::FinishUpgrade
-            | PeerRequest::Transfer(_) => self.submit_change(request).await,
+            | PeerRequest::Transfer(_) => self.changes.submit_change(request).await,
         }
     }
 
     /// Returns the read index, at once if the follower's `report` completes a quorum.
     async fn answer_read_index(&self, report: Option<TermReport>) -> PeerReply {
-        if !self.is_leader() {
-            return self.not_leader();
+        if !self.raft.is_leader() {
+            return self.raft.not_leader();
         }
 
         if let Some(report) = report
@@ -396,10 +441,24 @@ impl Replica {
             return PeerReply::ReadIndex(index.0);
         }
 
-        match self.read_index.index(self.deadline(READ_INDEX_DEADLINE)).await {
+        match self.client.read_index(self.peers.deadline(READ_INDEX_DEADLINE)).await {
             Ok(index) => PeerReply::ReadIndex(index.0),
             Err(error) => PeerReply::Unavailable(error.to_string()),
         }
+    }
+
+    /// Returns the identity of this replica to the node `sender`, which may be a copy of it.
+    fn identify(&self, sender: Option<NodeId>) -> PeerReply {
+        let myself = self.peers.myself();
+        if sender == Some(myself.id) {
+            let text = format!(
+                "a second process was started as {} (id {}) from a copy of this replica's data \
+                 directory: the copy will halt",
+                myself.name, myself.id
+            );
+            self.events.record(EventKind::DuplicateIdentity, text);
+        }
+        PeerReply::Identity { id: myself.id, peer_address: myself.peer_address.clone() }
     }
 
     /// Notes that the member `id` is shutting down, and moves its vote if this replica leads.
@@ -408,25 +467,16 @@ impl Replica {
         if self.peers.report(id).is_none_or(|report| !report.pong.is_stopping) {
             self.peers.ping_member(id).await;
         }
-        self.submit_change(PeerRequest::Release(id)).await
-    }
-
-    /// Returns the reply of a replica that is not the leader.
-    pub(crate) fn not_leader(&self) -> PeerReply {
-        // A leader without an address has no network yet, so it cannot be dialled.
-        let leader = self.leader().filter(|leader| !leader.member.peer_address.is_empty());
-        PeerReply::NotLeader(
-            leader.map(|MemberEntry { id, member, .. }| (id, self.peers.address_of(id, &member))),
-        )
+        self.changes.submit_change(PeerRequest::Release(id)).await
     }
 
     /// Returns the reply to a join request. The leader assigns an id. Any other member returns the
     /// addresses of the rest, since the joining node may know only this one.
-    pub(crate) async fn answer_join_request(&self, request: PeerRequest) -> PeerReply {
+    async fn answer_join_request(&self, request: PeerRequest) -> PeerReply {
         if let PeerRequest::Join(join) | PeerRequest::Replace(join) = &request {
             self.join_requests.record(&join.member);
         }
-        match self.submit_change(request).await {
+        match self.changes.submit_change(request).await {
             PeerReply::NotLeader(leader) => PeerReply::Elsewhere {
                 leader: leader.map(|(_, address)| address),
                 members: self.other_addresses(),
@@ -439,9 +489,9 @@ impl Replica {
     fn other_addresses(&self) -> Vec<String> {
         let mut alive = Vec::new();
         let mut silent = Vec::new();
-        for MemberEntry { id, member, .. } in self.members() {
+        for MemberEntry { id, member, .. } in self.raft.members() {
             let address = self.peers.address_of(id, &member);
-            if id == self.id() || address.is_empty() {
+            if id == self.raft.id() || address.is_empty() {
                 continue;
             }
 

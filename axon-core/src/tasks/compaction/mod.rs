@@ -14,24 +14,32 @@
 //! * Once the history exceeds its size limit, the oldest revisions are compacted until it is a
 //!   tenth below. Their number is estimated from the average size. Since the oldest may be larger
 //!   than that, at most [`REVISIONS_PER_COMPACT`] per batch are compacted before the next check.
-//! * While a majority is under at least moderate disk pressure (`disk_space.rs`), the history
-//!   is shortened in rounds, oldest first. Each round gives up at least a quarter. After it, the
-//!   replicas get the time to return the space and to report it.
+//! * [`budget`] decides on the size limit, which is lower while the disks are nearly full.
 //!
 //! The commands are idempotent, so they need no request id. After an error, such as an election,
 //! the task tries again later.
 
+mod budget;
+
+use crate::deadlines::TICK;
 use crate::error::Error;
 use crate::machine::clock::ClusterTime;
 use crate::machine::commands::{Command, Compact, SWEEP_REVISIONS_MAX, Sweep};
-use crate::mvcc::View;
-use crate::raft::replica::Replica;
-use crate::raft::ticker::TICK;
-use crate::runtime::{self, Backoff};
+use crate::mvcc::{StateReader, View};
+use crate::raft::client::RaftClient;
+use crate::raft::disk_guard::DiskGuard;
+use crate::raft::engine::clock::ClusterClock;
+use crate::raft::peers::{PeerReport, Peers};
+use crate::raft::reader::RaftReader;
+use crate::raft::ticker::Ticks;
+use crate::runtime::{self, Backoff, ConditionTimer};
 use crate::settings::Settings;
-use crate::status::events::EventKind;
+use crate::status::events::{EventBuffer, EventKind};
+use crate::storage::space::DiskPressure;
 use crate::types::Revision;
+use budget::{Budget, Evidence};
 use futures_util::future::try_join_all;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -50,54 +58,61 @@ const BACKLOG_MAX: u64 = 50_000;
 /// The most batches at once. They remove more than all the writes that can be in flight add.
 const WIDTH_MAX: u64 = 32;
 
-/// The least history that one round gives up under disk pressure: a value file.
-const SHORTEN_BYTES_MIN: u64 = 32 << 20;
-/// The pause after such a round.
+/// The pause after a round under disk pressure, in which the replicas return the space.
 const SHORTEN_PAUSE: Duration = Duration::from_secs(1);
 /// The shortest time between two events about that.
 const REPORT_INTERVAL: Duration = Duration::from_mins(10);
-/// The history that is never given up, so that watches and paged reads keep working.
-const KEPT_BYTES: u64 = 1 << 20;
+
+/// What the task reads, and the client with which it compacts.
+pub(crate) struct CompactionTask {
+    pub(crate) raft: Arc<RaftReader>,
+    pub(crate) client: Arc<RaftClient>,
+    pub(crate) reader: StateReader,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) disk_guard: Arc<DiskGuard>,
+    pub(crate) cluster_clock: Arc<ClusterClock>,
+    pub(crate) events: Arc<EventBuffer>,
+    pub(crate) ticks: Ticks,
+}
 
 /// Keeps the history within the cluster's settings while this replica is the leader. Runs until the
 /// replica stops.
-pub(crate) async fn run(replica: Arc<Replica>) {
+pub(crate) async fn run(task: CompactionTask) {
     let mut pause = TICK;
     let mut failures = 0;
     let mut progress = CompactionProgress::default();
     let mut reported: Option<Instant> = None;
-    let mut ticks = replica.ticks();
+    let mut pressure = ConditionTimer::default();
+    let mut ticks = task.ticks.clone();
 
     loop {
         ticks.after(pause).await;
-        if !replica.is_leader() {
+
+        // A follower counts the time too, so that a new leader does not start over.
+        let majority = task.disk_guard.policy().majority;
+        let pressure_for = pressure.record(majority.level >= DiskPressure::Moderate);
+        if !task.raft.is_leader() {
             continue;
         }
 
-        let Some(settings) = replica.reader().settings() else { continue };
-        let Settings { history_bytes: mut budget, history_age: age, .. } = settings.current;
-        let is_under_pressure = replica.disk_guard().policy().shortens_history;
-        let bytes = replica.reader().view().history_bytes();
+        let Some(settings) = task.reader.settings() else { continue };
+        let Settings { history_bytes: limit, history_age: age, .. } = settings.current;
+        let evidence = gather(&task, limit, pressure_for);
 
-        // A sweep would stop a member whose history is damaged, and the quorum may need it. It
-        // certainly needs a damaged leader, which would have handed leadership over otherwise.
-        let can_wait = !is_under_pressure && bytes / 2 < budget;
-        if replica.damage().is_some() || (can_wait && has_damaged_peer(&replica)) {
-            continue;
+        let (budget, is_under_pressure) = match evidence.decide() {
+            Budget::Postponed => continue,
+            Budget::Configured => (limit, false),
+            Budget::Shortened(bytes) => (bytes, true),
+        };
+
+        let is_reported = reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL);
+        if is_under_pressure && evidence.bytes > budget && !is_reported {
+            reported = Some(runtime::now());
+            let text = "the disks are nearly full: compacting the oldest history early";
+            task.events.record(EventKind::HistoryShortened, text);
         }
 
-        if is_under_pressure {
-            budget = budget.min(shortened_size(bytes));
-
-            let is_reported = reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL);
-            if bytes > budget && !is_reported {
-                reported = Some(runtime::now());
-                let text = "the disks are nearly full: compacting the oldest history early";
-                replica.events().record(EventKind::HistoryShortened, text);
-            }
-        }
-
-        match round(&replica, age, budget, &mut progress).await {
+        match round(&task, age, budget, &mut progress).await {
             Ok(()) => {
                 failures = 0;
                 pause = if is_under_pressure { SHORTEN_PAUSE } else { TICK };
@@ -111,32 +126,47 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     }
 }
 
-fn has_damaged_peer(replica: &Replica) -> bool {
-    let mut reports = replica.member_ids().into_iter().filter_map(|id| replica.peers().report(id));
-    reports.any(|report| report.is_alive() && report.pong.is_damaged)
-}
+fn gather(task: &CompactionTask, limit: u64, pressure_for: Option<Duration>) -> Evidence {
+    let view = task.reader.view();
+    let policy = task.disk_guard.policy();
+    let mut disks = BTreeMap::from([(task.raft.id(), policy.own.level)]);
+    let mut has_damaged_peer = false;
 
-/// Returns the size to which one round shortens a history of `bytes` under disk pressure.
-fn shortened_size(bytes: u64) -> u64 {
-    let given_up = SHORTEN_BYTES_MIN.max(bytes / 4);
-    bytes.saturating_sub(given_up).max(KEPT_BYTES)
+    for id in task.raft.member_ids() {
+        if let Some(report) = task.peers.report(id).filter(PeerReport::is_alive) {
+            disks.insert(id, report.pong.disk.level);
+            has_damaged_peer |= report.pong.is_damaged;
+        }
+    }
+
+    Evidence {
+        limit,
+        bytes: view.history_bytes(),
+        disk_bytes: view.history_disk_bytes(),
+        configs: task.raft.configs(),
+        disks,
+        shortfall: policy.majority.shortfall,
+        pressure_for,
+        is_damaged: task.reader.damage().is_some(),
+        has_damaged_peer,
+    }
 }
 
 /// Compacts and sweeps until the history is within `age` and `budget`, or this replica is not the
 /// leader.
 async fn round(
-    replica: &Replica,
+    task: &CompactionTask,
     age: Duration,
     budget: u64,
     progress: &mut CompactionProgress,
 ) -> Result<(), Error> {
-    let now = ClusterTime::at(replica.cluster_clock().now_millis());
-    let last_expired = replica.reader().metadata().older_than(age, now).unwrap_or_default();
-    let newest = replica.reader().view().revision();
+    let now = ClusterTime::at(task.cluster_clock.now_millis());
+    let last_expired = task.reader.metadata().older_than(age, now).unwrap_or_default();
+    let newest = task.reader.view().revision();
     let mut verified = Revision(0);
 
-    while replica.is_leader() {
-        let extent = HistoryExtent::of(&replica.reader().view());
+    while task.raft.is_leader() {
+        let extent = HistoryExtent::of(&task.reader.view());
         let batches = extent.next(last_expired, budget, progress);
 
         // The budget may be that of a shortage which is over by now. So a round does not chase a
@@ -147,19 +177,20 @@ async fn round(
 
         // A sweep that meets damage stops the replica until it is repaired, and the repair of the
         // only voter may have to wait. So it looks for damage before the sweep is in its log.
-        if replica.voter_count() == 1 && extent.compacted > verified.max(extent.swept) {
-            verify_unswept(replica, extent).await?;
+        if task.raft.voter_count() == 1 && extent.compacted > verified.max(extent.swept) {
+            verify_unswept(task, extent).await?;
             verified = extent.compacted;
         }
-        try_join_all(batches.into_iter().map(|batch| replica.write_housekeeping(batch))).await?;
+        try_join_all(batches.into_iter().map(|batch| task.client.write_housekeeping(batch)))
+            .await?;
     }
     Ok(())
 }
 
 /// Reads the rows that the sweeps of `extent` will read.
-async fn verify_unswept(replica: &Replica, extent: HistoryExtent) -> Result<(), Error> {
+async fn verify_unswept(task: &CompactionTask, extent: HistoryExtent) -> Result<(), Error> {
     for first in (extent.swept.0..=extent.compacted.0).step_by(BATCH_REVISIONS as usize) {
-        let view = replica.reader().view();
+        let view = task.reader.view();
         let last = extent.compacted.min(Revision(first + BATCH_REVISIONS));
         runtime::blocking(move || view.verify_history(Revision(first), last)).await?;
     }

@@ -5,13 +5,11 @@
 //! only an operator raises the version, and never beyond what every member supports. Until then any
 //! member can return to its previous program.
 
-use super::Replica;
-use crate::error::Error;
-use crate::machine::commands::{LoggedCommand, Upgrade};
-use crate::raft::engine::members::MemberEntry;
+use super::engine::members::MemberEntry;
+use super::health::Health;
+use super::peers::PeerReport;
 use crate::status::UpgradeStatus;
 use crate::types::Member;
-use std::time::Duration;
 
 /// The cluster version that a member supports.
 struct Support {
@@ -39,49 +37,34 @@ impl Support {
     }
 }
 
-impl Replica {
-    /// Returns the newest version that any member supports, and what prevents an upgrade to it.
-    pub(crate) fn upgrade_status(&self) -> UpgradeStatus {
-        let members: Vec<Support> =
-            self.members().into_iter().map(|entry| self.support_of(entry)).collect();
-        let current = self.reader.cluster_version();
-        let target = members.iter().map(Support::version).fold(current, u16::max);
+/// Returns the newest version that any member supports, and what prevents an upgrade to it.
+pub(crate) fn upgrade_status(health: &Health) -> UpgradeStatus {
+    let members: Vec<Support> =
+        health.raft.members().into_iter().map(|entry| support_of(health, entry)).collect();
+    let current = health.reader.cluster_version();
+    let target = members.iter().map(Support::version).fold(current, u16::max);
 
-        let obstacles = if target > current {
-            members.iter().filter_map(|member| member.obstacle(target)).collect()
-        } else {
-            Vec::new()
-        };
-        UpgradeStatus { current, target, obstacles }
-    }
+    let obstacles = if target > current {
+        members.iter().filter_map(|member| member.obstacle(target)).collect()
+    } else {
+        Vec::new()
+    };
+    UpgradeStatus { current, target, obstacles }
+}
 
-    fn support_of(&self, entry: MemberEntry) -> Support {
-        let running = match self.report(entry.id) {
-            Some(report) if self.peers.is_alive(entry.id) => Some(report.pong.cluster_version),
-            _ => None,
-        };
-        Support { member: entry.member, running }
-    }
-
-    /// Raises the cluster version to `target`. Only the leader can.
-    pub(crate) async fn upgrade_to(&self, target: u16, timeout: Duration) -> Result<(), Error> {
-        for version in self.reader.cluster_version() + 1..=target {
-            self.propose(&LoggedCommand::repeatable(Upgrade { version }), timeout).await?;
-        }
-        if self.reader.cluster_version() < target {
-            return Err(Error::Conflict { reason: "the leader has changed: retry".into() });
-        }
-        Ok(())
-    }
+fn support_of(health: &Health, entry: MemberEntry) -> Support {
+    let report = health.report(entry.id).filter(PeerReport::is_alive);
+    Support { member: entry.member, running: report.map(|report| report.pong.cluster_version) }
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::machine::commands::CLUSTER_VERSION;
+    use crate::error::Error;
+    use crate::machine::commands::{CLUSTER_VERSION, LoggedCommand, Upgrade};
     use crate::raft::engine::types::ChangeMembers;
-    use crate::raft::replica::change::change_membership;
+    use std::time::Duration;
 
     const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -94,8 +77,13 @@ mod tests {
         let replica = cluster.handle().replica().unwrap();
         let next = CLUSTER_VERSION + 1;
         let newer = Member { name: "new".into(), cluster_version: next, ..Member::default() };
-        change_membership(&replica, ChangeMembers::AddNodes([(9, newer)].into())).await.unwrap();
-        axon_testkit::until("it is a member", async || replica.member_ids().get(1).map(drop)).await;
+        replica
+            .admin
+            .change_membership(ChangeMembers::AddNodes([(9, newer)].into()))
+            .await
+            .unwrap();
+        axon_testkit::until("it is a member", async || replica.raft.member_ids().get(1).map(drop))
+            .await;
 
         let refused = cluster.finish_upgrade().await.unwrap_err().to_string();
         assert!(
@@ -104,11 +92,11 @@ mod tests {
         );
         let of_next = LoggedCommand::repeatable(Upgrade { version: next + 1 });
         assert_eq!(
-            replica.propose(&of_next, TIMEOUT).await,
+            replica.client.propose(&of_next, TIMEOUT).await,
             Err(Error::UpgradeNeeded { version: next })
         );
 
-        replica.upgrade_to(next, Duration::from_secs(1)).await.unwrap_err();
+        replica.client.upgrade_to(next, Duration::from_secs(1)).await.unwrap_err();
         assert!(cluster.stopped().await.to_string().contains("use a newer version"));
     }
 }

@@ -13,9 +13,18 @@
 //! openraft would postpone a purge for any replication stream that lags, so such a stream is ended
 //! (`peers/network.rs`).
 
-use super::Replica;
-use crate::raft::engine::types::{TypeConfig, without_log};
-use crate::raft::ticker::TICK;
+use super::archiving::ArchivingState;
+use super::disk_guard::DiskGuard;
+use super::engine::apply::Raft;
+use super::engine::log::Log;
+use super::engine::types::{TypeConfig, without_log};
+use super::health::Health;
+use super::peers::Peers;
+use super::reader::RaftReader;
+use super::ticker::Ticks;
+use crate::config::Config;
+use crate::deadlines::TICK;
+use crate::mvcc::{Checkpointer, StateReader};
 use crate::runtime;
 use crate::storage::space::DiskPressure;
 use openraft::errors::Fatal;
@@ -23,6 +32,7 @@ use openraft::rt::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// How often the size of the log is checked.
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,72 +44,86 @@ const SPARED_BYTES_MIN: u64 = 1 << 20;
 /// How much log is retained for a small state, so that a member that restarts needs no snapshot.
 const SMALL_STATE_RETENTION_BYTES: u64 = 4 << 20;
 
+/// What the task reads, and the Raft core that it tells to purge.
+pub(super) struct PurgeTask {
+    pub(super) raft: Arc<RaftReader>,
+    pub(super) health: Arc<Health>,
+    pub(super) reader: StateReader,
+    pub(super) checkpointer: Checkpointer,
+    pub(super) peers: Arc<Peers>,
+    pub(super) disk_guard: Arc<DiskGuard>,
+    pub(super) config: Arc<Config>,
+    pub(super) ticks: Ticks,
+    pub(super) archiving: watch::Receiver<ArchivingState>,
+    pub(super) log: Log,
+    pub(super) core: Raft,
+}
+
 /// Purges the log until the replica stops.
-pub(super) async fn run(replica: Arc<Replica>) {
-    let mut ticks = replica.ticks();
+pub(super) async fn run(task: PurgeTask) {
+    let mut ticks = task.ticks.clone();
     let mut last_needed = None;
     let mut archive_advanced = runtime::now();
 
     loop {
-        let is_under_pressure = replica.disk_guard().policy().own.level >= DiskPressure::Mild;
+        let is_under_pressure = task.disk_guard.policy().own.level >= DiskPressure::Mild;
         ticks.after(if is_under_pressure { TICK } else { PURGE_INTERVAL }).await;
 
         // The archive makes progress as long as the first entry that it needs keeps changing.
-        let needed = replica.archiving.state().needed;
+        let needed = task.archiving.borrow().needed;
         if needed != last_needed {
             last_needed = needed;
             archive_advanced = runtime::now();
         }
         let is_archiving =
-            archive_advanced.elapsed() < ARCHIVE_INTERVALS * replica.config.archive_interval;
+            archive_advanced.elapsed() < ARCHIVE_INTERVALS * task.config.archive_interval;
 
-        let upto = if let Some(damage) = replica.log.damage() {
+        let upto = if let Some(damage) = task.log.damage() {
             tracing::warn!(%damage, "purging the damaged log");
-            let _ =
-                tokio::time::timeout(PURGE_INTERVAL, replica.checkpointer.checkpoint_now()).await;
+            let _ = tokio::time::timeout(PURGE_INTERVAL, task.checkpointer.checkpoint_now()).await;
             u64::MAX
         } else if is_under_pressure && is_archiving {
-            spare_archive(&replica, purgeable_under_pressure(&replica))
+            spare_archive(&task, purgeable_under_pressure(&task))
         } else if is_under_pressure {
-            purgeable_under_pressure(&replica)
+            purgeable_under_pressure(&task)
         } else {
-            let beyond_retention = replica.log.purgeable(retention_bytes(&replica));
-            spare_archive(&replica, spare_followers(&replica, beyond_retention))
+            let beyond_retention = task.log.purgeable(retention_bytes(&task));
+            spare_archive(&task, spare_followers(&task, beyond_retention))
         };
 
-        if purge(&replica, upto).await.is_err() {
+        if purge(&task, upto).await.is_err() {
             return;
         }
     }
 }
 
 /// Returns how much log is retained for members that may come back.
-fn retention_bytes(replica: &Replica) -> u64 {
-    let state_bytes = replica.reader.view().totals().all_bytes();
-    state_bytes.max(SMALL_STATE_RETENTION_BYTES).min(replica.config.log_retention_bytes)
+fn retention_bytes(task: &PurgeTask) -> u64 {
+    let state_bytes = task.reader.view().totals().all_bytes();
+    state_bytes.max(SMALL_STATE_RETENTION_BYTES).min(task.config.log_retention_bytes)
 }
 
 /// Asks openraft to purge the log up to `upto`, or up to the last checkpoint if that is lower.
-async fn purge(replica: &Replica, upto: u64) -> Result<(), Fatal<TypeConfig>> {
+async fn purge(task: &PurgeTask, upto: u64) -> Result<(), Fatal<TypeConfig>> {
     // Do not make a checkpoint for this. Each costs as much as many writes, and the next one is
     // soon enough.
-    let upto = upto.min(replica.reader.checkpoint_position().index.0);
+    let upto = upto.min(task.reader.checkpoint_position().index.0);
 
     // openraft purges only what its last snapshot covers. Triggering a snapshot merely tells it
     // about the last checkpoint.
-    let snapshot = replica.raft.metrics().borrow_watched().snapshot;
+    let snapshot = task.core.metrics().borrow_watched().snapshot;
     let snapshot_index = snapshot.map_or(0, |log_id| log_id.index);
-    let trigger = replica.raft.trigger();
+    let trigger = task.core.trigger();
     if upto > snapshot_index {
         without_log(trigger.snapshot()).await?;
     }
 
-    if upto > replica.log.purged_index().unwrap_or(0) {
+    if upto > task.log.purged_index().unwrap_or(0) {
         without_log(trigger.purge_log(upto)).await?;
 
         // Replication streams below this index are ended. openraft may not have the new snapshot
         // yet, and then purges only up to the old one, so streams above that can continue.
-        replica.peers.purge_index.fetch_max(upto.min(snapshot_index), Ordering::Relaxed);
+        task.peers.purge_index.fetch_max(upto.min(snapshot_index), Ordering::Relaxed);
     }
     Ok(())
 }
@@ -109,36 +133,36 @@ async fn purge(replica: &Replica, upto: u64) -> Result<(), Fatal<TypeConfig>> {
 ///
 /// A follower spares the members, too: it may be the next leader, and on a full disk they have no
 /// space for a snapshot.
-fn purgeable_under_pressure(replica: &Replica) -> u64 {
-    let applied = |id| replica.report(id).map_or(0, |report| report.pong.applied_index);
-    let members = replica.member_ids().into_iter().map(applied);
-    let archived = replica.archiving.state().needed.map(|needed| needed.0.saturating_sub(1));
+fn purgeable_under_pressure(task: &PurgeTask) -> u64 {
+    let applied = |id| task.health.report(id).map_or(0, |report| report.pong.applied_index);
+    let members = task.raft.member_ids().into_iter().map(applied);
+    let archived = task.archiving.borrow().needed.map(|needed| needed.0.saturating_sub(1));
     let unneeded = members.chain(archived).min().unwrap_or(0);
 
-    let retention_bytes = replica.config.log_retention_bytes.max(SPARED_BYTES_MIN);
-    let checkpoint_bytes = replica.config.memory().checkpoint_bytes as u64;
-    unneeded.max(replica.log.purgeable(retention_bytes.min(checkpoint_bytes)))
+    let retention_bytes = task.config.log_retention_bytes.max(SPARED_BYTES_MIN);
+    let checkpoint_bytes = task.config.memory().checkpoint_bytes as u64;
+    unneeded.max(task.log.purgeable(retention_bytes.min(checkpoint_bytes)))
 }
 
 /// Lowers the index `upto` of a purge so that unarchived entries stay, up to the backlog limit.
-fn spare_archive(replica: &Replica, upto: u64) -> u64 {
-    let Some(needed) = replica.archiving.state().needed else { return upto };
-    let beyond_limit = replica.log.purgeable(replica.config.archive_backlog_bytes);
+fn spare_archive(task: &PurgeTask, upto: u64) -> u64 {
+    let Some(needed) = task.archiving.borrow().needed else { return upto };
+    let beyond_limit = task.log.purgeable(task.config.archive_backlog_bytes);
     upto.min(needed.0.saturating_sub(1).max(beyond_limit))
 }
 
 /// Lowers the index `upto` of a leader's purge so that its followers can continue with the log.
 /// Otherwise a follower with a slow link would get one snapshot after the other.
-fn spare_followers(replica: &Replica, upto: u64) -> u64 {
-    if !replica.is_leader() {
+fn spare_followers(task: &PurgeTask, upto: u64) -> u64 {
+    if !task.raft.is_leader() {
         return upto;
     }
 
-    let followers = replica.member_ids().into_iter().filter(|id| replica.peers.has_space(*id));
-    let needed = followers.map(|id| replica.matched_index(id).unwrap_or(0)).fold(upto, u64::min);
+    let followers = task.raft.member_ids().into_iter().filter(|id| task.peers.has_space(*id));
+    let needed = followers.map(|id| task.raft.matched_index(id).unwrap_or(0)).fold(upto, u64::min);
 
     // Beyond the size of the state, a snapshot is faster than the log.
-    let state_bytes = replica.reader.view().totals().all_bytes();
-    let limit = replica.config.log_retention_bytes.saturating_add(state_bytes);
-    needed.max(replica.log.purgeable(limit))
+    let state_bytes = task.reader.view().totals().all_bytes();
+    let limit = task.config.log_retention_bytes.saturating_add(state_bytes);
+    needed.max(task.log.purgeable(limit))
 }

@@ -16,8 +16,9 @@
 //!
 //! The leader's housekeeping, such as compaction and lease expiry, has a separate budget.
 
+use super::engine::types::{Entry, TypeConfig};
+use crate::deadlines::HOLD_MAX;
 use crate::machine::commands::{LoggedCommand, SpaceUse, packed};
-use crate::raft::engine::types::{Entry, TypeConfig};
 use crate::runtime::{self, codec, lock};
 use crate::sizes::Sizes;
 use crate::storage::disk::DiskSpace;
@@ -26,13 +27,11 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How long an append is held: slightly less than its sender waits for the result.
-const HOLD_MAX: Duration = Duration::from_secs(4);
 /// How long the others may take to commit a held entry before this replica assumes it is needed.
 const NEEDED_AFTER: Duration = Duration::from_secs(1);
 /// How long all appends pass once this replica was needed.
@@ -62,8 +61,17 @@ pub(crate) struct WritePolicy {
     pub(crate) pauses_replication: bool,
     /// The leader rejects commands that add data: the majority has been low for a while.
     pub(crate) rejects_writes: bool,
-    /// The leader compacts the history early, to free space.
-    pub(crate) shortens_history: bool,
+}
+
+/// How well this replica's disk keeps up. `health/disk_speed.rs` publishes it at each tick.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct DiskSpeed {
+    /// Whether a write to the log, or the next entry to apply, is long overdue.
+    pub(crate) is_stalled: bool,
+    /// Whether syncs have been slower than the configured limit for a while.
+    pub(crate) is_slow: bool,
+    /// The 99th percentile of the log's syncs.
+    pub(crate) sync_p99: Duration,
 }
 
 /// Whether a command may enter the leader's log.
@@ -90,14 +98,12 @@ impl Default for AppendBudget {
 }
 
 /// Applies the current [`WritePolicy`].
-#[derive(Default)]
 pub(crate) struct DiskGuard {
     policy: watch::Sender<WritePolicy>,
     budget: Mutex<AppendBudget>,
     /// The highest commit index that a leader has reported, even if this replica lacks the entry.
     committed: AtomicU64,
-    /// Disk I/O is stalled.
-    stalled: AtomicBool,
+    speed: watch::Receiver<DiskSpeed>,
 }
 
 /// Lets one stream of appends pass for a while, regardless of the policy.
@@ -107,6 +113,21 @@ pub(crate) struct HoldBypass {
 }
 
 impl DiskGuard {
+    pub(crate) fn new(speed: watch::Receiver<DiskSpeed>) -> Self {
+        let policy = watch::Sender::default();
+        Self { policy, budget: Mutex::default(), committed: AtomicU64::new(0), speed }
+    }
+
+    /// Returns a receiver of the disk's speed.
+    pub(crate) fn speed(&self) -> watch::Receiver<DiskSpeed> {
+        self.speed.clone()
+    }
+
+    /// Returns the free space of the disk at the last tick, or the maximum if it is not monitored.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        self.policy().space.map_or(u64::MAX, |space| space.free)
+    }
+
     pub(crate) fn policy(&self) -> WritePolicy {
         *self.policy.borrow()
     }
@@ -127,12 +148,7 @@ impl DiskGuard {
 
     /// Reports whether a write to the log, or its sync, is long overdue.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.stalled.load(Ordering::Relaxed)
-    }
-
-    /// Records whether disk I/O is stalled, and returns the previous value.
-    pub(crate) fn set_stalled(&self, stalled: bool) -> bool {
-        self.stalled.swap(stalled, Ordering::Relaxed)
+        self.speed.borrow().is_stalled
     }
 
     /// Records the commit index of a heartbeat.
@@ -251,7 +267,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_paused_follower_holds_back_only_commands() {
-        let disk_guard = DiskGuard::default();
+        let disk_guard = DiskGuard::new(watch::Sender::default().subscribe());
         let mut bypass = HoldBypass::default();
         assert!(disk_guard.wait_to_append(&command(), &mut bypass).await);
 
@@ -278,7 +294,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn entries_that_the_others_cannot_commit_pass() {
-        let disk_guard = DiskGuard::default();
+        let disk_guard = DiskGuard::new(watch::Sender::default().subscribe());
         let mut bypass = HoldBypass::default();
         disk_guard.set_policy(WritePolicy { pauses_replication: true, ..WritePolicy::default() });
         disk_guard.record_heartbeat(&heartbeat(6));
@@ -325,7 +341,7 @@ mod tests {
             let policy = WritePolicy { majority, rejects_writes, ..WritePolicy::default() };
 
             let verdicts = [&put, &delete_once, &delete, &settle].map(|command| {
-                let disk_guard = DiskGuard::default();
+                let disk_guard = DiskGuard::new(watch::Sender::default().subscribe());
                 disk_guard.set_policy(policy);
                 disk_guard.check(&encoded(cost_limit, command.clone()))
             });
@@ -335,7 +351,7 @@ mod tests {
 
     #[test]
     fn each_tick_has_a_budget_for_clients_and_one_for_housekeeping() {
-        let disk_guard = DiskGuard::default();
+        let disk_guard = DiskGuard::new(watch::Sender::default().subscribe());
         let majority = Headroom { room: 400, ..Headroom::default() };
         let delete = encoded(60, Delete { key: "k".into() });
 

@@ -4,16 +4,13 @@
 //! looks like a second process with the same settings. So the membership changes only after the
 //! leader has reached the process at the address that it announces.
 
-use super::Replica;
+use super::ChangeQueue;
+use crate::deadlines::READ_INDEX_DEADLINE;
 use crate::raft::peers::message::{Announcement, PeerReply};
 use crate::status::events::{Event, EventKind};
 use crate::types::{Member, NodeId};
-use std::time::Duration;
 
-/// How long a leader may take to confirm its quorum on a fast network.
-const CONFIRM_DEADLINE: Duration = Duration::from_secs(3);
-
-impl Replica {
+impl ChangeQueue {
     /// Returns the reply that refuses `announcement`, if there is one.
     pub(super) async fn refuse_announcement(
         &self,
@@ -22,7 +19,7 @@ impl Replica {
         let Announcement { id, nonce, member } = announcement;
         let address = &member.peer_address;
 
-        if let Some(known) = self.member(*id) {
+        if let Some(known) = self.raft.member(*id) {
             let has_moved = known.member.peer_address != *address;
             return if has_moved {
                 self.refuse_move(*id, &known.member, address).await
@@ -31,7 +28,7 @@ impl Replica {
             };
         }
 
-        let has_namesake = self.members().iter().any(|entry| entry.member.name == member.name);
+        let has_namesake = self.raft.members().iter().any(|entry| entry.member.name == member.name);
         let replaces_member = has_namesake && self.reader.is_joining_with(*id, *nonce);
         if replaces_member && self.peers.ping_at(*id, address).await.is_none() {
             return Some(not_reached(&member.name, address));
@@ -50,7 +47,7 @@ impl Replica {
         }
 
         // A read barrier: it fails on a leader that is cut off, whose membership may be outdated.
-        if let Err(error) = self.linearize(self.deadline(CONFIRM_DEADLINE)).await {
+        if let Err(error) = self.client.linearize(self.peers.deadline(READ_INDEX_DEADLINE)).await {
             return Some(PeerReply::Unavailable(error.to_string()));
         }
 
@@ -60,20 +57,6 @@ impl Replica {
         );
         self.events.add(Event::new(EventKind::DuplicateIdentity, text).about(known));
         Some(PeerReply::Duplicate(old.clone()))
-    }
-
-    /// Returns the identity of this replica to the node `sender`, which may be a copy of it.
-    pub(super) fn identify(&self, sender: Option<NodeId>) -> PeerReply {
-        let myself = self.peers.myself();
-        if sender == Some(myself.id) {
-            let text = format!(
-                "a second process was started as {} (id {}) from a copy of this replica's data \
-                 directory: the copy will halt",
-                myself.name, myself.id
-            );
-            self.events.record(EventKind::DuplicateIdentity, text);
-        }
-        PeerReply::Identity { id: myself.id, peer_address: myself.peer_address.clone() }
     }
 }
 

@@ -9,7 +9,8 @@
 //! * A replica is caught up when it applies committed entries within [`CAUGHT_UP_WITHIN`], and
 //!   stays so until that takes longer than [`BEHIND_AFTER`]. So it does not flap under load.
 
-use crate::raft::engine::types::TypeConfig;
+use super::engine::types::TypeConfig;
+use crate::deadlines::SUSPENDED_AFTER;
 use crate::runtime::{self, lock};
 use crate::types::LogIndex;
 use openraft::raft::AppendEntriesRequest;
@@ -21,9 +22,6 @@ use tokio::time::Instant;
 const CAUGHT_UP_WITHIN: Duration = Duration::from_millis(250);
 /// How long a caught-up replica may take to apply what is committed.
 const BEHIND_AFTER: Duration = Duration::from_secs(2);
-/// A replica that did not measure its lag for this long was suspended. What it knew is out of date,
-/// unless it is the only voter.
-const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
 
 /// How far this replica is behind its leader.
 #[derive(Default)]

@@ -1,21 +1,25 @@
 //! Debounces a condition: tells one that lasts from one that passes.
 
-use crate::runtime;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Since when a condition holds.
 #[derive(Default)]
-pub(super) struct ConditionTimer(Option<Instant>);
+pub(crate) struct ConditionTimer(Option<Instant>);
 
 impl ConditionTimer {
-    /// Records whether the condition `holds` now, and reports whether it has for `time`.
-    pub(super) fn record_and_check(&mut self, holds: bool, time: Duration) -> bool {
+    /// Records whether the condition `holds` now. If it does, returns for how long it has.
+    pub(crate) fn record(&mut self, holds: bool) -> Option<Duration> {
         if !holds {
             self.0 = None;
-            return false;
+            return None;
         }
-        self.0.get_or_insert_with(runtime::now).elapsed() >= time
+        Some(self.0.get_or_insert_with(super::now).elapsed())
+    }
+
+    /// Records whether the condition `holds` now, and reports whether it has for `time`.
+    pub(crate) fn record_and_check(&mut self, holds: bool, time: Duration) -> bool {
+        self.record(holds).is_some_and(|lasted| lasted >= time)
     }
 }
 

@@ -1,15 +1,16 @@
 //! Receives a snapshot from a leader and installs it.
 
+use super::PeerServer;
+use crate::deadlines::SNAPSHOT_REFUSED_FOR;
 use crate::error::TransportError;
 use crate::mvcc::transfer::SnapshotSink;
 use crate::raft::engine::snapshot::incoming::{Permitted, ReceivePermit, TransferId};
 use crate::raft::engine::snapshot::{SnapshotData, SnapshotHeader, SnapshotReply, failed, meta};
 use crate::raft::engine::types::{LogId, TypeConfig, Vote};
-use crate::raft::replica::Replica;
-use crate::runtime::{self, Pace, Pacer, codec, lock};
-use crate::storage::space::{DiskPressure, Headroom};
+use crate::raft::health::files::RefusedSnapshot;
+use crate::runtime::{self, Pace, Pacer, codec};
 use crate::transport::{Channel, with_io_deadline};
-use crate::types::{LogIndex, NodeId};
+use crate::types::NodeId;
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
 use openraft::alias::SnapshotOf;
@@ -17,27 +18,24 @@ use openraft::raft::SnapshotResponse;
 use openraft::rt::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// The disk space that a snapshot leaves free, for the log.
 const FREE_BYTES_MIN: u64 = 2 << 20;
-/// How long a snapshot that has filled the disk is refused, unless there is more space for it.
-const REFUSED_FOR: Duration = Duration::from_mins(1);
 
 /// Receives a snapshot, installs it, and sends the result back.
-pub(crate) async fn receive(
-    replica: &Arc<Replica>,
+pub(super) async fn receive(
+    server: &Arc<PeerServer>,
     leader: Option<NodeId>,
     mut channel: Channel,
 ) -> Result<(), TransportError> {
     let id = TransferId { leader, header: next_frame(&mut channel).await? };
-    let Err(mut channel) = replica.incoming_snapshots.reconnect(&id, channel) else {
+    let Err(mut channel) = server.incoming_snapshots.reconnect(&id, channel) else {
         return Ok(());
     };
 
-    let reply = match receive_and_install(replica, &id, &mut channel).await {
+    let reply = match receive_and_install(server, &id, &mut channel).await {
         Ok(response) => SnapshotReply::Installed(response.vote.into()),
         Err(error) => {
             tracing::warn!("a snapshot was not installed: {error}");
@@ -51,51 +49,51 @@ pub(crate) async fn receive(
 }
 
 async fn receive_and_install(
-    replica: &Replica,
+    server: &PeerServer,
     id: &TransferId,
     channel: &mut Channel,
 ) -> Result<SnapshotResponse<TypeConfig>, TransportError> {
     let begun = runtime::now();
-    replica.check_not_removed(id.leader).map_err(failed)?;
+    server.raft.check_not_removed(id.leader).map_err(failed)?;
     let header: SnapshotHeader = codec::decode(&id.header).map_err(failed)?;
     let vote = Vote::from(header.vote);
     let meta = meta(&header.position).map_err(failed)?;
-    replica.plausibility().check(id.leader, &vote, &meta.last_log_id).map_err(failed)?;
+    server.raft.plausibility().check(id.leader, &vote, &meta.last_log_id).map_err(failed)?;
 
     let last = meta.last_log_id;
     let install = async |snapshot| {
         let snapshot = SnapshotOf::<TypeConfig, _> { meta, snapshot };
-        replica.raft.install_full_snapshot(vote, snapshot).await.map_err(failed)
+        server.core.install_full_snapshot(vote, snapshot).await.map_err(failed)
     };
 
     // The leader repeats a snapshot until it is acknowledged, for instance after a lost reply.
     // openraft checks the vote, and replies once the entries are durable here.
-    if committed(replica) >= last {
+    if committed(server) >= last {
         return install(SnapshotData::Covered).await;
     }
-    check_consistent(replica, last)?;
+    check_consistent(server, last)?;
 
-    let permit = with_io_deadline(replica.incoming_snapshots.begin(vote)).await?;
+    let permit = with_io_deadline(server.incoming_snapshots.begin(vote)).await?;
     let permit = permit.ok_or_else(|| failed("a newer leader is already sending a snapshot"))?;
 
     // The previous transfer has now released its disk space, or installed this very snapshot.
-    if committed(replica) >= last {
+    if committed(server) >= last {
         return install(SnapshotData::Covered).await;
     }
-    let attempt = FitAttempt::begin(replica, header.bytes)?;
-    let (snapshot, bytes) = load(replica, id, channel, &header, attempt, permit).await?;
+    let attempt = FitAttempt::begin(server, header.bytes)?;
+    let (snapshot, bytes) = load(server, id, channel, &header, attempt, permit).await?;
 
     // More may have been committed during the transfer.
-    check_consistent(replica, last)?;
+    check_consistent(server, last)?;
     let installed = install(snapshot).await?;
-    replica.snapshots.record_received(bytes, begun.elapsed());
+    server.snapshots.record_received(bytes, begun.elapsed());
     Ok(installed)
 }
 
 /// Loads the chunks of a snapshot beside the state, and verifies them. Returns the snapshot and the
 /// number of bytes received.
 async fn load(
-    replica: &Replica,
+    server: &PeerServer,
     id: &TransferId,
     channel: &mut Channel,
     header: &SnapshotHeader,
@@ -104,15 +102,15 @@ async fn load(
 ) -> Result<(SnapshotData, u64), TransportError> {
     // The permit moves to each blocking thread along with the sink. So it stays taken while that
     // thread works, even if this future is dropped.
-    let store = replica.state_store.clone();
-    let cluster_id = replica.peers.myself().cluster_id;
+    let store = server.state_store.clone();
+    let cluster_id = server.peers.myself().cluster_id;
     let open = move || {
         let sink = SnapshotSink::begin(&*store, Some(cluster_id));
         sink.map(|data| Permitted { data, permit })
     };
     let mut sink = runtime::blocking(open).await.map_err(failed)?;
 
-    let mut reconnections = replica.incoming_snapshots.reconnections(id.clone());
+    let mut reconnections = server.incoming_snapshots.reconnections(id.clone());
     request_chunks(channel, &mut sink.data).await;
 
     let mut bytes = 0;
@@ -122,18 +120,18 @@ async fn load(
             () = sink.permit.superseded() => return Err(failed("superseded by a newer snapshot")),
             chunk = next_chunk(channel, &mut reconnections, &mut sink.data) => chunk?,
         };
-        replica.check_not_removed(id.leader).map_err(failed)?;
+        server.raft.check_not_removed(id.leader).map_err(failed)?;
         if chunk.is_empty() {
             break;
         }
 
         // Chunks lower the free space as they are written, so only the minimum is needed.
-        if !attempt.has_space(replica, free_bytes(replica)) {
+        if !attempt.has_space(server, server.disk_guard.free_bytes()) {
             drop(sink.data);
-            return Err(attempt.abort(replica));
+            return Err(attempt.abort(server));
         }
         bytes += chunk.len() as u64;
-        replica.incoming_snapshots.received_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+        server.incoming_snapshots.received_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
 
         // This replica has nothing more urgent to do than to catch up.
         let store_chunk = move || sink.try_map(|mut data| data.take_chunk(&chunk).map(|()| data));
@@ -143,7 +141,7 @@ async fn load(
 
     let verify = move || sink.try_map(SnapshotSink::verify);
     let verified = match runtime::blocking(verify).await {
-        Err(error) if error.is_disk_full() => return Err(attempt.abort(replica)),
+        Err(error) if error.is_disk_full() => return Err(attempt.abort(server)),
         verified => verified.map_err(failed)?,
     };
     if *verified.data.position() != header.position {
@@ -164,98 +162,70 @@ struct FitAttempt {
 
 impl FitAttempt {
     /// Fails unless the disk may have space for a snapshot of `bytes`.
-    fn begin(replica: &Replica, bytes: u64) -> Result<Self, TransportError> {
+    fn begin(server: &PeerServer, bytes: u64) -> Result<Self, TransportError> {
         // The last measurement may still include the files of an interrupted transfer.
-        let free = replica.state_store.free_bytes().unwrap_or_else(|| free_bytes(replica));
+        let free =
+            server.state_store.free_bytes().unwrap_or_else(|| server.disk_guard.free_bytes());
         let attempt = Self { bytes, spare_bytes: free.saturating_sub(bytes) };
 
         // Filling the disk again and again would hide from `tasks/repair.rs` how much space there
         // is for a fresh start.
-        if let Some(last) = *lock(&replica.refused_snapshot)
-            && last.aborted_at.is_some_and(|at| at.elapsed() < REFUSED_FOR)
-            && attempt.spare_bytes <= last.attempt.spare_bytes.saturating_add(FREE_BYTES_MIN)
+        if let Some(last) = *server.refused_snapshot.borrow()
+            && last.aborted_at.is_some_and(|at| at.elapsed() < SNAPSHOT_REFUSED_FOR)
+            && attempt.spare_bytes <= last.spare_bytes.saturating_add(FREE_BYTES_MIN)
         {
             return Err(failed("low on disk space"));
         }
 
-        if !attempt.has_space(replica, attempt.spare_bytes) {
-            return Err(attempt.refuse(replica, None));
+        if !attempt.has_space(server, attempt.spare_bytes) {
+            return Err(attempt.refuse(server, None));
         }
 
         // An earlier refusal no longer holds, and must not make this replica give up its files.
-        lock(&replica.refused_snapshot).take_if(|refused| refused.aborted_at.is_none());
+        server.refused_snapshot.send_modify(|last| {
+            last.take_if(|refused| refused.aborted_at.is_none());
+        });
         Ok(attempt)
     }
 
     /// Reports whether the snapshot may continue, if it leaves `spare_bytes` free.
-    fn has_space(self, replica: &Replica, spare_bytes: u64) -> bool {
+    fn has_space(self, server: &PeerServer, spare_bytes: u64) -> bool {
         let fits = spare_bytes > FREE_BYTES_MIN;
 
         // A disk that is low keeps its last space for deletes. A snapshot that is smaller than the
         // state may use that space, since it frees more once it is installed.
-        let is_smaller = self.bytes < replica.reader.view().totals().all_bytes();
-        fits && (is_smaller || !replica.disk_guard().policy().own.is_low())
+        let is_smaller = self.bytes < server.reader.view().totals().all_bytes();
+        fits && (is_smaller || !server.disk_guard.policy().own.is_low())
     }
 
     /// Refuses a snapshot that has run out of space during its transfer. Its sink must have been
     /// dropped, so that its files are gone.
-    fn abort(mut self, replica: &Replica) -> TransportError {
+    fn abort(mut self, server: &PeerServer) -> TransportError {
         // Space that is still missing was taken by something else. The snapshot never had it, and
         // may fit as soon as it is free again.
-        if let Some(free) = replica.state_store.free_bytes() {
+        if let Some(free) = server.state_store.free_bytes() {
             self.spare_bytes = self.spare_bytes.min(free.saturating_sub(self.bytes));
         }
-        self.refuse(replica, Some(runtime::now()))
+        self.refuse(server, Some(runtime::now()))
     }
 
-    /// Remembers the refusal, which `tasks/findings.rs` reports to operators.
-    fn refuse(self, replica: &Replica, aborted_at: Option<Instant>) -> TransportError {
-        let applied = *replica.reader.applied().borrow();
-        *lock(&replica.refused_snapshot) =
-            Some(RefusedSnapshot { attempt: self, aborted_at, applied });
+    /// Publishes the refusal, which `health/findings/` reports to operators.
+    fn refuse(self, server: &PeerServer, aborted_at: Option<Instant>) -> TransportError {
+        let applied = *server.reader.applied().borrow();
+        let Self { bytes, spare_bytes } = self;
+        let refused = RefusedSnapshot { bytes, spare_bytes, aborted_at, applied };
+        server.refused_snapshot.send_replace(Some(refused));
         failed("low on disk space")
     }
 }
 
-fn free_bytes(replica: &Replica) -> u64 {
-    replica.disk_guard().policy().space.map_or(u64::MAX, |space| space.free)
-}
-
-/// The last snapshot for which the disk had no space.
-#[derive(Clone, Copy)]
-pub(super) struct RefusedSnapshot {
-    attempt: FitAttempt,
-    /// When its transfer was aborted; `None` if it was refused beforehand.
-    aborted_at: Option<Instant>,
-    /// The last entry that the replica had applied then.
-    applied: LogIndex,
-}
-
-impl Replica {
-    /// Returns the size of a snapshot that did not fit, if this replica has made no progress since.
-    pub(crate) fn refused_snapshot_bytes(&self) -> Option<u64> {
-        let refused = (*lock(&self.refused_snapshot))?;
-        (refused.applied == *self.reader.applied().borrow()).then_some(refused.attempt.bytes)
-    }
-
-    /// Returns the disk space on which the other members can count. A replica that has no space for
-    /// the snapshot that it needs can take no entry either, however much is free.
-    pub(super) fn headroom_for_peers(&self) -> Headroom {
-        let own = self.disk_guard().policy().own;
-        let Some(bytes) = self.refused_snapshot_bytes() else { return own };
-
-        let shortfall = bytes.saturating_sub(free_bytes(self));
-        Headroom { level: own.level.max(DiskPressure::High), capacity: 0, room: 0, shortfall }
-    }
-}
-
-fn committed(replica: &Replica) -> Option<LogId> {
-    replica.raft.metrics().borrow_watched().local_committed
+fn committed(server: &PeerServer) -> Option<LogId> {
+    server.core.metrics().borrow_watched().local_committed
 }
 
 /// Fails if a snapshot that ends at `last` contradicts the committed log: openraft would panic.
-fn check_consistent(replica: &Replica, last: Option<LogId>) -> Result<(), TransportError> {
-    let committed = committed(replica);
+fn check_consistent(server: &PeerServer, last: Option<LogId>) -> Result<(), TransportError> {
+    let committed = committed(server);
 
     // Log ids compare by their terms first. A later term at a committed index is a contradiction.
     let is_newer = last > committed;

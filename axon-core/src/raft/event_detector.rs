@@ -12,12 +12,14 @@
 //! * A member is reported as unreachable only after it was reachable, or had time to become so.
 //!   Learners come and go, so only voters are reported.
 
-use super::Replica;
-use crate::raft::engine::types::StoredMembership;
-use crate::raft::leader::LeaderTerm;
+use super::engine::types::StoredMembership;
+use super::leader::{LeaderClient, LeaderTerm};
+use super::peers::Peers;
+use super::reader::RaftReader;
+use super::ticker::Ticks;
 use crate::runtime;
-use crate::status::Quorum;
-use crate::status::events::{Event, EventKind};
+use crate::status::events::{Event, EventBuffer, EventKind};
+use crate::status::{Quorum, ReplicaCounters};
 use crate::types::{Member, NodeId};
 use openraft::rt::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,8 +28,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often a replica that is behind is observed. A tick is too long to tell it has caught up.
-const CATCH_UP_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a member may take to answer for the first time before it counts as unreachable.
 const FIRST_REPLY_WITHIN: Duration = Duration::from_secs(3);
 /// Purges of the log are recorded at most this often.
@@ -81,38 +81,40 @@ struct EventDetector {
     purge_recorded: Option<Instant>,
 }
 
-/// Detects and records the events from this call on, until the replica stops.
-pub(crate) fn run(replica: Arc<Replica>) -> impl Future<Output = ()> {
-    // Not an `async fn`, which would take its first observation only when it is first polled.
-    let event_detector = EventDetector::new(observe(&replica));
-    detect(replica, event_detector)
+/// What the task observes, and where it records events.
+pub(super) struct EventTask {
+    pub(super) raft: Arc<RaftReader>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) events: Arc<EventBuffer>,
+    pub(super) counters: Arc<ReplicaCounters>,
+    pub(super) ticks: Ticks,
+    pub(super) leader_client: Arc<LeaderClient>,
 }
 
-async fn detect(replica: Arc<Replica>, mut event_detector: EventDetector) {
-    let mut ticks = replica.ticks();
+/// Detects and records the events from this call on, until the replica stops.
+pub(super) fn run(task: EventTask) -> impl Future<Output = ()> {
+    // Not an `async fn`, which would take its first observation only when it is first polled.
+    let event_detector = EventDetector::new(observe(&task));
+    detect(task, event_detector)
+}
+
+async fn detect(task: EventTask, mut event_detector: EventDetector) {
+    let mut ticks = task.ticks.clone();
     loop {
-        if replica.is_caught_up() {
-            ticks.next().await;
-        } else {
-            tokio::time::sleep(CATCH_UP_INTERVAL).await;
-        }
-
-        let now = observe(&replica);
-
-        // The lag must be measured at each tick, and this task has that duty.
-        replica.measure_lag();
+        ticks.next().await;
+        let now = observe(&task);
 
         if now.leader.is_some() && now.leader_id() != event_detector.last.leader_id() {
-            replica.counters().leader_changes.fetch_add(1, Ordering::Relaxed);
+            task.counters.leader_changes.fetch_add(1, Ordering::Relaxed);
         }
         for event in event_detector.compare(now) {
             let kind = event.kind;
             if kind == EventKind::ElectionStarted {
-                replica.counters().elections.fetch_add(1, Ordering::Relaxed);
+                task.counters.elections.fetch_add(1, Ordering::Relaxed);
             }
-            replica.events.add(event);
+            task.events.add(event);
             if kind == EventKind::QuorumLost {
-                log_silent_members(&replica);
+                log_silent_members(&task);
             }
         }
     }
@@ -120,9 +122,9 @@ async fn detect(replica: Arc<Replica>, mut event_detector: EventDetector) {
 
 /// Logs where the silent members were expected. If all members have moved at once, they find each
 /// other only when an operator gives the new address of one of them.
-fn log_silent_members(replica: &Replica) {
-    let peers = &replica.peers;
-    let silent = replica.members().into_iter().filter(|entry| !peers.is_alive(entry.id));
+fn log_silent_members(task: &EventTask) {
+    let peers = &task.peers;
+    let silent = task.raft.members().into_iter().filter(|entry| !peers.is_alive(entry.id));
     let addresses = silent.map(|entry| {
         format!("{} at {}", entry.member.name, peers.address_of(entry.id, &entry.member))
     });
@@ -134,9 +136,9 @@ fn log_silent_members(replica: &Replica) {
     );
 }
 
-fn observe(replica: &Replica) -> ReplicaSample {
-    let peers = &replica.peers;
-    let metrics = replica.raft.metrics();
+fn observe(task: &EventTask) -> ReplicaSample {
+    let peers = &task.peers;
+    let metrics = task.leader_client.raft.metrics();
     let metrics = metrics.borrow_watched();
     let vote = &metrics.vote.leader_id;
 
@@ -147,13 +149,17 @@ fn observe(replica: &Replica) -> ReplicaSample {
 
     // A joining replica goes through memberships of the past, whose voters it has not pinged.
     let mut quorum = peers.quorum();
-    quorum.lost &= replica.has_joined();
+    quorum.lost &= task.raft.has_joined();
+
+    // It also hears of the leader before it has the membership with the leader's name.
+    let is_named = |id: NodeId| metrics.membership_config.membership().get_node(&id.0).is_some();
+    let leader = task.leader_client.leadership(&metrics);
 
     ReplicaSample {
         at: runtime::now(),
         myself: metrics.id,
         campaigned: (vote.voted_for == metrics.id).then_some(vote.term),
-        leader: replica.leader_client.leadership(&metrics),
+        leader: leader.filter(|leader| is_named(leader.id) || task.raft.has_joined()),
         quorum,
         membership: member_set(&metrics.committed_membership_config),
         latest_membership: member_set(&metrics.membership_config),

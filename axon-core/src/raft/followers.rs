@@ -6,18 +6,16 @@
 //! * A follower is **stalled** if it lacks entries, and has made no progress for longer than its
 //!   next append or snapshot chunk can take. A leader whose majority is stalled has no quorum
 //!   (`election.rs`).
-//! * It is **behind** if it lacks entries that are older than [`BEHIND_AFTER`], whether or not it
+//! * It is **behind** if it lacks entries that are older than [`FOLLOWER_BEHIND_AFTER`], whether or not it
 //!   is catching up. Then it cannot stand in for another voter.
 
+use crate::deadlines::FOLLOWER_BEHIND_AFTER;
 use crate::runtime::{self, lock};
 use crate::types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// How long a follower may lack an entry before it counts as behind.
-pub(crate) const BEHIND_AFTER: Duration = Duration::from_secs(5);
 
 /// The followers of this replica in the last term in which it was the leader.
 #[derive(Default)]
@@ -122,7 +120,7 @@ impl FollowerProgress {
         }
 
         // A follower that reaches its target late stays behind until it reaches another in time.
-        let is_late = self.target_at.elapsed() > BEHIND_AFTER;
+        let is_late = self.target_at.elapsed() > FOLLOWER_BEHIND_AFTER;
         if sample.matched >= self.target {
             self.is_behind = is_late && sample.matched < last_index;
             self.target = last_index;

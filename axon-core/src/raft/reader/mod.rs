@@ -1,0 +1,112 @@
+//! What Raft knows on this replica: its role and its leader, the [members](members), and how far
+//! the logs have got ([`progress`]). Nothing here changes the cluster.
+
+mod members;
+mod progress;
+
+pub(super) use progress::{committed_index, matched_index, measure_lag};
+
+use super::engine::members::MemberEntry;
+use super::engine::types::TypeConfig;
+use super::leader::LeaderClient;
+use super::peers::Peers;
+use super::peers::message::PeerReply;
+use crate::config::Config;
+use crate::error::{Error, ErrorOutcome, StorageError};
+use crate::mvcc::StateReader;
+use crate::status::RaftState;
+use crate::storage::LogStore;
+use crate::types::NodeId;
+use openraft::rt::WatchReceiver;
+use openraft::{RaftMetrics, ServerState};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use tokio::time::Instant;
+
+/// Reads the state of a replica's Raft core.
+pub(crate) struct RaftReader {
+    leader_client: Arc<LeaderClient>,
+    peers: Arc<Peers>,
+    reader: StateReader,
+    log_store: Arc<dyn LogStore>,
+    config: Arc<Config>,
+    /// Caches [`has_joined`](Self::has_joined).
+    joined: AtomicBool,
+}
+
+impl RaftReader {
+    pub(super) fn new(
+        leader_client: Arc<LeaderClient>,
+        log_store: Arc<dyn LogStore>,
+        config: Arc<Config>,
+    ) -> Self {
+        let peers = leader_client.peers.clone();
+        let reader = leader_client.reader.clone();
+        Self { leader_client, peers, reader, log_store, config, joined: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn id(&self) -> NodeId {
+        self.peers.myself().id
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.leader_client.is_leader()
+    }
+
+    pub(crate) fn raft_state(&self) -> RaftState {
+        let state = self.leader_client.raft.metrics().borrow_watched().state;
+        match state {
+            // A heartbeat has named a later leader, which the Raft core has not processed yet.
+            ServerState::Leader if !self.is_leader() => RaftState::Follower,
+            ServerState::Leader => RaftState::Leader,
+            ServerState::Candidate => RaftState::Candidate,
+            ServerState::Learner => RaftState::Learner,
+            ServerState::Follower | ServerState::Shutdown => RaftState::Follower,
+        }
+    }
+
+    pub(crate) fn metrics(&self) -> RaftMetrics<TypeConfig> {
+        self.leader_client.raft.metrics().borrow_watched().clone()
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.leader_client.term()
+    }
+
+    /// Returns the leader, unless it is silent or has no quorum. Raft itself remembers the last one
+    /// until an election succeeds.
+    pub(crate) fn active_leader(&self) -> Option<MemberEntry> {
+        if self.peers.quorum().lost || self.peers.is_leader_silent() {
+            return None;
+        }
+        self.leader()
+    }
+
+    /// Returns the reply of a replica that is not the leader.
+    pub(crate) fn not_leader(&self) -> PeerReply {
+        // A leader without an address has no network yet, so it cannot be dialled.
+        let leader = self.leader().filter(|leader| !leader.member.peer_address.is_empty());
+        PeerReply::NotLeader(
+            leader.map(|MemberEntry { id, member, .. }| (id, self.peers.address_of(id, &member))),
+        )
+    }
+
+    /// Returns the reason why no leader has answered a call that began at `begun`.
+    pub(crate) fn unavailable(&self, begun: Instant, outcome: ErrorOutcome) -> Error {
+        self.leader_client.unavailable(begun, outcome)
+    }
+
+    /// Returns why the Raft core or its log has stopped, if it has.
+    pub(super) fn failure(&self) -> Option<Error> {
+        // The Raft core notices a failed log only with its next write, so ask the log, too. Ask it
+        // first: it is closed after the core has stopped, so in this order a closed log is never
+        // taken for a failed one.
+        let log_failure =
+            self.log_failure().map(|error| Error::Halted { cause: error.to_string() });
+        self.leader_client.fatal().or(log_failure)
+    }
+
+    pub(super) fn log_failure(&self) -> Option<StorageError> {
+        self.log_store.failure()
+    }
+}

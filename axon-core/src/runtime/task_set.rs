@@ -1,0 +1,38 @@
+//! The tasks that end with a replica.
+
+use super::{FaultLatch, lock};
+use std::sync::{Arc, Mutex};
+use tokio::task::JoinHandle;
+
+/// Spawns tasks, and stops all of them together. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct TaskSet {
+    faults: FaultLatch,
+    /// `None` once the set is stopped.
+    running: Arc<Mutex<Option<Vec<JoinHandle<()>>>>>,
+}
+
+impl TaskSet {
+    /// Creates an empty set. The panic of a task is reported to `faults`.
+    pub(crate) fn new(faults: FaultLatch) -> Self {
+        Self { faults, running: Arc::new(Mutex::new(Some(Vec::new()))) }
+    }
+
+    /// Spawns `task`, or drops it if the set is stopped.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        if let Some(running) = &mut *lock(&self.running) {
+            running.retain(|task| !task.is_finished());
+            running.push(self.faults.spawn(Box::pin(task)));
+        }
+    }
+
+    /// Aborts all tasks, and waits until they have ended.
+    pub(crate) async fn stop(&self) {
+        let running = lock(&self.running).take().unwrap_or_default();
+        running.iter().for_each(JoinHandle::abort);
+
+        for task in running {
+            let _ = task.await;
+        }
+    }
+}
