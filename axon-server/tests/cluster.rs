@@ -283,6 +283,13 @@ fn lose_and_restore_the_quorum(survivor_leads: bool) {
         "before"
     );
 
+    // The key `k`, in a transaction of etcd's API.
+    let range = json!({"request_range": {"key": "aw==", "serializable": true}});
+    let all = json!({"request_range": {"key": "AA==", "range_end": "AA==", "serializable": true}});
+    let txn = json!({ "success": [range, all] }).to_string();
+    let answer = last.running().request("POST", "/v3/kv/txn", &txn).unwrap();
+    assert_eq!(answer.text().matches(r#""key":"aw==""#).count(), 2, "{}", answer.text());
+
     cluster.nodes[victims[0]].run();
     let back = [survivor, victims[0]].map(|index| &cluster.nodes[index]);
     within(WAIT_MAX, "a quorum of two nodes", || back[0].put("k", "after").then_some(()));

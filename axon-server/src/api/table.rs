@@ -268,7 +268,7 @@ fn etcd_data_routes() -> Vec<Route> {
         "etcdserverpb.KV/RangeStream" => stream range_stream::range: Keys, Read;
         "etcdserverpb.KV/Put" "kv/put" => unary kv::put: Keys, Write;
         "etcdserverpb.KV/DeleteRange" "kv/deleterange" => unary kv::delete_range: Keys, Write;
-        "etcdserverpb.KV/Txn" "kv/txn" => unary txn::txn: Keys, Write;
+        "etcdserverpb.KV/Txn" "kv/txn" => unary txn::txn: Keys, Txn;
         "etcdserverpb.KV/Compact" "kv/compaction" => unary kv::compact: Operator, Admin, "compact";
 
         "etcdserverpb.Lease/LeaseGrant" "lease/grant" => unary lease::grant: User, Write;

@@ -401,7 +401,7 @@ impl Exchange {
 
         // The server's own refusals go through `Call::audit_refusal`, and have returned above. So
         // this one comes from the state machine, which checks each write again.
-        if matches!(status, 401 | 403) && call.route.class == Class::Write {
+        if matches!(status, 401 | 403) && call.route.class.is_write() {
             let reason = "the write was not authorized at its position in the log";
             call.audit.refused(call.audit_entry(), reason);
         }

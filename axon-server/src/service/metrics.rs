@@ -109,7 +109,7 @@ impl ServerMetrics {
 
         // A client that cannot open a session or get a lease does not send its write, so these
         // failures count as well.
-        let is_failed_write = route.class == Class::Write && status.is_server_error();
+        let is_failed_write = route.class.is_write() && status.is_server_error();
         let is_for_keys = matches!(route.access, RouteAccess::Keys | RouteAccess::ReadAll);
         if !route.waits && (is_for_keys || is_failed_write) {
             self.observe_keys(route.class, status, elapsed);
@@ -120,9 +120,9 @@ impl ServerMetrics {
     pub(super) fn observe_keys(&self, class: Class, status: StatusCode, elapsed: Duration) {
         let KeyRequests { reads, writes, errors } = &self.key_requests;
         let latencies = match class {
-            Class::Read | Class::Write if status.is_server_error() => errors,
+            Class::Read | Class::Write | Class::Txn if status.is_server_error() => errors,
             Class::Read => reads,
-            Class::Write if status.is_success() => writes,
+            Class::Write | Class::Txn if status.is_success() => writes,
             _ => return,
         };
         latencies.lock().record(elapsed.as_micros() as u64);

@@ -37,7 +37,7 @@ impl Call {
     /// knows.
     pub(crate) async fn catch_up_access(&self, class: Class) -> Result<(), Problem> {
         // The handler of a mixed request calls this again for each write.
-        let class = if class == Class::Mixed { Class::Read } else { class };
+        let class = if matches!(class, Class::Mixed | Class::Txn) { Class::Read } else { class };
         if !self.must_catch_up(class) {
             return Ok(());
         }

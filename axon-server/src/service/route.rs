@@ -77,12 +77,21 @@ pub enum Class {
     Write,
     /// Carries reads and writes. Its handler treats each as a request of that class.
     Mixed,
+    /// Counts as a write, but may only read what this node has. Its handler treats it as a request
+    /// of the one class or the other.
+    Txn,
     /// Copies the whole store. A node always tries to catch up before it authorizes a user for such
     /// a request. Without a quorum, what it knows decides, as for a read.
     Backup,
     /// Changes the cluster or its users. A node always catches up before it authorizes a user for
     /// such a request.
     Admin,
+}
+
+impl Class {
+    pub(crate) const fn is_write(self) -> bool {
+        matches!(self, Self::Write | Self::Txn)
+    }
 }
 
 pub(crate) type Handler = fn(Arc<Call>, Request<RequestBody>) -> BoxFuture<'static, Response<Body>>;

@@ -18,6 +18,11 @@ use axon_core::access::Permission::{self, Read, Write};
 
 /// A request message, with what is checked before its handler runs.
 pub(crate) trait Needs: Record {
+    /// Reports whether it is a transaction that is authorized as a write, not as a local read.
+    fn is_write_txn(&self) -> bool {
+        false
+    }
+
     /// Returns the permissions for the keys that it accesses.
     fn needed(&self) -> Vec<Permission>;
 
@@ -81,6 +86,10 @@ impl Needs for DeleteRangeRequest {
 impl Needs for TxnRequest {
     fn validate(&self) -> Result<(), GrpcStatus> {
         txn::plan(self).map(drop)
+    }
+
+    fn is_write_txn(&self) -> bool {
+        !self.is_serializable()
     }
 
     /// Covers both branches. A compare reads its keys.

@@ -85,8 +85,8 @@ impl ReadSource {
     }
 }
 
-/// Splits `range` where a scan of it first enters or leaves one of the `changed` ranges. Returns the
-/// part up to there, and the rest.
+/// Splits `range` where a scan of it first enters or leaves one of the `changed` ranges. Returns
+/// the part up to there, and the rest.
 fn split_at_change(
     range: &KeyRange,
     changed: &[KeyRange],

@@ -1,8 +1,8 @@
 //! Responses with ranges, which may be larger than memory.
 //!
 //! gRPC announces the length of a message, and so does each message inside it. So a large range is
-//! read twice from its snapshot: first to count its bytes, without its large values, and again while
-//! it is sent.
+//! read twice from its snapshot: first to count its bytes, without its large values, and again
+//! while it is sent.
 //!
 //! * A response holds at most [`INLINE_BYTES_MAX`] of ranges in memory, and one chunk. The next
 //!   chunk is built when the client has accepted the previous one.
@@ -321,8 +321,8 @@ impl<'a> Lister<'a> {
         Self { call, held_bytes, streamed_bytes: 0, has_begun: false }
     }
 
-    /// Returns a reply that has the result of `request` in `field`. `message` builds the rest of the
-    /// message from the finished listing.
+    /// Returns a reply that has the result of `request` in `field`. `message` builds the rest of
+    /// the message from the finished listing.
     pub(super) async fn list<M: Record>(
         &mut self,
         source: ReadSource,

@@ -12,7 +12,7 @@ use super::proto::Record;
 use super::requests::Requests;
 use super::status::{GrpcCode, GrpcStatus};
 use crate::net::RequestBody;
-use crate::service::Call;
+use crate::service::{Call, Class};
 use crate::wire::problem::{self, Problem};
 use axum::body::Body;
 use axum::http::{HeaderName, Request, Response};
@@ -63,6 +63,10 @@ pub(crate) async fn unary<Q: Needs, A: Respond, F: Future<Output = Result<A, Grp
     let mut requests = Requests::new(call.clone(), request);
     let answering = async {
         let request: Q = requests.only().await?;
+        if request.is_write_txn() {
+            call.catch_up_access(Class::Write).await?;
+        }
+
         if let Err(problem) = call.authorize(&request.needed()).await {
             // As in etcd, an invalid request is reported as such, and not as forbidden. If it is
             // authorized, its handler validates it.

@@ -85,7 +85,17 @@ async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<AppliedTxn<'
         snapshots.insert(revision, Ok(call.cluster.snapshot_at(revision).await?));
     }
 
-    let done = call.store.raw_txn(txn).commit().await?;
+    let done = if request.is_serializable() {
+        // As for a serializable range, a client sees its own writes.
+        call.reported_snapshot().await?;
+        let done = Box::pin(call.cluster.local_txn(txn)).await?;
+
+        // The caller must not get what was written after it has lost its permission.
+        call.recheck_permissions()?;
+        done
+    } else {
+        call.store.raw_txn(txn).commit().await?
+    };
 
     // A transaction makes one revision if it changes anything, and otherwise none.
     let changes = count_changes(&done.results);
@@ -160,6 +170,14 @@ fn count_changes(results: &[OpResult]) -> usize {
 }
 
 impl TxnRequest {
+    /// Reports whether it has operations, and all of them are serializable ranges.
+    pub(super) fn is_serializable(&self) -> bool {
+        let mut ops = self.success.iter().chain(&self.failure).peekable();
+        let is_serializable =
+            |op: &RequestOp| op.request_range.as_ref().is_some_and(|range| range.serializable);
+        ops.peek().is_some() && ops.all(is_serializable)
+    }
+
     /// Rejects what etcd rejects, with its errors. A nested transaction may have only as many
     /// operations as this one leaves of `operations_max`.
     fn check(&self, operations_max: usize) -> Result<(), GrpcStatus> {
