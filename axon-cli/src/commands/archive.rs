@@ -32,7 +32,7 @@ pub fn most_recent(cluster: &ClusterReport) -> Option<&status::ArchiveStatus> {
     let archives = cluster.statuses().filter_map(|status| status.archive.as_ref());
     archives.max_by_key(|archive| {
         let newest = archive.windows.last().map(|window| window.to.time);
-        (newest, archive.verified)
+        (newest, archive.archived_index, archive.verified)
     })
 }
 
@@ -78,12 +78,15 @@ impl ArchiveStatusArgs {
         let mut cluster = ClusterReport::fetch(axon).await?;
         let begun = Instant::now();
 
-        // Wait for the writes before this command, not for those that arrive meanwhile.
+        // Wait for the writes before this command, not for those that arrive meanwhile. A change of
+        // users or settings has an entry in the log, but no revision.
         let revision = cluster.statuses().map(|status| status.revision).max();
+        let index = cluster.statuses().map(|status| status.applied_index).max();
         let is_behind = |cluster: &ClusterReport| {
             let Some(archive) = most_recent(cluster) else { return false };
             let archived = archive.windows.last().map(|window| window.to.revision);
-            archived < revision
+            let lacks_entries = archive.archived_index.is_some() && archive.archived_index < index;
+            archived < revision || lacks_entries
         };
         while self.wait.is_some_and(|wait| begun.elapsed() < wait) && is_behind(&cluster) {
             tokio::time::sleep(Duration::from_millis(250)).await;
