@@ -7,6 +7,7 @@
 
 use axon_core::archive::ArchiveError;
 use axon_core::config::{Origin, Secret};
+use axon_core::serve::SHUTDOWN_DEADLINE;
 use axon_core::status::Status;
 use axon_core::storage::StorageError;
 use axon_core::{Cluster, Config, Error};
@@ -50,10 +51,6 @@ static MALLOC_CONF: &u8 = &concat!(
     }
 )
 .as_bytes()[0];
-
-/// How long a replica may take to hand over its vote and write its checkpoint. The log has whatever
-/// a checkpoint misses.
-const REPLICA_SHUTDOWN_MAX: Duration = Duration::from_secs(25);
 
 /// A fatal error: the exit code and one line of explanation.
 #[derive(Debug)]
@@ -367,8 +364,9 @@ fn halt_failure(cluster: &Cluster, reason: Error) -> FatalError {
     failure
 }
 
+/// Stops the replica. A last checkpoint that takes too long is given up: the log has everything.
 async fn shut_down(cluster: &Cluster) -> Result<(), FatalError> {
-    match timeout(REPLICA_SHUTDOWN_MAX, cluster.shutdown()).await {
+    match timeout(SHUTDOWN_DEADLINE, cluster.shutdown()).await {
         Ok(Ok(())) => {
             tracing::info!("stopped");
             Ok(())
@@ -376,7 +374,7 @@ async fn shut_down(cluster: &Cluster) -> Result<(), FatalError> {
         Ok(Err(error)) => Err(error.into()),
         Err(_) => Err(FatalError::new(format!(
             "the replica did not stop within {} s; the next start will recover from the log",
-            REPLICA_SHUTDOWN_MAX.as_secs()
+            SHUTDOWN_DEADLINE.as_secs()
         ))),
     }
 }

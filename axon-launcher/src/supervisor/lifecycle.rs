@@ -32,7 +32,7 @@ pub const SETTLED_AFTER: Duration = Duration::from_secs(5);
 pub const FAULTLESS_AFTER: Duration = Duration::from_mins(10);
 
 /// How long a process may take to stop before it is killed.
-pub const STOP_GRACE: Duration = Duration::from_secs(15);
+pub const STOP_GRACE: Duration = axon_core::serve::SHUTDOWN_GRACE;
 
 /// Consecutive failures, without having settled, after which a node stays down.
 pub const FAILURES_MAX: u32 = 10;
