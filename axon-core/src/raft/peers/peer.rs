@@ -101,7 +101,13 @@ impl Peer {
             self.restarts.push_back(report.received);
             self.forward_failed = None;
         }
-        self.report = Some(report);
+
+        // Replies to concurrent pings may be processed in any order, and a shutdown never ends.
+        let was_stopping = self.report.as_ref().is_some_and(|last| last.pong.is_stopping);
+        let is_outdated = was_stopping && !has_restarted && !report.pong.is_stopping;
+        if !is_outdated {
+            self.report = Some(report);
+        }
     }
 
     /// Records that a connection failed or was rejected, so the peer no longer counts as alive.

@@ -33,7 +33,7 @@ use super::peers::join_requests::JoinRequests;
 use super::peers::message::{self, BatchReply, Control, PeerReply, PeerRequest};
 use super::reader::RaftReader;
 use crate::config::Config;
-use crate::deadlines::READ_INDEX_DEADLINE;
+use crate::deadlines::{READ_INDEX_DEADLINE, TICK};
 use crate::error::{RefusalCode, TransportError};
 use crate::fencing::Claim;
 use crate::mvcc::StateReader;
@@ -464,8 +464,11 @@ impl PeerServer {
     /// Notes that the member `id` is shutting down, and moves its vote if this replica leads.
     async fn answer_release(&self, id: NodeId) -> PeerReply {
         // From now on, the last report of that member says that it is shutting down.
-        if self.peers.report(id).is_none_or(|report| !report.pong.is_stopping) {
-            self.peers.ping_member(id).await;
+        if self.peers.report(id).is_none_or(|report| !report.pong.is_stopping)
+            && let Some(entry) = self.raft.member(id)
+        {
+            // It may have joined since the last round of pings, which takes note of addresses.
+            self.peers.ping(id, self.peers.address_of(id, &entry.member), TICK).await;
         }
         self.changes.submit_change(PeerRequest::Release(id)).await
     }
