@@ -11,7 +11,7 @@
 //!   archive a new base backup.
 //!
 //! openraft would postpone a purge for any replication stream that lags, so such a stream is ended
-//! (`peers/network.rs`).
+//! (`peers/network/`).
 
 use super::archiving::ArchivingState;
 use super::disk_guard::DiskGuard;

@@ -242,7 +242,7 @@ pub const BUGS: [Bug; 44] = [
             code: "peers.ask(id, &address, request, PRE_VOTE_DEADLINE).await",
             with: "(match $CODE { Err(_) if $BUG => return Some(id), reply => reply })",
         }, Patch {
-            file: "raft/peers/network.rs",
+            file: "raft/peers/network/mod.rs",
             code: "self.ask(request, SYNC_DEADLINE).await",
             with: "(match $CODE {
                     Err(_) if $BUG => return Ok(VoteResponse::new(vote, None, true)),

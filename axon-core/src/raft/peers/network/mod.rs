@@ -3,11 +3,8 @@
 //! Each follower has its own replication channel. Appends are sent on it without waiting for their
 //! replies, which arrive in order. Heartbeats and votes use the control lane, so that they never
 //! wait behind a batch.
-//!
-//! After each commit, openraft sends an append without entries, which only has the new commit index.
-//! While writes follow each other closely, the next append brings the same news. So the empty one
-//! is held back for up to [`COMMIT_DELAY_MAX`], unless the follower serves calls that may wait for
-//! it.
+
+mod pipeline;
 
 use super::Peers;
 use super::message::{self, PeerReply, PeerRequest};
@@ -17,9 +14,9 @@ use crate::raft::engine::plausible::check_term;
 use crate::raft::engine::snapshot::{self, SnapshotCounters};
 use crate::raft::engine::types::{TypeConfig, Vote};
 use crate::runtime::{self, Backoff};
-use crate::transport::{Channel, Lane, rpc, with_io_deadline};
+use crate::transport::{Channel, Lane, rpc};
 use crate::types::{Member, NodeId};
-use futures_util::{FutureExt, SinkExt, Stream, StreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use openraft::alias::SnapshotOf;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -31,26 +28,17 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory};
-use std::collections::VecDeque;
+use pipeline::Pipeline;
 use std::future::Future;
-use std::pin::Pin;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::time::{Instant, Sleep};
+use tokio::time::Instant;
 
-/// The most bytes of unacknowledged appends to one follower.
-const PIPELINE_BYTES_MAX: usize = 8 << 20;
 /// The most unacknowledged appends to one follower: more than are sent within a long round trip.
 const PIPELINE_APPENDS_MAX: usize = 256;
-/// The same after a failed append. A break loses all unacknowledged appends, so a link that keeps
-/// breaking within a full window would never advance the follower.
-const PIPELINE_APPENDS_MIN: usize = 16;
 /// The slowest link. An append counts as sent when it is in the buffers of the kernel and of
 /// proxies, so most of it may still be on its way.
 const LINK_BYTES_PER_SECOND_MIN: f64 = 256.0 * 1024.0;
-/// How long a commit index may wait for the next entries, counted from the previous ones.
-const COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
 /// The delay after a failed snapshot. The cause, such as a full disk, tends to last.
 const SNAPSHOT_BACKOFF: Backoff =
     Backoff { min: Duration::from_millis(100), max: Duration::from_secs(5) };
@@ -231,191 +219,6 @@ fn unexpected(reply: &PeerReply) -> RPCError<TypeConfig> {
     NetworkError::from_string(format!("unexpected reply: {reply:?}")).into()
 }
 
-/// A stream of appends on one channel.
-struct Pipeline<'n, S> {
-    connection: &'n mut PeerConnection,
-    channel: Option<Channel>,
-    input: S,
-    /// Whether no more appends are sent, because the input has ended or an append has failed.
-    ended: bool,
-    /// The sizes of the unacknowledged appends, oldest first.
-    unacknowledged: VecDeque<usize>,
-    /// The sum of those sizes.
-    unacknowledged_bytes: usize,
-    /// Since when the oldest unacknowledged append has been the oldest.
-    oldest_since: Instant,
-    /// The leader's term.
-    term: u64,
-    /// When entries were last sent.
-    entries_sent: Option<Instant>,
-    /// An append without entries, which the next append replaces.
-    held: Option<AppendEntriesRequest<TypeConfig>>,
-    /// Ends when more entries are no longer expected. Moving one timer is cheaper than creating one.
-    hold_timer: Pin<Box<Sleep>>,
-}
-
-impl<'n, S> Pipeline<'n, S>
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
-{
-    fn new(connection: &'n mut PeerConnection, channel: Option<Channel>, input: S) -> Self {
-        Self {
-            connection,
-            channel,
-            input,
-            ended: false,
-            unacknowledged: VecDeque::new(),
-            unacknowledged_bytes: 0,
-            oldest_since: runtime::now(),
-            term: 0,
-            entries_sent: None,
-            held: None,
-            hold_timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
-        }
-    }
-
-    /// Returns the result of the next append, or `None` at the end. Adapts the window to it.
-    async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>>> {
-        let answer = self.send_until_answer().await.transpose()?;
-
-        // The outer error is one of the channel; the inner one is a rejection by the follower.
-        let is_accepted = matches!(answer, Ok(Ok(_)));
-        if is_accepted {
-            self.connection.window = PIPELINE_APPENDS_MAX.min(self.connection.window + 1);
-        } else {
-            // The follower also closes the channel after an error, so the next stream dials again.
-            self.channel = None;
-            self.ended = true;
-            self.held = None;
-            self.unacknowledged.clear();
-            self.connection.window = PIPELINE_APPENDS_MIN;
-        }
-
-        // A conflict does not say how many entries the peer lacks, and the next append may refill
-        // its log. A ping detects a rollback while the evidence is still there.
-        let is_conflict = matches!(answer, Ok(Err(AppendError::Conflict { .. })));
-        if is_conflict && self.connection.needs_log_check {
-            self.connection.needs_log_check = false;
-            self.connection.peers.ping_member(self.connection.id).await;
-        }
-        Some(answer)
-    }
-
-    /// Sends appends while the window has room, until the oldest one is answered.
-    async fn send_until_answer(&mut self) -> Result<Option<AppendResult<TypeConfig>>> {
-        loop {
-            if self.ended && self.unacknowledged.is_empty() {
-                // Keep the channel for the next stream.
-                *self.connection.channel() = self.channel.take();
-                return Ok(None);
-            }
-
-            let may_send = !self.ended && self.has_room();
-            let oldest_bytes = self.unacknowledged.front().copied();
-            let answer = async {
-                match (&mut self.channel, oldest_bytes) {
-                    (Some(channel), Some(bytes)) => {
-                        self.connection.next_answer(channel, bytes, self.oldest_since).await
-                    }
-                    _ => std::future::pending().await,
-                }
-            };
-
-            tokio::select! {
-                biased;
-                frame = answer => return self.acknowledge(frame).map(Some),
-                request = self.input.next(), if may_send => {
-                    if let Some(request) = request {
-                        self.send_or_hold(request).await?;
-                    } else {
-                        self.ended = true;
-                        self.send_held().await?;
-                    }
-                }
-                () = &mut self.hold_timer, if self.held.is_some() => self.send_held().await?,
-            }
-        }
-    }
-
-    /// Sends `request`, unless it has no entries and more are expected soon.
-    async fn send_or_hold(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<()> {
-        let now = runtime::now();
-        if request.entries.is_empty() {
-            let expects_entries = now < self.hold_timer.deadline();
-            if expects_entries && !self.connection.peers.serves_calls(self.connection.id) {
-                self.held = Some(request);
-                return Ok(());
-            }
-        } else {
-            // The commit of a single write is announced at once.
-            let previous = self.entries_sent.replace(now);
-            if previous.is_some_and(|previous| now < previous + COMMIT_DELAY_MAX) {
-                self.hold_timer.as_mut().reset(now + COMMIT_DELAY_MAX);
-            }
-        }
-
-        self.held = None;
-        self.send(&request).await
-    }
-
-    async fn send_held(&mut self) -> Result<()> {
-        let Some(held) = self.held.take() else { return Ok(()) };
-        self.send(&held).await
-    }
-
-    /// Reports whether the window has room for another append.
-    fn has_room(&self) -> bool {
-        let has_bytes_left =
-            self.unacknowledged.is_empty() || self.unacknowledged_bytes < PIPELINE_BYTES_MAX;
-        has_bytes_left && self.unacknowledged.len() < self.connection.window
-    }
-
-    /// Removes the oldest append from the window, and decodes the `answer` to it.
-    fn acknowledge(&mut self, answer: Answer) -> Result<AppendResult<TypeConfig>> {
-        self.unacknowledged_bytes -= self.unacknowledged.pop_front().unwrap_or(0);
-        self.oldest_since = runtime::now();
-        let frame = answer.map_err(rpc_error)?;
-
-        let oldest_bytes = self.unacknowledged.front().copied().unwrap_or(0);
-        self.connection.peers.set_append_bytes(self.connection.id, oldest_bytes);
-        self.connection.process_result(self.term, &frame)
-    }
-
-    /// Sends one append.
-    async fn send(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> Result<()> {
-        // End a stream that has yet to send entries which are to be purged. Otherwise openraft
-        // would postpone the purge until a slow follower has received them.
-        let previous = request.prev_log_id.map_or(0, |id| id.index);
-        if previous < self.connection.peers.purge_index.load(Ordering::Relaxed) {
-            return Err(NetworkError::from_string("the entries are being purged").into());
-        }
-
-        // Dial only now. openraft waits for its backoff inside the stream of requests, so dialling
-        // before a request is taken would retry without a pause.
-        let channel = match &mut self.channel {
-            Some(channel) => channel,
-            None => self.channel.insert(self.connection.dial(self.connection.lane).await?),
-        };
-
-        self.connection.peers.announce_commit(request.leader_commit);
-        let frame = message::encode_append(request);
-        self.term = request.vote.leader_id.term;
-        self.unacknowledged_bytes += frame.len();
-        if self.unacknowledged.is_empty() {
-            self.oldest_since = runtime::now();
-            self.connection.peers.set_append_bytes(self.connection.id, frame.len());
-        }
-        self.unacknowledged.push_back(frame.len());
-
-        let sent = with_io_deadline(channel.sink.send(frame)).await.flatten();
-        if let Err(error @ TransportError::FrameTooLarge { .. }) = &sent {
-            // Unlike other errors, this one is permanent, and openraft retries silently.
-            tracing::error!(follower = %self.connection.id, %error, "cannot replicate the log");
-        }
-        sent.map_err(rpc_error)
-    }
-}
-
 impl NetStreamAppend<TypeConfig> for PeerConnection {
     fn stream_append<S>(
         &mut self,
@@ -533,8 +336,9 @@ mod tests {
     use crate::transport::memory::MemNetwork;
     use crate::types::ClusterId;
     use bytes::Bytes;
-    use futures_util::sink;
+    use futures_util::{SinkExt, sink};
     use openraft::EntryPayload;
+    use pipeline::PIPELINE_APPENDS_MIN;
     use std::cell::Cell;
 
     fn connection() -> PeerConnection {
