@@ -5,8 +5,8 @@
 //! duration too short for another does not compile. A duration that concerns only one module stays
 //! there.
 //!
-//! These are the values for a fast network. Most users add some round trips (`raft/peers/timing.rs`).
-//! No duration affects safety.
+//! These are the values for a fast network. Most users add some round trips
+//! (`raft/peers/timing.rs`). No duration affects safety.
 
 use std::time::Duration;
 
@@ -69,7 +69,8 @@ pub(crate) const APPEND_DEADLINE: Duration = Duration::from_secs(5);
 const _: () = assert_within(APPEND_DEADLINE, &[DISK_STALLED_AFTER, DISK_STALLED_AFTER]);
 /// How long a full follower holds an append back. Its sender must not give up meanwhile.
 pub(crate) const HOLD_MAX: Duration = APPEND_DEADLINE.saturating_sub(ticks(4));
-/// How long a follower may lack an entry before it counts as behind: as long as one append may take.
+/// How long a follower may lack an entry before it counts as behind: as long as one append may
+/// take.
 pub(crate) const FOLLOWER_BEHIND_AFTER: Duration = APPEND_DEADLINE;
 
 // Repairs.

@@ -136,8 +136,8 @@ impl Lifecycle {
         plugins: Plugins,
         started: oneshot::Sender<Result<Arc<dyn Transport>, Error>>,
     ) {
-        // Another replica of this process may still be stopping. If it has not released the directory
-        // or the address in time, the start fails because they are in use.
+        // Another replica of this process may still be stopping. If it has not released the
+        // directory or the address in time, the start fails because they are in use.
         let released = tokio::time::timeout(SHUTDOWN_GRACE, self.resources.wait_until_free());
         tokio::select! {
             _ = released => {}

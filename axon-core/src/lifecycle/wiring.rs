@@ -1,4 +1,5 @@
-//! Gives each background task the parts of the replica that it reads, and those that it may act with.
+//! Gives each background task the parts of the replica that it reads, and those that it may act
+//! with.
 
 use super::end::EndTask;
 use super::repair::{self, DirectoryTask};

@@ -61,7 +61,8 @@ impl RaftAdmin {
         self.commit_change(change, FormerVoters::Leave).await
     }
 
-    /// Like [`change_membership`](Self::change_membership), for new `voters`. The former voters stay members.
+    /// Like [`change_membership`](Self::change_membership), for new `voters`. The former voters
+    /// stay members.
     pub(crate) async fn reassign_votes(&self, voters: BTreeSet<u64>) -> Result<(), PeerReply> {
         self.commit_change(ChangeMembers::ReplaceAllVoters(voters), FormerVoters::Stay).await
     }

@@ -91,7 +91,8 @@ impl<'a> Round<'a> {
         let term = metrics.current_term;
         let committed = log.committed()?;
 
-        // A follower may have applied an entry that this replica's log doesn't show as committed yet.
+        // A follower may have applied an entry that this replica's log doesn't show as committed
+        // yet.
         let index = LogIndex(committed.index.max(peers.announced_commit()));
 
         // Until a leader has committed an entry of its own, its commit index may be outdated. So

@@ -6,8 +6,8 @@
 //! * A follower is **stalled** if it lacks entries, and has made no progress for longer than its
 //!   next append or snapshot chunk can take. A leader whose majority is stalled has no quorum
 //!   (`election.rs`).
-//! * It is **behind** if it lacks entries that are older than [`FOLLOWER_BEHIND_AFTER`], whether or not it
-//!   is catching up. Then it cannot stand in for another voter.
+//! * It is **behind** if it lacks entries that are older than [`FOLLOWER_BEHIND_AFTER`], whether or
+//!   not it is catching up. Then it cannot stand in for another voter.
 
 use crate::deadlines::FOLLOWER_BEHIND_AFTER;
 use crate::runtime::{self, lock};

@@ -30,8 +30,8 @@ impl LeaderFinder {
         self.ask_peers(request, seeds).await
     }
 
-    /// Sends a request to other replicas until the leader answers. A silent one delays the next only
-    /// briefly.
+    /// Sends a request to other replicas until the leader answers. A silent one delays the next
+    /// only briefly.
     pub(crate) async fn ask_peers(&self, request: &PeerRequest, seeds: &[String]) -> PeerReply {
         let search = LeaderSearch { finder: self, request, waiting_for: Mutex::default() };
         let mut attempts = Vec::new();

@@ -19,8 +19,8 @@
 //! * Such a joining node replaces the old member in one change: a learner when it is added, a voter
 //!   when it is promoted. A member that answers is never replaced, and a member that has not been
 //!   pinged yet does not count as dead.
-//! * A copy of a member's data directory neither moves that member (`raft/changes/announcements.rs`)
-//!   nor replaces it. The copy is told to halt.
+//! * A copy of a member's data directory neither moves that member
+//!   (`raft/changes/announcements.rs`) nor replaces it. The copy is told to halt.
 //! * A removal that would leave fewer reachable voters than a quorum is rejected. So is a removal
 //!   or a promotion that would make the quorum depend on a full disk: that replica has paused
 //!   replication, and would never learn that it is needed. But a full standby that has the whole

@@ -2,9 +2,9 @@
 //! it.
 //!
 //! A task is given a struct with the parts that it reads and those that it may act with
-//! (`lifecycle/wiring.rs`). A decision that can cost the quorum or data is a function of plain data,
-//! and is tested by a table: [`membership`]'s planner, [`leadership`], [`handover`], [`repair`],
-//! and the budget of [`compaction`].
+//! (`lifecycle/wiring.rs`). A decision that can cost the quorum or data is a function of plain
+//! data, and is tested by a table: [`membership`]'s planner, [`leadership`], [`handover`],
+//! [`repair`], and the budget of [`compaction`].
 
 pub(crate) mod announce;
 pub(crate) mod compaction;

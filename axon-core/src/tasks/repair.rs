@@ -52,8 +52,8 @@ pub(crate) struct RepairTask {
 }
 
 impl RepairTask {
-    /// Once damage is known, checks the current data in place of the scrubs. Latches a fault if that
-    /// is affected.
+    /// Once damage is known, checks the current data in place of the scrubs. Latches a fault if
+    /// that is affected.
     pub(crate) async fn check_current_data(mut self) {
         let cause = loop {
             match self.reader.damage() {
@@ -102,7 +102,8 @@ impl RepairTask {
         }
     }
 
-    /// Hands over leadership, and reports whether the other voters still allow the repair after that.
+    /// Hands over leadership, and reports whether the other voters still allow the repair after
+    /// that.
     async fn prepare(&self) -> bool {
         self.changes.step_down("the leader needs to be repaired").await;
 

@@ -21,8 +21,8 @@ const SKIPS_MAX: u32 = 8;
 const BOUND_BYTES_MAX: usize = 4 << 10;
 
 impl View {
-    /// Passes the keys of `range` at revision `at` to `visitor`, until it fails or breaks. `at` must
-    /// be neither compacted nor in the future.
+    /// Passes the keys of `range` at revision `at` to `visitor`, until it fails or breaks. `at`
+    /// must be neither compacted nor in the future.
     ///
     /// The walk includes absent keys that have rows, so that the visitor can bound its work.
     pub(crate) fn walk(
@@ -183,7 +183,8 @@ impl<'a> HistoryScan<'a> {
         visitor(&mut walked)
     }
 
-    /// Visits the keys that are only in `history`: those before the escaped key `next`, or else all.
+    /// Visits the keys that are only in `history`: those before the escaped key `next`, or else
+    /// all.
     fn visit_removed(
         &mut self,
         next: Option<&[u8]>,
@@ -214,8 +215,8 @@ impl<'a> HistoryScan<'a> {
         Ok(())
     }
 
-    /// Moves past all rows of an escaped key, which is not after that of the next row. Returns those
-    /// next to the revision, if they are collected.
+    /// Moves past all rows of an escaped key, which is not after that of the next row. Returns
+    /// those next to the revision, if they are collected.
     fn pass_key(&mut self, escaped: &[u8], collect: Collect) -> Result<Neighbours> {
         let mut found = Neighbours::default();
         let mut is_collecting = collect == Collect::Neighbours;

@@ -1,5 +1,5 @@
-//! Requests for changes of membership or leadership, from peers and from local callers. They wait in
-//! one queue, and `tasks/membership.rs` makes the changes one at a time.
+//! Requests for changes of membership or leadership, from peers and from local callers. They wait
+//! in one queue, and `tasks/membership.rs` makes the changes one at a time.
 
 mod announcements;
 

@@ -3,8 +3,8 @@
 //! At each tick, a voter pings all members. A learner pings the voters, and one of the other
 //! learners round-robin, so that its traffic does not grow with the cluster.
 //!
-//! A lost quorum is reported only after [`UNREACHABLE_AFTER`], so that a restart or an election does not
-//! count as one.
+//! A lost quorum is reported only after [`UNREACHABLE_AFTER`], so that a restart or an election
+//! does not count as one.
 
 use super::message::{PeerReply, PeerRequest, Pong};
 use super::{PeerReport, Peers};

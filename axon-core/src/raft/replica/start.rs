@@ -357,8 +357,8 @@ impl Replica {
         }
     }
 
-    /// Spawns the tasks that ping peers, measure the lag, purge the log, expire leases and keys, and
-    /// detect events.
+    /// Spawns the tasks that ping peers, measure the lag, purge the log, expire leases and keys,
+    /// and detect events.
     fn spawn_tasks(&self, lease_calls: mpsc::Receiver<LeaseCall>) {
         let Self { tasks, ticks, .. } = self;
 

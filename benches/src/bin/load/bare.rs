@@ -1,8 +1,8 @@
 //! The limit of one call on this machine: the same exchange with two peers, without Axon.
 //!
-//! One thread writes a message to two others over blocking TCP on loopback, and reads their answers.
-//! For a put, each of the three also overwrites a block of a file, and syncs it. There is no TLS,
-//! and no runtime.
+//! One thread writes a message to two others over blocking TCP on loopback, and reads their
+//! answers. For a put, each of the three also overwrites a block of a file, and syncs it. There is
+//! no TLS, and no runtime.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -16,8 +16,8 @@ const MESSAGE_BYTES: usize = 300;
 const ANSWER_BYTES: usize = 16;
 const BLOCK_BYTES: usize = 4096;
 
-/// Repeats the exchange for `length`, and returns how long each one took. If there is a `directory`,
-/// the exchange includes the syncs of files in it. Blocks.
+/// Repeats the exchange for `length`, and returns how long each one took. If there is a
+/// `directory`, the exchange includes the syncs of files in it. Blocks.
 pub fn measure(directory: Option<&Path>, length: Duration) -> io::Result<Vec<Duration>> {
     let log = open_log(directory)?;
     let mut peers = [start_peer(open_log(directory)?)?, start_peer(open_log(directory)?)?];

@@ -42,7 +42,8 @@ pub enum CompareTarget {
     Etcd,
     /// The same, through one client of the crate `etcd-client`: only puts and gets, and only their rate.
     EtcdClient,
-    /// The limit of the machine: the exchange of one put or get between three threads, without a store.
+    /// The limit of the machine: the exchange of one put or get between three threads, without a
+    /// store.
     Bare,
 }
 
