@@ -114,8 +114,7 @@ fn by_wall_clock(task: &ExpiryTask) -> u64 {
 async fn synchronize(task: &ExpiryTask) {
     // A voter may know the time after all. If not, its wall clock can outvote a wrong one here.
     if next_due_millis(task).is_some() {
-        let others = task.raft.voters().into_iter().filter(|id| *id != task.raft.id());
-        join_all(others.map(|id| task.peers.ping_member(id))).await;
+        join_all(task.raft.other_voters().iter().map(|voter| task.peers.ping_member(voter))).await;
         follow_peers(task);
     }
 

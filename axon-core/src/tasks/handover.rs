@@ -9,7 +9,7 @@
 
 use super::leader_finder::LeaderFinder;
 use crate::config::{Config, Promotion};
-use crate::deadlines::{ADOPTION_TIME, HANDOVER_DEADLINE, SETTLED_AFTER, TICK};
+use crate::deadlines::{ADOPTION_TIME, HANDOVER_DEADLINE, SETTLED_AFTER};
 use crate::error::Error;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::health::Health;
@@ -73,16 +73,19 @@ pub(crate) async fn run(task: &HandoverTask, begun: Instant) -> Result<(), Error
     if has_failed && task.raft.is_voter() { Err(Error::VoteKept) } else { Ok(()) }
 }
 
-/// Tells a member of the shutdown, unless it is known to be down.
+/// Tells a member of the shutdown, unless it is down.
 async fn notify(task: &HandoverTask, entry: &MemberEntry, request: &PeerRequest) {
     let peers = &task.peers;
-    let address = peers.address_of(entry.id, &entry.member);
 
-    // It may have joined since the last round of pings.
-    if peers.report(entry.id).is_none() {
-        peers.ping(entry.id, address.clone(), TICK).await;
+    // Since its last report, the member may have started again, and could now take the vote.
+    let report = peers.report(entry.id);
+    let stays = report.is_some_and(|report| report.is_alive() && !report.pong.is_stopping);
+    if !stays {
+        peers.ping_member(entry).await;
     }
+
     if peers.is_alive(entry.id) {
+        let address = peers.address_of(entry.id, &entry.member);
         let _ = peers.ask(entry.id, &address, request, NOTICE_DEADLINE).await;
     }
 }

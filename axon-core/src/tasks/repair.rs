@@ -108,8 +108,7 @@ impl RepairTask {
         self.changes.step_down("the leader needs to be repaired").await;
 
         let begun = runtime::now();
-        let others = self.raft.voters().into_iter().filter(|id| *id != self.raft.id());
-        join_all(others.map(|id| self.peers.ping_member(id))).await;
+        join_all(self.raft.other_voters().iter().map(|voter| self.peers.ping_member(voter))).await;
 
         self.client.finish_commands().await;
         self.evidence().allows_repair(begun.elapsed())

@@ -161,16 +161,17 @@ impl Peers {
         self.newest_at_start.get().is_some_and(|newest| id > *newest)
     }
 
-    /// Pings a member and records its reply.
-    pub(crate) async fn ping_member(&self, id: NodeId) {
-        if let Some(address) = self.address(id) {
-            self.ping(id, address, TICK).await;
+    /// Pings a member, unless it has no address, and records its reply.
+    pub(crate) async fn ping_member(&self, entry: &MemberEntry) {
+        let address = self.address_of(entry.id, &entry.member);
+        if !address.is_empty() {
+            self.ping(entry.id, address, TICK).await;
         }
     }
 
     /// Pings `id` at `address` and records the result. Returns the reason if the peer rejects this
     /// replica.
-    pub(crate) async fn ping(
+    pub(super) async fn ping(
         &self,
         id: NodeId,
         address: String,

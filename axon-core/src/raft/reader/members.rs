@@ -47,6 +47,13 @@ impl RaftReader {
         self.with_membership(|membership| membership.voter_ids().map(NodeId).collect())
     }
 
+    /// Returns the voters other than this replica.
+    pub(crate) fn other_voters(&self) -> Vec<MemberEntry> {
+        let mut members = self.members();
+        members.retain(|entry| entry.is_voter && entry.id != self.id());
+        members
+    }
+
     pub(crate) fn voter_count(&self) -> usize {
         self.with_membership(|membership| membership.voter_ids().count())
     }

@@ -33,7 +33,7 @@ use super::peers::join_requests::JoinRequests;
 use super::peers::message::{self, BatchReply, Control, PeerReply, PeerRequest};
 use super::reader::RaftReader;
 use crate::config::Config;
-use crate::deadlines::{READ_INDEX_DEADLINE, TICK};
+use crate::deadlines::READ_INDEX_DEADLINE;
 use crate::error::{RefusalCode, TransportError};
 use crate::fencing::Claim;
 use crate::mvcc::StateReader;
@@ -467,8 +467,7 @@ impl PeerServer {
         if self.peers.report(id).is_none_or(|report| !report.pong.is_stopping)
             && let Some(entry) = self.raft.member(id)
         {
-            // It may have joined since the last round of pings, which takes note of addresses.
-            self.peers.ping(id, self.peers.address_of(id, &entry.member), TICK).await;
+            self.peers.ping_member(&entry).await;
         }
         self.changes.submit_change(PeerRequest::Release(id)).await
     }

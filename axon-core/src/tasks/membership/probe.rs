@@ -35,8 +35,10 @@ pub(super) async fn probe(task: &MembershipTask, ids: &[NodeId], until: Until) -
 
     loop {
         // One round of concurrent pings. The answers are counted again after each ping ends.
-        let silent = ids.iter().copied().filter(|id| !has_answered(id));
-        let mut pings: FuturesUnordered<_> = silent.map(|id| peers.ping_member(id)).collect();
+        let mut silent = task.raft.members();
+        silent.retain(|entry| ids.contains(&entry.id) && !has_answered(&entry.id));
+        let mut pings: FuturesUnordered<_> =
+            silent.iter().map(|entry| peers.ping_member(entry)).collect();
         loop {
             let alive: Vec<NodeId> = ids.iter().copied().filter(has_answered).collect();
             if alive.len() >= enough || began.elapsed() >= task.peers.deadline(ANSWERED_WITHIN) {

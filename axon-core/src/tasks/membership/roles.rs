@@ -222,7 +222,9 @@ impl RoleTracker {
             }
             PlanStep::Forget(id) => {
                 // It may have returned since the last tick, and already count as ready.
-                task.peers.ping_member(id).await;
+                if let Some(entry) = task.raft.member(id) {
+                    task.peers.ping_member(&entry).await;
+                }
                 if task.peers.is_alive(id) {
                     return Err(unavailable(format!("id {id} has returned")));
                 }

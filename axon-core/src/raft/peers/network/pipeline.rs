@@ -6,6 +6,7 @@
 //! it.
 
 use super::{Answer, PIPELINE_APPENDS_MAX, PeerConnection, Result, rpc_error};
+use crate::deadlines::TICK;
 use crate::error::TransportError;
 use crate::raft::engine::types::TypeConfig;
 use crate::raft::peers::message;
@@ -97,7 +98,7 @@ where
         let is_conflict = matches!(answer, Ok(Err(AppendError::Conflict { .. })));
         if is_conflict && self.connection.needs_log_check {
             self.connection.needs_log_check = false;
-            self.connection.peers.ping_member(self.connection.id).await;
+            self.connection.peers.ping(self.connection.id, self.connection.address(), TICK).await;
         }
         Some(answer)
     }
