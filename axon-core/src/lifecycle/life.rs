@@ -33,7 +33,7 @@ use crate::status::events::EventKind;
 use crate::storage::Storage;
 use crate::storage::identity::quarantine::{Cause, Quarantine};
 use crate::storage::identity::{DataDir, Identity};
-use crate::store::HeldLeases;
+use crate::store::{Deadline, HeldLeases};
 use crate::tasks::fencing::{FencingParts, FencingTask, stored_fence};
 use crate::tasks::handover;
 use crate::transport::Transport;
@@ -473,15 +473,17 @@ impl Lifecycle {
     }
 }
 
-/// Waits a moment for a leader, if the cluster may have forgotten `replica` while it was down. It
-/// would then rejoin, and calls that had begun on the old replica would fail.
+/// Waits a moment until a leader has accepted `replica` as a member, if the cluster may have
+/// forgotten it while it was down. It would then rejoin, and calls that had begun on the old
+/// replica would fail.
 async fn wait_until_recognized(replica: &Replica) {
     if !replica.raft.members().iter().any(MemberEntry::is_standby) {
         return;
     }
 
-    let begun = runtime::now();
-    while !replica.peers.has_leader() && begun.elapsed() < RECOGNIZED_WITHIN {
+    // A heartbeat is not enough, because it may come from a leader that has been replaced.
+    let deadline = Deadline::after(RECOGNIZED_WITHIN);
+    while replica.client.linearize(deadline.left()).await.is_err() && deadline.check().is_ok() {
         tokio::time::sleep(RECOGNIZED_WITHIN / 100).await;
     }
 }
