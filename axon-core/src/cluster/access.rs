@@ -5,6 +5,7 @@ use crate::access::{Access, Amendment, Author, Authorization, Edit};
 use crate::admission::Tenant;
 use crate::error::Error;
 use crate::lifecycle::end::WITHOUT_SECRET;
+use crate::local::Execution;
 use crate::machine::commands::{EditAccess, Outcome};
 use crate::store::Store;
 use std::sync::Arc;
@@ -119,7 +120,9 @@ impl Cluster {
         let tenant = Tenant::of(author.name().map(Arc::from), None);
         let command = EditAccess { edit, author }.into();
         let timer = self.inner.write_recorder.timer(tenant.clone());
-        let editing = self.local.propose_as(tenant, timer, command, None, self.request_timeout());
+        let execution = Execution::InOwnSession;
+        let editing =
+            self.local.propose_as(tenant, timer, command, execution, self.request_timeout());
         if let Outcome::Rejected(rejection) = self.inner.runtime.run(editing).await? {
             return Err(rejection.into());
         }

@@ -13,6 +13,7 @@ use crate::txn::{RawOp, Txn};
 use crate::types::{KeyValue, Limits, Revision, SessionId};
 use bytes::Bytes;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an estimate waits for the disk. A write that is forwarded does not need this disk.
@@ -49,15 +50,22 @@ impl Cluster {
     }
 
     /// Runs a transaction that only reads on what this replica has applied. It needs no quorum, and
-    /// may miss acknowledged writes. The caller must check the permissions.
+    /// may miss acknowledged writes. Its cost is charged to `user`, or else to `address`. The
+    /// caller must check the permissions.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     /// [`Error::InvalidRequest`] if the transaction writes; and as
     /// [`TxnRequest::commit`](crate::TxnRequest::commit).
-    pub async fn local_txn(&self, txn: Txn) -> Result<TxnResult, Error> {
-        self.inner.runtime.run(self.local.local_txn(txn, self.request_timeout())).await
+    pub async fn local_txn(
+        &self,
+        txn: Txn,
+        user: Option<Arc<str>>,
+        address: Option<IpAddr>,
+    ) -> Result<TxnResult, Error> {
+        let tenant = Tenant::of(user, address);
+        self.inner.runtime.run(self.local.local_txn(txn, tenant, self.request_timeout())).await
     }
 
     /// Returns a snapshot of this replica at `revision`.

@@ -24,6 +24,7 @@ mod undo;
 mod write;
 
 pub use snapshot::{LocalSnapshot, PageOptions, ScanPage};
+pub(crate) use write::Execution;
 
 use crate::access::Authorization;
 use crate::admission::Tenant;

@@ -28,7 +28,7 @@ use crate::mvcc::View;
 use crate::raft::proposer::Admitted;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, codec};
-use crate::sizes::{RETURNED_BYTES_MAX, Sizes};
+use crate::sizes::RETURNED_BYTES_MAX;
 use crate::status::write_timer::{WritePhase, WriteTimer};
 use crate::storage::Table;
 use crate::store::{
@@ -63,6 +63,17 @@ struct IdempotencyLookup {
     key: Bytes,
     fingerprint: u128,
     authorization: Authorization,
+}
+
+/// How a command is carried out.
+#[derive(Clone, Copy)]
+pub(crate) enum Execution {
+    /// It is the next request of this replica's session.
+    InOwnSession,
+    /// It is this request of a client's session.
+    InClientSession(RequestId),
+    /// It only reads, and may miss acknowledged writes.
+    Local,
 }
 
 /// What remains to be done for a write once its outcome is known.
@@ -140,7 +151,9 @@ impl Local {
         }
         let command = authorized(command, authorization);
 
-        let outcome = match (self.propose_as(tenant, timer, command, id, timeout).await, lookup) {
+        let execution = id.map_or(Execution::InOwnSession, Execution::InClientSession);
+        let proposed = self.propose_as(tenant, timer, command, execution, timeout).await;
+        let outcome = match (proposed, lookup) {
             // `DiskFull` would claim that the write is not applied, but an earlier call with the
             // same idempotency key may have applied it.
             (Err(Error::DiskFull), Some(lookup)) => {
@@ -206,7 +219,8 @@ impl Local {
     ) -> Result<Outcome, Error> {
         let tenant = Tenant::of(authorization.author.name().map(Arc::from), address);
         let timer = self.handle.write_recorder.timer(tenant.clone());
-        self.propose_as(tenant, timer, authorized(command, authorization), None, timeout).await
+        let command = authorized(command, authorization);
+        self.propose_as(tenant, timer, command, Execution::InOwnSession, timeout).await
     }
 
     /// Applies a command that has no result, for the client with `authorization`.
@@ -223,14 +237,13 @@ impl Local {
         }
     }
 
-    /// Applies `command` once, and charges its cost to `tenant`. The command is the
-    /// request `id` of a client, or else gets the next id in this replica's session.
+    /// Applies `command` once, and charges its cost to `tenant`.
     pub(crate) async fn propose_as(
         &self,
         tenant: Tenant,
         timer: Arc<WriteTimer>,
         command: Command,
-        id: Option<RequestId>,
+        execution: Execution,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
         // Both of these wait only if this replica must first catch up with a leader.
@@ -240,7 +253,7 @@ impl Local {
 
         let deadline = Deadline::after(timeout);
         let cost_limit = admission::first_cost_limit(codec::encoded_len(&command), command.parts());
-        let mut command = LoggedCommand { cost_limit, request: id, command };
+        let mut command = LoggedCommand { cost_limit, request: None, command };
 
         // A command that exceeds its cost limit is not applied, so it can be proposed again.
         let mut exceeded_cost_limit = cost_limit;
@@ -250,12 +263,18 @@ impl Local {
             let admitted = Admitted::new(admitting.await?, timer.clone());
 
             let timeout = deadline.left();
-            let proposed = match id {
-                _ if command.command.is_read_only() => {
-                    Box::pin(self.evaluate(&replica, command.clone(), admitted, deadline)).await
+            let proposed = match execution {
+                Execution::InOwnSession if !command.command.is_read_only() => {
+                    self.propose_in_session(&replica, &mut command, admitted, timeout).await
                 }
-                Some(_) => replica.client.propose_admitted(&command, Some(admitted), timeout).await,
-                None => self.propose_in_session(&replica, &mut command, admitted, timeout).await,
+                Execution::InClientSession(id) if !command.command.is_read_only() => {
+                    command.request = Some(id);
+                    replica.client.propose_admitted(&command, Some(admitted), timeout).await
+                }
+                _ => {
+                    let command = command.clone();
+                    Box::pin(self.evaluate(&replica, command, execution, admitted, deadline)).await
+                }
             };
 
             // Cost limits grow in large steps. A full disk may still have space for a smaller one.
@@ -282,16 +301,20 @@ impl Local {
         }
     }
 
-    /// Runs a read-only command, once this replica has applied every acknowledged write.
+    /// Runs a read-only command on this replica. Unless it is local, the replica first applies
+    /// every acknowledged write.
     async fn evaluate(
         &self,
         replica: &Replica,
         command: LoggedCommand,
+        execution: Execution,
         admitted: Arc<Admitted>,
         deadline: Deadline,
     ) -> Result<Outcome, Error> {
         admitted.timer.discard();
-        replica.client.linearize(deadline.left()).await?;
+        if !matches!(execution, Execution::Local) {
+            replica.client.linearize(deadline.left()).await?;
+        }
         replica.health.check_running()?;
 
         let reader = replica.reader.clone();
@@ -303,22 +326,20 @@ impl Local {
     }
 
     /// Runs a transaction that only reads on what this replica has applied.
-    pub(crate) async fn local_txn(&self, txn: Txn, timeout: Duration) -> Result<TxnResult, Error> {
+    pub(crate) async fn local_txn(
+        &self,
+        txn: Txn,
+        tenant: Tenant,
+        timeout: Duration,
+    ) -> Result<TxnResult, Error> {
         let command = Command::from(txn.clone());
-        command.check(&self.highest_limits())?;
         if !command.is_read_only() {
             let reason = "a local transaction must not write".into();
             return Err(Error::InvalidRequest { reason });
         }
 
-        let replica = self.handle.replica()?;
-        replica.health.check_running()?;
-
-        let reader = replica.reader.clone();
-        let command =
-            LoggedCommand { cost_limit: Sizes::current().cost_max, request: None, command };
-        let evaluate = move || Ok(reader.evaluate(command)?);
-        match run_until(Deadline::after(timeout), &self.handle.short_scans, evaluate).await? {
+        let timer = self.handle.write_recorder.timer(tenant.clone());
+        match self.propose_as(tenant, timer, command, Execution::Local, timeout).await? {
             Outcome::Txn(outcome) => self.complete_txn(txn, outcome, timeout).await,
             Outcome::Rejected(rejection) => Err(rejection.into()),
             other => Err(unexpected(&other)),
@@ -374,11 +395,8 @@ impl Local {
             let ticket = session.ticket(sequence_numbers, deadline.left_to_queue(), open).await?;
             command.request = Some(ticket.id);
 
-            match replica
-                .client
-                .propose_admitted(command, Some(admitted.clone()), deadline.left())
-                .await
-            {
+            let admitted = Some(admitted.clone());
+            match replica.client.propose_admitted(command, admitted, deadline.left()).await {
                 // The command was sent once and not applied, so a new id cannot duplicate it.
                 Ok(Outcome::Expired) => session.forget(ticket.id.session),
                 // The proposer has retried, and an earlier attempt may have been applied.

@@ -19,7 +19,7 @@ use super::messages::{
 };
 use super::reply::{GrpcReply, Lister, MessageField};
 use super::status::{GrpcCode, GrpcStatus, mismatched};
-use crate::net::Permit;
+use crate::net::{ClientId, Permit};
 use crate::service::Call;
 use axon_core::limits::PAGE_BYTES_MAX;
 use axon_core::serve::{LocalSnapshot, RawCompare, RawExpiry, RawOp, Target, Txn};
@@ -88,7 +88,11 @@ async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<AppliedTxn<'
     let done = if request.is_serializable() {
         // As for a serializable range, a client sees its own writes.
         call.reported_snapshot().await?;
-        let done = Box::pin(call.cluster.local_txn(txn)).await?;
+        let reading = match call.client() {
+            ClientId::User(name) => call.cluster.local_txn(txn, Some(name.clone()), None),
+            ClientId::Address(network) => call.cluster.local_txn(txn, None, Some(*network)),
+        };
+        let done = Box::pin(reading).await?;
 
         // The caller must not get what was written after it has lost its permission.
         call.recheck_permissions()?;
