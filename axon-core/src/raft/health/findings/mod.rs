@@ -399,8 +399,12 @@ fn other_cluster(facts: &ReplicaFacts<'_>) -> Option<String> {
 }
 
 fn state_corrupt(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
-    let own = facts.health.integrity().corruption.filter(|_| id == facts.health.raft.id());
-    let reason = own.or_else(|| facts.health.peers.quarantine_reason(id))?;
+    let health = facts.health;
+    let reason = if id == health.raft.id() {
+        health.integrity().corruption?
+    } else {
+        health.peers.quarantine_reason(id)?
+    };
     Some(format!("is waiting to be repaired: {reason}"))
 }
 
