@@ -29,6 +29,8 @@ from urllib.request import HTTPRedirectHandler, HTTPSHandler, ProxyHandler, Requ
 # How long a node may stay silent before the client tries the next node.
 _SILENCE_MAX = 3.0
 _RETRY_INTERVAL = 0.1
+# No cluster stores a larger value. A node ends such an upload, which would look like a failure.
+_VALUE_BYTES_MAX = 16 << 20
 _RETRYABLE_STATUSES = (408, 429, 502, 503, 504)
 # A connection that breaks in the middle of a line leaves incomplete JSON or UTF-8.
 _CONNECTION_ERRORS = (OSError, HTTPException, json.JSONDecodeError, UnicodeDecodeError)
@@ -108,6 +110,9 @@ class Axon:
 
     def put(self, key: str, value: str | bytes, *, ttl: int | None = None) -> int:
         """Stores a value and returns the new revision. The key expires after `ttl`, if given."""
+        if len(value) > _VALUE_BYTES_MAX:
+            raise AxonError("too_large", "the value is larger than 16 MiB")
+
         query = "" if ttl is None else f"?ttl={ttl}"
         return int(self.call("PUT", f"/v1/kv/{quote(key)}{query}", value)["revision"])
 

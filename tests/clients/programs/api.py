@@ -33,6 +33,9 @@ for key in ["a b+c?d#e%f", "x/../y", "/é//"]:
     assert axon.delete(key)
     assert axon.get(key) is None
 
+with fails_with("too_large"):
+    axon.put("large", bytes(50 << 20))
+
 # A waiter that gives up leaves the queue, and a released lock can't write.
 with axon.elect("a job", "me", wait=0) as lock:
     lock.put("bytes", b"\xff")
