@@ -1,7 +1,9 @@
-//! The findings that compare the membership with the settings.
+//! The findings that compare the members with the settings and the version of the cluster.
 
 use super::ReplicaFacts;
 use crate::config::{Origin, Promotion};
+use crate::raft::upgrade::upgrade_status;
+use crate::status::UpgradeStatus;
 
 pub(super) fn differs(facts: &ReplicaFacts<'_>) -> Option<String> {
     let members = facts.health.raft.members();
@@ -40,4 +42,16 @@ pub(super) fn too_few_voters(facts: &ReplicaFacts<'_>) -> Option<String> {
     // A single voter has the finding `single_voter` instead.
     let has_too_few = facts.health.raft.is_leader() && (2..wanted).contains(&count);
     has_too_few.then(|| format!("the cluster has {count} of {wanted} voters"))
+}
+
+pub(super) fn upgrade_unfinished(facts: &ReplicaFacts<'_>) -> Option<String> {
+    // A follower that is catching up may not know that the upgrade was finished.
+    if !facts.health.raft.is_leader() {
+        return None;
+    }
+
+    let UpgradeStatus { current, target, obstacles } = upgrade_status(facts.health);
+    let can_finish = target > current && obstacles.is_empty();
+    can_finish
+        .then(|| format!("the cluster version is {current}, but all members support {target}"))
 }

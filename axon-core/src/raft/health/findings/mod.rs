@@ -208,6 +208,18 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
     ),
     (
         FindingKind {
+            name: "upgrade_unfinished",
+            severity: Info,
+            alert_after_seconds: 0,
+            meaning: "All members support a newer cluster version. Some bug fixes take effect only \
+                      once you finish the upgrade.",
+            remedy: "when you no longer need to roll back, run `axon upgrade finish`, or call \
+                     `Cluster::finish_upgrade` from your service",
+        },
+        ReplicaCheck::Cluster(membership::upgrade_unfinished),
+    ),
+    (
+        FindingKind {
             name: "clock_skew",
             severity: Warning,
             alert_after_seconds: 10,
