@@ -10,6 +10,8 @@
 //! * `CLUSTER_SECRET`: a random text, the same in all processes.
 //! * `VOTERS`: the number of voters, if it is not three. Deploy a lower number before you scale a
 //!   running cluster below three processes.
+//! * `CLUSTER_VERSION`: the cluster version to upgrade to, if any. Set it once you no longer need to
+//!   roll back to a release with an older Axon.
 //!
 //! Run it once with the argument `init`, which creates the cluster in `DATA_DIR` and exits.
 //! `docs/scaling.md` explains how to deploy it.
@@ -56,6 +58,20 @@ async fn run_job(store: Store, has_job: watch::Sender<bool>) {
     }
 }
 
+/// Raises the cluster version to `version`, as soon as all replicas support it.
+async fn finish_upgrade(replica: Cluster, version: u16) {
+    loop {
+        match replica.upgrade_status() {
+            Ok(status) if status.current >= version => break,
+            // This fails while a replica is unreachable, or still runs an older Axon.
+            Ok(status) if status.target == version => _ = replica.finish_upgrade().await,
+            _ => {}
+        }
+        tokio::time::sleep(Duration::from_secs(5)).await;
+    }
+    println!("the upgrade to cluster version {version} is finished");
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut terminate = signal(SignalKind::terminate())?;
@@ -79,6 +95,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let replica = builder.start().await?;
     let (job_sender, has_job) = watch::channel(false);
     tokio::spawn(run_job(replica.store(), job_sender));
+    if let Ok(version) = env::var("CLUSTER_VERSION") {
+        tokio::spawn(finish_upgrade(replica.clone(), version.parse()?));
+    }
 
     let routes = Router::new()
         .route("/readyz", get(ready))
