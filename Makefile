@@ -125,8 +125,8 @@ faults: release-harness ## Run the fault tests on real processes (ARGS="processe
 	@scripts/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy prometheus curl etcdctl=etcd-client || $(SKIP)
 	$(TARGET)/release/faults $(ARGS)
 
-upgrade-test: tools ## Upgrade a cluster from an older revision under load, and restore its archive (FROM=v0.1.0)
-	cargo build --bin axon-server --bin faults --test tidy --features axon-tests/faults
+upgrade-test: tools ## Upgrade a cluster, a service and a launcher from an older revision; needs root and Python (FROM=v0.1.0)
+	cargo build --workspace --bin axon-server --bin axon-launcher --bin faults --example scaled_service --features axon-tests/faults
 	old=$$(scripts/build-revision.sh $(TARGET) $(FROM)); $(TARGET)/debug/faults --from "$$old" $(ARGS) --part $@
 
 fuzz: debug ## Test a running server against its /openapi.json; needs Python (AXON_TEST_SEED=2 FUZZ_EXAMPLES=100)

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Builds a debug axon-server from a git revision, unless it is cached, and prints its path. The
-# default revision is the newest release or, without one, the last commit to the 0.1.0 fixtures.
+# Builds the programs for the upgrade test from a git revision, unless they are cached, and prints
+# their directory. The default revision is the newest release or, without one, the last commit to
+# the 0.1.0 fixtures.
 #
 #   usage: build-revision.sh TARGET [REVISION]
 set -euo pipefail
@@ -21,8 +22,8 @@ fi
 commit=$(git rev-parse --quiet --verify --short=12 "$revision^{commit}") || fail "Unknown git revision: $revision"
 git log -1 --format='The old build is %h (%s).' "$commit" >&2
 
-server=$target/upgrade/$commit/axon-server
-if [ ! -x "$server" ]; then
+programs=$target/upgrade/$commit/programs
+if [ ! -d "$programs" ]; then
     copy=$target/upgrade/$commit/source
     rm -rf "$copy"
     mkdir -p "$copy"
@@ -37,13 +38,15 @@ if [ ! -x "$server" ]; then
     fi
 
     # Sharing the build directory reuses the compiled dependencies, and the separate target directory
-    # protects the current binaries. `--test tidy` selects the same features as `make debug`.
+    # protects the current binaries.
     CARGO_BUILD_BUILD_DIR=${CARGO_BUILD_BUILD_DIR:-$target} CARGO_INCREMENTAL=0 cargo build \
-        --manifest-path "$copy/Cargo.toml" --target-dir "$copy/target" --bin axon-server --test tidy
+        --manifest-path "$copy/Cargo.toml" --target-dir "$copy/target" --workspace \
+        --bin axon-server --bin axon-launcher --bin axon --example scaled_service
 
-    built=$copy/target/debug/axon-server
-    [[ $("$built" --version) == *"+$commit"* ]] || fail "$built was not built from $commit."
-    mv "$built" "$server"
+    built=$copy/target/debug
+    [[ $("$built/axon-server" --version) == *"+$commit"* ]] || fail "$built was not built from $commit."
+    cp -r "$copy/examples/python" "$built/examples"
+    mv "$built" "$programs"
     rm -rf "$copy"
 fi
-echo "$server"
+echo "$programs"

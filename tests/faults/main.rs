@@ -55,7 +55,7 @@ const SKIPPED: &str = "SKIPPED: ";
 /// Tests Axon's promises on real processes.
 #[derive(Parser)]
 struct FaultsArgs {
-    /// The tests to run, in this order; by default all, but `upgrade` only with --from
+    /// The tests to run, in this order; by default all, but those of upgrades only with --from
     #[arg(value_enum)]
     tests: Vec<Test>,
     /// Run the tests that belong to this part of `make test-deep`
@@ -78,10 +78,10 @@ struct FaultsArgs {
     /// The axon-server to test; by default the one beside this program
     #[arg(long)]
     server: Option<PathBuf>,
-    /// The older axon-server that `upgrade` starts from
+    /// The directory with the older programs that the tests of upgrades start from
     #[arg(long)]
     from: Option<PathBuf>,
-    /// The axon-launcher that `hostile` tests; by default the one beside this program
+    /// The axon-launcher that `hostile` and `upgrade-launcher` test; by default the one beside this program
     #[arg(long)]
     launcher: Option<PathBuf>,
     /// Where data is stored; by default in the system's temporary directory
@@ -180,6 +180,10 @@ enum Test {
     ArchiveCost,
     /// A cluster under load rolls from an older build to this one, back, and forward again
     Upgrade,
+    /// So does a service that embeds Axon, which then finishes the upgrade by itself
+    UpgradeService,
+    /// This launcher and an older one open each other's directory
+    UpgradeLauncher,
 }
 
 /// A part of `make test-deep` that runs fault tests, named after its target in the Makefile.
@@ -233,7 +237,7 @@ impl Test {
             | Self::Resources
             | Self::Cli => DeepPart::FaultsLoad,
             Self::Steady => DeepPart::Steady,
-            Self::Upgrade => DeepPart::UpgradeTest,
+            Self::Upgrade | Self::UpgradeService | Self::UpgradeLauncher => DeepPart::UpgradeTest,
             Self::Kubernetes => DeepPart::Kubernetes,
             Self::Migrate | Self::MigrateLarge => DeepPart::EtcdMigrate,
             Self::Archive | Self::HangingBucket | Self::ArchiveCost => DeepPart::S3,
@@ -333,6 +337,8 @@ impl TestRun {
             Test::HangingBucket => archive::hanging_bucket(self).await,
             Test::ArchiveCost => archive::cost(self).await,
             Test::Upgrade => Box::pin(upgrade::run(self)).await,
+            Test::UpgradeService => upgrade::service::run(self).await,
+            Test::UpgradeLauncher => upgrade::launcher::run(self).await,
         }
     }
 }
@@ -373,7 +379,7 @@ async fn run(args: FaultsArgs) -> Check {
     } else if let Some(part) = run.args.part {
         tests.retain(|test| test.part() == part);
     } else if run.args.from.is_none() {
-        tests.retain(|test| *test != Test::Upgrade);
+        tests.retain(|test| test.part() != DeepPart::UpgradeTest);
     }
 
     let mut failed = Vec::new();

@@ -47,7 +47,7 @@ const LOCK_TTL: Duration = Duration::from_secs(10);
 
 /// Scales, deploys, restarts and kills the processes at random.
 pub async fn run(run: &TestRun) -> Check<String> {
-    let mut service = ScaledService::create(run).await?;
+    let mut service = ScaledService::create(run, Release::current()?).await?;
     let mut rng = StdRng::seed_from_u64(run.seed);
     let begun = Instant::now();
     let mut rounds = 0;
@@ -79,7 +79,7 @@ pub async fn run(run: &TestRun) -> Check<String> {
 
 /// Destroys the three voters of five processes, a minute apart.
 pub async fn lose_voters(run: &TestRun) -> Check<String> {
-    let mut service = ScaledService::create(run).await?;
+    let mut service = ScaledService::create(run, Release::current()?).await?;
     service.add(2).await?;
 
     // The first three processes were ready before the others started, so they are the voters.
@@ -114,11 +114,39 @@ const STEPS: [Step; 10] = [
     Step::Kill,
 ];
 
-struct ScaledService {
+/// What a deploy does with the volume of each process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Volume {
+    Kept,
+    /// The new process has the same name and address.
+    Emptied,
+    /// The new process has a new name and address, and starts before the old one stops.
+    New,
+}
+
+/// A release of the service.
+#[derive(Clone)]
+pub struct Release {
+    pub program: PathBuf,
+    /// The cluster version that it upgrades to.
+    pub cluster_version: Option<u16>,
+}
+
+impl Release {
+    pub const PROGRAM: &str = "examples/scaled_service";
+
+    /// Returns the release with this build of Axon.
+    pub fn current() -> Check<Self> {
+        Ok(Self { program: binary(None, Self::PROGRAM)?, cluster_version: None })
+    }
+}
+
+pub struct ScaledService {
     /// The running processes. Declared first, so that they end before their files are removed.
     pods: Vec<Pod>,
     root: TempDir,
-    program: PathBuf,
+    /// What new processes run.
+    pub release: Release,
     http: HttpPool,
     /// The second byte of all addresses, which keeps concurrent tests apart.
     network: u8,
@@ -143,12 +171,12 @@ struct Pod {
 
 impl ScaledService {
     /// Creates the cluster, and starts its voters.
-    async fn create(run: &TestRun) -> Check<Self> {
+    pub async fn create(run: &TestRun, release: Release) -> Check<Self> {
         command("unshare", &["--mount", "true"]).map_err(|error| format!("{SKIPPED}{error}"))?;
         let mut service = Self {
             pods: Vec::new(),
             root: tempfile::tempdir_in(run.directory()).map_err(|error| error.to_string())?,
-            program: binary(None, "examples/scaled_service")?,
+            release,
             http: HttpPool::default(),
             network: rand::rng().random_range(100..200),
             next_number: 0,
@@ -175,12 +203,8 @@ impl ScaledService {
                 self.add(wanted.saturating_sub(count)).await?;
                 self.remove(count.saturating_sub(wanted)).await?;
             }
-            Step::DeployWithVolumes => {
-                for _ in 0..count {
-                    self.restart(1, Signal::TERM).await?;
-                }
-            }
-            Step::DeployWithNewNames => self.deploy().await?,
+            Step::DeployWithVolumes => self.deploy(Volume::Kept).await?,
+            Step::DeployWithNewNames => self.deploy(Volume::New).await?,
             Step::ScaleDownWithSlowSyncs => {
                 self.add(VOTERS.min(PROCESSES_MAX - count)).await?;
                 let _slow = self.slow_down_syncs()?;
@@ -192,12 +216,12 @@ impl ScaledService {
             }
             Step::ShrinkToOneAndBack => {
                 self.voters = 1;
-                self.deploy().await?;
+                self.deploy(Volume::New).await?;
                 self.remove(count - 1).await?;
 
                 self.voters = VOTERS;
-                self.deploy().await?;
-                self.deploy().await?;
+                self.deploy(Volume::New).await?;
+                self.deploy(Volume::New).await?;
                 self.add(VOTERS - 1).await?;
                 tokio::time::sleep(GROWTH_TIME).await;
             }
@@ -215,19 +239,37 @@ impl ScaledService {
     }
 
     /// Starts `count` processes with new names, new addresses and empty volumes.
-    async fn add(&mut self, count: usize) -> Check {
+    pub async fn add(&mut self, count: usize) -> Check {
         let numbers: Vec<u16> = (self.next_number..).take(count).collect();
         self.next_number += count as u16;
         self.start(&numbers).await
     }
 
-    /// Replaces each process by one with a new name.
-    async fn deploy(&mut self) -> Check {
+    /// Replaces the processes, one after the other.
+    pub async fn deploy(&mut self, volume: Volume) -> Check {
         for _ in 0..self.pods.len() {
-            self.add(1).await?;
-            self.remove(1).await?;
+            if volume == Volume::New {
+                self.add(1).await?;
+                self.remove(1).await?;
+                continue;
+            }
+
+            let numbers = self.stop(1, Signal::TERM).await?;
+            if volume == Volume::Emptied {
+                let directory = self.root.path().join(name(numbers[0]));
+                std::fs::remove_dir_all(directory).map_err(|error| error.to_string())?;
+            }
+            self.start(&numbers).await?;
         }
         Ok(())
+    }
+
+    /// Waits until each process has printed `text`.
+    pub async fn until_all_print(&self, text: &str) -> Check {
+        try_until(&format!("all processes print \"{text}\""), WAIT_MAX, async || {
+            Ok(self.pods.iter().all(|pod| pod.process.output().contains(text)).then_some(()))
+        })
+        .await
     }
 
     /// Shuts the first `count` processes down for good.
@@ -304,7 +346,7 @@ impl ScaledService {
     }
 
     /// Ends the load, checks that each add has counted once, and returns their number.
-    async fn finish(mut self) -> Check<u64> {
+    pub async fn finish(mut self) -> Check<u64> {
         let address = self.address(self.pods[0].number);
         let mut processes = Vec::new();
         for Pod { process, stop_client, client, .. } in self.pods {
@@ -336,15 +378,18 @@ impl ScaledService {
 
     fn spawn(&self, number: u16, args: &[&str]) -> Check<Process> {
         let root = self.root.path();
-        let name = format!("pod-{number}");
+        let name = name(number);
 
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-c", MOUNT]).arg(root.join("hosts"));
-        command.arg(&self.program).args(args);
+        command.arg(&self.release.program).args(args);
         command.env("POD_NAME", &name).env("POD_IP", self.address(number).ip().to_string());
         command.env("PEERS", PEERS).env("DATA_DIR", root.join(&name));
         command.env("CLUSTER_SECRET", "5e1b09c4d7a2f38686a3f7d0c1e95b24");
         command.env("VOTERS", self.voters.to_string());
+        if let Some(version) = self.release.cluster_version {
+            command.env("CLUSTER_VERSION", version.to_string());
+        }
         // Otherwise glibc may return only the first address in the file.
         command.env("RESOLV_MULTI", "on");
         Process::spawn(&name, &mut command, &root.join(format!("{name}.log")))
@@ -354,6 +399,10 @@ impl ScaledService {
         let [high, low] = number.to_be_bytes();
         (Ipv4Addr::new(127, self.network, high, low), 8000).into()
     }
+}
+
+fn name(number: u16) -> String {
+    format!("pod-{number}")
 }
 
 /// Adds through the process at `address` until the sender of `stopped` is dropped. Returns the

@@ -4,15 +4,18 @@
 //! the [`Clients`], whose history is checked, and the [`Rounds`], which use many more commands. The
 //! state hashes are compared between turns, before a snapshot or a repair can hide a difference.
 
+pub mod launcher;
+mod old_clients;
 mod restore;
 mod rounds;
+pub mod service;
 
 use crate::clients::Clients;
 use crate::limits::text;
 use crate::{SKIPPED, TestRun, consistency};
 use axon_core::Revision;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup, write_private, write_secret};
-use axon_testkit::harness::http::Call;
+use axon_testkit::harness::http::{Call, HttpPool};
 use axon_testkit::harness::{Check, WAIT_MAX, binary, v1};
 use axon_testkit::{ARCHIVE_KEY, ensure, try_until};
 use hyper::Method;
@@ -20,7 +23,8 @@ use restore::SavedState;
 use rounds::Rounds;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use std::path::Path;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 /// The nodes, in the order in which they change builds.
@@ -30,14 +34,15 @@ const LAST: usize = 2;
 
 /// The nodes' own token, which grants full access.
 const ROOT_TOKEN: &str = "5d1c7e90b3a846f2c09e4b7a61d83f25";
+/// The finding of an upgrade that can be finished.
+const UNFINISHED: &str = "upgrade_unfinished";
 /// How many writes the clients make before a change of leader, and again after it.
 const CLIENT_WRITES: u64 = 50;
 /// How often the test tries to make a node install a snapshot, if the leader keeps changing.
 const SNAPSHOT_ATTEMPTS_MAX: usize = 5;
 
 pub async fn run(run: &TestRun) -> Check<String> {
-    ensure!(run.args.from.is_some(), "{SKIPPED}it needs --from; use `make upgrade-test`");
-    let old = binary(run.args.from.as_deref(), "axon-server")?;
+    let old = old_program(run, "axon-server")?;
 
     let mut home = tempfile::tempdir_in(run.directory()).map_err(text)?;
     write_secret(&home.path().join("secret"))?;
@@ -56,6 +61,14 @@ pub async fn run(run: &TestRun) -> Check<String> {
         cluster.keep();
     }
     outcome
+}
+
+/// Returns the path of a program of the older build.
+fn old_program(run: &TestRun, name: &str) -> Check<PathBuf> {
+    let Some(directory) = &run.args.from else {
+        return Err(format!("{SKIPPED}it needs --from; use `make upgrade-test`"));
+    };
+    binary(Some(&directory.join(name)), name)
 }
 
 fn access_flags(home: &Path) -> [String; 2] {
@@ -99,12 +112,17 @@ async fn upgrade_and_restore(
     let version = cluster_version(rollout.cluster).await?;
     ensure!(version == old_version, "the cluster has raised its version to {version} by itself");
 
+    let Cluster { http, nodes, .. } = &*rollout.cluster;
+    until_upgrade_is_due(http, nodes[FIRST].address()).await?;
+    let mut commands = rollout.check_old_clients(run).await?;
+
     let version = finish(rollout.cluster).await?;
     rollout.rounds.cluster_version = version;
     if version > old_version {
         rollout.check_rollback_is_refused(old, new).await?;
     }
     rollout.exercise(FIRST).await?;
+    commands += rollout.check_old_clients(run).await?;
     rollout.rounds.check_all().await?;
     let after = SavedState::take(rollout.cluster, home.join("after.axon")).await?;
 
@@ -118,7 +136,8 @@ async fn upgrade_and_restore(
 
     Ok(format!(
         "{} rounds of requests, {} linearizable operations, about {} log entries replayed by the \
-         other build; from cluster version {old_version} to {version}; archive and backups restored",
+         other build; {commands} commands of old clients; from cluster version {old_version} to \
+         {version}; archive and backups restored",
         rollout.rounds.count(),
         rollout.operations,
         rollout.replayed,
@@ -179,6 +198,12 @@ impl Rollout<'_> {
             start(self.cluster, FIRST, new).await?;
         }
         self.check_replicas().await
+    }
+
+    /// Runs the clients of the old build, and returns the number of their commands.
+    async fn check_old_clients(&self, run: &TestRun) -> Check<usize> {
+        old_clients::check(run, self.cluster, self.rounds.cluster_version, self.rounds.count())
+            .await
     }
 
     async fn count_replayed(&mut self, node: usize) -> Check {
@@ -327,12 +352,27 @@ async fn start(cluster: &mut Cluster, node: usize, build: &Path) -> Check {
     ready
 }
 
+/// Waits until `node` reports that the upgrade can be finished, unless there is nothing to finish.
+async fn until_upgrade_is_due(http: &HttpPool, node: SocketAddr) -> Check {
+    try_until("the unfinished upgrade is a finding", WAIT_MAX, async || {
+        let upgrade = http.get_json(node, "/v1/upgrade").await?;
+        let is_reported = http.get(node, "/v1/status").await?.text().contains(UNFINISHED);
+        Ok((is_reported || upgrade["current"] == upgrade["target"]).then_some(()))
+    })
+    .await
+}
+
 /// Finishes the upgrade, and returns the cluster version. If both builds support the same cluster
 /// versions, finishing changes nothing.
 async fn finish(cluster: &Cluster) -> Check<u64> {
     let call = Call::new(Method::POST, "/v1/upgrade");
     let upgrade = cluster.http.write(cluster.nodes[FIRST].address(), &call).await?.try_json()?;
     ensure!(upgrade["current"] == upgrade["target"], "the upgrade is unfinished: {upgrade}");
+
+    try_until("the finding has cleared", WAIT_MAX, async || {
+        Ok((!status(cluster, FIRST).await?.to_string().contains(UNFINISHED)).then_some(()))
+    })
+    .await?;
     cluster_version(cluster).await
 }
 

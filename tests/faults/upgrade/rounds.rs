@@ -37,11 +37,11 @@ struct FinalAnswer {
     was_retried: bool,
 }
 
-/// Returns the requests of the script that apply to `cluster_version`.
-fn lines_at(cluster_version: u64) -> Vec<&'static str> {
+/// Returns the lines of `script` that apply to `cluster_version`.
+pub fn lines_at(script: &str, cluster_version: u64) -> Vec<&str> {
     let selector = format!("v{cluster_version} ");
     let mut lines = Vec::new();
-    for line in SCRIPT.lines() {
+    for line in script.lines() {
         let line = line.strip_prefix(&selector).unwrap_or(line);
         if !line.is_empty() && !line.starts_with(['#', 'v']) {
             lines.push(line);
@@ -106,7 +106,7 @@ impl Rounds {
         let round = self.count;
 
         let mut token = 0;
-        for line in lines_at(self.cluster_version) {
+        for line in lines_at(SCRIPT, self.cluster_version) {
             let line = line.replace("$N", &round.to_string()).replace("$TOKEN", &token.to_string());
             let body = self.send_line(&line).await.map_err(|error| format!("`{line}`: {error}"))?;
             token = body["token"].as_u64().unwrap_or(token);

@@ -13,6 +13,7 @@
 //! * [`load`], [`stream`], [`ledger`]: writers, and the check that no acknowledged write is lost;
 //! * [`network`], [`relay`], [`lossy`], [`mount`], [`clocks`]: networks, disks and clocks that fail
 //!   on request;
+//! * [`launcher`]: a cluster that `axon-launcher` supervises;
 //! * [`proc`]: the resources that a process uses;
 //! * [`etcd`]: a real etcd to compare with.
 
@@ -20,6 +21,7 @@ pub mod clocks;
 pub mod cluster;
 pub mod etcd;
 pub mod http;
+pub mod launcher;
 pub mod ledger;
 pub mod load;
 pub mod lossy;

@@ -1,0 +1,44 @@
+//! Deploys a service that embeds an older Axon with this one, rolls back, and deploys it again.
+//!
+//! The service has standbys, and each process serves calls, none of which may fail. Nobody makes an
+//! administrative call: the last release of the service finishes the upgrade by itself.
+
+use super::old_program;
+use crate::TestRun;
+use crate::scaling::{Release, ScaledService, Volume};
+use axon_core::serve::CLUSTER_VERSION;
+use axon_testkit::harness::Check;
+
+const STANDBYS: usize = 2;
+
+pub async fn run(run: &TestRun) -> Check<String> {
+    let old = Release { program: old_program(run, Release::PROGRAM)?, cluster_version: None };
+    let new = Release::current()?;
+    let next = Release { cluster_version: Some(CLUSTER_VERSION), ..new.clone() };
+
+    let mut service = ScaledService::create(run, old.clone()).await?;
+    service.add(STANDBYS).await?;
+
+    // Each build opens the directories of the other, and joins a cluster that the other leads. If
+    // the cluster version were raised too early, the old build would not start.
+    let deploys = [
+        ("forward", &new, Volume::Kept),
+        ("back", &old, Volume::Kept),
+        ("forward", &new, Volume::Emptied),
+        ("back", &old, Volume::New),
+        ("forward", &new, Volume::New),
+        ("on", &next, Volume::New),
+    ];
+    for (direction, release, volume) in deploys {
+        service.release = release.clone();
+        let deployed = service.deploy(volume).await;
+        deployed
+            .map_err(|error| format!("rolling {direction} with {volume:?} volumes: {error}"))?;
+    }
+
+    service.until_all_print(&format!("cluster version {CLUSTER_VERSION} is finished")).await?;
+    service.deploy(Volume::Emptied).await?;
+
+    let adds = service.finish().await?;
+    Ok(format!("{adds} adds, none failed; the service went to cluster version {CLUSTER_VERSION}"))
+}
