@@ -1,4 +1,4 @@
-image: axon:0.1.0
+image: axon:0.2.0
 imagePullSecrets: []
 
 # Replicas beyond the number of voters are standbys. You can add or remove standbys at any time.
