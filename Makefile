@@ -18,7 +18,7 @@ TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 export CHROMIUM ?= $(or $(shell command -v chromium),/usr/bin/chromium)
 export AXON_LAUNCHER_BIN ?= $(TARGET)/debug/axon-launcher
 
-# The other randomised tests read AXON_TEST_SEED themselves.
+# The other randomized tests read AXON_TEST_SEED themselves.
 ifdef AXON_TEST_SEED
 export PROPTEST_RNG_SEED := $(AXON_TEST_SEED)
 endif
@@ -178,8 +178,8 @@ bench-client: ## Compare the Rust client with an embedded replica, plain HTTP an
 
 ## Releases
 
-# Optimised programs contain the dashboard's pages; the others read them from disk.
-release: tools ui ## Build optimised binaries in target/release
+# Optimized programs contain the dashboard's pages; the others read them from disk.
+release: tools ui ## Build optimized binaries in target/release
 	cargo build --release $(PROGRAMS)
 
 dist: tools ui ## Build a tarball and a Debian package in target/dist; builds cargo-deb if it is missing
@@ -201,7 +201,7 @@ cross: ## Check that the library compiles for macOS and Windows
 semver: ## Check that the library's API is compatible with an older revision; builds cargo-semver-checks (FROM=v0.2.0)
 	scripts/semver.sh $(TARGET)/semver $(STABLE) $(FROM)
 
-deny: ## Check dependencies for licence problems and security advisories; installs cargo-deny with micromamba
+deny: ## Check dependencies for license problems and security advisories; installs cargo-deny with micromamba
 	@scripts/need-conda.sh $(TARGET)/deny cargo-deny 'cargo-deny>=0.19'
 	PATH="$$PATH:$(TARGET)/deny/bin" cargo deny check
 
@@ -239,8 +239,8 @@ test-programs: tools
 examples:
 	cargo build --workspace --examples
 
-# The optimised programs, with `faults` and `load`. These two enable the `testing` feature of axon-core, so Cargo cannot share
-# this build with `release`. The deep tests that need optimised programs use this target, so that they share one build.
+# The optimized programs, with `faults` and `load`. These two enable the `testing` feature of axon-core, so Cargo cannot share
+# this build with `release`. The deep tests that need optimized programs use this target, so that they share one build.
 release-harness: tools ui
 	cargo build --release $(PROGRAMS) -p axon-benches -p axon-tests --features axon-tests/faults \
 		-p axon-examples --bins --example scaled_service

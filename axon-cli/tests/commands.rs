@@ -337,7 +337,7 @@ async fn no_value_controls_a_terminal() {
 
 #[cfg(debug_assertions)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_benchmark_warns_of_an_unoptimised_server() {
+async fn a_benchmark_warns_of_an_unoptimized_server() {
     let server = Server::start().await;
     let bench = "axon bench --tasks 1 --duration 10ms --yes";
     Shell::new(server.address).expect(bench, 0, "the server is a slow debug build").await;

@@ -20,7 +20,7 @@ const TRY: Duration = Duration::from_secs(2);
 /// The result of a writer.
 struct WriterReport {
     acknowledged: u64,
-    /// The longest time from the first attempt of a put to its acknowledgement.
+    /// The longest time from the first attempt of a put to its acknowledgment.
     slowest: Duration,
 }
 

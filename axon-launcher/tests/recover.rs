@@ -40,7 +40,7 @@ async fn a_cluster_is_recovered_from_one_of_three_directories() {
     let found = dir.manifest()["cluster_id"].as_str().unwrap().to_owned();
     assert!(found != lost && done.contains(&found), "{done}");
     assert!(dir.data().join("before-recovery-1/node3/data/identity").exists());
-    // Interrupted after step 2: the new cluster is recognised.
+    // Interrupted after step 2: the new cluster is recognized.
     fs::write(dir.data().join("recovery.json"), plan.to_string()).unwrap();
     dir.done(&["recover", "--yes", &lost]);
     assert_eq!(dir.manifest()["cluster_id"], found.as_str());

@@ -226,7 +226,7 @@ fn a_killed_leader_is_replaced_without_losing_acknowledged_writes() {
     });
     for puts in &acknowledged {
         // The old leader may have acknowledged requests that were in flight when it was killed. So the pause
-        // is the longest between two acknowledgements.
+        // is the longest between two acknowledgments.
         let times: Vec<Instant> =
             puts.iter().map(|(_, at)| *at).filter(|at| *at > killed).collect();
         let from_kill = std::iter::once(killed).chain(times.iter().copied());
@@ -315,10 +315,10 @@ fn a_stopping_leader_transfers_leadership_first() {
     let leader = cluster.settle();
     let mut retiring = cluster.nodes.remove(leader);
     let term = retiring.status().unwrap()["term"].as_u64().unwrap();
-    let signalled = Instant::now();
+    let signaled = Instant::now();
     retiring.running().signal(Signal::TERM);
     within(WAIT_MAX, "an acknowledged put", || cluster.nodes[0].put("k", "v").then_some(()));
-    axon_testkit::assert_latency(signalled.elapsed(), Duration::from_secs(1));
+    axon_testkit::assert_latency(signaled.elapsed(), Duration::from_secs(1));
     assert_eq!(retiring.running.as_mut().unwrap().exit_code(), Some(0));
     assert!(cluster.nodes[1].put("k", "w"), "there is a new leader");
     let status = cluster.nodes[1].status().unwrap();

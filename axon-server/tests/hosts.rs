@@ -1,4 +1,4 @@
-//! Tests what operators meet on real hosts: orchestrators, changing members, and neighbours that fail.
+//! Tests what operators meet on real hosts: orchestrators, changing members, and neighbors that fail.
 
 use axon_testkit::harness::cluster::write_secret;
 use axon_testkit::harness::http::{Answer, Call, Client, RawConnection, send_blocking};

@@ -179,22 +179,22 @@ fn old_voters_do_not_serve_beside_a_recovered_cluster() {
 }
 
 #[test]
-fn a_foreign_neighbour_is_reported_and_stops_nobody() {
+fn a_foreign_neighbor_is_reported_and_stops_nobody() {
     let hosts = TestHosts::new();
     let [first, second, mut third] = hosts.three("");
     let joined = hosts.run(4, &format!("--join {},{}", hosts.address(3, 1), hosts.address(1, 1)));
     joined.call("GET", "/readyz", "");
 
     hosts.lose_disk(3, &mut third);
-    let rename = |verb| hosts.line(verb, 3, "").replace("node3", "neighbour");
+    let rename = |verb| hosts.line(verb, 3, "").replace("node3", "neighbor");
     assert_eq!(run_to_end(&words(&rename("init"))).0, 0);
-    let neighbour = Running::start(&words(&rename("run")));
+    let neighbor = Running::start(&words(&rename("run")));
 
     for node in [&first, &second, &joined] {
         until_finding(node, "other_cluster", &hosts.address(3, 1));
         node.call("PUT", "/v1/kv/k", "ours");
     }
-    neighbour.call("PUT", "/v1/kv/k", "theirs");
+    neighbor.call("PUT", "/v1/kv/k", "theirs");
 }
 
 #[test]
@@ -350,7 +350,7 @@ fn a_node_that_reaches_itself_by_an_outdated_name_reports_no_other_cluster() {
     second.kill();
     until_finding(&first, "no_quorum", "");
     let dials = names[1].connections();
-    within(WAIT_MAX, "it has dialled that name for a while", || {
+    within(WAIT_MAX, "it has dialed that name for a while", || {
         (names[1].connections() > dials + 20).then_some(())
     });
 

@@ -370,8 +370,8 @@ async fn health_version_and_metrics_are_served() {
     assert!(value("process_resident_memory_bytes") > 1e6);
     assert!(value("process_open_fds") > 3.0);
     assert!((value("axon_ready") - 1.0).abs() < f64::EPSILON);
-    let labelled = r#"axon_http_requests_total{method="PUT",route="/kv/{key}",status="200"}"#;
-    assert!((value(labelled) - 1.0).abs() < f64::EPSILON);
+    let labeled = r#"axon_http_requests_total{method="PUT",route="/kv/{key}",status="200"}"#;
+    assert!((value(labeled) - 1.0).abs() < f64::EPSILON);
     let missed = r#"axon_http_requests_total{method="GET",route="/kv/{key}",status="404"}"#;
     assert!((value(missed) - 1.0).abs() < f64::EPSILON);
     let health = r#"axon_http_requests_total{method="GET",route="/livez",status="200"}"#;

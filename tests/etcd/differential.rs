@@ -79,7 +79,7 @@ impl ComparedServer {
         if body.contains(r#""keys_only":true"#) {
             remove_leases(&mut answer);
         }
-        normalised(answer)
+        normalized(answer)
     }
 
     /// Returns the events of a watch up to revision `now`, or the compacted revision that cancels it.
@@ -127,8 +127,8 @@ fn remove_leases(answer: &mut Value) {
     }
 }
 
-/// Removes what is not part of the store's behaviour.
-fn normalised(mut answer: Value) -> Value {
+/// Removes what is not part of the store's behavior.
+fn normalized(mut answer: Value) -> Value {
     // What a server says about itself.
     if let Some(header) = answer.get_mut("header").and_then(Value::as_object_mut) {
         header.retain(|name, _| name == "revision");

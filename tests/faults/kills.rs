@@ -46,10 +46,10 @@ pub async fn leaders(run: &TestRun) -> Check<String> {
         cluster.until_complete(&ledger).await?;
         let (p50, p99, max) = (gaps.at(0.5), gaps.at(0.99), gaps.at(1.0));
         let figures = format!("p50 {p50:.0} ms, p99 {p99:.0} ms, max {max:.0} ms");
-        ensure!(p50 < P50_MS_MAX && p99 < P99_MS_MAX, "the next acknowledgement took {figures}");
+        ensure!(p50 < P50_MS_MAX && p99 < P99_MS_MAX, "the next acknowledgment took {figures}");
         let puts = ledger.acknowledged().len();
         Ok(format!(
-            "{kills} leaders killed, next acknowledgement after {figures}; 0 of {puts} acknowledged puts lost; {hashes}"
+            "{kills} leaders killed, next acknowledgment after {figures}; 0 of {puts} acknowledged puts lost; {hashes}"
         ))
     })
     .await

@@ -329,12 +329,12 @@ impl ScaledService {
             processes.push(process);
         }
 
-        let signalled = Instant::now();
+        let signaled = Instant::now();
         processes.iter().try_for_each(|process| process.signal(signal))?;
         if had_job && signal == Signal::TERM && !self.pods.is_empty() {
             let has_moved = async || Ok(self.has_job(&self.pods).await?.then_some(()));
             try_until("another process has the job", WAIT_MAX, has_moved).await?;
-            self.handovers.push(signalled.elapsed());
+            self.handovers.push(signaled.elapsed());
         }
 
         for process in processes {

@@ -118,7 +118,7 @@ fn print(axon: &Axon, measurements: [BenchResult; 2]) -> Result {
     Table::new(["CALL", "PER SECOND", "MEDIAN", "P99"], rows).print()
 }
 
-/// Warns if the figures will understate Axon, because the server or this program is unoptimised.
+/// Warns if the figures will understate Axon, because the server or this program is unoptimized.
 async fn warn_of_debug_build(axon: &Axon) -> Result {
     let version: serde_json::Value = axon.get("/version").await?;
     let program = if version["debug_build"] == true {

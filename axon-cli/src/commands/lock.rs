@@ -274,13 +274,13 @@ fn signal_job(group: i32, marker: &str, signal: Signal) {
     // SIGKILL must reach everything. A process may start another one during a scan, and shows no
     // variables during an `exec`, so the scan is repeated until it has found nothing twice in a
     // row.
-    let mut signalled = HashSet::new();
+    let mut signaled = HashSet::new();
     let mut empty_scans = 0;
     while empty_scans < 2 {
         let mut found_any = false;
         for pid in marked_processes(marker) {
             let has_left_group = getpgid(Some(pid)).ok() != group;
-            if has_left_group && signalled.insert(pid) {
+            if has_left_group && signaled.insert(pid) {
                 found_any |= kill_process(pid, signal).is_ok();
             }
         }

@@ -199,7 +199,7 @@ impl ArchiveFolder {
         Ok(self.list(BASE_BACKUPS).await?.is_empty() && self.segments().await?.is_empty())
     }
 
-    /// Checks the permission to write to the archive `id`, and that the bucket honours conditional
+    /// Checks the permission to write to the archive `id`, and that the bucket honors conditional
     /// writes.
     pub(super) async fn probe(&self, id: u128) -> Result<()> {
         // The object exists, so this write must be refused.

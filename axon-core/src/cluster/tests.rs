@@ -306,9 +306,9 @@ fn a_removed_member_can_only_learn_that_it_is_removed() {
         }
 
         for lane in [Lane::Replication, Lane::Snapshot] {
-            let dialled = rpc::dial(&*transport, "n2", &myself.hello(lane), None, DEADLINE).await;
+            let dialed = rpc::dial(&*transport, "n2", &myself.hello(lane), None, DEADLINE).await;
             let expected = RefusalCode::Removed;
-            let refused = dialled.err().unwrap();
+            let refused = dialed.err().unwrap();
             assert!(matches!(refused, TransportError::Refused { code, .. } if code == expected));
         }
     });

@@ -1,4 +1,4 @@
-//! What a process knows about its data directory, and about the addresses that it has dialled.
+//! What a process knows about its data directory, and about the addresses that it has dialed.
 
 use crate::storage::identity::Identity;
 use crate::storage::identity::quarantine::Quarantine;
@@ -50,32 +50,32 @@ pub(crate) struct Observations {
     /// The address that it advertises, and its address in the membership.
     pub(crate) own_addresses: BTreeMap<String, Occupant>,
     /// The addresses in `members`, or those that `join` resolves to, without its own.
-    pub(crate) neighbours: BTreeMap<String, Occupant>,
+    pub(crate) neighbors: BTreeMap<String, Occupant>,
     /// A claim that has just arrived. An old one may be from a cluster that no longer exists.
     pub(crate) claim: Option<Claim>,
 }
 
 impl Observations {
-    /// Counts the neighbours for which `holds` is true.
+    /// Counts the neighbors for which `holds` is true.
     pub(super) fn count(&self, holds: impl Fn(Occupant) -> bool) -> usize {
-        self.neighbours.values().filter(|occupant| holds(**occupant)).count()
+        self.neighbors.values().filter(|occupant| holds(**occupant)).count()
     }
 
-    /// Returns the addresses of the neighbours that belong to other clusters.
+    /// Returns the addresses of the neighbors that belong to other clusters.
     pub(crate) fn other_clusters(&self) -> BTreeSet<String> {
-        let others = self.neighbours.iter().filter(|(_, occupant)| {
+        let others = self.neighbors.iter().filter(|(_, occupant)| {
             matches!(occupant, Occupant::OtherCluster | Occupant::Recreated)
         });
         others.map(|(address, _)| address.clone()).collect()
     }
 
-    /// Records who has answered at the address of a neighbour.
+    /// Records who has answered at the address of a neighbor.
     ///
     /// Silence does not show that another cluster is gone, so it does not release a replica that
     /// `is_blocked`. A [recreated](Occupant::Recreated) member falls silent when it has accepted
     /// this cluster's claim, and halts for good.
-    pub(crate) fn record_neighbour(&mut self, address: &str, found: Occupant, is_blocked: bool) {
-        let Some(known) = self.neighbours.get_mut(address) else { return };
+    pub(crate) fn record_neighbor(&mut self, address: &str, found: Occupant, is_blocked: bool) {
+        let Some(known) = self.neighbors.get_mut(address) else { return };
 
         let is_silent = matches!(found, Occupant::Nobody | Occupant::ThisProcess);
         let is_remembered = is_blocked && is_silent && *known == Occupant::OtherCluster;
@@ -91,7 +91,7 @@ pub(crate) enum Occupant {
     /// The first dial has not ended yet.
     Unknown,
     Nobody,
-    /// This process. At the address of a neighbour, that means that a name is outdated.
+    /// This process. At the address of a neighbor, that means that a name is outdated.
     ThisProcess,
     /// Another process with the identity of this replica.
     SameIdentity,

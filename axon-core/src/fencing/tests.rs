@@ -101,12 +101,12 @@ fn what_an_empty_directory_may_do() {
 
 /// Returns what a member of a cluster with `voter_count` voters has found at the addresses `b`, `c`
 /// and so on.
-fn seen(voter_count: usize, neighbours: &[Occupant]) -> Observations {
+fn seen(voter_count: usize, neighbors: &[Occupant]) -> Observations {
     Observations {
         running_for: CLAIMED_WITHIN,
         member_count: voter_count,
         voter_count,
-        neighbours: ('b'..).map(String::from).zip(neighbours.iter().copied()).collect(),
+        neighbors: ('b'..).map(String::from).zip(neighbors.iter().copied()).collect(),
         ..Observations::default()
     }
 }
@@ -137,7 +137,7 @@ fn whether_a_replica_may_serve_beside_other_clusters() {
         ("join b!", creator(), seen(1, &[OtherCluster]), "Allow"),
     ] {
         let verdict = decide(&config(origin), Evidence::Replica(&identity, &seen));
-        assert_verdict(&verdict, expected, &format!("{origin}: {:?}", seen.neighbours));
+        assert_verdict(&verdict, expected, &format!("{origin}: {:?}", seen.neighbors));
     }
 }
 
@@ -153,8 +153,8 @@ fn silence_does_not_release_a_blocked_replica() {
         (PEER, Nobody, true, Nobody),
     ] {
         let mut seen = seen(3, &[before]);
-        seen.record_neighbour("b", found, is_blocked);
-        assert_eq!(seen.neighbours["b"], after, "{found:?} after {before:?}");
+        seen.record_neighbor("b", found, is_blocked);
+        assert_eq!(seen.neighbors["b"], after, "{found:?} after {before:?}");
     }
 }
 

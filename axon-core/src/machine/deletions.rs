@@ -102,7 +102,7 @@ fn insert(entries: &mut Vec<DeletedPrefix>, prefix: &[u8], revision: Revision) {
         .splice(covered, [DeletedPrefix { prefix: Bytes::copy_from_slice(prefix), last_deleted }]);
 }
 
-/// Merges the neighbours with the longest common prefix, so that keys far from any delete stay
+/// Merges the neighbors with the longest common prefix, so that keys far from any delete stay
 /// uncovered.
 fn merge_most_similar(entries: &mut Vec<DeletedPrefix>) {
     let common = entries.windows(2).map(|pair| common_prefix(&pair[0].prefix, &pair[1].prefix));
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn many_deletes_below_one_prefix_do_not_cover_its_neighbours() {
+    fn many_deletes_below_one_prefix_do_not_cover_its_neighbors() {
         let mut deletions = Deletions::default();
         deletions.record(b"app/config/old", Revision(2));
         for number in 3..5_000_u64 {

@@ -1,7 +1,7 @@
 //! Reads at earlier revisions, and the versions of a key.
 //!
 //! A key at revision R is its row in `kv`, unless that is newer than R. In that case its rows next
-//! to R enclose the version ([`neighbours`]). A range at R merges `kv` and `history`, in either
+//! to R enclose the version ([`neighbors`]). A range at R merges `kv` and `history`, in either
 //! direction ([`walk`]). Where versions are stored is described in [`kv`](crate::machine::kv).
 //!
 //! * Reads are correct from the compacted revision up to that of the view, because compaction
@@ -11,7 +11,7 @@
 //! * The history of a key depends only on the log and the compacted revision: rows that are
 //!   compacted but not swept yet are skipped.
 
-mod neighbours;
+mod neighbors;
 mod walk;
 
 use super::view::View;
@@ -19,7 +19,7 @@ use crate::machine::rows::{self, Value, VersionRow};
 use crate::storage::{Direction, Result, Table, break_if};
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
-use neighbours::{KeyEvent, NEVER, Neighbours, VersionNumbers};
+use neighbors::{KeyEvent, NEVER, Neighbors, VersionNumbers};
 use std::ops::ControlFlow;
 
 impl View {
@@ -82,7 +82,7 @@ impl View {
             Some(current) if current.mod_revision <= at => Ok(Some(KeyEvent::stored(current))),
             current => {
                 let current = current.as_ref().map(VersionNumbers::of);
-                Neighbours::of(self, key, at)?.last_change(self, key, current, at)
+                Neighbors::of(self, key, at)?.last_change(self, key, current, at)
             }
         }
     }
@@ -98,7 +98,7 @@ impl View {
             Some(current) if current.mod_revision <= after => Ok(None),
             current => {
                 let current = current.as_ref().map(VersionNumbers::of);
-                Neighbours::of(self, key, after)?.next_change(self, key, current, after)
+                Neighbors::of(self, key, after)?.next_change(self, key, current, after)
             }
         }
     }

@@ -235,8 +235,8 @@ pub(crate) async fn probe_leader(leader_client: &LeaderClient, peer: NodeId) {
     for _ in 0..PROBE_DIALS {
         // A dial that gets no answer is left to the election timeout.
         let dial = peers.dial(peer, address, Lane::Control);
-        let dialled = tokio::time::timeout(peers.timing().leader_stickiness(), dial).await;
-        if !matches!(dialled, Ok(Err(_))) {
+        let dialed = tokio::time::timeout(peers.timing().leader_stickiness(), dial).await;
+        if !matches!(dialed, Ok(Err(_))) {
             return;
         }
         tokio::time::sleep(PROBE_PAUSE).await;

@@ -27,7 +27,7 @@ pub enum WritePhase {
     Batch,
     /// There is no leader, or the leader doesn't respond.
     Leader,
-    /// The write is travelling to the leader, or its result is travelling back.
+    /// The write is traveling to the leader, or its result is traveling back.
     Forward,
     /// A majority of the voters is low on disk space.
     DiskSpace,

@@ -55,7 +55,7 @@ pub(crate) struct FencingTask {
     ticks: Ticks,
     started: Instant,
     seen: Observations,
-    /// The dial to which each neighbour has last answered.
+    /// The dial to which each neighbor has last answered.
     answered: BTreeMap<String, Dial>,
     probes: FuturesUnordered<BoxFuture<'static, ProbeResult>>,
     /// When the last round began, unless it had nothing to do.
@@ -73,7 +73,7 @@ struct Dial {
 enum ProbeResult {
     /// The addresses that `join` resolves to.
     Resolved(Vec<String>),
-    Neighbour {
+    Neighbor {
         address: String,
         begun: Instant,
         hello: Option<Hello>,
@@ -100,7 +100,7 @@ impl FencingTask {
     pub(crate) fn start(parts: FencingParts) -> Self {
         let FencingParts { raft, peers, config, identity, directory, claims, ticks, fence } = parts;
         let stored = fence.borrow().other_clusters.clone();
-        let neighbours = stored.into_iter().map(|address| (address, Occupant::OtherCluster));
+        let neighbors = stored.into_iter().map(|address| (address, Occupant::OtherCluster));
 
         let mut task = Self {
             raft,
@@ -112,13 +112,13 @@ impl FencingTask {
             directory,
             fence,
             started: runtime::now(),
-            seen: Observations { neighbours: neighbours.collect(), ..Observations::default() },
+            seen: Observations { neighbors: neighbors.collect(), ..Observations::default() },
             answered: BTreeMap::new(),
             probes: FuturesUnordered::new(),
             busy_round: None,
         };
 
-        task.set_configured_neighbours();
+        task.set_configured_neighbors();
         task.start_round();
         task
     }
@@ -195,7 +195,7 @@ impl FencingTask {
 
     async fn store(&mut self, mut addresses: BTreeSet<String>) {
         let Some(directory) = self.directory.clone() else { return };
-        addresses.retain(|address| self.seen.neighbours[address] == Occupant::OtherCluster);
+        addresses.retain(|address| self.seen.neighbors[address] == Occupant::OtherCluster);
 
         let storing = runtime::blocking(move || directory.write_other_clusters(&addresses));
         if let Err(error) = storing.await {
@@ -216,8 +216,8 @@ impl FencingTask {
                 async move { ProbeResult::Resolved(peers.resolve_others(&names).await) };
             self.probes.push(Box::pin(resolving));
         } else {
-            self.set_configured_neighbours();
-            self.probe_neighbours();
+            self.set_configured_neighbors();
+            self.probe_neighbors();
         }
 
         self.busy_round = (!self.probes.is_empty()).then(runtime::now);
@@ -244,21 +244,21 @@ impl FencingTask {
         }
     }
 
-    fn set_configured_neighbours(&mut self) {
+    fn set_configured_neighbors(&mut self) {
         let own_address = &self.peers.myself().peer_address;
         let others = self.config.origin.addresses().iter().filter(|other| *other != own_address);
-        self.set_neighbours(others.cloned().collect());
+        self.set_neighbors(others.cloned().collect());
     }
 
-    fn set_neighbours(&mut self, addresses: Vec<String>) {
+    fn set_neighbors(&mut self, addresses: Vec<String>) {
         self.answered.retain(|address, _| addresses.contains(address));
-        set_addresses(&mut self.seen.neighbours, addresses);
+        set_addresses(&mut self.seen.neighbors, addresses);
     }
 
-    fn probe_neighbours(&self) {
+    fn probe_neighbors(&self) {
         let begun = runtime::now();
 
-        for address in self.seen.neighbours.keys() {
+        for address in self.seen.neighbors.keys() {
             if self.has_same_occupant(address) {
                 continue;
             }
@@ -266,7 +266,7 @@ impl FencingTask {
             let peers = self.peers.clone();
             self.probes.push(Box::pin(async move {
                 let hello = peers.introduce(&address).await;
-                ProbeResult::Neighbour { address, begun, hello }
+                ProbeResult::Neighbor { address, begun, hello }
             }));
         }
     }
@@ -280,7 +280,7 @@ impl FencingTask {
 
     /// Reports whether the process that has last answered at `address` is known to be running.
     fn has_same_occupant(&self, address: &String) -> bool {
-        match self.seen.neighbours[address] {
+        match self.seen.neighbors[address] {
             Occupant::Member(id) => {
                 let boot = self.answered.get(address).and_then(|dial| dial.boot);
                 boot.is_some() && boot == self.boot_of(id)
@@ -304,11 +304,11 @@ impl FencingTask {
     fn record(&mut self, result: ProbeResult) {
         match result {
             ProbeResult::Resolved(addresses) => {
-                self.set_neighbours(addresses);
-                self.probe_neighbours();
+                self.set_neighbors(addresses);
+                self.probe_neighbors();
             }
-            ProbeResult::Neighbour { address, begun, hello } => {
-                self.record_neighbour(address, begun, hello.as_ref());
+            ProbeResult::Neighbor { address, begun, hello } => {
+                self.record_neighbor(address, begun, hello.as_ref());
             }
             ProbeResult::OwnAddress { address, found } => {
                 // An earlier dial may time out after a later one has reached this process.
@@ -321,7 +321,7 @@ impl FencingTask {
         }
     }
 
-    fn record_neighbour(&mut self, address: String, begun: Instant, hello: Option<&Hello>) {
+    fn record_neighbor(&mut self, address: String, begun: Instant, hello: Option<&Hello>) {
         let is_outdated = self.answered.get(&address).is_some_and(|dial| dial.begun > begun);
         if is_outdated {
             return;
@@ -329,7 +329,7 @@ impl FencingTask {
 
         let found = hello.map_or(Occupant::Nobody, |hello| self.occupant_with(hello));
         let is_blocked = self.fence.borrow().reason.is_some();
-        self.seen.record_neighbour(&address, found, is_blocked);
+        self.seen.record_neighbor(&address, found, is_blocked);
 
         let boot = if let Occupant::Member(id) = found { self.boot_of(id) } else { None };
         self.answered.insert(address, Dial { begun, boot });

@@ -497,8 +497,8 @@ mod tests {
         };
 
         let name = format!("{},{}", silent.local_addr().unwrap(), transport.local);
-        let dialling = transport.connect(&name, Lane::Control);
-        tokio::time::timeout(axon_testkit::DEADLINE, dialling).await.unwrap().unwrap();
+        let dialing = transport.connect(&name, Lane::Control);
+        tokio::time::timeout(axon_testkit::DEADLINE, dialing).await.unwrap().unwrap();
     }
 
     #[test]

@@ -8,7 +8,7 @@ use axon_core::config::History;
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::transport::memory::MemNetwork;
-use axon_testkit::bucket::Behaviour;
+use axon_testkit::bucket::Behavior;
 use axon_testkit::{replicas, simulate};
 use std::path::Path;
 use tokio::time::{Instant, sleep};
@@ -41,7 +41,7 @@ fn leaders_that_change_or_wake_up_continue_one_chain() {
         let bucket = FaultyBucket::default();
         let replicas = start(&[&bucket; 3], |_| {}).await;
         archived(&replicas[0]).await;
-        bucket.set(Behaviour::Flaky);
+        bucket.set(Behavior::Flaky);
         for _ in 0..6 {
             let leader = replicas::leader(&replicas).await;
             put(&replicas[leader]).await;
@@ -57,16 +57,16 @@ fn leaders_that_change_or_wake_up_continue_one_chain() {
 
 #[test]
 fn a_follower_writes_for_a_leader_that_cannot() {
-    for (behaviour, intervals) in [(Behaviour::Denies, 3), (Behaviour::Hangs, 9)] {
+    for (behavior, intervals) in [(Behavior::Denies, 3), (Behavior::Hangs, 9)] {
         simulate(1, async {
             let bucket = FaultyBucket::default();
             let leaders = bucket.connect();
             let replicas = start(&[&leaders, &bucket, &bucket], |_| {}).await;
             archived(&replicas[0]).await;
-            leaders.set(behaviour);
+            leaders.set(behavior);
             let (revision, begun) = (put(&replicas[0]).await, Instant::now());
             archived(&replicas[2]).await;
-            assert!(begun.elapsed() < intervals * INTERVAL, "{behaviour:?}: {:?}", begun.elapsed());
+            assert!(begun.elapsed() < intervals * INTERVAL, "{behavior:?}: {:?}", begun.elapsed());
             assert_restores(&bucket, &replicas[0], revision).await;
             until_found(&replicas[0], "archive_error").await;
         });
@@ -83,12 +83,12 @@ fn a_follower_uploads_the_entries_that_the_leader_has_purged() {
         })
         .await;
         archived(&replicas[0]).await;
-        bucket.set(Behaviour::Denies);
+        bucket.set(Behavior::Denies);
         let (revision, index) =
             (put(&replicas[0]).await, replicas[0].status().unwrap().applied_index);
         sleep(Duration::from_mins(2)).await;
         assert!(replicas[0].status().unwrap().purged_index >= index);
-        bucket.set(Behaviour::Healthy);
+        bucket.set(Behavior::Healthy);
         assert_eq!(archived(&replicas[0]).await.windows.len(), 1);
         assert_restores(&bucket, &replicas[0], revision).await;
     });
@@ -100,7 +100,7 @@ fn a_bucket_that_hangs_slows_no_put_and_gets_the_backlog_later() {
         let bucket = FaultyBucket::default();
         let replica = &start(&[&bucket], |config| config.log_retention_bytes = 0).await[0];
         archived(replica).await;
-        bucket.set(Behaviour::Hangs);
+        bucket.set(Behavior::Hangs);
         let revision = fill(replica, 10).await;
         for _ in 0..60 {
             sleep(2 * INTERVAL).await;
@@ -109,7 +109,7 @@ fn a_bucket_that_hangs_slows_no_put_and_gets_the_backlog_later() {
         assert!(finding(replica, "archive_lag").is_some());
         until_status(replica, |it| it.lag >= Duration::from_mins(10)).await;
         let segments = bucket.paths("/log/").len();
-        bucket.set(Behaviour::Healthy);
+        bucket.set(Behavior::Healthy);
         assert_eq!(archived(replica).await.windows.len(), 1);
         assert!(bucket.paths("/log/").len() >= segments + 2, "segments are bounded");
         assert_restores(&bucket, replica, revision).await;
@@ -124,7 +124,7 @@ fn an_upload_has_the_time_that_a_slow_link_needs() {
         let replica = &start(&[&bucket], |_| {}).await[0];
         archived(replica).await;
 
-        bucket.set(Behaviour::SlowUploads);
+        bucket.set(Behavior::SlowUploads);
         let revision = fill(replica, 4).await;
         sleep(Duration::from_mins(3)).await;
         assert_restores(&bucket, replica, revision).await;
@@ -139,11 +139,11 @@ fn an_outage_beyond_the_backlog_leaves_a_gap_that_is_reported_and_refused() {
             |it: &mut Config| (it.log_retention_bytes, it.archive_backlog_bytes) = (0, 0);
         let replica = &start(&[&bucket], settings).await[0];
         let before = archived(replica).await.windows[0].to.revision;
-        bucket.set(Behaviour::Denies);
+        bucket.set(Behavior::Denies);
         let lost = put(replica).await;
         let after = fill(replica, 5).await;
         sleep(4 * INTERVAL).await;
-        bucket.set(Behaviour::Healthy);
+        bucket.set(Behavior::Healthy);
         let windows = archived(replica).await.windows;
         assert_eq!(windows.len(), 2);
         until_found(replica, "archive_gap").await;
@@ -292,7 +292,7 @@ async fn an_archive_that_is_turned_on_later_is_expected_from_then_on() {
 fn a_bucket_that_ignores_conditional_writes_is_refused() {
     simulate(1, async {
         let bucket = FaultyBucket::default();
-        bucket.set(Behaviour::Overwrites);
+        bucket.set(Behavior::Overwrites);
         let replica = &start(&[&bucket], |_| {}).await[0];
         put(replica).await;
         assert!(until_found(replica, "archive_error").await.contains("conditional"));
@@ -331,7 +331,7 @@ fn retention_that_is_interrupted_at_any_step_leaves_the_window_restorable() {
     const RETENTION: Duration = Duration::from_secs(30);
     simulate(1, async {
         let bucket = FaultyBucket::default();
-        bucket.set(Behaviour::Deletes(0));
+        bucket.set(Behavior::Deletes(0));
         let settings = |it: &mut Config| {
             (it.archive_base_backup_interval, it.archive_retention) = (RETENTION, RETENTION);
             it.history = History::Keep { bytes: 1 << 30, age: Duration::from_hours(24) };
@@ -343,14 +343,14 @@ fn retention_that_is_interrupted_at_any_step_leaves_the_window_restorable() {
             written.push(put(replica).await);
         }
         let (mut steps, oldest) = (0, archived(replica).await.windows[0].from.revision);
-        while bucket.behaviour() == Behaviour::Deletes(0) {
+        while bucket.behavior() == Behavior::Deletes(0) {
             let refused = read(&bucket, RestorePoint::Revision(Revision(0))).await;
             let Err(ArchiveError::OutsideWindow(windows)) = refused else { panic!("{refused:?}") };
             assert!(windows.len() == 1 && windows[0].from.revision <= written[5], "{windows:?}");
             for revision in windows[0].from.revision.0..=written[7].0 {
                 assert_restores(&bucket, replica, Revision(revision)).await;
             }
-            bucket.set(Behaviour::Deletes(1));
+            bucket.set(Behavior::Deletes(1));
             sleep(70 * INTERVAL).await;
             steps += 1;
         }

@@ -7,7 +7,7 @@ use axon_core::archive::{Archive, Decryptor, Encryption, Encryptor, Key};
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::migration::{Migration, SourceChange, Step};
 use axon_core::{Error, KeyValue, Rejection};
-use axon_testkit::bucket::Behaviour;
+use axon_testkit::bucket::Behavior;
 use axon_testkit::{ARCHIVE_KEY, copy_directory, fill, simulate};
 use futures_util::future::join_all;
 use std::path::Path;
@@ -190,13 +190,13 @@ fn a_restore_waits_for_a_slow_bucket_but_not_for_a_silent_one() {
         put(replica).await;
         archived(replica).await;
 
-        for (behaviour, succeeds) in [(Behaviour::Trickles, true), (Behaviour::Hangs, false)] {
+        for (behavior, succeeds) in [(Behavior::Trickles, true), (Behavior::Hangs, false)] {
             let copy = bucket.fork();
-            copy.set(behaviour);
+            copy.set(behavior);
 
             let scratch = tempfile::tempdir().unwrap();
             let restored = copy.archive().read(select_latest(), scratch.path(), drop).await;
-            assert_eq!(restored.is_ok(), succeeds, "{behaviour:?}: {:?}", restored.err());
+            assert_eq!(restored.is_ok(), succeeds, "{behavior:?}: {:?}", restored.err());
         }
     });
 }

@@ -18,7 +18,7 @@
 //! timed <command>              also prints whether the result was immediate
 //! start_load N, stop_load      puts one value after the other through N; ends that and prints a summary
 //! partition 1 | 2 3, heal      cuts links in both directions; restores all links
-//! cut 1 > 2 [dialled|large]    cuts one direction: all of it, the channels that 1 dials, or large frames
+//! cut 1 > 2 [dialed|large]    cuts one direction: all of it, the channels that 1 dials, or large frames
 //! reset 1 2                    breaks the open channels
 //! distance 400                 sets the round trip of all links, in milliseconds
 //! kill N, restart N, stop N    crash; start again on its disk; graceful shutdown
@@ -286,7 +286,7 @@ fn network(fixture: &ScriptCluster, words: &Words<'_>) -> String {
         "cut" => {
             let (from, to) = (address(words.number(1)), address(words.number(3)));
             let scope = match words.plain.get(4) {
-                Some(&"dialled") => CutScope::DialledBySender,
+                Some(&"dialed") => CutScope::DialedBySender,
                 Some(&"large") => CutScope::FramesAbove(1_400),
                 _ => CutScope::All,
             };

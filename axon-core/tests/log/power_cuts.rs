@@ -147,7 +147,7 @@ impl LogHistory {
             let states: Vec<_> = self.states[self.acknowledged..].iter().map(summary).collect();
             let (name, found) = (&self.name, &found.state);
             panic!(
-                "{name}: unexpected contents: {found:?}; possible since the last acknowledgement: {states:#?}"
+                "{name}: unexpected contents: {found:?}; possible since the last acknowledgment: {states:#?}"
             );
         };
         // A later committed value did not reach the disk and must not appear again.

@@ -28,7 +28,7 @@ pub fn any_op() -> impl Strategy<Value = Command> {
     })
 }
 
-/// One of a few keys, some of which are direct neighbours.
+/// One of a few keys, some of which are direct neighbors.
 pub fn any_key() -> impl Strategy<Value = Bytes> {
     let keys: [&[u8]; 7] = [b"a", b"b", b"b\0", b"b\0\0", b"ba", b"c", b"d"];
     proptest::sample::select(keys.to_vec()).prop_map(Bytes::from_static)

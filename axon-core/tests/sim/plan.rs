@@ -11,7 +11,7 @@ use axon_core::internals::Rng;
 use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::internals::storage::wal::WalConfig;
 use axon_core::internals::transport::memory::Faults;
-use axon_testkit::bucket::{Behaviour, FaultyBucket};
+use axon_testkit::bucket::{Behavior, FaultyBucket};
 use axon_testkit::fill;
 use std::time::Duration;
 
@@ -197,7 +197,7 @@ impl RunPlan {
         self.config.archive_retention = Duration::from_secs(one_of(rng, &[12, 3_600]));
 
         let bucket = self.bucket.insert(FaultyBucket::default());
-        bucket.set(Behaviour::Flaky);
+        bucket.set(Behavior::Flaky);
         self
     }
 

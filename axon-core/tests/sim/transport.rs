@@ -19,7 +19,7 @@ pub struct TracedTransport {
 }
 
 impl TracedTransport {
-    /// Traces the frames that are sent on `channel`, labelled with `direction`.
+    /// Traces the frames that are sent on `channel`, labeled with `direction`.
     fn wrap(&self, mut channel: Channel, direction: String) -> Channel {
         channel.sink =
             Box::pin(TracedSink { sink: channel.sink, direction, trace: self.trace.clone() });

@@ -21,7 +21,7 @@ use std::ops::Bound;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Keys that are prefixes of each other, with bytes that history keys escape, and their neighbours.
+/// Keys that are prefixes of each other, with bytes that history keys escape, and their neighbors.
 const KEYS: [&[u8]; 14] = [
     b"\0",
     b"\0\0",
@@ -447,8 +447,8 @@ fn a_range_that_was_counted_is_counted_again_from_few_rows() {
         let listed = view.revision();
 
         // Each part of the count also verifies the rows next to it.
-        let neighbours = 11;
-        assert_eq!(count_from(&view, listed, 0), (KEYS, KEYS as usize + neighbours));
+        let neighbors = 11;
+        assert_eq!(count_from(&view, listed, 0), (KEYS, KEYS as usize + neighbors));
 
         replica.apply(&[put("k03000+", "new"), put("k04000+", "new"), delete("k05000")]);
         let view = replica.reader().view();

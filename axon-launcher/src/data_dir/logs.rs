@@ -45,7 +45,7 @@ fn rotate(path: &Path, bytes_max: u64) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Returns the last `count` lines of a log, without colour codes; none if it cannot be read.
+/// Returns the last `count` lines of a log, without color codes; none if it cannot be read.
 pub fn tail(path: &Path, count: usize) -> Vec<String> {
     let end = read_end(path, TAIL_BYTES_MAX).unwrap_or_default();
     let text = String::from_utf8_lossy(&end.bytes);

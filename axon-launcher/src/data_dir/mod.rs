@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prepared_directory_is_recognised_and_one_of_another_node_is_not() {
+    fn a_prepared_directory_is_recognized_and_one_of_another_node_is_not() {
         let (_directory, data, name, id) = fixture();
         data.prepare(&name, id).unwrap();
         data.prepare(&name, id).unwrap();

@@ -125,7 +125,7 @@ pub enum Input {
     Stop,
     /// A process that an earlier launcher left was found.
     Adopted,
-    /// The adopted process is not this node's, and must not be signalled.
+    /// The adopted process is not this node's, and must not be signaled.
     Disowned,
     ProbeSucceeded,
     ProbeFailed,

@@ -6,7 +6,7 @@
 //!   that an earlier launcher left, which it finds by its command line.
 //! * The [`NodeView`] is never older than the last transition, so a stopped node is never shown as
 //!   running.
-//! * An adopted process is signalled only if no other server responds at the node's address. That
+//! * An adopted process is signaled only if no other server responds at the node's address. That
 //!   is checked right before the command.
 //! * Transitions that matter to operators become events, here and nowhere else.
 //! * The task ends when its last [`NodeHandle`] is dropped. The process keeps running.

@@ -216,7 +216,7 @@ impl Process {
     fn signal(&self, signal: Signal) {
         let sent = match &self.kind {
             ProcessKind::Child(child) => {
-                // `id` is `None` once the child was reaped, so a reused id is never signalled.
+                // `id` is `None` once the child was reaped, so a reused id is never signaled.
                 let Some(pid) = child.id().and_then(to_pid) else { return };
                 rustix::process::kill_process(pid, signal)
             }

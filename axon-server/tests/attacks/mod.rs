@@ -6,7 +6,7 @@ mod crowds;
 mod dashboard;
 mod decoding;
 mod leaks;
-mod neighbours;
+mod neighbors;
 mod proxies;
 mod records;
 mod sizes;

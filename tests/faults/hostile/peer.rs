@@ -99,10 +99,8 @@ impl PeerPort {
         let id = client.map(|_| NodeId(1));
         let lane = client.unwrap_or(Lane::Control);
         let hello = Hello::new(id.map(|_| self.cluster), id, "attacker", lane);
-        let dialled = rpc::dial(&transport, address, &hello, None, WAIT_MAX).await;
-        dialled
-            .map(|(_, channel)| channel)
-            .map_err(|error| format!("the handshake failed: {error}"))
+        let dialed = rpc::dial(&transport, address, &hello, None, WAIT_MAX).await;
+        dialed.map(|(_, channel)| channel).map_err(|error| format!("the handshake failed: {error}"))
     }
 
     /// Sends frames as a replica that has the secret.

@@ -36,7 +36,7 @@ enum Fate {
 }
 
 impl Fate {
-    /// Draws the fate of a request to a [flaky](Behaviour::Flaky) bucket.
+    /// Draws the fate of a request to a [flaky](Behavior::Flaky) bucket.
     fn random() -> Self {
         match runtime::random_u128() % 50 {
             0 => Self::RequestLost,
@@ -50,7 +50,7 @@ impl Fate {
 
 /// How a [`FaultyBucket`] responds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Behaviour {
+pub enum Behavior {
     #[default]
     Healthy,
     /// Requests are slow. Some fail before or after they take effect, and some take effect seconds
@@ -70,19 +70,19 @@ pub enum Behaviour {
     Deletes(usize),
 }
 
-/// A connection to a bucket. Clones share their behaviour.
+/// A connection to a bucket. Clones share their behavior.
 #[derive(Clone, Default)]
 pub struct FaultyBucket {
     objects: Arc<Mutex<Objects>>,
     late: Arc<Mutex<Vec<LateRequest>>>,
-    behaviour: Arc<Mutex<Behaviour>>,
+    behavior: Arc<Mutex<Behavior>>,
     received_bytes: Arc<AtomicU64>,
 }
 
 impl FaultyBucket {
     /// Returns another connection to the same objects.
     pub fn connect(&self) -> Self {
-        Self { behaviour: Arc::default(), ..self.clone() }
+        Self { behavior: Arc::default(), ..self.clone() }
     }
 
     /// Returns a healthy bucket with a copy of the objects.
@@ -90,13 +90,13 @@ impl FaultyBucket {
         Self { objects: Arc::new(Mutex::new(self.objects().clone())), ..Self::default() }
     }
 
-    /// Sets the behaviour of this connection.
-    pub fn set(&self, behaviour: Behaviour) {
-        *self.behaviour.lock().unwrap() = behaviour;
+    /// Sets the behavior of this connection.
+    pub fn set(&self, behavior: Behavior) {
+        *self.behavior.lock().unwrap() = behavior;
     }
 
-    pub fn behaviour(&self) -> Behaviour {
-        *self.behaviour.lock().unwrap()
+    pub fn behavior(&self) -> Behavior {
+        *self.behavior.lock().unwrap()
     }
 
     pub fn objects(&self) -> MutexGuard<'_, Objects> {
@@ -115,21 +115,21 @@ impl FaultyBucket {
 
     /// Waits for as long as the upload of `object` takes.
     async fn upload(&self, object: &[u8]) {
-        if self.behaviour() == Behaviour::SlowUploads {
+        if self.behavior() == Behavior::SlowUploads {
             sleep(Duration::from_secs(object.len() as u64 / 40_000)).await;
         }
     }
 
-    /// Applies `request` to the objects, with the faults of the current behaviour.
+    /// Applies `request` to the objects, with the faults of the current behavior.
     async fn send<T>(
         &self,
         path: &str,
         request: impl Fn(&mut Objects, &str) -> T + Send + 'static,
     ) -> Result<T> {
-        let fate = match self.behaviour() {
-            Behaviour::Hangs => std::future::pending().await,
-            Behaviour::Denies => return Err(ArchiveError::Denied("no credentials".into())),
-            Behaviour::Flaky => {
+        let fate = match self.behavior() {
+            Behavior::Hangs => std::future::pending().await,
+            Behavior::Denies => return Err(ArchiveError::Denied("no credentials".into())),
+            Behavior::Flaky => {
                 sleep(runtime::jitter(Duration::from_millis(30))).await;
                 Fate::random()
             }
@@ -169,7 +169,7 @@ impl Bucket for FaultyBucket {
     }
 
     async fn get(&self, path: &str) -> Result<Option<Bytes>> {
-        if self.behaviour() == Behaviour::Trickles {
+        if self.behavior() == Behavior::Trickles {
             for _ in 0..60 {
                 sleep(Duration::from_secs(10)).await;
                 self.received_bytes.fetch_add(1, Ordering::Relaxed);
@@ -191,7 +191,7 @@ impl Bucket for FaultyBucket {
     async fn put_new(&self, path: &str, object: Bytes) -> Result<bool> {
         self.upload(&object).await;
 
-        let overwrites = self.behaviour() == Behaviour::Overwrites;
+        let overwrites = self.behavior() == Behavior::Overwrites;
         self.send(path, move |objects, path| {
             let writes = overwrites || !objects.contains_key(path);
             if writes {
@@ -203,9 +203,9 @@ impl Bucket for FaultyBucket {
     }
 
     async fn delete(&self, path: &str) -> Result<()> {
-        match self.behaviour() {
-            Behaviour::Deletes(0) => return Err(ArchiveError::Unavailable("killed".into())),
-            Behaviour::Deletes(left) => self.set(Behaviour::Deletes(left - 1)),
+        match self.behavior() {
+            Behavior::Deletes(0) => return Err(ArchiveError::Unavailable("killed".into())),
+            Behavior::Deletes(left) => self.set(Behavior::Deletes(left - 1)),
             _ => {}
         }
         self.send(path, |objects, path| drop(objects.remove(path))).await

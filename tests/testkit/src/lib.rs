@@ -57,7 +57,7 @@ pub fn simulate<F: Future>(seed: u64, test: F) -> F::Output {
     output
 }
 
-/// Returns the size of a randomised test: `quick`, or `deep` if `AXON_DEEP` is set, as it is by
+/// Returns the size of a randomized test: `quick`, or `deep` if `AXON_DEEP` is set, as it is by
 /// `make test-deep`.
 pub fn size<T>(quick: T, deep: T) -> T {
     if std::env::var_os("AXON_DEEP").is_some() { deep } else { quick }

@@ -290,11 +290,11 @@ test('a restore does not overwrite a newer version, and its toast covers no butt
 	await expect(toast).toBeVisible();
 });
 
-test('controls have the colours of the theme', async ({ page, cluster }) => {
+test('controls have the colors of the theme', async ({ page, cluster }) => {
 	await page.emulateMedia({ colorScheme: 'dark' });
-	await cluster.put('colours/a', '1');
-	await page.goto('/data?prefix=colours%2F&key=colours%2Fa');
-	await expect(row(page, 'colours/a').getByRole('checkbox')).toHaveCSS('appearance', 'none');
+	await cluster.put('colors/a', '1');
+	await page.goto('/data?prefix=colors%2F&key=colors%2Fa');
+	await expect(row(page, 'colors/a').getByRole('checkbox')).toHaveCSS('appearance', 'none');
 	await page.goto('/');
 	await page.getByRole('button', { name: 'Add node' }).click();
 	await expect(page.getByLabel('Learner only')).toHaveCSS('appearance', 'none');

@@ -3,7 +3,7 @@
 //! `history` has the keys that were removed since the revision, and leads to the earlier versions
 //! of those that were changed. At the view's own revision it is not needed.
 
-use super::neighbours::{HistoryRange, NEVER, Neighbours, VersionNumbers, history_key};
+use super::neighbors::{HistoryRange, NEVER, Neighbors, VersionNumbers, history_key};
 use crate::machine::rows::{self, VersionRow};
 use crate::mvcc::KeyValueRef;
 use crate::mvcc::memtable::as_slice;
@@ -64,7 +64,7 @@ pub(crate) struct WalkedKey<'a> {
     /// Its version in `kv`.
     current: Option<VersionRow<&'a [u8]>>,
     /// `None` if `current` is the version at the revision of the walk.
-    neighbours: Option<Neighbours>,
+    neighbors: Option<Neighbors>,
     /// The older version, once it was read.
     older: Option<VersionRow>,
 }
@@ -72,31 +72,31 @@ pub(crate) struct WalkedKey<'a> {
 impl<'a> WalkedKey<'a> {
     fn new(view: &'a View, at: Revision, key: &'a [u8], row: Option<&'a [u8]>) -> Result<Self> {
         let current = row.map(|row| rows::decode_version(&row)).transpose()?;
-        Ok(Self { key, view, at, current, neighbours: None, older: None })
+        Ok(Self { key, view, at, current, neighbors: None, older: None })
     }
 
     /// Reports whether the key existed. That is cheaper than finding its version.
     pub(crate) fn existed(&self) -> Result<bool> {
-        match &self.neighbours {
-            Some(neighbours) => neighbours.existed(self.current_numbers(), self.at),
+        match &self.neighbors {
+            Some(neighbors) => neighbors.existed(self.current_numbers(), self.at),
             None => Ok(self.current.is_some()),
         }
     }
 
     /// Reports whether the key has changed since.
     pub(crate) fn has_changed(&self) -> bool {
-        let Some(neighbours) = &self.neighbours else { return false };
-        self.current.is_some() || neighbours.newer.is_some()
+        let Some(neighbors) = &self.neighbors else { return false };
+        self.current.is_some() || neighbors.newer.is_some()
     }
 
     /// Returns the key with its version; `None` if it was absent.
     pub(crate) fn key_value(&mut self) -> Result<Option<KeyValueRef<'_>>> {
         let Self { key, view, at, .. } = *self;
-        let Some(neighbours) = &self.neighbours else {
+        let Some(neighbors) = &self.neighbors else {
             return Ok(self.current.as_ref().map(|current| view.lend(key, current)));
         };
 
-        let event = neighbours.last_change(view, key, self.current_numbers(), at)?;
+        let event = neighbors.last_change(view, key, self.current_numbers(), at)?;
         self.older = event.and_then(|event| event.version);
         Ok(self.older.as_ref().map(|older| view.lend(key, &older.borrowed())))
     }
@@ -110,7 +110,7 @@ impl<'a> WalkedKey<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Collect {
     Nothing,
-    Neighbours,
+    Neighbors,
 }
 
 /// The rows of `history` for a walk.
@@ -176,7 +176,7 @@ impl<'a> HistoryScan<'a> {
         if is_old {
             self.pass_key(&escaped, Collect::Nothing)?;
         } else {
-            walked.neighbours = Some(self.pass_key(&escaped, Collect::Neighbours)?);
+            walked.neighbors = Some(self.pass_key(&escaped, Collect::Neighbors)?);
         }
 
         self.escaped = escaped;
@@ -201,7 +201,7 @@ impl<'a> HistoryScan<'a> {
             let (key, _) = rows::decode_history_key(encoded)?;
             let escaped = encoded.slice_ref(escaped);
             let mut walked = WalkedKey::new(self.view, self.at, &key, None)?;
-            walked.neighbours = Some(self.pass_key(&escaped, Collect::Neighbours)?);
+            walked.neighbors = Some(self.pass_key(&escaped, Collect::Neighbors)?);
             if visitor(&mut walked)?.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
@@ -217,9 +217,9 @@ impl<'a> HistoryScan<'a> {
 
     /// Moves past all rows of an escaped key, which is not after that of the next row. Returns
     /// those next to the revision, if they are collected.
-    fn pass_key(&mut self, escaped: &[u8], collect: Collect) -> Result<Neighbours> {
-        let mut found = Neighbours::default();
-        let mut is_collecting = collect == Collect::Neighbours;
+    fn pass_key(&mut self, escaped: &[u8], collect: Collect) -> Result<Neighbors> {
+        let mut found = Neighbors::default();
+        let mut is_collecting = collect == Collect::Neighbors;
         for _ in 0..SKIPS_MAX {
             let next = self.head.take_if(|(encoded, _)| belongs_to(encoded, escaped));
             let Some((encoded, row)) = next else { return Ok(found) };
@@ -227,8 +227,8 @@ impl<'a> HistoryScan<'a> {
 
             if is_collecting {
                 let is_older = revision <= self.at;
-                let neighbour = if is_older { &mut found.older } else { &mut found.newer };
-                *neighbour = Some((encoded, row));
+                let neighbor = if is_older { &mut found.older } else { &mut found.newer };
+                *neighbor = Some((encoded, row));
 
                 // Each row is nearer than the one before, up to the first one beyond the revision.
                 let is_beyond =
@@ -241,7 +241,7 @@ impl<'a> HistoryScan<'a> {
         // The key has many rows. Searches are cheaper than stepping over the rest.
         if self.head.as_ref().is_some_and(|(encoded, _)| belongs_to(encoded, escaped)) {
             if is_collecting {
-                found = Neighbours::of_escaped(self.view, escaped, self.at)?;
+                found = Neighbors::of_escaped(self.view, escaped, self.at)?;
             }
             self.seek_past(escaped)?;
         }

@@ -44,13 +44,13 @@ impl DecodedRevision {
 
 /// The ring buffer, oldest revision first.
 #[derive(Default)]
-pub(super) struct RecentRevisions {
+pub(super) struct Recentervisions {
     revisions: VecDeque<DecodedRevision>,
     bytes: usize,
     covered_from: Revision,
 }
 
-impl RecentRevisions {
+impl Recentervisions {
     /// Creates an empty ring that covers the revisions from `covered_from` on.
     pub(super) fn starting_at(covered_from: Revision) -> Self {
         Self { covered_from, ..Self::default() }
@@ -105,13 +105,13 @@ mod tests {
         DecodedRevision { revision, changes, header: RevisionHeader::default(), bytes }
     }
 
-    fn held(recent: &RecentRevisions) -> Vec<u64> {
+    fn held(recent: &Recentervisions) -> Vec<u64> {
         recent.since(Revision(0)).map(|decoded| decoded.revision.0).collect()
     }
 
     #[test]
     fn drops_the_oldest_and_reports_what_it_covers() {
-        let mut recent = RecentRevisions::starting_at(Revision(5));
+        let mut recent = Recentervisions::starting_at(Revision(5));
         for revision in [6, 8, 9] {
             recent.push(decoded(revision, RECENT_BYTES_MAX / 2));
         }
@@ -131,14 +131,14 @@ mod tests {
 
     #[test]
     fn append_leaves_no_gap() {
-        let mut recent = RecentRevisions::starting_at(Revision(1));
+        let mut recent = Recentervisions::starting_at(Revision(1));
         recent.push(decoded(2, 1));
-        let mut following = RecentRevisions::starting_at(Revision(4));
+        let mut following = Recentervisions::starting_at(Revision(4));
         following.push(decoded(7, 1));
         recent.append(following, Revision(4));
         assert_eq!(held(&recent), [2, 7]);
 
-        let mut following = RecentRevisions::starting_at(Revision(8));
+        let mut following = Recentervisions::starting_at(Revision(8));
         following.push(decoded(8, RECENT_BYTES_MAX));
         following.push(decoded(9, 1));
         recent.append(following, Revision(8));

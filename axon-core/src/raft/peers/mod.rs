@@ -263,20 +263,20 @@ impl Peers {
     ) -> Result<Channel, TransportError> {
         let address = self.resolve(id, address);
         let hello = self.myself.hello(lane);
-        let dialled =
+        let dialed =
             rpc::dial(&*self.transport, &address, &hello, Some(id), rpc::DIAL_TIMEOUT).await;
 
         if let Some(peer) = lock(&self.table).get_mut(&id) {
-            peer.record(lane, dialled.as_ref().err());
+            peer.record(lane, dialed.as_ref().err());
         }
-        dialled.map(|(_, channel)| channel)
+        dialed.map(|(_, channel)| channel)
     }
 
     /// Returns the handshake of the replica at `address`, whichever cluster it belongs to.
     async fn hello_at(&self, address: &str) -> Result<Hello, TransportError> {
         let hello = self.myself.anonymous_hello();
-        let dialled = rpc::dial(&*self.transport, address, &hello, None, rpc::DIAL_TIMEOUT).await;
-        dialled.map(|(peer, _)| peer)
+        let dialed = rpc::dial(&*self.transport, address, &hello, None, rpc::DIAL_TIMEOUT).await;
+        dialed.map(|(peer, _)| peer)
     }
 
     /// Sends `request` to the peer and decodes its reply. `timeout` applies to a fast network.

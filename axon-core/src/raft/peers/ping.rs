@@ -35,14 +35,14 @@ impl Peers {
         mut membership: impl FnMut() -> (Vec<MemberEntry>, Vec<BTreeSet<u64>>),
     ) {
         let mut no_quorum_since: Option<Instant> = None;
-        let mut dialled_at = runtime::now();
+        let mut dialed_at = runtime::now();
 
         for round in 0.. {
             let (members, configs) = membership();
             self.set_members(&members);
             self.start_pings(&members, round);
-            if dialled_at.elapsed() >= TEST_DIAL_INTERVAL {
-                dialled_at = runtime::now();
+            if dialed_at.elapsed() >= TEST_DIAL_INTERVAL {
+                dialed_at = runtime::now();
                 self.start_test_dials(&members);
             }
             ticks.after(TICK).await;

@@ -42,7 +42,7 @@ impl Peers {
     }
 
     /// Sends `request` to the replica `id`, if it is at `address`. Unlike [`ask`](Self::ask), this
-    /// does not change the address at which `id` is dialled.
+    /// does not change the address at which `id` is dialed.
     pub(crate) async fn ask_at(
         &self,
         id: NodeId,

@@ -8,7 +8,7 @@
 //!   has reported as committed and durable.
 //! * Any replica finds the peer's log shorter than the committed part that the peer once reported.
 //!
-//! From then on this replica ignores the peer's votes and acknowledgements, and tells it so with
+//! From then on this replica ignores the peer's votes and acknowledgments, and tells it so with
 //! each reply to a ping. The peer then quarantines itself, and rejoins with a new id.
 //!
 //! The evidence is in memory only, so it takes a member that has run since before the rollback.

@@ -84,7 +84,7 @@ impl RaftReader {
 
     /// Returns the reply of a replica that is not the leader.
     pub(crate) fn not_leader(&self) -> PeerReply {
-        // A leader without an address has no network yet, so it cannot be dialled.
+        // A leader without an address has no network yet, so it cannot be dialed.
         let leader = self.leader().filter(|leader| !leader.member.peer_address.is_empty());
         PeerReply::NotLeader(
             leader.map(|MemberEntry { id, member, .. }| (id, self.peers.address_of(id, &member))),

@@ -28,7 +28,7 @@ pub(crate) async fn measure_lag(raft: Arc<RaftReader>, mut ticks: Ticks) {
 }
 
 impl RaftReader {
-    /// Reports whether this replica was never initialised.
+    /// Reports whether this replica was never initialized.
     pub(crate) fn is_pristine(&self) -> bool {
         self.leader_client.log.is_pristine()
     }

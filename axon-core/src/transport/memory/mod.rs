@@ -11,7 +11,7 @@
 //! * Closing a channel takes as long as a frame. Across a stalled link, the peer does not notice.
 //!
 //! Faults belong to a directed link between two addresses, and affect its existing and future
-//! channels. Bandwidth is not modelled.
+//! channels. Bandwidth is not modeled.
 
 mod wire;
 
@@ -34,10 +34,10 @@ const ACCEPTED_MAX: usize = 64;
 /// How a link is cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cut {
-    /// Channels break at both ends, and dialling fails immediately, like a peer that rejects or
+    /// Channels break at both ends, and dialing fails immediately, like a peer that rejects or
     /// resets connections. A channel needs both directions, so cutting one breaks it.
     Break,
-    /// Nothing arrives and nothing fails, and dialling waits, as in a network partition. Frames in
+    /// Nothing arrives and nothing fails, and dialing waits, as in a network partition. Frames in
     /// transit arrive when the link is repaired, if their channel still exists.
     Stall,
 }
@@ -49,7 +49,7 @@ pub enum CutScope {
     #[default]
     All,
     /// The channels that the sending side dials, as with a firewall before the other side's port.
-    DialledBySender,
+    DialedBySender,
     /// The channels of one lane.
     Lane(Lane),
     /// Each channel from its first larger frame on, as with a wrong MTU. Such a cut always stalls.
@@ -79,7 +79,7 @@ pub struct Faults {
     pub cut: Option<Cut>,
     /// What is cut.
     pub scope: CutScope,
-    /// Holds frames until it is `false` again; dialling still works.
+    /// Holds frames until it is `false` again; dialing still works.
     pub hold: bool,
     /// The shortest delay of a frame.
     pub delay_min: Duration,
@@ -94,7 +94,7 @@ impl Faults {
     fn of_channel(self, lane: Lane, sender: ChannelSide) -> Self {
         let is_affected = match self.scope {
             CutScope::All | CutScope::FramesAbove(_) => true,
-            CutScope::DialledBySender => sender == ChannelSide::Dialer,
+            CutScope::DialedBySender => sender == ChannelSide::Dialer,
             CutScope::Lane(affected) => affected == lane,
         };
         if is_affected { self } else { Self { cut: None, ..self } }

@@ -17,7 +17,7 @@ pub const FRAME_BYTES_MAX: usize = 1_400;
 pub fn random_scope(rng: &mut Rng) -> CutScope {
     match rng.below(8) {
         0 => CutScope::All,
-        1 | 2 => CutScope::DialledBySender,
+        1 | 2 => CutScope::DialedBySender,
         3 | 4 => CutScope::FramesAbove(FRAME_BYTES_MAX),
         5 => CutScope::Lane(Lane::Control),
         6 => CutScope::Lane(Lane::Replication),

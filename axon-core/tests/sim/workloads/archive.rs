@@ -5,7 +5,7 @@ use crate::simulation::{Instance, Simulation};
 use axon_core::archive::{ArchiveError, RestorePoint, Selection};
 use axon_core::internals::Rng;
 use axon_core::{Error, KeyRange, KeyValue, ReadConsistency, Revision, Store};
-use axon_testkit::bucket::{Behaviour, FaultyBucket};
+use axon_testkit::bucket::{Behavior, FaultyBucket};
 use axon_testkit::try_until;
 use futures_util::TryStreamExt;
 use std::collections::BTreeMap;
@@ -75,7 +75,7 @@ pub async fn check(
         .await
         .map_err(|error| error.to_string())?;
 
-    bucket.set(Behaviour::Healthy);
+    bucket.set(Behavior::Healthy);
     for instance in sim.running() {
         let probe = async || is_archived(&instance, last.revision);
         try_until("all is archived", DEADLINE, probe).await?;

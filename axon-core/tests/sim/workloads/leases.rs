@@ -199,7 +199,7 @@ impl SimLeaseClient {
         let mut accepted = self.accepted.lock().unwrap();
         accepted.insert(revision, token);
 
-        // Responses arrive in any order, so the write may have neighbours on both sides.
+        // Responses arrive in any order, so the write may have neighbors on both sides.
         let before = accepted.range(..revision).next_back().map(|(_, token)| *token);
         let after = accepted.range(revision.next()..).next().map(|(_, token)| *token);
         if before.is_some_and(|before| before > token) || after.is_some_and(|after| after < token) {

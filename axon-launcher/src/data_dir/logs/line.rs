@@ -22,7 +22,7 @@ pub struct ParsedLine {
     /// The timestamp of the line, if any, in milliseconds since 1970.
     pub time: Option<u64>,
     pub level: Option<Level>,
-    /// The line, without colours.
+    /// The line, without colors.
     pub text: String,
 }
 

@@ -82,7 +82,7 @@ async fn an_adopted_process_that_answers_as_itself_or_not_at_all_is_stopped() {
 }
 
 #[tokio::test]
-async fn an_adopted_process_is_not_signalled_if_another_node_answers() {
+async fn an_adopted_process_is_not_signaled_if_another_node_answers() {
     let directory = tempfile::tempdir().unwrap();
     let (mut process, node) = adopting(directory.path(), Some("node7")).await;
     node.kill().await;

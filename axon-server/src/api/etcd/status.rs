@@ -1,4 +1,4 @@
-//! Errors, with the codes and texts of etcd. Its clients recognise both.
+//! Errors, with the codes and texts of etcd. Its clients recognize both.
 
 use crate::wire::problem::{self, Problem};
 use axon_core::wire::problem::subcode;

@@ -53,7 +53,7 @@ pub(crate) async fn backup(call: Arc<Call>, request: Request) -> Answer {
         Some(Consistency::Linearizable) | None => call.cluster.backup().await?,
     };
 
-    // The replica may have caught up only now, and learnt that the caller has lost a permission.
+    // The replica may have caught up only now, and learned that the caller has lost a permission.
     call.recheck_permissions()?;
 
     let revision = backup.revision();

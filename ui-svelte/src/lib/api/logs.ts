@@ -10,7 +10,7 @@ export interface LogLine {
 	/** The timestamp of the line, if any. */
 	time: number | null;
 	level: LogLevel | null;
-	/** The line, without colours. */
+	/** The line, without colors. */
 	text: string;
 }
 

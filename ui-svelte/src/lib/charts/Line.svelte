@@ -1,6 +1,6 @@
 <script lang="ts">
 	// A line chart with one value per second. Axes, grid, marks and legend are elements: they follow the
-	// theme, the zoom and forced colours, and are there before the plotting library has loaded.
+	// theme, the zoom and forced colors, and are there before the plotting library has loaded.
 	import { clockTime } from '$lib/format/time';
 	import IconButton from '$lib/ui/IconButton.svelte';
 	import ChartLine from '@lucide/svelte/icons/chart-line';

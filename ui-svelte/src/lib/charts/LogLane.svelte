@@ -68,7 +68,7 @@
 {/if}
 
 <style>
-	/* Forced colours remove fills. */
+	/* Forced colors remove fills. */
 	@media (forced-colors: active) {
 		.lane {
 			border: 1px solid CanvasText;

@@ -1,6 +1,6 @@
 <script lang="ts">
 	import type { Cluster, Node } from '$lib/api/types';
-	import { CENTRE, INNER, OUTER, ringLayout, ringText, SIZE, type Look, type Placed } from './ring';
+	import { CENTER, INNER, OUTER, ringLayout, ringText, SIZE, type Look, type Placed } from './ring';
 
 	interface Props {
 		cluster: Cluster;
@@ -49,9 +49,9 @@
 	 * name.
 	 */
 	const spoke = ({ x, y, r }: Placed) => {
-		const length = Math.hypot(x - CENTRE, y - CENTRE);
+		const length = Math.hypot(x - CENTER, y - CENTER);
 		const share = (length - r) / length;
-		return { x2: CENTRE + (x - CENTRE) * share, y2: CENTRE + (y - CENTRE) * share };
+		return { x2: CENTER + (x - CENTER) * share, y2: CENTER + (y - CENTER) * share };
 	};
 	const fontSize = ({ label, r }: Placed) => Math.min(13, (2 * r - 6) / (label.length * 0.6));
 </script>
@@ -106,15 +106,15 @@
 	role="img"
 	aria-label={ringText(shown)}
 >
-	<circle class="orbit" cx={CENTRE} cy={CENTRE} r={INNER} />
-	<circle class="orbit" cx={CENTRE} cy={CENTRE} r={OUTER} stroke-dasharray="2 5" />
+	<circle class="orbit" cx={CENTER} cy={CENTER} r={INNER} />
+	<circle class="orbit" cx={CENTER} cy={CENTER} r={OUTER} stroke-dasharray="2 5" />
 	{#if shown.leader}
 		{#each shown.voters as voter (voter.name)}
 			{@const up = responds(voter)}
 			{@const { x2, y2 } = spoke(voter)}
 			<line
-				x1={CENTRE}
-				y1={CENTRE}
+				x1={CENTER}
+				y1={CENTER}
 				{x2}
 				{y2}
 				stroke={up ? 'var(--accent)' : STROKE[voter.look]}
@@ -127,18 +127,18 @@
 					class="heartbeat"
 					r="2.6"
 					fill="var(--accent)"
-					cx={CENTRE}
-					cy={CENTRE}
-					style:--dx="{x2 - CENTRE}px"
-					style:--dy="{y2 - CENTRE}px"
+					cx={CENTER}
+					cy={CENTER}
+					style:--dx="{x2 - CENTER}px"
+					style:--dy="{y2 - CENTER}px"
 				/>
 			{/if}
 		{/each}
 		{#each shown.learners as learner (learner.name)}
 			{@const { x2, y2 } = spoke(learner)}
 			<line
-				x1={CENTRE}
-				y1={CENTRE}
+				x1={CENTER}
+				y1={CENTER}
 				{x2}
 				{y2}
 				stroke={responds(learner) ? 'var(--learn)' : STROKE[learner.look]}
@@ -175,19 +175,19 @@
 	{:else}
 		{@const tone = lost ? 'crit' : 'warn'}
 		<circle
-			cx={CENTRE}
-			cy={CENTRE}
+			cx={CENTER}
+			cy={CENTER}
 			r="38"
 			fill="var(--{tone}-soft)"
 			stroke="var(--{tone})"
 			stroke-width="1.5"
 			stroke-dasharray="4 4"
 		/>
-		<text x={CENTRE} y={CENTRE - 1} class="no-leader" fill="var(--{tone})">No leader</text>
+		<text x={CENTER} y={CENTER - 1} class="no-leader" fill="var(--{tone})">No leader</text>
 		<text
 			class="num"
-			x={CENTRE}
-			y={CENTRE + 15}
+			x={CENTER}
+			y={CENTER + 15}
 			font-size="10.5"
 			font-weight="500"
 			fill="var(--text-2)">{without}</text

@@ -12,7 +12,7 @@
 	const HEIGHT = 34;
 	const id = $props.id();
 	const paths = $derived(sparkPaths(values, WIDTH, HEIGHT));
-	const colour = $derived(toneVar(tone));
+	const color = $derived(toneVar(tone));
 </script>
 
 <!-- Decorative: the figure above it has the value. -->
@@ -24,15 +24,15 @@
 >
 	<defs>
 		<linearGradient id="{id}-fill" x1="0" y1="0" x2="0" y2="1">
-			<stop offset="0" stop-color={colour} stop-opacity=".22" />
-			<stop offset="1" stop-color={colour} stop-opacity="0" />
+			<stop offset="0" stop-color={color} stop-opacity=".22" />
+			<stop offset="1" stop-color={color} stop-opacity="0" />
 		</linearGradient>
 	</defs>
 	<path d={paths.area} fill="url(#{id}-fill)" />
 	<path
 		d={paths.line}
 		fill="none"
-		stroke={colour}
+		stroke={color}
 		stroke-width="1.5"
 		stroke-linejoin="round"
 		stroke-linecap="round"

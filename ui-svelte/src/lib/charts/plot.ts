@@ -1,5 +1,5 @@
 // Draws the lines of a chart on a canvas. Axes, grid, marks and legend are elements around it that the
-// stylesheet colours, so only the lines depend on the theme here.
+// stylesheet colors, so only the lines depend on the theme here.
 import uPlot from 'uplot';
 import 'uplot/dist/uPlot.min.css';
 import { resolver, type ChartTone } from './tones';
@@ -52,13 +52,13 @@ export class Plot {
 		onselect: (period: { from: number; to: number }) => void
 	) {
 		this.#data = data;
-		const colour = resolver(host);
+		const color = resolver(host);
 		const fill = (tone: ChartTone) => (plot: uPlot) => {
 			const { top, height } = plot.bbox;
 			const gradient = plot.ctx.createLinearGradient(0, top, 0, top + height);
-			gradient.addColorStop(0, colour(tone, 16));
-			// At 0 % the colour would be transparent black, which turns the gradient grey.
-			gradient.addColorStop(1, colour(tone, 1));
+			gradient.addColorStop(0, color(tone, 16));
+			// At 0 % the color would be transparent black, which turns the gradient gray.
+			gradient.addColorStop(1, color(tone, 1));
 			return gradient;
 		};
 		const select = (plot: uPlot) => {
@@ -91,11 +91,11 @@ export class Plot {
 				series: [
 					{},
 					...lines.map(({ tone, dash, area }) => ({
-						stroke: () => colour(tone),
+						stroke: () => color(tone),
 						width: 1.6,
 						...(dash ? { dash: [4, 3] } : {}),
 						...(area ? { fill: fill(tone) } : {}),
-						points: { show: false, size: 4, fill: () => colour(tone), filter: isolated }
+						points: { show: false, size: 4, fill: () => color(tone), filter: isolated }
 					}))
 				],
 				hooks: { setCursor: [(plot) => oncursor(plot.cursor.idx ?? null)], setSelect: [select] }

@@ -1,6 +1,6 @@
 import type { Cluster, Node } from '$lib/api/types';
 import { describe, expect, it } from 'vitest';
-import { CENTRE, INNER, OUTER, ringLayout, ringText, shorten } from './ring';
+import { CENTER, INNER, OUTER, ringLayout, ringText, shorten } from './ring';
 
 const node = (id: string, over: Partial<Node> = {}) =>
 	({ id, state: 'running', role: 'follower', ...over }) as Node;
@@ -8,20 +8,20 @@ const node = (id: string, over: Partial<Node> = {}) =>
 const cluster = (voters: string[], leader: string | null, learners: string[] = []) =>
 	({ voters, learners, leader }) as Cluster;
 
-const away = ({ x, y }: { x: number; y: number }) => Math.hypot(x - CENTRE, y - CENTRE);
+const away = ({ x, y }: { x: number; y: number }) => Math.hypot(x - CENTER, y - CENTER);
 
 describe('ringLayout', () => {
-	it('puts the leader in the centre, voters around it and learners on the outer ring', () => {
+	it('puts the leader in the center, voters around it and learners on the outer ring', () => {
 		const names = ['n1', 'n2', 'n3', 'n4', 'n5'];
 		const got = ringLayout(
 			cluster(names, 'n2', ['n6']),
 			[...names, 'n6'].map((name) => node(name))
 		);
-		expect(got.leader).toMatchObject({ name: 'n2', look: 'leader', x: CENTRE, y: CENTRE });
+		expect(got.leader).toMatchObject({ name: 'n2', look: 'leader', x: CENTER, y: CENTER });
 		expect(got.voters.map((voter) => voter.name)).toEqual(['n1', 'n3', 'n4', 'n5']);
 		for (const voter of got.voters) expect(away(voter)).toBeCloseTo(INNER);
 		expect(got.learners.map(away)).toEqual([OUTER]);
-		expect(got.learners[0]?.y).toBeCloseTo(CENTRE + OUTER);
+		expect(got.learners[0]?.y).toBeCloseTo(CENTER + OUTER);
 	});
 
 	it('without a leader shows every voter on the ring', () => {
@@ -37,7 +37,7 @@ describe('ringLayout', () => {
 		);
 	});
 
-	it('does not put a leader without a quorum in the centre', () => {
+	it('does not put a leader without a quorum in the center', () => {
 		const got = ringLayout(cluster(['n1', 'n2', 'n3'], null), [
 			node('n3', { role: 'leader', state: 'unhealthy' })
 		]);

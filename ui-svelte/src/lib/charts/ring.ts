@@ -23,7 +23,7 @@ export interface RingLayout {
 }
 
 export const SIZE = 316;
-export const CENTRE = SIZE / 2;
+export const CENTER = SIZE / 2;
 export const INNER = 98;
 export const OUTER = 138;
 const LABEL_LENGTH = 6;
@@ -71,11 +71,11 @@ function angles(count: number, leads: boolean, start: number): number[] {
 }
 
 const at = (angle: number, radius: number) => ({
-	x: CENTRE + radius * Math.cos(angle),
-	y: CENTRE + radius * Math.sin(angle)
+	x: CENTER + radius * Math.cos(angle),
+	y: CENTER + radius * Math.sin(angle)
 });
 
-/** Returns the radius of the circles on a ring, such that neighbours do not touch. */
+/** Returns the radius of the circles on a ring, such that neighbors do not touch. */
 function fitting(count: number, radius: number, most: number) {
 	const apart = 2 * radius * Math.sin(Math.PI / Math.max(2, count));
 	return Math.max(5, Math.min(most, apart / 2 - 4));
@@ -99,7 +99,7 @@ export function ringLayout(cluster: Cluster, nodes: readonly Node[]): RingLayout
 	const voterAngles = angles(peers.length, leads, leads ? -Math.PI * 0.75 : -Math.PI / 2);
 	const learnerAngles = angles(cluster.learners.length, false, Math.PI / 2);
 	return {
-		leader: leader !== null ? make(leader, false, { x: CENTRE, y: CENTRE, r: 33 }) : null,
+		leader: leader !== null ? make(leader, false, { x: CENTER, y: CENTER, r: 33 }) : null,
 		voters: peers.map((name, i) =>
 			make(name, false, { ...at(voterAngles[i] ?? 0, INNER), r: voterR })
 		),

@@ -1,9 +1,9 @@
-/** The colours of chart elements, named after their design tokens. */
+/** The colors of chart elements, named after their design tokens. */
 export type ChartTone = 'accent' | 'series-2' | 'warn' | 'crit' | 'peer' | 'learn' | 'ok' | 'muted';
 
 export const toneVar = (tone: ChartTone) => `var(--${tone === 'muted' ? 'text-3' : tone})`;
 
-/** Text on a tinted background of the same colour. */
+/** Text on a tinted background of the same color. */
 export const SOFT: Record<ChartTone, string> = {
 	accent: 'bg-accent-soft text-accent',
 	'series-2': 'bg-inset text-ink-2',
@@ -16,15 +16,15 @@ export const SOFT: Record<ChartTone, string> = {
 };
 
 /**
- * Returns a function that resolves a tone to a colour for a canvas. The browser resolves `color-mix` over the
+ * Returns a function that resolves a tone to a color for a canvas. The browser resolves `color-mix` over the
  * token, so the result is right in both themes, whatever notation the build uses for the token.
  */
 export function resolver(host: HTMLElement): (tone: ChartTone, percent?: number) => string {
 	const style = getComputedStyle(host);
 	return (tone, percent = 100) => {
 		host.style.color = `color-mix(in oklab, ${toneVar(tone)} ${String(percent)}%, transparent)`;
-		const colour = style.color;
+		const color = style.color;
 		host.style.color = '';
-		return colour;
+		return color;
 	};
 }

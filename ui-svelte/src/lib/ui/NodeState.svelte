@@ -10,38 +10,38 @@
 	import type { Icon } from './types';
 
 	/** `dot`: the mark of the normal state. */
-	type Look = { label: string; icon: Icon | 'dot'; colour: string; since: boolean };
+	type Look = { label: string; icon: Icon | 'dot'; color: string; since: boolean };
 
 	/** Returns the label and icon for the state of a node. */
 	export function look(node: Node): Look {
 		// Standbys come and go with their service.
 		if (node.membership === 'standby' && node.state === 'unreachable') {
-			return { label: 'Gone', icon: Square, colour: 'text-ink-3', since: true };
+			return { label: 'Gone', icon: Square, color: 'text-ink-3', since: true };
 		}
 
 		switch (node.state) {
 			case 'running':
 				return (node.membership === 'learner' || node.membership === 'standby') && !node.ready
-					? { label: 'Catching up', icon: CircleDashed, colour: 'text-learn', since: false }
-					: { label: 'Online', icon: 'dot', colour: 'text-ink-2', since: false };
+					? { label: 'Catching up', icon: CircleDashed, color: 'text-learn', since: false }
+					: { label: 'Online', icon: 'dot', color: 'text-ink-2', since: false };
 			case 'starting':
-				return { label: 'Starting', icon: CircleDashed, colour: 'text-warn', since: true };
+				return { label: 'Starting', icon: CircleDashed, color: 'text-warn', since: true };
 			case 'unreachable':
 			case 'unhealthy':
 				// A node that responds but is not ready is reachable.
 				return node.role === null
-					? { label: 'Unreachable', icon: Unplug, colour: 'text-crit', since: true }
-					: { label: 'Not ready', icon: TriangleAlert, colour: 'text-warn', since: false };
+					? { label: 'Unreachable', icon: Unplug, color: 'text-crit', since: true }
+					: { label: 'Not ready', icon: TriangleAlert, color: 'text-warn', since: false };
 			case 'crashed':
-				return { label: 'Crashed', icon: CircleX, colour: 'text-crit', since: true };
+				return { label: 'Crashed', icon: CircleX, color: 'text-crit', since: true };
 			case 'stopping':
-				return { label: 'Stopping', icon: CircleDashed, colour: 'text-warn', since: true };
+				return { label: 'Stopping', icon: CircleDashed, color: 'text-warn', since: true };
 			case 'stopped':
-				return { label: 'Stopped', icon: Square, colour: 'text-ink-3', since: true };
+				return { label: 'Stopped', icon: Square, color: 'text-ink-3', since: true };
 			case 'decommissioning':
-				return { label: 'Decommissioning', icon: LogOut, colour: 'text-warn', since: true };
+				return { label: 'Decommissioning', icon: LogOut, color: 'text-warn', since: true };
 			case 'removed':
-				return { label: 'Removed', icon: Trash, colour: 'text-ink-3', since: true };
+				return { label: 'Removed', icon: Trash, color: 'text-ink-3', since: true };
 		}
 	}
 </script>
@@ -56,7 +56,7 @@
 
 <span class="inline-flex items-center gap-1.5 align-middle whitespace-nowrap">
 	<span
-		class={`inline-flex items-center gap-1.5 ${shown.icon === 'dot' ? '' : 'font-medium'} ${shown.colour}`}
+		class={`inline-flex items-center gap-1.5 ${shown.icon === 'dot' ? '' : 'font-medium'} ${shown.color}`}
 	>
 		{#if shown.icon === 'dot'}
 			<span class="mark mx-1 size-1.5 rounded-full bg-ok" aria-hidden="true"></span>

@@ -11,7 +11,7 @@
 	let { toast }: { toast: ShownToast } = $props();
 
 	const MARK = { ok: CircleCheck, info: Info, warn: TriangleAlert, crit: OctagonX };
-	const COLOUR = { ok: 'text-ok', info: 'text-accent', warn: 'text-warn', crit: 'text-crit' };
+	const COLOR = { ok: 'text-ok', info: 'text-accent', warn: 'text-warn', crit: 'text-crit' };
 	const Glyph = $derived(MARK[toast.tone]);
 
 	let held = $state(false);
@@ -33,7 +33,7 @@
 	onfocusin={() => (held = true)}
 	onfocusout={() => (held = false)}
 >
-	<Glyph class={`mt-0.5 size-4 shrink-0 ${COLOUR[toast.tone]}`} aria-hidden="true" />
+	<Glyph class={`mt-0.5 size-4 shrink-0 ${COLOR[toast.tone]}`} aria-hidden="true" />
 	<div class="min-w-0 flex-1">
 		<p class="pr-6 font-medium break-words">{toast.title}</p>
 		{#if toast.text}<p class="mt-0.5 break-words text-ink-2">{toast.text}</p>{/if}

@@ -2,7 +2,7 @@ import type { LucideIcon } from '@lucide/svelte';
 
 export type Icon = LucideIcon;
 
-/** The meaning of an element, which determines its colours. */
+/** The meaning of an element, which determines its colors. */
 export type Tone = 'accent' | 'peer' | 'learn' | 'ok' | 'warn' | 'crit' | 'muted';
 
 export type MenuItem = {

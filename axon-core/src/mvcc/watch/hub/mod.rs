@@ -13,7 +13,7 @@
 use super::WatchEvent;
 use super::index::{RangeIndex, WatcherId};
 use super::read::{self, RevisionChunk};
-use super::recent::{RECENT_BYTES_MAX, RecentRevisions};
+use super::recent::{RECENT_BYTES_MAX, Recentervisions};
 use super::slot::Slot;
 use crate::error::{Error, StorageError};
 use crate::machine::rows::KeyChange;
@@ -68,7 +68,7 @@ struct HubState {
     last_id: u64,
     /// The number of watchers that want previous versions.
     with_previous: usize,
-    recent: RecentRevisions,
+    recent: Recentervisions,
     /// All revisions up to here are matched. Does not advance without watchers.
     position: Revision,
     /// The end of the chunk that is being matched; `position` when none is.
@@ -118,7 +118,7 @@ impl Hub {
             index: RangeIndex::default(),
             last_id: 0,
             with_previous: 0,
-            recent: RecentRevisions::default(),
+            recent: Recentervisions::default(),
             position: Revision(0),
             matching: Revision(0),
             late: Vec::new(),
@@ -174,7 +174,7 @@ impl Hub {
         let mut shared = self.shared();
         shared.closed.get_or_insert_with(|| cause.clone());
         shared.reader = None;
-        shared.recent = RecentRevisions::default();
+        shared.recent = Recentervisions::default();
 
         let wakers = shared.take_wakers();
         drop(shared);
@@ -250,7 +250,7 @@ impl Hub {
         shared.index.remove(id, range);
         shared.with_previous -= usize::from(with_previous);
         if shared.slots.is_empty() {
-            shared.recent = RecentRevisions::starting_at(shared.position.next());
+            shared.recent = Recentervisions::starting_at(shared.position.next());
         }
         drop(shared);
 
@@ -341,13 +341,13 @@ impl Hub {
         // If all feeds have left meanwhile, new ones may have come. So the caller must try again.
         let Some(matched) = self.look_up(chunk, epoch) else { return Ok(true) };
 
-        let mut recent = RecentRevisions::starting_at(from);
+        let mut recent = Recentervisions::starting_at(from);
         for (revision, changes) in &matched.watched {
             let with_previous = matched.with_previous;
             match read::decode(&view, *revision, changes, with_previous, RECENT_BYTES_MAX)? {
                 Some(decoded) => recent.push(decoded),
                 // It is too large to keep, so the feeds read everything up to here from the state.
-                None => recent = RecentRevisions::starting_at(revision.next()),
+                None => recent = Recentervisions::starting_at(revision.next()),
             }
         }
 
@@ -398,7 +398,7 @@ impl Hub {
     }
 
     /// Makes the matched revisions available to the feeds, and wakes them.
-    fn publish(&self, recent: RecentRevisions, from: Revision, matched: &Matched) {
+    fn publish(&self, recent: Recentervisions, from: Revision, matched: &Matched) {
         let mut shared = self.shared();
         if shared.epoch != matched.epoch {
             return;
@@ -464,7 +464,7 @@ impl HubState {
     fn move_to(&mut self, position: Revision) {
         self.position = position;
         self.matching = position;
-        self.recent = RecentRevisions::starting_at(position.next());
+        self.recent = Recentervisions::starting_at(position.next());
     }
 
     /// Takes the wakers of all feeds that wait.

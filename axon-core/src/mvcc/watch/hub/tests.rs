@@ -8,7 +8,7 @@ use crate::machine::commands::{LoggedCommand, Put};
 use crate::mvcc::watch::WatchEvent;
 use crate::mvcc::watch::index::WatcherId;
 use crate::mvcc::watch::read::{self, RevisionChunk};
-use crate::mvcc::watch::recent::RecentRevisions;
+use crate::mvcc::watch::recent::Recentervisions;
 use crate::mvcc::{Position, State, StateEntry, View};
 use crate::runtime::simulation;
 use crate::storage::memory::MemState;
@@ -58,7 +58,7 @@ impl TestHub {
     /// The second half: makes the changes available to them.
     fn publish(&self, underway: Underway) {
         let Underway { view, from, matched } = underway;
-        let mut recent = RecentRevisions::starting_at(from);
+        let mut recent = Recentervisions::starting_at(from);
         for (revision, changes) in &matched.watched {
             recent
                 .push(read::decode(&view, *revision, changes, false, usize::MAX).unwrap().unwrap());

@@ -91,7 +91,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             remedy: "NAME rejoins automatically. If it joined by invitation, wait until the other \
                      members are healthy, then move its directory aside, remove the member, and \
                      invite it again. If it was not restored from a snapshot, check that its disk \
-                     honours fsync",
+                     honors fsync",
         },
         ReplicaCheck::EachMember(rolled_back),
     ),

@@ -365,7 +365,7 @@ mod tests {
         }
     }
 
-    /// Sends an endless backlog on a channel that breaks after `replies` acknowledgements. Returns
+    /// Sends an endless backlog on a channel that breaks after `replies` acknowledgments. Returns
     /// the number of appends that the break loses.
     async fn lost_appends(connection: &mut PeerConnection, replies: usize) -> usize {
         let answers = stream::iter(0..=replies).then(move |number| async move {
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_window_shrinks_after_a_break_and_grows_with_each_acknowledgement() {
+    async fn the_window_shrinks_after_a_break_and_grows_with_each_acknowledgment() {
         let mut connection = connection();
 
         assert_eq!(lost_appends(&mut connection, 0).await, PIPELINE_APPENDS_MAX);

@@ -192,7 +192,7 @@ where
             return Err(NetworkError::from_string("the entries are being purged").into());
         }
 
-        // Dial only now. openraft waits for its backoff inside the stream of requests, so dialling
+        // Dial only now. openraft waits for its backoff inside the stream of requests, so dialing
         // before a request is taken would retry without a pause.
         let channel = match &mut self.channel {
             Some(channel) => channel,

@@ -2,7 +2,7 @@
 //!
 //! All files stay open, without a cache of descriptors. So a read cannot fail for lack of a
 //! descriptor, and a view can still read a file that was deleted. The files are few: their size
-//! grows with the state, and small neighbours are merged.
+//! grows with the state, and small neighbors are merged.
 //!
 //! The bytes of a removed value stay in its file as garbage.
 

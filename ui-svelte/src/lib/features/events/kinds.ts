@@ -32,7 +32,7 @@ interface Look {
 	label: string;
 	group: Group;
 	icon: Icon;
-	/** The colour for severity info; warnings and errors have their own. */
+	/** The color for severity info; warnings and errors have their own. */
 	tone?: Tone;
 }
 

@@ -10,7 +10,7 @@
 	let { queues, leases }: { queues: readonly Queue[]; leases: readonly Lease[] } = $props();
 
 	const WAITERS_MAX = 3;
-	/** On a phone, each cell is a line of its own, labelled with the name of its column. */
+	/** On a phone, each cell is a line of its own, labeled with the name of its column. */
 	const CELL =
 		'px-4 py-1 before:float-left before:-ml-24 before:font-sans before:text-xs/5 before:text-ink-3 max-sm:block max-sm:pl-28 max-sm:before:content-[attr(data-label)] sm:px-3';
 </script>

@@ -34,7 +34,7 @@ interface Input {
 	by: By;
 }
 
-/** The colours of the nodes. From the seventh node on, lines are dashed as well. None of them signals an error. */
+/** The colors of the nodes. From the seventh node on, lines are dashed as well. None of them signals an error. */
 const TONES: readonly ChartTone[] = ['accent', 'series-2', 'warn', 'ok', 'peer', 'learn'];
 
 const percent = (share: number) => `${String(Math.round(share * 100))}%`;

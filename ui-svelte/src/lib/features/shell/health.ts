@@ -4,7 +4,7 @@ export interface HealthMark {
 	/** The state in a word or two. */
 	word: string;
 	level: 'ok' | 'warn' | 'crit' | 'unknown';
-	/** The class of a coloured dot. */
+	/** The class of a colored dot. */
 	dot: string;
 }
 
@@ -16,7 +16,7 @@ const mark = (level: HealthMark['level'], word: string): HealthMark => ({
 	dot: DOT[level]
 });
 
-/** Returns a label and a colour for the health of a cluster. Green means that it survives a failure. */
+/** Returns a label and a color for the health of a cluster. Green means that it survives a failure. */
 export function healthMark(cluster: Cluster | null): HealthMark {
 	switch (cluster?.health) {
 		case 'healthy':

@@ -10,7 +10,7 @@
 	export function formsOf(value: Uint8Array, whole = true): [Form, ...Form[]] {
 		const text = readable(value, !whole);
 		if (text === null) {
-			// UTF-8 with control characters, such as coloured log output, can also be shown as text.
+			// UTF-8 with control characters, such as colored log output, can also be shown as text.
 			const rest: Form[] = asText(value) === null ? [] : ['text'];
 			return isMostlyStrings(value) ? ['strings', 'hex', ...rest] : ['hex', 'strings', ...rest];
 		}

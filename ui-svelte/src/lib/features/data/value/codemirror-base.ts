@@ -59,7 +59,7 @@ const theme = EditorView.theme({
 	}
 });
 
-const colours = syntaxHighlighting(
+const colors = syntaxHighlighting(
 	HighlightStyle.define([
 		{ tag: tags.string, color: 'var(--ok)' },
 		{ tag: tags.number, color: 'var(--warn)' },
@@ -83,7 +83,7 @@ const LANGUAGES: Record<Syntax, () => Promise<Extension>> = {
 	TOML: async () => StreamLanguage.define((await import('@codemirror/legacy-modes/mode/toml')).toml)
 };
 
-/** Loads the highlighting for a syntax. If that fails, the text is shown without colours. */
+/** Loads the highlighting for a syntax. If that fails, the text is shown without colors. */
 export async function loadLanguage(syntax: Syntax | null): Promise<Extension> {
 	return syntax === null ? [] : LANGUAGES[syntax]().catch(() => []);
 }
@@ -93,7 +93,7 @@ export function common(label: string): Extension[] {
 		// Otherwise opening the editor would normalize the line breaks.
 		EditorState.lineSeparator.of('\n'),
 		theme,
-		colours,
+		colors,
 		lineNumbers(),
 		highlightSpecialChars(),
 		drawSelection(),

@@ -102,14 +102,14 @@ export function edit(options: EditorOptions): TextEditor {
 	const { parent, text, label, onchange, onsave } = options;
 	let current = text;
 	let latestSyntax: Syntax | null = null;
-	const colours = new Compartment();
+	const colors = new Compartment();
 	const view = new EditorView({
 		parent,
 		doc: text,
 		extensions: [
 			errorMark,
 			...common(label),
-			colours.of([]),
+			colors.of([]),
 			highlightTrailingWhitespace(),
 			options.readonly ? viewing : editing,
 			keymap.of([
@@ -153,7 +153,7 @@ export function edit(options: EditorOptions): TextEditor {
 		async setSyntax(syntax) {
 			latestSyntax = syntax;
 			const language = await loadLanguage(syntax);
-			if (syntax === latestSyntax) view.dispatch({ effects: colours.reconfigure(language) });
+			if (syntax === latestSyntax) view.dispatch({ effects: colors.reconfigure(language) });
 		},
 		reveal(at) {
 			view.dispatch({

@@ -59,14 +59,14 @@ impl VersionNumbers {
 /// Its methods also take the `current` version of the key, which must be absent or newer than that
 /// revision.
 #[derive(Default)]
-pub(super) struct Neighbours {
+pub(super) struct Neighbors {
     /// The last row at or before the revision.
     pub older: Option<Row>,
     /// The first row after the revision.
     pub newer: Option<Row>,
 }
 
-impl Neighbours {
+impl Neighbors {
     /// Searches `history` for the rows of `key` next to `at`.
     pub(super) fn of(view: &View, key: &[u8], at: Revision) -> Result<Self> {
         let mut escaped = BytesMut::new();
