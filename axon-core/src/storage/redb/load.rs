@@ -99,16 +99,22 @@ pub(super) fn create_empty(directory: &Directory) -> Result<()> {
     load.finish(directory)
 }
 
+/// Reports whether the tables of an unfinished state exist: of a snapshot, or of a copy.
+pub(super) fn has_new_file(directory: &Directory) -> Result<bool> {
+    let path = directory.path.join(NEW_FILE_NAME);
+    directory.disk.exists(&path).map_err(StorageError::wrap("cannot open", &path))
+}
+
 /// Removes the tables of an unfinished state, if there are any.
 pub(super) fn remove_leftover(directory: &Directory) -> Result<()> {
-    let path = directory.path.join(NEW_FILE_NAME);
-    if directory.disk.exists(&path).map_err(StorageError::wrap("cannot remove", &path))? {
+    if has_new_file(directory)? {
+        let path = directory.path.join(NEW_FILE_NAME);
         directory.disk.remove(&path).map_err(StorageError::wrap("cannot remove", &path))?;
     }
     Ok(())
 }
 
-/// A [`Replacement`] of a state in redb. If it is dropped unfinished, it removes its files.
+/// A [`Replacement`] of a state in redb. If it fails or is dropped, it removes its files.
 pub(super) struct RedbReplacement {
     shared: Arc<RedbShared>,
     /// `None` once the replacement is finished.
@@ -121,6 +127,21 @@ impl RedbReplacement {
         let load = BulkLoad::begin(directory, directory.cache_bytes)?;
         let appender = Appender::new(directory.values.clone(), ValuesManifest::default());
         Ok(Self { shared, writers: Some((load, appender)) })
+    }
+
+    fn install(&self, mut load: BulkLoad, appender: &mut Appender) -> Result<()> {
+        let edit = appender.sync()?;
+        for row in edit.index {
+            load.change(row)?;
+        }
+        load.change(edit.manifest.row())?;
+        load.install(&self.shared)
+    }
+
+    fn remove_tables(&self) {
+        if let Err(error) = remove_leftover(&self.shared.directory) {
+            tracing::warn!(%error, "the file of an aborted snapshot remains until the next start");
+        }
     }
 }
 
@@ -142,24 +163,25 @@ impl Replacement for RedbReplacement {
     }
 
     fn finish(mut self: Box<Self>) -> Result<()> {
-        let (mut load, appender) = self.writers.take().expect("finishing consumes a replacement");
+        let (load, mut appender) = self.writers.take().expect("finishing consumes a replacement");
+        let installed = self.install(load, &mut appender);
 
-        let edit = appender.finish()?;
-        for row in edit.index {
-            load.change(row)?;
+        // Once the new tables are renamed they are the state, even if a later step has failed.
+        let is_renamed =
+            installed.is_ok() || !has_new_file(&self.shared.directory).unwrap_or(false);
+        if is_renamed {
+            appender.keep();
+        } else {
+            self.remove_tables();
         }
-        load.change(edit.manifest.row())?;
-        load.install(&self.shared)
+        installed
     }
 }
 
 impl Drop for RedbReplacement {
     fn drop(&mut self) {
-        let Some(writers) = self.writers.take() else { return };
-        drop(writers);
-
-        if let Err(error) = remove_leftover(&self.shared.directory) {
-            tracing::warn!(%error, "the file of an aborted snapshot remains until the next start");
+        if self.writers.take().is_some() {
+            self.remove_tables();
         }
     }
 }

@@ -13,8 +13,8 @@
 //! * The copy has the same file name as a snapshot that is being received. So a snapshot aborts
 //!   it, and no copy starts during one.
 
-use super::load::{BulkLoad, remove_leftover};
-use super::{COMMIT_BYTES, NEW_FILE_NAME, RedbState, RedbView};
+use super::load::{BulkLoad, has_new_file, remove_leftover};
+use super::{COMMIT_BYTES, RedbState, RedbView};
 use crate::error::StorageError;
 use crate::runtime::{self, lock};
 use crate::storage::{Result, RowChange, StateStore, StateView, Table, break_if, visit_all};
@@ -214,7 +214,7 @@ impl RedbState {
         let before = self.allocated_bytes();
         if let Err(error) = copy.load.install(&self.shared) {
             // If the new file is renamed already, it is the state: the error is fatal.
-            let is_renamed = !self.has_new_file().unwrap_or(false);
+            let is_renamed = !has_new_file(&self.shared.directory).unwrap_or(false);
             return if is_renamed { Err(error) } else { self.abandon_copy(&error) };
         }
 
@@ -237,12 +237,6 @@ impl RedbState {
         self.shared.current().tables.database.file.allocated().unwrap_or_default()
     }
 
-    /// Reports whether the file of a copy or of a snapshot exists.
-    fn has_new_file(&self) -> std::io::Result<bool> {
-        let directory = &self.shared.directory;
-        directory.disk.exists(&directory.path.join(NEW_FILE_NAME))
-    }
-
     /// Reports whether a copy of about `needed` bytes is worthwhile and possible now.
     fn should_copy(&self, needed: u64, file_min: u64) -> bool {
         let file_bytes = self.shared.current().tables.database.file.len().unwrap_or_default();
@@ -251,7 +245,7 @@ impl RedbState {
         // `needed` is an estimate, and rows may take twice as much.
         let copy_bytes = 2 * needed + needed.min(MARGIN_BYTES_MAX) + COMMIT_BYTES;
         let has_space = || self.free_bytes().is_none_or(|free| free > copy_bytes);
-        let is_receiving = || self.has_new_file().unwrap_or(true);
+        let is_receiving = || has_new_file(&self.shared.directory).unwrap_or(true);
         is_half_free && has_space() && !is_receiving()
     }
 }
@@ -262,6 +256,7 @@ mod tests {
     use super::*;
     use crate::storage::disk::RealDisk;
     use crate::storage::redb::FILE_NAME;
+    use crate::storage::redb::NEW_FILE_NAME;
     use crate::storage::{Direction, Reclaim};
     use bytes::Buf;
     use proptest::prelude::*;

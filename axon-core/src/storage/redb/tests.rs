@@ -4,8 +4,8 @@ use super::*;
 use crate::runtime::simulation;
 use crate::sizes::{SHRINK_MAX, Sizes};
 use crate::storage::disk::IfMissing;
-use crate::testing::FaultyDisk;
 use crate::testing::internals::Rng;
+use crate::testing::{Fault, FaultyDisk};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -323,6 +323,19 @@ fn a_replacement_deletes_its_own_files_or_those_of_the_old_state() {
     load().finish().unwrap();
     assert_eq!(value_files(&disk).len(), 1);
     assert_eq!(values(&*store.view().unwrap()), Model::from([(7, "new".into())]));
+}
+
+#[test]
+fn a_replacement_that_fails_at_its_end_leaves_no_files() {
+    let (disk, store) = created();
+    let files = disk.paths();
+    let mut replacement = store.replace().unwrap();
+    replacement.put(Table::Values, &7_u64.to_be_bytes(), b"new").unwrap();
+
+    // The first write is that of the value, and the second one belongs to the tables.
+    disk.fail_write(2, Fault::Io);
+    replacement.finish().unwrap_err();
+    assert_eq!(disk.paths(), files);
 }
 
 #[test]

@@ -19,8 +19,8 @@ struct FileTail {
     bytes_max: u64,
 }
 
-/// Appends values. If it is dropped before it is [finished](Self::finish), it removes what it has
-/// written.
+/// Appends values. If it is dropped, it removes what it has written, unless that is
+/// [kept](Self::keep).
 pub(crate) struct Appender {
     directory: Arc<ValueDirectory>,
     manifest: ValuesManifest,
@@ -93,9 +93,16 @@ impl Appender {
         std::mem::take(&mut self.index)
     }
 
-    /// Makes the values durable. The edit has the blocks that were not taken yet, but not the row
-    /// of the manifest.
+    /// Makes the values durable, and keeps them. See [`sync`](Self::sync).
     pub(crate) fn finish(mut self) -> Result<ValuesEdit> {
+        let edit = self.sync()?;
+        self.keep();
+        Ok(edit)
+    }
+
+    /// Makes the values durable; no more may follow. The edit has the blocks that were not taken
+    /// yet, but not the row of the manifest.
+    pub(crate) fn sync(&mut self) -> Result<ValuesEdit> {
         if let Some(tail) = self.tail.take() {
             self.close(tail)?;
         }
@@ -103,13 +110,16 @@ impl Appender {
             self.directory.sync()?;
         }
 
-        // From here on, dropping must keep the values.
-        self.continued = None;
-        self.created.clear();
         Ok(ValuesEdit {
             manifest: std::mem::take(&mut self.manifest),
             index: self.take_index_rows(),
         })
+    }
+
+    /// Leaves the values that were synced in their files.
+    pub(crate) fn keep(mut self) {
+        self.continued = None;
+        self.created.clear();
     }
 
     /// Continues the last file unless it is full. Otherwise creates one that starts with
