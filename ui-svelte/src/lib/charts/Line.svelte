@@ -8,8 +8,9 @@
 	import { placeMarks, type Mark } from './marks';
 	import type { Plot, PlotLine } from './plot';
 	import { greatest, rangeText, summary, ticks } from './scale';
-	import type { LineSeries } from './series';
+	import { stack, type LineSeries } from './series';
 	import { sync } from './sync.svelte';
+	import TimeAxis from './TimeAxis.svelte';
 	import { SOFT, toneVar } from './tones';
 
 	interface Props {
@@ -25,6 +26,8 @@
 		height?: number;
 		/** Whether all values are whole numbers. */
 		whole?: boolean;
+		/** Whether the series are parts of a whole, and are drawn on top of each other. */
+		stacked?: boolean;
 		/** Whether the stream is behind, so that the last second is not the present one. */
 		stale?: boolean;
 	}
@@ -38,6 +41,7 @@
 		marks = [],
 		height = 112,
 		whole = false,
+		stacked = false,
 		stale = false
 	}: Props = $props();
 
@@ -50,21 +54,22 @@
 
 	const last = $derived(t[t.length - 1]);
 	const span = $derived(sync.span(last ?? 0));
-	const grid = $derived(ticks(greatest(series.map((one) => one.values)), whole));
+	const own = $derived(series.map((one) => one.values));
+	const columns = $derived(stacked ? stack(own, t.length) : own);
+	const grid = $derived(ticks(greatest(columns), whole));
 	const empty = $derived(series.every((one) => one.values.every(Number.isNaN)));
 	const placed = $derived(placeMarks(marks, span.from, span.to, width));
 	const at = $derived(cursor !== null && cursor < t.length ? cursor : null);
-	/** As many labels as fit. */
-	const times = $derived(
-		(width < 240 ? [0] : [0, 1, 2]).map((part) =>
-			clockTime(span.from + (part / 3) * (span.to - span.from))
-		)
-	);
 	/** Too many for the title's row, and for filled areas, which would cover each other. */
 	const many = $derived(series.length > 2);
 	// The plot is created again only when the set of lines changes, not with each new value.
 	const lines = $derived(
-		JSON.stringify(series.map(({ tone, dash = false }) => ({ tone, dash, area: !dash && !many })))
+		JSON.stringify(
+			series.map(({ tone, dash = false }): PlotLine => {
+				const tint = dash || many ? 'none' : 'gradient';
+				return { tone, dash, area: stacked ? 'band' : tint };
+			})
+		)
 	);
 
 	const value = (one: LineSeries) => {
@@ -73,7 +78,7 @@
 	};
 	const data = () => ({
 		t,
-		columns: series.map((one) => one.values),
+		columns,
 		from: span.from,
 		to: span.to,
 		top: grid[grid.length - 1] ?? 1
@@ -197,12 +202,7 @@
 					class="absolute inset-x-0 -inset-y-0.5 cursor-crosshair [&_.u-select]:bg-accent/15!"
 				></div>
 			</div>
-			<div class="mt-1.5 flex h-4 justify-between num text-2xs text-ink-3">
-				{#if last !== undefined}
-					{#each times as time (time)}<span>{time}</span>{/each}
-					<span>{stale || sync.period ? clockTime(span.to) : 'now'}</span>
-				{/if}
-			</div>
+			{#if last === undefined}<div class="h-5.5"></div>{:else}<TimeAxis {...span} />{/if}
 		</div>
 	{/if}
 </figure>

@@ -5,6 +5,7 @@
 	import { clockTime } from '$lib/format/time';
 	import type { ChartRange } from '$lib/state/prefs.svelte';
 	import { rangeMs, rangeText } from './scale';
+	import TimeAxis from './TimeAxis.svelte';
 	import { gapText, leadership, type Gap, type Mark } from './timeline';
 
 	interface Props {
@@ -31,9 +32,6 @@
 			...history.periods.map((period) => period.node)
 		])
 	]);
-	const labels = $derived(
-		[0, 1, 2, 3, 4].map((part) => clockTime(span.from + (part / 4) * (span.to - span.from)))
-	);
 
 	/** Narrower periods have no visible label; in percent. */
 	const LABEL_WIDTH_MIN = 9;
@@ -108,11 +106,7 @@
 			</div>
 		{/each}
 		<div></div>
-		<div class="flex justify-between pt-1 num text-2xs text-ink-3" aria-hidden="true">
-			{#each labels as label, part (part)}<span class={part % 2 ? 'max-sm:hidden' : ''}
-					>{label}</span
-				>{/each}
-		</div>
+		<div class="-mt-2"><TimeAxis {...span} /></div>
 	</div>
 	{#if history.knownFrom > span.from && history.knownFrom < span.to}
 		<p class="mt-2.5 text-xs text-ink-3">

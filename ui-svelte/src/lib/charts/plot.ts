@@ -7,8 +7,8 @@ import { resolver, type ChartTone } from './tones';
 export interface PlotLine {
 	tone: ChartTone;
 	dash: boolean;
-	/** Whether the area below it is tinted. */
-	area: boolean;
+	/** How the area below it is tinted. A band reaches down to the previous line. */
+	area: 'none' | 'gradient' | 'band';
 }
 
 export interface PlotData {
@@ -24,6 +24,9 @@ const SYNC = 'axon';
 
 /** Padding above and below, so that the highest and the lowest line are not clipped. */
 export const PLOT_PAD = 2;
+
+/** The opacity of a band. */
+const BAND_PERCENT = 35;
 
 /** The library draws a gap only for `null`. */
 const withGaps = (column: Float64Array) =>
@@ -53,7 +56,7 @@ export class Plot {
 	) {
 		this.#data = data;
 		const color = resolver(host);
-		const fill = (tone: ChartTone) => (plot: uPlot) => {
+		const fade = (tone: ChartTone) => (plot: uPlot) => {
 			const { top, height } = plot.bbox;
 			const gradient = plot.ctx.createLinearGradient(0, top, 0, top + height);
 			gradient.addColorStop(0, color(tone, 16));
@@ -94,10 +97,15 @@ export class Plot {
 						stroke: () => color(tone),
 						width: 1.6,
 						...(dash ? { dash: [4, 3] } : {}),
-						...(area ? { fill: fill(tone) } : {}),
+						...(area === 'gradient' ? { fill: fade(tone) } : {}),
+						...(area === 'band' ? { fill: () => color(tone, BAND_PERCENT) } : {}),
 						points: { show: false, size: 4, fill: () => color(tone), filter: isolated }
 					}))
 				],
+				// The library numbers the lines from 1. The first band reaches down to zero.
+				bands: lines.flatMap(({ area }, i) =>
+					area === 'band' && i > 0 ? [{ series: [i + 1, i] as [number, number] }] : []
+				),
 				hooks: { setCursor: [(plot) => oncursor(plot.cursor.idx ?? null)], setSelect: [select] }
 			},
 			this.#aligned(),

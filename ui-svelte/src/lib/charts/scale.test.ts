@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { greatest, lastKnown, sampled, summary, ticks } from './scale';
+import { greatest, lastKnown, sampled, summary, ticks, timeTicks } from './scale';
+import { stack } from './series';
 
 describe('ticks', () => {
 	it('are round, start at 0 and include the maximum', () => {
@@ -24,6 +25,22 @@ describe('ticks', () => {
 		expect(ticks(Number.NaN)).toEqual([0, 1, 2, 3]);
 		expect(ticks(-Infinity)).toEqual([0, 1, 2, 3]);
 	});
+});
+
+it.each([
+	['00:57:25', 1, 4, ['00:57:30', '00:57:45', '00:58:00', '00:58:15']],
+	['00:57:25', 5, 4, ['00:58', '01:00', '01:02']],
+	['22:10:00', 360, 3, ['00:00', '02:00', '04:00']],
+	['22:10:00', 2_880, 2, ['2026-03-02', '2026-03-03']]
+])('a time axis from %s for %i minutes has round ticks', (start, minutes, parts, labels) => {
+	const from = new Date(`2026-03-01T${start}`).getTime();
+	const found = timeTicks(from, from + minutes * 60_000, parts);
+	expect(found.map(({ label }) => label)).toEqual(labels);
+});
+
+it('stacks columns, and leaves a gap only where all of them have one', () => {
+	const stacked = stack([Float64Array.of(1, NaN, 2), Float64Array.of(3, NaN, NaN)], 3);
+	expect(stacked).toEqual([Float64Array.of(1, NaN, 2), Float64Array.of(4, NaN, 2)]);
 });
 
 describe('known values', () => {

@@ -1,5 +1,6 @@
 // The ticks of a chart's axes, and functions on columns with one value per second.
 
+import { clockTime, day, zoneOffset } from '$lib/format/time';
 import type { ChartRange } from '$lib/state/prefs.svelte';
 
 const MINUTES: Record<ChartRange, number> = {
@@ -33,6 +34,39 @@ export function ticks(max: number, whole = false): number[] {
 	const step =
 		[1, 2, 4, 5, 8, 10].map((part) => part * decade).find((part) => part >= wanted) ?? wanted;
 	return Array.from({ length: PARTS + 1 }, (_, part) => part * step);
+}
+
+const SECOND = 1_000;
+const MINUTE = 60 * SECOND;
+const HOUR = 60 * MINUTE;
+const DAY = 24 * HOUR;
+
+/** The distances between the ticks of a time axis. Each divides a day. */
+const TIME_STEPS = [
+	...[1, 2, 5, 10, 15, 30].map((count) => count * SECOND),
+	...[1, 2, 5, 10, 15, 30].map((count) => count * MINUTE),
+	...[1, 2, 3, 6, 12].map((count) => count * HOUR)
+];
+
+export interface TimeTick {
+	t: number;
+	label: string;
+}
+
+/** Returns round times between `from` and `to`, which divide that span into at most `parts`. */
+export function timeTicks(from: number, to: number, parts: number): TimeTick[] {
+	const wanted = (to - from) / parts;
+	const step = TIME_STEPS.find((step) => step >= wanted) ?? Math.ceil(wanted / DAY) * DAY;
+	const label = (t: number) =>
+		step >= DAY ? day(t) : clockTime(t).slice(0, step >= MINUTE ? 'hh:mm'.length : undefined);
+
+	// A time is round on the user's clock, which may be hours ahead of UTC or behind it.
+	const offset = zoneOffset(to);
+	const found: TimeTick[] = [];
+	for (let t = Math.ceil((from + offset) / step) * step - offset; t <= to; t += step) {
+		found.push({ t, label: label(t) });
+	}
+	return found;
 }
 
 /** Returns the maximum of the known values; 0 if there are none. */

@@ -26,3 +26,7 @@ export function combine(
 	}
 	return all;
 }
+
+/** Returns each column with all earlier ones added to it. */
+export const stack = (columns: readonly Float64Array[], length: number): Float64Array[] =>
+	columns.map((_, i) => combine(columns.slice(0, i + 1), length, 'sum'));

@@ -23,6 +23,10 @@ export const day = (ms: number) => FORMATS[prefs.zone].day.format(ms);
 /** Returns the name of a time zone: `Europe/Berlin`. */
 export const zoneName = (zone = prefs.zone) => FORMATS[zone].day.resolvedOptions().timeZone;
 
+/** Returns how far the chosen time zone is ahead of UTC at the time `ms`, in milliseconds. */
+export const zoneOffset = (ms: number) =>
+	prefs.zone === 'utc' ? 0 : -new Date(ms).getTimezoneOffset() * 60_000;
+
 /** Formats a time for a `datetime-local` field: `2026-11-23T14:30:05`. */
 export const toField = (ms: number | null) => (ms === null ? '' : `${day(ms)}T${clock(ms)}`);
 

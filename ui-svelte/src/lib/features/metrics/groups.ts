@@ -16,6 +16,8 @@ export interface Chart {
 	format: (value: number) => string;
 	/** Whether all values are whole numbers. */
 	whole?: boolean;
+	/** Whether the series add up. */
+	stacked?: boolean;
 	series: LineSeries[];
 }
 
@@ -104,6 +106,7 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 					sub: 'average ms per write',
 					unit: 'ms',
 					format: millis,
+					stacked: true,
 					series: [
 						cluster('write_queue_ms', 'queue', 'warn'),
 						cluster('write_disk_ms', 'disk', 'accent'),
