@@ -252,11 +252,13 @@ impl Local {
         let (replica, timeout) = self.wait_for_replica(timeout).await?;
 
         let deadline = Deadline::after(timeout);
-        let cost_limit = admission::first_cost_limit(codec::encoded_len(&command), command.parts());
+        let bytes = codec::encoded_len(&command);
+        let cost_limit = admission::first_cost_limit(bytes, command.parts());
         let mut command = LoggedCommand { cost_limit, request: None, command };
 
-        // A command that exceeds its cost limit is not applied, so it can be proposed again.
-        let mut exceeded_cost_limit = cost_limit;
+        // A command that exceeds its cost limit is not applied, so it can be proposed again. Until
+        // that has happened, any limit above that of a single operation may be enough.
+        let mut exceeded_cost_limit = admission::first_cost_limit(bytes, 1);
         loop {
             timer.enter(WritePhase::Admission, runtime::now());
             let admitting = self.handle.admission.admit(&tenant, command.cost_limit, deadline);
@@ -277,7 +279,7 @@ impl Local {
                 }
             };
 
-            // Cost limits grow in large steps. A full disk may still have space for a smaller one.
+            // Cost limits are generous. A full disk may still have space for a smaller one.
             let smaller = exceeded_cost_limit + exceeded_cost_limit / 2;
             if proposed == Err(Error::DiskFull) && smaller < command.cost_limit {
                 command.cost_limit = smaller;
