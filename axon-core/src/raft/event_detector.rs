@@ -72,7 +72,7 @@ impl ReplicaSample {
 #[derive(Debug)]
 struct EventDetector {
     last: ReplicaSample,
-    /// Members that have not answered yet, with the time at which they were first observed.
+    /// Members whose first answer as a voter is awaited, and since when.
     awaited: BTreeMap<u64, Instant>,
     /// Members that were reported as unreachable.
     unreachable: BTreeSet<u64>,
@@ -275,12 +275,14 @@ impl EventDetector {
     fn detect_reachability_changes(&mut self, now: &ReplicaSample, events: &mut Vec<Event>) {
         let none = MemberSet::default();
         let MemberSet { members, voters } = now.membership.as_ref().unwrap_or(&none);
-        self.awaited.retain(|id, _| voters.contains(id));
+        self.awaited.retain(|id, _| members.contains_key(id));
         self.unreachable.retain(|id| members.contains_key(id));
 
         for (id, member) in members {
             let is_watched = voters.contains(id) || self.unreachable.contains(id);
             if *id == now.myself || !is_watched {
+                // Learners rarely ping each other, so a new voter's report may have expired.
+                self.awaited.insert(*id, now.at);
                 continue;
             }
 
@@ -296,24 +298,23 @@ impl EventDetector {
         }
     }
 
-    /// Starts or ends the wait for the first answer of `id`.
+    /// Starts or ends the wait for an answer of `id`.
     fn update_awaited(&mut self, now: &ReplicaSample, id: u64) {
-        if now.answered.contains_key(&id) {
-            self.awaited.remove(&id);
-        } else {
-            self.awaited.entry(id).or_insert(now.at);
+        match now.answered.get(&id) {
+            Some(true) => _ = self.awaited.remove(&id),
+            Some(false) => {}
+            None => _ = self.awaited.entry(id).or_insert(now.at),
         }
     }
 
     /// Reports whether `id` is alive, or has not had the time to answer yet.
     fn counts_as_alive(&self, now: &ReplicaSample, id: u64) -> bool {
-        if let Some(alive) = now.answered.get(&id) {
-            return *alive;
-        }
+        let Some(since) = self.awaited.get(&id) else {
+            return now.answered.get(&id) == Some(&true);
+        };
 
         // A member that has moved must answer anew. If it was unreachable, it stays so until then.
-        let since = self.awaited.get(&id).copied().unwrap_or(now.at);
-        now.at - since < FIRST_REPLY_WITHIN && !self.unreachable.contains(&id)
+        now.at - *since < FIRST_REPLY_WITHIN && !self.unreachable.contains(&id)
     }
 
     fn detect_clock_skew(&mut self, now: &ReplicaSample, events: &mut Vec<Event>) {
@@ -503,6 +504,21 @@ mod tests {
             back,
             ["node_back: b (id 2) is reachable again", "node_back: c (id 3) is reachable again"]
         );
+    }
+
+    #[test]
+    fn a_new_voter_has_time_to_renew_its_outdated_report() {
+        let with_voters = |voters| ReplicaSample {
+            membership: Some(member_set(&[(1, "a"), (2, "b")], voters)),
+            answered: BTreeMap::from([(2, false)]),
+            ..start()
+        };
+        let mut event_detector = EventDetector::new(with_voters(&[1]));
+        assert_eq!(texts(event_detector.compare(with_voters(&[1, 2]))), [""; 0]);
+
+        let later = ReplicaSample { at: start().at + FIRST_REPLY_WITHIN, ..with_voters(&[1, 2]) };
+        let gone = ["node_unreachable: b (id 2) is unreachable"];
+        assert_eq!(texts(event_detector.compare(later)), gone);
     }
 
     #[test]
