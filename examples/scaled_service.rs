@@ -63,8 +63,11 @@ async fn finish_upgrade(replica: Cluster, version: u16) {
     loop {
         match replica.upgrade_status() {
             Ok(status) if status.current >= version => break,
-            // This fails while a replica is unreachable, or still runs an older Axon.
-            Ok(status) if status.target == version => _ = replica.finish_upgrade().await,
+            Ok(status) if status.target == version && status.obstacles.is_empty() => {
+                // The next round tells whether this has succeeded.
+                let _ = replica.finish_upgrade().await;
+            }
+            // A replica is unreachable or runs an older Axon, or this one is still joining.
             _ => {}
         }
         tokio::time::sleep(Duration::from_secs(5)).await;

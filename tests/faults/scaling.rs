@@ -264,12 +264,9 @@ impl ScaledService {
         Ok(())
     }
 
-    /// Waits until each process has printed `text`.
-    pub async fn until_all_print(&self, text: &str) -> Check {
-        try_until(&format!("all processes print \"{text}\""), WAIT_MAX, async || {
-            Ok(self.pods.iter().all(|pod| pod.process.output().contains(text)).then_some(()))
-        })
-        .await
+    /// Reports whether a running process has printed `text`.
+    pub fn has_printed(&self, text: &str) -> bool {
+        self.pods.iter().any(|pod| pod.process.output().contains(text))
     }
 
     /// Shuts the first `count` processes down for good.

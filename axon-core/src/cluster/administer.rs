@@ -265,6 +265,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`Error::Conflict`] if a member is unreachable or runs an older release; those of a write.
+    /// A standby may be unreachable if it last ran the new release.
     pub async fn finish_upgrade(&self) -> Result<u16, Error> {
         self.ask_leader(PeerRequest::FinishUpgrade).await?;
         Ok(self.upgrade_status()?.current)

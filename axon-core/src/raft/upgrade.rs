@@ -14,6 +14,7 @@ use crate::types::Member;
 /// The cluster version that a member supports.
 struct Support {
     member: Member,
+    is_standby: bool,
     /// The version that the member reports, if it is alive. The membership learns of a restart
     /// with another program only a moment later.
     running: Option<u16>,
@@ -28,6 +29,9 @@ impl Support {
     fn obstacle(&self, target: u16) -> Option<String> {
         let name = &self.member.name;
         match self.running {
+            // Each deploy with new names leaves such standbys behind. If one returns with an older
+            // program after all, it halts, and the quorum does not need it.
+            None if self.is_standby && self.member.cluster_version >= target => None,
             None => Some(format!("{name} is unreachable: start it, or remove it")),
             Some(version) if version < target => Some(format!(
                 "{name} supports only cluster version {version}: restart it with the new binary"
@@ -54,7 +58,8 @@ pub(crate) fn upgrade_status(health: &Health) -> UpgradeStatus {
 
 fn support_of(health: &Health, entry: MemberEntry) -> Support {
     let report = health.report(entry.id).filter(PeerReport::is_alive);
-    Support { member: entry.member, running: report.map(|report| report.pong.cluster_version) }
+    let running = report.map(|report| report.pong.cluster_version);
+    Support { is_standby: entry.is_standby(), member: entry.member, running }
 }
 
 #[cfg(test)]
@@ -64,9 +69,25 @@ mod tests {
     use crate::error::Error;
     use crate::machine::commands::{CLUSTER_VERSION, LoggedCommand, Upgrade};
     use crate::raft::engine::types::ChangeMembers;
+    use crate::types::Promotion;
     use std::time::Duration;
 
     const TIMEOUT: Duration = Duration::from_secs(30);
+
+    #[test]
+    fn only_a_standby_that_last_ran_the_new_program_may_be_unreachable() {
+        for (is_standby, announced, running, is_obstacle) in [
+            (false, 2, Some(2), false),
+            (false, 2, None, true),
+            (true, 2, None, false),
+            (true, 1, None, true),
+            (true, 2, Some(1), true),
+        ] {
+            let member = Member { cluster_version: announced, ..Member::default() };
+            let obstacle = Support { member, is_standby, running }.obstacle(2);
+            assert_eq!(obstacle.is_some(), is_obstacle, "{is_standby}, {announced}, {running:?}");
+        }
+    }
 
     #[tokio::test]
     async fn a_newer_version_is_refused_until_all_support_it_and_halts_who_does_not() {
@@ -76,7 +97,12 @@ mod tests {
 
         let replica = cluster.handle().replica().unwrap();
         let next = CLUSTER_VERSION + 1;
-        let newer = Member { name: "new".into(), cluster_version: next, ..Member::default() };
+        let newer = Member {
+            name: "new".into(),
+            cluster_version: next,
+            promotion: Promotion::Never,
+            ..Member::default()
+        };
         replica
             .admin
             .change_membership(ChangeMembers::AddNodes([(9, newer)].into()))

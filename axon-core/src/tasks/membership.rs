@@ -553,8 +553,11 @@ async fn check_running(task: &MembershipTask, id: NodeId) -> Result<(), PeerRepl
 /// Raises the cluster version. The request is queued with the membership changes, so that nobody
 /// joins meanwhile.
 async fn finish_upgrade(task: &MembershipTask) -> Decided {
-    // The probe comes first, so that the status is computed from fresh reports.
-    let ids = task.raft.member_ids();
+    // The probe comes first, so that the status is computed from fresh reports. It would hold up
+    // the other changes if it waited for standbys that have left.
+    let mut expected = task.raft.members();
+    expected.retain(|entry| !entry.is_standby() || task.peers.is_alive(entry.id));
+    let ids: Vec<NodeId> = expected.iter().map(|entry| entry.id).collect();
     let alive = probe(task, &ids, Until::AllAnswer).await;
 
     let status = upgrade_status(&task.health);

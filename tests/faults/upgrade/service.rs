@@ -7,9 +7,13 @@ use super::old_program;
 use crate::TestRun;
 use crate::scaling::{Release, ScaledService, Volume};
 use axon_core::serve::CLUSTER_VERSION;
-use axon_testkit::harness::Check;
+use axon_testkit::harness::{Check, WAIT_MAX};
+use axon_testkit::try_until;
 
 const STANDBYS: usize = 2;
+/// These leave so many stopped standbys that the cluster removes the earlier ones after 30 s,
+/// instead of after 10 minutes.
+const LATER_DEPLOYS: usize = 4;
 
 pub async fn run(run: &TestRun) -> Check<String> {
     let old = Release { program: old_program(run, Release::PROGRAM)?, cluster_version: None };
@@ -27,7 +31,6 @@ pub async fn run(run: &TestRun) -> Check<String> {
         ("forward", &new, Volume::Emptied),
         ("back", &old, Volume::New),
         ("forward", &new, Volume::New),
-        ("on", &next, Volume::New),
     ];
     for (direction, release, volume) in deploys {
         service.release = release.clone();
@@ -36,7 +39,16 @@ pub async fn run(run: &TestRun) -> Check<String> {
             .map_err(|error| format!("rolling {direction} with {volume:?} volumes: {error}"))?;
     }
 
-    service.until_all_print(&format!("cluster version {CLUSTER_VERSION} is finished")).await?;
+    // The stopped processes of the old release hold the upgrade up until they are removed. Those of
+    // the new release must not.
+    service.release = next;
+    for _ in 0..LATER_DEPLOYS {
+        service.deploy(Volume::New).await?;
+    }
+    let finished = format!("cluster version {CLUSTER_VERSION} is finished");
+    let is_finished = async || Ok(service.has_printed(&finished).then_some(()));
+    try_until("the service has finished the upgrade", WAIT_MAX, is_finished).await?;
+
     service.deploy(Volume::Emptied).await?;
 
     let adds = service.finish().await?;
