@@ -124,7 +124,7 @@
 				: ''}"
 		>
 			{#each series as one (one.label)}
-				<span class="flex items-center gap-1.5 whitespace-nowrap text-ink-2">
+				<span class="flex items-center gap-1.5 whitespace-nowrap text-ink-2" title={one.label}>
 					<svg width="12" height="3" aria-hidden="true">
 						<line
 							x2="12"
@@ -135,7 +135,7 @@
 							stroke-dasharray={one.dash ? '4 2' : undefined}
 						/>
 					</svg>
-					{one.label}
+					{one.short ?? one.label}
 					<b class="min-w-[3ch] text-right num font-medium text-ink" data-line={one.label}
 						>{value(one)}</b
 					>

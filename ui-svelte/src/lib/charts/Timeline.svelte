@@ -2,6 +2,7 @@
 	import type { Node } from '$lib/api/types';
 	import { plural } from '$lib/format/count';
 	import { duration } from '$lib/format/duration';
+	import { shorten } from '$lib/format/name';
 	import { clockTime } from '$lib/format/time';
 	import type { ChartRange } from '$lib/state/prefs.svelte';
 	import { rangeMs, rangeText } from './scale';
@@ -25,10 +26,12 @@
 	const span = $derived({ from: now - rangeMs(range), to: now });
 	const history = $derived(leadership(events, { ...span, leader, since }));
 	const open = $derived(history.gaps.find((gap) => gap.to === null) ?? null);
-	// Former leaders have a row even if they are no longer members.
+	// Standbys cannot lead. Former leaders have a row even if they are no longer members.
 	const names = $derived([
 		...new Set([
-			...nodes.filter((node) => node.state !== 'removed').map((node) => node.id),
+			...nodes
+				.filter((node) => node.state !== 'removed' && node.membership !== 'standby')
+				.map((node) => node.id),
 			...history.periods.map((period) => period.node)
 		])
 	]);
@@ -75,7 +78,9 @@
 	>
 		{#each names as name (name)}
 			{@const own = history.periods.filter((period) => period.node === name)}
-			<div class="max-w-24 truncate num text-xs leading-6 text-ink-3" title={name}>{name}</div>
+			<div class="max-w-24 truncate num text-xs leading-6 text-ink-3" title={name}>
+				{shorten(name)}
+			</div>
 			<div class="relative h-6 overflow-hidden rounded bg-inset" data-node={name}>
 				{#each history.gaps as gap (gap.from)}
 					<div

@@ -1,6 +1,6 @@
 import type { Cluster, Node } from '$lib/api/types';
 import { describe, expect, it } from 'vitest';
-import { CENTER, INNER, OUTER, ringLayout, ringText, shorten } from './ring';
+import { CENTER, INNER, OUTER, ringLayout, ringText } from './ring';
 
 const node = (id: string, over: Partial<Node> = {}) =>
 	({ id, state: 'running', role: 'follower', ...over }) as Node;
@@ -66,10 +66,10 @@ describe('ringLayout', () => {
 	});
 });
 
-it('shortens a long name in the middle', () => {
-	expect([shorten('node1'), shorten('node12'), shorten('orders-12')]).toEqual([
-		'node1',
-		'node12',
-		'ord…12'
-	]);
+it('tells the pods of a deployment apart, and leaves out those that are gone', () => {
+	const [old, fresh] = ['orders-7d9f8b6c5-x2k4q', 'orders-5c4b7f9d8-m7z4q'];
+	const gone = node(old, { membership: 'standby', state: 'unreachable', role: null });
+	const got = ringLayout(cluster(['node12', 'orders-12'], null, [old, fresh]), [gone]);
+	const labels = [...got.voters, ...got.learners].map(({ label }) => label);
+	expect(labels).toEqual(['node12', 'ord…12', '…m7z4q']);
 });

@@ -1,5 +1,7 @@
 // The layout of the consensus ring: where each member is drawn, and how it looks.
 import type { Cluster, Node } from '$lib/api/types';
+import { shorten } from '$lib/format/name';
+import { isGone } from '$lib/live/cluster-model';
 
 export type Look =
 	'leader' | 'voter' | 'learner' | 'candidate' | 'alone' | 'down' | 'stopped' | 'unknown';
@@ -27,12 +29,6 @@ export const CENTER = SIZE / 2;
 export const INNER = 98;
 export const OUTER = 138;
 const LABEL_LENGTH = 6;
-
-/** Shortens `orders-12` to `ord…12`: the names in a cluster mostly differ at the end. */
-export function shorten(name: string): string {
-	if (name.length <= LABEL_LENGTH) return name;
-	return `${name.slice(0, 3)}…${name.slice(-2)}`;
-}
 
 const LOOK_TEXT: Record<Look, string> = {
 	leader: 'leader',
@@ -89,21 +85,23 @@ export function ringLayout(cluster: Cluster, nodes: readonly Node[]): RingLayout
 		const look = leads ? 'leader' : lookOf(byName.get(name), learner);
 		const learnerRole = byName.get(name)?.membership === 'standby' ? 'standby' : 'learner';
 		const text = `${name}, ${learner ? learnerRole : 'voter'}, ${LOOK_TEXT[look]}`;
-		return { name, label: shorten(name), look, text, ...place };
+		return { name, label: shorten(name, LABEL_LENGTH), look, text, ...place };
 	};
 	const peers = cluster.voters.filter((name) => name !== leader);
+	const gone = new Set(nodes.filter(isGone).map((node) => node.id));
+	const learners = cluster.learners.filter((name) => !gone.has(name));
 	const leads = leader !== null;
 	const voterR = fitting(peers.length, INNER, 22);
-	const learnerR = fitting(cluster.learners.length, OUTER, 17);
+	const learnerR = fitting(learners.length, OUTER, 17);
 	// With a leader the lines are diagonal; without one the first voter is at the top.
 	const voterAngles = angles(peers.length, leads, leads ? -Math.PI * 0.75 : -Math.PI / 2);
-	const learnerAngles = angles(cluster.learners.length, false, Math.PI / 2);
+	const learnerAngles = angles(learners.length, false, Math.PI / 2);
 	return {
 		leader: leader !== null ? make(leader, false, { x: CENTER, y: CENTER, r: 33 }) : null,
 		voters: peers.map((name, i) =>
 			make(name, false, { ...at(voterAngles[i] ?? 0, INNER), r: voterR })
 		),
-		learners: cluster.learners.map((name, i) =>
+		learners: learners.map((name, i) =>
 			make(name, true, { ...at(learnerAngles[i] ?? 0, OUTER), r: learnerR })
 		)
 	};

@@ -2,6 +2,8 @@ import type { ChartTone } from './tones';
 
 export interface LineSeries {
 	label: string;
+	/** Replaces the label in the legend. */
+	short?: string;
 	tone: ChartTone;
 	/** One value per second, aligned with `t`; NaN where unknown. */
 	values: Float64Array;

@@ -12,6 +12,10 @@ type GoneIncident = { id: number; gone: true };
 
 const natural = new Intl.Collator('en', { numeric: true });
 
+/** Whether a node is a standby that has left. Each deploy of a service leaves some, so it is no failure. */
+export const isGone = ({ membership, state }: Node) =>
+	membership === 'standby' && state === 'unreachable';
+
 /** The parts that messages have changed, and that have to be rendered. */
 export interface Changes {
 	cluster: boolean;

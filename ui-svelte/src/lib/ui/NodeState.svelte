@@ -7,6 +7,7 @@
 	import TriangleAlert from '@lucide/svelte/icons/triangle-alert';
 	import Unplug from '@lucide/svelte/icons/unplug';
 	import type { Node } from '$lib/api/types';
+	import { isGone } from '$lib/live/cluster-model';
 	import type { Icon } from './types';
 
 	/** `dot`: the mark of the normal state. */
@@ -14,10 +15,7 @@
 
 	/** Returns the label and icon for the state of a node. */
 	export function look(node: Node): Look {
-		// Standbys come and go with their service.
-		if (node.membership === 'standby' && node.state === 'unreachable') {
-			return { label: 'Gone', icon: Square, color: 'text-ink-3', since: true };
-		}
+		if (isGone(node)) return { label: 'Gone', icon: Square, color: 'text-ink-3', since: true };
 
 		switch (node.state) {
 			case 'running':

@@ -8,6 +8,7 @@
 	import { leadership } from '$lib/charts/timeline';
 	import { clusterMarks } from '$lib/features/overview/figures';
 	import { age } from '$lib/format/duration';
+	import { isGone } from '$lib/live/cluster-model';
 	import { live } from '$lib/live/cluster.svelte';
 	import { series } from '$lib/live/series.svelte';
 	import Button from '$lib/ui/Button.svelte';
@@ -26,9 +27,8 @@
 
 	let by = $state<By>(page.url.searchParams.get('by') === 'all' ? 'all' : 'node');
 
-	const names = $derived(
-		live.nodes.filter((node) => node.state !== 'removed').map((node) => node.id)
-	);
+	const nodes = $derived(live.nodes.filter((node) => node.state !== 'removed' && !isGone(node)));
+	const names = $derived(nodes.map((node) => node.id));
 	const seconds = $derived(series.seconds(sync.shown));
 	const gaps = $derived.by(() => {
 		const { cluster } = live;
@@ -97,6 +97,6 @@
 				</div>
 			</section>
 		{/each}
-		<PrometheusLinks nodes={live.nodes} />
+		<PrometheusLinks {nodes} />
 	{/if}
 </div>

@@ -9,7 +9,7 @@
 	}
 	let { nodes }: Props = $props();
 
-	const shown = $derived(nodes.filter((node) => node.state !== 'removed' && urlOf(node)));
+	const shown = $derived(nodes.filter((node) => urlOf(node)));
 </script>
 
 <section class="card p-4" aria-labelledby="prometheus">

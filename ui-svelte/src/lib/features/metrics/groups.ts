@@ -4,6 +4,7 @@ import { onlyWithLeader, type Gap } from '$lib/charts/timeline';
 import type { ChartTone } from '$lib/charts/tones';
 import { bytes } from '$lib/format/bytes';
 import { millis, rate } from '$lib/format/count';
+import { shorten } from '$lib/format/name';
 import type { NodeColumn, Seconds } from '$lib/live/series.svelte';
 
 export type By = 'node' | 'all';
@@ -57,6 +58,7 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 		}
 		return columns.map((values, i) => ({
 			label: names[i] ?? '',
+			short: shorten(names[i] ?? ''),
 			tone: TONES[i % TONES.length] ?? 'accent',
 			values,
 			dash: i >= TONES.length

@@ -13,6 +13,7 @@ it('is null for a healthy node', () => {
 	expect(diagnose(aNode(), 5_000)).toBeNull();
 	expect(diagnose(aNode({ exit }), 5_000), 'an earlier exit').toBeNull();
 	expect(diagnose(aNode({ state: 'stopped', pid: null }), 5_000)).toBeNull();
+	expect(diagnose(aNode({ state: 'unreachable', membership: 'standby' }), 5_000)).toBeNull();
 });
 
 it('distinguishes a process that hangs from one that has exited', () => {

@@ -4,6 +4,7 @@
 import type { Cluster, Node } from '$lib/api/types';
 import { age } from '$lib/format/duration';
 import { sentence } from '$lib/format/sentence';
+import { isGone } from '$lib/live/cluster-model';
 
 export interface Diagnosis {
 	tone: 'warn' | 'crit';
@@ -21,8 +22,8 @@ export interface Diagnosis {
 const CORRUPT = 3;
 
 /** Whether a node has failed, rather than was stopped. */
-export const hasFailed = ({ state }: Node) =>
-	state === 'crashed' || state === 'unhealthy' || state === 'unreachable';
+export const hasFailed = (node: Node) =>
+	['crashed', 'unhealthy', 'unreachable'].includes(node.state) && !isGone(node);
 
 /** Returns what is wrong with a node; null if nothing is, or if its state is intended. */
 export function diagnose(node: Node, now: number): Diagnosis | null {
@@ -54,6 +55,7 @@ export function diagnose(node: Node, now: number): Diagnosis | null {
 				remedy: 'restart'
 			};
 		case 'unreachable':
+			if (isGone(node)) return null;
 			return {
 				...notice('crit', 'The node is down or cut off from the network'),
 				next: node.error && sentence(node.error),

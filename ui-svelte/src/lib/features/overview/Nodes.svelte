@@ -7,6 +7,7 @@
 	import NodeCard from '$lib/features/nodes/NodeCard.svelte';
 	import NodesTable from '$lib/features/nodes/NodesTable.svelte';
 	import { currentStep, operationTitle } from '$lib/features/operations/labels';
+	import { isGone } from '$lib/live/cluster-model';
 	import { live } from '$lib/live/cluster.svelte';
 	import { series } from '$lib/live/series.svelte';
 	import { session } from '$lib/state/session.svelte';
@@ -27,6 +28,7 @@
 	const clusterOperation = $derived(
 		live.operations.find(({ state, node }) => state === 'running' && node === null)
 	);
+	const sorted = $derived([...nodes.filter((node) => !isGone(node)), ...nodes.filter(isGone)]);
 	const { head, committed } = $derived(laneScale(cluster, nodes));
 	const window = $derived.by(() => {
 		const recent = series.seconds(LAG_SECONDS);
@@ -55,7 +57,7 @@
 			</p>
 		{/if}
 		<div class="border-t border-line max-md:hidden">
-			<NodesTable {nodes} {head} {committed} {window} />
+			<NodesTable nodes={sorted} {head} {committed} {window} />
 			<div
 				class="flex items-center gap-1.5 border-t border-line px-4 py-2 text-xs text-ink-3"
 				aria-hidden="true"
@@ -67,7 +69,7 @@
 			</div>
 		</div>
 		<ul class="md:hidden {live.stale ? 'opacity-60' : ''}">
-			{#each nodes as node (node.id)}<NodeCard {node} {head} {committed} {window} />{/each}
+			{#each sorted as node (node.id)}<NodeCard {node} {head} {committed} {window} />{/each}
 		</ul>
 	</Card>
 </div>

@@ -2,6 +2,8 @@
 import type { Mark } from '$lib/charts/marks';
 import type { Cluster, Event, Node } from '$lib/api/types';
 import { plural } from '$lib/format/count';
+import { shorten } from '$lib/format/name';
+import { isGone } from '$lib/live/cluster-model';
 
 /** Splits the cluster's sentence into the state and its explanation. */
 export function splitSentence(sentence: string): { head: string; rest: string } {
@@ -23,7 +25,11 @@ export function clusterMarks(events: readonly Event[]): Mark[] {
 	for (const { kind, t, term, node } of events) {
 		if (kind === 'leader_elected') {
 			const label = term === null ? 'new term' : `term ${String(term)}`;
-			marks.push({ t, text: node === null ? label : `${label} · ${node} elected`, tone: 'accent' });
+			marks.push({
+				t,
+				text: node === null ? label : `${label} · ${shorten(node)} elected`,
+				tone: 'accent'
+			});
 		} else if (kind === 'quorum_lost') marks.push({ t, text: 'quorum lost', tone: 'crit' });
 		else if (kind === 'quorum_back') marks.push({ t, text: 'quorum restored', tone: 'ok' });
 	}
@@ -65,12 +71,14 @@ export function merged(a: readonly Event[], b: readonly Event[]): Event[] {
 export function membersText(cluster: Cluster, nodes: readonly Node[]): string {
 	const members = new Set([...cluster.voters, ...cluster.learners]);
 	const others = nodes.filter(({ id, state }) => state !== 'removed' && !members.has(id)).length;
-	const standbys = nodes.filter(({ membership }) => membership === 'standby').length;
-	const learners = cluster.learners.length - standbys;
+	const gone = nodes.filter(isGone).length;
+	const standbys = nodes.filter(({ membership }) => membership === 'standby').length - gone;
+	const learners = cluster.learners.length - standbys - gone;
 	return [
 		plural(cluster.voters.length, 'voter'),
 		...(standbys > 0 ? [plural(standbys, 'standby')] : []),
 		...(learners > 0 ? [plural(learners, 'learner')] : []),
+		...(gone > 0 ? [`${String(gone)} gone`] : []),
 		...(others > 0 ? [`${String(others)} waiting to join`] : [])
 	].join(', ');
 }

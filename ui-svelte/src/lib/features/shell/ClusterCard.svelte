@@ -1,4 +1,5 @@
 <script lang="ts">
+	import { shorten } from '$lib/format/name';
 	import { live } from '$lib/live/cluster.svelte';
 	import { session } from '$lib/state/session.svelte';
 	import Copy from '$lib/ui/Copy.svelte';
@@ -15,6 +16,6 @@
 </div>
 {#if live.servedBy}
 	<p class="mt-1.5 truncate px-2.5 text-2xs text-ink-3">
-		As seen from <span class="num">{live.servedBy}</span>
+		As seen from <span class="num" title={live.servedBy}>{shorten(live.servedBy, 16)}</span>
 	</p>
 {/if}
