@@ -206,8 +206,9 @@ fn describe_recovered(recovered: &Recovered, old_members: &[String]) -> String {
          ...\n\
          If it was invited, pass --secret-file in place of --join-token.\n\
          If it has --expected-cluster-id, change that to {cluster_id} on every node.\n\
-         Then start the other nodes with empty directories to join it. If they use `members`, the \
-         list must include {name}, or they will create an empty cluster.\n\
+         Then start the other nodes with empty directories to join it. If they use `members`, \
+         either that list must include {name}, or the `members` or `join` of {name} must include \
+         one of them. Otherwise they create an empty cluster.\n\
          {warning}\
          If you have recovered a copy, the old cluster can keep running. Give {name} its own \
          addresses and its own archive.\n",
