@@ -4,6 +4,7 @@ use crate::connection::{Axon, Consent};
 use crate::failure::{FailureCode, Result};
 use crate::terminal::{self, Table, cell};
 use crate::values::escaped;
+use axon_core::serve::CLUSTER_VERSION;
 use axon_server::wire::{self, Members};
 use clap::Subcommand;
 
@@ -66,7 +67,12 @@ async fn finish(axon: &Axon, status: &wire::Upgrade, consent: &Consent) -> Resul
 
 fn summary(status: &wire::Upgrade) -> String {
     let wire::Upgrade { current, target, obstacles } = status;
-    if current == target {
+    if current == target && *current < CLUSTER_VERSION {
+        format!(
+            "cluster version {current}: no member supports version {CLUSTER_VERSION} yet; restart \
+             the nodes with the new binary"
+        )
+    } else if current == target {
         format!("cluster version {current}: there is nothing to finish")
     } else if obstacles.is_empty() {
         format!("cluster version {current}: run `axon upgrade finish` to raise it to {target}")
