@@ -48,6 +48,5 @@ pub(crate) mod reader;
 pub(crate) mod replica;
 mod server;
 pub(crate) mod ticker;
-pub(crate) mod upgrade;
 
 pub(crate) use replica::{ReplicaParts, start};

@@ -45,7 +45,7 @@ pub enum EventKind {
     MemberPromoted,
     /// A voter gave up its vote, and stays a member.
     MemberDemoted,
-    /// The cluster changed its membership by itself; the text says how and why.
+    /// The cluster changed its membership by itself, or raised its version; the text says how.
     MembershipAdjusted,
     /// A member was removed.
     MemberRemoved,

@@ -62,12 +62,12 @@ use crate::raft::client::RaftClient;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::ChangeMembers;
 use crate::raft::health::Health;
+use crate::raft::health::upgrade::upgrade_status;
 use crate::raft::peers::Peers;
 use crate::raft::peers::message::{Announcement, PeerJoinRequest, PeerReply, PeerRequest};
 use crate::raft::reader::RaftReader;
 use crate::raft::ticker::Ticks;
-use crate::raft::upgrade::upgrade_status;
-use crate::status::events::EventBuffer;
+use crate::status::events::{EventBuffer, EventKind};
 use crate::status::{Majority, MemberChange};
 use crate::types::{Limits, Member, NodeId};
 use crate::{runtime, settings};
@@ -564,11 +564,18 @@ async fn finish_upgrade(task: &MembershipTask) -> Decided {
     if !status.obstacles.is_empty() {
         return Err(rejected(status.obstacles.join("; ")));
     }
-    if status.target > status.current && alive.len() < ids.len() {
+    if status.target == status.current {
+        return Ok(PeerReply::Done);
+    }
+    if alive.len() < ids.len() {
         return Err(unavailable("a member is not responding"));
     }
 
     task.client.upgrade_to(status.target, CHANGE_DEADLINE).await.map_err(unavailable)?;
+
+    // A downgrade restores a time before this event.
+    let text = format!("raised the cluster version from {} to {}", status.current, status.target);
+    task.events.record(EventKind::MembershipAdjusted, text);
     Ok(PeerReply::Done)
 }
 

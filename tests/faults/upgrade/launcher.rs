@@ -53,7 +53,7 @@ pub async fn run(run: &TestRun) -> Check<String> {
 
     let process = cluster.start(&new).await?;
     until_upgrade_is_due(&cluster.http, cluster.address).await?;
-    cluster.http.write(cluster.address, &Call::new(Method::POST, "/v1/upgrade")).await?;
+    cluster.finish_upgrade().await?;
     stop(process).await?;
 
     let process = cluster.start(&new).await?;
@@ -117,6 +117,18 @@ impl LaunchedCluster {
             Ok((ids.len() == count).then_some(ids))
         })
         .await
+    }
+
+    /// Finishes the upgrade, which must leave an event if it raises the cluster version.
+    async fn finish_upgrade(&self) -> Check {
+        let before = self.http.get_json(self.address, "/v1/upgrade").await?;
+        self.http.write(self.address, &Call::new(Method::POST, "/v1/upgrade")).await?;
+
+        let events = self.http.get(self.address, "/v1/events").await?;
+        let is_recorded = events.text().contains("raised the cluster version");
+        let is_raised = before["current"] != before["target"];
+        ensure!(is_recorded == is_raised, "after {before}, the events are {}", events.text());
+        Ok(())
     }
 
     async fn count_start(&mut self) -> Check {

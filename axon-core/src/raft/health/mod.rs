@@ -7,6 +7,7 @@
 //! | Are its files quarantined, deleted, or scrubbed? | [`files`] |
 //! | What should an operator look at? | [`findings`] |
 //! | What does it report to its peers, and they to it? | [`report`] |
+//! | Can an upgrade be finished? | [`upgrade`] |
 //!
 //! Each value in [`HealthSources`] is published by the task that produces it.
 //!
@@ -17,6 +18,7 @@ pub(crate) mod disk_speed;
 pub(crate) mod files;
 pub(crate) mod findings;
 mod report;
+pub(crate) mod upgrade;
 
 use super::archiving::ArchivingState;
 use super::disk_guard::DiskGuard;

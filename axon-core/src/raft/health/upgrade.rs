@@ -5,9 +5,9 @@
 //! only an operator raises the version, and never beyond what every member supports. Until then any
 //! member can return to its previous program.
 
-use super::engine::members::MemberEntry;
-use super::health::Health;
-use super::peers::PeerReport;
+use super::Health;
+use crate::raft::engine::members::MemberEntry;
+use crate::raft::peers::PeerReport;
 use crate::status::UpgradeStatus;
 use crate::types::Member;
 

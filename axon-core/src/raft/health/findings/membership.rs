@@ -2,7 +2,7 @@
 
 use super::ReplicaFacts;
 use crate::config::{Origin, Promotion};
-use crate::raft::upgrade::upgrade_status;
+use crate::raft::health::upgrade::upgrade_status;
 use crate::status::UpgradeStatus;
 
 pub(super) fn differs(facts: &ReplicaFacts<'_>) -> Option<String> {

@@ -134,7 +134,8 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             alert_after_seconds: 300,
             meaning: "The membership does not match a member's settings, such as `members`.",
             remedy: "finish the rollout if one is in progress; otherwise update the settings to \
-                     match `axon member ls` and `axon config`, then restart the nodes one at a time",
+                     match `axon member ls` and `axon config`, then restart the nodes one at a time. \
+                     To change the cluster's number of voters instead, run `axon config set voters`",
         },
         ReplicaCheck::Myself(membership::differs),
     ),
