@@ -27,6 +27,9 @@ use std::time::Duration;
 
 /// The time limit for all replicas of a healthy cluster to serve.
 const SERVE_DEADLINE: Duration = Duration::from_secs(40);
+/// The same with small disks. A replica without space for a snapshot waits 20 s before it gives up
+/// its files, and again if a snapshot seemed to fit meanwhile.
+const SMALL_DISK_SERVE_DEADLINE: Duration = Duration::from_mins(1);
 /// The time limit for replicas to become equal after the last write.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(20);
 /// The time limit for slow watchers to catch up.
@@ -71,7 +74,8 @@ pub async fn keep_running_until(sim: &Simulation, work: impl Future) {
 
 /// Waits until all replicas serve and the membership is final. Restarts stopped replicas.
 pub async fn wait_until_serving(sim: &Simulation) {
-    let deadline = runtime::now() + SERVE_DEADLINE;
+    let limit = if sim.plan.fills_disks { SMALL_DISK_SERVE_DEADLINE } else { SERVE_DEADLINE };
+    let deadline = runtime::now() + limit;
     loop {
         let mut problem = supervise(sim).await;
         if problem.is_none() {
@@ -83,7 +87,7 @@ pub async fn wait_until_serving(sim: &Simulation) {
             return;
         }
         if runtime::now() >= deadline {
-            let text = format!("{problem}, {SERVE_DEADLINE:?} after all faults ended");
+            let text = format!("{problem}, {limit:?} after all faults ended");
             return sim.fail("converge", text);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
