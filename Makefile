@@ -189,7 +189,8 @@ dist: tools ui ## Build a tarball and a Debian package in target/dist; builds ca
 deploy-test: dist ## Test the package, the image, the chart and the alerts; needs root, Debian and micromamba
 	tests/deploy/run.sh $(TARGET)
 
-screenshots: release browser ## Update the screenshots in docs/
+screenshots: release browser ## Update the screenshots and the animation in docs/
+	@scripts/need.sh img2webp=webp
 	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher $(NPM) screenshots -- $(ARGS)
 
 # Nothing is linked, so `true` replaces the C compiler.

@@ -16,7 +16,7 @@ const INDEX = 'docs/README.md';
 const LINK = /(?<=\]\()(?!\w+:)[^)#\s]+/g;
 
 /** An image in docs/, which is copied unchanged instead of becoming a page. */
-const IMAGE = /^docs\/.+\.(png|svg)$/;
+const IMAGE = /^docs\/.+\.(png|svg|webp)$/;
 
 /** Returns the path in the book of a file or a directory of the repository. */
 function pageOf(file) {

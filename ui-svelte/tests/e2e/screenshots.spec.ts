@@ -1,7 +1,9 @@
 // `make screenshots`: those of the documentation, and every page in both themes and four widths, to be looked
 // at after a change. The latter are in `test-results/pages`.
 
+import { statSync } from 'node:fs';
 import { expect, test, until } from './fixtures';
+import { Recording } from './recording';
 
 test.use({ clusterOptions: { nodes: 5 } });
 
@@ -27,6 +29,49 @@ test('of the Overview under a light load @screenshots', async ({ cluster, openCo
 	}
 	await Promise.all(load.map((each) => each.stop()));
 	expect(load.flatMap(({ failed }) => failed)).toEqual([0, 0, 0]);
+});
+
+test.describe('an animation', () => {
+	test.use({ clusterOptions: { own: true } });
+
+	const PATH = '../docs/failover.webp';
+	const BYTES_MAX = 1_500_000;
+
+	test('of a failover and a new node @screenshots', async ({ cluster, openContext }, info) => {
+		test.setTimeout(300_000);
+		const load = ['user/', 'order/', 'session/'].map((prefix) =>
+			cluster.load({ prefix, perSecond: 60 })
+		);
+		const viewport = { width: 1280, height: 800 };
+		const context = await openContext({ viewport, deviceScaleFactor: 1, reducedMotion: 'reduce' });
+		const page = await context.newPage();
+		await page.goto('/');
+		await page.getByRole('radio', { name: '1m' }).check();
+		// The charts are filled first.
+		await page.waitForTimeout(60_000);
+
+		const recording = new Recording(page, info.outputDir);
+		const show = async (caption: string, seconds: number) => {
+			await recording.caption(caption);
+			await page.waitForTimeout(seconds * 1_000);
+		};
+		const killed = await cluster.leader();
+		await show(`Three nodes under load. ${killed} is the leader.`, 4);
+
+		await cluster.kill(killed);
+		await show(`kill -9 ${killed}`, 2);
+		const leader = await cluster.leader();
+		expect(leader).not.toBe(killed);
+		await show(`${leader} has taken over. The launcher restarts ${killed}.`, 5);
+
+		await Promise.all([show('Adding node4', 3), cluster.addNode('node4')]);
+		await show('node4 has caught up, and is a voter.', 5);
+		await recording.save(PATH);
+
+		await Promise.all(load.map((each) => each.stop()));
+		for (const each of load) expect(await each.lost()).toEqual([]);
+		expect(statSync(PATH).size).toBeLessThanOrEqual(BYTES_MAX);
+	});
 });
 
 const PAGES = {
