@@ -255,8 +255,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::storage::disk::RealDisk;
-    use crate::storage::redb::FILE_NAME;
-    use crate::storage::redb::NEW_FILE_NAME;
+    use crate::storage::redb::{FILE_NAME, NEW_FILE_NAME};
     use crate::storage::{Direction, Reclaim};
     use bytes::Buf;
     use proptest::prelude::*;
