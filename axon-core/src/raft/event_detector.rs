@@ -55,7 +55,7 @@ struct ReplicaSample {
     membership: Option<MemberSet>,
     /// The membership at the end of the log. The first leader is elected before any is committed.
     latest_membership: Option<MemberSet>,
-    /// The members that have answered since the start, each with whether it is alive.
+    /// The members that have answered, each with whether it is alive or a ping has failed since.
     answered: BTreeMap<u64, bool>,
     /// How far their wall clocks are ahead, in milliseconds.
     clock_offsets: BTreeMap<u64, i64>,
@@ -72,7 +72,7 @@ impl ReplicaSample {
 #[derive(Debug)]
 struct EventDetector {
     last: ReplicaSample,
-    /// Members whose first answer as a voter is awaited, and since when.
+    /// Members that have not answered yet, with the time at which they were first observed.
     awaited: BTreeMap<u64, Instant>,
     /// Members that were reported as unreachable.
     unreachable: BTreeSet<u64>,
@@ -147,6 +147,16 @@ fn observe(task: &EventTask) -> ReplicaSample {
     let clock_offsets: BTreeMap<u64, i64> =
         listed.filter_map(|id| Some((id, peers.report(NodeId(id))?.clock_offset_millis))).collect();
 
+    // A report can expire although no ping has failed, because learners rarely ping each other. A
+    // new voter with such a report counts like one that has yet to answer.
+    let mut answered = BTreeMap::new();
+    for id in clock_offsets.keys().copied().map(NodeId) {
+        let is_alive = peers.is_alive(id);
+        if is_alive || peers.is_unreachable(id) {
+            answered.insert(id.0, is_alive);
+        }
+    }
+
     // A joining replica goes through memberships of the past, whose voters it has not pinged.
     let mut quorum = peers.quorum();
     quorum.lost &= task.raft.has_joined();
@@ -163,7 +173,7 @@ fn observe(task: &EventTask) -> ReplicaSample {
         quorum,
         membership: member_set(&metrics.committed_membership_config),
         latest_membership: member_set(&metrics.membership_config),
-        answered: clock_offsets.keys().map(|id| (*id, peers.is_alive(NodeId(*id)))).collect(),
+        answered,
         clock_offsets,
         purged: metrics.purged.as_ref().map(|purged| purged.index),
     }
@@ -275,14 +285,12 @@ impl EventDetector {
     fn detect_reachability_changes(&mut self, now: &ReplicaSample, events: &mut Vec<Event>) {
         let none = MemberSet::default();
         let MemberSet { members, voters } = now.membership.as_ref().unwrap_or(&none);
-        self.awaited.retain(|id, _| members.contains_key(id));
+        self.awaited.retain(|id, _| voters.contains(id));
         self.unreachable.retain(|id| members.contains_key(id));
 
         for (id, member) in members {
             let is_watched = voters.contains(id) || self.unreachable.contains(id);
             if *id == now.myself || !is_watched {
-                // Learners rarely ping each other, so a new voter's report may have expired.
-                self.awaited.insert(*id, now.at);
                 continue;
             }
 
@@ -298,23 +306,24 @@ impl EventDetector {
         }
     }
 
-    /// Starts or ends the wait for an answer of `id`.
+    /// Starts or ends the wait for the first answer of `id`.
     fn update_awaited(&mut self, now: &ReplicaSample, id: u64) {
-        match now.answered.get(&id) {
-            Some(true) => _ = self.awaited.remove(&id),
-            Some(false) => {}
-            None => _ = self.awaited.entry(id).or_insert(now.at),
+        if now.answered.contains_key(&id) {
+            self.awaited.remove(&id);
+        } else {
+            self.awaited.entry(id).or_insert(now.at);
         }
     }
 
     /// Reports whether `id` is alive, or has not had the time to answer yet.
     fn counts_as_alive(&self, now: &ReplicaSample, id: u64) -> bool {
-        let Some(since) = self.awaited.get(&id) else {
-            return now.answered.get(&id) == Some(&true);
-        };
+        if let Some(alive) = now.answered.get(&id) {
+            return *alive;
+        }
 
         // A member that has moved must answer anew. If it was unreachable, it stays so until then.
-        now.at - *since < FIRST_REPLY_WITHIN && !self.unreachable.contains(&id)
+        let since = self.awaited.get(&id).copied().unwrap_or(now.at);
+        now.at - since < FIRST_REPLY_WITHIN && !self.unreachable.contains(&id)
     }
 
     fn detect_clock_skew(&mut self, now: &ReplicaSample, events: &mut Vec<Event>) {
@@ -504,21 +513,6 @@ mod tests {
             back,
             ["node_back: b (id 2) is reachable again", "node_back: c (id 3) is reachable again"]
         );
-    }
-
-    #[test]
-    fn a_new_voter_has_time_to_renew_its_outdated_report() {
-        let with_voters = |voters| ReplicaSample {
-            membership: Some(member_set(&[(1, "a"), (2, "b")], voters)),
-            answered: BTreeMap::from([(2, false)]),
-            ..start()
-        };
-        let mut event_detector = EventDetector::new(with_voters(&[1]));
-        assert_eq!(texts(event_detector.compare(with_voters(&[1, 2]))), [""; 0]);
-
-        let later = ReplicaSample { at: start().at + FIRST_REPLY_WITHIN, ..with_voters(&[1, 2]) };
-        let gone = ["node_unreachable: b (id 2) is unreachable"];
-        assert_eq!(texts(event_detector.compare(later)), gone);
     }
 
     #[test]
