@@ -71,11 +71,11 @@ switch() {
 switch new 1 2
 eventually prints "axon3 supports only cluster version 2" axon upgrade finish --yes
 switch new 3
-eventually prints "raise it to 2" axon upgrade status
+eventually prints "raise it to 3" axon upgrade status
 switch old 1 2 3
 eventually prints "version 2: there is nothing to finish" axon upgrade status
 switch new 1 2 3
-eventually prints "raise it to 2" axon upgrade status
+eventually prints "raise it to 3" axon upgrade status
 prints "the cluster version is 3" axon upgrade finish --yes
 
 on 3 "dpkg -i old.deb && systemctl restart axon" >>install.log 2>&1 || true
