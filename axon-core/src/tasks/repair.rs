@@ -20,6 +20,7 @@ use crate::mvcc::{Checkpointer, StateReader};
 use crate::raft::changes::ChangeQueue;
 use crate::raft::client::RaftClient;
 use crate::raft::disk_guard::DiskGuard;
+use crate::raft::engine::members::MemberEntry;
 use crate::raft::health::Health;
 use crate::raft::peers::{PeerReport, Peers, is_majority};
 use crate::raft::reader::RaftReader;
@@ -117,7 +118,7 @@ impl RepairTask {
     fn evidence(&self) -> Evidence {
         let view = self.health.view();
         let mut voters = BTreeMap::new();
-        for id in self.raft.voters().into_iter().filter(|id| *id != self.raft.id()) {
+        for MemberEntry { id, .. } in self.raft.other_voters() {
             if let Some(report) = self.peers.report(id).filter(PeerReport::is_alive) {
                 let voter = VoterReport {
                     age: report.received.elapsed(),

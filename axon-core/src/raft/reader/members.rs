@@ -19,7 +19,7 @@ impl RaftReader {
     /// Returns the current addresses of the other members; none if only this replica votes, since
     /// no other could then admit it as a new member.
     pub(crate) fn rejoin_addresses(&self) -> Vec<String> {
-        if self.voters().into_iter().all(|id| id == self.id()) {
+        if self.other_voters().is_empty() {
             return Vec::new();
         }
 
