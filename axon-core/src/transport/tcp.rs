@@ -48,6 +48,9 @@ const PREAMBLE: [u8; 4] = *b"AXP\x01";
 /// How long an unauthenticated connection may take to prove the secret, and then to be accepted.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How often a dial that gets no answer looks up the name again.
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
+
 /// The most unauthenticated connections. A replica has at most a few dozen peers.
 const UNAUTHENTICATED_MAX: usize = 128;
 
@@ -132,18 +135,48 @@ impl TcpTransport {
     /// Connects to the first of the addresses of the name `address` at which a peer answers.
     async fn dial(&self, address: &str) -> io::Result<Socket> {
         let keys = self.keys.borrow().clone();
+        let candidates = self.resolver.resolve(address).await?;
 
-        let mut attempts = Vec::new();
-        for candidate in self.resolver.resolve(address).await? {
-            attempts.push(handshake_at(candidate, &keys));
-        }
-        let (resolved, socket) =
-            runtime::first_success(attempts, runtime::STAGGER).await.map_err(most_informative)?;
+        let (resolved, socket) = tokio::select! {
+            biased;
+            result = handshake_at_any(&candidates, &keys) => result?,
+            moved = self.dial_new_address(address, &candidates, &keys) => moved,
+        };
 
         // Only now is it proven that the address belongs to a peer.
         self.resolver.record_success(address, resolved).await;
         Ok(socket)
     }
+
+    /// Waits until `name` has an address other than those `tried`, and a peer answers there.
+    ///
+    /// A pod that restarts gets a new address, and its old one goes silent. Without this, a dial
+    /// that began before the name was updated would hide the pod until it times out.
+    async fn dial_new_address(
+        &self,
+        name: &str,
+        tried: &[SocketAddr],
+        keys: &Keys,
+    ) -> (SocketAddr, Socket) {
+        loop {
+            tokio::time::sleep(LOOKUP_INTERVAL).await;
+
+            let mut candidates = self.resolver.resolve(name).await.unwrap_or_default();
+            candidates.retain(|candidate| !tried.contains(candidate));
+            if let Ok(connected) = handshake_at_any(&candidates, keys).await {
+                return connected;
+            }
+        }
+    }
+}
+
+/// Connects to the first of `candidates` at which a peer answers.
+async fn handshake_at_any(
+    candidates: &[SocketAddr],
+    keys: &Keys,
+) -> io::Result<(SocketAddr, Socket)> {
+    let attempts = candidates.iter().map(|candidate| handshake_at(*candidate, keys)).collect();
+    runtime::first_success(attempts, runtime::STAGGER).await.map_err(most_informative)
 }
 
 /// Connects to `address`, and exchanges the preambles and the TLS handshake.
@@ -475,6 +508,7 @@ mod tests {
     use super::*;
     use bytes::BufMut;
     use proptest::prelude::*;
+    use std::sync::atomic::{AtomicBool, Ordering};
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
@@ -494,6 +528,24 @@ mod tests {
         transport.resolver.look_up = |name| {
             let addresses = name.split(',').map(|address| address.parse().unwrap()).collect();
             Box::pin(async { Ok(addresses) })
+        };
+
+        let name = format!("{},{}", silent.local_addr().unwrap(), transport.local);
+        let dialing = transport.connect(&name, Lane::Control);
+        tokio::time::timeout(axon_testkit::DEADLINE, dialing).await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_dial_to_a_silent_address_follows_the_name_to_a_new_one() {
+        static HAS_MOVED: AtomicBool = AtomicBool::new(false);
+
+        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut transport = TcpTransport::bind("127.0.0.1:0", None).await.unwrap();
+        transport.resolver.look_up = |name| {
+            let (old, new) = name.split_once(',').unwrap();
+            let current = if HAS_MOVED.swap(true, Ordering::SeqCst) { new } else { old };
+            let address = current.parse().unwrap();
+            Box::pin(async move { Ok(vec![address]) })
         };
 
         let name = format!("{},{}", silent.local_addr().unwrap(), transport.local);
