@@ -57,7 +57,8 @@ impl Random {
 
     fn key(&mut self) -> String {
         if let RequestScope::Large { .. } = self.scope {
-            return encoded(self.pick(&["l/", "l/", "l/0", "l/1", "l/17", "l/5", "l/8"]));
+            // Differs: a key that ends with the id of its lease, such as `l/1`, is a lock key.
+            return encoded(self.pick(&["l/", "l/", "l/0", "l/10", "l/17", "l/5", "l/8"]));
         }
         encoded(self.pick(&["a", "b", "ba", "b\0", "c", "d"]))
     }
