@@ -25,7 +25,7 @@ endif
 
 # Many tests mostly wait.
 CORES := $(shell getconf _NPROCESSORS_ONLN)
-export RUST_TEST_THREADS ?= $(shell echo $$(( $(CORES) + 3 )))
+export RUST_TEST_THREADS ?= $(shell echo $$(( $(CORES) + 6 )))
 
 NPM       := npm --prefix ui-svelte run
 PROGRAMS  := -p axon-server -p axon-launcher -p axon-cli --features axon-server/jemalloc
@@ -295,7 +295,7 @@ slow-tests: test-programs release-harness
 	tests/etcd/clients/build-rust.sh $(TARGET)/etcd-clients
 	scripts/test-ignored.sh slow
 	PROPTEST_CASES=20000 scripts/test.sh --lib -- any_
-	AXON_TEST_ALONE=1 AXON_SERVER_BIN=$(TARGET)/release/axon-server scripts/test.sh --test integration -- all_attacks_at_once
+	AXON_TEST_ALONE=1 AXON_SERVER_BIN=$(TARGET)/release/axon-server scripts/test.sh --test integration -- --ignored all_attacks_at_once
 
 browser-tests: test-programs examples ui browser
 	$(NPM) test:e2e

@@ -58,7 +58,7 @@ async fn a_replica_can_restart_at_its_address_immediately_after_shutdown() {
             })
         })
         .collect();
-    for _ in 0..20 {
+    for _ in 0..axon_testkit::size(5, 20) {
         cluster[2].shutdown().await.unwrap();
         let same = config(dir.path(), "node3", Origin::Resume);
         let same = fill!(Config { listen: Some(address.clone()), ..same });

@@ -89,7 +89,9 @@ fn a_deploy_and_a_scale_down_raise_no_alert() {
                 }
             }
             tokio::join!(stop_oldest(), stop_oldest());
-            sleep(Duration::from_mins(6)).await;
+
+            // Some findings raise an alert only after five minutes.
+            sleep(Duration::from_mins(axon_testkit::size(1, 6))).await;
         };
 
         tokio::select! {

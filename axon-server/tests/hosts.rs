@@ -91,6 +91,7 @@ pub fn until_finding(node: &Running, kind: &str, part: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_log_that_is_closed_or_not_read_drops_lines_and_stops_nothing() {
     for is_closed in [true, false] {
         let hosts = TestHosts::new();

@@ -262,6 +262,7 @@ fn a_cluster_follows_its_service() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_deploy_costs_the_quorum() {
     check_all("with deploys during faults", SEEDS, deploys::run);
 }

@@ -297,6 +297,7 @@ async fn assert_unharmed(cluster: &SecuredCluster, mebibytes: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_attacks_at_once_delay_no_put_and_take_no_lock() {
     const TIME: Duration = Duration::from_secs(10);
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
