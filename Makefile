@@ -69,7 +69,7 @@ check: test-programs ## Check formatting and module layering, and run the tests 
 	cargo test --quiet --test tidy
 	$(if $(TEST),scripts/test.sh --tests -- $(TEST))
 
-test: tools ## Run the tests that don't need external tools
+test: tools ## Run the quick tests, which need no external tools
 	+@$(SUBMAKE) -j2 ui test-programs
 	+@$(SUBMAKE) -j3 --keep-going integration-tests other-tests ui-tests 2>&1 | scripts/test-summary.sh
 
@@ -77,9 +77,11 @@ lint: tools ui ## Check formatting, run the linters and check the API documentat
 	@{ cargo fmt --version && cargo clippy --version; } &>/dev/null || rustup component add rustfmt clippy
 	+@$(SUBMAKE) -j2 rust-lints ui-lints
 
-test-e2e: test-programs examples ui browser etcd-clients ## Run the examples, and the tests that need a browser, etcd or root
+test-e2e: test-programs examples ui browser etcd-clients ## Run the examples, the expensive tests, and those that need a browser, etcd or root
 	scripts/run-examples.sh $(TARGET)
-	AXON_TEST_ALONE=1 scripts/test.sh --test integration -- --test-threads 1 $(LATENCY_TESTS)
+	scripts/test.sh --doc
+	scripts/test-ignored.sh expensive
+	AXON_TEST_ALONE=1 scripts/test.sh --test integration -- --include-ignored --test-threads 1 $(LATENCY_TESTS)
 	scripts/test.sh --workspace --features axon-tests/faults --test feature_flags --bin faults --bin load
 	if [ -e $(TARGET)/etcd-clients/ready ]; then scripts/test-ignored.sh 'needs etcd'; fi
 	if unshare --mount true 2>/dev/null || unshare --mount -r true; then scripts/test-ignored.sh 'needs mounts'; else $(SKIP); fi
@@ -264,7 +266,6 @@ integration-tests:
 other-tests: RUST_TEST_THREADS := $(shell echo $$(( ($(CORES) + 1) / 2 )))
 other-tests:
 	scripts/test.sh --lib --bin 'axon-*' --test '[!i]*'
-	scripts/test.sh --doc
 
 ui-tests:
 	$(NPM) test:unit -- --reporter dot

@@ -2,8 +2,9 @@
 # Looks for flaky tests: repeats the tests of `make test` in random order, with a varying number of
 # threads, while one core is kept busy.
 #
-# Every twentieth round, starting with the first, runs all tests. The other rounds run only the Rust
-# tests that have passed in less than a second. The output of a failed round is kept in DIRECTORY.
+# Every twentieth round, starting with the first, runs all tests, including the expensive ones. The
+# other rounds run only the Rust tests that have passed in less than a second. The output of a failed
+# round is kept in DIRECTORY.
 #
 #   usage: test-repeat.sh DIRECTORY ROUNDS [NAME_FILTER...]
 set -euo pipefail
@@ -37,6 +38,7 @@ full_round() {
     local status=0
     rust_tests "$@" || status=$?
     if (($# == 0)); then
+        RUST_TEST_THREADS=$threads scripts/test-ignored.sh expensive || status=$?
         npm --prefix ui-svelte run test:unit -- --reporter dot --sequence.shuffle --sequence.seed "$seed" || status=$?
     fi
     return $status

@@ -8,7 +8,6 @@ set -euo pipefail
 # Keeps reading after Ctrl-C, so that the failures up to then are listed.
 trap '' INT
 
-doc_test='---- (.+ \(line [0-9]+\)) stdout ----$'
 rust_test='---- ([^ ]+) stdout ----$'
 crashed_program="process didn't exit successfully: \`([^ \`]+).*\` (\(signal: .*\))"
 ui_test=' FAIL +(.*)$'
@@ -19,9 +18,7 @@ targets=()
 while IFS= read -r line; do
     printf '%s\n' "$line"
 
-    if [[ $line =~ $doc_test ]]; then
-        failures+=("cargo test --doc    # ${BASH_REMATCH[1]}")
-    elif [[ $line =~ $rust_test ]]; then
+    if [[ $line =~ $rust_test ]]; then
         failures+=("make check TEST=${BASH_REMATCH[1]}")
     elif [[ $line =~ $crashed_program ]]; then
         failures+=("${BASH_REMATCH[1]}    # ${BASH_REMATCH[2]}")

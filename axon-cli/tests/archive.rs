@@ -28,6 +28,7 @@ async fn start(root: &std::path::Path) -> (Cluster, Shell) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "expensive"]
 async fn a_prefix_comes_back_without_touching_leases_or_newer_changes() {
     let root = tempfile::tempdir().unwrap();
     let (_cluster, shell) = start(root.path()).await;
@@ -78,6 +79,7 @@ async fn a_prefix_comes_back_without_touching_leases_or_newer_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "expensive"]
 async fn a_full_restore_asks_about_users_and_changes_nothing_on_an_error() {
     let root = tempfile::tempdir().unwrap();
     let (cluster, shell) = start(root.path()).await;

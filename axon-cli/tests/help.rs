@@ -84,6 +84,7 @@ fn the_reference_of_commands_is_current() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "expensive"]
 async fn every_example_works() {
     let directory = tempfile::tempdir().unwrap();
     let secret = directory.path().join("secret");

@@ -93,6 +93,7 @@ fn a_stopping_voter_waits_for_slow_syncs() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_shutdown_fails_if_the_vote_stays_despite_a_standby() {
     for seconds_before in [0, 15, 60] {
         simulate(1, async {
@@ -134,6 +135,7 @@ fn a_replacement_that_starts_after_the_shutdown_gets_the_vote_at_once() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_single_process_is_deployed_without_a_setting() {
     simulate(1, async {
         let network = MemNetwork::new();
@@ -174,6 +176,7 @@ fn the_third_process_of_a_new_cluster_is_ready_once_it_votes() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_new_number_of_voters_takes_effect_once_all_members_have_it() {
     simulate(1, async {
         let network = MemNetwork::new();

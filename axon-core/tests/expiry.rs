@@ -56,6 +56,7 @@ fn an_overwrite_or_a_delete_leaves_nothing_and_waiting_keys_write_nothing() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn keys_that_expired_during_an_outage_are_not_served() {
     for (replica_count, survivors) in [(1, 0), (3, 0), (3, 1)] {
         let root = tempfile::tempdir().unwrap();

@@ -293,6 +293,7 @@ async fn a_replica_without_a_data_directory_does_not_start_unless_it_asks_for_me
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn a_hot_key_takes_few_proposals_for_each_update() {
     const TASKS: usize = 48;
     const UPDATES: u32 = 5;

@@ -94,6 +94,7 @@ async fn disturb(store: Store, stop: Arc<AtomicBool>) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "expensive"]
 async fn all_pages_show_the_revision_of_the_first_during_writes() {
     let (cluster, store) = alone().await;
     fill(&store, (0..KEYS).map(key)).await;

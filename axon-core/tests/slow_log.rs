@@ -101,6 +101,7 @@ fn check(cause: WritePhase, writer: usize, wait_max: Duration) {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn the_slow_log_names_the_cause() {
     for (cause, writer) in [
         (WritePhase::AdvisoryLock, LEADER),

@@ -115,6 +115,7 @@ async fn until_all_vote(launcher: &TestLauncher<'_>, names: &[&str]) {
 const THREE: [&str; 3] = ["node1", "node2", "node3"];
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn a_rolling_restart_under_load_takes_one_node_down_at_a_time_and_loses_nothing() {
     let dir = ClusterDir::of(5);
     let launcher = dir.launch().await;
@@ -160,6 +161,7 @@ async fn a_rolling_restart_under_load_takes_one_node_down_at_a_time_and_loses_no
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn the_leader_is_decommissioned_under_load_without_a_long_pause() {
     let dir = ClusterDir::new();
     let launcher = dir.launch().await;
@@ -270,6 +272,7 @@ async fn a_first_node_that_lost_its_directory_joins_again_with_a_new_id() {
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn a_node_is_replaced_and_a_single_one_restarted_in_one_operation() {
     let dir = ClusterDir::new();
     let launcher = dir.launch().await;
@@ -294,6 +297,7 @@ async fn a_node_is_replaced_and_a_single_one_restarted_in_one_operation() {
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn a_node_that_keeps_halting_stays_down_with_its_reason_until_it_is_started() {
     let mut dir = ClusterDir::new();
     let broken = dir.data().with_file_name("broken");
@@ -367,6 +371,7 @@ async fn a_rolling_restart_ends_with_its_launcher_or_when_it_is_cancelled_and_al
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn leadership_is_transferred_on_request_and_before_its_node_stops() {
     let dir = ClusterDir::new();
     let launcher = dir.launch().await;
@@ -391,6 +396,7 @@ async fn leadership_is_transferred_on_request_and_before_its_node_stops() {
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn a_node_added_as_a_learner_stays_one_until_it_is_promoted() {
     let dir = ClusterDir::new();
     let launcher = dir.launch().await;

@@ -45,6 +45,7 @@ async fn a_first_start_creates_one_cluster_and_a_later_one_continues_it() {
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn an_added_node_becomes_a_voter_and_a_deleted_one_leaves_nothing_behind() {
     let dir = ClusterDir::new();
     let launcher = dir.launch().await;
@@ -84,6 +85,7 @@ async fn an_added_node_becomes_a_voter_and_a_deleted_one_leaves_nothing_behind()
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn a_stopped_node_can_be_deleted_and_the_leader_too() {
     let dir = ClusterDir::new();
     let launcher = dir.launch().await;
@@ -180,6 +182,7 @@ async fn a_launcher_adopts_the_nodes_of_one_that_was_killed() {
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn a_node_that_lost_its_directory_joins_again_with_a_new_id() {
     let dir = ClusterDir::new();
     let launcher = dir.launch().await;

@@ -62,6 +62,7 @@ fn replace(file: &Path, content: &str) {
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn the_authority_is_replaced_under_load_and_invited_nodes_follow() {
     let root = tempfile::tempdir().unwrap();
     let (first, secret) = start_first(root.path(), &["--listen", "127.0.0.1:0"]);

@@ -90,6 +90,7 @@ impl ApiServer {
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn kubernetes_keeps_its_objects() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("data");

@@ -366,8 +366,14 @@ fn monitoring_names_only_what_exists() {
 /// `scripts/test-ignored.sh` finds a test by its reason, and takes its name from the next line.
 #[test]
 fn every_ignored_test_is_run_by_some_target() {
-    const REASONS: [&str; 5] =
-        ["slow", "needs mounts", "needs etcd", "needs root", "needs the source with planted"];
+    const REASONS: [&str; 6] = [
+        "expensive",
+        "slow",
+        "needs mounts",
+        "needs etcd",
+        "needs root",
+        "needs the source with planted",
+    ];
 
     for SourceFile { path, text } in sources(&root()) {
         let lines: Vec<&str> = text.lines().map(str::trim).collect();

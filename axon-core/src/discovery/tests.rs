@@ -194,6 +194,7 @@ async fn publishes_the_applied_index_in_large_steps_or_after_a_while() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "expensive"]
 async fn fake_nodes_neither_exhaust_memory_nor_hide_real_ones() {
     let net = Arc::new(Net::default());
     let one = net.replica(1, "one", &[]);

@@ -56,6 +56,7 @@ fn leaders_that_change_or_wake_up_continue_one_chain() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_follower_writes_for_a_leader_that_cannot() {
     for (behavior, intervals) in [(Behavior::Denies, 3), (Behavior::Hangs, 9)] {
         simulate(1, async {
@@ -74,6 +75,7 @@ fn a_follower_writes_for_a_leader_that_cannot() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_follower_uploads_the_entries_that_the_leader_has_purged() {
     simulate(1, async {
         let bucket = FaultyBucket::default();
@@ -327,6 +329,7 @@ fn verification_finds_damage_and_a_new_base_backup_covers_it() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn retention_that_is_interrupted_at_any_step_leaves_the_window_restorable() {
     const RETENTION: Duration = Duration::from_secs(30);
     simulate(1, async {

@@ -386,6 +386,7 @@ fn sessions_are_bounded_and_the_longest_idle_expires_first() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn the_sessions_of_clients_displace_only_each_other() {
     let mut replica = TestMachine::default();
     let own = replica.open_session();
@@ -408,6 +409,7 @@ fn the_sessions_of_clients_displace_only_each_other() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn the_sessions_of_a_user_displace_only_its_own() {
     let mut replica = TestMachine::default();
     let client = |number: u64| SessionId::of_client(number << 2);

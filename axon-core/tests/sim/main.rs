@@ -204,6 +204,7 @@ fn nothing_is_lost_despite_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_archive_restores_any_revision_despite_faults() {
     let reports = check_all("with an archive", SEEDS, run::run_with_archive);
 
@@ -273,6 +274,7 @@ fn there_is_never_a_second_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_cluster_serves_whatever_happens_to_disks_and_addresses() {
     check_all("with copies and moving addresses", SEEDS, identity::run);
 }

@@ -175,6 +175,7 @@ fn peak_resident_bytes() -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "expensive"]
 async fn a_flood_of_unauthenticated_connections_uses_little_memory_and_blocks_nobody() {
     // The memory of other tests would count, too.
     let test = "transport::unauthenticated::a_flood_of_unauthenticated_connections_uses_little_memory_and_blocks_nobody";

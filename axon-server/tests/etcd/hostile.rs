@@ -26,6 +26,7 @@ fn memory_bytes(process: &Running) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn idle_watches_need_little_memory() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("data");
