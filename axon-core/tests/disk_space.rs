@@ -441,9 +441,11 @@ async fn a_replica_keeps_running_on_a_completely_full_disk() {
     let has_reserve = || node.disk.paths().contains(&reserve);
     until("the reserve exists", async || has_reserve().then_some(())).await;
 
-    node.set_free(0).await;
-    until("the reserve is released", async || (!has_reserve()).then_some(())).await;
-    node.disk.leave_free(0, TOTAL);
+    // Even the release of the reserve frees nothing. Taking its space afterwards could interrupt a
+    // checkpoint, which halts the replica once its retries have run out.
+    node.disk.set_size(1);
+    until("the replica checks its disk", async || node.status().disk?.low.then_some(())).await;
+    assert!(!has_reserve(), "the reserve is released");
     assert_eq!(node.put("k").await, Err(Error::DiskFull));
     assert_eq!(node.cluster.checkpoint().await, Err(Error::DiskFull));
     assert!(node.cluster.store().get("k").await.unwrap().is_some());
