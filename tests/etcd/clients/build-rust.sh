@@ -4,5 +4,5 @@
 #   usage: build-rust.sh DIRECTORY [ARGUMENTS_OF_CARGO...]
 set -euo pipefail
 
-scripts/need.sh protoc=protobuf-compiler
+scripts/need.sh protoc=protobuf-compiler /usr/include/google/protobuf/descriptor.proto=libprotobuf-dev
 cargo build --manifest-path tests/etcd/clients/rust/Cargo.toml --target-dir "$1/rust" "${@:2}"
