@@ -2,7 +2,7 @@
 
 use axon_core::Cluster;
 use axon_core::internals::runtime::simulation;
-use axon_core::internals::transport::memory::MemNetwork;
+use axon_core::internals::transport::memory::{Cut, MemNetwork};
 use axon_core::testing::FaultyDisk;
 use axon_testkit::{DEADLINE, replicas, simulate, until};
 use std::path::Path;
@@ -91,4 +91,54 @@ fn a_write_that_does_not_become_durable_is_a_finding_whatever_it_waits_for() {
         slow_all_syncs(Duration::ZERO);
         until("writes resume", async || cluster[0].health().unwrap().writable.then_some(())).await;
     });
+}
+
+#[test]
+fn a_crash_right_after_a_snapshot_leaves_a_directory_that_opens() {
+    (1..=6).for_each(|seed| simulate(seed, crash_right_after_a_snapshot()));
+}
+
+async fn crash_right_after_a_snapshot() {
+    let root = tempfile::tempdir().unwrap();
+    let network = MemNetwork::new();
+    let describe = |number, disk: &FaultyDisk| {
+        let builder = crate::disk_space::describe(root.path(), &network, number, disk);
+        builder.configure(|config| config.log_retention_bytes = 0)
+    };
+    let disks = [FaultyDisk::new(), FaultyDisk::new(), FaultyDisk::new()];
+    let cluster = replicas::start(3, |number| describe(number, &disks[number as usize - 1])).await;
+
+    for replica in &cluster {
+        replica.store().put("k", "committed").await.unwrap();
+    }
+
+    // The first leader appends many entries that are never committed.
+    network.isolate("n1", Some(Cut::Break));
+    for _ in 0..100 {
+        tokio::spawn(cluster[0].store().put("k", "uncommitted").into_future());
+        sleep(Duration::from_millis(3)).await;
+    }
+
+    // The next one commits fewer, and purges them.
+    let store = cluster[1].store().with_timeout(DEADLINE);
+    store.put("k", vec![7; 1_100_000]).await.unwrap();
+    sleep(Duration::from_secs(10)).await;
+    let purged = cluster[1].status().unwrap().purged_index;
+    let old = cluster[0].status().unwrap();
+    assert!((old.committed_index.next()..=old.last_log_index).contains(&purged));
+
+    simulation::slow_syncs(1, Duration::from_secs(1));
+    network.heal();
+    let revision = cluster[1].status().unwrap().revision;
+    let installing = async {
+        while cluster[0].status().unwrap().revision < revision {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(DEADLINE, installing).await.unwrap();
+    let disk = disks[0].crash(1);
+    cluster[0].kill().await;
+
+    let restarted = describe(1, &disk).start().await.unwrap();
+    restarted.wait_ready(DEADLINE).await.unwrap();
 }

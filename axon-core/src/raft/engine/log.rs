@@ -105,12 +105,15 @@ impl Log {
             opened.purged.as_ref().map(|point| decode_log_id(&point.log_id)).transpose()?;
 
         let checkpoint = state.checkpoint_position();
-        let size = match LogSize::of(&*store, LogIndex(0)) {
+        let checkpointed =
+            if checkpoint.is_start() { None } else { Some(decode_log_id(&checkpoint.log_id)?) };
+
+        let mut size = match LogSize::of(&*store, LogIndex(0)) {
             Err(damage) if damage.is_corrupt() && !checkpoint.is_start() => {
                 let size = LogSize::of(&*store, checkpoint.index.next())?;
                 tracing::warn!(%damage, "dropped the damaged log before the last checkpoint");
 
-                purged = purged.max(Some(decode_log_id(&checkpoint.log_id)?));
+                purged = purged.max(checkpointed);
                 let point = PurgePoint { upto: checkpoint.index, log_id: checkpoint.log_id };
                 store.purge(point, Box::new(drop));
                 size
@@ -118,12 +121,26 @@ impl Log {
             size => size?,
         };
 
-        let last = match opened.last {
+        let mut last = match opened.last {
             Some(index) if purged.is_none_or(|purged| purged.index < index.0) => {
-                Some(read_last_entry(&*store, index)?.log_id)
+                Some(read_entry(&*store, index)?.log_id)
             }
             _ => purged,
         };
+
+        // A crash may follow the installation of a snapshot, before the log was adjusted to it.
+        if let (Some(checkpointed), Some(last_entry)) = (checkpointed, last)
+            && last > purged
+            && is_superseded(&*store, last_entry, checkpointed)
+        {
+            store.truncate_after(purged.map(|purged| LogIndex(purged.index)), Box::new(drop));
+            let upto = LogIndex(checkpointed.index);
+            store.purge(PurgePoint { upto, log_id: encode_log_id(&checkpointed) }, Box::new(drop));
+
+            purged = Some(checkpointed);
+            last = purged;
+            size = LogSize::default();
+        }
 
         let vote = opened.vote.as_deref().map(decode_vote).transpose()?;
         let tail = LogTail {
@@ -331,6 +348,15 @@ impl Log {
         })
     }
 
+    /// Returns the completion for a write, and a future that is ready once the store has called it.
+    fn awaited_write(&self) -> (Completion, impl Future<Output = io::Result<()>> + use<>) {
+        let (sender, written) = oneshot::channel();
+        let done = self.track(move |result| drop(sender.send(result)));
+
+        let closed = |_| io::Error::other("the log was closed before a write completed");
+        (done, async move { Ok(written.await.map_err(closed)??) })
+    }
+
     /// Records that a write has completed, which makes the log durable up to `last`: the store
     /// completes its writes in order.
     ///
@@ -513,10 +539,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         assert!(vote.leader_id.term >= term, "the term goes back from {term} to {vote}");
         self.tail().promised_term = vote.leader_id.term;
 
-        let (sender, saved) = oneshot::channel();
-        let done = self.track(move |result| {
-            let _ = sender.send(result);
-        });
+        let (done, saved) = self.awaited_write();
         self.shared.store.save_vote(encode_vote(vote), done);
 
         // openraft saves a vote again when its candidate has won. Raft needs only the term and the
@@ -527,9 +550,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             let result = saved.await;
             let took = begun.elapsed().min(VOTE_FRESH_MAX);
             self.tail().vote_fresh_until = Some(runtime::now() + took);
-
-            result
-                .map_err(|_| io::Error::other("the log was closed before the vote was saved"))??;
+            result?;
         }
 
         self.tail().vote = Some(*vote);
@@ -592,21 +613,20 @@ impl RaftLogStorage<TypeConfig> for Log {
             return Err(io::Error::other(reason));
         }
 
-        let mut tail = self.tail();
-        tail.truncate_after(last_log_id);
-        self.publish_durable(&tail);
-        let last = tail.last_index();
-        let truncations = tail.truncations;
-        drop(tail);
+        let (last, truncations) = {
+            let mut tail = self.tail();
+            tail.truncate_after(last_log_id);
+            self.publish_durable(&tail);
+            (tail.last_index(), tail.truncations)
+        };
 
-        // The store orders the truncation before every later append, so there is no need to wait.
-        let log = self.clone();
-        let done = self.track(move |result| {
-            if result.is_ok() {
-                log.mark_durable(last, truncations);
-            }
-        });
+        // The installation of a snapshot may follow, and must not reach the disk first: after a
+        // crash, the removed entries would continue its state.
+        let (done, truncated) = self.awaited_write();
         self.shared.store.truncate_after(upto, done);
+        truncated.await?;
+
+        self.mark_durable(last, truncations);
         Ok(())
     }
 
@@ -645,11 +665,21 @@ pub(crate) fn half_open<RB: RangeBounds<u64>>(range: &RB) -> Range<u64> {
     start..end
 }
 
-fn read_last_entry(store: &dyn LogStore, index: LogIndex) -> Result<Entry, StorageError> {
-    let record = store
-        .read(index..index.next(), usize::MAX)?
-        .pop()
-        .ok_or_else(|| corrupt(format!("cannot read the last record, {index}")))?;
+/// Reports whether the log that ends at `last` has entries which a snapshot up to `checkpointed` has
+/// replaced.
+fn is_superseded(store: &dyn LogStore, last: LogId, checkpointed: LogId) -> bool {
+    if last.leader_id == checkpointed.leader_id {
+        return false;
+    }
+
+    let differs = |entry: Entry| entry.log_id != checkpointed;
+    last.index < checkpointed.index
+        || read_entry(store, LogIndex(checkpointed.index)).is_ok_and(differs)
+}
+
+fn read_entry(store: &dyn LogStore, index: LogIndex) -> Result<Entry, StorageError> {
+    let record = store.read(index..index.next(), usize::MAX)?.pop();
+    let record = record.ok_or_else(|| corrupt(format!("cannot read record {index}")))?;
     decode_record(record)
 }
 
