@@ -6,6 +6,7 @@ use axon_core::{Cluster, Config, Error, NodeId};
 use axon_testkit::fill;
 use axon_testkit::replicas::{self, restart};
 use axon_testkit::until;
+use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::Path;
@@ -200,6 +201,32 @@ async fn members_that_all_moved_find_each_other_without_a_leader() {
         .await;
     }
     moved[2].store().put("k", "after").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn voters_that_restart_at_the_addresses_of_stopped_standbys_find_each_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path();
+    let mut all = start_three(root).await;
+    let mut reused = Vec::new();
+    for name in ["node4", "node5", "node6"] {
+        let standby = restart(config(root, name, join([&address(&all[0]).await]))).await;
+        wait_until_member(&standby).await;
+        reused.push(address(&standby).await);
+        all.push(standby);
+    }
+    all[0].store().put("k", "v").await.unwrap();
+    replicas::converge(&all).await;
+    join_all(all.iter().map(Cluster::kill)).await;
+
+    let mut moved = Vec::new();
+    for (name, listen) in ["node1", "node2", "node3"].into_iter().zip(reused) {
+        let resumed = config(root, name, Origin::Resume);
+        moved.push(restart(fill!(Config { listen: Some(listen), ..resumed })).await);
+    }
+    for replica in &moved {
+        wait_until_member(replica).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -56,7 +56,7 @@ const CLOCK_DEVIATION_MILLIS_MAX: u64 = 1_000;
 const SINGLE_VOTER: Quorum = Quorum { alive: 1, needed: 1, voters: 1, lost: false };
 /// How long after its last call a follower is expected to serve more.
 const CALL_VALID: Duration = Duration::from_secs(1);
-/// The most clients for addresses of no member: joining nodes, and members that have moved.
+/// The most clients by address: for joining nodes, and for members that are silent or have moved.
 const OTHER_CLIENTS_MAX: usize = 32;
 
 /// The identity of this replica.
@@ -91,7 +91,7 @@ pub(crate) struct Peers {
     addresses: Mutex<PeerAddresses>,
     /// Where else members may be found: what the configured addresses have last resolved to.
     seeds: Mutex<Vec<String>>,
-    /// Clients by address, for addresses of no member.
+    /// Clients by address, for addresses at which no member is known to answer.
     other_clients: Mutex<BTreeMap<String, Arc<RpcClient>>>,
     /// The highest id of a member when this replica started.
     newest_at_start: OnceLock<NodeId>,
@@ -228,11 +228,11 @@ impl Peers {
         client
     }
 
-    /// Returns a control client for `address`: that of the member there, or else one that accepts
-    /// any replica of this cluster.
+    /// Returns a control client for `address`: that of the member that answers there, or else one
+    /// that accepts any replica of this cluster. A silent member may have left its address to another.
     #[cfg_attr(not(feature = "discovery"), allow(dead_code, reason = "only gossip calls it"))]
     pub(crate) fn client_at(&self, address: &str) -> Arc<RpcClient> {
-        if let Some(id) = self.member_at(address) {
+        if let Some(id) = self.member_at(address).filter(|id| self.is_alive(*id)) {
             return self.client(id, address);
         }
 
