@@ -4,6 +4,7 @@ use axon_core::config::History;
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::transport::memory::{Cut, MemNetwork};
 use axon_core::settings::Change;
+use axon_core::testing::FaultyDisk;
 use axon_core::{Builder, Cluster, LogIndex, ReadConsistency};
 use axon_testkit::{DEADLINE, replicas, simulate, until};
 use futures_util::future::{join_all, try_join_all};
@@ -222,6 +223,29 @@ fn a_scale_down_may_follow_the_deploy_of_fewer_voters_at_once() {
 
         shut_down(&new[..2]).await;
         new[2].store().put("k", "v").await.unwrap();
+    });
+}
+
+#[test]
+fn a_dead_voter_does_not_keep_the_number_of_voters_from_falling() {
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let root = tempfile::tempdir().unwrap();
+        let disks: Vec<_> = (0..5).map(|_| FaultyDisk::new()).collect();
+        let describe = |number: u64| {
+            crate::disk_space::describe(root.path(), &network, number, &disks[number as usize - 1])
+        };
+        let mut all = replicas::start(5, |number| describe(number).voters(5)).await;
+        sleep(Duration::from_secs(5)).await;
+
+        all.pop().unwrap().kill().await;
+        for number in 1..=4 {
+            all[number as usize - 1].shutdown().await.unwrap();
+            all[number as usize - 1] = start(number, describe(number).voters(3)).await;
+        }
+        sleep(Duration::from_mins(1)).await;
+        assert_eq!(voters(&all[0]).len(), 3);
+        assert!(!voters(&all[0]).contains(&5));
     });
 }
 

@@ -1,7 +1,7 @@
 //! The background work for the settings and the quotas of the cluster.
 
 use crate::config::Config;
-use crate::deadlines::VOTERS_ANSWER_DEADLINE;
+use crate::deadlines::{SETTLED_AFTER, VOTERS_ANSWER_DEADLINE};
 use crate::machine::commands::{AdoptVoters, ChangeSettings, CountUsage};
 use crate::machine::metadata::VERSION_2;
 use crate::machine::settings::ConfiguredVoters;
@@ -12,11 +12,13 @@ use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::raft::peers::{PeerReport, Peers};
 use crate::raft::reader::RaftReader;
 use crate::raft::ticker::Ticks;
+use crate::runtime;
 use crate::settings::{Change, Settings};
 use crate::status::events::{EventBuffer, EventKind};
 use crate::types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// What the task reads, and the client with which it changes settings.
 pub(crate) struct SettingsTask {
@@ -50,7 +52,7 @@ pub(crate) async fn run(task: SettingsTask) {
     // If the archive was expected and no longer is, an operator has decided so, and that stands.
     let mut was_ever_expected = false;
     let own = ConfiguredVoters(task.config.voters);
-    let mut poll = VoterPoll { own, answers: BTreeMap::new() };
+    let mut poll = VoterPoll { own, answers: BTreeMap::new(), started: runtime::now() };
     loop {
         if task.reader.expects_archive() {
             was_ever_expected = true;
@@ -70,6 +72,7 @@ struct VoterPoll {
     own: ConfiguredVoters,
     /// The answer of each process, by its boot number.
     answers: BTreeMap<u64, ConfiguredVoters>,
+    started: Instant,
 }
 
 impl VoterPoll {
@@ -94,15 +97,18 @@ impl VoterPoll {
         }
     }
 
-    /// Reports whether all voters, and all standbys that are running, agree with this replica.
+    /// Reports whether the voters and standbys that are running agree with this replica. A voter
+    /// that is not running is waited for only as long as a restart takes.
     async fn all_agree(&mut self, task: &SettingsTask) -> bool {
         let mut known = std::mem::take(&mut self.answers);
         let mut all_agree = true;
 
         for entry in task.raft.members().into_iter().filter(|entry| entry.id != task.raft.id()) {
-            let report = task.peers.report(entry.id).filter(PeerReport::is_alive);
-            let Some(boot) = report.map(|report| report.pong.boot) else {
-                all_agree &= !entry.is_voter;
+            let report = task.peers.report(entry.id);
+            let last_heard = report.as_ref().map_or(self.started, |report| report.received);
+            let Some(boot) = report.filter(PeerReport::is_alive).map(|report| report.pong.boot)
+            else {
+                all_agree &= !entry.is_voter || last_heard.elapsed() >= SETTLED_AFTER;
                 continue;
             };
 
