@@ -1,13 +1,18 @@
 image: axon:0.2.0
 imagePullSecrets: []
 
+# The images of the pod that rolls out changes, and of the jobs. The first one must have `kubectl` in
+# its path, and the second one a statically linked /bin/busybox.
+kubectlImage: registry.k8s.io/kubectl:v1.34.3
+shellImage: busybox:1.37-musl
+
 # Replicas beyond the number of voters are standbys. You can add or remove standbys at any time.
 replicas: 3
 # The number of voters. A change takes effect once all pods have restarted.
 voters: 3
 
-# Set this after the first start, in quotes; `axon status` shows the id. Pods that have lost their
-# volumes then never create a second cluster. A restore or a recovery gives a cluster a new id.
+# Optional: the pods join only the cluster with this id, and `helm install` creates none. Put the id in
+# quotes. A restore or a recovery gives a cluster a new id.
 expectedClusterId: ""
 
 # A Secret with the keys `secret` and `token`. If empty, `helm install` creates one. Required for
@@ -35,8 +40,6 @@ admin:
   name: ""
   # A Secret with the key `password`.
   passwordSecret: ""
-  # The job needs a shell, so this image must contain a statically linked /bin/busybox.
-  shellImage: busybox:1.37-musl
 
 storage:
   size: 20Gi

@@ -23,28 +23,9 @@ spec:
       restartPolicy: Never
       serviceAccountName: {{ quote .Values.serviceAccountName }}
       automountServiceAccountToken: false
-      enableServiceLinks: false
-      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile: { type: RuntimeDefault }
+      {{- include "axon.helperPod" . | nindent 6 }}
       initContainers:
-        # Axon's image has no shell.
-        - name: shell
-          image: {{ .Values.admin.shellImage }}
-          command: [/bin/busybox, cp, /bin/busybox, /work/busybox]
-          resources: &resources
-            requests: { cpu: 10m, memory: 64Mi }
-            limits: { memory: 64Mi }
-          securityContext: &restricted
-            readOnlyRootFilesystem: true
-            allowPrivilegeEscalation: false
-            capabilities: { drop: [ALL] }
-          volumeMounts:
-            - { name: work, mountPath: /work }
+        - {{ include "axon.shell" . | indent 10 | trim }}
       containers:
         - name: admin
           image: {{ .Values.image }}
@@ -71,8 +52,7 @@ spec:
             - { name: ADMIN_NAME, value: {{ required "admin.passwordSecret needs admin.name" .Values.admin.name | quote }} }
             - { name: AXON_ENDPOINTS, value: "https://{{ .Release.Name }}.{{ .Release.Namespace }}.svc:{{ int .Values.port }}" }
             - { name: AXON_CA, value: /work/ca.pem }
-          resources: *resources
-          securityContext: *restricted
+          {{- include "axon.helperContainer" . | nindent 10 }}
           volumeMounts:
             - { name: work, mountPath: /work }
             - { name: secrets, mountPath: /etc/axon, readOnly: true }

@@ -1,17 +1,27 @@
 {{- $name := .Release.Name }}
 {{- $service := printf "%s.%s" $name .Release.Namespace }}
-{{- $peers := printf "%s-peers.%s.svc.%s" $name .Release.Namespace .Values.clusterDomain }}
 {{- $port := int .Values.port }}
 {{- $peerPort := add1 $port }}
-{{- $members := list }}
-{{- /* Only the first pods are listed, so that scaling does not restart the others. */}}
-{{- range until (int (min .Values.replicas .Values.voters)) }}
-{{- $members = append $members (printf "%s-%d.%s:%d" $name . $peers $peerPort) }}
-{{- end }}
+{{- $members := include "axon.members" . }}
 {{- if not $members }}{{ fail "replicas and voters must be positive numbers" }}{{ end }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $runningVoters := toJson (dig "spec" dict $running) | regexFind "--voters=[0-9]+" | trimPrefix "--voters=" }}
 {{- if lt (int .Values.replicas) (min (dig "spec" "replicas" 0 $running) (int $runningVoters)) }}{{ fail "fewer replicas than voters could lose the quorum: first lower voters, and wait until `axon member ls` shows that only the pods that stay are voters" }}{{ end }}
+{{- /* A standby takes over the vote of a pod that is down, so a scale-down could then stop a second voter. */}}
+{{- $runningReplicas := int (dig "spec" "replicas" 0 $running) }}
+{{- if lt (int .Values.replicas) $runningReplicas }}
+{{- $unready := list }}
+{{- range $ordinal := until $runningReplicas }}
+{{- $pod := printf "%s-%d" $name $ordinal }}
+{{- $ready := false }}
+{{- range dig "status" "conditions" list (lookup "v1" "Pod" $.Release.Namespace $pod) }}
+{{- if and (eq .type "Ready") (eq .status "True") }}{{ $ready = true }}{{ end }}
+{{- end }}
+{{- $stays := lt $ordinal (int $.Values.replicas) }}
+{{- if and $stays (not $ready) }}{{ $unready = append $unready $pod }}{{ end }}
+{{- if and (not $stays) $ready $unready }}{{ fail (printf "fewer replicas could lose the quorum while a pod that stays is not ready: first repair %s" (join ", " $unready)) }}{{ end }}
+{{- end }}
+{{- end }}
 {{- if or (lt $port 1024) (gt $port 65534) }}{{ fail "port must be between 1024 and 65534" }}{{ end }}
 {{- if not (kindIs "string" .Values.image) }}{{ fail "image must be NAME:TAG" }}{{ end }}
 {{- $expected := .Values.expectedClusterId | default "" }}
@@ -27,6 +37,8 @@ spec:
   serviceName: {{ $name }}-peers
   # No pod becomes ready alone.
   podManagementPolicy: Parallel
+  # A rolling update would stop a second voter while one is down. See rollout.yaml.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector:
     matchLabels: {{ include "axon.labels" . }}
   template:
@@ -38,6 +50,8 @@ spec:
       # The variables of a service could be taken for settings.
       enableServiceLinks: false
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      # The sleep before SIGTERM, and up to 30 s for the shutdown.
+      terminationGracePeriodSeconds: 40
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -60,14 +74,12 @@ spec:
             - run
             - --name=$(POD_NAME)
             - --listen={{ if .Values.ipv6 }}[::]{{ else }}0.0.0.0{{ end }}:{{ $port }}
-            - --advertise=$(POD_NAME).{{ $peers }}
-            - --members={{ join "," $members }}
+            - --advertise=$(POD_NAME).{{ include "axon.peers" . }}
             {{- with .Values.expectedClusterId }}
             - --expected-cluster-id={{ . }}
             {{- end }}
             - --voters={{ .Values.voters }}
             - --public-hosts={{ $name }},{{ $service }},{{ $service }}.svc,{{ $service }}.svc.{{ .Values.clusterDomain }}
-            - --secret-file=/etc/axon/secret
             - --token-file=/etc/axon/token
             {{- with join "," .Values.plaintextClients }}
             - --plaintext-clients={{ . }}
@@ -89,6 +101,9 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            # Variables, so that `axon-server create-cluster` needs no arguments in `kubectl exec`.
+            - { name: AXON_MEMBERS, value: {{ quote $members }} }
+            - { name: AXON_SECRET_FILE, value: /etc/axon/secret }
           {{- with .Values.archive.credentialsSecret }}
           envFrom:
             - secretRef: { name: {{ . }} }
@@ -109,6 +124,9 @@ spec:
             httpGet: { path: /readyz, port: api, scheme: HTTPS }
             periodSeconds: 2
             timeoutSeconds: 2
+          # Keep serving until every node has removed this pod from the service.
+          lifecycle:
+            preStop: { sleep: { seconds: 5 } }
           resources: {{ toJson .Values.resources }}
           securityContext:
             readOnlyRootFilesystem: true
