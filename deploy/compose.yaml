@@ -1,4 +1,4 @@
-# Three nodes on one machine. See docs/deployment.md for how to create the image and the two secrets.
+# Three nodes on one machine. See docs/deployment.md for how to create the image, the two secrets and the cluster.
 name: axon
 
 x-node: &node
