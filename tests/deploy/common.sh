@@ -47,12 +47,14 @@ prints() {
     grep -q -- "$1" <<<"$output" || { echo "no '$1' in: $output" && false; }
 }
 
-# Prints the Nth `bash` block below a heading of docs/deployment.md.
+# Prints the Nth code block in a language below a heading of the manual.
+#
+#   usage: documented HEADING N [LANGUAGE PAGE]     (by default, `bash` in docs/deployment.md)
 documented() {
-    awk -v heading="## $1" -v wanted="$2" '
+    awk -v heading="## $1" -v wanted="$2" -v language="${3:-bash}" '
         /^## / { here = $0 == heading }
-        /^```/ { inside = here && $0 == "```bash" && ++count == wanted; next }
-        inside' "$source/docs/deployment.md" | grep .
+        /^```/ { inside = here && $0 == "```" language && ++count == wanted; next }
+        inside' "$source/docs/${4:-deployment.md}" | grep .
 }
 
 # Puts keys until `check_writes`, and notes how many milliseconds each took.

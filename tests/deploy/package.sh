@@ -47,8 +47,10 @@ for n in 1 2 3; do
     eventually on $n "systemctl is-active multi-user.target"
     on $n "$(documented Debian 2 | sed "/^name\|^listen/s/1\([\":]\)/$n\1/")" >>install.log 2>&1
 done
-for n in 1 2 3; do ready $n; done
+eventually prints create-cluster on 1 "journalctl -u axon"
 on 1 "$(documented Debian 3)"
+for n in 1 2 3; do ready $n; done
+on 1 "$(documented Debian 4)"
 on 1 "systemd-analyze security --threshold=29 axon | tail -1"
 
 export AXON_ENDPOINTS=10.0.0.1:9000,10.0.0.2:9000,10.0.0.3:9000 AXON_CA=machine1/root/ca.pem AXON_TOKEN=$(<token)
@@ -68,15 +70,17 @@ switch() {
         ready "$n"
     done
 }
+version=$(axon upgrade status --json | jq -e .current)
+next=$((version + 1))
 switch new 1 2
-eventually prints "axon3 supports only cluster version 2" axon upgrade finish --yes
+eventually prints "axon3 supports only cluster version $version" axon upgrade finish --yes
 switch new 3
-eventually prints "raise it to 3" axon upgrade status
+eventually prints "raise it to $next" axon upgrade status
 switch old 1 2 3
-eventually prints "version 2: there is nothing to finish" axon upgrade status
+eventually prints "version $version: there is nothing to finish" axon upgrade status
 switch new 1 2 3
-eventually prints "raise it to 3" axon upgrade status
-prints "the cluster version is 3" axon upgrade finish --yes
+eventually prints "raise it to $next" axon upgrade status
+prints "the cluster version is $next" axon upgrade finish --yes
 
 on 3 "dpkg -i old.deb && systemctl restart axon" >>install.log 2>&1 || true
 eventually prints "use a newer version" on 3 "journalctl -u axon"

@@ -7,7 +7,7 @@ set -euo pipefail
 target=$1
 
 scripts/need.sh debootstrap systemd-nspawn=systemd-container buildah promtool=prometheus ip=iproute2 pgrep=procps busybox=busybox-static \
-    curl jq openssl
+    curl jq openssl python3
 scripts/need-conda.sh "$target/deploy" actionlint actionlint docker-compose kubernetes-{server,client,helm}
 [ -d "$target/debian-root" ] ||
     debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,adduser,ca-certificates bookworm "$target/debian-root"
@@ -26,4 +26,6 @@ actionlint
 promtool test rules tests/deploy/alerts.yaml
 tests/deploy/package.sh "$target" "$target/newer/debug/axon-server"
 tests/deploy/image.sh "$target"
-tests/deploy/pods.sh "$target" "$target/image.tar"
+for test in pods creation rollouts service compose; do
+    "tests/deploy/$test.sh" "$target" "$target/image.tar"
+done
