@@ -92,6 +92,7 @@ pub(crate) async fn run(task: CompactionTask) {
         let majority = task.disk_guard.policy().majority;
         let pressure_for = pressure.record(majority.level >= DiskPressure::Moderate);
         if !task.raft.is_leader() {
+            progress.newest = None;
             continue;
         }
 
@@ -160,9 +161,13 @@ async fn round(
     budget: u64,
     progress: &mut CompactionProgress,
 ) -> Result<(), Error> {
-    let now = ClusterTime::at(task.cluster_clock.now_millis());
-    let last_expired = task.reader.metadata().older_than(age, now).unwrap_or_default();
     let newest = task.reader.view().revision();
+    let now = ClusterTime::at(task.cluster_clock.now_millis());
+    let last_expired = if progress.age_of(newest, now) >= age {
+        newest
+    } else {
+        task.reader.metadata().older_than(age, now).unwrap_or_default()
+    };
     let mut verified = Revision(0);
 
     while task.raft.is_leader() {
@@ -205,11 +210,22 @@ struct CompactionProgress {
     width: u64,
     /// The size of the history before the last sweep.
     bytes_before: u64,
+    /// The newest revision, and when this leader first saw it.
+    newest: Option<(Revision, ClusterTime)>,
+}
+
+impl CompactionProgress {
+    /// Returns for how long `revision` has been the newest. The state may have no time for it, if
+    /// an entry without a write has followed it closely.
+    fn age_of(&mut self, revision: Revision, now: ClusterTime) -> Duration {
+        self.newest.take_if(|(known, _)| *known != revision);
+        now.since(self.newest.get_or_insert((revision, now)).1)
+    }
 }
 
 impl Default for CompactionProgress {
     fn default() -> Self {
-        Self { is_draining: false, width: 1, bytes_before: u64::MAX }
+        Self { is_draining: false, width: 1, bytes_before: u64::MAX, newest: None }
     }
 }
 
