@@ -32,7 +32,7 @@ empty list has fields.
 {{- end }}
 
 {{- define "axon.shellImage" -}}
-{{ (.Values.admin).shellImage | default .Values.shellImage | default "busybox:1.37-musl" }}
+{{ .Values.shellImage | default "busybox:1.37-musl" }}
 {{- end }}
 
 {{- /* The settings of the pods that are not replicas, and of their containers. */}}
