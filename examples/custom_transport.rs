@@ -152,10 +152,19 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("the Unix socket transport conforms");
 
     let names = ["one", "two", "three"];
+    let is_first_run = !root.join(names[0]).exists();
     let members =
         names.map(|name| scratch.path().join(format!("{name}.socket")).display().to_string());
     let [one, two, three] = [0, 1, 2].map(|at| start(&root, names[at], &members[at], &members));
     let (one, two, three) = tokio::try_join!(one, two, three)?;
+
+    // A start never creates a cluster. A real service does this once, when its operator says so.
+    if is_first_run {
+        one.create_cluster(DEADLINE).await?;
+    }
+    for replica in [&one, &two, &three] {
+        replica.wait_ready(DEADLINE).await?;
+    }
 
     one.store().put("greeting", "hello over a socket").await?;
     let found = three.store().get("greeting").await?.ok_or("the value must be there")?;
@@ -180,7 +189,5 @@ async fn start(
 ) -> Result<Cluster, Error> {
     let transport = UnixTransport::bind(socket.into())?;
     let builder = Cluster::builder().name(name).data_dir(root.join(name)).members(members);
-    let replica = builder.transport(Arc::new(transport)).start().await?;
-    replica.wait_ready(DEADLINE).await?;
-    Ok(replica)
+    builder.transport(Arc::new(transport)).start().await
 }

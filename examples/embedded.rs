@@ -1,5 +1,5 @@
 //! Three replicas in one process, connected over TCP on the loopback interface. A service on three
-//! machines works the same way.
+//! machines has the same code, and `axon-server create-cluster` creates its cluster once.
 //!
 //! A value written through one replica is read through another. Then one replica loses its disk,
 //! and the other two continue until it is back.

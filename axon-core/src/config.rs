@@ -26,11 +26,8 @@ pub enum Origin {
     /// replica, listed or not, and safe on every start.
     ///
     /// With an empty directory, the replica joins the cluster of any listed replica that belongs to
-    /// one. A new cluster is created by the replica whose address sorts first, and only when all
-    /// others have answered that they have none.
-    ///
-    /// A replica that finds another cluster at a listed address serves only if its own cluster has
-    /// more than half of the listed addresses that answer.
+    /// one. If none does, it waits for [`Cluster::create_cluster`](crate::Cluster::create_cluster),
+    /// unless it is in memory or all addresses are on the loopback interface.
     Members(Vec<String>),
     /// With an empty directory, the replica asks these peer addresses to join until it is accepted.
     Join(Vec<String>),
@@ -177,9 +174,10 @@ pub struct Config {
     /// How much history is retained, if it creates a cluster. Afterwards that is among the
     /// cluster's [`Settings`].
     pub history: History,
-    /// Members compare the hashes of their states each time this many revisions were written; 0
-    /// disables it. The leader's setting applies. Default 10,000: a comparison costs a log entry
-    /// and a request to each member, a fraction of a percent of that many writes.
+    /// Members compare the hashes of their states each time this many revisions were written, after
+    /// an election, and when a member returns; 0 disables all that. The leader's setting applies.
+    /// Default 10,000: a comparison costs a log entry and a request to each member, a fraction of a
+    /// percent of that many writes.
     pub compare_revisions: u64,
     /// A checkpoint smaller than this is read and verified before the replica starts; a larger
     /// one soon after, in the background. A row counts as at least 1 KiB. Default 64 MiB, which

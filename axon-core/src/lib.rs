@@ -182,6 +182,7 @@ pub mod limits {
 /// * Bounds on the memory of a client's watches, and the id of a request in the logs.
 /// * The backoff, the fair queues, the rate limit for logs and the TCP connector that core uses
 ///   itself.
+/// * The request to create a cluster, for a program that runs no replica.
 #[cfg(feature = "serve")]
 pub mod serve {
     pub use crate::runtime::trace::Trace;
@@ -204,6 +205,9 @@ pub mod serve {
         machine::commands::CLUSTER_VERSION,
         mvcc::{KeyCounter, KeyValueRef, StoredValue},
     };
+
+    #[cfg(all(feature = "replica", feature = "tcp"))]
+    pub use crate::lifecycle::create::{Creation, create_cluster};
 }
 
 // Public items have attributes of their own, from which rustdoc labels them with their feature.

@@ -343,7 +343,7 @@ fn compaction_does_not_stop_the_only_voter_while_its_repair_has_to_wait() {
 }
 
 #[test]
-fn empty_listed_replicas_join_a_recovered_one_that_they_do_not_list() {
+fn empty_listed_replicas_join_an_expected_cluster_that_they_do_not_list() {
     let mut nodes = simulate(1, async {
         let nodes = DamageCluster::start(3).await;
         for index in 0..3 {
@@ -354,7 +354,8 @@ fn empty_listed_replicas_join_a_recovered_one_that_they_do_not_list() {
 
     let survey = Cluster::builder().survey(&[nodes.directory(2)]).unwrap();
     let cluster_id = survey.cluster_id();
-    tokio::runtime::Runtime::new().unwrap().block_on(survey.recover(cluster_id, false)).unwrap();
+    let recovering = survey.recover(cluster_id, false);
+    let recovered = tokio::runtime::Runtime::new().unwrap().block_on(recovering).unwrap();
 
     simulate(1, async {
         nodes.network = MemNetwork::new();
@@ -362,6 +363,7 @@ fn empty_listed_replicas_join_a_recovered_one_that_they_do_not_list() {
         for index in 0..2 {
             fs::remove_dir_all(nodes.directory(index)).unwrap();
             let listed = nodes.describe(index).members(["n1", "n2"]);
+            let listed = listed.expected_cluster_id(recovered.cluster_id);
             nodes.replicas[index] = listed.start().await.unwrap();
         }
         nodes.check_whole().await;

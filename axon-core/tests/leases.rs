@@ -158,6 +158,8 @@ fn a_page_of_leases_is_full_although_some_end_while_it_is_read() {
 #[test]
 fn leases_are_kept_alive_without_log_entries() {
     simulate(|fixture| async move {
+        // The new members compare their hashes first, which takes an entry.
+        tokio::time::sleep(Duration::from_secs(1)).await;
         let store = fixture.store(2);
         let leases = store.leases();
         let granted = (0..1_000).map(|_| leases.grant(None, TTL));

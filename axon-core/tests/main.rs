@@ -4,6 +4,7 @@
 mod archive;
 mod backup;
 mod cluster;
+mod creation;
 mod damage;
 mod deploys;
 mod discovery;
@@ -30,6 +31,7 @@ mod proposals;
 mod queries;
 mod recovery;
 mod releases;
+mod rollbacks;
 mod slow_disks;
 mod slow_log;
 mod standbys;

@@ -98,6 +98,11 @@ pub trait ReportSource: Send + Sync {
         None
     }
 
+    /// Returns why the member that the monitor runs on is not ready, if it is not.
+    fn unready_reason(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the nodes that the launcher runs, with what it knows of their processes.
     fn processes(&self) -> Vec<Node> {
         Vec::new()
@@ -456,6 +461,15 @@ impl Monitor {
         let mut assessment = reports.assess(&memory.most_recent, processes);
         assessment.cluster.id = self.cluster_id(&memory.most_recent);
         assessment.cluster.name.clone_from(&memory.most_recent.status.cluster_name);
+
+        // A node without a cluster makes no report, but knows what it is waiting for.
+        let mut findings = assessment.cluster.findings.iter_mut();
+        if let Some(not_joined) = findings.find(|finding| finding.kind == "not_joined")
+            && let Some(reason) = self.source.unready_reason()
+        {
+            not_joined.remedy = reason;
+        }
+
         memory.track_changes(&mut assessment);
         memory.add_measurements(&mut assessment.nodes);
         assessment

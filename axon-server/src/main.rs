@@ -7,12 +7,14 @@
 
 use axon_core::archive::ArchiveError;
 use axon_core::config::{Origin, Secret};
-use axon_core::serve::SHUTDOWN_DEADLINE;
+use axon_core::serve::{Creation, SHUTDOWN_DEADLINE};
 use axon_core::status::Status;
 use axon_core::storage::StorageError;
-use axon_core::{Cluster, Config, Error};
+use axon_core::{Cluster, ClusterId, Config, Error};
 use axon_server::auth::invitation::Invitation;
-use axon_server::cli::args::{self, ArgsError, LogFormat, ServerCommand, ServerSettings};
+use axon_server::cli::args::{
+    self, ArgsError, CreateCluster, LogFormat, ServerCommand, ServerSettings,
+};
 use axon_server::cli::{archive, logging, offline, reload, systemd};
 use axon_server::net::tls::Authority;
 use axon_server::wire::HostPort;
@@ -144,7 +146,8 @@ fn main() -> ExitCode {
             (&*settings.log, settings.log_format)
         }
         // These commands print their results themselves.
-        ServerCommand::Restore(_)
+        ServerCommand::CreateCluster(_)
+        | ServerCommand::Restore(_)
         | ServerCommand::Recover(_)
         | ServerCommand::Ca(_)
         | ServerCommand::Invite(_) => ("error", LogFormat::Text),
@@ -167,6 +170,7 @@ fn execute(command: &ServerCommand, log: &str, format: LogFormat) -> Result<(), 
     let result = runtime.block_on(async {
         match command {
             ServerCommand::Init(settings) => init(settings).await,
+            ServerCommand::CreateCluster(request) => create_cluster(request).await,
             ServerCommand::Run(settings) => run(settings).await,
             ServerCommand::Restore(restore) => Ok(offline::restore(restore).await?),
             ServerCommand::Recover(recover) => Ok(offline::recover(recover).await?),
@@ -215,7 +219,19 @@ fn json_line(message: &str, exit_code: u8) -> String {
 async fn init(settings: &ServerSettings) -> Result<(), FatalError> {
     let config = settings.config(settings.listen.port);
     let cluster_id = Cluster::builder().config(config).create_cluster().await?;
+    print_created(cluster_id)
+}
 
+/// Asks running nodes to create their cluster, and prints its id.
+async fn create_cluster(request: &CreateCluster) -> Result<(), FatalError> {
+    let CreateCluster { members, secret, wait, if_not_exists } = request;
+    match axon_core::serve::create_cluster(members, secret.as_ref(), *wait).await? {
+        Creation::Existed(cluster_id) if *if_not_exists => print(&format!("{cluster_id}\n")),
+        creation => print_created(creation.created()?),
+    }
+}
+
+fn print_created(cluster_id: ClusterId) -> Result<(), FatalError> {
     writeln!(io::stdout(), "{cluster_id}").map_err(|error| {
         FatalError::new(format!(
             "cluster {cluster_id} was created, but its id cannot be printed: {error}"

@@ -8,7 +8,7 @@ use axon_server::exit_code::{QUARANTINED, USAGE};
 use axon_testkit::harness::relay::Relay;
 use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::WAIT_MAX;
-use axon_testkit::{copy_directory, ports, within};
+use axon_testkit::{copy_directory, within};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
@@ -79,7 +79,45 @@ fn recover(hosts: &TestHosts, node: u16, lost: &str) {
 }
 
 #[test]
-fn a_forgotten_first_node_that_lost_its_disk_joins_the_nodes_that_joined_it() {
+fn nodes_on_several_machines_wait_for_one_command() {
+    // Only a name server could tell that `127.1` is this machine.
+    let hosts = TestHosts::new();
+    let remote = |text: String| text.replace("127.0.0.1", "127.1");
+    let peer = |node| remote(hosts.address(node, 1));
+    let members = remote(hosts.members(3));
+    let run = |node| hosts.run(node, &format!("{members} --peer-advertise {}", peer(node)));
+    let create = |flags: &str| run_to_end(&words(&format!("create-cluster {flags}")));
+
+    let mut nodes = vec![run(1), run(2)];
+    let (code, _, error) = create(&format!("{members} --wait 1s"));
+    assert!(code == 1 && error.contains(&format!("waiting for {}", peer(3))), "{error}");
+
+    nodes.push(run(3));
+    let (code, _, error) = create(&remote(hosts.members(2)));
+    assert!(code == 1 && error.contains("another list of members"), "{error}");
+
+    let command = format!("axon-server create-cluster {members}");
+    until_still_joining(&nodes[0], &command, 3);
+    for path in ["/readyz", "/v1/status", "/api/v1/cluster"] {
+        let answer = nodes[0].request("GET", path, "").unwrap();
+        assert!(answer.text().contains(&command), "{path}: {}", answer.text());
+    }
+
+    let (code, id, error) = create(&format!("--members {}", peer(2)));
+    assert_eq!(code, 0, "{error}");
+    assert_eq!(until_voters(&nodes[2], 3)["cluster_id"], id.trim());
+
+    let (code, _, error) = create(&members);
+    assert!(code == 1 && error.contains(id.trim()), "{error}");
+    assert_eq!(create(&format!("{members} --if-not-exists")), (0, id, String::new()));
+
+    // All volumes are missing at the next start.
+    (1..).zip(&mut nodes).for_each(|(node, running)| hosts.lose_disk(node, running));
+    until_still_joining(&[1, 2, 3].map(run)[0], &command, 6);
+}
+
+#[test]
+fn a_first_node_that_lost_its_disk_joins_the_nodes_that_joined_it_once_it_is_told_to() {
     let hosts = TestHosts::new();
     let mut first = hosts.run(1, &hosts.members(1));
     let joined = [2, 3].map(|node| hosts.run(node, &format!("--join {}", hosts.address(1, 1))));
@@ -88,31 +126,13 @@ fn a_forgotten_first_node_that_lost_its_disk_joins_the_nodes_that_joined_it() {
 
     hosts.lose_disk(1, &mut first);
     joined[0].call("DELETE", "/v1/members/node1", "");
-    let first = hosts.run(1, &hosts.members(1));
+    first = hosts.run(1, &hosts.members(1));
+    until_still_joining(&first, "--expected-cluster-id", 12);
+    first.kill();
 
-    first.call("GET", "/readyz", "");
-    assert_eq!(cluster_id(&first), cluster_id(&joined[0]));
+    let expects = format!("--expected-cluster-id {}", cluster_id(&joined[0]));
+    let first = hosts.run(1, &format!("{} {expects}", hosts.members(1)));
     assert_eq!(first.call("GET", "/v1/kv/k", ""), "v");
-}
-
-#[test]
-fn an_empty_node_creates_no_cluster_while_its_name_leads_elsewhere() {
-    let hosts = TestHosts::new();
-    let name = Relay::to(hosts.peer_address(1));
-    let members = format!("--members {}", name.address());
-    let flags = format!("{members} --peer-advertise {}", name.address());
-    let mut first = hosts.run(1, &flags);
-    let others = [2, 3].map(|node| hosts.run(node, &members));
-    until_voters(&first, 3);
-
-    name.set_targets(&[ports::address()]);
-    hosts.lose_disk(1, &mut first);
-    let first = hosts.run(1, &flags);
-    until_still_joining(&first, "reached itself", 5);
-
-    name.set_targets(&[hosts.peer_address(1)]);
-    first.call("GET", "/readyz", "");
-    assert_eq!(cluster_id(&first), cluster_id(&others[0]));
 }
 
 #[test]
@@ -164,7 +184,7 @@ fn old_voters_do_not_serve_beside_a_recovered_cluster() {
         {
             let answer = node.request(method, path, "").unwrap();
             assert_eq!(answer.status, 503, "{method} {path}: {}", answer.text());
-            assert!(answer.text().contains("different clusters"), "{}", answer.text());
+            assert!(answer.text().contains(&hosts.address(1, 1)), "{}", answer.text());
         }
     };
     let mut old = [2, 3].map(|node| hosts.run(node, &members));
@@ -176,6 +196,86 @@ fn old_voters_do_not_serve_beside_a_recovered_cluster() {
     nodes[0].kill();
     old.iter_mut().for_each(Running::kill);
     [2, 3].map(|node| hosts.run(node, &members)).iter().for_each(assert_fenced);
+}
+
+#[test]
+fn old_voters_stop_serving_when_they_find_their_successor_at_the_address_of_a_member() {
+    let hosts = TestHosts::new();
+    hosts.init(1, "");
+    let joins_first = format!("--join {}", hosts.address(1, 1));
+    let flags = |node| if node == 1 { "" } else { &joins_first };
+    let mut nodes = [1, 2, 3].map(|node| hosts.run(node, flags(node)));
+    let lost = until_voters(&nodes[2], 3)["cluster_id"].as_str().unwrap().to_owned();
+    nodes[2].call("PUT", "/v1/kv/k", "old");
+    nodes[2].call("GET", "/v1/kv/k", "");
+
+    // A rehearsal elsewhere stops nobody.
+    hosts.snapshot(3, &nodes[2], 4);
+    recover(&hosts, 4, &lost);
+    let rehearsal = Running::start(&words(&hosts.copy_line(3, 4, "")));
+    rehearsal.call("PUT", "/v1/kv/k", "rehearsal");
+    nodes[0].call("PUT", "/v1/kv/k", "older");
+
+    // The other two cannot be reached, and so are given up.
+    nodes[..2].iter().for_each(|node| node.signal(Signal::STOP));
+    nodes[2].kill();
+    recover(&hosts, 3, &lost);
+    nodes[2] = hosts.run(3, "");
+    nodes[2].call("PUT", "/v1/kv/k", "new");
+    nodes[..2].iter().for_each(|node| node.signal(Signal::CONT));
+
+    let assert_fenced = |node: &Running| {
+        until_finding(node, "other_cluster", &hosts.address(3, 1));
+        let answer = node.request("PUT", "/v1/kv/k", "").unwrap();
+        assert_eq!(answer.status, 503, "{}", answer.text());
+        assert!(answer.text().contains("recovered or restored"), "{}", answer.text());
+    };
+    nodes[..2].iter().for_each(assert_fenced);
+    nodes[2].call("PUT", "/v1/kv/k", "newer");
+
+    // They remember it while the new cluster is down, until its node is emptied.
+    nodes.iter_mut().for_each(Running::kill);
+    let old = [1, 2].map(|node| hosts.run(node, flags(node)));
+    old.iter().for_each(assert_fenced);
+
+    hosts.lose_disk(3, &mut nodes[2]);
+    assert_eq!(hosts.run(3, &joins_first).call("GET", "/v1/kv/k", ""), "older");
+}
+
+#[test]
+fn a_damaged_copy_does_not_replace_an_original_that_is_rebooting() {
+    let hosts = TestHosts::new();
+    let [_first, _second, mut third] = hosts.three("");
+    let id = status(&third)["node_id"].clone();
+    hosts.snapshot(3, &third, 4);
+    fs::write(format!("{}/state.redb", hosts.path(4)), "not a database").unwrap();
+
+    third.kill();
+    let mut copy = Running::start(&words(&hosts.copy_line(3, 4, &hosts.members(3))));
+    until_still_joining(&copy, "--replace", 2);
+
+    let third = hosts.run(3, &hosts.members(3));
+    assert_eq!(until_voters(&third, 3)["node_id"], id);
+    assert_eq!(copy.exit_code(), Some(i32::from(QUARANTINED)));
+}
+
+#[test]
+fn a_directory_that_was_taken_from_a_running_process_serves_once_that_is_gone() {
+    let hosts = TestHosts::new();
+    hosts.init(1, "");
+    let mut old = hosts.run(1, "");
+    old.call("PUT", "/v1/kv/k", "v");
+
+    hosts.snapshot(1, &old, 2);
+    fs::remove_dir_all(hosts.path(1)).unwrap();
+    let moved = Running::start(&words(&hosts.copy_line(1, 2, "")));
+    within(WAIT_MAX, "it names the other process", || {
+        let answer = moved.request("GET", "/readyz", "")?;
+        answer.text().contains(&hosts.address(1, 1)).then_some(())
+    });
+
+    old.kill();
+    assert_eq!(moved.call("GET", "/v1/kv/k", ""), "v");
 }
 
 #[test]
@@ -307,8 +407,14 @@ fn an_archive_to_which_a_copy_has_written_is_not_restored_silently() {
     put_and_archive(&copy, "copy");
     stop(&mut copy);
 
+    // It looks like a restored volume, and so writes only while it is cut off from the archive.
+    original = hosts.run(1, "");
+    for _ in 0..10 {
+        original.call("PUT", "/v1/kv/k", "original");
+    }
+    stop(&mut original);
+
     original = hosts.run(1, &flags);
-    original.call("PUT", "/v1/kv/k", "original");
     until_finding(&original, "archive_error", "a copy");
     stop(&mut original);
 

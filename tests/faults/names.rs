@@ -29,6 +29,7 @@ pub async fn run(run: &TestRun) -> Check<String> {
     write("hosts", "127.0.0.1 node1.axon.test node2.axon.test node3.axon.test\n")?;
     let name = |node: &Node| format!("{}.axon.test:{}", node.name, node.port + 1);
     let members = nodes.iter().map(name).collect::<Vec<_>>().join(",");
+    nodes[0].init().await?;
     for node in &mut nodes {
         node.prefix = ["unshare", "--mount", "sh", "-c", MOUNT].map(Into::into).to_vec();
         node.prefix.push(root.path().into());

@@ -10,7 +10,11 @@ use axon_core::status::{Finding, Severity};
 use console::style;
 
 pub async fn run(axon: &Axon) -> Result {
-    let cluster = ClusterReport::fetch(axon).await?;
+    // A node without a cluster says what it waits for, and the usual hint would lead back here.
+    let cluster = ClusterReport::fetch(axon).await.map_err(|mut failure| {
+        failure.hint.take_if(|hint| hint.contains("axon doctor"));
+        failure
+    })?;
     let findings = &cluster.health.findings;
 
     if axon.json {

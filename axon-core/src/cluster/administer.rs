@@ -1,9 +1,11 @@
-//! Administration of a cluster: membership changes, leadership transfer, checkpoints and backups.
-//! Requests that only the leader can decide are forwarded to it.
+//! Administration of a cluster: its creation, membership changes, leadership transfer, checkpoints
+//! and backups. Requests that only the leader can decide are forwarded to it.
 
 use super::{Cluster, RETRY_INTERVAL};
 use crate::backup::Backup;
-use crate::error::{Error, ErrorOutcome};
+use crate::config::Origin;
+use crate::error::{ConfigError, Error, ErrorOutcome};
+use crate::lifecycle::create::{self, Creation};
 use crate::lifecycle::wiring::leader_finder;
 use crate::raft::health::upgrade::upgrade_status;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
@@ -11,13 +13,59 @@ use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::status::UpgradeStatus;
 use crate::store::ReadConsistency;
-use crate::types::{LogIndex, NodeId};
+use crate::types::{ClusterId, LogIndex, NodeId};
 use std::time::Duration;
 
 /// How long a membership change waits until this replica has applied it, on a fast network.
 const CATCH_UP_DEADLINE: Duration = Duration::from_secs(1);
 
 impl Cluster {
+    /// Creates the cluster of the listed [`members`](crate::Builder::members), which run with empty
+    /// directories, and returns its id. Waits up to `timeout` for all of them to answer.
+    ///
+    /// Call it once in the life of a cluster, on any one replica, when an operator asks for it. Code
+    /// that runs at each start must not, since it would create an empty cluster when the disks are
+    /// missing. With the built-in transport, `axon-server create-cluster` does the same from outside.
+    ///
+    /// Not cancel safe: if the future is dropped, the cluster may still be created.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] with the reason, and nothing is changed: a listed node has a cluster,
+    /// expects one or does not answer, or the archive holds a cluster. [`Error::Timeout`] if the
+    /// node that creates the cluster falls silent meanwhile.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # use axon_core::internals::transport::memory::MemNetwork;
+    /// # use std::{sync::Arc, time::Duration};
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let transport = Arc::new(MemNetwork::new().transport("axon-0:9001"));
+    /// # let builder = axon_core::Cluster::builder().data_dir(dir.path()).transport(transport);
+    /// let replica = builder.members(["axon-0:9001"]).start().await?;
+    ///
+    /// let id = replica.create_cluster(Duration::from_secs(30)).await?;
+    /// replica.wait_ready(Duration::from_secs(30)).await?;
+    /// assert_eq!(replica.status()?.cluster_id, id);
+    /// # Ok(()) }
+    /// ```
+    pub async fn create_cluster(&self, timeout: Duration) -> Result<ClusterId, Error> {
+        let Origin::Members(members) = &self.config().origin else {
+            let reason = "must list the replicas of the new cluster".into();
+            return Err(ConfigError { setting: "members", reason }.into());
+        };
+
+        let creation = match self.inner.running() {
+            Ok(running) => Creation::Existed(running.replica.peers.myself().cluster_id),
+            Err(Error::NotReady { .. }) => {
+                let transport = self.inner.transport.get().expect("the replica has started");
+                let requesting = create::request(transport.clone(), members, timeout);
+                self.inner.runtime.run(Box::pin(requesting)).await?
+            }
+            Err(stopped) => return Err(stopped),
+        };
+        creation.created()
+    }
+
     /// Promotes a learner or a standby to voter, and raises
     /// [`Settings::voters`](crate::settings::Settings::voters) if the cluster has enough voters
     /// already. Any replica forwards the request to the leader.

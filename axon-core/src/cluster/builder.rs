@@ -51,6 +51,7 @@ impl Cluster {
     /// let second = Cluster::builder().name("orders-2").data_dir(two.path()).listen(b);
     /// let second = second.members([a, b]).start().await?;
     ///
+    /// // On several machines, this waits for `axon-server create-cluster` at the first start.
     /// first.wait_ready(Duration::from_secs(30)).await?;
     /// second.wait_ready(Duration::from_secs(30)).await?;
     ///
@@ -134,13 +135,12 @@ impl Builder {
     /// replica that is not on the list joins those that are.
     ///
     /// A replica with data resumes. With an empty directory, it joins the cluster of any listed
-    /// replica that belongs to one. A new cluster is created by the replica whose address sorts
-    /// first, and only when all others have answered that they have none. Until then the replicas
-    /// wait, and [`Cluster::readiness`] names those that have not answered.
+    /// replica that belongs to one. If none does, it waits for [`Cluster::create_cluster`] or
+    /// `axon-server create-cluster`, and [`Cluster::readiness`] says so: missing disks look like a
+    /// first start, so a start never creates a cluster of several machines.
     ///
-    /// This prevents a second cluster as long as a listed replica has its data, or another member
-    /// is running and reaches the first one. To rule out a second cluster in every case, set the
-    /// [expected cluster id](Self::expected_cluster_id) after the first start.
+    /// Replicas [in memory](Self::in_memory), and those that list only loopback addresses, create
+    /// their cluster themselves, once all have answered that they have none.
     pub fn members<A: Into<String>>(self, members: impl IntoIterator<Item = A>) -> Self {
         self.origin("members", Origin::Members(members.into_iter().map(Into::into).collect()))
     }
@@ -157,9 +157,8 @@ impl Builder {
     /// Sets the id of the cluster that the replica belongs to, from [`Cluster::status`]. The replica
     /// then never creates a cluster, and neither joins nor opens another one.
     ///
-    /// Set it on every replica once the cluster exists, and keep [`members`](Self::members) or
-    /// [`join`](Self::join) as they are. A restore or a recovery creates a cluster with a new id, so
-    /// update the id afterwards.
+    /// It guards against a wrong list in [`members`](Self::members) or [`join`](Self::join). A
+    /// restore or a recovery creates a cluster with a new id, so update the id afterwards.
     pub fn expected_cluster_id(mut self, id: ClusterId) -> Self {
         self.config.expected_cluster_id = Some(id);
         self
@@ -180,7 +179,7 @@ impl Builder {
     ///
     /// All other replicas are standbys. They serve reads and writes like voters, and take over
     /// the vote of a replica that shuts down or fails. In an existing cluster, a new number takes
-    /// effect once all replicas have it.
+    /// effect once all running replicas have it.
     pub fn voters(mut self, count: usize) -> Self {
         self.config.voters = Some(count);
         self
@@ -270,8 +269,8 @@ impl Builder {
     /// Creates a new cluster in the data directory, without starting the replica.
     ///
     /// Call it once in the life of a cluster, by hand or from a tool. Code that runs at each start
-    /// must not, since it would create another cluster on an empty disk. Replicas that list their
-    /// [`members`](Self::members) do not need it.
+    /// must not, since it would create another cluster on an empty disk. For replicas that are
+    /// running already, there is [`Cluster::create_cluster`].
     ///
     /// Not cancel safe: if it is dropped, the cluster is created nevertheless.
     ///

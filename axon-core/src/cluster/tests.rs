@@ -11,10 +11,15 @@ use crate::config::{Origin, Promotion};
 use crate::error::{RefusalCode, TransportError};
 use crate::fencing::Claim;
 use crate::lifecycle::wiring::leader_finder;
+use crate::machine::clock::Stamp;
 use crate::machine::commands::{BanNode, LoggedCommand};
-use crate::raft::engine::types::ChangeMembers;
+use crate::raft::engine::entry::log_id;
+use crate::raft::engine::history::EntryDigest;
+use crate::raft::engine::types::{ChangeMembers, Entry, Proposal};
 use crate::raft::peers::ask_address;
-use crate::raft::peers::message::{self, Announcement, PeerJoinRequest, PeerReply, PeerRequest};
+use crate::raft::peers::message::{
+    self, Announcement, CreateCluster, PeerJoinRequest, PeerReply, PeerRequest,
+};
 use crate::raft::replica::Replica;
 use crate::runtime::{self, simulation};
 use crate::transport::memory::{Cut, MemNetwork};
@@ -22,6 +27,7 @@ use crate::transport::rpc::Hello;
 use crate::transport::{Lane, rpc};
 use crate::types::{LogIndex, Member, NodeId};
 use futures_util::{SinkExt, StreamExt};
+use openraft::EntryPayload;
 use openraft::impls::Vote;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use std::collections::{BTreeMap, BTreeSet};
@@ -321,6 +327,8 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<PeerRequest> {
     let nobody = NodeId(99);
     let join = PeerJoinRequest { nonce: 7, member: Member::default(), former_id: None };
     let cluster_id = replica.peers.myself().cluster_id;
+    let proposal = Proposal { stamp: Stamp::default(), command: "".into() };
+    let entry = Entry { log_id: log_id(0, 1), payload: EntryPayload::Normal(proposal) };
     vec![
         PeerRequest::Vote(VoteRequest::new(vote, None).into()),
         PeerRequest::PreVote(VoteRequest::new(vote, None).into()),
@@ -343,6 +351,9 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<PeerRequest> {
         PeerRequest::Claim(Claim { cluster_id, name: String::new(), quorum: false }),
         PeerRequest::Identify,
         PeerRequest::Introduce(String::new()),
+        PeerRequest::CreateCluster(CreateCluster { cluster_id, members: [].into() }),
+        PeerRequest::CompareEntry(vote.into(), EntryDigest::of(&entry).unwrap()),
+        PeerRequest::Lineage,
         PeerRequest::Replace(join),
         PeerRequest::Leases(Vec::new()),
         PeerRequest::Host(bytes::Bytes::new()),
@@ -355,7 +366,9 @@ const MEMBERS: &[&str] = &["member", "certified member"];
 fn senders(request: &PeerRequest) -> &'static [&'static str] {
     match request {
         PeerRequest::Join(_) | PeerRequest::Replace(_) => &["member", "joining"],
-        PeerRequest::Claim(_) => &["member", "certified member", "joining", "certified, emptied"],
+        PeerRequest::Claim(_) | PeerRequest::Lineage => {
+            &["member", "certified member", "joining", "certified, emptied"]
+        }
         PeerRequest::Announce(Announcement { id: NodeId(3), .. }) => &[],
         PeerRequest::Announce(_)
         | PeerRequest::Vote(_)
@@ -375,6 +388,8 @@ fn senders(request: &PeerRequest) -> &'static [&'static str] {
         | PeerRequest::RecordedHash(_)
         | PeerRequest::Identify
         | PeerRequest::Introduce(_)
+        | PeerRequest::CreateCluster(_)
+        | PeerRequest::CompareEntry(..)
         | PeerRequest::Leases(_)
         | PeerRequest::Host(_) => MEMBERS,
     }

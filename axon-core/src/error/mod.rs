@@ -303,7 +303,7 @@ pub enum Error {
         /// All voters that would be left.
         voters: usize,
     },
-    /// The membership change is not possible now.
+    /// The membership change, or the creation of a cluster, is not possible now.
     #[error("rejected: {reason}")]
     #[non_exhaustive]
     Conflict {
@@ -620,6 +620,8 @@ pub enum RefusalCode {
     WrongKey,
     /// The files of the peer are quarantined, and it waits to rejoin.
     Quarantined,
+    /// The peer has committed other entries than its cluster, and waits for an operator.
+    Diverged,
 }
 
 /// An invalid setting.

@@ -11,26 +11,33 @@
 //! | directory | evidence | verdict |
 //! |---|---|---|
 //! | empty | the settings expect a cluster id | it only joins |
-//! | empty | a member has answered, or has introduced itself | it only joins |
-//! | empty | it is the first listed node, its own address reaches it, and all listed nodes have stayed empty for [`INTRODUCED_WITHIN`] | it creates a cluster |
+//! | empty | a member has answered, or has introduced itself | it creates no cluster |
+//! | empty | it is the first listed node, all listed nodes have stayed empty for [`INTRODUCED_WITHIN`], and an operator asks for it | it creates a cluster |
 //! | any other | the settings expect another cluster, name or node id | it fails to start |
-//! | replica | another process with its identity answers at its own address | quarantine |
+//! | replica | a twin at its own address has entries that it lacks, or works and was there first | quarantine |
+//! | replica | any other twin answers there | it waits |
 //! | replica | it has created a cluster, and an older one claims it as a member | quarantine |
+//! | replica | its cluster's successor has answered at the address of a member | it does not serve |
+//! | replica | at its start, the archive is ahead of a majority of the voters | it does not serve |
 //! | replica | other clusters have half of the listed addresses that answer, or more | it does not serve |
 //! | replica | it has created a cluster, is its only voter, and finds another at an address to join | it does not serve |
 //! | replica | another cluster answers anywhere else | it serves, and reports that |
 //!
 //! A leader also checks a member that announces a new address: see [`Move`].
 //!
-//! From the inside, a lost disk looks like a first start, and an isolated copy looks like a node
-//! that has moved. So no rule that observes the network is complete. Only the expected cluster id
-//! rules out a second cluster in every case.
+//! An isolated copy looks like a node that has moved, so twins will sometimes both run. The last
+//! checks are therefore in Raft's messages ([`history`](crate::raft::engine::history)). A false halt
+//! is an outage, so a halt needs proof, and its error names the way back.
 
+mod empty;
 mod evidence;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use evidence::{Claim, Evidence, Move, NoCluster, Observations, Occupant, Poll};
+pub(crate) use empty::check_no_cluster_expected;
+pub(crate) use evidence::{
+    Claim, Evidence, Lineage, Move, NoCluster, Observations, Occupant, Poll, Progress, Twin,
+};
 
 use crate::config::{Config, Origin};
 use crate::error::{ConfigError, Error};
@@ -57,122 +64,54 @@ pub(crate) enum Verdict {
     Pending(String),
     /// It may neither create a cluster nor serve until the evidence changes. Has the reason.
     Blocked(String),
+    /// Like `Blocked`, but not because of the clusters at the configured addresses.
+    Held(Hold, String),
     /// It cannot start with these settings.
     Fail(Error),
     /// It must record this quarantine, and never run again.
     Halt(Quarantine),
 }
 
-/// What a running replica has concluded about other clusters.
+/// Why a replica is [held](Verdict::Held).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Hold {
+    /// Another process has its identity. It does not campaign either.
+    Twin,
+    /// Its cluster was given up.
+    Successor,
+    /// The voters have lost entries that the archive has.
+    ArchiveAhead,
+}
+
+/// What a running replica has concluded about other clusters and processes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Fence {
     /// The configured addresses at which other clusters were found.
     pub(crate) other_clusters: BTreeSet<String>,
-    /// Why the replica does not serve, if it is [blocked](Verdict::Blocked).
+    /// Why the replica does not serve, if it is blocked or held.
     pub(crate) reason: Option<String>,
+    pub(crate) hold: Option<Hold>,
+}
+
+impl Fence {
+    /// Returns the addresses because of which the replica is [blocked](Verdict::Blocked), if it is.
+    pub(crate) fn blocking_clusters(&self) -> Option<&BTreeSet<String>> {
+        (self.reason.is_some() && self.hold.is_none()).then_some(&self.other_clusters)
+    }
 }
 
 /// Returns what the directory of a replica with `config` may do.
 pub(crate) fn decide(config: &Config, evidence: Evidence<'_>) -> Verdict {
     match evidence {
-        Evidence::Empty(poll) => decide_for_empty(config, poll),
+        Evidence::Empty(poll) => empty::decide(config, poll),
         Evidence::Quarantined(quarantine) => decide_for_quarantined(config, quarantine),
         Evidence::Replica(identity, seen) => decide_for_replica(config, identity, seen),
     }
 }
 
-/// Rejects the creation of a cluster by a replica that expects an existing one.
-pub(crate) fn check_no_cluster_expected(config: &Config) -> Result<(), Error> {
-    let Some(expected) = config.expected_cluster_id else { return Ok(()) };
-    let reason = format!(
-        "is set, so this replica does not create a cluster: join cluster {expected} with `members` \
-         or `join`"
-    );
-    Err(ConfigError { setting: "expected_cluster_id", reason }.into())
-}
-
-fn decide_for_empty(config: &Config, poll: &Poll) -> Verdict {
-    let fail = |reason| Verdict::Fail(mismatch(config, reason));
-
-    match &config.origin {
-        Origin::Resume => fail(
-            "the directory contains no replica: list all replicas in `members`, set `join` to the \
-             addresses of existing members, or use `init` once to create a cluster",
-        ),
-        // A service passes `Init` at every start, also after its disk was lost.
-        Origin::Init(_) if config.listen.is_some() && config.data_dir.is_some() => fail(
-            "the directory is empty, and a replica that listens for peers does not create a \
-             cluster at startup, because that would cause a split brain after a disk is lost. List \
-             all replicas in `members`, or create the cluster once with `Builder::create_cluster`",
-        ),
-        Origin::Init(_) => {
-            check_no_cluster_expected(config).map_or_else(Verdict::Fail, |()| Verdict::Allow)
-        }
-        _ if let Some(expected) = config.expected_cluster_id => Verdict::Blocked(format!(
-            "looking for cluster {expected} ({}). If this persists, check the expected cluster \
-                 id and the mount of the data directory. If all disks are lost, run `axon-server \
-                 restore`",
-            poll.failure
-        )),
-        Origin::Members(members) if !poll.has_found_cluster => decide_by_poll(members, poll),
-        Origin::Members(_) | Origin::Join(_) => Verdict::Blocked(poll.failure.clone()),
-    }
-}
-
-/// Decides whether this node creates the cluster that none of the `members` seems to have.
-fn decide_by_poll(members: &[String], poll: &Poll) -> Verdict {
-    let Poll { own_address, own_nonce, replies, failure, .. } = poll;
-    let listed: BTreeSet<&String> = members.iter().collect();
-    let creator = *listed.first().expect("a list of members is never empty");
-
-    let is_missing = |address: &&String| *address != own_address && !replies.contains_key(*address);
-    let missing: Vec<_> = listed.iter().copied().filter(is_missing).map(String::as_str).collect();
-    if !missing.is_empty() {
-        return Verdict::Blocked(format!(
-            "no cluster was found, and bootstrap needs an answer from all listed members; waiting \
-             for {} ({failure})",
-            missing.join(", ")
-        ));
-    }
-
-    let mut named_creators = replies.values().filter_map(|reply| reply.creator.as_ref());
-    if named_creators.any(|named| named != creator) {
-        let reason = "the member lists differ: use the same list for all replicas";
-        return Verdict::Blocked(reason.into());
-    }
-
-    let nonces: BTreeSet<u128> = replies.values().map(|reply| reply.nonce).collect();
-    if nonces.len() < replies.len() {
-        return Verdict::Blocked("two of the listed addresses belong to the same replica".into());
-    }
-
-    // The list may name this replica by another address than the one that it advertises.
-    if !listed.contains(own_address) {
-        return Verdict::Blocked(format!(
-            "no listed member has a cluster yet, and this replica's address, {own_address}, is not \
-             listed"
-        ));
-    }
-
-    // While this node's name is outdated, the introductions of existing members go elsewhere.
-    let reaches_itself = replies.get(own_address).is_some_and(|reply| reply.nonce == *own_nonce);
-    if creator == own_address && !reaches_itself {
-        return Verdict::Blocked(format!(
-            "no listed member has a cluster yet, and this replica creates one only after it has \
-             reached itself at {own_address} ({failure})"
-        ));
-    }
-
-    if creator == own_address && poll.unchanged_for >= INTRODUCED_WITHIN {
-        return Verdict::Allow;
-    }
-    Verdict::Pending(format!(
-        "no listed member has a cluster yet; waiting for {creator} to create it"
-    ))
-}
-
 fn decide_for_quarantined(config: &Config, quarantine: &Quarantine) -> Verdict {
-    if quarantine.resolution == Resolution::Manual {
+    // A replica with lost writes keeps running, so that its cluster reports them.
+    if quarantine.resolution == Resolution::Manual && quarantine.cause != Cause::Diverged {
         return Verdict::Fail(quarantine_error(config, quarantine));
     }
     if let Err(error) = check_expected_cluster(config, quarantine.cluster_id) {
@@ -188,10 +127,8 @@ fn decide_for_replica(config: &Config, identity: &Identity, seen: &Observations)
         return Verdict::Fail(error);
     }
 
-    // The original is the process that is reached at the member's address.
-    let mut own_addresses = seen.own_addresses.iter();
-    if let Some((address, _)) = own_addresses.find(|(_, found)| **found == Occupant::SameIdentity) {
-        return Verdict::Halt(copy_quarantine(identity.cluster_id, identity.node_id, address));
+    if let Some(verdict) = decide_beside_twin(identity, seen) {
+        return verdict;
     }
 
     // An operator who expects this cluster, or has restored or recovered it, wants to keep it.
@@ -207,7 +144,15 @@ fn decide_for_replica(config: &Config, identity: &Identity, seen: &Observations)
     let may_be_claimed = may_be_second && seen.member_count == 0 && is_reachable_on_disk;
     let awaits_claim = may_be_claimed && seen.running_for < CLAIMED_WITHIN;
     let may_be_copy = seen.own_addresses.values().any(|found| *found == Occupant::Unknown);
-    if awaits_claim || may_be_copy {
+    if let Some((hold, reason)) = find_newer_history(seen) {
+        return Verdict::Held(hold, reason);
+    }
+
+    // Several voters have their answers before they have a leader.
+    let may_have_successor = seen.silent_members.values().any(|found| *found == Occupant::Unknown);
+    let awaits_successor =
+        may_have_successor && seen.voter_count == 1 && seen.running_for < CLAIMED_WITHIN;
+    if awaits_claim || may_be_copy || awaits_successor {
         return Verdict::Pending("checking that no other process has its identity".into());
     }
 
@@ -221,6 +166,49 @@ fn decide_for_replica(config: &Config, identity: &Identity, seen: &Observations)
         // An address to join is needed only once, so it may have been reused since.
         _ => Verdict::Allow,
     }
+}
+
+/// Decides for a replica that has found another process with its identity, if it has. Of two twins,
+/// at most one halts.
+fn decide_beside_twin(identity: &Identity, seen: &Observations) -> Option<Verdict> {
+    let (address, twin) = seen.own_addresses.iter().find_map(|(address, found)| match found {
+        Occupant::Twin(twin) => Some((address, twin)),
+        _ => None,
+    })?;
+    let Identity { cluster_id, node_id, .. } = *identity;
+
+    let is_newcomer = twin.works && !seen.has_had_leader && !twin.progress.is_behind(seen.progress);
+    if is_newcomer || seen.progress.is_behind(twin.progress) {
+        return Some(Verdict::Halt(copy_quarantine(cluster_id, node_id, address)));
+    }
+
+    let reason = format!(
+        "another process with id {node_id} answers at {address}, and may have lost its volume: this \
+         replica goes on as soon as that process is stopped"
+    );
+    Some(Verdict::Held(Hold::Twin, reason))
+}
+
+/// Returns what shows that the cluster has gone on without the voters that are running.
+fn find_newer_history(seen: &Observations) -> Option<(Hold, String)> {
+    if let Some(address) = seen.successor() {
+        let reason = format!(
+            "this cluster was recovered or restored, and the new one was found at {address}. Move \
+             this node's directory aside, and let it join the new cluster. To keep this cluster \
+             instead, stop the new one, and start an empty node at that address"
+        );
+        return Some((Hold::Successor, reason));
+    }
+
+    let archived = seen.archived_index;
+    let last = seen.voters_last_index.filter(|last| *last < archived && !seen.has_had_leader)?;
+    let reason = format!(
+        "the archive reaches entry {archived}, but the voters only {last}: their disks are older. \
+         Start a voter whose disk is current, if there is one. Otherwise stop all nodes, and run \
+         `axon-server restore` to get the archived writes back, or `axon-server recover` to give \
+         them up"
+    );
+    Some((Hold::ArchiveAhead, reason))
 }
 
 /// Lets a replica serve if its cluster, which has `own` of the configured addresses, has more of
@@ -297,21 +285,13 @@ fn mismatch(config: &Config, reason: &str) -> Error {
     Error::mismatch(config.data_dir.clone().unwrap_or_default(), reason)
 }
 
-impl Move {
-    /// Reports whether the process at the new address runs on a copy of the member's directory:
-    /// the original is still running, or has stored entries that this process lacks.
-    pub(crate) fn is_copy(&self) -> bool {
-        let has_original = self.old_boot.is_some_and(|boot| boot != self.new_boot);
-        has_original || self.last_index < self.durable_index
-    }
-}
-
 /// Returns the quarantine of a copy of the directory that the member `node_id` uses at `address`.
 pub(crate) fn copy_quarantine(cluster_id: ClusterId, node_id: NodeId, address: &str) -> Quarantine {
     let reason = format!(
         "the data directory is a copy of the one that the member with id {node_id} uses at \
          {address}. To add a node to that cluster, start it with an empty directory and a name of \
-         its own. To move that member, stop it and copy its files into an empty directory"
+         its own. To move that member, stop it and copy its files into an empty directory. If it is \
+         gone for good, empty this directory and start with `--replace`"
     );
     duplicate(cluster_id, node_id, reason)
 }
@@ -339,17 +319,29 @@ fn duplicate(cluster_id: ClusterId, node_id: NodeId, reason: String) -> Quaranti
 
 /// Returns the error of a replica whose quarantine only an operator can end.
 pub(crate) fn quarantine_error(config: &Config, quarantine: &Quarantine) -> Error {
-    let advice = match &config.data_dir {
-        Some(path) if quarantine.cause == Cause::Duplicate => format!(
-            "To use this data in a separate cluster, run `axon-server recover --data-dir {}` (or \
-             `axon_core::recovery`), and give that cluster its own addresses and its own archive",
+    Error::Quarantined { reason: explain(config, quarantine) }
+}
+
+/// Returns the reason for a quarantine that only an operator can end, and the way back.
+pub(crate) fn explain(config: &Config, quarantine: &Quarantine) -> String {
+    let advice = match (&config.data_dir, quarantine.cause) {
+        (None, Cause::Duplicate | Cause::Diverged) => "Its data was only in memory".into(),
+        (Some(path), Cause::Duplicate) => format!(
+            "To use this data, in a separate cluster or as the last copy of a single node, run \
+             `axon-server recover --data-dir {}` (or `axon_core::recovery`). A separate cluster \
+             needs its own addresses and its own archive",
             path.display()
         ),
-        _ if quarantine.cause == Cause::Duplicate => "Its data was only in memory".into(),
+        (Some(path), Cause::Diverged) => format!(
+            "It serves nothing, and keeps its files. Move {} aside and restart, so that it rejoins. \
+             To read the lost writes, run `axon-server recover` (or `axon_core::recovery`) on the \
+             old directory, and start that at another address, without the archive",
+            path.display()
+        ),
         _ => "Stop all replicas, then create a new cluster by running `axon-server recover` (or \
               `axon_core::recovery`) on the directory of the replica with the correct data. The \
               other replicas can then join with empty directories"
             .into(),
     };
-    Error::Quarantined { reason: format!("{}. {advice}", quarantine.reason) }
+    format!("{}. {advice}", quarantine.reason)
 }

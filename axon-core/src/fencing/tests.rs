@@ -1,8 +1,9 @@
 use super::Occupant::{
-    Empty, Member, Nobody, OtherCluster, Recreated, SameIdentity, ThisProcess, Unknown,
+    Empty, Member, Nobody, OtherCluster, Recreated, Successor, ThisProcess, Unknown,
 };
 use super::*;
 use crate::storage::identity::IdentityOrigin;
+use crate::types::Revision;
 
 const OURS: ClusterId = ClusterId(1);
 const THEIRS: ClusterId = ClusterId(2);
@@ -64,13 +65,14 @@ fn poll(replies: &[(&str, u128)]) -> Poll {
         own_nonce: 1,
         replies: replies.iter().map(reply).collect(),
         unchanged_for: INTRODUCED_WITHIN,
+        is_requested: true,
         ..Poll::default()
     }
 }
 
 #[test]
 fn what_an_empty_directory_may_do() {
-    let all_empty = || poll(&[("a", 1), ("b", 2), ("c", 3)]);
+    let all_empty = || poll(&[("b", 2), ("c", 3)]);
     let mut other_list = all_empty();
     other_list.replies.insert("b".into(), NoCluster { nonce: 2, creator: Some("b".into()) });
 
@@ -81,21 +83,50 @@ fn what_an_empty_directory_may_do() {
         ("alone !", Poll::default(), "Fail expected_cluster_id"),
         ("join bc", all_empty(), "Blocked"),
         ("members a", Poll::default(), "Blocked"),
-        ("members a", poll(&[("a", 1)]), "Allow"),
+        ("members a", poll(&[]), "Allow"),
         ("members cab", all_empty(), "Allow"),
         ("members abc!", all_empty(), "Blocked looking for cluster"),
         ("members abc", Poll { has_found_cluster: true, ..all_empty() }, "Blocked"),
         ("members abc", Poll { unchanged_for: Duration::ZERO, ..all_empty() }, "Pending"),
-        ("members abc", poll(&[("a", 1), ("b", 2)]), "Blocked waiting for c"),
-        ("members abc", poll(&[("a", 1), ("b", 2), ("c", 2)]), "Blocked the same replica"),
+        ("members abc", poll(&[("b", 2)]), "Blocked waiting for c"),
+        ("members abc", poll(&[("b", 2), ("c", 2)]), "Blocked the same replica"),
+        ("members abc", poll(&[("b", 2), ("c", 1)]), "Blocked the same replica"),
         ("members abc", other_list, "Blocked lists differ"),
         ("members bc", poll(&[("b", 2), ("c", 3)]), "Blocked is not listed"),
         ("members Aa", poll(&[("A", 2)]), "Pending waiting for A to create"),
-        // Its name does not resolve yet, or still resolves to another node.
-        ("members a", poll(&[]), "Blocked reached itself"),
-        ("members a", poll(&[("a", 2)]), "Blocked reached itself"),
+        ("members abc", Poll { is_requested: false, ..all_empty() }, "Blocked create-cluster"),
+        ("members a", Poll { is_requested: false, ..poll(&[]) }, "Blocked create-cluster"),
+        (
+            "members abc",
+            Poll { introduced_by: Some("d".into()), ..all_empty() },
+            "Blocked --join d",
+        ),
     ] {
         assert_verdict(&decide(&config(origin), Evidence::Empty(&poll)), expected, origin);
+    }
+}
+
+#[test]
+fn only_a_cluster_on_one_machine_or_in_memory_needs_no_request() {
+    for (members, is_on_disk, expected) in [
+        (["127.0.0.1:1", "127.0.0.2:1"], true, "Allow"),
+        (["[::1]:1", "localhost:2"], true, "Allow"),
+        (["127.0.0.1:1", "localhost.example:1"], true, "Blocked create-cluster"),
+        (["0.0.0.0:1", "127.0.0.1:2"], true, "Blocked create-cluster"),
+        (["10.0.0.1:1", "10.0.0.2:1"], true, "Blocked create-cluster"),
+        (["10.0.0.1:1", "10.0.0.2:1"], false, "Allow"),
+    ] {
+        let config = Config {
+            origin: Origin::Members(members.map(String::from).into()),
+            data_dir: is_on_disk.then(|| "/data".into()),
+            ..Config::default()
+        };
+        let poll = Poll {
+            own_address: members[0].into(),
+            is_requested: false,
+            ..poll(&[(members[1], 2)])
+        };
+        assert_verdict(&decide(&config, Evidence::Empty(&poll)), expected, members[1]);
     }
 }
 
@@ -172,7 +203,6 @@ fn whether_a_replica_must_halt() {
     let just_created = Observations { running_for: Duration::ZERO, ..seen(0, &[]) };
 
     for (origin, identity, seen, expected) in [
-        ("resume", joined(), at_own_address(SameIdentity, Duration::MAX), "Halt is a copy"),
         ("resume", joined(), at_own_address(ThisProcess, Duration::ZERO), "Allow"),
         ("resume", joined(), at_own_address(Nobody, Duration::ZERO), "Allow"),
         ("resume", joined(), at_own_address(Unknown, Duration::ZERO), "Pending"),
@@ -194,6 +224,72 @@ fn whether_a_replica_must_halt() {
 }
 
 #[test]
+fn a_twin_halts_a_replica_only_with_proof() {
+    let at = |index| Progress { last_index: index, durable_index: index };
+
+    for (twin_index, works, has_had_leader, expected) in [
+        (10, true, false, "Halt --replace"),
+        (11, false, true, "Halt is a copy"),
+        (10, false, false, "Held as soon as that process is stopped"),
+        (10, true, true, "Held"),
+        (9, true, false, "Held"),
+    ] {
+        let twin = Occupant::Twin(Twin { progress: at(twin_index), works });
+        let own_addresses = [("a".into(), twin)].into();
+        let seen = Observations { progress: at(10), has_had_leader, own_addresses, ..seen(3, &[]) };
+
+        let verdict = decide(&config("resume"), Evidence::Replica(&joined(), &seen));
+        assert_verdict(&verdict, expected, &format!("{seen:?}"));
+    }
+}
+
+#[test]
+fn whether_the_cluster_has_gone_on_without_a_replica() {
+    let at_member = |voter_count, found| Observations {
+        running_for: Duration::ZERO,
+        silent_members: [("b".into(), found)].into(),
+        ..seen(voter_count, &[])
+    };
+    let archived = |voters_last_index, has_had_leader| Observations {
+        archived_index: 10,
+        voters_last_index,
+        has_had_leader,
+        ..seen(3, &[])
+    };
+
+    for (seen, expected) in [
+        (at_member(3, Successor), "Held(Successor found at b"),
+        (at_member(3, OtherCluster), "Allow"),
+        (at_member(3, Unknown), "Allow"),
+        (at_member(1, Unknown), "Pending"),
+        (archived(Some(9), false), "Held(ArchiveAhead axon-server restore"),
+        (archived(Some(10), false), "Allow"),
+        (archived(Some(9), true), "Allow"),
+        (archived(None, false), "Allow"),
+    ] {
+        let verdict = decide(&config("resume"), Evidence::Replica(&joined(), &seen));
+        assert_verdict(&verdict, expected, &format!("{seen:?}"));
+    }
+}
+
+#[test]
+fn only_a_later_cluster_of_the_same_line_is_a_successor() {
+    let cluster = |id, ancestor: Option<u128>, revision| Lineage {
+        cluster_id: ClusterId(id),
+        ancestor: ancestor.map(ClusterId),
+        revision: Revision(revision),
+    };
+    let line = [cluster(1, None, 500), cluster(2, Some(1), 100), cluster(3, Some(1), 200)];
+
+    for (position, earlier) in line.iter().enumerate() {
+        assert!(!cluster(5, Some(4), 900).succeeds(*earlier));
+        for (other_position, later) in line.iter().enumerate() {
+            assert_eq!(later.succeeds(*earlier), other_position > position);
+        }
+    }
+}
+
+#[test]
 fn what_a_quarantined_directory_may_do() {
     let copy = copy_quarantine(OURS, NodeId(2), "b");
     let differs = Quarantine { cause: Cause::Damaged, ..copy.clone() };
@@ -201,6 +297,7 @@ fn what_a_quarantined_directory_may_do() {
     let rejoins = Quarantine { resolution, ..differs.clone() };
 
     for (origin, quarantine, expected) in [
+        ("members a", Quarantine { cause: Cause::Diverged, ..copy.clone() }, "Blocked"),
         ("members a", copy, "Fail axon-server recover --data-dir /data"),
         ("members a", differs, "Fail Stop all replicas"),
         ("members a", rejoins.clone(), "Blocked"),
@@ -210,14 +307,4 @@ fn what_a_quarantined_directory_may_do() {
         let verdict = decide(&config(origin), Evidence::Quarantined(&quarantine));
         assert_verdict(&verdict, expected, origin);
     }
-}
-
-#[test]
-fn whether_a_member_at_a_new_address_is_a_copy() {
-    let moved = Move { old_boot: None, new_boot: 2, last_index: 10, durable_index: 10 };
-
-    assert!(!moved.is_copy());
-    assert!(!Move { old_boot: Some(2), ..moved }.is_copy(), "two names of one process");
-    assert!(Move { old_boot: Some(1), ..moved }.is_copy());
-    assert!(Move { last_index: 9, ..moved }.is_copy());
 }

@@ -1,8 +1,9 @@
 //! Polls the listed nodes before one of them creates their cluster ([`Origin::Members`]).
 //!
 //! A node with an empty directory sends a join request to every other listed node, and joins the
-//! cluster of any that has one. If none has, [`fencing`](crate::fencing) lets the node whose address
-//! sorts first create the cluster, after all have answered twice that they have none.
+//! cluster of any that has one. If none has, and an operator [asks for it](super::create),
+//! [`fencing`](crate::fencing) lets the node whose address sorts first create the cluster, after all
+//! have answered twice that they have none.
 //!
 //! * No cluster is created while a listed node belongs to one. Each answer carries the nonce of the
 //!   node's directory, which lasts until the node joins or loses its disk. So two equal answers mean
@@ -16,12 +17,13 @@
 //!   list, and only that node may count the answer.
 //!
 //! Unlisted members cannot be asked, so they introduce themselves (`tasks/fencing.rs`). A node that
-//! has heard from one never answers `NoCluster`, and neither does a node that knows its cluster.
+//! has heard from one never answers `NoCluster`, and neither does a node that knows its cluster. It
+//! joins that member's cluster only if it knows its id: the address may have been another's before.
 
 use crate::config::{Config, Origin};
 use crate::error::RefusalCode;
 use crate::fencing::{NoCluster, Poll};
-use crate::raft::peers::message::{Control, PeerReply, PeerRequest};
+use crate::raft::peers::message::{Control, CreateCluster, PeerReply, PeerRequest};
 use crate::runtime::{self, codec, lock};
 use crate::storage::identity::quarantine::{Cause, Quarantine};
 use crate::transport::rpc::{self, Handler, Hello, Refusal};
@@ -30,10 +32,11 @@ use crate::transport::{Lane, Transport};
 use crate::types::ClusterId;
 use async_trait::async_trait;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 /// The timeout of a handshake.
@@ -49,15 +52,34 @@ const INTRODUCTION_VALID: Duration = Duration::from_secs(5);
 pub(crate) struct JoiningNode {
     name: String,
     nonce: u128,
-    /// The node that creates the cluster, by this node's list.
-    creator: Option<String>,
+    address: String,
+    /// The listed addresses. The node at the first one creates the cluster.
+    listed: BTreeSet<String>,
     /// The only cluster that it may join: the one that it expects, or has left for a repair.
     cluster_id: Option<ClusterId>,
-    /// What is wrong with its files, if that is why it rejoins its cluster under a new id.
-    quarantine: Option<String>,
+    /// What is wrong with its files, if that is why it has left its cluster.
+    quarantine: Option<Quarantine>,
     decision: Mutex<Decision>,
     /// The address of the last member that has introduced itself, and when it did.
     introduced: Mutex<Option<(String, Instant)>>,
+    /// The request that the next round of join requests decides on.
+    creation: Mutex<Option<CreationRequest>>,
+    /// Starts the next round early.
+    news: Notify,
+}
+
+/// An operator's request for a new cluster. It holds for one round, so that no cluster appears after
+/// the operator was told that none did.
+pub(crate) struct CreationRequest {
+    pub(crate) cluster_id: ClusterId,
+    reply: oneshot::Sender<PeerReply>,
+}
+
+impl CreationRequest {
+    pub(crate) fn answer(self, reply: PeerReply) {
+        // The sender learns of a new cluster from the next handshake, too.
+        let _ = self.reply.send(reply);
+    }
 }
 
 /// Whether a node has chosen between joining a cluster and letting one be created.
@@ -70,12 +92,12 @@ pub(crate) enum Decision {
 }
 
 impl JoiningNode {
-    pub(crate) fn new(config: &Config, nonce: u128, quarantine: Option<&Quarantine>) -> Self {
-        let creator = match &config.origin {
-            Origin::Members(members) => members.iter().min().cloned(),
-            _ => None,
-        };
-
+    pub(crate) fn new(
+        config: &Config,
+        address: &str,
+        nonce: u128,
+        quarantine: Option<&Quarantine>,
+    ) -> Self {
         let former_cluster = quarantine.map(|quarantine| quarantine.cluster_id);
         let cluster_id = former_cluster.or(config.expected_cluster_id);
         let decision =
@@ -85,11 +107,14 @@ impl JoiningNode {
         Self {
             name: config.name.clone(),
             nonce,
-            creator,
+            address: address.to_owned(),
+            listed: listed(config),
             cluster_id,
-            quarantine: damaged.map(|quarantine| quarantine.reason.clone()),
+            quarantine: damaged.cloned(),
             decision: Mutex::new(decision),
             introduced: Mutex::default(),
+            creation: Mutex::default(),
+            news: Notify::new(),
         }
     }
 
@@ -98,9 +123,13 @@ impl JoiningNode {
         self.cluster_id
     }
 
-    /// Reports whether this node, at `own_address`, is the one that may create a cluster.
-    pub(crate) fn is_creator(&self, own_address: &str) -> bool {
-        self.cluster_id.is_none() && self.creator.as_deref() == Some(own_address)
+    pub(crate) fn take_creation_request(&self) -> Option<CreationRequest> {
+        lock(&self.creation).take().filter(|request| !request.reply.is_closed())
+    }
+
+    /// Waits for a request to create a cluster, or for the introduction of a member. Cancel safe.
+    pub(crate) async fn wait_for_news(&self) {
+        self.news.notified().await;
     }
 
     /// Returns the address of a member that has introduced itself lately.
@@ -116,7 +145,10 @@ impl JoiningNode {
     /// Returns why it accepts no connections of members.
     fn refusal(&self) -> Refusal {
         match &self.quarantine {
-            Some(reason) => Refusal::new(RefusalCode::Quarantined, reason),
+            Some(Quarantine { cause: Cause::Diverged, reason, .. }) => {
+                Refusal::new(RefusalCode::Diverged, reason)
+            }
+            Some(Quarantine { reason, .. }) => Refusal::new(RefusalCode::Quarantined, reason),
             None => Refusal::new(RefusalCode::NotMember, "this replica is still joining a cluster"),
         }
     }
@@ -151,7 +183,7 @@ impl JoiningNode {
     /// Answers the join request of the node at the address `dialer`.
     fn reply_to(&self, dialer: &str) -> PeerReply {
         if let Some(member) = self.introduced_member() {
-            return PeerReply::Elsewhere { leader: None, members: vec![member] };
+            return PeerReply::Unavailable(format!("a cluster exists, with a member at {member}"));
         }
 
         let mut decision = lock(&self.decision);
@@ -161,10 +193,46 @@ impl JoiningNode {
 
         // Only a reply that the creator may get can lead to a new cluster. Without a list of its
         // own, this node cannot tell who the creator is.
-        if self.creator.as_deref().is_none_or(|creator| creator == dialer) {
+        let creator = self.listed.first();
+        if creator.is_none_or(|creator| creator == dialer) {
             *replies += 1;
         }
-        PeerReply::NoCluster { nonce: self.nonce, creator: self.creator.clone() }
+        PeerReply::NoCluster { nonce: self.nonce, creator: creator.cloned() }
+    }
+
+    /// Answers an operator's request for a new cluster, after the next round.
+    async fn reply_to_creation(&self, request: CreateCluster) -> PeerReply {
+        let CreateCluster { cluster_id, members } = request;
+        let refused = |reason| PeerReply::Refused { reason };
+        let listed = Vec::from_iter(self.listed.iter().cloned());
+
+        if let Some(known) = self.cluster_id {
+            return refused(format!("this node expects cluster {known}, and joins no other"));
+        }
+        let Some(creator) = listed.first() else {
+            return refused("this node has no list of members, and so only joins".into());
+        };
+        if members.len() > 1 && members != self.listed {
+            return refused(format!("this node has another list of members: {}", listed.join(",")));
+        }
+        if members != self.listed && *creator != self.address {
+            return PeerReply::Elsewhere { leader: None, members: listed };
+        }
+
+        let (reply, answer) = oneshot::channel();
+        *lock(&self.creation) = Some(CreationRequest { cluster_id, reply });
+        self.news.notify_one();
+
+        let replaced = |_| PeerReply::Unavailable("another request is being served".into());
+        answer.await.unwrap_or_else(replaced)
+    }
+}
+
+/// Returns the listed addresses; none if there is no list.
+fn listed(config: &Config) -> BTreeSet<String> {
+    match &config.origin {
+        Origin::Members(members) => members.iter().cloned().collect(),
+        _ => BTreeSet::new(),
     }
 }
 
@@ -182,8 +250,10 @@ impl Handler for JoiningNode {
             }
             Some(PeerRequest::Introduce(address)) => {
                 *lock(&self.introduced) = Some((address, runtime::now()));
+                self.news.notify_one();
                 PeerReply::Done
             }
+            Some(PeerRequest::CreateCluster(request)) => self.reply_to_creation(request).await,
             _ => PeerReply::Unsupported("this replica has no cluster yet".into()),
         })
     }
@@ -218,8 +288,7 @@ pub(crate) async fn serve(
 
 /// Collects the answers of the listed nodes, round by round.
 pub(crate) struct PollRounds {
-    /// The listed addresses; empty if there is no list.
-    listed: Vec<String>,
+    listed: BTreeSet<String>,
     /// The `NoCluster` replies of the current round, by address.
     replies: BTreeMap<String, NoCluster>,
     /// Whether the current round has found a node that belongs to a cluster, or is about to.
@@ -232,12 +301,8 @@ pub(crate) struct PollRounds {
 
 impl PollRounds {
     pub(crate) fn new(config: &Config, own_address: &str, own_nonce: u128) -> Self {
-        let listed = match &config.origin {
-            Origin::Members(members) => members.clone(),
-            _ => Vec::new(),
-        };
         Self {
-            listed,
+            listed: listed(config),
             replies: BTreeMap::new(),
             has_found_cluster: false,
             unchanged_since: runtime::now(),
@@ -258,7 +323,7 @@ impl PollRounds {
     }
 
     /// Ends a round, and returns its result. `failure` says why no node has accepted this one.
-    pub(crate) fn end_round(&mut self, failure: String) -> &Poll {
+    pub(crate) fn end_round(&mut self, failure: String) -> Poll {
         // Equal rounds confirm that no listed node had a cluster in between.
         if self.replies != self.last.replies {
             self.unchanged_since = runtime::now();
@@ -268,7 +333,7 @@ impl PollRounds {
         self.last.unchanged_for = self.unchanged_since.elapsed();
         self.last.has_found_cluster = std::mem::take(&mut self.has_found_cluster);
         self.last.failure = failure;
-        &self.last
+        self.last.clone()
     }
 }
 
@@ -304,7 +369,7 @@ mod tests {
 
     #[test]
     fn rejects_an_id_requested_before_a_no_cluster_reply() {
-        let joining_node = JoiningNode::new(&config(&["a", "b"]), 7, None);
+        let joining_node = JoiningNode::new(&config(&["a", "b"]), "b", 7, None);
         let asked = joining_node.decision();
         assert!(matches!(joining_node.reply_to("a"), PeerReply::NoCluster { nonce: 7, .. }));
         assert!(!joining_node.try_decide(asked));
@@ -321,11 +386,10 @@ mod tests {
     #[test]
     fn a_node_that_knows_its_cluster_helps_to_create_no_other() {
         let config = Config { expected_cluster_id: Some(ClusterId(1)), ..config(&["a", "b"]) };
-        let joining_node = JoiningNode::new(&config, 7, None);
+        let joining_node = JoiningNode::new(&config, "b", 7, None);
 
         let PeerReply::Unavailable(reason) = joining_node.reply_to("a") else { panic!() };
         assert!(!reason.contains("creating"), "{reason}");
         assert!(joining_node.try_decide(joining_node.decision()));
-        assert!(!joining_node.is_creator("a"));
     }
 }

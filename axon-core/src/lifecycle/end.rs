@@ -3,20 +3,21 @@
 use super::repair;
 use crate::config::Config;
 use crate::error::{ConfigError, Error, StorageError};
+use crate::fencing::{self, Evidence, Verdict};
 use crate::mvcc::{Checkpointer, StateReader};
 use crate::raft::admin::RaftAdmin;
 use crate::raft::health::Health;
 use crate::raft::health::files::FileHealth;
 use crate::raft::reader::RaftReader;
 use crate::raft::ticker::Ticks;
+use crate::runtime;
 use crate::storage::StorageEngine;
-use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
+use crate::storage::identity::quarantine::{Cause, Quarantine};
 use crate::storage::identity::{DataDir, Identity};
 use crate::tasks::announce::Departure;
 use crate::tasks::fencing::FencingTask;
 use crate::tasks::integrity::{self, IntegrityTask};
 use crate::tasks::repair::RepairTask;
-use crate::{fencing, runtime};
 use futures_util::future::BoxFuture;
 use std::future::pending;
 use std::io;
@@ -82,8 +83,8 @@ pub(super) async fn wait(
         reason = conditions.repair.wait_until_due() => repair(reason),
         halt_order = integrity::must_halt(&conditions.integrity) => {
             let quarantine = integrity::quarantine(&conditions.integrity, directory, halt_order).await;
-            match quarantine.resolution {
-                Resolution::Manual => StopReason::Halt(fencing::quarantine_error(&config, &quarantine)),
+            match fencing::decide(&config, Evidence::Quarantined(&quarantine)) {
+                Verdict::Fail(error) => StopReason::Halt(error),
                 _ => StopReason::Repair(quarantine),
             }
         }

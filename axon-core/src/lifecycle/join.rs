@@ -10,12 +10,12 @@
 //! * It stores its identity before it takes part in the cluster. Then it announces itself and
 //!   becomes a learner (`tasks/announce.rs`).
 
-use super::bootstrap::{self, JoiningNode, PollRounds};
+use super::bootstrap::{self, CreationRequest, JoiningNode, PollRounds};
 use super::startup::{self, Environment, OpenedReplica};
 use crate::config::{Config, Origin};
 use crate::deadlines::{CHANGE_DEADLINE, JOIN_PAUSE_MAX};
 use crate::error::{Error, StorageError, TransportError};
-use crate::fencing::{self, Evidence, Verdict};
+use crate::fencing::{self, Evidence, Poll, Verdict};
 use crate::raft::peers;
 use crate::raft::peers::message::{PeerJoinRequest, PeerReply, PeerRequest};
 use crate::runtime::{self, Backoff, STAGGER};
@@ -78,9 +78,10 @@ impl Joiner<'_> {
         let addresses = recorded.iter().take(1).chain(configured).chain(recorded.iter().skip(1));
 
         // Other empty replicas ask this one meanwhile, and need its answer to create a cluster.
-        let joining_node = Arc::new(JoiningNode::new(self.config, nonce, self.quarantine));
         let own_address = &self.environment.member.peer_address;
-        let mut targets = JoinTargets::new(addresses, own_address, &joining_node);
+        let joining_node = JoiningNode::new(self.config, own_address, nonce, self.quarantine);
+        let joining_node = Arc::new(joining_node);
+        let mut targets = JoinTargets::new(addresses, own_address);
 
         let joining = self.obtain_identity(nonce, &joining_node, &mut targets, on_wait);
         let identity = tokio::select! {
@@ -97,6 +98,19 @@ impl Joiner<'_> {
             startup::open(directory, identity, engine)
         });
         Ok(OpenedReplica { addresses: targets.learned.into(), ..creating.await? })
+    }
+
+    /// Tells the members why this node has left, until `stopped` is ready. It never joins: that would
+    /// give up its files.
+    pub(super) async fn stay_out(&self, stopped: impl Future<Output = ()>) {
+        let own_address = &self.environment.member.peer_address;
+        let nonce = 0;
+        let node = Arc::new(JoiningNode::new(self.config, own_address, nonce, self.quarantine));
+
+        tokio::select! {
+            () = stopped => {}
+            never = bootstrap::serve(&node, &self.environment.transport) => match never {},
+        }
     }
 
     /// Returns the nonce to join with.
@@ -132,8 +146,11 @@ impl Joiner<'_> {
             if !matches!(self.config.origin, Origin::Members(_)) {
                 targets.resolve(&*self.environment.transport).await;
             }
-            targets.learn(joining_node.introduced_member().into_iter().collect());
+            if joining_node.cluster_id().is_some() {
+                targets.learn(joining_node.introduced_member().into_iter().collect());
+            }
 
+            let request = joining_node.take_creation_request();
             let failure = match self.ask_each(targets, &join, joining_node, &mut rounds).await {
                 RoundEnd::Accepted(identity) => return Ok(identity),
                 RoundEnd::Fenced(copy) => {
@@ -142,30 +159,33 @@ impl Joiner<'_> {
                 RoundEnd::Failed(failure) => failure,
             };
 
-            let evidence = match self.quarantine {
-                Some(quarantine) => Evidence::Quarantined(quarantine),
-                None => Evidence::Empty(rounds.end_round(failure.clone())),
+            let poll = Poll {
+                introduced_by: joining_node.introduced_member(),
+                is_requested: request.is_some(),
+                ..rounds.end_round(failure.clone())
             };
+            let evidence = self.quarantine.map_or(Evidence::Empty(&poll), Evidence::Quarantined);
             let reason = match startup::judge(self.config, evidence)? {
-                Verdict::Allow => match self.create_cluster(joining_node).await {
+                Verdict::Allow => match self.create_cluster(joining_node, request).await {
                     Ok(created) => return Ok(created),
                     Err(reason) => format!("joining: {reason}"),
                 },
-                Verdict::Pending(reason) => {
-                    failures = 0;
-                    format!("joining: {reason}")
-                }
                 Verdict::Blocked(reason) if self.quarantine.is_some() => {
                     format!("{reason}; rejoining: {failure}")
                 }
-                Verdict::Blocked(reason) => format!("joining: {reason}"),
-                Verdict::Fail(_) | Verdict::Halt(_) => unreachable!("only a replica halts"),
+                Verdict::Pending(reason) => {
+                    failures = 0;
+                    defer_creation(request, &reason)
+                }
+                Verdict::Blocked(reason) => defer_creation(request, &reason),
+                other => unreachable!("only a replica gets the verdict {other:?}"),
             };
             tracing::info!("not a member yet: {reason}");
             on_wait(reason);
 
             failures += 1;
-            tokio::time::sleep(JOIN_BACKOFF.jittered_delay(failures)).await;
+            let pause = JOIN_BACKOFF.jittered_delay(failures);
+            let _ = tokio::time::timeout(pause, joining_node.wait_for_news()).await;
         }
     }
 
@@ -195,8 +215,27 @@ impl Joiner<'_> {
         Ok(())
     }
 
-    /// Creates the cluster that no listed replica has, or returns why not.
-    async fn create_cluster(&self, joining_node: &JoiningNode) -> Result<Identity, String> {
+    /// Creates the cluster that no listed replica has, or returns why not. Answers `request`.
+    async fn create_cluster(
+        &self,
+        joining_node: &JoiningNode,
+        request: Option<CreationRequest>,
+    ) -> Result<Identity, String> {
+        let decided = self.decide_to_create(joining_node).await;
+        let mut identity = startup::first_identity(self.config);
+
+        if let Some(request) = request {
+            identity.cluster_id = request.cluster_id;
+            let refused = |reason| PeerReply::Refused { reason };
+            request.answer(decided.clone().map_or_else(refused, |()| PeerReply::Done));
+        }
+
+        decided?;
+        tracing::info!("creating cluster {}: no listed member has one", identity.cluster_id);
+        Ok(identity)
+    }
+
+    async fn decide_to_create(&self, joining_node: &JoiningNode) -> Result<(), String> {
         // The archive is asked first, because the decision cannot be taken back. If the archive
         // allows no cluster yet, this node must go on answering that it has none.
         let before = joining_node.decision();
@@ -204,15 +243,12 @@ impl Joiner<'_> {
         allowed.inspect_err(|reason| tracing::error!("{reason}"))?;
 
         if let Some(address) = joining_node.introduced_member() {
-            return Err(format!("a cluster already exists, with a member at {address}"));
+            return Err(format!("a cluster exists, with a member at {address}"));
         }
         if !joining_node.try_decide(before) {
             return Err("another node has this node's address".into());
         }
-
-        let identity = startup::first_identity(self.config);
-        tracing::info!("creating cluster {}: no listed member has one", identity.cluster_id);
-        Ok(identity)
+        Ok(())
     }
 
     /// Sends a join request to the node at `address`.
@@ -222,8 +258,8 @@ impl Joiner<'_> {
         join: &PeerJoinRequest,
         joining_node: &JoiningNode,
     ) -> Result<PeerReply, TransportError> {
-        // A replica that rejoins after a quarantine replaces its own old member.
-        let request = if self.config.replace || self.quarantine.is_some() {
+        // Quarantined files at a new address may be a copy, whose original is only rebooting.
+        let request = if self.config.replace {
             PeerRequest::Replace(join.clone())
         } else {
             PeerRequest::Join(join.clone())
@@ -302,6 +338,14 @@ impl Joiner<'_> {
     }
 }
 
+/// Tells the sender of `request` why there is no cluster yet, and returns that for this node's status.
+fn defer_creation(request: Option<CreationRequest>, reason: &str) -> String {
+    if let Some(request) = request {
+        request.answer(PeerReply::Unavailable(reason.into()));
+    }
+    format!("joining: {reason}")
+}
+
 /// The most informative reason why nobody has accepted a node in a round.
 #[derive(Default)]
 struct JoinFailure {
@@ -372,19 +416,10 @@ struct JoinTargets {
 }
 
 impl JoinTargets {
-    fn new<'a>(
-        addresses: impl Iterator<Item = &'a String>,
-        own_address: &str,
-        joining_node: &JoiningNode,
-    ) -> Self {
+    fn new<'a>(addresses: impl Iterator<Item = &'a String>, own_address: &str) -> Self {
         let own_address = own_address.to_owned();
-        let mut configured: Vec<_> =
+        let configured: Vec<_> =
             addresses.filter(|address| **address != own_address).cloned().collect();
-
-        // The creator also asks itself, to find out whether its name resolves to this process.
-        if joining_node.is_creator(&own_address) {
-            configured.push(own_address.clone());
-        }
         Self { resolved: configured.clone(), configured, learned: VecDeque::new(), own_address }
     }
 

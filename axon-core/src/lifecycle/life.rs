@@ -19,7 +19,7 @@ use super::wiring::Wiring;
 use crate::config::{Config, Origin};
 use crate::deadlines::{REVOKE_DEADLINE, SHUTDOWN_GRACE};
 use crate::error::{ConfigError, Error};
-use crate::fencing::Fence;
+use crate::fencing::{self, Fence};
 use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::watch::Hub;
 use crate::raft::engine::members::MemberEntry;
@@ -337,12 +337,22 @@ impl Lifecycle {
             let joiner = Joiner { config: &config, environment, quarantine: quarantine.as_ref() };
             let on_wait = |reason| drop(self.phase.send_replace(ReplicaPhase::Joining(reason)));
             let stopped = stop_requested(&mut self.stop).map(drop);
+
+            if let Some(diverged) =
+                quarantine.as_ref().filter(|found| found.cause == Cause::Diverged)
+            {
+                let reason = fencing::explain(&config, diverged);
+                tracing::error!("{reason}");
+                on_wait(reason);
+                joiner.stay_out(stopped).await;
+                return Err(Error::ShutDown);
+            }
             joiner.join(on_wait, stopped).await?
         };
         opened.addresses.extend(quarantine.iter().flat_map(Quarantine::addresses).cloned());
 
         let storage = opened.storage.clone();
-        let started = match Box::pin(self.start_replica(environment, opened)).await {
+        let started = match Box::pin(self.start_replica(environment, opened, caller)).await {
             Ok(started) => started,
             Err(error) => {
                 storage.close().await;
@@ -354,7 +364,7 @@ impl Lifecycle {
             let replica = &started.running.replica;
             let text = former.repaired_text(&config.name, replica.raft.id());
             let kind = match former.cause {
-                Cause::Damaged | Cause::Duplicate => EventKind::Quarantined,
+                Cause::Damaged | Cause::Duplicate | Cause::Diverged => EventKind::Quarantined,
                 Cause::Forgotten => EventKind::MembershipAdjusted,
             };
             replica.events.record(kind, text);
@@ -367,6 +377,7 @@ impl Lifecycle {
         &self,
         environment: &Environment,
         opened: OpenedReplica,
+        caller: &mut Starter,
     ) -> Result<StartedReplica, Error> {
         let config = self.config.clone();
         let Environment { member, directory, .. } = environment;
@@ -380,6 +391,7 @@ impl Lifecycle {
         // A copy or a second cluster must find out before it campaigns, serves or archives.
         let mut fencing = FencingTask::start(FencingParts {
             raft: replica.raft.clone(),
+            health: replica.health.clone(),
             peers: replica.peers.clone(),
             config: config.clone(),
             identity: identity.clone(),
@@ -388,9 +400,7 @@ impl Lifecycle {
             ticks: replica.ticks.clone(),
             fence,
         });
-        if let Err(quarantine) = fencing.first_check().await {
-            return Err(self.fence(environment, &replica, quarantine).await);
-        }
+        self.wait_until_cleared(environment, &replica, &mut fencing, caller).await?;
 
         replica.start_elections();
         if identity.created_cluster() && replica.raft.is_pristine() {
@@ -439,6 +449,36 @@ impl Lifecycle {
 
         let running = Arc::new(RunningReplica { replica, hub, gossip });
         Ok(StartedReplica { running, ended: Box::pin(ended) })
+    }
+
+    /// Waits for the first verdict of `fencing`. Stops `replica` if it must halt, or is asked to.
+    async fn wait_until_cleared(
+        &self,
+        environment: &Environment,
+        replica: &Replica,
+        fencing: &mut FencingTask,
+        caller: &mut Starter,
+    ) -> Result<(), Error> {
+        // The wait for a twin has no time limit, so `start` returns before it.
+        let on_wait = |reason| {
+            self.phase.send_replace(ReplicaPhase::Joining(reason));
+            caller.notify(Ok(environment.transport.clone()));
+        };
+
+        let mut stop = self.stop.clone();
+        let checked = tokio::select! {
+            biased;
+            checked = fencing.first_check(on_wait) => checked,
+            _ = stop_requested(&mut stop) => {
+                replica.stop(StopMode::Immediate).await?;
+                return Err(Error::ShutDown);
+            }
+        };
+
+        match checked {
+            Ok(()) => Ok(()),
+            Err(quarantine) => Err(self.fence(environment, replica, quarantine).await),
+        }
     }
 
     fn replica_parts(

@@ -59,7 +59,7 @@ pub(super) async fn plan_offline(
 }
 
 /// Opens the replica, after it has resolved its `quarantine` as far as it can alone. Returns `None`
-/// if the replica has to join.
+/// if the replica has to join, or to wait for an operator.
 pub(super) async fn open(
     environment: &Environment,
     config: &Arc<Config>,
@@ -77,7 +77,7 @@ pub(super) async fn open(
 
     match quarantine.resolution {
         Resolution::Rejoin { cleared: true, .. } => environment.open(config).await,
-        Resolution::Rejoin { cleared: false, .. } => Ok(None),
+        Resolution::Rejoin { cleared: false, .. } | Resolution::Manual => Ok(None),
         Resolution::DropHistory => match drop_history(environment, config, quarantine).await {
             Ok(()) => environment.open(config).await,
             Err(Error::Storage(error)) if !matches!(error, StorageError::Io { .. }) => {
@@ -85,7 +85,6 @@ pub(super) async fn open(
             }
             Err(error) => Err(error),
         },
-        Resolution::Manual => unreachable!("such a directory fails to start"),
     }
 }
 

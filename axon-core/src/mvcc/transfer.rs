@@ -360,6 +360,10 @@ pub struct SnapshotSink {
     convert_meta: fn(Row) -> Result<Row>,
     /// The cluster that the snapshot must belong to, if known.
     cluster_id: Option<ClusterId>,
+    /// The last revision of the state that the snapshot replaces, with its row of `changes`.
+    follows: Option<(Revision, Bytes)>,
+    /// Whether the snapshot has another row for that revision.
+    has_other_changes: bool,
     /// The checksum of the header chunk, which seeds those of all others.
     seed: u32,
     /// The number of the next chunk.
@@ -400,6 +404,8 @@ impl SnapshotSink {
             keeps: |_, _| true,
             convert_meta: Ok,
             cluster_id,
+            follows: None,
+            has_other_changes: false,
             seed: 0,
             number: 0,
             header: None,
@@ -416,6 +422,11 @@ impl SnapshotSink {
     /// Verifies all rows, but stores only those whose table and key `keeps` accepts.
     pub(crate) fn keeping(self, keeps: fn(Table, &[u8]) -> bool) -> Self {
         Self { keeps, ..self }
+    }
+
+    /// Finds out whether the snapshot has [lost](VerifiedSnapshot::lost_revision) these changes.
+    pub(crate) fn following(self, last_changes: Option<(Revision, Bytes)>) -> Self {
+        Self { follows: last_changes, ..self }
     }
 
     /// Passes each `meta` row through `convert_meta` before it is stored.
@@ -536,6 +547,9 @@ impl SnapshotSink {
         let row = verify_checksum(table, &key, checksummed.clone())?;
         self.totals.add(&mut self.hasher, table, &key, &row);
 
+        if let (Table::Changes, Some((revision, own))) = (table, &self.follows) {
+            self.has_other_changes |= key[..] == revision.0.to_be_bytes() && row != own;
+        }
         if table == Table::Meta {
             let (new_key, new_row) = (self.convert_meta)((key, row))?;
             key = new_key;
@@ -573,7 +587,14 @@ impl SnapshotSink {
         if self.is_disk_full {
             return Err(space::shortage(self.totals.disk_bytes(), self.free_bytes));
         }
-        Ok(VerifiedSnapshot { replacement: self.replacement, position: header.position })
+
+        let is_lost = |own: &Revision| self.has_other_changes || summary.metadata.revision < *own;
+        let lost_revision = self.follows.map(|(revision, _)| revision).filter(is_lost);
+        Ok(VerifiedSnapshot {
+            replacement: self.replacement,
+            position: header.position,
+            lost_revision,
+        })
     }
 }
 
@@ -595,9 +616,16 @@ impl StateView for MetaRows {
 pub struct VerifiedSnapshot {
     replacement: Box<dyn Replacement>,
     position: Position,
+    lost_revision: Option<Revision>,
 }
 
 impl VerifiedSnapshot {
+    /// Returns the revision that the snapshot should [follow](SnapshotSink::following), if it shows
+    /// that it does not. One whose history begins later shows nothing.
+    pub(crate) fn lost_revision(&self) -> Option<Revision> {
+        self.lost_revision
+    }
+
     /// Returns the position of the snapshot.
     pub fn position(&self) -> &Position {
         &self.position

@@ -259,6 +259,13 @@ impl View {
         Ok(!is_one_unchanged_key && self.state_version.metadata.deletions.any_since(range, from))
     }
 
+    /// Returns the current revision with its row of `changes`, if that is readable and final. A
+    /// migration may write it again.
+    pub(crate) fn last_changes(&self) -> Option<(Revision, Bytes)> {
+        let row = self.row(Table::Changes, &rows::number_key(self.revision().0)).ok()??;
+        self.metadata().migration.is_none().then_some((self.revision(), row))
+    }
+
     /// Returns when and by whom `revision` was made; `None` if that is not stored any more.
     pub fn header(&self, revision: Revision) -> Result<Option<RevisionHeader>> {
         let row = self.row(Table::Changes, &rows::number_key(revision.0))?;

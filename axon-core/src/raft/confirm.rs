@@ -10,7 +10,8 @@
 //! * A follower that asks for a read index reports its term in that request. With three voters,
 //!   the leader then asks nobody else.
 //! * Only as many voters are asked as a majority needs, the nearest first.
-//! * No clock is involved: the one timer decides only when another voter is asked.
+//! * No clock confirms a read: one timer decides when another voter is asked, and one when the
+//!   confirmation is left to openraft.
 //!
 //! openraft's own confirmation handles the unusual cases: cluster version 1, which lacks these
 //! messages, a leader that has not committed an entry yet, and a membership that was just appended.
@@ -82,7 +83,10 @@ impl<'a> Round<'a> {
     /// Takes this leader's commit index. Returns `None` in the cases that are left to openraft.
     fn start(leader_client: &'a LeaderClient) -> Option<Self> {
         let LeaderClient { raft, log, peers, reader, .. } = leader_client;
-        if reader.cluster_version() < VERSION_2 {
+
+        // Voters that were restored may have begun another history, in earlier terms. They reject
+        // this leader's heartbeats.
+        if reader.cluster_version() < VERSION_2 || !peers.is_acknowledged() {
             return None;
         }
 

@@ -23,6 +23,7 @@
 //!   as long again, its voter neither campaigns nor grants a pre-vote. So an election has the time
 //!   to collect the votes of slower disks, too.
 //! * A peer that was rolled back gets no vote, and its own does not count (`peers/rollbacks.rs`).
+//!   A vote is granted once, so that a copy of a candidate cannot collect it again.
 
 use super::engine::apply::Raft;
 use super::engine::role::{RoleMetrics, RoleWatch};
@@ -78,8 +79,15 @@ pub(crate) async fn run(
     heartbeat_interval: Duration,
     starts_alone: bool,
 ) {
-    if starts_alone && start_election(&leader_client.raft).await.is_err() {
-        return;
+    if starts_alone {
+        let peers = &leader_client.peers;
+        // The sender is in `peers`, so this cannot fail.
+        let _ = peers.rollbacks().archived_index().wait_for(Option::is_some).await;
+
+        let may_lead = peers.reaches_archive(leader_client.log.history().last);
+        if may_lead && start_election(&leader_client.raft).await.is_err() {
+            return;
+        }
     }
 
     let mut role = RoleWatch::new(&leader_client.raft);
@@ -203,7 +211,8 @@ async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, v
         if leader_client.disk_guard.is_stalled() || leader_client.log.has_fresh_vote() {
             continue;
         }
-        if !wins_pre_vote(leader_client, membership, vote).await {
+        let may_lead = peers.reaches_archive(leader_client.log.history().last);
+        if !may_lead || !wins_pre_vote(leader_client, membership, vote).await {
             continue;
         }
 
@@ -352,7 +361,10 @@ pub(crate) fn pre_vote(
     let last_log_id = leader_client.raft.data_metrics().borrow_watched().last_log;
     let candidate = NodeId(request.vote.leader_id.voted_for);
 
-    let is_up_to_date = request.last_log_id >= last_log_id;
+    let history = leader_client.log.history();
+    let is_up_to_date = request.last_log_id >= last_log_id
+        && request.last_log_id.is_none_or(|last| history.check_entry(&last).is_ok())
+        && leader_client.peers.reaches_archive(request.last_log_id);
     let granted = !leader_client.peers.has_leader()
         && !leader_client.log.has_fresh_vote()
         && is_up_to_date
@@ -372,6 +384,9 @@ pub(crate) async fn vote(
     let candidate = NodeId(request.vote.leader_id.voted_for);
     if leader_client.peers.rollbacks().is_rolled_back(candidate) {
         return Err(Error::NotReady { reason: "the candidate was rolled back".into() });
+    }
+    if !leader_client.peers.contact().record_vote_request(Some(request.vote)) {
+        return Err(Error::NotReady { reason: "the vote was requested before".into() });
     }
 
     if !leader_client.peers.has_leader() {

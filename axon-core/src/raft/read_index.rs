@@ -243,14 +243,17 @@ async fn ask_leader(
             confirmed.ok_or(RoundError::Retry)
         }
         LeaderLocation::At(id, address) => {
+            let history = leader_client.log.history();
             let request = if leader_client.reader.cluster_version() >= VERSION_2 {
-                PeerRequest::ReadIndexInTerm(leader_client.log.promised_term())
+                PeerRequest::ReadIndexInTerm(history.promised_term)
             } else {
                 PeerRequest::ReadIndex
             };
 
             match leader_client.peers.ask(*id, address, &request, CONFIRM_DEADLINE).await {
-                Ok(PeerReply::ReadIndex(index)) => Ok(LogIndex(index)),
+                Ok(PeerReply::ReadIndex(index)) if history.accepts_read_index(index) => {
+                    Ok(LogIndex(index))
+                }
                 _ => Err(RoundError::Retry),
             }
         }

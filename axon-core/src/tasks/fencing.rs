@@ -5,16 +5,20 @@
 //!   original instead.
 //! * It introduces itself at each configured address at which no live member is known. That keeps
 //!   an empty node there from creating a cluster, and the handshake shows who is there.
+//! * A voter asks who is at the address of each silent member. Only its own dials count, so that a
+//!   rehearsal of a recovery elsewhere stops nobody.
 //! * No round waits for an earlier one, so a silent address delays nothing else.
 //! * A blocked replica stores where it has found other clusters, so a restart does not release it.
 
 use crate::config::{Config, Origin};
 use crate::deadlines::TICK;
+use crate::error::StorageError;
 use crate::fencing::{
-    self, Claim, Evidence, Fence, INTRODUCTION_INTERVAL, Observations, Occupant, Verdict,
+    self, Claim, Evidence, Fence, Hold, INTRODUCTION_INTERVAL, Lineage, Observations, Occupant,
+    Twin, Verdict,
 };
-use crate::raft::peers::Peers;
-use crate::raft::peers::message::PeerRequest;
+use crate::raft::health::Health;
+use crate::raft::peers::{PeerReport, Peers, is_majority};
 use crate::raft::reader::RaftReader;
 use crate::raft::ticker::Ticks;
 use crate::runtime;
@@ -33,6 +37,7 @@ use tokio::time::{Instant, sleep_until};
 /// What the checks read, and where they publish the result.
 pub(crate) struct FencingParts {
     pub(crate) raft: Arc<RaftReader>,
+    pub(crate) health: Arc<Health>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) config: Arc<Config>,
     pub(crate) identity: Identity,
@@ -46,17 +51,23 @@ pub(crate) struct FencingParts {
 /// The checks of one replica.
 pub(crate) struct FencingTask {
     raft: Arc<RaftReader>,
+    health: Arc<Health>,
     peers: Arc<Peers>,
     config: Arc<Config>,
     identity: Identity,
     directory: Option<Arc<DataDir>>,
     fence: watch::Sender<Fence>,
     claims: watch::Receiver<Option<Claim>>,
+    archived_index: watch::Receiver<Option<u64>>,
     ticks: Ticks,
     started: Instant,
     seen: Observations,
     /// The dial to which each neighbor has last answered.
     answered: BTreeMap<String, Dial>,
+    /// The addresses of silent members that are being dialed.
+    dialed_members: BTreeSet<String>,
+    /// The address of a successor that the directory has.
+    stored_successor: Option<String>,
     probes: FuturesUnordered<BoxFuture<'static, ProbeResult>>,
     /// When the last round began, unless it had nothing to do.
     busy_round: Option<Instant>,
@@ -82,6 +93,10 @@ enum ProbeResult {
         address: String,
         found: Occupant,
     },
+    SilentMember {
+        address: String,
+        answer: Option<(Hello, Option<Lineage>)>,
+    },
 }
 
 /// Returns the fence with which a replica starts: the one that it had when it stopped.
@@ -92,18 +107,31 @@ pub(crate) fn stored_fence(config: &Config, directory: Option<&DataDir>) -> Fenc
     other_clusters.retain(|address| config.origin.addresses().contains(address));
 
     let reason = (!other_clusters.is_empty()).then(|| "another cluster was found".into());
-    Fence { other_clusters, reason }
+    Fence { other_clusters, reason, hold: None }
 }
 
 impl FencingTask {
     /// Starts the first round.
     pub(crate) fn start(parts: FencingParts) -> Self {
-        let FencingParts { raft, peers, config, identity, directory, claims, ticks, fence } = parts;
+        let FencingParts { raft, health, peers, config, identity, directory, claims, ticks, fence } =
+            parts;
         let stored = fence.borrow().other_clusters.clone();
         let neighbors = stored.into_iter().map(|address| (address, Occupant::OtherCluster));
 
+        let successor = directory
+            .as_ref()
+            .and_then(|directory| directory.successor(identity.cluster_id).ok()?);
+        let silent_members = successor.iter().map(|address| (address.clone(), Occupant::Successor));
+        let seen = Observations {
+            neighbors: neighbors.collect(),
+            silent_members: silent_members.collect(),
+            ..Observations::default()
+        };
+
         let mut task = Self {
+            archived_index: peers.rollbacks().archived_index(),
             raft,
+            health,
             peers,
             claims,
             ticks,
@@ -112,8 +140,10 @@ impl FencingTask {
             directory,
             fence,
             started: runtime::now(),
-            seen: Observations { neighbors: neighbors.collect(), ..Observations::default() },
+            seen,
             answered: BTreeMap::new(),
+            dialed_members: BTreeSet::new(),
+            stored_successor: successor,
             probes: FuturesUnordered::new(),
             busy_round: None,
         };
@@ -123,17 +153,23 @@ impl FencingTask {
         task
     }
 
-    /// Waits until there is enough evidence for a verdict.
+    /// Waits until there is enough evidence for a verdict, and no twin. `on_wait` gets the reason
+    /// while there is one.
     ///
     /// # Errors
     /// The quarantine of a replica that must halt.
-    pub(crate) async fn first_check(&mut self) -> Result<(), Quarantine> {
+    pub(crate) async fn first_check(
+        &mut self,
+        mut on_wait: impl FnMut(String),
+    ) -> Result<(), Quarantine> {
         loop {
             match self.decide().await {
                 Verdict::Halt(quarantine) => return Err(quarantine),
-                Verdict::Pending(_) => self.gather(runtime::now() + TICK).await,
+                Verdict::Held(Hold::Twin, reason) => on_wait(reason),
+                Verdict::Pending(_) => {}
                 _ => return Ok(()),
             }
+            self.gather(runtime::now() + TICK).await;
         }
     }
 
@@ -147,6 +183,7 @@ impl FencingTask {
                 tokio::select! {
                     () = self.ticks.next() => self.start_round(),
                     Ok(()) = self.claims.changed() => self.record_claim(),
+                    Ok(()) = self.archived_index.changed() => {}
                 }
             }
 
@@ -172,39 +209,74 @@ impl FencingTask {
 
     /// Judges the evidence, and publishes the verdict unless it is pending.
     async fn decide(&mut self) -> Verdict {
-        self.seen.running_for = self.started.elapsed();
-        self.seen.member_count = self.raft.member_ids().len();
-        self.seen.voter_count = self.raft.voter_count();
-
+        self.observe_replica();
         let verdict = fencing::decide(&self.config, Evidence::Replica(&self.identity, &self.seen));
         self.seen.claim = None;
 
-        let reason = match &verdict {
-            Verdict::Allow => None,
-            Verdict::Blocked(reason) => Some(reason.clone()),
+        let (reason, hold) = match &verdict {
+            Verdict::Allow => (None, None),
+            Verdict::Blocked(reason) => (Some(reason.clone()), None),
+            Verdict::Held(hold, reason) => (Some(reason.clone()), Some(*hold)),
             _ => return verdict,
         };
 
-        let fence = Fence { other_clusters: self.seen.other_clusters(), reason };
+        let fence = Fence { other_clusters: self.seen.other_clusters(), reason, hold };
         let before = self.fence.send_replace(fence.clone());
-        if blocking_clusters(&fence) != blocking_clusters(&before) {
-            self.store(blocking_clusters(&fence).cloned().unwrap_or_default()).await;
+        if let Some(reason) =
+            fence.reason.as_ref().filter(|_| hold.is_some() && hold != before.hold)
+        {
+            tracing::error!("this replica does not serve: {reason}");
         }
+        self.store(&before, &fence).await;
         verdict
     }
 
-    async fn store(&mut self, mut addresses: BTreeSet<String>) {
-        let Some(directory) = self.directory.clone() else { return };
-        addresses.retain(|address| self.seen.neighbors[address] == Occupant::OtherCluster);
+    fn observe_replica(&mut self) {
+        let last_index = |id| {
+            let report = self.health.report(id).filter(PeerReport::is_alive)?;
+            Some(report.pong.last_index)
+        };
+        let has_had_leader = self.peers.contact().last().is_some();
+        let has_majority =
+            !has_had_leader && is_majority(&self.raft.configs(), |id| self.peers.is_alive(id));
+        let longest = || self.raft.voters().into_iter().filter_map(last_index).max();
 
-        let storing = runtime::blocking(move || directory.write_other_clusters(&addresses));
-        if let Err(error) = storing.await {
-            tracing::warn!("{error}");
+        self.seen.voters_last_index = has_majority.then(longest).flatten();
+        self.seen.has_had_leader = has_had_leader;
+        self.seen.archived_index = self.archived_index.borrow().unwrap_or(0);
+        self.seen.progress = self.health.progress();
+        self.seen.running_for = self.started.elapsed();
+        self.seen.member_count = self.raft.member_ids().len();
+        self.seen.voter_count = self.raft.voter_count();
+    }
+
+    /// Stores what a restart must not forget, if it has changed.
+    async fn store(&mut self, before: &Fence, fence: &Fence) {
+        if fence.hold.is_none()
+            && (fence.blocking_clusters() != before.blocking_clusters() || before.hold.is_some())
+        {
+            let mut addresses = fence.blocking_clusters().cloned().unwrap_or_default();
+            addresses.retain(|address| self.seen.neighbors[address] == Occupant::OtherCluster);
+            write(self.directory.clone(), move |directory| {
+                directory.write_other_clusters(&addresses)
+            })
+            .await;
+        }
+
+        let successor = self.seen.successor().cloned();
+        if successor != self.stored_successor {
+            self.stored_successor.clone_from(&successor);
+            let own = self.identity.cluster_id;
+            write(self.directory.clone(), move |directory| {
+                directory.write_successor(own, successor)
+            })
+            .await;
         }
     }
 
     fn start_round(&mut self) {
         self.probe_own_addresses();
+        self.probe_silent_members();
 
         let configured = self.config.origin.addresses();
         let has_names = matches!(self.config.origin, Origin::Join(_))
@@ -238,9 +310,29 @@ impl FencingTask {
 
         for (address, known) in &self.seen.own_addresses {
             if *known != Occupant::ThisProcess {
-                let probe = probe_own_address(peers.clone(), address.clone());
+                let probe = probe_own_address(peers.clone(), self.health.clone(), address.clone());
                 self.probes.push(Box::pin(probe));
             }
+        }
+    }
+
+    fn probe_silent_members(&mut self) {
+        let mut addresses = Vec::from_iter(self.seen.successor().cloned());
+        if self.raft.voters().contains(&self.identity.node_id) {
+            let members = self.raft.members();
+            let silent = members.iter().filter(|entry| !self.peers.is_alive(entry.id));
+            addresses.extend(silent.map(|entry| self.peers.address_of(entry.id, &entry.member)));
+        }
+        addresses.retain(|address| !address.is_empty());
+        set_addresses(&mut self.seen.silent_members, addresses.clone());
+
+        addresses.retain(|address| self.dialed_members.insert(address.clone()));
+        for address in addresses {
+            let peers = self.peers.clone();
+            self.probes.push(Box::pin(async move {
+                let answer = peers.ask_lineage(&address).await;
+                ProbeResult::SilentMember { address, answer }
+            }));
         }
     }
 
@@ -318,6 +410,17 @@ impl FencingTask {
                     *known = found;
                 }
             }
+            ProbeResult::SilentMember { address, answer } => {
+                let found = match answer {
+                    Some((_, Some(theirs))) if theirs.succeeds(self.health.lineage()) => {
+                        Occupant::Successor
+                    }
+                    Some((hello, _)) => self.occupant_with(&hello),
+                    None => Occupant::Nobody,
+                };
+                self.dialed_members.remove(&address);
+                self.seen.record_member(&address, found);
+            }
         }
     }
 
@@ -356,9 +459,15 @@ impl FencingTask {
     }
 }
 
-/// Returns the addresses because of which `fence` blocks its replica, if it does.
-fn blocking_clusters(fence: &Fence) -> Option<&BTreeSet<String>> {
-    fence.reason.as_ref().map(|_| &fence.other_clusters)
+/// Runs `step` on a thread that may block. The replica is fenced whether that succeeds or not.
+async fn write(
+    directory: Option<Arc<DataDir>>,
+    step: impl FnOnce(&DataDir) -> Result<(), StorageError> + Send + 'static,
+) {
+    let Some(directory) = directory else { return };
+    if let Err(error) = runtime::blocking(move || step(&directory)).await {
+        tracing::warn!("{error}");
+    }
 }
 
 /// Makes `addresses` the keys of `occupants`, and keeps what is known about them.
@@ -370,15 +479,18 @@ fn set_addresses(occupants: &mut BTreeMap<String, Occupant>, addresses: Vec<Stri
 }
 
 /// Finds out whether a process with this replica's id answers at `address`, and which one.
-async fn probe_own_address(peers: Arc<Peers>, address: String) -> ProbeResult {
+async fn probe_own_address(peers: Arc<Peers>, health: Arc<Health>, address: String) -> ProbeResult {
     let myself = peers.myself();
     let found = match peers.ping_at(myself.id, &address).await {
         None => Occupant::Nobody,
         Some(pong) if pong.boot == myself.boot => Occupant::ThisProcess,
-        Some(_) => {
-            // The original records an event, so that its operator hears of the copy.
-            peers.ask_at(myself.id, &address, &PeerRequest::Identify).await;
-            Occupant::SameIdentity
+        Some(pong) => {
+            // A twin that gives its proof records an event, so it is not asked in vain.
+            let progress = pong.progress();
+            let would_yield =
+                peers.contact().last().is_none() && !progress.is_behind(health.progress());
+            let works = would_yield && peers.works_at(myself.id, &address).await;
+            Occupant::Twin(Twin { progress, works })
         }
     };
     ProbeResult::OwnAddress { address, found }

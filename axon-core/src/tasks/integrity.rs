@@ -3,10 +3,10 @@
 //! A hash over all rows finds what the checksum of a row cannot: a missing row, a bug in apply, or
 //! a bit that has flipped in memory.
 //!
-//! **Comparison.** Every `Config::compare_revisions` revisions, the leader appends an entry at
-//! which every member records the hash of its state. Then it asks each member for that hash. If all
-//! answers are equal, it is done. Otherwise a second entry distributes all answers, and each
-//! replica draws the same conclusion from them ([`evaluate`]):
+//! **Comparison.** Every `Config::compare_revisions` revisions, after an election and when a member
+//! returns, the leader appends an entry at which every member records the hash of its state. Then it
+//! asks each member for that hash. If all answers are equal, it is done. Otherwise a second entry
+//! distributes all answers, and each replica draws the same conclusion from them ([`evaluate`]):
 //!
 //! * A majority of the voters has the same hash: members with another hash are quarantined. A
 //!   leader transfers leadership first.
@@ -16,7 +16,8 @@
 //!
 //! **Quarantine.** The replica records in its directory that its files must not be used, and joins
 //! as a new node (`lifecycle/repair.rs`). So does one that was rolled back
-//! (`raft/peers/rollbacks.rs`).
+//! (`raft/peers/rollbacks.rs`). One that has committed what its leader lacks only stops: its files
+//! have the lost writes.
 //!
 //! * Nothing here is part of the state: recording a hash changes no row.
 //! * Writes pay only for the entries of the comparisons.
@@ -35,8 +36,8 @@ use crate::raft::changes::ChangeQueue;
 use crate::raft::client::RaftClient;
 use crate::raft::health::Health;
 use crate::raft::health::files::FileHealth;
-use crate::raft::peers::Peers;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
+use crate::raft::peers::{PeerReport, Peers, Proof};
 use crate::raft::reader::RaftReader;
 use crate::raft::ticker::Ticks;
 use crate::runtime;
@@ -46,7 +47,7 @@ use crate::storage::identity::DataDir;
 use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
 use crate::types::{LogIndex, Member, NodeId, Revision};
 use futures_util::future::join_all;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -132,19 +133,22 @@ pub(crate) struct IntegrityTask {
     pub(crate) ticks: Ticks,
 }
 
-/// While this replica is the leader, compares the members' states every `compare_revisions`
-/// revisions; never if that is 0. Runs until the replica stops.
+/// While this replica is the leader, compares the members' states when that is due; never if
+/// `compare_revisions` is 0. Runs until the replica stops.
 pub(crate) async fn compare(task: IntegrityTask) {
     let interval = task.config.compare_revisions;
 
     // The entry of the last hash record that needs no comparison any more.
     let mut compared = LogIndex(0);
     let mut retry_at = None;
+    // The processes that have run since the last comparison of this leader.
+    let mut checked = BTreeSet::new();
     let mut ticks = task.ticks.clone();
 
     loop {
         ticks.next().await;
         if !task.raft.is_leader() {
+            checked.clear();
             continue;
         }
         // `evaluate` knows only one majority. A joint configuration has two, so wait until it ends.
@@ -173,15 +177,33 @@ pub(crate) async fn compare(task: IntegrityTask) {
         let recorded_revision =
             last_hash_record.map_or(Revision::INITIAL, |hash_record| hash_record.revision);
         let written = task.reader.view().revision().0.saturating_sub(recorded_revision.0);
-        let is_due = interval > 0 && written >= interval;
+        let running = running_followers(&task);
+        checked.retain(|boot| running.contains(boot));
+
+        let is_due = interval > 0 && (written >= interval || checked != running);
         let is_retry_due = retry_at.is_some_and(|at| runtime::now() >= at);
-        if (is_due || is_retry_due)
-            && let Err(error) = propose(&task, RecordHash).await
-        {
+        if !is_due && !is_retry_due {
+            continue;
+        }
+
+        if let Err(error) = propose(&task, RecordHash).await {
             tracing::debug!("cannot compare state hashes now: {error}");
             tokio::time::sleep(RETRY_AFTER).await;
+        } else {
+            checked = running;
         }
     }
+}
+
+/// Returns the boot numbers of the other members that answer, and have caught up.
+fn running_followers(task: &IntegrityTask) -> BTreeSet<u64> {
+    let is_ready = |report: &PeerReport| report.pong.health.unready.is_none();
+    alive_peers(task).filter(is_ready).map(|report| report.pong.boot).collect()
+}
+
+fn alive_peers(task: &IntegrityTask) -> impl Iterator<Item = PeerReport> {
+    let ids = task.raft.member_ids().into_iter();
+    ids.filter_map(|id| task.peers.report(id)).filter(PeerReport::is_alive)
 }
 
 async fn propose(task: &IntegrityTask, command: impl Into<Command>) -> Result<(), Error> {
@@ -260,27 +282,75 @@ async fn recorded_by(
 /// Why a replica must halt, and how its quarantine ends.
 #[derive(Debug)]
 pub(crate) struct HaltOrder {
+    cause: Cause,
     reason: String,
     resolution: Resolution,
 }
 
-/// Returns when this replica must halt, because of a comparison or because it was rolled back.
+/// Returns when this replica must halt, because of a comparison or of a [`Proof`].
 pub(crate) async fn must_halt(task: &IntegrityTask) -> HaltOrder {
-    tokio::select! {
+    let proof = tokio::select! {
         biased;
-        halt_order = lost_comparison(task) => halt_order,
-        witness = task.peers.rollbacks().wait_for_witness() => rolled_back(task, witness),
+        proof = task.peers.rollbacks().wait_for_proof() => proof,
+        halt_order = lost_comparison(task) => return halt_order,
+        witness = wait_until_superseded(task) => Proof::Superseded(witness),
+    };
+
+    let myself = task.raft.id();
+    let rejoin = rejoin_through_others(task, &[myself]);
+    match proof {
+        Proof::RolledBack(witness) => HaltOrder {
+            cause: Cause::Damaged,
+            reason: format!(
+                "id {witness} has found that id {myself} lacks entries which it had acknowledged, \
+                 so its directory is an old copy"
+            ),
+            resolution: rejoin,
+        },
+        // If its twin is running, the leader answers its join request with a halt.
+        Proof::Superseded(witness) => HaltOrder {
+            cause: Cause::Duplicate,
+            reason: format!(
+                "id {witness} knows of votes or entries of id {myself} that its directory lacks, so \
+                 that is an old copy"
+            ),
+            resolution: rejoin,
+        },
+        Proof::Diverged(leader, difference) => HaltOrder {
+            cause: Cause::Diverged,
+            reason: format!(
+                "id {myself} has writes that the cluster has lost, as after the restore of a \
+                 voter's disk (id {leader} leads, and {difference})"
+            ),
+            resolution: Resolution::Manual,
+        },
     }
 }
 
-fn rolled_back(task: &IntegrityTask, witness: NodeId) -> HaltOrder {
+/// Waits until a peer follows another process with this replica's id, and returns that peer.
+async fn wait_until_superseded(task: &IntegrityTask) -> NodeId {
     let myself = task.raft.id();
-    HaltOrder {
-        reason: format!(
-            "id {witness} has found that id {myself} lacks entries which it had acknowledged, so \
-             its directory is an old copy"
-        ),
-        resolution: rejoin_through_others(task, &[myself]),
+    let mut ticks = task.ticks.clone();
+
+    loop {
+        ticks.next().await;
+
+        // In this order, the log is at least as recent as the reports and the role.
+        let mut reports: Vec<_> = alive_peers(task).map(|report| report.pong).collect();
+        reports.retain(|pong| pong.health.leader == Some(myself));
+        let is_leader = task.raft.is_leader();
+        let history = task.raft.history();
+
+        // A leader that has crashed may have lost its last entries, but a running one has all.
+        let last_index = history.last.map_or(0, |last| last.index);
+        for pong in reports {
+            let leads = is_leader && history.leader_of(pong.health.term) == Some(myself.0);
+            if pong.health.term > history.promised_term
+                || (leads && pong.applied_index > last_index)
+            {
+                return pong.id;
+            }
+        }
     }
 }
 
@@ -353,6 +423,7 @@ fn check_comparison(
             }
 
             Some(HaltOrder {
+                cause: Cause::Damaged,
                 reason: format!(
                     "the state hash of id {myself} differs from the majority as of entry {index}"
                 ),
@@ -369,6 +440,7 @@ fn check_comparison(
             }
 
             Some(HaltOrder {
+                cause: Cause::Damaged,
                 reason: format!(
                     "state hashes differ as of entry {index}, and no majority agrees: the correct \
                      state is unknown, so all voters halt"
@@ -385,18 +457,24 @@ pub(crate) async fn quarantine(
     directory: Option<Arc<DataDir>>,
     halt_order: HaltOrder,
 ) -> Quarantine {
-    let HaltOrder { reason, resolution } = halt_order;
+    let HaltOrder { cause, reason, resolution } = halt_order;
     task.files.mark_corrupt(&reason);
     task.events.record(EventKind::Quarantined, format!("this replica is halting: {reason}"));
 
     let rejoins = matches!(resolution, Resolution::Rejoin { .. });
     let quarantine = Quarantine {
-        cause: Cause::Damaged,
+        cause,
         cluster_id: task.peers.myself().cluster_id,
         node_id: task.raft.id(),
         reason,
         resolution,
     };
+
+    // A log that is not the cluster's must reach no peer, not even for a transfer.
+    let is_log_valid = cause == Cause::Damaged;
+    if !is_log_valid {
+        task.admin.stop_core().await;
+    }
     if let Some(directory) = directory {
         let quarantine = quarantine.clone();
         let written = runtime::blocking(move || directory.write_quarantine(&quarantine)).await;
@@ -405,12 +483,14 @@ pub(crate) async fn quarantine(
         }
     }
 
-    if rejoins {
-        task.changes.step_down("leader is quarantined").await;
-    } else {
-        tokio::time::sleep(HALT_DELAY).await;
+    if is_log_valid {
+        if rejoins {
+            task.changes.step_down("leader is quarantined").await;
+        } else {
+            tokio::time::sleep(HALT_DELAY).await;
+        }
+        task.admin.stop_core().await;
     }
-    task.admin.stop_core().await;
     quarantine
 }
 

@@ -342,7 +342,9 @@ impl Coordinator {
             let address = task.peers.address(*id).unwrap_or_default();
 
             // A replica stops before it rejoins, so this node has a copy of that member's files.
-            if join.former_id == Some(*id) {
+            if join.former_id == Some(*id)
+                && (*id == task.raft.id() || task.peers.works_at(*id, &address).await)
+            {
                 return Err(PeerReply::Duplicate(address));
             }
             return Err(rejected(format!(

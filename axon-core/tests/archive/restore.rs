@@ -315,6 +315,18 @@ fn a_copy_of_a_cluster_stops_archiving_and_cannot_be_spliced_in() {
             replica.shutdown().await.unwrap();
         }
         let before = bucket.objects().clone();
+        let outdated = Cluster::builder().data_dir(&behind).archive(bucket.archive());
+        let outdated = outdated.start().await.unwrap();
+        until_found(&outdated, "archive_ahead").await;
+        outdated.shutdown().await.unwrap();
+
+        // It writes while it is cut off from the archive.
+        let replica = Cluster::open(&behind).await.unwrap();
+        for _ in 0..20 {
+            put(&replica).await;
+        }
+        replica.shutdown().await.unwrap();
+
         for copy in [&behind, &ahead] {
             let replica = open(copy, &bucket).await;
             assert!(until_found(&replica, "archive_error").await.contains("a copy"));

@@ -7,7 +7,7 @@
 //! production is exactly the code that is read.
 
 use crate::run::{RunReport, run, run_with_bankers, run_with_lessees};
-use crate::{bad_disks, identity, liveness, scaling};
+use crate::{bad_disks, identity, liveness, scaling, twins};
 
 /// A bug to plant.
 pub struct Bug {
@@ -28,7 +28,7 @@ pub struct Patch {
 }
 
 /// Every bug.
-pub const BUGS: [Bug; 44] = [
+pub const BUGS: [Bug; 45] = [
     // The planner moves votes even if that improves nothing.
     Bug {
         name: "EndlessSwaps",
@@ -397,31 +397,33 @@ pub const BUGS: [Bug; 44] = [
  with: "$CODE if !$BUG",
 },],
     },
-    // A node creates a cluster while its name still leads elsewhere.
+    // A start creates a cluster of several machines.
     Bug {
- name: "OutdatedName",
- run: identity::run,
- edits: &[Patch {
- file: "fencing/mod.rs",
- code: "&& !reaches_itself",
- with: "$CODE && !$BUG",
-},],
+        name: "CreateAtStart",
+        run: identity::run,
+        edits: &[Patch { file: "fencing/empty.rs", code: "!poll.is_requested", with: "$CODE && !$BUG" }],
     },
-    // A node creates a cluster without waiting for an introduction.
-    Bug { name: "HastyCreation", run: identity::run, edits: &[Patch { file: "fencing/mod.rs", code: "poll.unchanged_for >= INTRODUCED_WITHIN", with: "($CODE || $BUG)" }] },
-    // An empty node ignores the expected cluster id.
+    // A leader adopts the vote of its twin.
     Bug {
- name: "CreateDespiteId",
- run: identity::run,
- edits: &[Patch {
- file: "fencing/mod.rs",
- code: "_ if let Some(expected) = config.expected_cluster_id",
- with: "$CODE && !$BUG",
-},Patch {
- file: "lifecycle/bootstrap.rs",
- code: "former_cluster.or(config.expected_cluster_id)",
- with: "if $BUG { former_cluster } else { $CODE }",
-},],
+        name: "AdoptTwinVote",
+        run: twins::run_with_twin,
+        edits: &[Patch {
+            file: "raft/peers/network/mod.rs",
+            code: "self.log.history().lacks_own_vote(",
+            with: "!$BUG && $CODE",
+        }],
+    },
+    // A follower takes equal log ids for equal entries.
+    Bug {
+        name: "TrustLogIds",
+        run: twins::run_with_rollback,
+        edits: &[Patch { file: "raft/engine/history.rs", code: "&& !is_equal", with: "$CODE && !$BUG" }],
+    },
+    // A replica halts for a twin that has not proven that it works.
+    Bug {
+        name: "HaltOnSuspicion",
+        run: twins::run_with_hung_machine,
+        edits: &[Patch { file: "fencing/mod.rs", code: "twin.works", with: "($CODE || $BUG)" }],
     },
     // A directory of another cluster than the expected one is opened.
     Bug {
@@ -492,7 +494,7 @@ pub const BUGS: [Bug; 44] = [
  name: "OutdatedMove",
  run: identity::run,
  edits: &[Patch {
- file: "fencing/mod.rs",
+ file: "fencing/evidence.rs",
  code: "self.last_index < self.durable_index",
  with: "($CODE && !$BUG)",
 },],

@@ -1,5 +1,5 @@
 //! Three replicas with one list of members are killed, wiped and started in any order. They must
-//! never create a second cluster.
+//! never create a second cluster, although an operator asks for one after every start.
 //!
 //! * With odd seeds, disks are lost at any time, even before the first cluster exists. All replicas
 //!   that have an identity must belong to one cluster.
@@ -131,6 +131,9 @@ impl KnownClusters {
 async fn start(sim: &Simulation, number: u64) {
     if let Err(error) = sim.start(number).await {
         sim.fail_start(number, &error);
+    }
+    if let Some(instance) = sim.instance(number) {
+        runtime::spawn(instance.request_cluster(DEADLINE));
     }
 }
 

@@ -13,6 +13,7 @@
 //! * `bad_disks`: syncs that stay slow, and flipped bits that nobody repairs by hand.
 //! * `lost_disks`: three replicas that are killed, wiped and started in any order.
 //! * `identity`: disks that are lost and copied, addresses that move, and recoveries.
+//! * `twins`: copies that run beside their originals, rolled back disks, and hung machines.
 //! * `scaling`: replicas that come and go with their service, without an operator.
 //! * `deploys`: the same with ephemeral disks, during slow syncs, outages, full disks and crashes.
 //!
@@ -22,6 +23,7 @@
 //! * `simulation`: the replicas, with their disks (`engine`) and their network (`transport`, `dns`).
 //! * `nemesis`: injects the faults.
 //! * `workloads`: the clients. `recorder` keeps their history for the linearizability checker.
+//! * `supervisor`: restarts and calls a replica in the scenarios in which replicas may halt.
 //! * `invariants`: what must always hold. `finish`: what must hold once all faults have ended.
 //! * `trace`: what happened, and the proof that a replay did the same.
 //! * `bugs`: edits that break a guarantee. `mutants` checks that the simulation finds them.
@@ -49,8 +51,10 @@ mod recorder;
 mod run;
 mod scaling;
 mod simulation;
+mod supervisor;
 mod trace;
 mod transport;
+mod twins;
 mod workloads;
 
 use run::RunReport;
@@ -277,6 +281,30 @@ fn there_is_never_a_second_cluster() {
 #[ignore = "slow"]
 fn one_cluster_serves_whatever_happens_to_disks_and_addresses() {
     check_all("with copies and moving addresses", SEEDS, identity::run);
+}
+
+#[test]
+#[ignore = "expensive"]
+fn a_leader_whose_twin_was_elected_stops() {
+    check_all("with twins that both run", 2, twins::run_with_twin);
+}
+
+#[test]
+#[ignore = "expensive"]
+fn a_replica_with_writes_that_the_others_have_lost_serves_nothing() {
+    check_all("with rolled back disks", 4, twins::run_with_rollback);
+}
+
+#[test]
+#[ignore = "expensive"]
+fn a_volume_that_is_forced_off_a_hung_machine_serves_again() {
+    check_all("with hung machines", 2, twins::run_with_hung_machine);
+}
+
+#[test]
+#[ignore = "expensive"]
+fn a_process_that_wakes_after_its_move_does_not_halt_both() {
+    check_all("with frozen machines", 2, twins::run_with_frozen_machine);
 }
 
 #[test]

@@ -398,6 +398,10 @@ pub async fn create_cluster(sim: &Simulation) {
         }
     }
 
+    if !sim.running().remove(0).request_cluster(START_DEADLINE).await {
+        return sim.fail("start", "no cluster was created");
+    }
+
     let deadline = runtime::now() + START_DEADLINE;
     let is_ready = |instance: &Instance| {
         let voters = instance.cluster.status().map_or(0, |status| status.voters.len() as u64);

@@ -150,6 +150,13 @@ impl Instance {
         task.abort();
         output.ok()?.ok()
     }
+
+    /// Asks the listed nodes to create their cluster, like an operator. Reports whether they have.
+    pub async fn request_cluster(self, timeout: Duration) -> bool {
+        let cluster = self.cluster.clone();
+        let requesting = async move { cluster.create_cluster(timeout).await };
+        matches!(self.run(2 * timeout, requesting).await, Some(Ok(_)))
+    }
 }
 
 #[derive(Default)]

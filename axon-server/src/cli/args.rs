@@ -7,6 +7,7 @@
 //! certificates and the memory limit.
 
 pub mod access;
+mod create;
 mod offline;
 mod settings;
 mod sources;
@@ -15,6 +16,7 @@ mod syntax;
 mod table;
 mod values;
 
+pub use create::CreateCluster;
 pub use offline::{Recover, RestoreCommand, RestoreSource};
 pub use settings::ServerSettings;
 pub use syntax::format_size;
@@ -50,26 +52,16 @@ both files to each machine:
 
   umask 077; openssl rand -hex 32 > secret; openssl rand -hex 32 > token
 
-Then create the cluster on the first machine and start one node on each:
-
-  axon-server init --name node1 --data-dir ./data
-  axon-server run --name node1 --data-dir ./data --listen 10.0.0.1:9000 \\
-      --secret-file secret --token-file token
-  axon-server run --name node2 --data-dir ./data --listen 10.0.0.2:9000 \\
-      --secret-file secret --token-file token --join 10.0.0.1:9001
-  axon-server run --name node3 --data-dir ./data --listen 10.0.0.3:9000 \\
-      --secret-file secret --token-file token --join 10.0.0.1:9001
-
-The same command works for the first start and for every restart. `run` creates
-a cluster only if --members lists all replicas and none of them has one. Then
-`init` is not needed, and all nodes use the same flags:
+Start one node on each. The same command serves for every restart:
 
   axon-server run --name NAME --data-dir ./data --listen ADDRESS:9000 \\
       --secret-file secret --token-file token \\
       --members 10.0.0.1:9001,10.0.0.2:9001,10.0.0.3:9001
 
-Once the cluster exists, add --expected-cluster-id ID on every node. Nodes that
-have lost their disks then never create a second cluster.
+Then create the cluster, once. A start never does, because missing disks look
+like a first start:
+
+  axon-server create-cluster --secret-file secret --members 10.0.0.1:9001
 
 Peers authenticate each other with the secret, and encrypt their traffic with
 keys derived from it. Clients send the token (Authorization: Bearer TOKEN),
@@ -120,8 +112,10 @@ const CA_FLAGS: &[&str] = &["secret-file"];
 /// The command to execute.
 #[derive(Debug, Clone)]
 pub enum ServerCommand {
-    /// Create a cluster.
+    /// Create a cluster in an empty directory.
     Init(ServerSettings),
+    /// Create the cluster of nodes that are running.
+    CreateCluster(CreateCluster),
     /// Run a replica.
     Run(ServerSettings),
     /// Create a cluster from a backup.
@@ -166,6 +160,9 @@ pub fn parse(
         "recover" => Recover::parse(flags, environment).map(ServerCommand::Recover),
         "ca" => parse_ca(flags, environment).map(ServerCommand::Ca),
         "init" => ServerSettings::for_init(&read_all(flags, environment)?).map(ServerCommand::Init),
+        "create-cluster" => {
+            CreateCluster::parse(flags, environment).map(ServerCommand::CreateCluster)
+        }
         "invite" => parse_invite(flags, environment).map(ServerCommand::Invite),
         "run" => parse_run(flags, environment).map(ServerCommand::Run),
         _ => parse_default(flags, environment).map(ServerCommand::Run),
@@ -280,7 +277,7 @@ fn parser() -> Parser {
         .after_help(SHORT_HELP)
         .max_term_width(100)
         .args_conflicts_with_subcommands(true)
-        .subcommands([run, init, invite_parser(), ca])
+        .subcommands([run, CreateCluster::parser(), init, invite_parser(), ca])
         .subcommands([RestoreCommand::parser(), Recover::parser()])
 }
 

@@ -2,7 +2,7 @@
 
 use super::members::Question;
 use super::{Node, Options};
-use axon_core::Cluster;
+use axon_core::{Cluster, Error};
 use axon_dashboard::report::{Report, ReportQuery};
 use axon_dashboard::{Monitor, ReportSource};
 use futures_util::future::BoxFuture;
@@ -35,6 +35,13 @@ struct MemberSource {
 impl ReportSource for MemberSource {
     fn name(&self) -> Option<&str> {
         Some(&self.name)
+    }
+
+    fn unready_reason(&self) -> Option<String> {
+        match self.node.upgrade()?.cluster.readiness().err()? {
+            Error::NotReady { reason, .. } => Some(reason),
+            _ => None,
+        }
     }
 
     fn ask<'a>(&'a self, name: &'a str, query: ReportQuery) -> BoxFuture<'a, Option<Report>> {

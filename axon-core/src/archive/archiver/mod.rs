@@ -3,7 +3,7 @@
 //! Every replica with an archive reads the head of the archived log, and compares that with its own
 //! log. So the lag is measured in the bucket, and the log is kept until it is there. And if two
 //! copies of a cluster, such as on cloned disks, share the archive, the one whose log differs
-//! notices, and marks the [`fork`].
+//! notices, and marks the [`fork`]. At a start, the head is the [`floor`] for the first leader's log.
 //!
 //! Pings say who can write which archive. Among those replicas, the leader uploads the [`log`]. One
 //! follower does the maintenance: it uploads [`base_backups`], and runs [`verification`] and
@@ -11,6 +11,7 @@
 //! once.
 
 mod base_backups;
+mod floor;
 mod fork;
 mod identity;
 mod log;
@@ -73,6 +74,7 @@ pub(crate) fn start(
         known: Mutex::default(),
         listing: tokio::sync::Mutex::default(),
     });
+    tasks.spawn(floor::run(archiver.clone()));
     tasks.spawn(report::run(archiver.clone()));
     tasks.spawn(log::run(archiver.clone(), stopping));
     tasks.spawn(base_backups::run(archiver.clone()));

@@ -43,7 +43,8 @@ impl ChangeQueue {
             return Some(not_reached(name, new));
         };
         if !moved.is_copy() {
-            return None;
+            let reason = format!("{name} (id {id}) still answers at {old}");
+            return moved.has_twin.then_some(PeerReply::Unavailable(reason));
         }
 
         // A read barrier: it fails on a leader that is cut off, whose membership may be outdated.

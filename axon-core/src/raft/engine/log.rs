@@ -17,8 +17,13 @@
 //! What a faulty leader can violate is an error, not an assertion: entries are consecutive (the
 //! store checks that), applied entries are not truncated, and a purge ends at the checkpoint.
 
-use super::encoding::{decode_log_id, decode_vote, encode_log_id, encode_vote};
+mod open;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use super::encoding::{encode_log_id, encode_vote};
 use super::entry;
+use super::history::{EntryDigest, History};
 use super::log_size::LogSize;
 use super::log_times::LogTimes;
 use super::types::{Entry, LogId, TypeConfig, Vote};
@@ -43,6 +48,8 @@ use tokio::time::Instant;
 
 /// The longest time for which a durable vote is [fresh](Log::has_fresh_vote).
 const VOTE_FRESH_MAX: Duration = Duration::from_secs(5);
+/// How many entries [`Log::digest_up_to`] looks at.
+const DIGEST_SEARCH_MAX: usize = 16;
 
 /// The log of one replica. Cheap to clone; clones share everything.
 #[derive(Clone)]
@@ -53,6 +60,8 @@ pub(crate) struct Log {
 struct LogShared {
     store: Arc<dyn LogStore>,
     tail: Mutex<LogTail>,
+    /// The last vote that the store was given. Locked while it gets one, so that none goes back.
+    submitted_vote: Mutex<Option<Vote>>,
     /// Publishes [`LogTail::durable`] to the checkpointer.
     durable: watch::Sender<LogIndex>,
     state: StateReader,
@@ -69,6 +78,8 @@ struct LogTail {
     /// See [`Log::last_membership_index`].
     last_membership_index: u64,
     committed: Option<LogId>,
+    /// The last entry of the checkpoint at the start, which `committed` may be behind.
+    checkpointed: Option<LogId>,
     /// The latest entries, without gaps.
     cache: VecDeque<CachedEntry>,
     cache_bytes: usize,
@@ -93,79 +104,6 @@ struct CachedEntry {
 }
 
 impl Log {
-    /// Opens the log in `store`. The checkpoint of `state` limits purges. Blocks on the disk.
-    pub(crate) fn open(
-        store: Arc<dyn LogStore>,
-        state: StateReader,
-        durable: watch::Sender<LogIndex>,
-        cache_bytes_max: usize,
-    ) -> Result<Self, StorageError> {
-        let opened = store.opened();
-        let mut purged =
-            opened.purged.as_ref().map(|point| decode_log_id(&point.log_id)).transpose()?;
-
-        let checkpoint = state.checkpoint_position();
-        let checkpointed =
-            if checkpoint.is_start() { None } else { Some(decode_log_id(&checkpoint.log_id)?) };
-
-        let mut size = match LogSize::of(&*store, LogIndex(0)) {
-            Err(damage) if damage.is_corrupt() && !checkpoint.is_start() => {
-                let size = LogSize::of(&*store, checkpoint.index.next())?;
-                tracing::warn!(%damage, "dropped the damaged log before the last checkpoint");
-
-                purged = purged.max(checkpointed);
-                let point = PurgePoint { upto: checkpoint.index, log_id: checkpoint.log_id };
-                store.purge(point, Box::new(drop));
-                size
-            }
-            size => size?,
-        };
-
-        let mut last = match opened.last {
-            Some(index) if purged.is_none_or(|purged| purged.index < index.0) => {
-                Some(read_entry(&*store, index)?.log_id)
-            }
-            _ => purged,
-        };
-
-        // A crash may follow the installation of a snapshot, before the log was adjusted to it.
-        if let (Some(checkpointed), Some(last_entry)) = (checkpointed, last)
-            && last > purged
-            && is_superseded(&*store, last_entry, checkpointed)
-        {
-            store.truncate_after(purged.map(|purged| LogIndex(purged.index)), Box::new(drop));
-            let upto = LogIndex(checkpointed.index);
-            store.purge(PurgePoint { upto, log_id: encode_log_id(&checkpointed) }, Box::new(drop));
-
-            purged = Some(checkpointed);
-            last = purged;
-            size = LogSize::default();
-        }
-
-        let vote = opened.vote.as_deref().map(decode_vote).transpose()?;
-        let tail = LogTail {
-            vote,
-            promised_term: vote.map_or(0, |vote| vote.leader_id.term),
-            last_membership_index: 0,
-            committed: opened.committed.as_deref().map(decode_log_id).transpose()?,
-            durable: last.as_ref().map_or(0, |last| last.index),
-            purged,
-            last,
-            cache: VecDeque::new(),
-            cache_bytes: 0,
-            times: LogTimes::new(),
-            truncations: 0,
-            size,
-            damage: None,
-            pending: VecDeque::new(),
-            vote_fresh_until: Some(runtime::now()),
-        };
-        durable.send_replace(LogIndex(tail.durable));
-
-        let shared = LogShared { store, tail: Mutex::new(tail), durable, state, cache_bytes_max };
-        Ok(Self { shared: Arc::new(shared) })
-    }
-
     /// Reports whether nothing was ever written: no entry, no vote.
     pub(crate) fn is_pristine(&self) -> bool {
         let tail = self.tail();
@@ -181,6 +119,49 @@ impl Log {
     /// Returns the last entry that this replica knows to be committed.
     pub(crate) fn committed(&self) -> Option<LogId> {
         self.tail().committed
+    }
+
+    pub(crate) fn history(&self) -> History {
+        let tail = self.tail();
+        History {
+            promised_term: tail.promised_term,
+            vote: tail.vote,
+            committed: tail.committed.max(tail.checkpointed).max(tail.purged),
+            last: tail.last,
+        }
+    }
+
+    /// Returns the digest of the last entry with commands up to `index`, if it is near and readable.
+    pub(crate) fn digest_up_to(&self, index: u64) -> Option<EntryDigest> {
+        let indexes = (0..=index).rev().take(DIGEST_SEARCH_MAX);
+        let mut entries = indexes.map_while(|index| self.read_one(index).ok().flatten());
+        entries.find_map(|entry| EntryDigest::of(&entry))
+    }
+
+    /// Checks the leader's entry with `digest` against this log's, if it has a readable one.
+    ///
+    /// # Errors
+    /// As [`EntryDigest::check`].
+    pub(crate) fn check_digest(&self, digest: EntryDigest) -> Result<(), String> {
+        if digest.index() > self.last_index() {
+            return Ok(());
+        }
+        self.read_one(digest.index()).ok().flatten().map_or(Ok(()), |own| digest.check(&own))
+    }
+
+    /// Reports whether the store can still sync, by saving the vote again.
+    pub(crate) async fn can_sync(&self) -> bool {
+        let saved = lock(&self.shared.submitted_vote).as_ref().map(|vote| self.submit_vote(vote));
+        match saved {
+            Some(saved) => saved.await.is_ok(),
+            None => false,
+        }
+    }
+
+    fn submit_vote(&self, vote: &Vote) -> impl Future<Output = io::Result<()>> + use<> {
+        let (done, saved) = self.awaited_write();
+        self.shared.store.save_vote(encode_vote(vote), done);
+        saved
     }
 
     /// Returns the index of the last membership that was appended since the start, or else 0.
@@ -539,8 +520,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         assert!(vote.leader_id.term >= term, "the term goes back from {term} to {vote}");
         self.tail().promised_term = vote.leader_id.term;
 
-        let (done, saved) = self.awaited_write();
-        self.shared.store.save_vote(encode_vote(vote), done);
+        let saved = self.submit_vote(lock(&self.shared.submitted_vote).insert(*vote));
 
         // openraft saves a vote again when its candidate has won. Raft needs only the term and the
         // candidate to be durable, and waiting for a second sync would hold up the first heartbeats.
@@ -663,24 +643,6 @@ pub(crate) fn half_open<RB: RangeBounds<u64>>(range: &RB) -> Range<u64> {
         Bound::Unbounded => u64::MAX,
     };
     start..end
-}
-
-/// Reports whether the log that ends at `last` has entries which a snapshot up to `checkpointed` has
-/// replaced.
-fn is_superseded(store: &dyn LogStore, last: LogId, checkpointed: LogId) -> bool {
-    if last.leader_id == checkpointed.leader_id {
-        return false;
-    }
-
-    let differs = |entry: Entry| entry.log_id != checkpointed;
-    last.index < checkpointed.index
-        || read_entry(store, LogIndex(checkpointed.index)).is_ok_and(differs)
-}
-
-fn read_entry(store: &dyn LogStore, index: LogIndex) -> Result<Entry, StorageError> {
-    let record = store.read(index..index.next(), usize::MAX)?.pop();
-    let record = record.ok_or_else(|| corrupt(format!("cannot read record {index}")))?;
-    decode_record(record)
 }
 
 fn encode_record(entry: &Entry) -> LogRecord {

@@ -4,6 +4,7 @@ pub(crate) mod apply;
 pub(crate) mod clock;
 pub(crate) mod encoding;
 pub(crate) mod entry;
+pub(crate) mod history;
 pub(crate) mod log;
 mod log_size;
 mod log_times;

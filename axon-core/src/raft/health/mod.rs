@@ -30,7 +30,7 @@ use super::reader::RaftReader;
 use super::ticker::Ticks;
 use crate::config::Config;
 use crate::error::{Error, ErrorKind, ErrorOutcome, StorageError};
-use crate::fencing::Fence;
+use crate::fencing::{Fence, Hold};
 use crate::mvcc::{Checkpointer, StateReader};
 use crate::runtime;
 use crate::status::{DiskStatus, Finding};
@@ -251,7 +251,7 @@ impl Health {
         Some(Error::NotReady { reason: reason.into() })
     }
 
-    /// Fails if this replica must not serve, because another cluster may be serving.
+    /// Fails if this replica must not serve, because there may be another history.
     pub(crate) fn check_not_fenced(&self) -> Result<(), Error> {
         match &self.sources.fence.borrow().reason {
             Some(reason) => Err(Error::NotReady { reason: reason.clone() }),
@@ -262,6 +262,12 @@ impl Health {
     /// Returns the configured addresses at which other clusters were found.
     pub(crate) fn other_clusters(&self) -> BTreeSet<String> {
         self.sources.fence.borrow().other_clusters.clone()
+    }
+
+    /// Returns why this replica does not serve, if that is because of `hold`.
+    fn held_by(&self, hold: Hold) -> Option<String> {
+        let fence = self.sources.fence.borrow();
+        fence.reason.clone().filter(|_| fence.hold == Some(hold))
     }
 
     /// Returns the space of the disk, if it is monitored.

@@ -3,6 +3,7 @@
 
 use super::Health;
 use crate::error::Error;
+use crate::fencing::{Lineage, Progress};
 use crate::machine::commands::{CLUSTER_VERSION, RecordedHash};
 use crate::raft::peers::message::Pong;
 use crate::raft::peers::{PeerReport, watch_each_other};
@@ -35,6 +36,7 @@ impl Health {
     pub(crate) fn pong(&self) -> Pong {
         let archive = self.archiving().writable_id;
         let applied_index = self.reader.applied().borrow().0;
+        let Progress { last_index, durable_index } = self.progress();
         let expiry_clock = &self.expiry_clock;
 
         Pong {
@@ -42,10 +44,8 @@ impl Health {
             boot: self.peers.myself().boot,
             cluster_version: CLUSTER_VERSION,
             applied_index,
-            // Right after a snapshot is installed, the state is ahead of the log.
-            last_index: self.raft.last_log_index().0.max(applied_index),
-            // Applied entries are committed. Later ones may still be truncated.
-            durable_index: self.raft.durable_log_index().min(applied_index),
+            last_index,
+            durable_index,
             snapshot_bytes: self.incoming_snapshots.received_bytes.load(Ordering::Relaxed),
             is_stopping: *self.sources.stopping.borrow(),
             is_listed: self.config.is_listed(),
@@ -62,6 +62,22 @@ impl Health {
             rolled_back: self.peers.rollbacks().rolled_back_peers(),
             health: self.health_report(),
         }
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        let applied_index = self.reader.applied().borrow().0;
+        Progress {
+            // Right after a snapshot is installed, the state is ahead of the log.
+            last_index: self.raft.last_log_index().0.max(applied_index),
+            // Applied entries are committed. Later ones may still be truncated.
+            durable_index: self.raft.durable_log_index().min(applied_index),
+        }
+    }
+
+    pub(crate) fn lineage(&self) -> Lineage {
+        let view = self.reader.view();
+        let cluster_id = self.peers.myself().cluster_id;
+        Lineage { cluster_id, ancestor: view.metadata().ancestor, revision: view.revision() }
     }
 
     /// Returns what this replica tells the others about its health.

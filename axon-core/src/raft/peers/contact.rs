@@ -1,5 +1,6 @@
 //! When this replica last heard from a leader that has a quorum, and its recent elections.
 
+use crate::raft::engine::types::Vote;
 use crate::runtime::{self, lock};
 use crate::types::NodeId;
 use std::collections::VecDeque;
@@ -21,6 +22,8 @@ pub(crate) struct LeaderContact {
     leads_alone: AtomicBool,
     /// The last pre-vote that this replica has granted.
     pre_vote: Mutex<Option<PreVote>>,
+    /// The last vote that this replica was asked for, or that it had stored at its start.
+    requested_vote: Mutex<Option<Vote>>,
     /// When this replica was last a leader whose entries did not arrive.
     stall: Mutex<Option<Instant>>,
     elections: Mutex<VecDeque<RaftElection>>,
@@ -99,6 +102,11 @@ impl LeaderContact {
 
     pub(crate) fn pre_vote(&self) -> Option<PreVote> {
         *lock(&self.pre_vote)
+    }
+
+    /// Records a request for `vote`, and reports whether it differs from the last one.
+    pub(crate) fn record_vote_request(&self, vote: Option<Vote>) -> bool {
+        std::mem::replace(&mut *lock(&self.requested_vote), vote) != vote
     }
 
     /// Records an election that replaces a silent leader. A leadership transfer is not one.

@@ -3,16 +3,17 @@
 
 use super::message::*;
 use crate::config::Promotion;
-use crate::fencing::Claim;
+use crate::fencing::{Claim, Lineage};
 use crate::machine::clock::Stamp;
 use crate::machine::commands::{Outcome, RecordedHash};
 use crate::raft::engine::entry::log_id;
+use crate::raft::engine::history::EntryDigest;
 use crate::raft::engine::types::{Entry, Proposal, Vote};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::status::{DiskState, Finding, MemberReport, Severity, WritePhase};
 use crate::storage::space::{DiskPressure, Headroom};
-use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
+use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId, Revision};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use openraft::raft::{
@@ -90,6 +91,12 @@ fn requests() -> Vec<PeerRequest> {
         PeerRequest::ConfiguredVoters,
         PeerRequest::Term,
         PeerRequest::ReadIndexInTerm(3),
+        PeerRequest::CreateCluster(CreateCluster {
+            cluster_id: ClusterId(6),
+            members: ["p".into()].into(),
+        }),
+        PeerRequest::CompareEntry(vote.into(), EntryDigest::of(&append().entries[1]).unwrap()),
+        PeerRequest::Lineage,
     ]
 }
 
@@ -146,6 +153,11 @@ fn replies() -> Vec<PeerReply> {
         PeerReply::Forgotten(text()),
         PeerReply::ConfiguredVoters(Some(3)),
         PeerReply::Term(3),
+        PeerReply::Lineage(Lineage {
+            cluster_id: ClusterId(6),
+            ancestor: Some(ClusterId(5)),
+            revision: Revision(4),
+        }),
     ]
 }
 

@@ -9,10 +9,11 @@
 
 use super::votes::{RequestVote, TimeoutNow, VoteReply};
 use crate::error::StorageError;
-use crate::fencing::Claim;
+use crate::fencing::{Claim, Lineage, Progress};
 use crate::machine::commands::{Outcome, RecordedHash};
 use crate::raft::engine::encoding::{EncodedLogId, EncodedVote};
 use crate::raft::engine::entry;
+use crate::raft::engine::history::EntryDigest;
 use crate::raft::engine::types::{Entry, TypeConfig};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
@@ -23,6 +24,7 @@ use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The most commands in one forwarded batch. Without a limit, a frame of empty commands would take
@@ -73,7 +75,7 @@ pub(crate) enum PeerRequest {
     RecordedHash(LogIndex),
     /// To a replica of another cluster: this cluster expects one of its members at that address.
     Claim(Claim),
-    /// Asks which replica runs at this address. A copy sends this to tell its original of itself.
+    /// Asks the peer to prove that it works as the member: it has had a leader, and its log syncs.
     Identify,
     /// Like [`Join`](Self::Join), but replaces a silent member of the same name at any address.
     Replace(PeerJoinRequest),
@@ -93,6 +95,19 @@ pub(crate) enum PeerRequest {
     Term,
     /// Like `ReadIndex`, with the latest term that the sender has entered. Needs cluster version 2.
     ReadIndexInTerm(u64),
+    /// To a listed node without a cluster: an operator asks for a new one.
+    CreateCluster(CreateCluster),
+    /// A leader, with its vote, asks whether the peer has other commands under this log id.
+    CompareEntry(EncodedVote, EntryDigest),
+    /// To a replica of another cluster: asks what that cluster descends from.
+    Lineage,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct CreateCluster {
+    pub(crate) cluster_id: ClusterId,
+    /// The nodes to which this is sent: all listed ones, or one of them.
+    pub(crate) members: BTreeSet<String>,
 }
 
 /// A query about a lease.
@@ -194,6 +209,7 @@ pub(crate) enum PeerReply {
     Forgotten(String),
     ConfiguredVoters(Option<usize>),
     Term(u64),
+    Lineage(Lineage),
 }
 
 /// The reply to a ping, in which a replica describes itself.
@@ -238,6 +254,12 @@ pub(crate) struct Pong {
     /// The peers that it has found rolled back.
     pub(crate) rolled_back: Vec<NodeId>,
     pub(crate) health: MemberReport,
+}
+
+impl Pong {
+    pub(crate) fn progress(&self) -> Progress {
+        Progress { last_index: self.last_index, durable_index: self.durable_index }
+    }
 }
 
 /// The result of one proposed command.

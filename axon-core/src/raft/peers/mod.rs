@@ -27,6 +27,7 @@ pub(crate) mod votes;
 
 pub(crate) use peer::PeerReport;
 pub(crate) use ping::watch_each_other;
+pub(crate) use rollbacks::Proof;
 
 use super::engine::types::LogId;
 use crate::config::Config;
@@ -155,6 +156,14 @@ impl Peers {
         &self.rollbacks
     }
 
+    /// Reports whether a log that ends at `last` may be the first to lead after a start: the archive
+    /// has nothing that it lacks. Once there was a leader, Raft sees to that.
+    pub(crate) fn reaches_archive(&self, last: Option<LogId>) -> bool {
+        let archived = *self.rollbacks.archived_index().borrow();
+        let last_index = last.map_or(0, |last| last.index);
+        self.contact.last().is_some() || archived.is_some_and(|archived| last_index >= archived)
+    }
+
     /// Reports whether a leader with a quorum, which may be this replica, was heard from within the
     /// leader stickiness, and is not known to be gone.
     pub(crate) fn has_leader(&self) -> bool {
@@ -229,7 +238,7 @@ impl Peers {
     }
 
     /// Returns a control client for `address`: that of the member that answers there, or else one
-    /// that accepts any replica of this cluster. A silent member may have left its address to another.
+    /// that accepts any replica of this cluster. Another may have the address of a silent member.
     #[cfg_attr(not(feature = "discovery"), allow(dead_code, reason = "only gossip calls it"))]
     pub(crate) fn client_at(&self, address: &str) -> Arc<RpcClient> {
         if let Some(id) = self.member_at(address).filter(|id| self.is_alive(*id)) {
@@ -367,10 +376,10 @@ impl Peers {
         lock(&self.table).get(&id)?.failure().map(ToString::to_string)
     }
 
-    /// Returns why the files of `id` are quarantined, if it waits to rejoin.
-    pub(crate) fn quarantine_reason(&self, id: NodeId) -> Option<String> {
+    /// Returns why `id` rejects this replica's connections, if it does so with `code`.
+    pub(crate) fn refusal(&self, id: NodeId, code: RefusalCode) -> Option<String> {
         match lock(&self.table).get(&id)?.failure()? {
-            TransportError::Refused { code: RefusalCode::Quarantined, reason } => {
+            TransportError::Refused { code: found, reason } if *found == code => {
                 Some(reason.clone())
             }
             _ => None,

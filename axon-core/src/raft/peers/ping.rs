@@ -7,7 +7,7 @@
 //! does not count as one.
 
 use super::message::{PeerReply, PeerRequest, Pong};
-use super::{PeerReport, Peers};
+use super::{PeerReport, Peers, Proof};
 use crate::deadlines::{ALIVE_WITHIN, TICK, UNREACHABLE_AFTER};
 use crate::error::{RefusalCode, TransportError};
 use crate::raft::engine::members::MemberEntry;
@@ -231,7 +231,7 @@ impl Peers {
         self.rollbacks.record_durable(pong.id, pong.durable_index);
 
         if pong.rolled_back.contains(&self.myself.id) {
-            self.rollbacks.record_witness(pong.id);
+            self.rollbacks.record_proof(Proof::RolledBack(pong.id));
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use super::Peers;
 use super::message::{PeerReply, PeerRequest, Pong};
-use crate::fencing::{Claim, Move};
+use crate::fencing::{Claim, Lineage, Move};
 use crate::runtime::{self, lock};
 use crate::status::Quorum;
 use crate::transport::rpc::{self, Hello, RpcClient};
@@ -17,7 +17,16 @@ const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
 impl Peers {
     /// Tells the node at `address` that this replica's cluster exists. Returns its handshake.
     pub(crate) async fn introduce(&self, address: &str) -> Option<Hello> {
-        self.notify(address, &PeerRequest::Introduce(self.myself.peer_address.clone())).await
+        let request = PeerRequest::Introduce(self.myself.peer_address.clone());
+        self.ask_stranger(address, &request).await.map(|(hello, _)| hello)
+    }
+
+    /// Returns the handshake of the node at `address`, and the lineage of its cluster if it tells.
+    pub(crate) async fn ask_lineage(&self, address: &str) -> Option<(Hello, Option<Lineage>)> {
+        match self.ask_stranger(address, &PeerRequest::Lineage).await? {
+            (hello, Some(PeerReply::Lineage(lineage))) => Some((hello, Some(lineage))),
+            (hello, reply) => reply.map(|_| (hello, None)),
+        }
     }
 
     /// Tells the replica of another cluster at `address` that it should be our member `name`.
@@ -29,16 +38,20 @@ impl Peers {
         let claim = Claim { cluster_id: self.myself.cluster_id, name, quorum };
 
         // An undelivered claim is sent again at the next ping.
-        self.notify(address, &PeerRequest::Claim(claim)).await;
+        self.ask_stranger(address, &PeerRequest::Claim(claim)).await;
     }
 
     /// Sends `request` to the node at `address`, whichever cluster it belongs to. Returns its
-    /// handshake, if it has answered.
-    async fn notify(&self, address: &str, request: &PeerRequest) -> Option<Hello> {
+    /// handshake if there was one, and its reply.
+    async fn ask_stranger(
+        &self,
+        address: &str,
+        request: &PeerRequest,
+    ) -> Option<(Hello, Option<PeerReply>)> {
         let hello = self.myself.anonymous_hello();
         let client = RpcClient::new(self.transport.clone(), address, hello, None);
-        let _ = client.request(request.encode(), ANSWER_DEADLINE).await;
-        client.peer()
+        let reply = client.request(request.encode(), ANSWER_DEADLINE).await;
+        Some((client.peer()?, reply.and_then(|reply| rpc::decode(&reply)).ok()))
     }
 
     /// Sends `request` to the replica `id`, if it is at `address`. Unlike [`ask`](Self::ask), this
@@ -68,6 +81,12 @@ impl Peers {
         }
     }
 
+    /// Reports whether the replica `id` is at `address`, and proves that it works as the member.
+    pub(crate) async fn works_at(&self, id: NodeId, address: &str) -> bool {
+        let reply = self.ask_at(id, address, &PeerRequest::Identify).await;
+        matches!(reply, Some(PeerReply::Identity { .. }))
+    }
+
     /// Pings the member `id` at its `new` address, and then at its `old` one. Returns `None` if it
     /// does not answer at the new address.
     pub(crate) async fn probe_move(
@@ -80,12 +99,16 @@ impl Peers {
         let durable_index = self.rollbacks.durable_index(id);
         let moved = self.ping_at(id, new).await?;
 
-        let old_boot = match old {
-            _ if id == self.myself.id => Some(self.myself.boot),
-            Some(old) => self.ping_at(id, old).await.map(|pong| pong.boot),
+        let original = match old {
+            Some(old) => self.ping_at(id, old).await.filter(|pong| pong.boot != moved.boot),
             None => None,
         };
-        Some(Move { old_boot, new_boot: moved.boot, last_index: moved.last_index, durable_index })
+        Some(Move {
+            has_twin: original.is_some()
+                || (id == self.myself.id && moved.boot != self.myself.boot),
+            last_index: moved.last_index,
+            durable_index: durable_index.max(original.map_or(0, |pong| pong.durable_index)),
+        })
     }
 
     /// Records the address of `id` from gossip, unless the gossip comes from a copy of that peer.

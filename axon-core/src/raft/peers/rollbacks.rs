@@ -11,20 +11,41 @@
 //! From then on this replica ignores the peer's votes and acknowledgments, and tells it so with
 //! each reply to a ping. The peer then quarantines itself, and rejoins with a new id.
 //!
-//! The evidence is in memory only, so it takes a member that has run since before the rollback.
+//! The evidence is in memory only, so it takes a member that has run since before the rollback. If
+//! all were restored, only the archive knows: no replica begins to lead with a shorter log than it
+//! has.
 
 use crate::runtime::lock;
 use crate::types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use tokio::sync::SetOnce;
+use tokio::sync::{SetOnce, watch};
 
 /// What this replica knows about the logs of its peers, and they about its own.
-#[derive(Default)]
 pub(crate) struct Rollbacks {
     peers: Mutex<BTreeMap<NodeId, PeerLog>>,
-    /// The peer that has found this replica rolled back.
-    witness: SetOnce<NodeId>,
+    /// The first proof that this replica must stop.
+    proof: SetOnce<Proof>,
+    /// The last entry in the archive; `None` while that is being read.
+    archived_index: watch::Sender<Option<u64>>,
+}
+
+/// Shows that this replica's log is not the one that the cluster goes on with.
+#[derive(Debug, Clone)]
+pub(crate) enum Proof {
+    /// This peer has found it rolled back.
+    RolledBack(NodeId),
+    /// This peer knows of a vote or an entry that was made under its id, and that it lacks.
+    Superseded(NodeId),
+    /// The history of this leader differs from its own, as the text says.
+    Diverged(NodeId, String),
+}
+
+impl Default for Rollbacks {
+    fn default() -> Self {
+        let archived_index = watch::Sender::new(Some(0));
+        Self { peers: Mutex::default(), proof: SetOnce::new(), archived_index }
+    }
 }
 
 #[derive(Clone, Copy, Default)]
@@ -66,14 +87,23 @@ impl Rollbacks {
         lock(&self.peers).retain(|id, _| is_member(*id));
     }
 
-    /// Records that `witness` has found this replica rolled back.
-    pub(super) fn record_witness(&self, witness: NodeId) {
-        let _ = self.witness.set(witness);
+    pub(crate) fn record_proof(&self, proof: Proof) {
+        // The first one stops the replica.
+        let _ = self.proof.set(proof);
     }
 
-    /// Waits until a peer has found this replica rolled back, and returns that peer. Cancel safe.
-    pub(crate) async fn wait_for_witness(&self) -> NodeId {
-        *self.witness.wait().await
+    /// Waits for proof that this replica must stop. Cancel safe.
+    pub(crate) async fn wait_for_proof(&self) -> Proof {
+        self.proof.wait().await.clone()
+    }
+
+    /// Records the last entry in the archive, or that it is being read.
+    pub(crate) fn set_archived_index(&self, index: Option<u64>) {
+        self.archived_index.send_replace(index);
+    }
+
+    pub(crate) fn archived_index(&self) -> watch::Receiver<Option<u64>> {
+        self.archived_index.subscribe()
     }
 
     fn log_of(&self, id: NodeId) -> PeerLog {

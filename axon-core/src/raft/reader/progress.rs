@@ -1,6 +1,7 @@
 //! How far the logs of this replica and of its followers have got.
 
 use super::RaftReader;
+use crate::raft::engine::history::History;
 use crate::raft::engine::plausible::Plausibility;
 use crate::raft::engine::types::TypeConfig;
 use crate::raft::ticker::Ticks;
@@ -35,6 +36,10 @@ impl RaftReader {
 
     pub(crate) fn last_log_index(&self) -> LogIndex {
         LogIndex(self.leader_client.log.last_index())
+    }
+
+    pub(crate) fn history(&self) -> History {
+        self.leader_client.log.history()
     }
 
     pub(crate) fn durable_log_index(&self) -> u64 {

@@ -147,7 +147,13 @@ async fn start_core(
     let applier = Applier::new(state, Some(log.clone()), clock.clone(), snapshots.clone())?;
 
     let peers = Arc::new(Peers::new(myself.clone(), transport.clone(), config));
-    let network = NetworkFactory { peers: peers.clone(), snapshots: snapshots.clone() };
+    peers.contact().record_vote_request(log.history().vote);
+    if parts.initial_settings.archive_expected {
+        peers.rollbacks().set_archived_index(None);
+    }
+
+    let network =
+        NetworkFactory { peers: peers.clone(), log: log.clone(), snapshots: snapshots.clone() };
     let raft_config = Arc::new(openraft_config(config));
     let raft = Raft::new(myself.id.0, raft_config, network, log.clone(), applier)
         .await

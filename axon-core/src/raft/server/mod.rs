@@ -7,9 +7,11 @@
 //!   under its node id.
 //! * A removed member can only learn that it is removed.
 //! * A leader that is fenced serves no calls of its followers, which may not have noticed yet.
-//! * Votes and log ids that no cluster reaches are rejected before Raft sees them.
+//! * Votes and log ids that no cluster reaches are rejected before Raft sees them, and so are those
+//!   of another history ([`divergence`]).
 //! * Every channel has its own task, and an error ends only that channel.
 
+mod divergence;
 mod receive_snapshot;
 
 use super::changes::ChangeQueue;
@@ -298,7 +300,12 @@ impl PeerServer {
             Some(PeerRequest::Announce(_)) => {
                 Err(PeerReply::Unsupported("a member may only announce itself".into()))
             }
-            Some(PeerRequest::Join(_) | PeerRequest::Replace(_) | PeerRequest::Claim(_)) => Ok(()),
+            Some(
+                PeerRequest::Join(_)
+                | PeerRequest::Replace(_)
+                | PeerRequest::Claim(_)
+                | PeerRequest::Lineage,
+            ) => Ok(()),
             _ if peer.node_id.is_some() => Ok(()),
             _ => Err(PeerReply::Unsupported("a joining node may only send join requests".into())),
         }
@@ -324,7 +331,8 @@ impl PeerServer {
         append: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), String> {
         self.raft.check_not_removed(leader)?;
-        self.raft.plausibility().check_append(leader, append)
+        self.raft.plausibility().check_append(leader, append)?;
+        self.check_history(append)
     }
 
     /// Checks that `peer` may send the vote in `request`, if there is one.
@@ -334,6 +342,7 @@ impl PeerServer {
                 (request.vote, request.last_log_id)
             }
             PeerRequest::TransferLeader(request) => (request.vote, request.last_log_id),
+            PeerRequest::CompareEntry(vote, _) => (*vote, None),
             _ => return Ok(()),
         };
         self.raft.plausibility().check(peer.node_id, &vote.into(), &last_log_id.map(Into::into))
@@ -409,8 +418,15 @@ impl PeerServer {
             PeerRequest::Join(_) | PeerRequest::Replace(_) => {
                 self.answer_join_request(request).await
             }
-            PeerRequest::Identify => self.identify(peer.node_id),
-            PeerRequest::Introduce(_) => PeerReply::Done,
+            PeerRequest::CompareEntry(vote, digest) => {
+                match self.compare_entry(&vote.into(), digest) {
+                    Ok(()) => PeerReply::Done,
+                    Err(reason) => implausible(peer, reason),
+                }
+            }
+            PeerRequest::Lineage => PeerReply::Lineage(self.health.lineage()),
+            PeerRequest::Identify => Box::pin(self.identify(peer.node_id)).await,
+            PeerRequest::Introduce(_) | PeerRequest::CreateCluster(_) => PeerReply::Done,
             PeerRequest::Claim(claim) => {
                 self.claims.send_replace(Some(claim));
                 PeerReply::Done
@@ -447,8 +463,16 @@ impl PeerServer {
         }
     }
 
-    /// Returns the identity of this replica to the node `sender`, which may be a copy of it.
-    fn identify(&self, sender: Option<NodeId>) -> PeerReply {
+    /// Returns the identity of this replica, if it works. A copy of it halts for good on that reply,
+    /// so a process whose volume was taken away must not give it.
+    async fn identify(&self, sender: Option<NodeId>) -> PeerReply {
+        let seems_to_work = self.peers.contact().last().is_some()
+            && self.health.paused().is_none()
+            && self.health.fault().is_none();
+        if !seems_to_work || !self.leader_client.log.can_sync().await {
+            return PeerReply::Unavailable("this replica has no leader, or cannot write".into());
+        }
+
         let myself = self.peers.myself();
         if sender == Some(myself.id) {
             let text = format!(

@@ -59,6 +59,7 @@ async fn receive_and_install(
     let vote = Vote::from(header.vote);
     let meta = meta(&header.position).map_err(failed)?;
     server.raft.plausibility().check(id.leader, &vote, &meta.last_log_id).map_err(failed)?;
+    check_consistent(server, &vote, meta.last_log_id)?;
 
     let last = meta.last_log_id;
     let install = async |snapshot| {
@@ -71,7 +72,6 @@ async fn receive_and_install(
     if committed(server) >= last {
         return install(SnapshotData::Covered).await;
     }
-    check_consistent(server, last)?;
 
     let permit = with_io_deadline(server.incoming_snapshots.begin(vote)).await?;
     let permit = permit.ok_or_else(|| failed("a newer leader is already sending a snapshot"))?;
@@ -84,7 +84,7 @@ async fn receive_and_install(
     let (snapshot, bytes) = load(server, id, channel, &header, attempt, permit).await?;
 
     // More may have been committed during the transfer.
-    check_consistent(server, last)?;
+    check_consistent(server, &vote, last)?;
     let installed = install(snapshot).await?;
     server.snapshots.record_received(bytes, begun.elapsed());
     Ok(installed)
@@ -104,9 +104,10 @@ async fn load(
     // thread works, even if this future is dropped.
     let store = server.state_store.clone();
     let cluster_id = server.peers.myself().cluster_id;
+    let reader = server.reader.clone();
     let open = move || {
         let sink = SnapshotSink::begin(&*store, Some(cluster_id));
-        sink.map(|data| Permitted { data, permit })
+        sink.map(|sink| Permitted { data: sink.following(reader.view().last_changes()), permit })
     };
     let mut sink = runtime::blocking(open).await.map_err(failed)?;
 
@@ -146,6 +147,10 @@ async fn load(
     };
     if *verified.data.position() != header.position {
         return Err(failed("the snapshot's log position does not match its header"));
+    }
+    if let Some(revision) = verified.data.lost_revision() {
+        let difference = format!("its snapshot lacks the writes of revision {revision}");
+        return Err(failed(server.reject_history(&header.vote.into(), difference)));
     }
     Ok((SnapshotData::Verified(Box::new(verified.data), Some(verified.permit)), bytes))
 }
@@ -223,17 +228,17 @@ fn committed(server: &PeerServer) -> Option<LogId> {
     server.core.metrics().borrow_watched().local_committed
 }
 
-/// Fails if a snapshot that ends at `last` contradicts the committed log: openraft would panic.
-fn check_consistent(server: &PeerServer, last: Option<LogId>) -> Result<(), TransportError> {
-    let committed = committed(server);
-
-    // Log ids compare by their terms first. A later term at a committed index is a contradiction.
-    let is_newer = last > committed;
-    let is_longer = last.map(|id| id.index) > committed.map(|id| id.index);
-    if is_newer && !is_longer {
-        return Err(failed("the snapshot contradicts the committed log"));
-    }
-    Ok(())
+/// Fails if the snapshot of the leader with `vote`, which ends at `last`, is of another history.
+fn check_consistent(
+    server: &PeerServer,
+    vote: &Vote,
+    last: Option<LogId>,
+) -> Result<(), TransportError> {
+    // A snapshot has only committed entries, even that of a deposed leader.
+    let history = server.leader_client.log.history();
+    let checked = last.map_or(Ok(()), |last| history.check_entry(&last));
+    let checked = checked.and_then(|()| history.check_leader(vote, []));
+    checked.map_err(|difference| failed(server.reject_history(vote, difference)))
 }
 
 /// Tells the leader where to start. If the channel is broken, the next read from it fails.

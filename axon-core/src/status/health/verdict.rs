@@ -44,8 +44,9 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             severity: Critical,
             alert_after_seconds: 30,
             meaning: "The node has not joined a cluster yet, so it doesn't know of any members.",
-            remedy: "check each node's log to see what it is waiting for; if all data directories \
-                     were lost, run `axon-server restore` on one node",
+            remedy: "at the first start, run `axon-server create-cluster` once; otherwise see \
+                     `/readyz` for what the node is waiting for, and check that its data directory \
+                     is mounted. If all of them were lost, run `axon-server restore` on one node",
         },
         ClusterCheck::Cluster(not_joined),
     ),
@@ -333,7 +334,9 @@ fn read_only(facts: &ClusterFacts<'_>) -> Option<String> {
         return None;
     }
     if is_split(facts.view) {
-        return Some("calls are rejected, because a listed member is in another cluster".into());
+        return Some(
+            "calls are rejected, because another cluster or process may be serving".into(),
+        );
     }
     if facts.view.is_store_full() {
         return Some("writes that add data are rejected, because the store's quota is full".into());

@@ -53,9 +53,10 @@ const MAKING_NAME: &str = "making";
 const IDENTITY_NAME: &str = "identity";
 const PEERS_NAME: &str = "peers";
 const CLUSTERS_NAME: &str = "clusters";
+const SUCCESSOR_NAME: &str = "successor";
 const RECOVERY_NAME: &str = "recovery";
 /// The files of a replica besides those of its storage engine.
-pub(crate) const REPLICA_FILES: [&str; 8] = [
+pub(crate) const REPLICA_FILES: [&str; 9] = [
     PEERS_NAME,
     IDENTITY_NAME,
     "identity.new",
@@ -64,9 +65,11 @@ pub(crate) const REPLICA_FILES: [&str; 8] = [
     MAKING_NAME,
     quarantine::NAME,
     CLUSTERS_NAME,
+    SUCCESSOR_NAME,
 ];
 
 const IDENTITY_MAGIC: [u8; 8] = *b"AXONIDEN";
+const SUCCESSOR_MAGIC: [u8; 8] = *b"AXONSUCC";
 const JOINING_MAGIC: [u8; 8] = *b"AXONJOIN";
 const PEERS_MAGIC: [u8; 8] = *b"AXONPEER";
 const CLUSTERS_MAGIC: [u8; 8] = *b"AXONCLUS";
@@ -365,6 +368,25 @@ impl DataDir {
         found: &BTreeSet<String>,
     ) -> Result<(), StorageError> {
         self.write(CLUSTERS_NAME, CLUSTERS_MAGIC, found)
+    }
+
+    /// Reads the address at which the successor of the cluster `own` was found. A recovery keeps
+    /// the file, but changes the cluster.
+    pub(crate) fn successor(&self, own: ClusterId) -> Result<Option<String>, StorageError> {
+        let stored: Option<(ClusterId, String)> = self.read(SUCCESSOR_NAME, SUCCESSOR_MAGIC)?;
+        Ok(stored.filter(|(given_up, _)| *given_up == own).map(|(_, address)| address))
+    }
+
+    /// Replaces the address of the successor of the cluster `own`. Durable when it returns.
+    pub(crate) fn write_successor(
+        &self,
+        own: ClusterId,
+        address: Option<String>,
+    ) -> Result<(), StorageError> {
+        match address {
+            Some(address) => self.write(SUCCESSOR_NAME, SUCCESSOR_MAGIC, &(own, address)),
+            None => self.remove(SUCCESSOR_NAME),
+        }
     }
 
     /// Returns the nonce for join requests: the stored one, or `fresh`, which it stores.

@@ -5,12 +5,12 @@
 //! * One or three nodes are listed. Each of the others has the same list, or joins.
 //! * The nodes have fixed addresses, or names. A node with a name gets a new address whenever it
 //!   is scheduled. That may be another node's old address, and the name follows late.
-//! * The operator sets the expected cluster id after the first start, or never does.
+//! * The operator gives all nodes the expected cluster id, or only an empty one that lists no member.
 
-use super::supervisor::{LEASE, Ledger, Role, Supervisor};
 use crate::plan::RunPlan;
 use crate::random::{choose, millis_between, one_of};
 use crate::simulation::{Simulation, address};
+use crate::supervisor::{LEASE, Ledger, Role, Supervisor};
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::{Rng, runtime};
 use axon_core::{ClusterId, Config, Store};
@@ -90,6 +90,9 @@ impl Deployment {
             deployment.add_node(*number);
         }
         deployment.start_all(&nodes);
+        if !deployment.request_cluster(DEADLINE).await {
+            deployment.sim.fail("start", "no cluster was created");
+        }
         deployment.wait_until_whole(&nodes).await;
 
         let grant = |store: Store| async move {
@@ -121,6 +124,26 @@ impl Deployment {
         if self.has_names { format!("pod{number}") } else { address(number) }
     }
 
+    /// Asks the listed nodes to create a cluster, once their names resolve. Reports whether they have.
+    pub async fn request_cluster(&self, timeout: Duration) -> bool {
+        sleep_until(self.names_settle_at + CHECK_INTERVAL).await;
+        self.sim.instance(1).expect("it has started").request_cluster(timeout).await
+    }
+
+    /// Tells an empty node from its next start on which cluster it belongs to.
+    pub fn point_to_cluster(&self, number: u64) {
+        let cluster_id = self.ledger.lock().unwrap().cluster_id;
+        self.sim.with_replica(number, |replica| replica.config.expected_cluster_id = cluster_id);
+    }
+
+    /// Starts an empty node. The only listed one cannot find the others by itself.
+    pub fn start_empty(&mut self, number: u64) {
+        if self.listed() == [number] {
+            self.point_to_cluster(number);
+        }
+        self.start(number, Role::Member);
+    }
+
     /// Sets the id that the nodes expect from their next start on, if this operator sets one.
     fn expect(&self, cluster_id: Option<ClusterId>) {
         let expected = cluster_id.filter(|_| self.has_expected_id);
@@ -139,10 +162,6 @@ impl Deployment {
 
     pub fn unlisted(&self) -> Vec<u64> {
         (self.listed_count + 1..=NODES).collect()
-    }
-
-    pub fn has_expected_id(&self) -> bool {
-        self.has_expected_id
     }
 
     /// Reports whether a node's settings can tell it that its cluster was recovered.
@@ -187,6 +206,7 @@ impl Deployment {
             rng: Rng::new(self.rng.next_u64()),
             number,
             role,
+            pause_max_millis: 3_000,
         };
         self.supervisors.insert(number, runtime::spawn(supervisor.run()));
         if role != Role::Copy {
@@ -298,7 +318,10 @@ impl Deployment {
         self.kill(number).await;
         self.sim.trace.note(format!("n{number} loses its disk"));
         self.sim.lose_disk(number).await;
-        self.sim.with_replica(number, |replica| replica.id = None);
+        self.sim.with_replica(number, |replica| {
+            replica.id = None;
+            replica.config.expected_cluster_id.take_if(|_| !self.has_expected_id);
+        });
     }
 
     /// Adds a replica with a snapshot of a node's disk, without starting it. Returns its number.

@@ -1,9 +1,8 @@
 //! Disks are lost, return and are copied, addresses move, and an operator recovers the cluster.
-//! Through all of that there must be one cluster, as [`supervisor`] checks.
+//! Through all of that there must be one cluster, as [`supervisor`](crate::supervisor) checks.
 //!
 //! The scenario avoids only the exceptions that the README names:
 //!
-//! * Without an expected cluster id, some member keeps running while the listed nodes are empty.
 //! * A copy first starts while its original is running, or lacks a write that the others have seen.
 //! * After a recovery, an old member returns only if it lists the new cluster's nodes, or expects
 //!   the new cluster's id.
@@ -12,14 +11,13 @@
 //! notice it: it has other nodes in its settings, or the members know its address.
 
 mod deployment;
-mod supervisor;
 
 use crate::random::{choose, millis_between};
 use crate::run::{RunReport, simulate};
+use crate::supervisor::Role;
 use axon_core::internals::Rng;
 use deployment::{CopyArguments, Deployment, REMOVE_AFTER};
 use std::time::Duration;
-use supervisor::Role;
 use tokio::time::sleep;
 
 /// The number of events in a run.
@@ -44,7 +42,7 @@ async fn scenario(seed: u64) -> RunReport {
             0 => restart_all(&mut deployment).await,
             1 | 2 => lose_disk(&mut deployment, &mut rng).await,
             3 => unmount_disk(&mut deployment, &mut rng).await,
-            4 => lose_listed_disks(&mut deployment).await,
+            4 => lose_listed_disks(&mut deployment, &mut rng).await,
             5 => start_copies(&mut deployment, &mut rng).await,
             6 => start_outdated_copy(&mut deployment, &mut rng).await,
             7 => run_init_again(&mut deployment, &mut rng).await,
@@ -75,7 +73,7 @@ async fn lose_disk(deployment: &mut Deployment, rng: &mut Rng) {
 
     let absence = if rng.once_in(2) { 2 * REMOVE_AFTER } else { millis_between(rng, 0, 3_000) };
     sleep(absence).await;
-    deployment.start(number, Role::Member);
+    deployment.start_empty(number);
 }
 
 /// Starts a node without its disk, and later with it again.
@@ -84,7 +82,7 @@ async fn unmount_disk(deployment: &mut Deployment, rng: &mut Rng) {
     deployment.stop(number).await;
     let unmounted = deployment.copy(number, CopyArguments::Same);
     deployment.lose_disk(number).await;
-    deployment.start(number, Role::Member);
+    deployment.start_empty(number);
     sleep(millis_between(rng, 0, 15_000)).await;
 
     deployment.sim.trace.note(format!("n{number} has its disk again"));
@@ -95,13 +93,13 @@ async fn unmount_disk(deployment: &mut Deployment, rng: &mut Rng) {
 
     // If the empty node has replaced its member, the old directory is of no use.
     deployment.lose_disk(number).await;
-    deployment.start(number, Role::Member);
+    deployment.start_empty(number);
 }
 
 /// Destroys the disks of all listed nodes. If that costs the quorum, the operator recovers.
-async fn lose_listed_disks(deployment: &mut Deployment) {
-    // With an expected id, no member has to be there to stop them from creating a cluster.
-    let absent = if deployment.has_expected_id() { deployment.unlisted() } else { Vec::new() };
+async fn lose_listed_disks(deployment: &mut Deployment, rng: &mut Rng) {
+    // No member has to be there to stop them from creating a cluster.
+    let absent = if rng.once_in(2) { deployment.unlisted() } else { Vec::new() };
     for number in &absent {
         deployment.kill(*number).await;
     }
@@ -113,6 +111,16 @@ async fn lose_listed_disks(deployment: &mut Deployment) {
     sleep(OBSERVATION).await;
     deployment.start_all(&absent);
     sleep(2 * OBSERVATION).await;
+    if deployment.request_cluster(OBSERVATION).await {
+        return deployment.sim.fail("one cluster", "a cluster was created beside running members");
+    }
+
+    for number in deployment.listed() {
+        deployment.kill(number).await;
+        deployment.point_to_cluster(number);
+        deployment.start(number, Role::Member);
+    }
+    sleep(3 * OBSERVATION).await;
     if deployment.is_serving() {
         return;
     }
@@ -121,6 +129,7 @@ async fn lose_listed_disks(deployment: &mut Deployment) {
     deployment.recover(survivor).await;
     for number in deployment.nodes().into_iter().filter(|number| *number != survivor) {
         deployment.lose_disk(number).await;
+        deployment.point_to_cluster(number);
         deployment.start(number, Role::Member);
     }
 }
@@ -141,7 +150,7 @@ async fn run_init_again(deployment: &mut Deployment, rng: &mut Rng) {
         deployment.lose_disk(number).await;
     }
 
-    deployment.start(number, Role::Member);
+    deployment.start_empty(number);
     deployment.wait_until_whole(&deployment.nodes()).await;
     sleep(OBSERVATION).await;
     deployment.set_second_cluster(false);

@@ -76,10 +76,10 @@ settings! {
         "join": addresses() => join, common();
         /// Peer addresses of the first nodes, instead of `init` and --join.
         /// Use the same list on every node, listed or not. With an empty directory, a node joins
-        /// the existing cluster. If all listed nodes report that there is none, the one whose
-        /// address sorts first creates it. A single node lists itself.
+        /// the existing cluster. If there is none, it waits for `axon-server create-cluster`, unless
+        /// all addresses are on the loopback interface. A single node lists itself.
         "members": addresses() => members, common(), conflicts_with(&["join"]);
-        /// Id of the cluster that this node belongs to; set it after the first start.
+        /// Id of the cluster that this node belongs to, as a guard against a wrong list.
         /// The node then never creates a cluster, and neither joins nor opens another one.
         /// `axon status` shows the id. A restore or a recovery gives a cluster a new id.
         "expected-cluster-id": optional("ID") => config.expected_cluster_id, common(), never_empty();
@@ -93,7 +93,7 @@ settings! {
         "replace": switch() => config.replace;
         /// Number of voters; in a new cluster by default the number of --members, and at least 3.
         /// Additional nodes are standbys: they serve requests, and take over the vote of a node
-        /// that stops or fails. A new number takes effect once all nodes have it.
+        /// that stops or fails. A new number takes effect once all running nodes have it.
         "voters": optional("N") => config.voters;
         /// Failure domain of this node, such as its availability zone.
         /// The cluster spreads its voters across zones.

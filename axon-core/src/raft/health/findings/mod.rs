@@ -5,6 +5,8 @@
 //! join causes none. The task also logs when any finding about the cluster begins and ends.
 
 mod disk;
+mod expiry;
+mod history;
 mod membership;
 mod ongoing;
 
@@ -34,8 +36,6 @@ const REPEATED_WITHIN: Duration = Duration::from_mins(1);
 const CLOCK_SKEW_MILLIS: u64 = 2_000;
 /// The round trip from the leader at which a voter counts as distant.
 const DISTANT: Duration = Duration::from_millis(50);
-/// How long before its expiry a certificate or a token becomes a finding.
-const EXPIRES_SOON: Duration = Duration::from_hours(14 * 24);
 
 /// What the checks look at.
 struct ReplicaFacts<'a> {
@@ -60,13 +60,38 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             name: "other_cluster",
             severity: Critical,
             alert_after_seconds: 0,
-            meaning: "An address in `members` or `join` belongs to another cluster.",
+            meaning: "An address in `members` or `join` belongs to another cluster, or that of a \
+                      member to one that was recovered or restored from this cluster.",
             remedy: "keep the cluster that has the correct data: stop the other clusters' nodes, \
                      move their directories aside, and restart them with `members` listing a node \
                      of the cluster you are keeping. Remove an address from the list only if an \
                      unrelated cluster has reused it: otherwise, both clusters would accept writes",
         },
-        ReplicaCheck::Cluster(other_cluster),
+        ReplicaCheck::Cluster(history::other_cluster),
+    ),
+    (
+        FindingKind {
+            name: "diverged",
+            severity: Critical,
+            alert_after_seconds: 0,
+            meaning: "A member has acknowledged writes that the cluster has lost, because the disk \
+                      of a voter went back in time. It serves nothing, and keeps its files.",
+            remedy: "move NAME's directory aside and restart it. To read the lost writes, run \
+                     `axon-server recover` on the old directory, and start that at another address",
+        },
+        ReplicaCheck::EachMember(history::diverged),
+    ),
+    (
+        FindingKind {
+            name: "archive_ahead",
+            severity: Critical,
+            alert_after_seconds: 0,
+            meaning: "The voters have started with disks that are older than the archive, for \
+                      example from volume snapshots. They do not serve.",
+            remedy: "start a voter whose disk is current, if there is one; otherwise stop all \
+                     nodes, and run `axon-server restore` or `axon-server recover`",
+        },
+        ReplicaCheck::Cluster(history::archive_ahead),
     ),
     (
         FindingKind {
@@ -79,7 +104,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
                      members are healthy, then move its directory aside, remove the member, and \
                      invite it again",
         },
-        ReplicaCheck::EachMember(state_corrupt),
+        ReplicaCheck::EachMember(history::state_corrupt),
     ),
     (
         FindingKind {
@@ -93,7 +118,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
                      invite it again. If it was not restored from a snapshot, check that its disk \
                      honors fsync",
         },
-        ReplicaCheck::EachMember(rolled_back),
+        ReplicaCheck::EachMember(history::rolled_back),
     ),
     (
         FindingKind {
@@ -239,7 +264,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             remedy: "replace the certificate and key on NAME; to renew its certificate, an invited \
                      node needs a running member that has the cluster secret",
         },
-        ReplicaCheck::Myself(certificate_expiring),
+        ReplicaCheck::Myself(expiry::certificate_expiring),
     ),
     (
         FindingKind {
@@ -251,7 +276,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             remedy: "replace it with `axon token set`, or revoke it with `axon token rm`; `axon \
                      token ls --user '*'` lists all tokens",
         },
-        ReplicaCheck::Cluster(token_expiring),
+        ReplicaCheck::Cluster(expiry::token_expiring),
     ),
     (
         FindingKind {
@@ -403,29 +428,6 @@ impl ReplicaFacts<'_> {
     }
 }
 
-fn other_cluster(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let addresses = Vec::from_iter(facts.health.other_clusters());
-    if addresses.is_empty() {
-        return None;
-    }
-    Some(format!("another cluster was found at {}", addresses.join(", ")))
-}
-
-fn state_corrupt(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
-    let health = facts.health;
-    let reason = if id == health.raft.id() {
-        health.integrity().corruption?
-    } else {
-        health.peers.quarantine_reason(id)?
-    };
-    Some(format!("is waiting to be repaired: {reason}"))
-}
-
-fn rolled_back(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
-    let has_lost_entries = facts.health.peers.rollbacks().is_rolled_back(id);
-    has_lost_entries.then(|| "has lost entries that it had acknowledged".into())
-}
-
 fn member_behind(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
     let health = facts.health;
 
@@ -508,34 +510,6 @@ fn clock_skew(facts: &ReplicaFacts<'_>) -> Option<String> {
 
     let side = if median < 0 { "ahead of" } else { "behind" };
     Some(format!("has a clock that is {} s {side} the others", median.unsigned_abs() / 1_000))
-}
-
-fn certificate_expiring(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let expires = facts.host.certificate_expiry()?;
-    let left = expires.saturating_sub(Duration::from_millis(runtime::wall_clock_millis()));
-
-    if left.is_zero() {
-        return Some("has an expired certificate".into());
-    }
-    let hours = left.as_secs() / 3_600;
-    (left < EXPIRES_SOON).then(|| format!("has a certificate that expires in {hours} h"))
-}
-
-fn token_expiring(facts: &ReplicaFacts<'_>) -> Option<String> {
-    let access = facts.health.reader.access();
-    let now = facts.health.peers.wall_clock_millis() / 1_000;
-    let expiring = access.expiring_tokens(now, EXPIRES_SOON);
-    let first = expiring.iter().min_by_key(|token| token.expires)?;
-
-    let when = match first.expires.saturating_sub(now) {
-        0 => "has expired".into(),
-        seconds => format!("expires in {} h", seconds / 3_600),
-    };
-    let others = match expiring.len() - 1 {
-        0 => String::new(),
-        more => format!(", and {more} more must be replaced soon"),
-    };
-    Some(format!("token {} of user {} {when}{others}", first.name.as_ref()?, first.user))
 }
 
 fn distant_voter(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {

@@ -3,19 +3,25 @@
 //! Each follower has its own replication channel. Appends are sent on it without waiting for their
 //! replies, which arrive in order. Heartbeats and votes use the control lane, so that they never
 //! wait behind a batch.
+//!
+//! A follower takes equal log ids for equal entries. So before an append builds on entries that this
+//! connection has not sent, the follower compares the last of them with its own
+//! ([`history`](crate::raft::engine::history)).
 
 mod pipeline;
 
-use super::Peers;
 use super::message::{self, PeerReply, PeerRequest};
+use super::{Peers, Proof};
 use crate::deadlines::APPEND_DEADLINE;
 use crate::error::TransportError;
+use crate::raft::engine::log::Log;
 use crate::raft::engine::plausible::check_term;
 use crate::raft::engine::snapshot::{self, SnapshotCounters};
 use crate::raft::engine::types::{TypeConfig, Vote};
 use crate::runtime::{self, Backoff};
 use crate::transport::{Channel, Lane, rpc};
 use crate::types::{Member, NodeId};
+use futures_util::future::try_join;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use openraft::alias::SnapshotOf;
 use openraft::base::{BoxFuture, BoxStream};
@@ -57,6 +63,7 @@ type Appends<'a> = BoxStream<'a, Result<AppendResult<TypeConfig>>>;
 /// Creates the connections of one replica for openraft.
 pub(crate) struct NetworkFactory {
     pub(crate) peers: Arc<Peers>,
+    pub(crate) log: Log,
     pub(crate) snapshots: Arc<SnapshotCounters>,
 }
 
@@ -79,6 +86,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 /// The connection to one peer on one lane.
 pub(crate) struct PeerConnection {
     peers: Arc<Peers>,
+    log: Log,
     snapshots: Arc<SnapshotCounters>,
     id: NodeId,
     /// The peer's address when openraft created this connection.
@@ -88,6 +96,8 @@ pub(crate) struct PeerConnection {
     /// The last entry that the peer has acknowledged on this connection, or had reported as durable
     /// before.
     acknowledged: Option<u64>,
+    /// The last entry that the peer has compared or was sent, since the last failure.
+    compared: Option<u64>,
     /// Whether the peer is pinged after the next conflict, to learn where its log ends.
     needs_log_check: bool,
     /// How many appends may be unacknowledged. After a failure it doubles with each round trip, as
@@ -105,12 +115,14 @@ impl PeerConnection {
 
         Self {
             peers: factory.peers.clone(),
+            log: factory.log.clone(),
             snapshots: factory.snapshots.clone(),
             id: NodeId(target),
             original_address: node.peer_address.clone(),
             lane,
             failed_snapshots: 0,
             acknowledged: (durable_index > 0).then_some(durable_index),
+            compared: None,
             needs_log_check: durable_index > 0,
             window: PIPELINE_APPENDS_MAX,
             channel: Mutex::default(),
@@ -175,7 +187,7 @@ impl PeerConnection {
         let result = message::decode_appended(frame).map_err(malformed)?;
         match &result {
             Ok(matched) => self.acknowledged = self.acknowledged.max(matched.map(|id| id.index)),
-            Err(AppendError::HigherVote(vote)) => check_term(term, vote).map_err(malformed)?,
+            Err(AppendError::HigherVote(vote)) => self.check_vote(term, vote)?,
             Err(AppendError::Conflict { log_id, .. }) => {
                 // The peer no longer has an entry that it has acknowledged.
                 if Some(log_id.index) <= self.acknowledged {
@@ -186,6 +198,45 @@ impl PeerConnection {
 
         self.check_not_rolled_back()?;
         Ok(result)
+    }
+
+    /// Checks the `vote` in the peer's reply to a request in `term`. openraft would adopt one for its
+    /// own id, and so lead in the term of its twin.
+    fn check_vote(&self, term: u64, vote: &Vote) -> Result<()> {
+        check_term(term, vote).map_err(malformed)?;
+
+        if self.log.history().lacks_own_vote(self.peers.myself().id, vote) {
+            self.peers.rollbacks().record_proof(Proof::Superseded(self.id));
+            return Err(Unreachable::from_string("this replica was superseded").into());
+        }
+        Ok(())
+    }
+
+    /// Fails unless the peer agrees with the entries that `append` builds on.
+    async fn compare_entries(&self, append: &AppendEntriesRequest<TypeConfig>) -> Result<()> {
+        let previous = append.prev_log_id.filter(|id| Some(id.index) > self.compared);
+        let Some(digest) = previous.and_then(|id| self.log.digest_up_to(id.index)) else {
+            return Ok(());
+        };
+
+        let request = PeerRequest::CompareEntry(append.vote.into(), digest);
+        match self.ask(&request, APPEND_DEADLINE).await? {
+            // An older version makes no such check.
+            PeerReply::Done | PeerReply::Unsupported(_) => Ok(()),
+            other => Err(Unreachable::from_string(format!("unexpected reply: {other:?}")).into()),
+        }
+    }
+
+    /// Opens the channel for appends, of which `first` is the first one.
+    async fn open(&self, first: &AppendEntriesRequest<TypeConfig>) -> Result<Channel> {
+        // A request to a silent peer may wait on a dead connection, while a new one succeeds.
+        if !self.peers.is_alive(self.id) {
+            let channel = self.dial(self.lane).await?;
+            return self.compare_entries(first).await.map(|()| channel);
+        }
+
+        let (channel, ()) = try_join(self.dial(self.lane), self.compare_entries(first)).await?;
+        Ok(channel)
     }
 
     /// Fails if the peer was rolled back, so that its answer does not count.
@@ -258,7 +309,7 @@ impl NetVote<TypeConfig> for PeerConnection {
         match self.ask(request, SYNC_DEADLINE).await? {
             PeerReply::Vote(reply) => {
                 let response = VoteResponse::from(reply);
-                check_term(vote.leader_id.term, &response.vote).map_err(malformed)?;
+                self.check_vote(vote.leader_id.term, &response.vote)?;
                 self.check_not_rolled_back()?;
                 Ok(response)
             }
@@ -312,7 +363,7 @@ impl NetSnapshot<TypeConfig> for PeerConnection {
             closed = cancel => return Err(closed.into()),
             sent = sending => sent.map_err(rpc_error)?,
         };
-        check_term(vote.leader_id.term, &response.vote).map_err(malformed)?;
+        self.check_vote(vote.leader_id.term, &response.vote)?;
         self.check_not_rolled_back()?;
 
         self.snapshots.record_sent(self.id, bytes, begun.elapsed());
@@ -331,6 +382,7 @@ mod tests {
     use super::*;
     use crate::config::Config;
     use crate::raft::engine::entry::log_id;
+    use crate::raft::engine::log::tests::empty_log;
     use crate::raft::engine::types::Entry;
     use crate::raft::peers::Myself;
     use crate::transport::memory::MemNetwork;
@@ -352,7 +404,7 @@ mod tests {
         let transport = Arc::new(MemNetwork::new().transport("n1"));
         let peers = Arc::new(Peers::new(myself, transport, &Config::default()));
 
-        let factory = NetworkFactory { peers, snapshots: Arc::default() };
+        let factory = NetworkFactory { peers, log: empty_log(), snapshots: Arc::default() };
         PeerConnection::new(&factory, 2, &Member::default(), Lane::Replication)
     }
 

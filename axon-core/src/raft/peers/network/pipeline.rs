@@ -91,6 +91,7 @@ where
             self.held = None;
             self.unacknowledged.clear();
             self.connection.window = PIPELINE_APPENDS_MIN;
+            self.connection.compared = None;
         }
 
         // A conflict does not say how many entries the peer lacks, and the next append may refill
@@ -194,10 +195,14 @@ where
 
         // Dial only now. openraft waits for its backoff inside the stream of requests, so dialing
         // before a request is taken would retry without a pause.
-        let channel = match &mut self.channel {
-            Some(channel) => channel,
-            None => self.channel.insert(self.connection.dial(self.connection.lane).await?),
+        let channel = if let Some(channel) = &mut self.channel {
+            self.connection.compare_entries(request).await?;
+            channel
+        } else {
+            self.channel.insert(self.connection.open(request).await?)
         };
+        let last = request.entries.last().map_or(previous, |entry| entry.log_id.index);
+        self.connection.compared = self.connection.compared.max(Some(last));
 
         self.connection.peers.announce_commit(request.leader_commit);
         let frame = message::encode_append(request);

@@ -1,13 +1,15 @@
 //! Keeps the process of a replica running, calls it, and checks the results:
 //!
 //! * One cluster serves, and it loses no acknowledged write.
+//! * No two replicas serve different states at one log index.
 //! * A copy neither serves nor leads. Once it has halted for good, it never starts again.
 //! * A healthy member never exits, gives up its files, or reports another cluster.
 
-use crate::random::millis_between;
+use crate::random::{millis_between, one_of};
 use crate::simulation::{CALL_DEADLINE, Instance, Simulation};
 use axon_core::internals::Rng;
-use axon_core::{ClusterId, Error, LeaseId, Store};
+use axon_core::status::Status;
+use axon_core::{ClusterId, Error, LeaseId, LogIndex, Store};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
@@ -16,7 +18,7 @@ use tokio::time::sleep;
 
 /// The lease that all clients keep alive.
 pub const LEASE: LeaseId = LeaseId(7);
-const COUNTER: &str = "counter";
+pub const COUNTER: &str = "counter";
 /// The pause before a process that has exited is started again.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 
@@ -25,7 +27,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(2);
 pub enum Role {
     /// It belongs to the cluster, or is empty.
     Member,
-    /// It belongs to the cluster, but another directory may have replaced it.
+    /// It belongs to the cluster, but may have been rolled back, or replaced by another directory.
     Replaced,
     /// It is a copy of a member's directory.
     Copy,
@@ -40,6 +42,8 @@ pub struct Ledger {
     pub cluster_id: Option<ClusterId>,
     /// The highest value of the counter in that cluster.
     pub counter: i64,
+    /// The hash of the state that was first served at each log index.
+    pub states: BTreeMap<LogIndex, u128>,
     /// Whether another cluster may be at the address of a member.
     pub has_second_cluster: bool,
     /// Why each replica has last exited.
@@ -59,6 +63,8 @@ pub struct Supervisor {
     pub rng: Rng,
     pub number: u64,
     pub role: Role,
+    /// The longest pause between two calls.
+    pub pause_max_millis: u64,
 }
 
 impl Supervisor {
@@ -67,7 +73,9 @@ impl Supervisor {
         let number = self.number;
 
         loop {
-            let cause = match self.sim.start(number).await {
+            let is_running = self.sim.instance(number).is_some();
+            let started = if is_running { Ok(()) } else { self.sim.start(number).await };
+            let cause = match started {
                 Ok(()) => self.call_until_stopped().await,
                 Err(error) => error,
             };
@@ -101,30 +109,46 @@ impl Supervisor {
     async fn keep_calling(&mut self, instance: &Instance) -> Infallible {
         loop {
             let counter_before = self.ledger.lock().unwrap().counter;
-            let calling = call(instance.cluster.store(), self.rng.below(3));
+            let kind = one_of(&mut self.rng, &[Call::Add, Call::Get, Call::KeepAlive]);
+            let calling = kind.make(instance.cluster.store());
             if let Some(Ok(counter)) = instance.run(CALL_DEADLINE, calling).await {
-                self.check_response(instance, counter_before, counter);
+                self.check_response(instance, kind, counter_before, counter);
             }
 
             self.check_status(instance);
-            sleep(millis_between(&mut self.rng, 0, 3_000)).await;
+            sleep(millis_between(&mut self.rng, 0, self.pause_max_millis)).await;
         }
     }
 
-    fn check_response(&self, instance: &Instance, counter_before: i64, counter: Option<i64>) {
+    fn check_response(
+        &self,
+        instance: &Instance,
+        call: Call,
+        counter_before: i64,
+        counter: Option<i64>,
+    ) {
         let Self { sim, number, .. } = self;
         if self.role == Role::Copy {
             return sim.fail("copy", format!("the copy n{number} has served a call"));
         }
 
         let mut ledger = self.ledger.lock().unwrap();
-        if let Ok(status) = instance.cluster.status()
+        let status = instance.cluster.status();
+        if let Ok(status) = &status
             && *ledger.cluster_id.get_or_insert(status.cluster_id) != status.cluster_id
         {
             return sim.fail("one cluster", format!("n{number} has served in a second cluster"));
         }
 
         let Some(counter) = counter else { return };
+        if call == Call::Get
+            && let Ok(Status { applied_index, state_hash, .. }) = status
+        {
+            let served = *ledger.states.entry(applied_index).or_insert(state_hash);
+            if served != state_hash {
+                sim.fail("one history", format!("n{number} differs at entry {applied_index}"));
+            }
+        }
         if counter < counter_before {
             sim.fail("data", format!("n{number} has returned {counter} after {counter_before}"));
         }
@@ -155,15 +179,24 @@ impl Supervisor {
     }
 }
 
-/// Makes a write, a linearizable read or a keepalive. Returns the counter, if the call has read it.
-async fn call(store: Store, kind: u64) -> Result<Option<i64>, Error> {
-    match kind {
-        0 => store.add(COUNTER, 1).await.map(Some),
-        1 => {
-            let found = store.get(COUNTER).await?;
-            let parse = |value: &[u8]| str::from_utf8(value).unwrap().parse().unwrap();
-            Ok(Some(found.map_or(0, |found| parse(&found.value))))
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Call {
+    Add,
+    Get,
+    KeepAlive,
+}
+
+impl Call {
+    /// Returns the counter, if the call has read it.
+    async fn make(self, store: Store) -> Result<Option<i64>, Error> {
+        match self {
+            Self::Add => store.add(COUNTER, 1).await.map(Some),
+            Self::Get => {
+                let found = store.get(COUNTER).await?;
+                let parse = |value: &[u8]| str::from_utf8(value).unwrap().parse().unwrap();
+                Ok(Some(found.map_or(0, |found| parse(&found.value))))
+            }
+            Self::KeepAlive => store.leases().keep_alive(LEASE).await.map(|_| None),
         }
-        _ => store.leases().keep_alive(LEASE).await.map(|_| None),
     }
 }
