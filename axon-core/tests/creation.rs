@@ -4,8 +4,9 @@ use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::testing::FaultyDisk;
 use axon_core::{Builder, Cluster, Error};
 use axon_testkit::bucket::FaultyBucket;
-use axon_testkit::{DEADLINE, replicas, simulate};
+use axon_testkit::{DEADLINE, copy_directory, replicas, simulate};
 use futures_util::future::join_all;
+use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -108,6 +109,33 @@ fn one_listed_node_can_keep_a_cluster_from_being_created() {
         let with_data = machines.empty(3).listen("n3").members(MEMBERS);
         let id = with_data.clone().create_cluster().await.unwrap();
         assert_refused(with_data, &id.to_string()).await;
+    });
+}
+
+#[test]
+fn a_volume_that_is_mounted_late_is_not_overwritten() {
+    simulate(1, async {
+        let machines = Machines::new();
+        let volume = machines.root.path().join("volume");
+        let mount_point = machines.root.path().join("mount");
+        let transport = Arc::new(machines.network.transport("n1"));
+
+        let original = Cluster::open(&volume).await.unwrap();
+        original.store().put("k", "v").await.unwrap();
+        original.shutdown().await.unwrap();
+
+        let waiting = Cluster::builder().data_dir(&mount_point).transport(transport);
+        let waiting = waiting.members(["n1"]).start().await.unwrap();
+        why_waiting(&waiting).await;
+        std::fs::remove_dir_all(&mount_point).unwrap();
+        copy_directory(&volume, &mount_point);
+
+        waiting.create_cluster(OBSERVATION).await.unwrap_err();
+        assert!(waiting.stopped().await.to_string().contains("restart the node"));
+        waiting.shutdown().await.unwrap();
+
+        let restarted = Cluster::open(&mount_point).await.unwrap();
+        assert_eq!(restarted.store().get("k").await.unwrap().unwrap().value, "v");
     });
 }
 

@@ -25,7 +25,7 @@ impl Volumes {
     }
 
     /// Runs `count` replicas, and then replaces the disks of `restored` of them by snapshots that
-    /// lack the last write.
+    /// lack the last writes.
     async fn rolled_back(count: u64, restored: usize) -> Self {
         let mut volumes = Self {
             root: tempfile::tempdir().unwrap(),
@@ -37,7 +37,9 @@ impl Volumes {
 
         put_and_archive(&cluster[0], "before").await;
         let snapshots: Vec<_> = volumes.disks[..restored].iter().map(FaultyDisk::fork).collect();
-        put_and_archive(&cluster[0], "after").await;
+        for _ in 0..10 {
+            put_and_archive(&cluster[0], "after").await;
+        }
 
         join_all(cluster.iter().map(Cluster::kill)).await;
         volumes.disks.splice(..restored, snapshots);
@@ -111,6 +113,25 @@ fn an_unreachable_archive_does_not_prevent_a_start() {
 
             let cluster = volumes.start(1..=count).await;
             cluster[0].wait_ready(Duration::from_secs(6)).await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn an_archive_that_answers_late_still_stops_a_cluster_that_is_behind_it() {
+    for seconds in [2, 10] {
+        simulate(1, async {
+            let volumes = Volumes::rolled_back(3, 3).await;
+            volumes.bucket.set(Behavior::Denies);
+            let cluster = volumes.start(1..=3).await;
+
+            let early = cluster[0].wait_ready(Duration::from_secs(seconds)).await;
+            assert_eq!(early.is_ok(), seconds > 3);
+            volumes.bucket.set(Behavior::Healthy);
+            tokio::time::sleep(Duration::from_secs(10)).await;
+
+            cluster[0].store().put("k", "again").await.unwrap_err();
+            assert!(cluster[0].health().unwrap().finding("archive_ahead").is_some());
         });
     }
 }

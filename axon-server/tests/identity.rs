@@ -243,6 +243,26 @@ fn old_voters_stop_serving_when_they_find_their_successor_at_the_address_of_a_me
 }
 
 #[test]
+fn a_rehearsal_that_gets_the_address_of_a_stopped_standby_stops_nobody() {
+    let hosts = TestHosts::new();
+    let production = hosts.three("");
+    let mut standby = hosts.run(4, &hosts.members(3));
+    standby.call("PUT", "/v1/kv/k", "v");
+    hosts.lose_disk(4, &mut standby);
+
+    hosts.snapshot(3, &production[2], 4);
+    recover(&hosts, 4, &cluster_id(&production[0]));
+    let rehearsal = Running::start(&words(&hosts.copy_line(3, 4, "")));
+    rehearsal.call("PUT", "/v1/kv/k", "rehearsal");
+
+    // Each voter asks twice a second who is at that address.
+    std::thread::sleep(Duration::from_secs(2));
+    for voter in &production {
+        assert_eq!(voter.call("GET", "/v1/kv/k", ""), "v");
+    }
+}
+
+#[test]
 fn a_damaged_copy_does_not_replace_an_original_that_is_rebooting() {
     let hosts = TestHosts::new();
     let [_first, _second, mut third] = hosts.three("");

@@ -151,6 +151,10 @@ refuses_a_rollback_below_the_voters() {
     eventually prints "5 of 5 voters up" axon status
     check_refused_rollback "first lower voters"
 
+    # The pods still run with five voters.
+    upgrade --set voters=3
+    prints "fewer replicas than voters" upgrade --set replicas=3
+
     upgrade --wait --set voters=3
     eventually prints "3 of 3 voters up" axon status
     upgrade --set replicas=3

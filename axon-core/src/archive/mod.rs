@@ -59,7 +59,7 @@ use std::sync::Arc;
 /// The location and the key of an archive. Cheap to clone.
 ///
 /// Each cluster has a folder of its own, so a restored cluster can keep the location. A replica
-/// does not create an empty cluster at startup if the location already has one.
+/// does not create an empty cluster if the location already has one.
 #[derive(Clone)]
 pub struct Archive {
     bucket: Arc<dyn Bucket>,

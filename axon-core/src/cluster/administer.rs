@@ -23,9 +23,10 @@ impl Cluster {
     /// Creates the cluster of the listed [`members`](crate::Builder::members), which run with empty
     /// directories, and returns its id. Waits up to `timeout` for all of them to answer.
     ///
-    /// Call it once in the life of a cluster, on any one replica, when an operator asks for it. Code
-    /// that runs at each start must not, since it would create an empty cluster when the disks are
-    /// missing. With the built-in transport, `axon-server create-cluster` does the same from outside.
+    /// Call it once in the life of a cluster, on any one replica, when an operator asks for it.
+    /// Code that runs at each start must not, since it would create an empty cluster when the disks
+    /// are missing. With the built-in transport, `axon-server create-cluster` does the same from
+    /// outside.
     ///
     /// Not cancel safe: if the future is dropped, the cluster may still be created.
     ///

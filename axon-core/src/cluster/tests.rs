@@ -18,7 +18,7 @@ use crate::raft::engine::history::EntryDigest;
 use crate::raft::engine::types::{ChangeMembers, Entry, Proposal};
 use crate::raft::peers::ask_address;
 use crate::raft::peers::message::{
-    self, Announcement, CreateCluster, PeerJoinRequest, PeerReply, PeerRequest,
+    self, Announcement, CreateCluster, HasEntry, PeerJoinRequest, PeerReply, PeerRequest,
 };
 use crate::raft::replica::Replica;
 use crate::runtime::{self, simulation};
@@ -354,6 +354,11 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<PeerRequest> {
         PeerRequest::CreateCluster(CreateCluster { cluster_id, members: [].into() }),
         PeerRequest::CompareEntry(vote.into(), EntryDigest::of(&entry).unwrap()),
         PeerRequest::Lineage,
+        PeerRequest::HasEntry(HasEntry {
+            entry: entry.log_id.into(),
+            digest: None,
+            as_leader: false,
+        }),
         PeerRequest::Replace(join),
         PeerRequest::Leases(Vec::new()),
         PeerRequest::Host(bytes::Bytes::new()),
@@ -390,6 +395,7 @@ fn senders(request: &PeerRequest) -> &'static [&'static str] {
         | PeerRequest::Introduce(_)
         | PeerRequest::CreateCluster(_)
         | PeerRequest::CompareEntry(..)
+        | PeerRequest::HasEntry(_)
         | PeerRequest::Leases(_)
         | PeerRequest::Host(_) => MEMBERS,
     }

@@ -1,7 +1,8 @@
 //! Decides whether an empty directory may create a cluster.
 //!
 //! A lost disk and a first start are the same directory with the same settings. So no setting
-//! permits a cluster of several machines: an operator [asks for it](crate::lifecycle::create), once.
+//! permits a cluster of several machines: an operator [asks for it](crate::lifecycle::create),
+//! once.
 
 use super::{INTRODUCED_WITHIN, Poll, Verdict, mismatch};
 use crate::config::{Config, Origin};

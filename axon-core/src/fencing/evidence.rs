@@ -56,7 +56,8 @@ pub(crate) struct Observations {
     pub(crate) has_had_leader: bool,
     /// The last entry that the archive had at its start.
     pub(crate) archived_index: u64,
-    /// The last entry of the voters that answer, if they are a majority.
+    /// The last entry of the cluster, if this replica knows it: its own as the leader, or before
+    /// there is one, that of a majority of the voters.
     pub(crate) voters_last_index: Option<u64>,
     /// The address that it advertises, and its address in the membership.
     pub(crate) own_addresses: BTreeMap<String, Occupant>,

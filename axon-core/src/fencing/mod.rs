@@ -14,7 +14,7 @@
 //! | empty | a member has answered, or has introduced itself | it creates no cluster |
 //! | empty | it is the first listed node, all listed nodes have stayed empty for [`INTRODUCED_WITHIN`], and an operator asks for it | it creates a cluster |
 //! | any other | the settings expect another cluster, name or node id | it fails to start |
-//! | replica | a twin at its own address has entries that it lacks, or works and was there first | quarantine |
+//! | replica | it has had no leader, and a twin at its own address works, or has entries that it lacks | quarantine |
 //! | replica | any other twin answers there | it waits |
 //! | replica | it has created a cluster, and an older one claims it as a member | quarantine |
 //! | replica | its cluster's successor has answered at the address of a member | it does not serve |
@@ -26,8 +26,8 @@
 //! A leader also checks a member that announces a new address: see [`Move`].
 //!
 //! An isolated copy looks like a node that has moved, so twins will sometimes both run. The last
-//! checks are therefore in Raft's messages ([`history`](crate::raft::engine::history)). A false halt
-//! is an outage, so a halt needs proof, and its error names the way back.
+//! checks are therefore in Raft's messages ([`history`](crate::raft::engine::history)). A false
+//! halt is an outage, so a halt needs proof, and its error names the way back.
 
 mod empty;
 mod evidence;
@@ -177,14 +177,16 @@ fn decide_beside_twin(identity: &Identity, seen: &Observations) -> Option<Verdic
     })?;
     let Identity { cluster_id, node_id, .. } = *identity;
 
-    let is_newcomer = twin.works && !seen.has_had_leader && !twin.progress.is_behind(seen.progress);
-    if is_newcomer || seen.progress.is_behind(twin.progress) {
+    // Once a leader has reached this replica, the leader decides between the two.
+    let is_outdated = seen.progress.is_behind(twin.progress);
+    let is_dispensable = twin.works && !twin.progress.is_behind(seen.progress);
+    if !seen.has_had_leader && (is_outdated || is_dispensable) {
         return Some(Verdict::Halt(copy_quarantine(cluster_id, node_id, address)));
     }
 
     let reason = format!(
-        "another process with id {node_id} answers at {address}, and may have lost its volume: this \
-         replica goes on as soon as that process is stopped"
+        "another process with id {node_id} answers at {address}, and may have lost its volume: \
+         this replica goes on as soon as that process is stopped"
     );
     Some(Verdict::Held(Hold::Twin, reason))
 }
@@ -193,20 +195,21 @@ fn decide_beside_twin(identity: &Identity, seen: &Observations) -> Option<Verdic
 fn find_newer_history(seen: &Observations) -> Option<(Hold, String)> {
     if let Some(address) = seen.successor() {
         let reason = format!(
-            "this cluster was recovered or restored, and the new one was found at {address}. Move \
-             this node's directory aside, and let it join the new cluster. To keep this cluster \
-             instead, stop the new one, and start an empty node at that address"
+            "this cluster was recovered or restored, and the new one was found at {address}. If \
+             that is only a rehearsal, stop it, and then start the member at that address, or \
+             restart the voters without the file `successor` in their directories. If it is the \
+             cluster to keep, move this node's directory aside, and let the node join it"
         );
         return Some((Hold::Successor, reason));
     }
 
     let archived = seen.archived_index;
-    let last = seen.voters_last_index.filter(|last| *last < archived && !seen.has_had_leader)?;
+    let last = seen.voters_last_index.filter(|last| *last < archived)?;
     let reason = format!(
         "the archive reaches entry {archived}, but the voters only {last}: their disks are older. \
-         Start a voter whose disk is current, if there is one. Otherwise stop all nodes, and run \
-         `axon-server restore` to get the archived writes back, or `axon-server recover` to give \
-         them up"
+         Start a voter whose disk is current, if there is one. Otherwise stop all nodes. To get the \
+         archived writes back, move all directories aside and run `axon-server restore`. To give \
+         them up, run `axon-server recover --force`"
     );
     Some((Hold::ArchiveAhead, reason))
 }
@@ -290,8 +293,8 @@ pub(crate) fn copy_quarantine(cluster_id: ClusterId, node_id: NodeId, address: &
     let reason = format!(
         "the data directory is a copy of the one that the member with id {node_id} uses at \
          {address}. To add a node to that cluster, start it with an empty directory and a name of \
-         its own. To move that member, stop it and copy its files into an empty directory. If it is \
-         gone for good, empty this directory and start with `--replace`"
+         its own. To move that member, stop it and copy its files into an empty directory. If it \
+         is gone for good, empty this directory and start with `--replace`"
     );
     duplicate(cluster_id, node_id, reason)
 }
@@ -333,9 +336,10 @@ pub(crate) fn explain(config: &Config, quarantine: &Quarantine) -> String {
             path.display()
         ),
         (Some(path), Cause::Diverged) => format!(
-            "It serves nothing, and keeps its files. Move {} aside and restart, so that it rejoins. \
-             To read the lost writes, run `axon-server recover` (or `axon_core::recovery`) on the \
-             old directory, and start that at another address, without the archive",
+            "It serves nothing, and keeps its files. Move {} aside and restart, so that it \
+             rejoins. To read the lost writes, run `axon-server recover` (or \
+             `axon_core::recovery`) on the old directory, and start that at an address that \
+             no member has, without `members`, `join` and the archive",
             path.display()
         ),
         _ => "Stop all replicas, then create a new cluster by running `axon-server recover` (or \

@@ -229,7 +229,8 @@ fn a_twin_halts_a_replica_only_with_proof() {
 
     for (twin_index, works, has_had_leader, expected) in [
         (10, true, false, "Halt --replace"),
-        (11, false, true, "Halt is a copy"),
+        (11, false, false, "Halt is a copy"),
+        (11, true, true, "Held"),
         (10, false, false, "Held as soon as that process is stopped"),
         (10, true, true, "Held"),
         (9, true, false, "Held"),
@@ -250,22 +251,17 @@ fn whether_the_cluster_has_gone_on_without_a_replica() {
         silent_members: [("b".into(), found)].into(),
         ..seen(voter_count, &[])
     };
-    let archived = |voters_last_index, has_had_leader| Observations {
-        archived_index: 10,
-        voters_last_index,
-        has_had_leader,
-        ..seen(3, &[])
-    };
+    let archived =
+        |voters_last_index| Observations { archived_index: 10, voters_last_index, ..seen(3, &[]) };
 
     for (seen, expected) in [
         (at_member(3, Successor), "Held(Successor found at b"),
         (at_member(3, OtherCluster), "Allow"),
         (at_member(3, Unknown), "Allow"),
         (at_member(1, Unknown), "Pending"),
-        (archived(Some(9), false), "Held(ArchiveAhead axon-server restore"),
-        (archived(Some(10), false), "Allow"),
-        (archived(Some(9), true), "Allow"),
-        (archived(None, false), "Allow"),
+        (archived(Some(9)), "Held(ArchiveAhead axon-server restore"),
+        (archived(Some(10)), "Allow"),
+        (archived(None), "Allow"),
     ] {
         let verdict = decide(&config("resume"), Evidence::Replica(&joined(), &seen));
         assert_verdict(&verdict, expected, &format!("{seen:?}"));

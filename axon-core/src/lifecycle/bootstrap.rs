@@ -2,8 +2,8 @@
 //!
 //! A node with an empty directory sends a join request to every other listed node, and joins the
 //! cluster of any that has one. If none has, and an operator [asks for it](super::create),
-//! [`fencing`](crate::fencing) lets the node whose address sorts first create the cluster, after all
-//! have answered twice that they have none.
+//! [`fencing`](crate::fencing) lets the node whose address sorts first create the cluster, after
+//! all have answered twice that they have none.
 //!
 //! * No cluster is created while a listed node belongs to one. Each answer carries the nonce of the
 //!   node's directory, which lasts until the node joins or loses its disk. So two equal answers mean
@@ -68,8 +68,8 @@ pub(crate) struct JoiningNode {
     news: Notify,
 }
 
-/// An operator's request for a new cluster. It holds for one round, so that no cluster appears after
-/// the operator was told that none did.
+/// An operator's request for a new cluster. It holds for one round, so that no cluster appears
+/// after the operator was told that none did.
 pub(crate) struct CreationRequest {
     pub(crate) cluster_id: ClusterId,
     reply: oneshot::Sender<PeerReply>,
@@ -204,7 +204,7 @@ impl JoiningNode {
     async fn reply_to_creation(&self, request: CreateCluster) -> PeerReply {
         let CreateCluster { cluster_id, members } = request;
         let refused = |reason| PeerReply::Refused { reason };
-        let listed = Vec::from_iter(self.listed.iter().cloned());
+        let listed: Vec<_> = self.listed.iter().cloned().collect();
 
         if let Some(known) = self.cluster_id {
             return refused(format!("this node expects cluster {known}, and joins no other"));

@@ -2,8 +2,8 @@
 //! sender's side; `bootstrap.rs` has that of the nodes.
 //!
 //! The sender chooses the id of the cluster, and repeats its request until a node's handshake shows
-//! a cluster. The id tells whether this request has created it. So a lost reply does no harm, and of
-//! two senders only one succeeds.
+//! a cluster. The id tells whether this request has created it. So a lost reply does no harm, and
+//! of two senders only one succeeds.
 
 use crate::error::{Error, ErrorOutcome, TransportError};
 use crate::raft::peers::message::{CreateCluster, PeerReply, PeerRequest};

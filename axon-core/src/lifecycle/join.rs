@@ -100,8 +100,8 @@ impl Joiner<'_> {
         Ok(OpenedReplica { addresses: targets.learned.into(), ..creating.await? })
     }
 
-    /// Tells the members why this node has left, until `stopped` is ready. It never joins: that would
-    /// give up its files.
+    /// Tells the members why this node has left, until `stopped` is ready. It never joins: that
+    /// would give up its files.
     pub(super) async fn stay_out(&self, stopped: impl Future<Output = ()>) {
         let own_address = &self.environment.member.peer_address;
         let nonce = 0;
@@ -142,6 +142,13 @@ impl Joiner<'_> {
         let mut rounds = PollRounds::new(self.config, &member.peer_address, nonce);
         let mut failures = 0;
         loop {
+            if self.quarantine.is_none() {
+                let checking = self
+                    .environment
+                    .on_disk(|directory, _| directory.map(startup::check_still_empty));
+                checking.await.transpose()?;
+            }
+
             // The answers of listed replicas are counted by their listed addresses.
             if !matches!(self.config.origin, Origin::Members(_)) {
                 targets.resolve(&*self.environment.transport).await;
@@ -338,7 +345,8 @@ impl Joiner<'_> {
     }
 }
 
-/// Tells the sender of `request` why there is no cluster yet, and returns that for this node's status.
+/// Tells the sender of `request` why there is no cluster yet, and returns that for this node's
+/// status.
 fn defer_creation(request: Option<CreationRequest>, reason: &str) -> String {
     if let Some(request) = request {
         request.answer(PeerReply::Unavailable(reason.into()));

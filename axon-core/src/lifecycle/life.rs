@@ -338,9 +338,7 @@ impl Lifecycle {
             let on_wait = |reason| drop(self.phase.send_replace(ReplicaPhase::Joining(reason)));
             let stopped = stop_requested(&mut self.stop).map(drop);
 
-            if let Some(diverged) =
-                quarantine.as_ref().filter(|found| found.cause == Cause::Diverged)
-            {
+            if let Some(diverged @ Quarantine { cause: Cause::Diverged, .. }) = &quarantine {
                 let reason = fencing::explain(&config, diverged);
                 tracing::error!("{reason}");
                 on_wait(reason);

@@ -154,9 +154,23 @@ pub(super) fn create_replica(
     engine: &dyn StorageEngine,
 ) -> Result<(), StorageError> {
     let Some(directory) = directory else { return engine.create(Path::new(""), identity.log_id) };
+    check_still_empty(directory)?;
+    DataDir::check_vacant(directory.path(), engine)?;
+
     directory.begin_creation()?;
     engine.create(directory.path(), identity.log_id)?;
     directory.write_identity(identity)
+}
+
+/// Checks that no replica has appeared in the directory of a node that has waited for its cluster.
+/// The node's lock is on what was there before, so only a restart may open it.
+pub(super) fn check_still_empty(directory: &DataDir) -> Result<(), StorageError> {
+    if !DataDir::holds_replica(directory.path()) {
+        return Ok(());
+    }
+    let reason = "a replica has appeared in the directory, as when a volume is mounted late; nothing \
+                  was changed: restart the node";
+    Err(StorageError::mismatch(directory.path(), reason))
 }
 
 /// Checks the settings against the data directory, without changing the disk or using the network.

@@ -10,8 +10,7 @@
 //! * A follower that asks for a read index reports its term in that request. With three voters,
 //!   the leader then asks nobody else.
 //! * Only as many voters are asked as a majority needs, the nearest first.
-//! * No clock confirms a read: one timer decides when another voter is asked, and one when the
-//!   confirmation is left to openraft.
+//! * No clock is involved: the one timer decides only when another voter is asked.
 //!
 //! openraft's own confirmation handles the unusual cases: cluster version 1, which lacks these
 //! messages, a leader that has not committed an entry yet, and a membership that was just appended.
@@ -83,10 +82,7 @@ impl<'a> Round<'a> {
     /// Takes this leader's commit index. Returns `None` in the cases that are left to openraft.
     fn start(leader_client: &'a LeaderClient) -> Option<Self> {
         let LeaderClient { raft, log, peers, reader, .. } = leader_client;
-
-        // Voters that were restored may have begun another history, in earlier terms. They reject
-        // this leader's heartbeats.
-        if reader.cluster_version() < VERSION_2 || !peers.is_acknowledged() {
+        if reader.cluster_version() < VERSION_2 {
             return None;
         }
 

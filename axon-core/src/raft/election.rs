@@ -361,9 +361,7 @@ pub(crate) fn pre_vote(
     let last_log_id = leader_client.raft.data_metrics().borrow_watched().last_log;
     let candidate = NodeId(request.vote.leader_id.voted_for);
 
-    let history = leader_client.log.history();
     let is_up_to_date = request.last_log_id >= last_log_id
-        && request.last_log_id.is_none_or(|last| history.check_entry(&last).is_ok())
         && leader_client.peers.reaches_archive(request.last_log_id);
     let granted = !leader_client.peers.has_leader()
         && !leader_client.log.has_fresh_vote()

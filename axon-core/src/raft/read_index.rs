@@ -243,6 +243,10 @@ async fn ask_leader(
             confirmed.ok_or(RoundError::Retry)
         }
         LeaderLocation::At(id, address) => {
+            if leader_client.peers.rollbacks().has_other_history(*id) {
+                return Err(RoundError::Retry);
+            }
+
             let history = leader_client.log.history();
             let request = if leader_client.reader.cluster_version() >= VERSION_2 {
                 PeerRequest::ReadIndexInTerm(history.promised_term)

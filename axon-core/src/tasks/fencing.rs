@@ -113,14 +113,11 @@ pub(crate) fn stored_fence(config: &Config, directory: Option<&DataDir>) -> Fenc
 impl FencingTask {
     /// Starts the first round.
     pub(crate) fn start(parts: FencingParts) -> Self {
-        let FencingParts { raft, health, peers, config, identity, directory, claims, ticks, fence } =
-            parts;
-        let stored = fence.borrow().other_clusters.clone();
+        let stored = parts.fence.borrow().other_clusters.clone();
         let neighbors = stored.into_iter().map(|address| (address, Occupant::OtherCluster));
 
-        let successor = directory
-            .as_ref()
-            .and_then(|directory| directory.successor(identity.cluster_id).ok()?);
+        let read = |directory: &DataDir| directory.successor(parts.identity.cluster_id).ok()?;
+        let successor = parts.directory.as_deref().and_then(read);
         let silent_members = successor.iter().map(|address| (address.clone(), Occupant::Successor));
         let seen = Observations {
             neighbors: neighbors.collect(),
@@ -129,16 +126,16 @@ impl FencingTask {
         };
 
         let mut task = Self {
-            archived_index: peers.rollbacks().archived_index(),
-            raft,
-            health,
-            peers,
-            claims,
-            ticks,
-            config,
-            identity,
-            directory,
-            fence,
+            archived_index: parts.peers.rollbacks().archived_index(),
+            raft: parts.raft,
+            health: parts.health,
+            peers: parts.peers,
+            claims: parts.claims,
+            ticks: parts.ticks,
+            config: parts.config,
+            identity: parts.identity,
+            directory: parts.directory,
+            fence: parts.fence,
             started: runtime::now(),
             seen,
             answered: BTreeMap::new(),
@@ -222,8 +219,8 @@ impl FencingTask {
 
         let fence = Fence { other_clusters: self.seen.other_clusters(), reason, hold };
         let before = self.fence.send_replace(fence.clone());
-        if let Some(reason) =
-            fence.reason.as_ref().filter(|_| hold.is_some() && hold != before.hold)
+        if let Verdict::Held(_, reason) = &verdict
+            && hold != before.hold
         {
             tracing::error!("this replica does not serve: {reason}");
         }
@@ -241,7 +238,11 @@ impl FencingTask {
             !has_had_leader && is_majority(&self.raft.configs(), |id| self.peers.is_alive(id));
         let longest = || self.raft.voters().into_iter().filter_map(last_index).max();
 
-        self.seen.voters_last_index = has_majority.then(longest).flatten();
+        self.seen.voters_last_index = if self.raft.is_leader() {
+            Some(self.health.progress().last_index)
+        } else {
+            has_majority.then(longest).flatten()
+        };
         self.seen.has_had_leader = has_had_leader;
         self.seen.archived_index = self.archived_index.borrow().unwrap_or(0);
         self.seen.progress = self.health.progress();
@@ -252,25 +253,24 @@ impl FencingTask {
 
     /// Stores what a restart must not forget, if it has changed.
     async fn store(&mut self, before: &Fence, fence: &Fence) {
-        if fence.hold.is_none()
-            && (fence.blocking_clusters() != before.blocking_clusters() || before.hold.is_some())
-        {
+        // While a replica is held, it is unknown whether other clusters block it as well.
+        let was_held = before.hold.is_some();
+        let may_have_changed = was_held || fence.blocking_clusters() != before.blocking_clusters();
+        if may_have_changed && fence.hold.is_none() {
             let mut addresses = fence.blocking_clusters().cloned().unwrap_or_default();
             addresses.retain(|address| self.seen.neighbors[address] == Occupant::OtherCluster);
-            write(self.directory.clone(), move |directory| {
-                directory.write_other_clusters(&addresses)
-            })
-            .await;
+
+            let step = move |directory: &DataDir| directory.write_other_clusters(&addresses);
+            write(self.directory.clone(), step).await;
         }
 
         let successor = self.seen.successor().cloned();
         if successor != self.stored_successor {
             self.stored_successor.clone_from(&successor);
+
             let own = self.identity.cluster_id;
-            write(self.directory.clone(), move |directory| {
-                directory.write_successor(own, successor)
-            })
-            .await;
+            let step = move |directory: &DataDir| directory.write_successor(own, successor);
+            write(self.directory.clone(), step).await;
         }
     }
 
@@ -412,7 +412,7 @@ impl FencingTask {
             }
             ProbeResult::SilentMember { address, answer } => {
                 let found = match answer {
-                    Some((_, Some(theirs))) if theirs.succeeds(self.health.lineage()) => {
+                    Some((hello, Some(theirs))) if self.is_successor(&address, &hello, theirs) => {
                         Occupant::Successor
                     }
                     Some((hello, _)) => self.occupant_with(&hello),
@@ -436,6 +436,15 @@ impl FencingTask {
 
         let boot = if let Occupant::Member(id) = found { self.boot_of(id) } else { None };
         self.answered.insert(address, Dial { begun, boot });
+    }
+
+    /// Reports whether the node at `address` has taken the place of a member, for a later cluster.
+    /// A standby comes and goes, so a rehearsal under another name may have its address by chance.
+    fn is_successor(&self, address: &str, hello: &Hello, lineage: Lineage) -> bool {
+        let member = self.peers.member_at(address).and_then(|id| self.raft.member(id));
+        let is_chance =
+            member.is_some_and(|entry| !entry.is_voter && entry.member.name != hello.name);
+        lineage.succeeds(self.health.lineage()) && !is_chance
     }
 
     /// Returns who has sent `hello`.

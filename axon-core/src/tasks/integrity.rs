@@ -4,9 +4,10 @@
 //! a bit that has flipped in memory.
 //!
 //! **Comparison.** Every `Config::compare_revisions` revisions, after an election and when a member
-//! returns, the leader appends an entry at which every member records the hash of its state. Then it
-//! asks each member for that hash. If all answers are equal, it is done. Otherwise a second entry
-//! distributes all answers, and each replica draws the same conclusion from them ([`evaluate`]):
+//! returns, the leader appends an entry at which every member records the hash of its state. Then
+//! it asks each member for that hash. If all answers are equal, it is done. Otherwise a second
+//! entry distributes all answers, and each replica draws the same conclusion from them
+//! ([`evaluate`]):
 //!
 //! * A majority of the voters has the same hash: members with another hash are quarantined. A
 //!   leader transfers leadership first.
@@ -311,8 +312,8 @@ pub(crate) async fn must_halt(task: &IntegrityTask) -> HaltOrder {
         Proof::Superseded(witness) => HaltOrder {
             cause: Cause::Duplicate,
             reason: format!(
-                "id {witness} knows of votes or entries of id {myself} that its directory lacks, so \
-                 that is an old copy"
+                "id {witness} knows of votes or entries of id {myself} that its directory lacks, \
+                 so that is an old copy"
             ),
             resolution: rejoin,
         },
@@ -344,10 +345,11 @@ async fn wait_until_superseded(task: &IntegrityTask) -> NodeId {
         // A leader that has crashed may have lost its last entries, but a running one has all.
         let last_index = history.last.map_or(0, |last| last.index);
         for pong in reports {
-            let leads = is_leader && history.leader_of(pong.health.term) == Some(myself.0);
-            if pong.health.term > history.promised_term
-                || (leads && pong.applied_index > last_index)
-            {
+            let term = pong.health.term;
+            let leads = is_leader && history.leader_of(term) == Some(myself.0);
+            let lacks_entries = leads && pong.applied_index > last_index;
+            let lacks_vote = history.cannot_have_won(myself, term);
+            if lacks_vote || lacks_entries {
                 return pong.id;
             }
         }

@@ -109,12 +109,16 @@ struct LeaderSearch<'a> {
 impl LeaderSearch<'_> {
     /// Returns the leader's reply, or else why `target` is unavailable, if it has said so.
     async fn ask_through(&self, target: AnnounceTarget) -> Result<PeerReply, Option<String>> {
+        let myself = self.finder.peers.myself();
+
         match self.ask(target.id, &target.address).await {
-            // Follow one redirect, unless it points back.
+            // Follow one redirect, unless it points back. A twin of this replica may be leading.
             Some(PeerReply::NotLeader(Some((leader, address))))
-                if Some(leader) != target.id && leader != self.finder.raft.id() =>
+                if Some(leader) != target.id
+                    && (leader, &address) != (myself.id, &myself.peer_address) =>
             {
-                let reply = self.ask(Some(leader), &address).await;
+                let expected = (leader != myself.id).then_some(leader);
+                let reply = self.ask(expected, &address).await;
                 reply.filter(|reply| !matches!(reply, PeerReply::NotLeader(_))).ok_or(None)
             }
             Some(PeerReply::NotLeader(_)) | None => Err(None),

@@ -215,6 +215,10 @@ pub const BUGS: [Bug; 45] = [
             file: "raft/confirm.rs",
             code: "report.term <= self.term",
             with: "($CODE || $BUG)",
+        }, Patch {
+            file: "raft/server/mod.rs",
+            code: "self.is_vetted(peer.node_id)",
+            with: "($CODE || $BUG)",
         }],
     },
     // A voter that cannot be reached confirms a read index.
@@ -401,7 +405,11 @@ pub const BUGS: [Bug; 45] = [
     Bug {
         name: "CreateAtStart",
         run: identity::run,
-        edits: &[Patch { file: "fencing/empty.rs", code: "!poll.is_requested", with: "$CODE && !$BUG" }],
+        edits: &[Patch {
+            file: "fencing/empty.rs",
+            code: "!poll.is_requested",
+            with: "$CODE && !$BUG",
+        }],
     },
     // A leader adopts the vote of its twin.
     Bug {
@@ -417,7 +425,11 @@ pub const BUGS: [Bug; 45] = [
     Bug {
         name: "TrustLogIds",
         run: twins::run_with_rollback,
-        edits: &[Patch { file: "raft/engine/history.rs", code: "&& !is_equal", with: "$CODE && !$BUG" }],
+        edits: &[Patch {
+            file: "raft/engine/history.rs",
+            code: "&& !is_equal",
+            with: "$CODE && !$BUG",
+        }],
     },
     // A replica halts for a twin that has not proven that it works.
     Bug {

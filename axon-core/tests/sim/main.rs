@@ -297,6 +297,12 @@ fn a_replica_with_writes_that_the_others_have_lost_serves_nothing() {
 
 #[test]
 #[ignore = "expensive"]
+fn a_frozen_leader_with_lost_writes_serves_nothing() {
+    check_all("with frozen witnesses", 2, twins::run_with_frozen_witness);
+}
+
+#[test]
+#[ignore = "expensive"]
 fn a_volume_that_is_forced_off_a_hung_machine_serves_again() {
     check_all("with hung machines", 2, twins::run_with_hung_machine);
 }

@@ -5,7 +5,7 @@
 use crate::plan::RunPlan;
 use crate::random::{choose, millis_between, one_of};
 use crate::run::{RunReport, simulate};
-use crate::simulation::{Cuts, Simulation, address};
+use crate::simulation::{Cuts, Instance, Simulation, address};
 use crate::supervisor::{COUNTER, LEASE, Ledger, Role, Supervisor};
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::Rng;
@@ -60,30 +60,9 @@ pub fn run_with_twin(seed: u64) -> RunReport {
 /// The first two then begin another history, and the third returns.
 pub fn run_with_rollback(seed: u64) -> RunReport {
     run(seed, 3, async |machines| {
-        // If the lagging voter has led, both histories go on in the same term.
-        let lagging = if seed.is_multiple_of(2) { machines.leader() } else { machines.follower() };
-        let [restored, witness] = machines.others(lagging)[..] else { unreachable!() };
-
-        let image = machines.add_machine(restored);
-        machines.sim.copy_disk(restored, image);
-        machines.kill(lagging).await;
-        let put = |cluster: Cluster| async move { cluster.store().put(LOST_KEY, "v").await };
-        machines.call(&[restored, witness], put).await;
-        machines.add(10, &[restored, witness]).await;
-        sleep(Duration::from_millis(300)).await;
-
-        // No system can keep these writes, so the ledger starts again.
-        machines.kill(witness).await;
-        machines.kill(restored).await;
-        *machines.ledger.lock().unwrap() = Ledger::default();
-        machines.sim.lose_disk(restored).await;
-        machines.sim.copy_disk(image, restored);
-
+        let [lagging, restored, witness] = machines.lose_writes(seed, Absence::Down).await;
         let majority = [lagging, restored];
-        machines.start(lagging, Role::Member);
-        machines.start(restored, Role::Member);
-        machines.wait_until_serving(&majority).await;
-        let writes = one_of(&mut machines.rng, &[0, 5, 40]);
+        let writes = one_of(&mut machines.rng, &[1, 5, 40]);
         machines.add(writes, &majority).await;
         if machines.rng.once_in(2) {
             let other = majority.into_iter().find(|number| *number != machines.leader());
@@ -97,6 +76,7 @@ pub fn run_with_rollback(seed: u64) -> RunReport {
         sleep(OBSERVATION).await;
         let is_reported = |all: &Machines| all.has_finding(lagging, "diverged");
         machines.wait_until("the other history is reported", is_reported).await;
+        machines.wait_until_serving(&majority).await;
 
         // It remembers that, and its files still have the lost writes.
         machines.kill(witness).await;
@@ -110,6 +90,31 @@ pub fn run_with_rollback(seed: u64) -> RunReport {
         machines.start(witness, Role::Replaced);
         machines.wait_until_serving(&[lagging, restored, witness]).await;
     })
+}
+
+/// Like [`run_with_rollback`], but the third voter is a frozen leader, and wakes up in a later term
+/// than the others have reached. It knows of the rollback, so the cluster may lose its quorum.
+pub fn run_with_frozen_witness(seed: u64) -> RunReport {
+    run(seed, 3, async |machines| {
+        let [lagging, restored, witness] = machines.lose_writes(seed, Absence::Frozen).await;
+        let writes = one_of(&mut machines.rng, &[1, 5, 40]);
+        machines.add(writes, &[lagging, restored]).await;
+
+        machines.start(restored, Role::Replaced);
+        machines.start(witness, Role::Replaced);
+        machines.sim.resume(witness);
+
+        let is_reported = |all: &Machines| all.has_finding(lagging, "diverged");
+        machines.wait_until("the other history is reported", is_reported).await;
+        sleep(OBSERVATION).await;
+    })
+}
+
+/// How the voter with the lost writes is away.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Absence {
+    Down,
+    Frozen,
 }
 
 /// A volume is forced off a machine whose process hangs in I/O, but still answers its peers.
@@ -162,20 +167,18 @@ pub fn run_with_frozen_machine(seed: u64) -> RunReport {
         }
         machines.sim.resume(frozen);
 
-        let twins = [frozen, moved];
-        let any_has_halted =
-            |all: &Machines| twins.iter().any(|twin| all.has_halted_for_good(*twin));
-        machines.wait_until("one twin halts", any_has_halted).await;
+        let any_is_out = |all: &Machines| all.is_out(frozen) || all.is_out(moved);
+        machines.wait_until("one twin is out", any_is_out).await;
         sleep(OBSERVATION).await;
 
-        let survivor = if machines.has_halted_for_good(frozen) { moved } else { frozen };
+        let survivor = if machines.is_out(frozen) { moved } else { frozen };
         machines.wait_until_serving(&[others[0], others[1], survivor]).await;
     })
 }
 
 /// Creates a cluster of `count` voters, and runs `fault` on it.
-fn run(seed: u64, count: u64, fault: impl AsyncFn(&mut Machines)) -> RunReport {
-    simulate(seed, async |seed| {
+fn run(seed: u64, count: u64, fault: impl AsyncFnOnce(&mut Machines)) -> RunReport {
+    simulate(seed, async move |seed| {
         let mut machines = Machines::create(Rng::new(seed), count).await;
         if !machines.sim.has_failed() {
             fault(&mut machines).await;
@@ -207,7 +210,7 @@ impl Machines {
 
         let mut machines =
             Self { sim, ledger: Arc::default(), rng, count, supervisors: BTreeMap::new() };
-        let numbers = Vec::from_iter(1..=count);
+        let numbers: Vec<_> = (1..=count).collect();
         for number in &numbers {
             let origin = if *number == 1 { Origin::Resume } else { Origin::Join(vec![address(1)]) };
             machines.sim.add(*number, origin, Promotion::Auto);
@@ -224,6 +227,53 @@ impl Machines {
         machines.sim.retry(&mut machines.rng, grant).await;
         sleep(millis_between(&mut machines.rng, 500, 2_000)).await;
         machines
+    }
+
+    /// Lets two voters begin a second history. Returns the one that has missed the lost writes, the
+    /// one that was restored, and the absent one that has them.
+    async fn lose_writes(&mut self, seed: u64, absence: Absence) -> [u64; 3] {
+        // If the lagging voter has led, both histories go on in the same term.
+        let lagging = if seed.is_multiple_of(2) { self.leader() } else { self.follower() };
+        let [restored, witness] = self.others(lagging)[..] else { unreachable!() };
+
+        let image = self.add_machine(restored);
+        self.sim.copy_disk(restored, image);
+        self.kill(lagging).await;
+
+        // The lost history reaches later terms than the new one.
+        let leaders: &[u64] = match absence {
+            Absence::Frozen => &[witness, restored, witness],
+            Absence::Down if self.rng.once_in(3) => {
+                &[restored, witness, restored, witness, restored]
+            }
+            Absence::Down => &[],
+        };
+        for leader in leaders {
+            self.add(1, &[*leader]).await;
+            self.make_leader(*leader).await;
+        }
+
+        let put = |cluster: Cluster| async move { cluster.store().put(LOST_KEY, "v").await };
+        self.call(&[restored, witness], put).await;
+        self.add(10, &[restored, witness]).await;
+        sleep(Duration::from_millis(300)).await;
+
+        if absence == Absence::Frozen {
+            self.end_supervisors_of(&[witness]).await;
+            self.sim.pause(witness);
+        } else {
+            self.kill(witness).await;
+        }
+        self.kill(restored).await;
+        self.sim.lose_disk(restored).await;
+        self.sim.copy_disk(image, restored);
+
+        // No system can keep these writes, so the ledger starts again.
+        *self.ledger.lock().unwrap() = Ledger::default();
+        self.start(lagging, Role::Member);
+        self.start(restored, Role::Member);
+        self.wait_until_serving(&[lagging, restored]).await;
+        [lagging, restored, witness]
     }
 
     /// Adds a machine with an empty disk, the settings of `original` and an address of its own.
@@ -312,6 +362,15 @@ impl Machines {
         self.ledger.lock().unwrap().has_halted_for_good(number)
     }
 
+    /// Reports whether a twin has halted, or has been replaced: if it has acknowledged an entry
+    /// after the move, the other one rejoins under a new id.
+    fn is_out(&self, number: u64) -> bool {
+        let unready =
+            self.sim.instance(number).and_then(|instance| instance.cluster.readiness().err());
+        let is_replaced = unready.is_some_and(|reason| reason.to_string().contains("was removed"));
+        is_replaced || self.has_halted_for_good(number)
+    }
+
     fn has_finding(&self, number: u64, kind: &str) -> bool {
         let health = self.sim.instance(number).and_then(|instance| instance.cluster.health().ok());
         health.is_some_and(|health| health.finding(kind).is_some())
@@ -321,7 +380,16 @@ impl Machines {
         let deadline = runtime::now() + DEADLINE;
         while !holds(self) && !self.sim.has_failed() {
             if runtime::now() >= deadline {
-                return self.sim.fail("progress", format!("waited in vain until {what}"));
+                let describe = |Instance { number, cluster, .. }| {
+                    let id = cluster.status().map(|status| status.node_id).ok();
+                    let events = cluster.events(0).map(|recent| recent.events).unwrap_or_default();
+                    let events: Vec<_> = events.iter().map(|event| &event.text).collect();
+                    format!("n{number} (id {id:?}): {:?} after {events:?}", cluster.readiness())
+                };
+                let states: Vec<_> = self.sim.running().into_iter().map(describe).collect();
+                return self
+                    .sim
+                    .fail("progress", format!("waited in vain until {what}: {states:?}"));
             }
             sleep(CHECK_INTERVAL).await;
         }

@@ -202,16 +202,15 @@ fn describe_recovered(recovered: &Recovered, old_members: &[String]) -> String {
         "\nDone. {name} is the only member of the new cluster {cluster_id}. It has the new id \
          {node_id}, revision {revision} and {keys} keys.\n\
          Its old files are in {}.\n\
-         Start it with its previous command line: axon-server run --name {name} --data-dir {} \
-         ...\n\
+         If the old cluster is to keep running, give {name} an address that no member has, and no \
+         --members, --join or --archive: at a member's address, it stops the old cluster.\n\
+         To replace the old cluster, start it with its previous command line: axon-server run \
+         --name {name} --data-dir {} ...\n\
          If it was invited, pass --secret-file in place of --join-token.\n\
          If it has --expected-cluster-id, change that to {cluster_id} on every node.\n\
-         Then start the other nodes with empty directories to join it. If they use `members`, \
-         either that list must include {name}, or the `members` or `join` of {name} must include \
-         one of them. Otherwise they create an empty cluster.\n\
-         {warning}\
-         If you have recovered a copy, the old cluster can keep running. Give {name} its own \
-         addresses and its own archive.\n",
+         Then start the other nodes with empty directories to join it. If their --members does not \
+         list {name}, start one of them with --join instead.\n\
+         {warning}",
         kept.display(),
         data_dir.display()
     )
@@ -386,7 +385,8 @@ fn describe_best(survey: &Survey, best: &StoredReplica) -> String {
     };
 
     let mut risk = if survey.has_majority() {
-        "These replicas are a majority. Recovery is not needed: start them, and nothing is lost.\n"
+        "These replicas are a majority. Recovery is not needed: start them, and nothing is lost. If \
+         they report `archive_ahead`, pass --force to give up the archived writes.\n"
             .to_owned()
     } else {
         format!(

@@ -5,7 +5,15 @@
 {{- $members := include "axon.members" . }}
 {{- if not $members }}{{ fail "replicas and voters must be positive numbers" }}{{ end }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- $runningVoters := toJson (dig "spec" dict $running) | regexFind "--voters=[0-9]+" | trimPrefix "--voters=" }}
+{{- /* A lower number of voters counts only once the pods that stay have it. */}}
+{{- $specs := list (dig "spec" dict $running) }}
+{{- range $ordinal := until (int .Values.replicas) }}
+{{- $specs = append $specs (dig "spec" dict (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $ordinal))) }}
+{{- end }}
+{{- $runningVoters := 0 }}
+{{- range regexFindAll "--voters=[0-9]+" (toJson $specs) -1 }}
+{{- $runningVoters = max $runningVoters (trimPrefix "--voters=" . | int) }}
+{{- end }}
 {{- if lt (int .Values.replicas) (min (dig "spec" "replicas" 0 $running) (int $runningVoters)) }}{{ fail "fewer replicas than voters could lose the quorum: first lower voters, and wait until `axon member ls` shows that only the pods that stay are voters" }}{{ end }}
 {{- /* A standby takes over the vote of a pod that is down, so a scale-down could then stop a second voter. */}}
 {{- $runningReplicas := int (dig "spec" "replicas" 0 $running) }}

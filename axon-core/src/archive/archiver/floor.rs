@@ -5,6 +5,7 @@ use super::Archiver;
 use crate::archive::error::Result;
 use crate::archive::folder::separate_damage;
 use crate::archive::objects::{HEAD, Head};
+use crate::runtime;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,32 +13,42 @@ use std::time::Duration;
 /// How long the first election waits for the archive. The bucket must not decide whether the store
 /// is available.
 const READ_DEADLINE: Duration = Duration::from_secs(3);
-/// The pause after a failed read.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a failed read, until then.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Runs until the archive is read, or the cluster has a leader.
+/// Runs until the archive is read.
 pub(super) async fn run(archiver: Arc<Archiver>) {
     let peers = &archiver.parts.peers;
     let publish = |index| peers.rollbacks().set_archived_index(Some(index));
 
-    while peers.contact().last().is_none() {
-        let mut reading = pin!(archived_index(&archiver));
-        let read = match tokio::time::timeout(READ_DEADLINE, &mut reading).await {
-            Ok(read) => read,
-            Err(_) => {
-                publish(0);
-                reading.await
-            }
-        };
-
-        // The task that uploads the log reports the errors of the bucket.
-        if let Ok(index) = read {
-            return publish(index);
-        }
+    let mut reading = pin!(keep_reading(&archiver));
+    let Ok(index) = tokio::time::timeout(READ_DEADLINE, &mut reading).await else {
+        // The cluster starts, and its leader stops serving if the archive turns out to be ahead.
         publish(0);
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        return publish(reading.await);
+    };
+    publish(index);
+
+    // Once there is a leader, only a copy can be ahead, which must not stop the cluster.
+    let mut ticks = archiver.parts.ticks.clone();
+    while peers.contact().last().is_none() {
+        ticks.next().await;
     }
     publish(0);
+}
+
+async fn keep_reading(archiver: &Archiver) -> u64 {
+    let begun = runtime::now();
+    loop {
+        // The task that uploads the log reports the errors of the bucket.
+        if let Ok(index) = archived_index(archiver).await {
+            return index;
+        }
+
+        let is_urgent = begun.elapsed() < READ_DEADLINE;
+        let pause = if is_urgent { RETRY_INTERVAL } else { archiver.config.archive_interval };
+        tokio::time::sleep(pause).await;
+    }
 }
 
 /// Returns the last archived entry; 0 if there is none, or if it may be another copy's.

@@ -3,7 +3,8 @@
 //! Every replica with an archive reads the head of the archived log, and compares that with its own
 //! log. So the lag is measured in the bucket, and the log is kept until it is there. And if two
 //! copies of a cluster, such as on cloned disks, share the archive, the one whose log differs
-//! notices, and marks the [`fork`]. At a start, the head is the [`floor`] for the first leader's log.
+//! notices, and marks the [`fork`]. At a start, the head is the [`floor`] for the first leader's
+//! log.
 //!
 //! Pings say who can write which archive. Among those replicas, the leader uploads the [`log`]. One
 //! follower does the maintenance: it uploads [`base_backups`], and runs [`verification`] and

@@ -4,7 +4,8 @@
 //! own id as its own, and every entry up to its commit index as matching the leader's. After a disk
 //! was copied or restored neither is true, and these checks come before openraft sees a message.
 //!
-//! * A leader has every committed entry (Raft paper, section 5.4), and terms never fall along a log.
+//! * A leader has every committed entry (Raft paper, section 5.4), and terms never fall along a
+//!   log.
 //! * A term has one leader, and a log id has one command.
 //! * Only a candidate itself makes a vote for its id, and only the winner commits it.
 
@@ -61,11 +62,23 @@ impl History {
         let is_too_old = log_id.index >= committed.index && term < committed_term;
         if is_too_new || is_too_old {
             return Err(format!(
-                "its entry {} is of term {term}, but entry {} was committed in term {committed_term}",
+                "its entry {} is of term {term}, but entry {} was committed in term \
+                 {committed_term}",
                 log_id.index, committed.index
             ));
         }
         Ok(())
+    }
+
+    /// Returns the last committed entry, unless a log with `log_ids` evidently has it.
+    pub(crate) fn unproven_entry<'a>(
+        &self,
+        log_ids: impl IntoIterator<Item = &'a LogId>,
+    ) -> Option<LogId> {
+        let committed = self.committed?;
+        let follows =
+            |id: &LogId| id.leader_id == committed.leader_id && id.index >= committed.index;
+        if log_ids.into_iter().any(follows) { None } else { Some(committed) }
     }
 
     /// Reports whether `vote` is for `myself`, although this replica has not made it.
@@ -74,6 +87,12 @@ impl History {
         let has_won_unknowingly =
             term == self.promised_term && vote.committed && self.leader_of(term) != Some(myself.0);
         vote.leader_id.voted_for == myself.0 && (term > self.promised_term || has_won_unknowingly)
+    }
+
+    /// Reports whether `myself` has not entered `term`, or has voted for another id in it.
+    pub(crate) fn cannot_have_won(&self, myself: NodeId, term: u64) -> bool {
+        let candidate = self.vote.map(|vote| vote.leader_id).filter(|id| id.term == term);
+        term > self.promised_term || candidate.is_some_and(|id| id.voted_for != myself.0)
     }
 
     /// Reports whether the leader's read `index` can stand for this replica's own entries. It is

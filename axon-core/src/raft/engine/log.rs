@@ -131,7 +131,8 @@ impl Log {
         }
     }
 
-    /// Returns the digest of the last entry with commands up to `index`, if it is near and readable.
+    /// Returns the digest of the last entry with commands up to `index`, if it is near and
+    /// readable.
     pub(crate) fn digest_up_to(&self, index: u64) -> Option<EntryDigest> {
         let indexes = (0..=index).rev().take(DIGEST_SEARCH_MAX);
         let mut entries = indexes.map_while(|index| self.read_one(index).ok().flatten());
@@ -147,6 +148,13 @@ impl Log {
             return Ok(());
         }
         self.read_one(digest.index()).ok().flatten().map_or(Ok(()), |own| digest.check(&own))
+    }
+
+    /// Reports whether this log is known to lack `log_id`. Of a purged entry, that is unknown.
+    pub(crate) fn lacks(&self, log_id: LogId) -> bool {
+        let differs = |own: Entry| own.log_id != log_id;
+        log_id.index > self.last_index()
+            || self.read_one(log_id.index).ok().flatten().is_some_and(differs)
     }
 
     /// Reports whether the store can still sync, by saving the vote again.

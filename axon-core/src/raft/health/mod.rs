@@ -267,7 +267,7 @@ impl Health {
     /// Returns why this replica does not serve, if that is because of `hold`.
     fn held_by(&self, hold: Hold) -> Option<String> {
         let fence = self.sources.fence.borrow();
-        fence.reason.clone().filter(|_| fence.hold == Some(hold))
+        if fence.hold == Some(hold) { fence.reason.clone() } else { None }
     }
 
     /// Returns the space of the disk, if it is monitored.

@@ -97,6 +97,11 @@ fn requests() -> Vec<PeerRequest> {
         }),
         PeerRequest::CompareEntry(vote.into(), EntryDigest::of(&append().entries[1]).unwrap()),
         PeerRequest::Lineage,
+        PeerRequest::HasEntry(HasEntry {
+            entry: log_id(3, 4).into(),
+            digest: None,
+            as_leader: true,
+        }),
     ]
 }
 

@@ -101,6 +101,8 @@ pub(crate) enum PeerRequest {
     CompareEntry(EncodedVote, EntryDigest),
     /// To a replica of another cluster: asks what that cluster descends from.
     Lineage,
+    /// To a leader or a candidate: asks whether it has this entry, which the sender has committed.
+    HasEntry(HasEntry),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -108,6 +110,15 @@ pub(crate) struct CreateCluster {
     pub(crate) cluster_id: ClusterId,
     /// The nodes to which this is sent: all listed ones, or one of them.
     pub(crate) members: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct HasEntry {
+    pub(crate) entry: EncodedLogId,
+    /// Of the last commands up to that entry.
+    pub(crate) digest: Option<EntryDigest>,
+    /// Whether the peer is asked as a leader, rather than as a candidate.
+    pub(crate) as_leader: bool,
 }
 
 /// A query about a lease.

@@ -156,8 +156,8 @@ impl Peers {
         &self.rollbacks
     }
 
-    /// Reports whether a log that ends at `last` may be the first to lead after a start: the archive
-    /// has nothing that it lacks. Once there was a leader, Raft sees to that.
+    /// Reports whether a log that ends at `last` may be the first to lead after a start: the
+    /// archive has nothing that it lacks. Once there was a leader, Raft sees to that.
     pub(crate) fn reaches_archive(&self, last: Option<LogId>) -> bool {
         let archived = *self.rollbacks.archived_index().borrow();
         let last_index = last.map_or(0, |last| last.index);

@@ -103,9 +103,9 @@ impl Peers {
             Some(old) => self.ping_at(id, old).await.filter(|pong| pong.boot != moved.boot),
             None => None,
         };
+        let is_own_twin = id == self.myself.id && moved.boot != self.myself.boot;
         Some(Move {
-            has_twin: original.is_some()
-                || (id == self.myself.id && moved.boot != self.myself.boot),
+            has_twin: original.is_some() || is_own_twin,
             last_index: moved.last_index,
             durable_index: durable_index.max(original.map_or(0, |pong| pong.durable_index)),
         })

@@ -15,11 +15,16 @@
 //! all were restored, only the archive knows: no replica begins to lead with a shorter log than it
 //! has.
 
-use crate::runtime::lock;
+use crate::runtime::{self, lock};
 use crate::types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::time::Duration;
 use tokio::sync::{SetOnce, watch};
+use tokio::time::Instant;
+
+/// How long a message of another history is remembered: longer than a candidate pauses.
+const OTHER_HISTORY_VALID: Duration = Duration::from_secs(10);
 
 /// What this replica knows about the logs of its peers, and they about its own.
 pub(crate) struct Rollbacks {
@@ -53,6 +58,20 @@ struct PeerLog {
     /// The last committed entry that the peer has reported as durable.
     durable_index: u64,
     is_rolled_back: bool,
+    other_history: Option<Attempts>,
+}
+
+/// When a peer has sent the first and the last of a series of messages of another history.
+#[derive(Clone, Copy)]
+struct Attempts {
+    first: Instant,
+    last: Instant,
+}
+
+impl Attempts {
+    fn are_recent(&self) -> bool {
+        self.last.elapsed() < OTHER_HISTORY_VALID
+    }
 }
 
 impl Rollbacks {
@@ -75,6 +94,22 @@ impl Rollbacks {
 
     pub(crate) fn is_rolled_back(&self, id: NodeId) -> bool {
         self.log_of(id).is_rolled_back
+    }
+
+    /// Records a message of another history from `id`, and returns since when it sends them.
+    pub(crate) fn record_other_history(&self, id: NodeId) -> Instant {
+        let last = runtime::now();
+        let mut peers = lock(&self.peers);
+        let known = &mut peers.entry(id).or_default().other_history;
+
+        let first = known.filter(Attempts::are_recent).map_or(last, |attempts| attempts.first);
+        *known = Some(Attempts { first, last });
+        first
+    }
+
+    /// Reports whether `id` has lately tried to lead with another history.
+    pub(crate) fn has_other_history(&self, id: NodeId) -> bool {
+        self.log_of(id).other_history.is_some_and(|attempts| attempts.are_recent())
     }
 
     /// Returns the peers that were rolled back.

@@ -358,6 +358,7 @@ impl Replica {
             config: self.health.config.clone(),
             events: self.events.clone(),
             tasks: self.tasks.clone(),
+            vetted: std::sync::Mutex::default(),
             claims,
             refused_snapshot,
         }

@@ -33,6 +33,7 @@ use super::peers::gossip_link::GossipLink;
 use super::peers::host::HostHooks;
 use super::peers::join_requests::JoinRequests;
 use super::peers::message::{self, BatchReply, Control, PeerReply, PeerRequest};
+use super::peers::votes::{RequestVote, TimeoutNow};
 use super::reader::RaftReader;
 use crate::config::Config;
 use crate::deadlines::READ_INDEX_DEADLINE;
@@ -51,7 +52,7 @@ use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt, stream};
 use openraft::raft::AppendEntriesRequest;
 use receive_snapshot::receive;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -87,6 +88,8 @@ pub(super) struct PeerServer {
     pub(super) config: Arc<Config>,
     pub(super) events: Arc<EventBuffer>,
     pub(super) tasks: TaskSet,
+    /// The last leader or candidate that was [vetted](Self::vet), with its term.
+    pub(super) vetted: Mutex<Option<(u64, NodeId)>>,
     /// Publishes the latest claim of another cluster that this replica is its member.
     pub(super) claims: watch::Sender<Option<Claim>>,
     /// Publishes the last snapshot for which the disk had no space.
@@ -214,7 +217,7 @@ impl IncomingAppends {
     /// Returns the next append once it may enter the log, or `None` if the channel must end.
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
         let frame = self.stream.next().await?.ok()?;
-        let append = match self.decode(frame) {
+        let append = match Self::decode(&self.server, self.leader, frame).await {
             Ok(append) => append,
             Err(reason) => {
                 tracing::warn!("rejected an append from a peer: {reason}");
@@ -227,9 +230,13 @@ impl IncomingAppends {
         is_admitted.then_some(append)
     }
 
-    fn decode(&self, frame: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, String> {
+    async fn decode(
+        server: &PeerServer,
+        leader: Option<NodeId>,
+        frame: Bytes,
+    ) -> Result<AppendEntriesRequest<TypeConfig>, String> {
         let append = message::decode_append(frame)?;
-        self.server.check_append(self.leader, &append)?;
+        server.check_append(leader, &append).await?;
         Ok(append)
     }
 }
@@ -258,7 +265,7 @@ impl Handler for PeerServer {
                 self.leader_client.serve_forwarded(commands, &traces, &peer.name).await
             }
             Control::Heartbeat { append, has_quorum } => {
-                if let Err(reason) = self.check_append(peer.node_id, &append) {
+                if let Err(reason) = self.check_append(peer.node_id, &append).await {
                     return codec::encode(&implausible(peer, reason));
                 }
 
@@ -325,18 +332,19 @@ impl PeerServer {
     }
 
     /// Checks that `leader` may send this append.
-    fn check_append(
+    async fn check_append(
         &self,
         leader: Option<NodeId>,
         append: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), String> {
         self.raft.check_not_removed(leader)?;
         self.raft.plausibility().check_append(leader, append)?;
-        self.check_history(append)
+        self.check_history(append)?;
+        self.vet(&append.vote, [append.prev_log_id, append.leader_commit]).await
     }
 
     /// Checks that `peer` may send the vote in `request`, if there is one.
-    fn check_vote(&self, peer: &Hello, request: &PeerRequest) -> Result<(), String> {
+    async fn check_vote(&self, peer: &Hello, request: &PeerRequest) -> Result<(), String> {
         let (vote, last_log_id) = match request {
             PeerRequest::Vote(request) | PeerRequest::PreVote(request) => {
                 (request.vote, request.last_log_id)
@@ -345,7 +353,20 @@ impl PeerServer {
             PeerRequest::CompareEntry(vote, _) => (*vote, None),
             _ => return Ok(()),
         };
-        self.raft.plausibility().check(peer.node_id, &vote.into(), &last_log_id.map(Into::into))
+        let vote = vote.into();
+        let last_log_id = last_log_id.map(Into::into);
+        self.raft.plausibility().check(peer.node_id, &vote, &last_log_id)?;
+
+        // A candidate with an older log may well lack committed entries, and gets no vote anyway.
+        let is_up_to_date = last_log_id >= self.raft.history().last;
+        let log_ids = [last_log_id, None];
+        match request {
+            PeerRequest::Vote(_) if is_up_to_date => self.vet(&vote, log_ids).await,
+            PeerRequest::PreVote(_) if is_up_to_date => {
+                Box::pin(self.check_has_committed(&vote, log_ids)).await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Restarts the election timer, unless the sender of `append` was deposed.
@@ -376,26 +397,16 @@ impl PeerServer {
             return refusal;
         }
 
-        if let Err(reason) = self.check_vote(peer, &request) {
+        if let Err(reason) = self.check_vote(peer, &request).await {
             return implausible(peer, reason);
         }
 
         match request {
-            PeerRequest::Vote(request) => {
-                match election::vote(&self.leader_client, request.into()).await {
-                    Ok(response) => PeerReply::Vote(response.into()),
-                    Err(error) => halted(error),
-                }
-            }
+            PeerRequest::Vote(request) => self.answer_vote(request).await,
             PeerRequest::PreVote(request) => {
                 PeerReply::Vote(election::pre_vote(&self.leader_client, &request.into()).into())
             }
-            PeerRequest::TransferLeader(request) => {
-                match without_log(self.core.handle_transfer_leader(request.into())).await {
-                    Ok(result) => PeerReply::Transferred(result.map_err(|error| error.to_string())),
-                    Err(fatal) => halted(fatal),
-                }
-            }
+            PeerRequest::TransferLeader(request) => self.answer_transfer(request).await,
             PeerRequest::ReadIndex | PeerRequest::ReadIndexInTerm(_) | PeerRequest::Leases(_)
                 if let Err(error) = self.health.check_not_fenced() =>
             {
@@ -405,7 +416,11 @@ impl PeerServer {
             PeerRequest::ReadIndexInTerm(term) => {
                 self.answer_read_index(peer.node_id.map(|voter| TermReport { voter, term })).await
             }
-            PeerRequest::Term => PeerReply::Term(self.leader_client.log.promised_term()),
+            PeerRequest::Term if self.is_vetted(peer.node_id) => {
+                PeerReply::Term(self.leader_client.log.promised_term())
+            }
+            PeerRequest::Term => PeerReply::Unavailable("it is not this replica's leader".into()),
+            PeerRequest::HasEntry(question) => self.answer_has_entry(question),
             PeerRequest::Leases(queries) => match self.lease_client.answer(queries).await {
                 Some(answers) => PeerReply::Leases(answers),
                 None => self.raft.not_leader(),
@@ -445,6 +460,20 @@ impl PeerServer {
         }
     }
 
+    async fn answer_vote(&self, request: RequestVote) -> PeerReply {
+        match election::vote(&self.leader_client, request.into()).await {
+            Ok(response) => PeerReply::Vote(response.into()),
+            Err(error) => halted(error),
+        }
+    }
+
+    async fn answer_transfer(&self, request: TimeoutNow) -> PeerReply {
+        match without_log(self.core.handle_transfer_leader(request.into())).await {
+            Ok(result) => PeerReply::Transferred(result.map_err(|error| error.to_string())),
+            Err(fatal) => halted(fatal),
+        }
+    }
+
     /// Returns the read index, at once if the follower's `report` completes a quorum.
     async fn answer_read_index(&self, report: Option<TermReport>) -> PeerReply {
         if !self.raft.is_leader() {
@@ -463,8 +492,8 @@ impl PeerServer {
         }
     }
 
-    /// Returns the identity of this replica, if it works. A copy of it halts for good on that reply,
-    /// so a process whose volume was taken away must not give it.
+    /// Returns the identity of this replica, if it works. A copy of it halts for good on that
+    /// reply, so a process whose volume was taken away must not give it.
     async fn identify(&self, sender: Option<NodeId>) -> PeerReply {
         let seems_to_work = self.peers.contact().last().is_some()
             && self.health.paused().is_none()

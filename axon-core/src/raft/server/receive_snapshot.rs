@@ -60,6 +60,7 @@ async fn receive_and_install(
     let meta = meta(&header.position).map_err(failed)?;
     server.raft.plausibility().check(id.leader, &vote, &meta.last_log_id).map_err(failed)?;
     check_consistent(server, &vote, meta.last_log_id)?;
+    server.vet(&vote, [meta.last_log_id, None]).await.map_err(failed)?;
 
     let last = meta.last_log_id;
     let install = async |snapshot| {

@@ -307,10 +307,13 @@ impl<'a> ClusterFacts<'a> {
     }
 }
 
-/// Reports whether another cluster keeps this one from serving. A follower stops only itself.
+/// Reports whether another history keeps this cluster from serving. A follower stops only itself.
 fn is_split(view: &ClusterView) -> bool {
-    let leader = view.leader().and_then(|leader| view.report(leader));
-    leader.is_some_and(|report| report.is_split)
+    let is_fenced = |id| view.report(id).is_some_and(|report| report.is_split);
+    match view.leader() {
+        Some(leader) => is_fenced(leader),
+        None => view.voters().any(|voter| is_fenced(voter.id)),
+    }
 }
 
 fn no_quorum(facts: &ClusterFacts<'_>) -> Option<String> {
@@ -334,9 +337,7 @@ fn read_only(facts: &ClusterFacts<'_>) -> Option<String> {
         return None;
     }
     if is_split(facts.view) {
-        return Some(
-            "calls are rejected, because another cluster or process may be serving".into(),
-        );
+        return Some("calls are rejected, because the data may not be the newest".into());
     }
     if facts.view.is_store_full() {
         return Some("writes that add data are rejected, because the store's quota is full".into());

@@ -30,6 +30,7 @@
 mod envelope;
 #[cfg(test)]
 mod format_tests;
+mod other_clusters;
 pub(crate) mod quarantine;
 
 pub(crate) use envelope::FORMAT;
@@ -42,7 +43,6 @@ use crate::storage::space::RESERVE_NAME;
 use crate::types::{ClusterId, NodeId, Revision};
 use envelope::FileEnvelope;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -69,10 +69,8 @@ pub(crate) const REPLICA_FILES: [&str; 9] = [
 ];
 
 const IDENTITY_MAGIC: [u8; 8] = *b"AXONIDEN";
-const SUCCESSOR_MAGIC: [u8; 8] = *b"AXONSUCC";
 const JOINING_MAGIC: [u8; 8] = *b"AXONJOIN";
 const PEERS_MAGIC: [u8; 8] = *b"AXONPEER";
-const CLUSTERS_MAGIC: [u8; 8] = *b"AXONCLUS";
 const RECOVERY_MAGIC: [u8; 8] = *b"AXONRECO";
 
 /// The files that show a directory's format, each with the magic number that it had in builds
@@ -355,38 +353,6 @@ impl DataDir {
             }
         }
         Ok(())
-    }
-
-    /// Reads the listed addresses at which another cluster was found.
-    pub(crate) fn other_clusters(&self) -> Result<BTreeSet<String>, StorageError> {
-        self.read(CLUSTERS_NAME, CLUSTERS_MAGIC).map(Option::unwrap_or_default)
-    }
-
-    /// Replaces the addresses at which another cluster was found. Durable when it returns.
-    pub(crate) fn write_other_clusters(
-        &self,
-        found: &BTreeSet<String>,
-    ) -> Result<(), StorageError> {
-        self.write(CLUSTERS_NAME, CLUSTERS_MAGIC, found)
-    }
-
-    /// Reads the address at which the successor of the cluster `own` was found. A recovery keeps
-    /// the file, but changes the cluster.
-    pub(crate) fn successor(&self, own: ClusterId) -> Result<Option<String>, StorageError> {
-        let stored: Option<(ClusterId, String)> = self.read(SUCCESSOR_NAME, SUCCESSOR_MAGIC)?;
-        Ok(stored.filter(|(given_up, _)| *given_up == own).map(|(_, address)| address))
-    }
-
-    /// Replaces the address of the successor of the cluster `own`. Durable when it returns.
-    pub(crate) fn write_successor(
-        &self,
-        own: ClusterId,
-        address: Option<String>,
-    ) -> Result<(), StorageError> {
-        match address {
-            Some(address) => self.write(SUCCESSOR_NAME, SUCCESSOR_MAGIC, &(own, address)),
-            None => self.remove(SUCCESSOR_NAME),
-        }
     }
 
     /// Returns the nonce for join requests: the stored one, or `fresh`, which it stores.

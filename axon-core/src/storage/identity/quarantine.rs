@@ -62,8 +62,8 @@ pub(crate) enum Cause {
     /// They are intact, but they are a copy of another replica's, or belong to a second cluster.
     /// Axon 0.1.0 cannot decode this cause, and so does not start either.
     Duplicate,
-    /// They are intact, and have writes that the cluster has lost. Older versions cannot decode this
-    /// cause, and so do not start either.
+    /// They are intact, and have writes that the cluster has lost. Older versions cannot decode
+    /// this cause, and so do not start either.
     Diverged,
 }
 

@@ -5,7 +5,8 @@
 //! * One or three nodes are listed. Each of the others has the same list, or joins.
 //! * The nodes have fixed addresses, or names. A node with a name gets a new address whenever it
 //!   is scheduled. That may be another node's old address, and the name follows late.
-//! * The operator gives all nodes the expected cluster id, or only an empty one that lists no member.
+//! * The operator gives all nodes the expected cluster id, or only an empty one that lists no
+//!   member.
 
 use crate::plan::RunPlan;
 use crate::random::{choose, millis_between, one_of};
@@ -124,7 +125,8 @@ impl Deployment {
         if self.has_names { format!("pod{number}") } else { address(number) }
     }
 
-    /// Asks the listed nodes to create a cluster, once their names resolve. Reports whether they have.
+    /// Asks the listed nodes to create a cluster, once their names resolve. Reports whether they
+    /// have.
     pub async fn request_cluster(&self, timeout: Duration) -> bool {
         sleep_until(self.names_settle_at + CHECK_INTERVAL).await;
         self.sim.instance(1).expect("it has started").request_cluster(timeout).await

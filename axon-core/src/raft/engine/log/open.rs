@@ -106,8 +106,8 @@ impl Extent {
     }
 }
 
-/// Reports whether the log that ends at `last` has entries which a snapshot up to `checkpointed` has
-/// replaced.
+/// Reports whether the log that ends at `last` has entries which a snapshot up to `checkpointed`
+/// has replaced.
 fn is_superseded(store: &dyn LogStore, last: LogId, checkpointed: LogId) -> bool {
     if last.leader_id == checkpointed.leader_id {
         return false;

@@ -13,8 +13,13 @@ pub(super) fn other_cluster(facts: &ReplicaFacts<'_>) -> Option<String> {
 }
 
 pub(super) fn diverged(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {
-    let reason = facts.health.peers.refusal(id, RefusalCode::Diverged)?;
-    Some(format!("has stopped serving: {reason}"))
+    let peers = &facts.health.peers;
+    if let Some(reason) = peers.refusal(id, RefusalCode::Diverged) {
+        return Some(format!("has stopped serving: {reason}"));
+    }
+
+    let differs = peers.rollbacks().has_other_history(id);
+    differs.then(|| format!("has another history than {}", peers.myself().name))
 }
 
 pub(super) fn state_corrupt(facts: &ReplicaFacts<'_>, id: NodeId) -> Option<String> {

@@ -76,8 +76,10 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             alert_after_seconds: 0,
             meaning: "A member has acknowledged writes that the cluster has lost, because the disk \
                       of a voter went back in time. It serves nothing, and keeps its files.",
-            remedy: "move NAME's directory aside and restart it. To read the lost writes, run \
-                     `axon-server recover` on the old directory, and start that at another address",
+            remedy: "if the cluster has a leader, move NAME's directory aside and restart it; to \
+                     read the lost writes, run `axon-server recover` on the old directory, and \
+                     start that at an address that no member has. Without a leader, choose the \
+                     history to keep, and run `axon-server recover` on only that directory",
         },
         ReplicaCheck::EachMember(history::diverged),
     ),
@@ -89,7 +91,8 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             meaning: "The voters have started with disks that are older than the archive, for \
                       example from volume snapshots. They do not serve.",
             remedy: "start a voter whose disk is current, if there is one; otherwise stop all \
-                     nodes, and run `axon-server restore` or `axon-server recover`",
+                     nodes, and run `axon-server restore` into an empty directory, or `axon-server \
+                     recover --force`",
         },
         ReplicaCheck::Cluster(history::archive_ahead),
     ),

@@ -4,14 +4,14 @@
 //! replies, which arrive in order. Heartbeats and votes use the control lane, so that they never
 //! wait behind a batch.
 //!
-//! A follower takes equal log ids for equal entries. So before an append builds on entries that this
-//! connection has not sent, the follower compares the last of them with its own
+//! A follower takes equal log ids for equal entries. So before an append builds on entries that
+//! this connection has not sent, the follower compares the last of them with its own
 //! ([`history`](crate::raft::engine::history)).
 
 mod pipeline;
 
 use super::message::{self, PeerReply, PeerRequest};
-use super::{Peers, Proof};
+use super::{PeerReport, Peers, Proof};
 use crate::deadlines::APPEND_DEADLINE;
 use crate::error::TransportError;
 use crate::raft::engine::log::Log;
@@ -51,6 +51,8 @@ const SNAPSHOT_BACKOFF: Backoff =
 /// The pause before an unreachable peer is tried again. It is short, so that a restarted peer is
 /// found quickly; the dial itself has a deadline.
 const REDIAL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long after its last leader a replica counts as part of a majority: several elections.
+const GONE_ON_WITHIN: Duration = Duration::from_secs(10);
 /// How long a request that waits for syncs may take. Repeating it would not make a disk faster, so
 /// this only ends the requests that nobody answers.
 pub(crate) const SYNC_DEADLINE: Duration = Duration::from_mins(1);
@@ -184,10 +186,10 @@ impl PeerConnection {
     /// Decodes the result of an append of the leader of `term`, and records what the peer has
     /// acknowledged. Fails if the peer was rolled back, that is, has lost such an entry.
     fn process_result(&mut self, term: u64, frame: &[u8]) -> Result<AppendResult<TypeConfig>> {
-        let result = message::decode_appended(frame).map_err(malformed)?;
-        match &result {
+        let mut result = message::decode_appended(frame).map_err(malformed)?;
+        match &mut result {
             Ok(matched) => self.acknowledged = self.acknowledged.max(matched.map(|id| id.index)),
-            Err(AppendError::HigherVote(vote)) => self.check_vote(term, vote)?,
+            Err(AppendError::HigherVote(vote)) => *vote = self.check_vote(term, *vote)?,
             Err(AppendError::Conflict { log_id, .. }) => {
                 // The peer no longer has an entry that it has acknowledged.
                 if Some(log_id.index) <= self.acknowledged {
@@ -200,16 +202,29 @@ impl PeerConnection {
         Ok(result)
     }
 
-    /// Checks the `vote` in the peer's reply to a request in `term`. openraft would adopt one for its
-    /// own id, and so lead in the term of its twin.
-    fn check_vote(&self, term: u64, vote: &Vote) -> Result<()> {
-        check_term(term, vote).map_err(malformed)?;
-
-        if self.log.history().lacks_own_vote(self.peers.myself().id, vote) {
-            self.peers.rollbacks().record_proof(Proof::Superseded(self.id));
-            return Err(Unreachable::from_string("this replica was superseded").into());
+    /// Checks the `vote` in the peer's reply to a request in `term`, and returns the one to pass
+    /// on. openraft would adopt a vote for its own id, and so lead in the term of its twin.
+    fn check_vote(&self, term: u64, vote: Vote) -> Result<Vote> {
+        check_term(term, &vote).map_err(malformed)?;
+        if !self.log.history().lacks_own_vote(self.peers.myself().id, &vote) {
+            return Ok(vote);
         }
-        Ok(())
+
+        // This replica may have been restored, and have gone on with a majority. The peer was then
+        // left behind, without a leader, and stops once the majority has passed its term.
+        let has_gone_on = self.peers.contact().is_within(GONE_ON_WITHIN);
+        let report = self.peers.report(self.id).filter(PeerReport::is_alive);
+        let report = report.filter(|report| report.pong.health.term >= vote.leader_id.term);
+        let has_leader = report.map(|report| report.pong.health.leader.is_some());
+
+        if has_gone_on && has_leader == Some(false) {
+            let nobody = 0;
+            return Ok(Vote::new(vote.leader_id.term, nobody));
+        }
+        if !has_gone_on || has_leader == Some(true) {
+            self.peers.rollbacks().record_proof(Proof::Superseded(self.id));
+        }
+        Err(Unreachable::from_string("the peer has a vote that this replica lacks").into())
     }
 
     /// Fails unless the peer agrees with the entries that `append` builds on.
@@ -308,8 +323,8 @@ impl NetVote<TypeConfig> for PeerConnection {
         let request = &PeerRequest::Vote(rpc.into());
         match self.ask(request, SYNC_DEADLINE).await? {
             PeerReply::Vote(reply) => {
-                let response = VoteResponse::from(reply);
-                self.check_vote(vote.leader_id.term, &response.vote)?;
+                let mut response = VoteResponse::from(reply);
+                response.vote = self.check_vote(vote.leader_id.term, response.vote)?;
                 self.check_not_rolled_back()?;
                 Ok(response)
             }
@@ -359,11 +374,11 @@ impl NetSnapshot<TypeConfig> for PeerConnection {
             sent
         };
 
-        let (response, bytes) = tokio::select! {
+        let (mut response, bytes) = tokio::select! {
             closed = cancel => return Err(closed.into()),
             sent = sending => sent.map_err(rpc_error)?,
         };
-        self.check_vote(vote.leader_id.term, &response.vote)?;
+        response.vote = self.check_vote(vote.leader_id.term, response.vote)?;
         self.check_not_rolled_back()?;
 
         self.snapshots.record_sent(self.id, bytes, begun.elapsed());
