@@ -9,6 +9,7 @@ use crate::runtime;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long the first election waits for the archive. The bucket must not decide whether the store
 /// is available.
@@ -41,7 +42,7 @@ async fn keep_reading(archiver: &Archiver) -> u64 {
     let begun = runtime::now();
     loop {
         // The task that uploads the log reports the errors of the bucket.
-        if let Ok(index) = archived_index(archiver).await {
+        if let Ok(index) = archived_index(archiver, begun).await {
             return index;
         }
 
@@ -52,11 +53,13 @@ async fn keep_reading(archiver: &Archiver) -> u64 {
 }
 
 /// Returns the last archived entry; 0 if there is none, or if it may be another copy's.
-async fn archived_index(archiver: &Archiver) -> Result<u64> {
+async fn archived_index(archiver: &Archiver, begun: Instant) -> Result<u64> {
     let folder = &archiver.folder;
     let head = separate_damage(folder.get::<Head>(HEAD).await)?.unwrap_or_default();
 
+    // After the deadline, this cluster may have started, and marked the fork itself.
+    let is_in_time = begun.elapsed() < READ_DEADLINE;
     let is_ahead = head.index.0 > archiver.parts.health.progress().last_index;
-    let is_forked = is_ahead && folder.fork().await?.is_some();
+    let is_forked = is_in_time && is_ahead && folder.fork().await?.is_some();
     Ok(if is_forked { 0 } else { head.index.0 })
 }
