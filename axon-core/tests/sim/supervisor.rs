@@ -7,13 +7,14 @@
 
 use crate::random::{millis_between, one_of};
 use crate::simulation::{CALL_DEADLINE, Instance, Simulation};
-use axon_core::internals::Rng;
+use axon_core::internals::{Rng, runtime};
 use axon_core::status::Status;
 use axon_core::{ClusterId, Error, LeaseId, LogIndex, Store};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 /// The lease that all clients keep alive.
@@ -56,6 +57,32 @@ impl Ledger {
     }
 }
 
+/// The supervisor of each replica that should be running.
+#[derive(Default)]
+pub struct Supervisors(BTreeMap<u64, JoinHandle<()>>);
+
+impl Supervisors {
+    /// Runs `supervisor`, in the place of any other that its replica has.
+    pub fn spawn(&mut self, supervisor: Supervisor) {
+        let number = supervisor.number;
+        if let Some(former) = self.0.insert(number, runtime::spawn(supervisor.run())) {
+            former.abort();
+        }
+    }
+
+    /// Leaves a replica running without a client. Reports whether it had a supervisor.
+    pub async fn end(&mut self, number: u64) -> bool {
+        let Some(supervisor) = self.0.remove(&number) else { return false };
+        supervisor.abort();
+        let _ = supervisor.await;
+        true
+    }
+
+    pub fn numbers(&self) -> impl Iterator<Item = u64> {
+        self.0.keys().copied()
+    }
+}
+
 /// The supervisor and the client of one replica.
 pub struct Supervisor {
     pub sim: Arc<Simulation>,
@@ -69,7 +96,7 @@ pub struct Supervisor {
 
 impl Supervisor {
     /// Starts the replica, and starts it again whenever it exits, for whatever reason.
-    pub async fn run(mut self) {
+    async fn run(mut self) {
         let number = self.number;
 
         loop {

@@ -6,7 +6,7 @@ use crate::plan::RunPlan;
 use crate::random::{choose, millis_between, one_of};
 use crate::run::{RunReport, simulate};
 use crate::simulation::{Cuts, Instance, Simulation, address};
-use crate::supervisor::{COUNTER, LEASE, Ledger, Role, Supervisor};
+use crate::supervisor::{COUNTER, LEASE, Ledger, Role, Supervisor, Supervisors};
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
@@ -14,10 +14,8 @@ use axon_core::internals::transport::memory::{Cut, CutScope};
 use axon_core::status::Status;
 use axon_core::{Cluster, Config, Store};
 use axon_testkit::fill;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 /// The time limit for anything that must happen.
@@ -196,7 +194,7 @@ struct Machines {
     ledger: Arc<Mutex<Ledger>>,
     rng: Rng,
     count: u64,
-    supervisors: BTreeMap<u64, JoinHandle<()>>,
+    supervisors: Supervisors,
 }
 
 impl Machines {
@@ -209,7 +207,7 @@ impl Machines {
         sim.set_link_faults(sim.plan.network);
 
         let mut machines =
-            Self { sim, ledger: Arc::default(), rng, count, supervisors: BTreeMap::new() };
+            Self { sim, ledger: Arc::default(), rng, count, supervisors: Supervisors::default() };
         let numbers: Vec<_> = (1..=count).collect();
         for number in &numbers {
             let origin = if *number == 1 { Origin::Resume } else { Origin::Join(vec![address(1)]) };
@@ -297,9 +295,7 @@ impl Machines {
             role,
             pause_max_millis: 200,
         };
-        if let Some(former) = self.supervisors.insert(number, runtime::spawn(supervisor.run())) {
-            former.abort();
-        }
+        self.supervisors.spawn(supervisor);
     }
 
     async fn kill(&mut self, number: u64) {
@@ -315,10 +311,7 @@ impl Machines {
 
     async fn end_supervisors_of(&mut self, numbers: &[u64]) {
         for number in numbers {
-            if let Some(supervisor) = self.supervisors.remove(number) {
-                supervisor.abort();
-                let _ = supervisor.await;
-            }
+            self.supervisors.end(*number).await;
         }
     }
 

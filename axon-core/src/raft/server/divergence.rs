@@ -48,13 +48,14 @@ impl PeerServer {
         vote: &Vote,
         log_ids: [Option<LogId>; 2],
     ) -> Result<(), String> {
-        let id = NodeId(vote.leader_id.voted_for);
         let trusts_ids = lock(&self.vetted).is_some();
-        let trusted = log_ids.iter().flatten().filter(|_| trusts_ids);
-        let unproven = self.raft.history().unproven_entry(trusted);
-        let (Some(entry), Some(address)) = (unproven, self.peers.address(id)) else {
+        let evidence = if trusts_ids { log_ids } else { [None; 2] };
+        let Some(entry) = self.raft.history().unproven_entry(evidence.iter().flatten()) else {
             return Ok(());
         };
+
+        let id = NodeId(vote.leader_id.voted_for);
+        let Some(address) = self.peers.address(id) else { return Ok(()) };
 
         let request = PeerRequest::HasEntry(HasEntry {
             entry: entry.into(),

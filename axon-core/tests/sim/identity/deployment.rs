@@ -11,15 +11,14 @@
 use crate::plan::RunPlan;
 use crate::random::{choose, millis_between, one_of};
 use crate::simulation::{Simulation, address};
-use crate::supervisor::{LEASE, Ledger, Role, Supervisor};
+use crate::supervisor::{LEASE, Ledger, Role, Supervisor, Supervisors};
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::{Rng, runtime};
 use axon_core::{ClusterId, Config, Store};
 use axon_testkit::fill;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// How long a standby may be away before it is forgotten: longer than any restart takes here.
@@ -59,8 +58,7 @@ pub struct Deployment {
     has_expected_id: bool,
     /// When the last change of a name becomes visible.
     names_settle_at: Instant,
-    /// The supervisor of each replica that should be running.
-    supervisors: BTreeMap<u64, JoinHandle<()>>,
+    supervisors: Supervisors,
 }
 
 impl Deployment {
@@ -84,7 +82,7 @@ impl Deployment {
             has_expected_id: rng.once_in(3),
             rng,
             names_settle_at: runtime::now(),
-            supervisors: BTreeMap::new(),
+            supervisors: Supervisors::default(),
         };
         let nodes = deployment.nodes();
         for number in &nodes {
@@ -210,7 +208,7 @@ impl Deployment {
             role,
             pause_max_millis: 3_000,
         };
-        self.supervisors.insert(number, runtime::spawn(supervisor.run()));
+        self.supervisors.spawn(supervisor);
         if role != Role::Copy {
             self.publish_names(number);
         }
@@ -226,8 +224,8 @@ impl Deployment {
     }
 
     fn addresses_in_use(&self) -> Vec<String> {
-        let nodes = self.supervisors.keys().filter(|number| **number <= NODES);
-        nodes.map(|number| self.sim.address_of(*number)).collect()
+        let nodes = self.supervisors.numbers().filter(|number| *number <= NODES);
+        nodes.map(|number| self.sim.address_of(number)).collect()
     }
 
     /// Publishes the address of a node that is starting. Changes appear in the order they are made.
@@ -244,28 +242,20 @@ impl Deployment {
 
     /// Shuts a replica down gracefully.
     pub async fn stop(&mut self, number: u64) {
-        self.end_supervisor(number).await;
+        self.supervisors.end(number).await;
         self.sim.stop(number).await;
         self.kill(number).await;
     }
 
     /// Kills a replica. Its address then refuses connections, or is silent.
     pub async fn kill(&mut self, number: u64) {
-        let was_running = self.end_supervisor(number).await;
+        let was_running = self.supervisors.end(number).await;
         if was_running && self.rng.once_in(2) {
             self.sim.silence(self.sim.address_of(number));
         }
 
         self.sim.trace.note(format!("n{number} is down"));
         self.sim.crash(number, self.rng.next_u64()).await;
-    }
-
-    /// Reports whether the replica had a supervisor.
-    async fn end_supervisor(&mut self, number: u64) -> bool {
-        let Some(supervisor) = self.supervisors.remove(&number) else { return false };
-        supervisor.abort();
-        let _ = supervisor.await;
-        true
     }
 
     pub async fn tear_down(&mut self) {
