@@ -177,7 +177,7 @@ pub const BUGS: [Bug; 45] = [
         edits: &[Patch {
             file: "raft/engine/log.rs",
             code: "let point = PurgePoint { upto: LogIndex(log_id.index),",
-            with: "let applied = || decode_log_id(&self.shared.state.view().position().log_id);
+            with: "let applied = || super::encoding::decode_log_id(&self.shared.state.view().position().log_id);
                 let log_id: LogId = if $BUG { applied()? } else { log_id };
                 $CODE",
         }],
