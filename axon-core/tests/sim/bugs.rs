@@ -417,8 +417,8 @@ pub const BUGS: [Bug; 45] = [
         run: twins::run_with_twin,
         edits: &[Patch {
             file: "raft/peers/network/mod.rs",
-            code: "self.log.history().lacks_own_vote(",
-            with: "!$BUG && $CODE",
+            code: "!self.log.history().lacks_own_vote(",
+            with: "$BUG || $CODE",
         }],
     },
     // A follower takes equal log ids for equal entries.

@@ -45,18 +45,23 @@ fn every_bug_can_be_planted() {
     }
 }
 
+/// Runs the workload of `bug` on a thread with `name`. The name activates the bug that has it.
+fn failure_as(name: &str, bug: &'static Bug, seed: u64) -> Option<CheckFailure> {
+    let builder = thread::Builder::new().name(name.into());
+    let run = builder.spawn(move || (bug.run)(seed).failure).unwrap();
+    run.join().unwrap()
+}
+
 /// Returns the first seed that fails with `bug`, and its failure.
 fn first_failure(bug: &'static Bug, seeds: u64) -> Option<(u64, CheckFailure)> {
-    for seed in 1..=seeds {
-        // The name of the thread activates the bug.
-        let builder = thread::Builder::new().name(bug.name.into());
-        let run = builder.spawn(move || (bug.run)(seed).failure).unwrap();
+    let (seed, failure) =
+        (1..=seeds).find_map(|seed| Some((seed, failure_as(bug.name, bug, seed)?)))?;
 
-        if let Some(failure) = run.join().unwrap() {
-            return Some((seed, failure));
-        }
+    // A patch that acts while its bug is off would make all bugs look found.
+    if let Some(CheckFailure { check, text }) = failure_as("control", bug, seed) {
+        panic!("{}: seed {seed} also fails without the bug, by {check:?}: {text}", bug.name);
     }
-    None
+    Some((seed, failure))
 }
 
 #[test]
