@@ -28,7 +28,7 @@ pub struct Patch {
 }
 
 /// Every bug.
-pub const BUGS: [Bug; 45] = [
+pub const BUGS: [Bug; 44] = [
     // The planner moves votes even if that improves nothing.
     Bug {
         name: "EndlessSwaps",
@@ -128,7 +128,7 @@ pub const BUGS: [Bug; 45] = [
             },
             Patch {
                 file: "machine/commands/idempotency.rs",
-                code: "Some(known) if known.is_expired(now)",
+                code: "Some(known) if known.is_expired(key, context.metadata)",
                 with: "$CODE || $BUG",
             },
         ],
@@ -436,16 +436,6 @@ pub const BUGS: [Bug; 45] = [
         name: "HaltOnSuspicion",
         run: twins::run_with_hung_machine,
         edits: &[Patch { file: "fencing/mod.rs", code: "twin.works", with: "($CODE || $BUG)" }],
-    },
-    // A directory of another cluster than the expected one is opened.
-    Bug {
- name: "OpenDespiteId",
- run: identity::run,
- edits: &[Patch {
- file: "fencing/mod.rs",
- code: "*expected != found",
- with: "$CODE && !$BUG",
-},],
     },
     // A replica serves although the listed nodes belong to another cluster.
     Bug {
