@@ -9,6 +9,7 @@ use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::Path;
+use x509_parser::asn1_rs::{Any, BmpString, Tag, UniversalString};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::FromDer;
@@ -29,7 +30,7 @@ struct IssuerRevocations {
     serials: HashSet<BigUint>,
 }
 
-/// The attributes of a distinguished name, without their order, their case, and the tags of their
+/// The attributes of a distinguished name, without their order, case, spacing and
 /// string types. Some tools encode the name of a CA differently in its lists than in its
 /// certificates, for example as `PrintableString` instead of `UTF8String`.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,17 +39,32 @@ struct NormalizedName(BTreeSet<Attribute>);
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Attribute {
     oid: Vec<u8>,
-    value: Vec<u8>,
+    words: Vec<String>,
 }
 
 impl NormalizedName {
     fn of(name: &X509Name<'_>) -> Self {
         let attributes = name.iter_attributes().map(|attribute| Attribute {
             oid: attribute.attr_type().as_bytes().to_vec(),
-            value: attribute.as_slice().to_ascii_lowercase(),
+            words: text_of(attribute.attr_value())
+                .split_whitespace()
+                .map(str::to_lowercase)
+                .collect(),
         });
         Self(attributes.collect())
     }
+}
+
+/// Decodes a string of any of the types that a name may have.
+fn text_of(value: &Any<'_>) -> String {
+    let decoded = match value.tag() {
+        Tag::BmpString => BmpString::try_from(value).ok().map(|text| text.string()),
+        Tag::UniversalString => UniversalString::try_from(value).ok().map(|text| text.string()),
+        // Like OpenSSL, take it for Latin-1.
+        Tag::TeletexString => Some(value.data.iter().copied().map(char::from).collect()),
+        _ => None,
+    };
+    decoded.unwrap_or_else(|| String::from_utf8_lossy(value.data).into())
 }
 
 impl Revocations {

@@ -229,13 +229,19 @@ fn a_listed_certificate_is_revoked_whatever_the_scope_of_the_list() {
 
 #[test]
 fn a_list_may_encode_the_name_of_its_issuer_differently() {
-    let root = Identity::self_signed(ca("root CA", 1));
-    let mut params = ca("", 1);
-    let name = DnValue::PrintableString("root CA".try_into().unwrap());
-    params.distinguished_name.push(DnType::CommonName, name);
+    for (in_certificates, in_list) in [
+        ("root CA", DnValue::PrintableString("root CA".try_into().unwrap())),
+        ("root CA", DnValue::TeletexString("Root  CA ".try_into().unwrap())),
+        ("Zürich CA", DnValue::BmpString("ZÜRICH CA".try_into().unwrap())),
+        ("Zürich CA", DnValue::UniversalString("Zürich CA".try_into().unwrap())),
+    ] {
+        let root = Identity::self_signed(ca(in_certificates, 1));
+        let mut params = ca("", 1);
+        params.distinguished_name.push(DnType::CommonName, in_list.clone());
 
-    let verifier = Verifier::new(&[&root], &[Identity::self_signed(params).revoke(2)]);
-    assert_eq!(verifier.verdict(&[&root.issue(client("ada", 2))]), REVOKED);
+        let verifier = Verifier::new(&[&root], &[Identity::self_signed(params).revoke(2)]);
+        assert_eq!(verifier.verdict(&[&root.issue(client("ada", 2))]), REVOKED, "{in_list:?}");
+    }
 }
 
 #[test]
