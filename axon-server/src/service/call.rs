@@ -222,14 +222,15 @@ pub(super) fn usage_prefix(needed: &[Permission]) -> Option<&[u8]> {
     }
 }
 
-/// Returns the first key of `keys`, up to and including its first `/` after the first byte.
+/// Returns the first key of `keys`, up to and including its first `/` or `:` after the first byte.
+/// Returns nothing if there is none: a whole key, such as a session's id, may be a secret.
 fn first_segment(keys: &KeyRange) -> &[u8] {
     let (Bound::Included(key) | Bound::Excluded(key)) = &keys.start else { return &[] };
     let key = &key[..key.len().min(PREFIX_BYTES_MAX)];
 
-    match (1..key.len()).find(|&at| key[at] == b'/') {
-        Some(slash) => &key[..=slash],
-        None => key,
+    match (1..key.len()).find(|&at| matches!(key[at], b'/' | b':')) {
+        Some(separator) => &key[..=separator],
+        None => &[],
     }
 }
 
@@ -239,10 +240,15 @@ mod tests {
 
     #[test]
     fn a_prefix_is_the_first_segment_of_a_key() {
-        for (key, prefix) in [("a/b/c", "a/"), ("/registry/pods", "/registry/"), ("flag", "flag")] {
+        for (key, prefix) in [
+            ("a/b/c", "a/"),
+            ("/registry/pods", "/registry/"),
+            ("session:SEC/RET", "session:"),
+            ("SECRET", ""),
+        ] {
             assert_eq!(first_segment(&KeyRange::key(key)), prefix.as_bytes());
         }
         assert_eq!(first_segment(&KeyRange::all()), b"");
-        assert_eq!(first_segment(&KeyRange::key([b'x'; 100])).len(), PREFIX_BYTES_MAX);
+        assert_eq!(first_segment(&KeyRange::key("x".repeat(PREFIX_BYTES_MAX) + "/")), b"");
     }
 }
