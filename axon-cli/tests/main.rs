@@ -10,4 +10,5 @@ mod migrate;
 mod migrate_export;
 mod migrate_lag;
 mod migrate_prefix;
+mod migrate_switch;
 mod shell;

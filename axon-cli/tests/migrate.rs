@@ -24,7 +24,7 @@ const LEASE_TTL: Duration = Duration::from_hours(1);
 
 /// An etcd, a new Axon, and a shell for both.
 pub struct TestStores {
-    etcd: EtcdProcess,
+    pub etcd: EtcdProcess,
     axon: Server,
     pub shell: Shell,
 }
@@ -47,7 +47,7 @@ impl TestStores {
         format!("ETCDCTL_ENDPOINTS={} axon migrate {command}", self.etcd.address)
     }
 
-    async fn expect(&self, command: &str, code: i32, part: &str) -> String {
+    pub async fn expect(&self, command: &str, code: i32, part: &str) -> String {
         self.shell.expect(&self.line(command), code, part).await
     }
 
@@ -78,12 +78,24 @@ impl TestStores {
         self.call("kv/put", request).await["header"]["revision"].take()
     }
 
+    /// Puts a key into etcd after the switch, as a client can while `back` has lifted the alarm.
+    async fn put_stray(&self, key: &str, value: &str) {
+        let disarm = format!("etcdctl --endpoints {} alarm disarm", self.etcd.address);
+        let request = json!({"key": encoded(key), "value": encoded(value)});
+        until("etcd takes the put", async || {
+            self.shell.expect(&disarm, 0, "").await;
+            let answer = call(&mut Client::to(self.etcd.address), "kv/put", &request).await;
+            answer["header"].is_object().then_some(())
+        })
+        .await;
+    }
+
     async fn compact(&self, revision: &Value) {
         self.call("kv/compaction", json!({ "revision": revision, "physical": true })).await;
     }
 
     /// Waits until both have the same revision, keys and leases.
-    async fn until_equal(&self) {
+    pub async fn until_equal(&self) {
         let is_equal = async || {
             let expected = contents(self.etcd.address).await;
             (expected == contents(self.axon.address).await).then_some(())
@@ -375,7 +387,7 @@ async fn back_keeps_leases_alive_and_waits_at_what_etcd_cannot_take() {
     stores.until_equal().await;
 
     // Both take writes. That of etcd is not overwritten.
-    stores.put("first", "of etcd").await;
+    stores.put_stray("first", "of etcd").await;
     store.put("first", "of Axon").await.unwrap();
     expect_end(back, 4, "diverged at revision 8").await;
     stores.expect("status", 4, "diverged at revision 8").await;
@@ -418,7 +430,7 @@ async fn writes_on_both_sides_are_found_whatever_they_look_like() {
     stores.switch().await;
 
     // Both get one more revision, and keep their number of keys.
-    let stray = "etcdctl put b stray; axon put a acknowledged";
+    let stray = "etcdctl alarm disarm; etcdctl put b stray; axon put a acknowledged";
     stores
         .expect(&format!("switch --back --stop-clients '{stray}'"), 4, "diverged at revision 4")
         .await;
@@ -426,8 +438,8 @@ async fn writes_on_both_sides_are_found_whatever_they_look_like() {
     stores.expect("switch --yes", 4, "diverged at revision 4").await;
 
     // etcd lacks the key that Axon has deleted at etcd's last revision.
-    stores.put("b", "stray").await;
-    stores.put("b", "stray").await;
+    stores.put_stray("b", "stray").await;
+    stores.put_stray("b", "stray").await;
     stores.store().put("lock", "1").await.unwrap();
     stores.store().delete("lock").await.unwrap();
     stores.expect("back", 4, "diverged at revision 6").await;

@@ -74,15 +74,18 @@ fn warn_of_exceptions(name: &str, certificates: &ClientCertificates) {
 
 /// Reports whether etcd, which has just served this client, is unreachable without its certificate.
 async fn requires_certificate(etcd: &Etcd) -> bool {
-    let Some(anonymous) = &etcd.0.without_certificate else { return false };
+    let Some(anonymous) = &etcd.client.without_certificate else { return false };
 
     // Any response, even a refusal, means that the handshake has succeeded.
-    Etcd(GrpcClient::clone(anonymous)).header().await.is_err_and(|status| is_transient(&status))
+    Etcd::new(GrpcClient::clone(anonymous))
+        .header()
+        .await
+        .is_err_and(|status| is_transient(&status))
 }
 
 /// Reports whether etcd asks for a user despite the certificate, as without `--client-cert-auth`.
 async fn ignores_common_name(etcd: &Etcd) -> bool {
-    let response = Etcd(etcd.0.without_login()).header().await;
+    let response = Etcd::new(etcd.client.without_login()).header().await;
     response.is_err_and(|status| message_contains(&status, "user name is empty"))
 }
 

@@ -1,5 +1,6 @@
 //! Axon as the source and as the target of a migration.
 
+use super::deadline_leases;
 use super::mirror::{MirrorSide, Ttls, compacted};
 use crate::connection::Axon;
 use crate::failure::{Failure, Result};
@@ -117,16 +118,9 @@ fn by_name(list: &Value, field: &str) -> BTreeMap<String, Value> {
         .collect()
 }
 
-/// etcd has no deadlines. While it follows, it gets such a key as a permanent one, and its expiry
-/// as a delete.
-fn without_deadline(mut key_value: KeyValue) -> KeyValue {
-    key_value.expires_at = None;
-    key_value
-}
-
 fn change_for_etcd(change: WatchChange) -> SourceChange {
     match SourceChange::from(change) {
-        SourceChange::Put(key_value) => SourceChange::Put(without_deadline(key_value)),
+        SourceChange::Put(key_value) => SourceChange::Put(deadline_leases::attach(key_value)),
         delete @ SourceChange::Delete { .. } => delete,
     }
 }
@@ -149,7 +143,7 @@ impl MirrorSide for Axon {
 
     async fn keys(&self, at: Revision) -> Result<LocalBoxStream<'_, Result<KeyValue>>> {
         let keys = self.store.range(KeyRange::all()).at(at).stream().await?;
-        Ok(keys.map_ok(without_deadline).map_err(Failure::from).boxed_local())
+        Ok(keys.map_ok(deadline_leases::attach).map_err(Failure::from).boxed_local())
     }
 
     async fn revisions(

@@ -12,7 +12,7 @@ use axon_server::wire::migration::MigrationPhase;
 use serde_json::json;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How often the command looks for leases that are new or due. The shortest lease lasts 2 s.
 const LEASE_INTERVAL: Duration = Duration::from_millis(400);
@@ -20,6 +20,8 @@ const LEASE_INTERVAL: Duration = Duration::from_millis(400);
 const WRITER_TTL: Duration = Duration::from_secs(3);
 /// How long it waits for that lease to end.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a command that fails waits for etcd.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(2);
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
@@ -45,7 +47,19 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
             result = write(etcd, axon) => result,
         }
     };
-    Box::pin(axon.follow_during(MigrationPhase::Switched, mirroring)).await?;
+    let mut taken_over = interrupt::take_over()?;
+    let followed = tokio::select! {
+        _ = taken_over.signals.next() => Err(FailureCode::Interrupted.because("interrupted")),
+        followed = Box::pin(axon.follow_during(MigrationPhase::Switched, mirroring)) => followed,
+    };
+    drop(taken_over);
+
+    // The mirror may have been stopped in the middle of a batch, or just after the switch back.
+    if let Err(failure) = followed {
+        let _ = timeout(FENCE_TIMEOUT, etcd.fence.restore()).await;
+        return Err(failure);
+    }
+    etcd.fence.remove().await?;
 
     axon.done(&json!({ "primary": "etcd" }), "etcd now accepts writes and no longer follows Axon")
 }
@@ -77,7 +91,9 @@ async fn become_writer(etcd: &Etcd) -> Result {
         }
         sleep(LEASE_INTERVAL).await;
     }
-    Ok(())
+
+    // A killed command may have left the fence lifted.
+    Ok(etcd.fence.raise().await?)
 }
 
 async fn stay_writer(etcd: &Etcd) -> Result {
@@ -99,8 +115,7 @@ async fn keep_leases_alive(etcd: &Etcd) -> Result {
     let mut renewals: HashMap<LeaseId, Instant> = HashMap::new();
 
     loop {
-        let mut leases = BTreeSet::from_iter(etcd.list_leases().await?);
-        leases.remove(&WRITER_LEASE);
+        let leases = etcd.renewable_leases().await?;
 
         // Forget the leases that have ended or are due. Those without an entry are then renewed,
         // which includes the new ones.

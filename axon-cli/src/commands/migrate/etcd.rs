@@ -1,6 +1,7 @@
 //! The calls of etcd that a migration needs, in Axon's types.
 
 use super::client::{GrpcClient, Responses, StreamEnd, message_contains};
+use super::fence::{self, Fence};
 use super::mirror::{LEASE_CALLS, Ttls};
 use crate::failure::Result;
 use axon_core::migration::SourceChange;
@@ -37,7 +38,10 @@ const KEEP_ALIVE_LEASES: usize = 32;
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An etcd cluster.
-pub struct Etcd(pub GrpcClient);
+pub struct Etcd {
+    pub client: GrpcClient,
+    pub fence: Fence,
+}
 
 /// Reports whether a call has failed because its revision is compacted.
 pub fn is_compacted(status: &Status) -> bool {
@@ -62,18 +66,23 @@ pub fn revision_of(header: Option<&ResponseHeader>) -> Revision {
 }
 
 impl Etcd {
+    pub fn new(client: GrpcClient) -> Self {
+        Self { fence: Fence::new(client.clone()), client }
+    }
+
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
-        self.0.with_long_timeout().call("KV/Range", request).await
+        self.client.with_long_timeout().call("KV/Range", request).await
     }
 
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
-        self.0.with_long_timeout().call("KV/Txn", request).await
+        let client = self.client.with_long_timeout();
+        self.fence.pass(async || client.call("KV/Txn", request.clone()).await).await
     }
 
     /// Returns the header of a linearizable read.
     pub async fn header(&self) -> Result<ResponseHeader, Status> {
         let request = RangeRequest { key: FIRST_KEY, count_only: true, ..RangeRequest::default() };
-        let response: RangeResponse = self.0.call("KV/Range", request).await?;
+        let response: RangeResponse = self.client.call("KV/Range", request).await?;
         Ok(response.header.unwrap_or_default())
     }
 
@@ -103,7 +112,7 @@ impl Etcd {
         };
         let request = WatchRequest { create_request: Some(create), ..WatchRequest::default() };
         let (first, responses) =
-            self.0.open_stream("Watch/Watch", vec![request], StreamEnd::StayOpen).await?;
+            self.client.open_stream("Watch/Watch", vec![request], StreamEnd::StayOpen).await?;
 
         let mut watch = EtcdWatch { responses, changes: VecDeque::new(), is_fragment: false };
         watch.push_response(first)?;
@@ -113,7 +122,8 @@ impl Etcd {
     /// Compacts the history, unless that is done already.
     pub async fn compact(&self, revision: Revision) -> Result<(), Status> {
         let request = CompactionRequest { revision: revision.0.cast_signed(), physical: false };
-        match self.0.with_long_timeout().call::<_, HeaderResponse>("KV/Compact", request).await {
+        match self.client.with_long_timeout().call::<_, HeaderResponse>("KV/Compact", request).await
+        {
             Err(status) if !is_compacted(&status) => Err(status),
             _ => Ok(()),
         }
@@ -125,7 +135,7 @@ impl Etcd {
     ) -> Result<(SnapshotResponse, Responses<SnapshotResponse>), Status> {
         // After a linearizable read, the member has applied every earlier write.
         self.header().await?;
-        self.0
+        self.client
             .with_long_timeout()
             .open_stream("Maintenance/Snapshot", vec![Empty {}], StreamEnd::End)
             .await
@@ -133,24 +143,25 @@ impl Etcd {
 
     /// Returns the number that each change of users and roles raises; `None` before etcd 3.5.
     pub async fn auth_revision(&self) -> Result<Option<u64>, Status> {
-        match self.0.call::<_, AuthStatusResponse>("Auth/AuthStatus", Empty {}).await {
+        match self.client.call::<_, AuthStatusResponse>("Auth/AuthStatus", Empty {}).await {
             Ok(response) => Ok(Some(response.auth_revision)),
             Err(status) if status.code() == Code::Unimplemented => Ok(None),
             Err(status) => Err(status),
         }
     }
 
-    /// Returns the names of the alarms that are raised.
+    /// Returns the names of the alarms that are raised, except the fence.
     pub async fn alarms(&self) -> Result<BTreeSet<&'static str>, Status> {
         let response: AlarmResponse =
-            self.0.call("Maintenance/Alarm", AlarmRequest::default()).await?;
+            self.client.call("Maintenance/Alarm", AlarmRequest::default()).await?;
 
         let name = |alarm| if alarm == AlarmType::NOSPACE { "NOSPACE" } else { "CORRUPT" };
-        Ok(response.alarms.iter().map(|raised| name(raised.alarm)).collect())
+        let real = response.alarms.iter().filter(|raised| raised.member_id != fence::MEMBER_ID);
+        Ok(real.map(|raised| name(raised.alarm)).collect())
     }
 
     pub async fn list_leases(&self) -> Result<Vec<LeaseId>, Status> {
-        let response: LeaseLeasesResponse = self.0.call("Lease/LeaseLeases", Empty {}).await?;
+        let response: LeaseLeasesResponse = self.client.call("Lease/LeaseLeases", Empty {}).await?;
         Ok(response.leases.iter().map(|lease| LeaseId(lease.id.cast_unsigned())).collect())
     }
 
@@ -171,7 +182,7 @@ impl Etcd {
         &self,
         request: LeaseTimeToLiveRequest,
     ) -> Result<LeaseTimeToLiveResponse, Status> {
-        self.0.call("Lease/LeaseTimeToLive", request).await
+        self.client.call("Lease/LeaseTimeToLive", request).await
     }
 
     /// Creates a lease. Returns `false` if it exists.
@@ -179,7 +190,8 @@ impl Etcd {
         let seconds = ttl.as_millis().div_ceil(1_000) as u64;
         let request = LeaseGrantRequest { id: lease.0.cast_signed(), ttl: seconds.cast_signed() };
 
-        match self.0.call::<_, LeaseGrantResponse>("Lease/LeaseGrant", request).await {
+        let grant = async || self.client.call("Lease/LeaseGrant", request.clone()).await;
+        match self.fence.pass::<LeaseGrantResponse>(grant).await {
             Ok(_) => Ok(true),
             Err(status) if message_contains(&status, "lease already exists") => Ok(false),
             Err(status) => Err(status),
@@ -189,7 +201,7 @@ impl Etcd {
     /// Removes a lease and its keys, if it exists.
     pub async fn revoke(&self, lease: LeaseId) -> Result<(), Status> {
         let request = LeaseRequest { id: lease.0.cast_signed() };
-        match self.0.call::<_, HeaderResponse>("Lease/LeaseRevoke", request).await {
+        match self.client.call::<_, HeaderResponse>("Lease/LeaseRevoke", request).await {
             Err(status) if !message_contains(&status, "lease not found") => Err(status),
             _ => Ok(()),
         }
@@ -211,7 +223,7 @@ impl Etcd {
     async fn keep_alive_on_one_stream(&self, leases: &[LeaseId]) -> Result<Ttls, Status> {
         let requests = leases.iter().map(|lease| LeaseRequest { id: lease.0.cast_signed() });
         let (first, mut rest) = self
-            .0
+            .client
             .open_stream("Lease/LeaseKeepAlive", requests.collect(), StreamEnd::StayOpen)
             .await?;
 

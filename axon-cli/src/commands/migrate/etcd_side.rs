@@ -4,6 +4,7 @@
 //! becomes one request, and the response shows whether it got the right number.
 
 use super::client::message_contains;
+use super::deadline_leases;
 use super::etcd::{Etcd, is_compacted, prefix_request, revision_of};
 use super::mirror::{LEASE_CALLS, MirrorSide, Ttls, changes_of, compacted, diverged};
 use crate::failure::{Failure, FailureCode, Result};
@@ -39,7 +40,7 @@ impl MirrorSide for Etcd {
     }
 
     async fn takes_writes(&self) -> Result<bool> {
-        // etcd knows nothing of the migration, and never refuses its clients.
+        // etcd knows nothing of the migration, and its clients may renew their leases at any time.
         Ok(true)
     }
 
@@ -79,7 +80,7 @@ impl MirrorSide for Etcd {
         // A member lists the leases in its own state, which may lag. After this linearizable read,
         // it has applied every earlier grant.
         self.header().await?;
-        Ok(self.list_leases().await?.into_iter().filter(|lease| *lease != WRITER_LEASE).collect())
+        Ok(self.renewable_leases().await?)
     }
 
     async fn ttl(&self, lease: LeaseId) -> Result<Option<Duration>> {
@@ -100,7 +101,7 @@ impl MirrorSide for Etcd {
         for changes in batch.chunk_by(|one, other| one.revision() == other.revision()) {
             self.make_revision(source, changes, &batch).await?;
         }
-        Ok(())
+        Ok(self.fence.restore().await?)
     }
 
     async fn grant_leases(&self, mut leases: Ttls) -> Result {
@@ -109,8 +110,9 @@ impl MirrorSide for Etcd {
             leases.remove(&present);
         }
 
-        let grant = async |(lease, ttl)| Ok(self.grant(lease, ttl).await.map(drop)?);
-        stream::iter(leases).map(Ok).try_for_each_concurrent(LEASE_CALLS, grant).await
+        let grant = async |(lease, ttl)| self.grant(lease, ttl).await.map(drop);
+        stream::iter(leases).map(Ok).try_for_each_concurrent(LEASE_CALLS, grant).await?;
+        Ok(self.fence.restore().await?)
     }
 
     async fn end_leases(&self, leases: &[LeaseId]) -> Result {
@@ -126,6 +128,13 @@ impl MirrorSide for Etcd {
 }
 
 impl Etcd {
+    /// Lists the leases, except the [`WRITER_LEASE`] and those for deadlines in the future.
+    pub async fn renewable_leases(&self) -> Result<BTreeSet<LeaseId>, Status> {
+        let is_renewable =
+            |lease: &LeaseId| *lease != WRITER_LEASE && !deadline_leases::is_pending(*lease);
+        Ok(self.list_leases().await?.into_iter().filter(is_renewable).collect())
+    }
+
     /// Makes the revision that has `changes`, which must be the next one. It is part of `batch`.
     async fn make_revision(
         &self,
@@ -175,7 +184,8 @@ impl Etcd {
         let grant = async |lease| {
             // If the lease has ended in the source, its TTL is unknown, and a placeholder will do:
             // a later revision removes its keys.
-            let ttl = source.ttl(lease).await?.unwrap_or(Duration::from_millis(UNKNOWN_TTL_MILLIS));
+            let ttl = source.ttl(lease).await?.or(deadline_leases::ttl(lease));
+            let ttl = ttl.unwrap_or(Duration::from_millis(UNKNOWN_TTL_MILLIS));
             self.grant(lease, ttl).await?;
             Ok(())
         };

@@ -13,7 +13,8 @@
 //!
 //! | module | |
 //! |---|---|
-//! | `client`, `etcd`, `snapshot` | connections to etcd, its calls, and its snapshot |
+//! | `client`, `fence`, `etcd`, `snapshot` | connections to etcd, its calls, and its snapshot |
+//! | `deadline_leases` | the deadlines of keys, as leases of etcd |
 //! | `mirror` | keeps one store equal to another, in either direction |
 //! | `axon_side`, `etcd_side` | each store as the source and as the target of that |
 //! | `authentication` | compares the authentication settings of both stores |
@@ -27,9 +28,11 @@ mod back;
 mod check;
 mod client;
 mod copy;
+mod deadline_leases;
 mod etcd;
 mod etcd_side;
 mod export;
+mod fence;
 mod mirror;
 mod prefix;
 mod snapshot;
@@ -167,7 +170,7 @@ impl EtcdOptions {
             let anonymous = GrpcClient::new(&self.etcd, Some(&tls_with_ca(ca)?), None)?;
             client.without_certificate = Some(Arc::new(anonymous));
         }
-        Ok(Etcd(client))
+        Ok(Etcd::new(client))
     }
 
     fn tls(&self) -> Result<Option<EtcdTls>> {

@@ -42,9 +42,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Switch writes from etcd to Axon, or back to etcd
 ///
 /// Compares all keys while your clients are still running, and then asks you to stop the clients.
-/// The command renews every lease and switches once the old store has stopped changing. You can
-/// then point your clients to the new store. If the switch fails, run `axon migrate status` to see
-/// which store is accepting writes.
+/// The command renews every lease and switches once the old store has stopped changing. The old
+/// store then refuses puts, and you can point your clients to the new store. If the switch fails,
+/// run `axon migrate status` to see which store is accepting writes.
 #[derive(Args)]
 pub struct Switch {
     /// Switch from Axon back to etcd. `axon migrate back` must have kept etcd up to date
@@ -86,8 +86,10 @@ impl Switch {
         // The switch was made already. Repeating it succeeds only if the stores have not diverged:
         // otherwise clients that move now would lose writes.
         if is_on_axon {
+            etcd.fence.raise().await?;
             Mirror::new(axon, etcd).verified_position().await?;
         } else {
+            etcd.fence.remove().await?;
             Mirror::new(etcd, axon).verified_position().await?;
         }
 
@@ -96,6 +98,8 @@ impl Switch {
     }
 
     async fn to_axon(&self, etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
+        // An interrupted switch may have left the fence.
+        etcd.fence.remove().await?;
         warn_of_alarms(etcd).await?;
 
         // Only a snapshot has the hashes of the passwords.
@@ -122,9 +126,8 @@ impl Switch {
             return Err(FailureCode::Condition.because(text).hint("run the command again"));
         }
 
-        interrupt::set_state("run `axon migrate status` to see whether the switch completed");
         let users = counted(accounts.users.len() as u64, "user");
-        axon.migrate(Step::Finish { revision, accounts }).await?;
+        finish(etcd, axon, revision, accounts).await?;
 
         let words =
             format!("switched at revision {revision}, with {users}: point the clients to Axon");
@@ -150,6 +153,9 @@ impl Switch {
         interrupt::set_state("run `axon migrate status` to see whether the switch completed");
         let migration = Migration { source, start_revision: revision };
         axon.migrate(Step::Begin { migration, revision }).await?;
+
+        interrupt::set_state("run the command again, so that etcd accepts writes");
+        etcd.fence.remove().await?;
 
         // A client that was not stopped may have renewed its lease in Axon until now. That lease
         // must not end in etcd while the client still relies on it.
@@ -220,6 +226,26 @@ impl Switch {
     }
 }
 
+/// Makes etcd refuse writes, and Axon accept them. Both must be at `revision`.
+async fn finish(etcd: &Etcd, axon: &Axon, revision: Revision, accounts: Accounts) -> Result {
+    interrupt::set_state(
+        "neither store may be accepting writes: run the command again. To stay with etcd, check \
+         `axon migrate status`, and run `etcdctl alarm disarm`",
+    );
+    let finishing = async {
+        etcd.fence.raise().await?;
+        verify_unchanged(etcd, revision).await?;
+        axon.migrate(Step::Finish { revision, accounts }).await
+    };
+
+    let result = finishing.await;
+    let is_refused = result.as_ref().is_err_and(|failure| failure.exit != FailureCode::Unknown);
+    if is_refused && etcd.fence.remove().await.is_ok() {
+        interrupt::set_state("nothing was switched: etcd is still accepting writes");
+    }
+    result
+}
+
 /// Waits until the source has become quiet, and the target has the same revisions after `compared`.
 /// Renews the source's leases, and returns their times to live and the last revision.
 async fn drain<Source: MirrorSide, Target: MirrorSide>(
@@ -253,7 +279,10 @@ async fn check_no_deadlines(axon: &Axon) -> Result {
         return Ok(());
     }
 
-    let text = format!("{} with a time to live would never expire in etcd", counted(keys, "key"));
+    let text = format!(
+        "Axon cannot follow etcd while it has {} with a time to live",
+        counted(keys, "key")
+    );
     let hint = "let them expire, attach them to a lease, or use `axon migrate export`";
     Err(FailureCode::Condition.because(text).hint(hint))
 }
