@@ -216,6 +216,12 @@ test.describe('with a user', () => {
 		await expect(warning).toBeVisible();
 		await button(page, 'Dismiss').click();
 		await expect(warning).toBeHidden();
+
+		// A session that could not be revoked must not look ended.
+		checks.expectDown();
+		await page.route('**/v1/logout', (route) => route.abort(), { times: 1 });
+		await page.getByRole('button', { name: /^Sign out/ }).click();
+		await expect(page.getByText('You are still signed in')).toBeVisible();
 		await page.getByRole('button', { name: /^Sign out/ }).click();
 
 		await signIn(page, 'ada');

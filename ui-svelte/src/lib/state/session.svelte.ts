@@ -3,8 +3,10 @@
 import type { Me, Permission } from '$lib/api/access';
 import { ApiError, messageOf, onDenied } from '$lib/api/client';
 import { ROOT, token, TOKEN_ENTRY } from '$lib/api/credentials';
+import { problemText } from '$lib/api/problem';
 import { login, logout, me } from '$lib/api/session';
 import { startsWith, type Bytes } from '$lib/keys/range';
+import { toasts } from '$lib/ui/toasts.svelte';
 import { covers, keysOf, type Keys } from './permissions';
 import { userData } from './user-data';
 
@@ -108,8 +110,17 @@ class Session {
 	}
 
 	async signOut(): Promise<void> {
-		// Without a quorum the session cannot be revoked. Then this browser only forgets it.
-		if (token.isLoginToken()) await logout().catch(() => undefined);
+		try {
+			if (token.isLoginToken()) await logout();
+		} catch (error) {
+			// Without a quorum the session stays valid. The token is needed to revoke it later.
+			const hasEnded = error instanceof ApiError && error.status === 401;
+			if (!hasEnded) {
+				toasts.add({ tone: 'crit', ...problemText(error, 'You are still signed in') });
+				return;
+			}
+		}
+
 		token.clear();
 		userData.signOut();
 		this.#leave();
