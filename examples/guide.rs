@@ -241,8 +241,6 @@ async fn indexes(store: &Store) -> Result<(), Error> {
 #[derive(Serialize, Deserialize)]
 struct Device {
     name: String,
-    #[serde(flatten)]
-    unknown: serde_json::Map<String, serde_json::Value>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -250,14 +248,12 @@ struct NewDevice {
     name: String,
     #[serde(default)]
     firmware: u32,
-    #[serde(flatten)]
-    unknown: serde_json::Map<String, serde_json::Value>,
 }
 
 async fn add_a_field(store: &Store) -> Result<(), Error> {
     let old_build = store.typed::<Device>("devices/");
     let new_build = store.typed::<NewDevice>("devices/");
-    old_build.put("7", &Device { name: "door".into(), unknown: serde_json::Map::new() }).await?;
+    old_build.put("7", &Device { name: "door".into() }).await?;
 
     new_build.update("7", |device| device.firmware = 3).await?;
     old_build.update("7", |device| device.name = "gate".into()).await?;

@@ -6,7 +6,7 @@
 use crate::context::{ClusterContext, Contexts};
 use crate::failure::{Failure, FailureCode, Result, malformed};
 use crate::values::{self, quoted};
-use crate::{interrupt, terminal};
+use crate::{interrupt, retry_key, terminal};
 use axon_core::client::{Client, Connect};
 use axon_core::{ClusterId, Error, ReadConsistency, Store};
 use clap::{Args, ValueEnum};
@@ -351,15 +351,19 @@ impl Axon {
         let mut words: Vec<_> =
             std::env::args_os().skip(1).map(|word| quoted(word.as_bytes())).collect();
         let key = if let Some(key) = &self.idempotency_key {
+            retry_key::check_reusable(key)?;
             key.clone()
         } else {
-            let key = format!("{:032x}", rand::random::<u128>());
+            let key = retry_key::generate();
             words.insert(0, format!("--idempotency-key {key}"));
             key
         };
 
-        let advice =
-            format!("to retry without applying the write twice, run:\n  axon {}", words.join(" "));
+        let advice = format!(
+            "to retry within {} without applying the write twice, run:\n  axon {}",
+            humantime::format_duration(retry_key::REUSE_WITHIN),
+            words.join(" ")
+        );
         interrupt::writing(advice, write(self.store.with_idempotency_key(key)?)).await
     }
 

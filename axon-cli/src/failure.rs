@@ -143,6 +143,9 @@ fn hint(error: &Error) -> Option<&'static str> {
             "run `axon du` to see what is using the space; `axon rm` still works unless another \
              program has filled the disks"
         }
+        Error::Rejected(Rejection::NoAdminLeft) => {
+            "add an administrator first; to turn authentication off, run `axon auth disable`"
+        }
         Error::Rejected(Rejection::Migrating) => {
             "keep using etcd until you run `axon migrate switch`, or read Axon's copy with `axon \
              get --local`"

@@ -19,6 +19,7 @@ mod context;
 mod failure;
 mod help;
 mod interrupt;
+mod retry_key;
 mod terminal;
 mod values;
 

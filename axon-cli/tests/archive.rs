@@ -17,6 +17,7 @@ async fn start(root: &std::path::Path) -> (Cluster, Shell) {
         &format!("--secret-file={}", path("secret")),
         &format!("--archive={}", path("archive")),
         &format!("--archive-key-file={}", path("key")),
+        "--archive-local",
         "--archive-interval=200ms",
         "--history-age=0s",
     ]);
@@ -25,6 +26,18 @@ async fn start(root: &std::path::Path) -> (Cluster, Shell) {
     let links = format!("ln -s {} . && {WAIT}", path("{archive,key,other}"));
     shell.expect(&links, 0, "revisions 1 to 1").await;
     (cluster, shell)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_archive_whose_volume_is_not_mounted_fails_the_checks() {
+    let root = tempfile::tempdir().unwrap();
+    let archive = format!("--archive={}/archive", root.path().display());
+    let setup = Setup::with_args(&[&archive, "--archive-plaintext"]);
+    let cluster = Cluster::start(&server(), root.path(), &setup).await.unwrap();
+
+    let shell = Shell::new(cluster.nodes[0].address());
+    shell.expect("axon backup status --wait 2s", 1, "mount its volume").await;
+    shell.expect("axon doctor", 1, "mount its volume").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -71,7 +84,11 @@ async fn a_prefix_comes_back_without_touching_leases_or_newer_changes() {
         (&format!("{restore} --yes --to copy/"), "restored 3 keys"),
         ("axon ls -r | xargs", "app/a app/b app/c app/new copy/a copy/b copy/c\n"),
         ("axon doctor || true", "restorable  "),
-        ("axon member invite", "--archive-key-file FILE --join-token "),
+        (
+            "axon member invite 2>&- | grep '^AXON_JOIN_TOKEN=' | grep -v join-token",
+            "key-file FILE",
+        ),
+        ("axon config set archive-retention 3d --yes", "archive-retention is now 3days"),
     ];
     for (line, part) in steps {
         shell.expect(line, 0, part).await;
@@ -112,7 +129,9 @@ async fn a_full_restore_asks_about_users_and_changes_nothing_on_an_error() {
         ("ARCHIVE --at 3", 0, "restored: revision 3 at 20"),
         ("ARCHIVE --at latest", 0, "restored: revision 4 at 20"),
         ("--from sealed", 1, "is encrypted"),
-        ("--from sealed --archive-key-file key", 0, "restored: revision 4 at 20"),
+        ("--from sealed --archive-key-file key", 1, "--users then"),
+        ("--from sealed --archive-key-file key --users latest", 2, "needs an archive"),
+        ("--from sealed --archive-key-file key --users then", 0, "restored: revision 4 at 20"),
     ];
     for (flags, code, part) in cases {
         shell.expect(&restore(flags), code, part).await;

@@ -49,6 +49,8 @@ async fn one_node_serves_reads_and_backups_without_a_quorum() {
         ("axon export --local --token-file bob", 5, "whoami"),
         ("AXON_TOKEN=wrong axon get a/k --local", 5, "invalid or expired"),
         ("axon put a/k v --local", 2, "unexpected argument"),
+        ("axon logout --timeout 1s", 6, "you are still signed in"),
+        ("axon get a/k --local 2>&-", 0, "new"),
     ] {
         shell.expect(line, code, part).await;
     }
@@ -86,4 +88,43 @@ async fn a_context_outlives_the_members_that_it_began_with() {
     let moved = format!("sed -i 's/{given}/{}/' real", other.address);
     let printed = shell.expect(&format!("{moved}; axon get k; axon context ls"), 0, "").await;
     assert!(printed.ends_with(&format!(" {},http://{added}\n", other.address)), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_command_for_that_turns_authentication_off() {
+    let root = tempfile::tempdir().unwrap();
+    let secret = root.path().join("secret");
+    write_secret(&secret).unwrap();
+    let setup = Setup::with_args(&["--secret-file", secret.to_str().unwrap()]);
+    let cluster = Cluster::start(&server(), root.path(), &setup).await.unwrap();
+    let shell = Shell::new(cluster.nodes[0].address());
+
+    let prepare = "set -e; echo 'long enough' > p; axon role add all --allow admin
+        axon user add ada --roles all --password-file p; axon login --user ada --password-file p";
+    let anonymous = "AXON_CONTEXTS_FILE=none axon put k v -e 127.0.0.1:9000";
+    for (line, code, part) in [
+        (prepare, 0, ""),
+        ("axon user rm ada --yes", 1, "axon auth disable"),
+        (anonymous, 5, "axon login"),
+        ("axon auth disable", 2, "pass --yes"),
+        ("axon auth disable --yes", 0, "authentication is off"),
+        (anonymous, 0, ""),
+        ("axon auth enable", 0, "authentication is on"),
+        (anonymous, 5, "axon login"),
+    ] {
+        shell.expect(line, code, part).await;
+    }
+}
+
+#[tokio::test]
+async fn a_retry_is_refused_once_the_cluster_may_have_forgotten_the_first_attempt() {
+    let server = Server::start().await;
+    let shell = Shell::new(server.address);
+    let add = |seconds_ago: u32| {
+        format!("axon add n 1 --idempotency-key axon-retry-$(($(date +%s) - {seconds_ago}))-7")
+    };
+
+    shell.expect(&add(240), 0, "1").await;
+    shell.expect(&add(360), 7, "too late to retry").await;
+    shell.expect("axon get n", 0, "1").await;
 }

@@ -95,6 +95,7 @@ async fn every_example_works() {
     let setup = Setup::with_args(&[
         "--secret-file",
         secret,
+        "--archive-local",
         "--archive",
         archive,
         "--archive-key-file",

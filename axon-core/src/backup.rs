@@ -153,9 +153,27 @@ pub(crate) struct RestoreTarget {
 pub struct RestoreOptions {
     /// The new cluster's id; `None`: a random one.
     pub cluster_id: Option<ClusterId>,
+    /// Whether to restore users from a backup, although they may have been removed or have lost
+    /// permissions since. Without it, a backup that has users is refused. An archive knows of such
+    /// changes, so a restore from there ignores this.
+    pub accept_old_users: bool,
     /// Whether to drop all named tokens and login tokens. Otherwise those that were revoked after
     /// the backup are valid again.
     pub drop_tokens: bool,
+}
+
+impl RestoreOptions {
+    /// Fails if a backup has `users`, and the options do not accept those.
+    fn check_users(self, users: usize) -> Result<(), Error> {
+        if users == 0 || self.accept_old_users {
+            return Ok(());
+        }
+
+        let reason = "a restore would revive the users, roles and tokens of the backup, even if \
+                      they have been revoked since; nothing was restored: pass --users then \
+                      (`accept_old_users`), and to leave out the tokens also --drop-tokens";
+        Err(Error::Conflict { reason: reason.into() })
+    }
 }
 
 /// What a backup contains. Returned by [`inspect`].
@@ -231,6 +249,9 @@ pub(crate) fn restore(mut source: impl Read, target: RestoreTarget) -> Result<Re
     if format <= CONVERTED_FORMAT_MAX {
         convert::system_rows(&*restore.storage.state, format)?;
     }
+
+    let access = Summary::access(&*restore.storage.state.view()?)?;
+    restore.target.options.check_users(access.users.len())?;
     restore.finish()
 }
 
@@ -383,7 +404,7 @@ impl PendingRestore {
     /// Creates the new cluster from the loaded state.
     pub(crate) fn finish(mut self) -> Result<Restored, Error> {
         let RestoreTarget { data_dir, name, options, .. } = self.target;
-        let RestoreOptions { cluster_id, drop_tokens } = options;
+        let RestoreOptions { cluster_id, drop_tokens, .. } = options;
         let state = &*self.storage.state;
         let contents = Contents::read(&*state.view()?)?;
 

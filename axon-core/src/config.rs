@@ -105,6 +105,7 @@ pub struct MemoryBudget {
 /// The settings of a replica.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 pub struct Config {
     /// Its name. Default `node1`.
     pub name: String,
@@ -211,11 +212,16 @@ pub struct Config {
     /// The interval between the base backups of the archive, and between its verifications. Default
     /// 24 h.
     pub archive_base_backup_interval: Duration,
-    /// How far the archive reaches back at least, from its newest entry. Default 7 days.
+    /// How far the archive reaches back at least, from its newest entry. The cluster keeps the
+    /// longest period of any replica, until you change [`Settings::archive_retention`]. Default 7
+    /// days.
     pub archive_retention: Duration,
     /// Bytes of log retained on disk until they are archived, unless disk space is short. Default
     /// 4 GiB.
     pub archive_backlog_bytes: u64,
+    /// Whether the archive may be a directory on the file system of the data or on the root file
+    /// system. Otherwise that is taken for a volume that is not mounted. Default `false`.
+    pub archive_local: bool,
     /// The runtime of its own tasks.
     pub runtime: RuntimeChoice,
 }
@@ -260,8 +266,9 @@ impl Default for Config {
             sync_p99_max: Duration::from_millis(500),
             archive_interval: Duration::from_secs(5),
             archive_base_backup_interval: Duration::from_hours(24),
-            archive_retention: Duration::from_hours(7 * 24),
+            archive_retention: Settings::archive_retention_default(),
             archive_backlog_bytes: 4 << 30,
+            archive_local: false,
             runtime: RuntimeChoice::default(),
         }
     }
@@ -295,7 +302,8 @@ impl Config {
         };
         let voters = self.voters.unwrap_or(listed.clamp(Settings::VOTERS_DEFAULT, VOTERS_MAX));
 
-        let defaults = Settings { voters, limits: self.limits, ..Settings::default() };
+        let Self { limits, archive_retention, .. } = *self;
+        let defaults = Settings { limits, voters, archive_retention, ..Settings::default() };
         match self.history {
             History::Keep { bytes, age } => {
                 Settings { history_bytes: bytes, history_age: age, ..defaults }

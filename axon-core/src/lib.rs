@@ -169,8 +169,9 @@ pub use watch::{WatchChange, WatchEvent};
 pub mod limits {
     pub use crate::sizes::{COST_MAX, RETURNED_BYTES_MAX};
     pub use crate::store::{
-        IDEMPOTENCY_KEY_BYTES_MAX, LEASE_LIMIT_MAX, LIMIT_DEFAULT, LIMIT_MAX, PAGE_BYTES_MAX,
-        RESULT_BYTES_MAX, UNDO_BYTES_MAX,
+        IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_KEY_LIFETIME, LEASE_LIMIT_MAX, LIMIT_DEFAULT,
+        LIMIT_MAX, PAGE_BYTES_MAX, RESULT_BYTES_MAX, RETRY_KEY_LIFETIME, RETRY_KEY_PREFIX,
+        UNDO_BYTES_MAX,
     };
     pub use crate::txn::{COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX};
 }
@@ -201,7 +202,7 @@ pub mod serve {
     #[cfg(feature = "replica")]
     pub use crate::{
         deadlines::{SHUTDOWN_DEADLINE, SHUTDOWN_GRACE},
-        local::{LocalSnapshot, PageOptions, ScanPage},
+        local::{LocalSnapshot, PageOptions, ReadKeys, ScanPage},
         machine::commands::CLUSTER_VERSION,
         mvcc::{KeyCounter, KeyValueRef, StoredValue},
     };

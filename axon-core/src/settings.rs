@@ -41,8 +41,9 @@ pub struct Settings {
     /// How long a superseded version is retained, if `history_bytes` and the free disk space allow.
     /// Zero keeps only the latest version of each key. Default 24 h.
     pub history_age: Duration,
-    /// The maximum total size of idempotency keys and their results. Above this limit, the heaviest
-    /// user's oldest keys are evicted early. Default 128 MiB, or about a million short keys.
+    /// The maximum size of the idempotency keys of a user who may not write all keys, with their
+    /// results. Above it, that user's writes with a new idempotency key are rejected. Default 128
+    /// MiB, or about a million short keys.
     pub idempotency_bytes: u64,
     /// The maximum number of leases per user. Default 100,000.
     pub leases_per_user: u64,
@@ -52,6 +53,12 @@ pub struct Settings {
     /// How many members vote: 1 to [`VOTERS_MAX`]. Additional replicas are standbys, which replace
     /// voters that stop or fail. Default 3.
     pub voters: usize,
+    /// How far the archive reaches back at least, from its newest entry. Until you change it, it is
+    /// the longest [`archive_retention`](crate::Config::archive_retention) that any replica with an
+    /// archive has had. Default 7 days.
+    // The stored form of the settings is older than this one, which `StoredSettings` appends.
+    #[serde(skip, default = "Settings::archive_retention_default")]
+    pub archive_retention: Duration,
 }
 
 impl Default for Settings {
@@ -65,6 +72,7 @@ impl Default for Settings {
             leases_per_user: 100_000,
             archive_expected: false,
             voters: Self::VOTERS_DEFAULT,
+            archive_retention: Self::archive_retention_default(),
         }
     }
 }
@@ -76,6 +84,10 @@ impl Settings {
     pub const HISTORY_BYTES_DEFAULT: u64 = 1 << 30;
     /// The default of [`history_age`](Self::history_age).
     pub const HISTORY_AGE_DEFAULT: Duration = Duration::from_hours(24);
+
+    pub(crate) const fn archive_retention_default() -> Duration {
+        Duration::from_hours(7 * 24)
+    }
 
     /// Applies `change`, unless it concerns a quota.
     pub(crate) fn apply(&mut self, change: &Change) {
@@ -89,6 +101,7 @@ impl Settings {
             Change::LeasesPerUser(leases) => self.leases_per_user = leases,
             Change::ArchiveExpected(is_expected) => self.archive_expected = is_expected,
             Change::Voters(count) => self.voters = count,
+            Change::ArchiveRetention(period) => self.archive_retention = period,
             Change::SetQuota { .. } | Change::RemoveQuota(_) | Change::CheckQuota { .. } => {}
         }
     }
@@ -122,6 +135,11 @@ impl Settings {
         if !self.history_age.is_zero() && self.history_age < Duration::from_secs(1) {
             return invalid("history_age", "must be at least 1s");
         }
+        check_duration(
+            "archive_retention",
+            self.archive_retention,
+            AtLeast(Duration::from_secs(1)),
+        )?;
         if self.leases_per_user == 0 {
             return invalid("leases_per_user", "must be at least 1");
         }
@@ -169,6 +187,8 @@ pub enum Change {
     },
     /// Sets [`Settings::voters`].
     Voters(usize),
+    /// Sets [`Settings::archive_retention`]. Needs cluster version 3.
+    ArchiveRetention(Duration),
 }
 
 /// The limits for the keys with a prefix. History does not count.

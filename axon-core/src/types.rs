@@ -113,8 +113,10 @@ impl LeaseId {
     }
 
     /// The inverse of [`lock_key`](Self::lock_key): returns the name of the queue in which `key` is
-    /// a lock key while it is attached to this lease, or `None` if the key is ordinary data.
-    pub(crate) fn queue_of(self, key: &[u8]) -> Option<&[u8]> {
+    /// a lock key if a lock has created it with this lease, or `None` if it is always data.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn queue_of(self, key: &[u8]) -> Option<&[u8]> {
         let slash = key.iter().rposition(|byte| *byte == b'/')?;
         let name = &key[..slash];
         let last_segment = str::from_utf8(&key[slash + 1..]).ok()?;
@@ -260,6 +262,9 @@ pub struct KeyValue<V = Bytes, K = Bytes> {
     pub lease: Option<LeaseId>,
     /// When the key is deleted, if it has a [time to live](crate::PutRequest::ttl).
     pub expires_at: Option<SystemTime>,
+    /// Whether the key is data, although it is named after its lease like a lock key.
+    #[serde(skip)]
+    pub(crate) is_data: bool,
 }
 
 impl<V, K> KeyValue<V, K> {
@@ -273,7 +278,14 @@ impl<V, K> KeyValue<V, K> {
             version: 1,
             lease: None,
             expires_at: None,
+            is_data: false,
         }
+    }
+
+    /// Returns the same version with another `key` and `value`, such as the decoded ones.
+    pub(crate) fn with<W, L>(&self, key: L, value: W) -> KeyValue<W, L> {
+        let Self { create_revision, mod_revision, version, lease, expires_at, is_data, .. } = *self;
+        KeyValue { key, value, create_revision, mod_revision, version, lease, expires_at, is_data }
     }
 }
 
@@ -295,7 +307,7 @@ impl<V, K: AsRef<[u8]>> KeyValue<V, K> {
     /// Returns the name of the lock or the election whose queue the key is in.
     #[must_use]
     pub fn queue(&self) -> Option<&[u8]> {
-        self.lease?.queue_of(self.key.as_ref())
+        if self.is_data { None } else { self.lease?.queue_of(self.key.as_ref()) }
     }
 }
 

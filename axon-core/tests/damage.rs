@@ -1,6 +1,7 @@
 //! Flipped bits, old copies and deleted directories, whoever finds them. The files are real, time
 //! is simulated, and nobody restarts a replica that has halted.
 
+use axon_core::access::{Edit, PasswordChange, Permission};
 use axon_core::config::Promotion;
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::{Builder, Cluster, Expiry, NodeId, Op, Revision, backup};
@@ -283,6 +284,35 @@ fn a_damaged_key_is_not_taken_for_an_absent_one() {
 }
 
 #[test]
+fn a_damaged_idempotency_key_is_not_taken_for_an_unused_one() {
+    // The flips make the first key smaller, and the second one larger.
+    for key in ["some payment", "payment 7"] {
+        simulate(1, async {
+            let mut nodes = DamageCluster::start(1).await;
+            let pay = async |replica: &Cluster| {
+                replica.store().with_idempotency_key(key).unwrap().add("paid", 1).await
+            };
+            pay(&nodes.replicas[0]).await.unwrap();
+            nodes.stop(0).await;
+
+            // Only the row with the outcome: a start would notice damage in that of the queue.
+            let row_key = [&[0xff, 0, key.len() as u8], key.as_bytes()].concat();
+            let path = nodes.directory(0).join("state.redb");
+            let mut bytes = fs::read(&path).unwrap();
+            while let Some(at) = bytes.windows(row_key.len()).position(|found| found == row_key) {
+                bytes[at + 3] ^= 1;
+            }
+            fs::write(&path, bytes).unwrap();
+
+            let unverified = nodes.describe(0).configure(|config| config.scrub_bytes_max = 0);
+            nodes.replicas[0] = unverified.start().await.unwrap();
+            let repeated = pay(&nodes.replicas[0]).await;
+            assert!(repeated.is_err(), "{repeated:?}");
+        });
+    }
+}
+
+#[test]
 fn a_repair_does_not_undo_a_removal() {
     simulate(1, async {
         let mut nodes = DamageCluster::start(3).await;
@@ -409,6 +439,35 @@ fn recovery_saves_the_readable_keys_of_the_last_copy() {
             assert_eq!(store.get(lost).await, Ok(None));
             assert!(store.get(kept).await.unwrap().is_some());
         });
+    }
+}
+
+#[tokio::test]
+async fn a_recovery_that_loses_the_only_user_still_requires_authentication() {
+    for damaged in ["the hash of a password", "administrator-ada"] {
+        let nodes = DamageCluster::start(1).await;
+        nodes.stop(0).await;
+
+        // Without peers, users need no secret.
+        let alone = Cluster::open(nodes.directory(0)).await.unwrap();
+        let password = PasswordChange::Replace(Some("the hash of a password".into()));
+        let roles = Some(["all".to_owned()].into());
+        for edit in [
+            Edit::SetRole { name: "all".into(), permissions: vec![Permission::Admin] },
+            Edit::SetUser { name: "administrator-ada".into(), password, roles },
+        ] {
+            alone.edit_access(edit).await.unwrap();
+        }
+        alone.shutdown().await.unwrap();
+        nodes.flip(0, "state.redb", damaged);
+
+        let survey = Cluster::builder().survey(&[nodes.directory(0)]).unwrap();
+        let cluster_id = survey.cluster_id();
+        survey.recover(cluster_id, false).await.unwrap();
+
+        let access = Cluster::open(nodes.directory(0)).await.unwrap().access().unwrap();
+        assert!(!access.users.contains_key("administrator-ada"));
+        assert!(access.is_enforced());
     }
 }
 

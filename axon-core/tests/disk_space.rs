@@ -5,6 +5,7 @@ use axon_core::config::Promotion;
 use axon_core::internals::Rng;
 use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::{Cut, CutScope, Faults, MemNetwork};
+use axon_core::serve::ReadKeys;
 use axon_core::status::{EventKind, Status};
 use axon_core::testing::{Fault, FaultyDisk};
 use axon_core::{Builder, Cluster, Error, ErrorOutcome, LogIndex, ReadConsistency, Revision};
@@ -258,7 +259,8 @@ fn a_full_store_can_be_emptied_and_then_takes_writes_again() {
             store.compact(store.snapshot().await.unwrap().revision()).await.unwrap();
             cluster.backup().await.unwrap().next().await.unwrap();
 
-            let stalled_reader = cluster.snapshot(ReadConsistency::Local).await.unwrap();
+            let stalled_reader =
+                cluster.snapshot(ReadConsistency::Local, ReadKeys::All).await.unwrap();
             match ttl {
                 Some(ttl) => tokio::time::sleep(ttl).await,
                 None => drop(store.prefix("key/1").delete().await.unwrap()),

@@ -3,7 +3,7 @@
 use axon_core::backup::RestoreOptions;
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::transport::memory::MemNetwork;
-use axon_core::{Builder, Cluster, Expiry, Op, Store};
+use axon_core::{Builder, Cluster, Expiry, Op, ReadConsistency, Store};
 use axon_testkit::{DEADLINE, replicas, simulate};
 use std::path::Path;
 use std::time::Duration;
@@ -52,6 +52,30 @@ fn an_overwrite_or_a_delete_leaves_nothing_and_waiting_keys_write_nothing() {
         sleep(TTL).await;
         assert_eq!(count(&store).await, 1);
         assert_eq!(cluster.metrics().expiring_keys, 0);
+    });
+}
+
+#[test]
+fn no_read_on_any_replica_returns_a_key_after_its_deadline() {
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let nodes = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
+        sleep(TTL).await;
+
+        for (round, node) in (0..).zip(nodes.iter().cycle().take(12)) {
+            let ttl = Duration::from_millis(1_000 + 37 * round);
+            nodes[0].store().put("k", "v").ttl(ttl).await.unwrap();
+            sleep(ttl + Duration::from_millis(1)).await;
+
+            let consistency = [ReadConsistency::Linearizable, ReadConsistency::Local];
+            let store = node.store().with_consistency(consistency[round as usize % 2]);
+            let found = tokio::join!(store.get("k"), store.prefix("").page(), count(&store));
+            assert_eq!(
+                (found.0, found.1.unwrap().items, found.2),
+                (Ok(None), vec![], 0),
+                "{round}"
+            );
+        }
     });
 }
 

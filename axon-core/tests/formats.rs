@@ -45,7 +45,18 @@ fn contents(path: &Path) -> BTreeMap<PathBuf, (Vec<u8>, SystemTime, Permissions)
 
 pub(crate) fn restore(file: impl Read, path: &Path) -> Result<(), Error> {
     let target = Cluster::builder().data_dir(path);
-    target.restore(file, RestoreOptions::default()).map(drop)
+    target.restore(file, fill!(RestoreOptions { accept_old_users: true })).map(drop)
+}
+
+#[test]
+fn the_users_of_a_backup_are_restored_only_on_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let file: &[u8] = include_bytes!("fixtures/backup-1-encrypted.axon");
+    let file = Decryptor::new(Key::new(ARCHIVE_KEY).unwrap(), file);
+
+    let refused = Cluster::builder().data_dir(dir.path()).restore(file, RestoreOptions::default());
+    assert!(refused.unwrap_err().to_string().contains("--users then"));
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 
 #[track_caller]

@@ -268,15 +268,15 @@ impl Codec<u32> for Superstitious {
 }
 
 #[tokio::test]
-async fn a_live_view_starts_and_follows_despite_invalid_values() {
+async fn a_live_view_can_skip_invalid_values() {
     let (_dir, store) = open().await;
     let numbers = store.typed::<u32>("n/").codec(Superstitious);
     store.put("n/text", "1").await.unwrap();
-    let running = numbers.live().await.unwrap();
+    let running = numbers.range(..).live_skipping_invalid().await.unwrap();
     store.put("n/text", "three").await.unwrap();
     store.put("n/panic", "13").await.unwrap();
     let written = store.put("n/good", "1").await.unwrap();
-    let started = numbers.live().await.unwrap();
+    let started = numbers.range(..).live_skipping_invalid().await.unwrap();
     running.barrier(written.revision).await.unwrap();
     for view in [&running, &started] {
         assert_eq!((view.len(), view.get("good").as_deref()), (1, Some(&1)));

@@ -3,6 +3,7 @@
 use axon_core::access::{Author, Authorization};
 use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
+use axon_core::serve::ReadKeys;
 use axon_core::serve::{
     Commit, RawCompare, RawOp, Read, RequestId, SessionId, Txn, Write, WriteRequest,
 };
@@ -189,7 +190,7 @@ fn old_snapshots_give_up_their_memtables_and_read_the_history_until_it_is_compac
         let mut snapshots = Vec::new();
         for number in 0..20 {
             store.put("key", vec![number; VALUE_BYTES]).await.unwrap();
-            snapshots.push(replica.snapshot(ReadConsistency::Local).await.unwrap());
+            snapshots.push(replica.snapshot(ReadConsistency::Local, ReadKeys::All).await.unwrap());
             replica.checkpoint().await.unwrap();
         }
         let read =

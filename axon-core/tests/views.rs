@@ -26,7 +26,7 @@ async fn a_live_view_follows_puts_deletes_and_transactions() {
     for number in 0..1500 {
         store.put(format!("n/{number:04}"), number.to_string()).await.unwrap();
     }
-    let view = store.typed::<u32>("n/").live().await.unwrap();
+    let view = store.typed::<u32>("n/").range(..).live_skipping_invalid().await.unwrap();
     assert_eq!(view.len(), 1500, "it is complete when it is returned");
     store.prefix("n/").delete().await.unwrap();
     let written = store.put("n/a", "1").await.unwrap();

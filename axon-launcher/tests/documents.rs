@@ -129,7 +129,7 @@ async fn follow(directory: &Path, command: &str, shown: &[String]) {
 }
 
 async fn serve(directory: &Path, command: &str) -> Child {
-    let mut server = bash(directory, &format!("exec {command}"));
+    let mut server = bash(directory, &format!("exec env {command}"));
     let mut server = server.env("AXON_LOG", "error").spawn().unwrap();
     let Some(address) = command.split(' ').skip_while(|word| *word != "--listen").nth(1) else {
         return server;

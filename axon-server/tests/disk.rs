@@ -213,7 +213,7 @@ fn a_restore_onto_too_small_a_disk_names_the_space_that_it_needs() {
     let _mount = Mount::over(&root.path().join("small"), 12).unwrap();
 
     // The archive has these values in its log, and the file has them as rows.
-    let archive = ["--archive", &path("archive"), "--archive-plaintext"];
+    let archive = ["--archive", &path("archive"), "--archive-plaintext", "--archive-local"];
     let flags =
         [&archive[..], &["--archive-interval", "100ms", "--listen", "127.0.0.1:0"]].concat();
     let node = Running::create(&["--name", "n1", "--data-dir", &path("data")], &flags);

@@ -345,8 +345,9 @@ fn a_restore_lists_the_tokens_that_it_brings_back_and_can_drop_them() {
         [(2, "", "tokens: ann/ci\nlogin tokens: 1", 200), (3, "--drop-tokens", "tokens: none", 401)]
     {
         let directory = hosts.path(node);
-        let line =
-            format!("restore --name node{node} --data-dir {directory} --from {backup} {flag}");
+        let line = format!(
+            "restore --name node{node} --data-dir {directory} --from {backup} --users then {flag}"
+        );
         let (_, out, err) = run_to_end(&words(&line));
         assert!(out.contains("users: ann") && out.contains(listed), "{out}{err}");
         let restored = hosts.run(node, &flags);

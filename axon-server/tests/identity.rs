@@ -286,8 +286,12 @@ fn a_directory_that_was_taken_from_a_running_process_serves_once_that_is_gone() 
     let mut old = hosts.run(1, "");
     old.call("PUT", "/v1/kv/k", "v");
 
-    hosts.snapshot(1, &old, 2);
+    // If it wrote an entry in between, the directory would be an outdated copy.
+    old.signal(Signal::STOP);
+    copy_directory(hosts.path(1).as_ref(), hosts.path(2).as_ref());
     fs::remove_dir_all(hosts.path(1)).unwrap();
+    old.signal(Signal::CONT);
+
     let moved = Running::start(&words(&hosts.copy_line(1, 2, "")));
     within(WAIT_MAX, "it names the other process", || {
         let answer = moved.request("GET", "/readyz", "")?;
@@ -405,7 +409,7 @@ fn a_restored_volume_with_the_arguments_of_its_original_serves_nothing() {
 fn an_archive_to_which_a_copy_has_written_is_not_restored_silently() {
     let hosts = TestHosts::new();
     let archive = format!("--archive {} --archive-plaintext", hosts.path("archive"));
-    let flags = format!("{archive} --archive-interval 100ms");
+    let flags = format!("{archive} --archive-local --archive-interval 100ms");
     let put_and_archive = |node: &Running, value| {
         let written: Value = serde_json::from_str(&node.call("PUT", "/v1/kv/k", value)).unwrap();
         until_status(node, "the put is archived", |status| {

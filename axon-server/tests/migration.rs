@@ -30,7 +30,7 @@ fn restore(snapshot: &[u8], directory: &Path) -> (i32, String, String) {
 
     let data = directory.join("data");
     let [file, data] = [&file, &data].map(|path| path.to_str().unwrap());
-    run_to_end(&["restore", "--name", "node1", "--data-dir", data, "--from", file])
+    run_to_end(&["restore", "--name", "node1", "--data-dir", data, "--from", file, "--users=then"])
 }
 
 fn start_restored(directory: &Path) -> Running {

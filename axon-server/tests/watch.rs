@@ -4,7 +4,7 @@ use axon_core::Op;
 use axon_core::config::{History, Limits};
 use axon_server::Options;
 use axon_server::net::Timeouts;
-use axon_testkit::harness::http::{SseEvent, SseStream};
+use axon_testkit::harness::http::{Call, HttpPool, SseEvent, SseStream};
 use axon_testkit::server::{Server, WAIT_MAX};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -85,6 +85,59 @@ async fn a_client_that_resumes_misses_nothing() {
     }
 }
 
+/// Opens a stream whose ids need not be revisions, after the event with the id `last`.
+async fn open_with_text_ids(server: &Server, path: &str, last: Option<&str>) -> SseStream<String> {
+    let mut call = Call::local("GET", path, &[], b"");
+    if let Some(id) = last {
+        call = call.header("last-event-id", id);
+    }
+    let response = HttpPool::default().open(server.address, call).await.unwrap();
+    SseStream::split(response, WAIT_MAX).1
+}
+
+fn keys_of(events: &[SseEvent<String>]) -> Vec<&str> {
+    let changes = events.iter().filter_map(|event| event.data["changes"].as_array()).flatten();
+    changes.map(|change| change["key"].as_str().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn a_watch_can_be_resumed_after_its_first_event() {
+    let server = Server::start().await;
+    let store = server.cluster.store();
+    let mut stream = open_with_text_ids(&server, "/v1/watch", None).await;
+    let first = timeout(Duration::from_secs(5), stream.event()).await.unwrap().unwrap();
+    drop(stream);
+
+    store.put("while away", "v").await.unwrap();
+    let mut stream = open_with_text_ids(&server, "/v1/watch", first.id.as_deref()).await;
+    assert_eq!(keys_of(&[stream.skip_progress().await]), ["while away"]);
+}
+
+#[tokio::test]
+async fn an_initial_state_can_be_resumed_after_any_event() {
+    const PATH: &str = "/v1/watch?initial=true";
+    let server = Server::start().await;
+    let store = server.cluster.store();
+    let mut expected: Vec<_> = (0..12).map(|number| format!("{number:02}")).collect();
+    for key in &expected {
+        store.put(key.clone(), "v".repeat(500_000)).await.unwrap();
+    }
+
+    let first = open_with_text_ids(&server, PATH, None).await.event().await.unwrap();
+    assert!(keys_of(std::slice::from_ref(&first)).len() < expected.len());
+
+    let (_, mut lines) = server.client().open(PATH, &NDJSON).await;
+    assert_eq!(lines.document().await.unwrap()["id"].as_str(), first.id.as_deref());
+
+    // A client that has this key would never learn of the delete from a new initial state.
+    let deleted = store.delete("00").await.unwrap().revision;
+    expected.push("00".into());
+
+    let mut stream = open_with_text_ids(&server, PATH, first.id.as_deref()).await;
+    let rest = stream.until("the delete", |event| event.data["revision"] == deleted.0).await;
+    assert_eq!(keys_of(&[vec![first], rest].concat()), expected);
+}
+
 #[tokio::test]
 async fn a_watch_can_start_with_the_existing_pairs() {
     let server = Server::start().await;
@@ -93,24 +146,15 @@ async fn a_watch_can_start_with_the_existing_pairs() {
         store.put(key, "v").await.unwrap();
     }
     store.delete("a/2").await.unwrap();
-    let (_, mut stream) = server.client().open("/v1/watch?prefix=a/&initial=true", &[]).await;
-    let mut keys = Vec::new();
-    let progress = loop {
-        let SseEvent { name, id, data } = stream.event().await.unwrap();
-        if name == "progress" {
-            assert_eq!(data, json!({ "revision": 6 }));
-            break id;
-        }
-        assert_eq!((name.as_str(), id), ("change", None), "the initial state cannot be resumed");
-        let changes = data["changes"].as_array().unwrap();
-        keys.extend(changes.iter().map(|change| change["key"].as_str().unwrap().to_owned()));
-    };
-    assert_eq!((keys, progress), (vec!["a/1".to_owned(), "a/3".to_owned()], Some(6)));
+    let mut stream = open_with_text_ids(&server, "/v1/watch?prefix=a/&initial=true", None).await;
+    let events = stream.until("the end of the state", |event| event.name == "progress").await;
+    assert_eq!(keys_of(&events), ["a/1", "a/3"]);
+    assert_eq!(events.last().unwrap().id.as_deref(), Some("6"));
     store.put("b/2", "not watched").await.unwrap();
     store.put("a/4", "v").await.unwrap();
-    let next = changes_up_to(&mut stream, 8).await;
-    assert_eq!(next.len(), 1);
-    assert_eq!(next[0].0, Some(8));
+    let change = stream.skip_progress().await;
+    assert_eq!(change.id.as_deref(), Some("8"));
+    assert_eq!(keys_of(&[change]), ["a/4"]);
 }
 
 #[tokio::test]
@@ -209,9 +253,10 @@ async fn a_shutdown_ends_a_stream_with_a_retryable_error() {
     let (_, mut lines) = server.client().open("/v1/watch", &NDJSON).await;
     let begun = std::time::Instant::now();
     let stopped = server.stop();
-    let SseEvent { name, id, data: problem } = events.event().await.unwrap();
+    let SseEvent { name, id, data: problem } = events.skip_progress().await;
     assert_eq!((name.as_str(), id), ("error", None));
     assert_eq!((&problem["code"], &problem["retryable"]), (&json!("not_ready"), &json!(true)));
+    assert_eq!(lines.document().await.unwrap(), json!({ "type": "progress", "revision": 1 }));
     assert_eq!(lines.document().await.unwrap(), json!({ "type": "error", "problem": problem }));
     assert!(events.event().await.is_none() && lines.document().await.is_none());
     let cut_off = timeout(WAIT_MAX, stopped).await.unwrap().unwrap();

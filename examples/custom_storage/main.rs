@@ -62,7 +62,9 @@ async fn restore(path: &Path, scratch: &Path) -> Outcome {
     let key = Key::new("5e1b09c4d7a2f38686a3f7d0c1e95b24d1e0937ab5c2f8460c7d19e4b8a35f62")?;
     let archive = Archive::open(&folder.to_string_lossy(), key)?;
 
-    let replica = builder(path).archive(archive.clone()).start().await?;
+    // A real archive is on another volume, and needs no such setting.
+    let local = builder(path).configure(|config| config.archive_local = true);
+    let replica = local.archive(archive.clone()).start().await?;
     replica.wait_ready(Duration::from_secs(30)).await?;
     let mut parts = replica.backup().await?;
     let mut file = Vec::new();

@@ -176,7 +176,8 @@ pub async fn limits(run: &TestRun) -> Check<String> {
     write_private(&home.path().join("key"), ARCHIVE_KEY)?;
     let archive = format!("--archive={}/archive", home.path().display());
     let key = format!("--archive-key-file={}/key", home.path().display());
-    let args = [&SMALL_NODE[..], &[&archive, &key, "--archive-base-backup-interval=30s"]].concat();
+    let archiving = [&archive, &key, "--archive-local", "--archive-base-backup-interval=30s"];
+    let args = [&SMALL_NODE[..], &archiving].concat();
 
     run.on(Setup::with_args(&args), async |cluster| {
         let mut peak = 0.0_f64;

@@ -22,7 +22,7 @@ const LAYERS: [(&str, &str); 5] = [
         "wire files availability report events health plan metrics incidents history webhook ring subscribers monitor ui",
     ),
     ("axon-server", "wire net auth service api etcd_snapshot embed cli"),
-    ("axon-cli", "failure values interrupt terminal context connection commands help"),
+    ("axon-cli", "failure retry_key values interrupt terminal context connection commands help"),
     (
         "axon-launcher",
         "error data_dir args operations supervisor source actions auth launcher http",

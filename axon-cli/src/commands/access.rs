@@ -1,4 +1,4 @@
-//! `user`, `role`, `token` and `whoami`.
+//! `user`, `role`, `token`, `auth` and `whoami`.
 
 use crate::connection::{Axon, Consent};
 use crate::failure::{Failure, FailureCode, Result};
@@ -210,6 +210,33 @@ impl UserSettings {
             Verb::Set => "changed",
         };
         axon.done(&answer, format_args!("{outcome} user {name}"))
+    }
+}
+
+/// Turn authentication on or off
+///
+/// Users, roles and tokens are kept. Creating or changing a user also turns authentication on.
+#[derive(Subcommand)]
+pub enum AuthCommand {
+    /// Require the token of a user for every request
+    Enable,
+    /// Give full access to every client that can connect, or that has a node's own token if the
+    /// node has one
+    Disable(Consent),
+}
+
+impl AuthCommand {
+    pub async fn run(self, axon: &Axon) -> Result {
+        if let Self::Disable(consent) = &self
+            && !consent.confirm(axon, "turn authentication off").await?
+        {
+            return Ok(());
+        }
+
+        let enforced = matches!(self, Self::Enable);
+        let body = json!({ "enforced": enforced });
+        let answer = axon.send("PUT", "/v1/authentication", Some(&body)).await?;
+        axon.done(&answer, if enforced { "authentication is on" } else { "authentication is off" })
     }
 }
 

@@ -492,7 +492,9 @@ async fn invite(axon: &Axon, host: Option<String>) -> Result {
              machine or the other nodes use a token:",
         );
         let token = escaped(invitation["token"].as_str().unwrap_or_default());
-        return terminal::line(format_args!("{start} --join-token {token}"));
+
+        // Other users of a machine can read the arguments of a process, but not its environment.
+        return terminal::line(format_args!("AXON_JOIN_TOKEN={token} {start}"));
     }
 
     let peers: Vec<_> = cluster.responsive().map(|member| escaped(&member.peer_address)).collect();

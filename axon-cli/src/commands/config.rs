@@ -24,8 +24,8 @@ pub enum ConfigCommand {
     },
     /// Change a setting
     ///
-    /// Asks for confirmation before shortening the history, because deleted history cannot be
-    /// recovered.
+    /// Asks for confirmation before shortening the history or the archive, because what is deleted
+    /// cannot be recovered.
     Set {
         /// The name of the setting
         setting: SettingName,
@@ -48,12 +48,14 @@ pub enum SettingName {
     HistoryBytes,
     /// Maximum age of the history; 0 keeps only the latest version of each key
     HistoryAge,
-    /// Maximum total size of idempotency keys; above it, the heaviest user's keys are evicted early
+    /// Maximum size of the idempotency keys of each user who may not write all keys
     IdempotencyBytes,
     /// Maximum number of leases per user
     LeasesPerUser,
     /// Whether to warn when a node has no archive: true or false
     ArchiveExpected,
+    /// Minimum period that the archive covers
+    ArchiveRetention,
     /// Number of voting members; additional nodes become standbys
     Voters,
 }
@@ -70,10 +72,10 @@ impl SettingName {
             Self::KeyBytesMax => format_size(settings.key_bytes_max as u64),
             Self::ValueBytesMax => format_size(settings.value_bytes_max as u64),
             Self::HistoryBytes => format_size(settings.history_bytes),
-            Self::HistoryAge => {
-                let age = Duration::from_secs(settings.history_age_seconds);
-                humantime::format_duration(age).to_string()
-            }
+            Self::HistoryAge => format_period(settings.history_age_seconds),
+            // A node of Axon 0.2.0 does not report it.
+            Self::ArchiveRetention if settings.archive_retention_seconds == 0 => "unknown".into(),
+            Self::ArchiveRetention => format_period(settings.archive_retention_seconds),
             Self::IdempotencyBytes => format_size(settings.idempotency_bytes),
             Self::LeasesPerUser => settings.leases_per_user.to_string(),
             Self::ArchiveExpected => settings.archive_expected.to_string(),
@@ -89,16 +91,8 @@ impl SettingName {
             Self::KeyBytesMax => change.key_bytes_max = Some(values::bytes(text)? as usize),
             Self::ValueBytesMax => change.value_bytes_max = Some(values::bytes(text)? as usize),
             Self::HistoryBytes => change.history_bytes = Some(values::bytes(text)?),
-            Self::HistoryAge => {
-                // Taking 7 as seconds when days were meant would delete the history.
-                if text.parse::<u64>().is_ok_and(|number| number > 0) {
-                    return Err("add a unit, as in 12h or 7d".into());
-                }
-
-                // Rounded up, so that only 0 means no history.
-                let millis = values::duration(text)?.as_millis() as u64;
-                change.history_age_seconds = Some(millis.div_ceil(1_000));
-            }
+            Self::HistoryAge => change.history_age_seconds = Some(parse_period(text)?),
+            Self::ArchiveRetention => change.archive_retention_seconds = Some(parse_period(text)?),
             Self::IdempotencyBytes => change.idempotency_bytes = Some(values::bytes(text)?),
             Self::LeasesPerUser => {
                 change.leases_per_user = Some(text.parse().map_err(|_| "expected a number")?);
@@ -110,6 +104,22 @@ impl SettingName {
         }
         Ok(change)
     }
+}
+
+fn format_period(seconds: u64) -> String {
+    humantime::format_duration(Duration::from_secs(seconds)).to_string()
+}
+
+/// Parses how long something is kept, in seconds.
+fn parse_period(text: &str) -> Result<u64, String> {
+    // Taking 7 as seconds when days were meant would delete almost all of it.
+    if text.parse::<u64>().is_ok_and(|number| number > 0) {
+        return Err("add a unit, as in 12h or 7d".into());
+    }
+
+    // Rounded up, so that only 0 means that nothing is kept.
+    let millis = values::duration(text)?.as_millis() as u64;
+    Ok(millis.div_ceil(1_000))
 }
 
 impl ConfigCommand {
@@ -142,14 +152,20 @@ async fn set(
     let invalid = |reason| FailureCode::Usage.because(format!("{name}: {reason}"));
     let change = setting.parse(value).map_err(invalid)?;
 
-    let lowers_bytes = change.history_bytes.is_some_and(|bytes| bytes < before.history_bytes);
-    let lowers_age = change.history_age_seconds.is_some_and(|age| age < before.history_age_seconds);
-    let shortens_history = lowers_bytes || lowers_age;
+    let lowers = |new: Option<u64>, old: u64| new.is_some_and(|new| new < old);
+    let effect = if lowers(change.archive_retention_seconds, before.archive_retention_seconds) {
+        " and delete any part of the archive beyond that limit"
+    } else if lowers(change.history_bytes, before.history_bytes)
+        || lowers(change.history_age_seconds, before.history_age_seconds)
+    {
+        " and delete any history beyond that limit"
+    } else {
+        ""
+    };
 
-    let effect = if shortens_history { " and delete any history beyond that limit" } else { "" };
     let action = format!("set {name} to {}{effect}", escaped(value));
     // Other changes need no confirmation, but `confirm` also prints a dry run and ends it.
-    if (shortens_history || consent.dry_run) && !consent.confirm(axon, action).await? {
+    if (!effect.is_empty() || consent.dry_run) && !consent.confirm(axon, action).await? {
         return Ok(());
     }
 

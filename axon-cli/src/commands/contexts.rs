@@ -5,6 +5,7 @@ use crate::context::{ClusterContext, Contexts};
 use crate::failure::{FailureCode, Result, malformed};
 use crate::interrupt;
 use crate::terminal::{self, Table, cell};
+use axon_core::Error;
 use axon_core::client::Client;
 use axon_server::wire::access::NewToken;
 use clap::{Args, Subcommand};
@@ -152,23 +153,27 @@ pub async fn logout(options: &GlobalArgs) -> Result {
     let TargetCluster { name, context } = options.resolve()?;
     let name = name.ok_or_else(|| FailureCode::Usage.because("no context is in use"))?;
 
-    // The token is forgotten first, so that this works without the cluster.
+    // The token is kept until it is revoked: without it, nobody could try again.
+    let request = options.request(&context)?;
+    let sign_out = async { request.client().await?.request("POST", "/v1/logout", None).await };
+
+    // A token that the cluster refuses needs no revocation.
+    if let Err(error) = sign_out.await
+        && !matches!(error, Error::Unauthenticated { .. })
+    {
+        interrupt::set_state(format!(
+            "you are still signed in: try again, or run `axon context rm {name}` to forget the \
+             token without revoking it"
+        ));
+        return Err(error.into());
+    }
+
     Contexts::update(|all| {
         all.get(&name)?.token = None;
         Ok(())
     })?;
     terminal::say(format_args!("removed the token from context {name}"));
-
-    let request = options.request(&context)?;
-    let sign_out = async { request.client().await?.request("POST", "/v1/logout", None).await };
-    match sign_out.await {
-        Err(error) if error.is_retryable() => {
-            interrupt::set_state("the login token stays valid until it expires");
-            Err(error.into())
-        }
-        // Other errors are expected: only login tokens can be revoked this way, and only once.
-        _ => Ok(()),
-    }
+    Ok(())
 }
 
 /// Save connections to clusters and switch between them

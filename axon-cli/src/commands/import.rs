@@ -4,6 +4,7 @@ use super::bulk::{BulkWriter, PREVIEW_KEYS, preview, report_skipped};
 use super::scope::ScopeArgs;
 use crate::connection::{Axon, Consent};
 use crate::failure::{Failure, FailureCode, Result, malformed};
+use crate::retry_key;
 use crate::values::{counted, key_text};
 use crate::{interrupt, terminal};
 use axon_core::limits::OPERATIONS_MAX;
@@ -114,7 +115,7 @@ impl ImportArgs {
 
 /// Sends `part` under a new idempotency key, with which the client retries it if a node fails.
 async fn send(axon: &Axon, target: &str, part: ImportChunk) -> Result<Bytes, Error> {
-    let key = format!("{:032x}", rand::random::<u128>());
+    let key = retry_key::generate();
     let headers = [("content-type", NDJSON), ("idempotency-key", &key)];
     axon.client.request_with("POST", target, &headers, part.body.into()).await
 }

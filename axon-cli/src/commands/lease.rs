@@ -7,9 +7,10 @@ use crate::terminal::{self, Table};
 use crate::values::{self, counted, key_text};
 use axon_core::limits::LEASE_LIMIT_MAX;
 use axon_core::wire::{kv, lease};
-use axon_core::{Error, LeaseId, Rejection};
+use axon_core::{Bytes, Error, LeaseId, Rejection};
 use clap::Subcommand;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// The keys that are shown of each lease.
@@ -63,6 +64,19 @@ fn seconds(duration: Duration) -> String {
     humantime::format_duration(Duration::from_secs(duration.as_secs())).to_string()
 }
 
+/// Returns those of the `keys` of `lease` that are lock keys, each with the name of its queue.
+async fn queues_of(axon: &Axon, lease: LeaseId, keys: &[Bytes]) -> Result<BTreeMap<Bytes, Bytes>> {
+    let mut queues = BTreeMap::new();
+    for key in keys {
+        if let Some(name) = lease.queue_of(key)
+            && axon.store.get(key).await?.is_some_and(|found| found.is_lock_key())
+        {
+            queues.insert(key.clone(), key.slice_ref(name));
+        }
+    }
+    Ok(queues)
+}
+
 async fn list(axon: &Axon) -> Result {
     let leases = axon.store.leases();
     let mut rows = Vec::new();
@@ -74,7 +88,8 @@ async fn list(axon: &Axon) -> Result {
             // One more key tells whether the list is complete.
             let keys = leases.keys(status.id, None, KEYS_SHOWN + 1).await?;
             if axon.json {
-                terminal::json(&lease::Lease::new(status, &keys, KEYS_SHOWN))?;
+                let queues = queues_of(axon, status.id, &keys).await?;
+                terminal::json(&lease::Lease::new(status, &keys, &queues, KEYS_SHOWN))?;
                 continue;
             }
 

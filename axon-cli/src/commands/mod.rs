@@ -124,6 +124,8 @@ enum CliCommand {
     Role(access::RoleCommand),
     #[command(subcommand)]
     Token(access::TokenCommand),
+    #[command(subcommand)]
+    Auth(access::AuthCommand),
     Login(contexts::LoginArgs),
     /// Sign out of a context and remove its token
     Logout,
@@ -197,6 +199,7 @@ impl Cli {
             CliCommand::User(args) => args.run(&connect().await?).await,
             CliCommand::Role(args) => args.run(&connect().await?).await,
             CliCommand::Token(args) => args.run(&connect().await?).await,
+            CliCommand::Auth(args) => args.run(&connect().await?).await,
             CliCommand::Login(args) => args.run(options).await,
             CliCommand::Logout => contexts::logout(&options).await,
             CliCommand::Whoami => access::whoami(&connect().await?).await,

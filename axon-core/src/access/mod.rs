@@ -6,6 +6,7 @@
 //!
 //! * Without a user there is nothing to check. While permissions are
 //!   [enforced](Access::is_enforced), at least one user is an administrator with a password.
+//!   Only [`Amendment::Enforce`] ends that.
 //! * Passwords and tokens are stored as hashes, which the caller computes.
 //! * An [`Edit`] is checked against its [`Author`] when it is applied, and a write against its
 //!   [`Authorization`].
@@ -316,10 +317,7 @@ impl Access {
     fn check_changed(&self, had_users: bool) -> Result<(), Rejection> {
         check_counts(self.users.len(), self.roles.len())?;
 
-        let can_administer = |(name, user): (&String, &User)| {
-            user.password.is_some() && self.allows(name, &Permission::Admin)
-        };
-        if !self.is_enforced() || self.users.iter().any(can_administer) {
+        if !self.is_enforced() || self.has_administrator() {
             return Ok(());
         }
 
@@ -327,6 +325,27 @@ impl Access {
             return Err(Rejection::NoAdminLeft);
         }
         Err(Rejection::FirstUserNotAdmin)
+    }
+
+    fn has_administrator(&self) -> bool {
+        let can_administer = |(name, user): (&String, &User)| {
+            user.password.is_some() && self.allows(name, &Permission::Admin)
+        };
+        self.users.iter().any(can_administer)
+    }
+
+    /// Enforces permissions after damage may have cost users. If no administrator is left, it adds
+    /// one as whom nobody can act: no password matches, and no certificate has the random name.
+    pub(crate) fn enforce_after_loss(&mut self, random: u128) {
+        self.disabled = false;
+        if self.has_administrator() {
+            return;
+        }
+
+        let name = format!("recovered-{random:032x}");
+        let roles = BTreeSet::from([name.clone()]);
+        self.roles.insert(name.clone(), Role::new(vec![Permission::Admin]));
+        self.users.insert(name, User { password: Some("!".into()), roles, ..User::default() });
     }
 
     /// Creates or changes a user. A new password revokes the user's login tokens.

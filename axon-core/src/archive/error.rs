@@ -109,6 +109,13 @@ pub enum ArchiveError {
          mounted directory. To start a new archive, use a different path"
     )]
     Vanished,
+    /// The directory is on a disk of this machine, and the configuration does not allow that.
+    #[error(
+        "the archive directory is on the file system of the data or on the root file system, so it \
+         would be lost with this machine: mount its volume, or pass --archive-local \
+         (`Config::archive_local`)"
+    )]
+    NotMounted,
     /// An error of the replica, or of a local disk.
     #[error(transparent)]
     Local(#[from] Error),

@@ -21,7 +21,8 @@
 //! use axon_core::Cluster;
 //! use axon_core::archive::{Archive, Key};
 //!
-//! // `url` is "s3://bucket/path" or a directory; `digits` are from `openssl rand -hex 32`.
+//! // `url` is "s3://bucket/path" or a directory on another volume. `digits` are from
+//! // `openssl rand -hex 32`.
 //! let archive = Archive::open(url, Key::new(digits)?)?;
 //! let cluster = Cluster::builder().data_dir(dir.path()).init().archive(archive).start().await?;
 //! # Ok(cluster.shutdown().await?) }
@@ -54,6 +55,7 @@ pub use users::RestoredUsers;
 
 use crate::error::ConfigError;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The location and the key of an archive. Cheap to clone.
@@ -64,6 +66,8 @@ use std::sync::Arc;
 pub struct Archive {
     bucket: Arc<dyn Bucket>,
     encryption: Encryption,
+    /// The directory, if the bucket is one.
+    directory: Option<PathBuf>,
 }
 
 impl fmt::Debug for Archive {
@@ -85,11 +89,12 @@ impl Archive {
     pub fn open(url: &str, encryption: impl Into<Encryption>) -> Result<Self, ConfigError> {
         let bucket = object_bucket::ObjectBucket::open(url);
         let bucket = bucket.map_err(|reason| ConfigError { setting: "archive", reason })?;
-        Ok(Self::new(Arc::new(bucket), encryption))
+        let directory = bucket.directory.clone();
+        Ok(Self { directory, ..Self::new(Arc::new(bucket), encryption) })
     }
 
     /// Describes an archive in another kind of object store.
     pub fn new(bucket: Arc<dyn Bucket>, encryption: impl Into<Encryption>) -> Self {
-        Self { bucket, encryption: encryption.into() }
+        Self { bucket, encryption: encryption.into(), directory: None }
     }
 }

@@ -42,7 +42,7 @@ pub(super) struct ObjectBucket {
     url: String,
     store: SharedStore,
     /// The directory, if the bucket is one.
-    directory: Option<PathBuf>,
+    pub(super) directory: Option<PathBuf>,
     credentials: Option<AwsCredentialProvider>,
     runtime: TaskRuntime,
     received_bytes: Arc<AtomicU64>,

@@ -16,7 +16,7 @@ use crate::access::Access;
 use crate::backup::{Contents, PendingRestore, RestoreTarget, Restored};
 use crate::config::Config;
 use crate::error::Error;
-use crate::mvcc::{Summary, View};
+use crate::mvcc::{NONE_EXPIRED, Summary, View};
 use crate::runtime;
 use crate::storage::StateStore;
 use crate::storage::builtin::DiskEngine;
@@ -142,7 +142,8 @@ impl ArchivedStore {
     ) -> Result<impl Iterator<Item = Result<KeyValue, Error>> + use<'a>, Error> {
         let mut rest = range.clone();
         let mut read_page = move || {
-            let page = self.view.page_at(&rest, self.view.revision(), usize::MAX, PAGE_BYTES)?;
+            let at = self.view.revision();
+            let page = self.view.page_at(&rest, at, NONE_EXPIRED, usize::MAX, PAGE_BYTES)?;
             if let Some(last) = page.last() {
                 rest.start = Bound::Excluded(last.key.clone());
             }

@@ -193,5 +193,5 @@ fn settings(row: &Bytes) -> Result<Bytes> {
         ..Settings::default()
     };
     let highest_limits = old.highest_limits;
-    Ok(codec::encode(&StoredSettings { current, highest_limits, configured_voters: None }))
+    Ok(codec::encode(&StoredSettings { highest_limits, ..StoredSettings::new(current) }))
 }

@@ -39,6 +39,7 @@ pub(crate) async fn restore_foreign(
     target: RestoreTarget,
 ) -> Result<Restored, Error> {
     store.accounts.check_new_names()?;
+    target.options.check_users(store.accounts.users.len())?;
 
     let restore = PendingRestore::begin(target)?;
     let replayer = Replayer::open(restore.storage.state.clone(), Config::default()).await?;

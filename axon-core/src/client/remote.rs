@@ -221,18 +221,6 @@ impl Remote {
     }
 }
 
-/// Returns the revision that the store had after a write, if the result has it.
-fn revision_of(result: &WriteResult) -> Option<Revision> {
-    match result {
-        WriteResult::Put(written) => Some(written.revision),
-        WriteResult::Deleted(deleted) => Some(deleted.revision),
-        WriteResult::Txn(done) => Some(done.revision),
-        WriteResult::Committed(revision) => Some(*revision),
-        WriteResult::DeletedBatch { done, .. } => Some(done.revision),
-        _ => None,
-    }
-}
-
 fn convert_all<D, T>(documents: Vec<D>, convert: impl Fn(D) -> Converted<T>) -> Converted<Vec<T>> {
     documents.into_iter().map(convert).collect()
 }
@@ -292,7 +280,7 @@ impl Backend for Remote {
                     break;
                 }
                 Ok(result) => {
-                    if let Some(revision) = revision_of(&result) {
+                    if let Some(revision) = result.revision() {
                         self.observe(revision);
                     }
                     return Ok(result);
@@ -433,10 +421,17 @@ impl Backend for Remote {
         interest: Interest,
         start: WatchStart,
     ) -> Result<Watcher> {
+        let mut start_revision = None;
         let first_revision = match start {
-            WatchStart::NextChange => Some(self.revision(options).await?.next()),
+            WatchStart::NextChange => {
+                Some(start_revision.insert(self.revision(options).await?).next())
+            }
             WatchStart::From(from) => Some(from),
             WatchStart::InitialState => None,
+            WatchStart::RestOfState { .. } => {
+                let reason = "a client cannot continue an initial state".into();
+                return Err(Error::InvalidRequest { reason });
+            }
         };
 
         let mut subscription =
@@ -460,7 +455,7 @@ impl Backend for Remote {
             }
             Ok(Some((event, (subscription, remote))))
         });
-        Ok(Watcher { events: events.boxed(), progress, runtime })
+        Ok(Watcher::new(events.boxed(), start_revision, progress, runtime))
     }
 
     async fn history(

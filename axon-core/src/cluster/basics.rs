@@ -43,9 +43,9 @@ impl Cluster {
     /// too, it stays a voter and does not wait.
     ///
     /// Every [`Lease`](crate::Lease) of this replica, and every guard that has one, is reported as
-    /// lost first. The leases are revoked once you have dropped them, or after 250 ms. Calls that
-    /// wait for a lock fail with [`Error::ShutDown`]. Detached leases, locks that were taken with
-    /// an idempotency key, and the leases of remote clients are not affected.
+    /// lost first. A lease is revoked if you drop it within a second, and otherwise expires. Calls
+    /// that wait for a lock fail with [`Error::ShutDown`]. Detached leases, locks that were taken
+    /// with an idempotency key, and the leases of remote clients are not affected.
     ///
     /// Cancel safe: the replica stops even if the future is dropped, and another call waits until
     /// it has.

@@ -6,7 +6,7 @@
 use super::Cluster;
 use crate::access::Permission;
 use crate::error::Error;
-use crate::local::LocalSnapshot;
+use crate::local::{LocalSnapshot, ReadKeys};
 use crate::store::{LEASE_LIMIT_MAX, ReadConsistency};
 use crate::types::{KeyRange, LeaseId};
 use bytes::Bytes;
@@ -45,7 +45,7 @@ impl Cluster {
         require: impl FnMut(&[Permission]) -> Result<(), E>,
     ) -> Result<(), E> {
         // The local read spares the owner a round trip to the leader.
-        if let Ok(snapshot) = self.snapshot(ReadConsistency::Local).await
+        if let Ok(snapshot) = self.snapshot(ReadConsistency::Local, ReadKeys::None).await
             && self.is_lease_owner(snapshot, user, lease).await == Ok(true)
         {
             return Ok(());
@@ -62,7 +62,7 @@ impl Cluster {
         lease: LeaseId,
         mut require: impl FnMut(&[Permission]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let snapshot = self.snapshot(ReadConsistency::Linearizable).await?;
+        let snapshot = self.snapshot(ReadConsistency::Linearizable, ReadKeys::None).await?;
         if self.is_lease_owner(snapshot, user, lease).await? {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use super::Cluster;
 use crate::access::{Author, Authorization, Permission};
 use crate::admission::Tenant;
 use crate::error::{Error, Limit, check_len};
-use crate::local::LocalSnapshot;
+use crate::local::{LocalSnapshot, ReadKeys};
 use crate::machine::commands::{OpenClientSession, check_bound_len, check_key_value, check_range};
 use crate::sizes::RETURNED_BYTES_MAX;
 use crate::store::{Deadline, ReadConsistency, ReadOptions, TxnResult, WriteRequest, WriteResult};
@@ -26,15 +26,37 @@ impl Cluster {
         self.inner.config.request_timeout
     }
 
-    /// Returns a snapshot of this replica, as fresh as `consistency` says.
+    /// Returns a snapshot of this replica, as fresh as `consistency` says. Keys other than `keys`
+    /// may have expired.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     /// As [`Store::snapshot`](crate::Store::snapshot).
-    pub async fn snapshot(&self, consistency: ReadConsistency) -> Result<LocalSnapshot, Error> {
+    pub async fn snapshot(
+        &self,
+        consistency: ReadConsistency,
+        keys: ReadKeys<'_>,
+    ) -> Result<LocalSnapshot, Error> {
         let options = ReadOptions { consistency, at: None, timeout: self.request_timeout() };
-        self.inner.runtime.run(self.local.snapshot(options)).await
+        self.inner.runtime.run(self.local.snapshot(options, keys)).await
+    }
+
+    /// Returns a linearizable snapshot for a read of `keys`, given the `latest` one for other keys.
+    /// So several reads can share one round trip to the leader.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Store::snapshot`](crate::Store::snapshot).
+    pub async fn snapshot_from(
+        &self,
+        latest: LocalSnapshot,
+        keys: ReadKeys<'_>,
+    ) -> Result<LocalSnapshot, Error> {
+        let consistency = ReadConsistency::Linearizable;
+        let taking = self.local.without_expired(latest, consistency, keys, self.request_timeout());
+        self.inner.runtime.run(taking).await
     }
 
     /// Waits until this replica has applied every write that the cluster has acknowledged, so that
@@ -80,7 +102,7 @@ impl Cluster {
             at: Some(revision),
             timeout: self.request_timeout(),
         };
-        self.inner.runtime.run(self.local.snapshot(options)).await
+        self.inner.runtime.run(self.local.snapshot(options, ReadKeys::All)).await
     }
 
     /// Reads `key` from `snapshot` without blocking this thread. Unlike
@@ -249,7 +271,7 @@ impl Cluster {
     async fn value_bytes(&self, keys: Vec<Bytes>) -> Result<usize, Error> {
         let consistency = ReadConsistency::Local;
         let options = ReadOptions { consistency, at: None, timeout: ESTIMATE_TIMEOUT };
-        let snapshot = self.local.snapshot(options).await?;
+        let snapshot = self.local.snapshot(options, ReadKeys::None).await?;
 
         let mut bytes = 0;
         let mut uncached = Vec::new();

@@ -17,7 +17,12 @@ impl Cluster {
     pub fn settings(&self) -> Result<Settings, Error> {
         let replica = self.inner.replica()?;
         match replica.reader.settings() {
-            Some(stored) => Ok(stored.current.clone()),
+            Some(stored) if stored.retention_source.is_some() => Ok(stored.current.clone()),
+            // Until the cluster has recorded a retention, each replica goes by its own.
+            Some(stored) => {
+                let archive_retention = replica.initial_settings.archive_retention;
+                Ok(Settings { archive_retention, ..stored.current.clone() })
+            }
             // This replica has created the cluster, and is about to record these.
             None if replica.raft.has_joined() => Ok(Settings::clone(&replica.initial_settings)),
             None => Err(Error::catching_up()),

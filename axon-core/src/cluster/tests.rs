@@ -359,6 +359,7 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<PeerRequest> {
             digest: None,
             as_leader: false,
         }),
+        PeerRequest::Unarchived { first: LogIndex(1), payloads: Vec::new() },
         PeerRequest::Replace(join),
         PeerRequest::Leases(Vec::new()),
         PeerRequest::Host(bytes::Bytes::new()),
@@ -396,6 +397,7 @@ fn senders(request: &PeerRequest) -> &'static [&'static str] {
         | PeerRequest::CreateCluster(_)
         | PeerRequest::CompareEntry(..)
         | PeerRequest::HasEntry(_)
+        | PeerRequest::Unarchived { .. }
         | PeerRequest::Leases(_)
         | PeerRequest::Host(_) => MEMBERS,
     }

@@ -248,6 +248,7 @@ limits! {
     PermissionBytes => "bytes in the keys of a role's permissions",
     PasswordHashBytes => "bytes in a password hash",
     HostBytes => "bytes in a host name",
+    IdempotencyBytes => "bytes of idempotency keys per user (the setting idempotency-bytes)",
 }
 
 impl Limit {

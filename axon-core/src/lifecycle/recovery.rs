@@ -33,6 +33,7 @@ use crate::backup::{FirstReplica, start_new_cluster};
 use crate::config::RuntimeChoice;
 use crate::error::{Error, StorageError};
 use crate::machine::commands::CLUSTER_VERSION;
+use crate::mvcc::Summary;
 use crate::mvcc::salvage;
 pub use crate::mvcc::salvage::Damage;
 pub use crate::raft::engine::members::MemberEntry;
@@ -454,6 +455,13 @@ async fn build(survey: &Survey, best: usize) -> Result<FileSwap, Error> {
     // Without the lost rows, the log may have had other effects than in the old cluster.
     if status.damage.as_ref().is_some_and(|damage| !damage.spares_current_data()) {
         certain_revision = status.revision;
+    }
+
+    // Without its users, a cluster would serve everybody.
+    if status.damage.as_ref().is_some_and(|damage| damage.may_have_lost_users) {
+        let mut access = Summary::access(&*storage.state.view()?)?;
+        access.enforce_after_loss(runtime::random_u128());
+        Summary::replace_access(&*storage.state, &access)?;
     }
 
     // The survivor keeps its addresses.

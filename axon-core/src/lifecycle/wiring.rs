@@ -20,6 +20,7 @@ use crate::tasks::announce::{self, AnnounceTask, Departure};
 use crate::tasks::compaction::{self, CompactionTask};
 use crate::tasks::disk_space::{self, DiskSpaceTask};
 use crate::tasks::handover::HandoverTask;
+use crate::tasks::idempotency_keys::{self, IdempotencyKeysTask};
 use crate::tasks::integrity::{self, IntegrityTask};
 use crate::tasks::leader_finder::LeaderFinder;
 use crate::tasks::leadership::{self, LeadershipTask};
@@ -73,6 +74,11 @@ impl Wiring<'_> {
             cluster_clock: replica.cluster_clock.clone(),
             events: replica.events.clone(),
             ticks: replica.ticks.clone(),
+        }));
+        replica.tasks.spawn(idempotency_keys::run(IdempotencyKeysTask {
+            raft: replica.raft.clone(),
+            client: replica.client.clone(),
+            reader: replica.reader.clone(),
         }));
         replica.tasks.spawn(settings::run(SettingsTask {
             raft: replica.raft.clone(),
@@ -190,6 +196,7 @@ impl Wiring<'_> {
             health: replica.health.clone(),
             client: replica.client.clone(),
             exporter: replica.exporter.clone(),
+            unarchived: replica.unarchived.clone(),
             reader: replica.reader.clone(),
             peers: replica.peers.clone(),
             disk_guard: replica.disk_guard.clone(),

@@ -7,6 +7,7 @@
 //!   cluster follows another store, which may have newer writes.
 //! * A read of at least a revision waits for that revision only.
 //! * A local read does not wait.
+//! * No read returns a key whose deadline has passed (`expiry.rs`).
 //!
 //! The caller's thread reads only what is in memory. Anything that may block on the disk runs on
 //! a thread pool for its kind of read, so that short reads never wait behind long ones: `lookups`
@@ -17,12 +18,14 @@
 //! an authorization.
 
 mod advisory_locks;
+mod expiry;
 mod query;
 mod scan;
 mod snapshot;
 mod undo;
 mod write;
 
+pub use expiry::ReadKeys;
 pub use snapshot::{LocalSnapshot, PageOptions, ScanPage};
 pub(crate) use write::Execution;
 
@@ -33,7 +36,7 @@ use crate::lifecycle::handle::Handle;
 use crate::machine::commands::{Compact, Outcome};
 use crate::machine::leases;
 use crate::mvcc::watch::Feed;
-use crate::mvcc::{HeldView, Pinned, View};
+use crate::mvcc::{HeldView, NONE_EXPIRED, Pinned, View};
 use crate::raft::lease::client::CALL_QUERIES_MAX;
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::raft::replica::Replica;
@@ -67,9 +70,16 @@ pub(crate) struct Local {
     handle: Arc<Handle>,
     /// The view of a [`Snapshot`](crate::Snapshot). Serves the reads of its revision, and of
     /// earlier ones.
-    pinned: Option<(Revision, Pinned<View>)>,
+    pinned: Option<PinnedSnapshot>,
     /// Set for the backend of a server's client. `None` for the host process, which is trusted.
     authorize: Option<Arc<Authorize>>,
+}
+
+struct PinnedSnapshot {
+    revision: Revision,
+    view: Pinned<View>,
+    /// Keys that are due at this time are hidden.
+    expired_upto: u64,
 }
 
 impl fmt::Debug for Local {
@@ -107,19 +117,25 @@ impl Local {
         result
     }
 
-    /// Returns the state that `options` select.
-    pub(crate) async fn snapshot(&self, options: ReadOptions) -> Result<LocalSnapshot> {
-        if let (Some((revision, pinned)), Some(at)) = (&self.pinned, options.at)
-            && at <= *revision
-            && let Some(view) = pinned.get()
+    /// Returns the state that `options` select, for a read of `keys`.
+    pub(crate) async fn snapshot(
+        &self,
+        options: ReadOptions,
+        keys: ReadKeys<'_>,
+    ) -> Result<LocalSnapshot> {
+        if let (Some(pinned), Some(at)) = (&self.pinned, options.at)
+            && at <= pinned.revision
+            && let Some(view) = pinned.view.get()
         {
-            return LocalSnapshot::of(view, at);
+            let expired_upto =
+                if at == pinned.revision { pinned.expired_upto } else { NONE_EXPIRED };
+            return Ok(LocalSnapshot::of(view, at)?.hiding(expired_upto));
         }
 
         let (replica, left) = self.wait_for_replica(options.timeout).await?;
         if let Some(at) = options.at {
             let view = Box::pin(view_with(&replica, at, left)).await?;
-            return LocalSnapshot::of(view, at);
+            return Box::pin(self.without_overdue(LocalSnapshot::of(view, at)?, left)).await;
         }
 
         match options.consistency {
@@ -135,13 +151,18 @@ impl Local {
             // While a replica copies the state, existing keys would look absent.
             ReadConsistency::Local => Box::pin(replica.raft.wait_until_joined(left)).await?,
         }
-        Ok(LocalSnapshot::new(newest_view(&replica)?))
+
+        let newest = LocalSnapshot::new(newest_view(&replica)?);
+        if newest.next_due_millis.is_none() {
+            return Ok(newest);
+        }
+        Box::pin(self.without_expired(newest, options.consistency, keys, left)).await
     }
 
     /// Like [`snapshot`](Self::snapshot), but also works during a migration. It is for reads that
     /// concern this cluster alone, whatever the source has written since.
     pub(crate) async fn own_snapshot(&self, options: ReadOptions) -> Result<LocalSnapshot> {
-        match self.snapshot(options).await {
+        match self.snapshot(options, ReadKeys::None).await {
             // The replica has caught up by then.
             Err(Error::Rejected(Rejection::Migrating)) => {
                 Ok(LocalSnapshot::new(newest_view(&*self.handle.replica()?)?))
@@ -194,13 +215,13 @@ impl Local {
         self.lookup(deadline, move || snapshot.get(key)).await
     }
 
-    /// Runs a long read of the state that `options` select.
+    /// Runs a long read of the history of the state that `options` select.
     async fn scan_snapshot<T: Send + 'static>(
         &self,
         options: ReadOptions,
         read: impl FnOnce(&LocalSnapshot) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let snapshot = self.snapshot(options).await?;
+        let snapshot = self.snapshot(options, ReadKeys::None).await?;
         self.scan(move || read(&snapshot.pinned()?)).await
     }
 
@@ -368,20 +389,22 @@ impl Backend for Local {
     }
 
     async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<(Revision, Arc<dyn Backend>)> {
-        let snapshot = self.snapshot(options).await?;
+        let snapshot = self.snapshot(options, ReadKeys::All).await?;
         let view = snapshot.view()?;
-        let pinned = Self {
-            handle: self.handle.clone(),
-            pinned: Some((view.revision(), self.handle.replica()?.reader.pin(view))),
-            authorize: self.authorize.clone(),
-        };
-        Ok((snapshot.revision(), Arc::new(pinned)))
+        let pinned = Some(PinnedSnapshot {
+            revision: view.revision(),
+            view: self.handle.replica()?.reader.pin(view),
+            expired_upto: snapshot.expired_upto,
+        });
+        let backend =
+            Self { handle: self.handle.clone(), pinned, authorize: self.authorize.clone() };
+        Ok((snapshot.revision(), Arc::new(backend)))
     }
 
     async fn get(&self, options: ReadOptions, key: &[u8]) -> Result<Option<KeyValue>> {
         let deadline = Deadline::after(options.timeout);
         let get = || async move {
-            let snapshot = self.snapshot(options).await?;
+            let snapshot = self.snapshot(options, ReadKeys::One(key)).await?;
             // A caller that stops polling this future must not hold up other reads.
             let disk_permits = None;
             self.read_key(&snapshot, key, disk_permits, deadline).await
@@ -399,7 +422,7 @@ impl Backend for Local {
     }
 
     async fn lock_keys(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
-        let snapshot = self.snapshot(options).await?;
+        let snapshot = self.snapshot(options, ReadKeys::None).await?;
         self.handle.short_scans.run(move || snapshot.lock_keys(&name)).await
     }
 
@@ -422,25 +445,33 @@ impl Backend for Local {
         start: WatchStart,
     ) -> Result<Watcher> {
         let (replica, timeout) = self.wait_for_replica(options.timeout).await?;
-        let next = match start {
-            WatchStart::From(from) => {
-                self.watch_start(&replica, interest.range.clone(), from, timeout).await?
-            }
-            // The initial state needs no revision, but must be as fresh as a read, too.
-            WatchStart::NextChange | WatchStart::InitialState => {
-                self.snapshot(ReadOptions { timeout, ..options }).await?.revision().next()
-            }
-        };
+        let options = ReadOptions { timeout, ..options };
+        let range = &interest.range;
 
-        let hub = self.handle.hub()?;
-        let feed = if start == WatchStart::InitialState {
-            Feed::with_initial_state(&hub, interest, replica.reader.held_view())?
-        } else {
-            Feed::from(&hub, interest, next)?
+        let mut start_revision = None;
+        let feed = match start {
+            WatchStart::From(from) => {
+                let next = self.watch_start(&replica, range.clone(), from, timeout).await?;
+                Feed::from(&self.handle.hub()?, interest, next)?
+            }
+            WatchStart::NextChange => {
+                let revision = self.snapshot(options, ReadKeys::None).await?.revision();
+                start_revision = Some(revision);
+                Feed::from(&self.handle.hub()?, interest, revision.next())?
+            }
+            WatchStart::InitialState => {
+                let snapshot = self.snapshot(options, ReadKeys::In(range)).await?;
+                snapshot.into_feed(&self.handle.hub()?, interest, None)?
+            }
+            WatchStart::RestOfState { revision, after } => {
+                let options = ReadOptions { at: Some(revision), ..options };
+                let snapshot = self.snapshot(options, ReadKeys::In(range)).await?;
+                snapshot.into_feed(&self.handle.hub()?, interest, Some(after))?
+            }
         };
 
         let progress = feed.progress_requester();
-        Ok(Watcher { events: feed.boxed(), progress, runtime: self.runtime().clone() })
+        Ok(Watcher::new(feed.boxed(), start_revision, progress, self.runtime().clone()))
     }
 
     async fn history(
@@ -474,9 +505,9 @@ impl Backend for Local {
     ) -> Result<Option<StoredCommit>> {
         // Read the pinned view if there is one, so that the answer agrees with the other reads of
         // the transaction's snapshot.
-        let at = self.pinned.as_ref().map(|(revision, _)| *revision);
+        let at = self.pinned.as_ref().map(|pinned| pinned.revision);
         let deadline = Deadline::after(options.timeout);
-        let snapshot = self.snapshot(ReadOptions { at, ..options }).await?;
+        let snapshot = self.snapshot(ReadOptions { at, ..options }, ReadKeys::None).await?;
 
         let user = user.map(str::to_owned);
         let key = key.clone();

@@ -3,7 +3,7 @@
 use super::scan::{
     Capacity, Collected, Collector, FolderCollector, KeyCount, KeyValues, ScanOptions,
 };
-use super::{Local, LocalSnapshot, PageOptions, ScanPage};
+use super::{Local, LocalSnapshot, PageOptions, ReadKeys, ScanPage};
 use crate::error::Error;
 use crate::runtime::{self, ScanPool};
 use crate::store::cursor::{CursorPosition, bad_cursor, fingerprint};
@@ -120,7 +120,8 @@ impl Local {
             }
         };
 
-        let snapshot = self.snapshot(ReadOptions { at, timeout, ..options }).await?;
+        let snapshot =
+            self.snapshot(ReadOptions { at, timeout, ..options }, ReadKeys::In(range)).await?;
         Ok(StartedQuery {
             snapshot,
             rest,

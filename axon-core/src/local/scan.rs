@@ -60,6 +60,8 @@ pub(super) enum PageEnd {
 pub(super) struct Scan {
     pub(super) view: View,
     pub(super) at: Revision,
+    /// Keys that are due at this time are skipped.
+    pub(super) expired_upto: u64,
     /// The part of the range that is left to read.
     pub(super) rest: KeyRange,
     pub(super) options: ScanOptions,
@@ -142,7 +144,7 @@ impl Scan {
             usage.bytes += key.len();
 
             let mut flow = Flow::Continue;
-            if let Some(mut found) = walked.key_value()? {
+            if let Some(mut found) = walked.key_value(self.expired_upto)? {
                 if keys_only {
                     found.value.clear();
                 }

@@ -7,17 +7,20 @@
 use super::scan::{Flow, PageEnd, SCAN_PAGE_ROWS, Scan, ScanOptions};
 use crate::error::{Error, Limit, Rejection, check_len};
 use crate::machine::rows::RevisionHeader;
-use crate::machine::{leases, lock_keys};
+use crate::machine::{deadlines, leases, lock_keys};
 use crate::migration::MigrationState;
-use crate::mvcc::{HeldView, KeyCounter, KeyValueRef, View};
+use crate::mvcc::watch::{Feed, Hub, InitialState};
+use crate::mvcc::{HeldView, KeyCounter, KeyValueRef, NONE_EXPIRED, View};
 use crate::storage::{self, Table};
 use crate::store::cursor::CursorPosition;
 use crate::store::{KeyVersion, PAGE_BYTES_MAX, Page, history_end};
 use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision, key_bytes};
+use crate::watch::Interest;
 use bytes::Bytes;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// What [`LocalSnapshot::page`] reads.
@@ -64,6 +67,10 @@ pub struct LocalSnapshot {
     view: HeldView,
     at: Revision,
     applied_index: LogIndex,
+    /// A lower bound for the deadlines of its keys, if it is the newest state and has any.
+    pub(super) next_due_millis: Option<u64>,
+    /// Keys that are due at this time are hidden: see [`expiry`](super::expiry).
+    pub(super) expired_upto: u64,
 }
 
 impl fmt::Debug for LocalSnapshot {
@@ -76,14 +83,40 @@ impl LocalSnapshot {
     /// Reads `view` at its newest revision.
     pub(super) fn new(view: HeldView) -> Self {
         let current = view.get();
-        Self { view, at: current.revision(), applied_index: current.position().index }
+        Self {
+            view,
+            at: current.revision(),
+            applied_index: current.position().index,
+            next_due_millis: deadlines::next_due_millis(current.metadata()),
+            expired_upto: NONE_EXPIRED,
+        }
     }
 
     /// Reads `view` at `at`, which must be neither in the future nor compacted.
     pub(super) fn of(view: impl Into<HeldView>, at: Revision) -> Result<Self, Error> {
         let view = view.into();
         let applied_index = view.readable_at(at)?.position().index;
-        Ok(Self { view, at, applied_index })
+        Ok(Self { view, at, applied_index, next_due_millis: None, expired_upto: NONE_EXPIRED })
+    }
+
+    /// Hides the keys that are due at `millis`.
+    pub(super) fn hiding(self, millis: u64) -> Self {
+        Self { expired_upto: millis, ..self }
+    }
+
+    /// Starts a feed with the key-values of this snapshot.
+    pub(super) fn into_feed(
+        self,
+        hub: &Arc<Hub>,
+        interest: Interest,
+        after: Option<Bytes>,
+    ) -> Result<Feed, Error> {
+        let Self { view, at, expired_upto, .. } = self;
+        let mut rest = interest.range.clone();
+        if let Some(after) = after.filter(|after| rest.contains(after)) {
+            rest.start = Bound::Excluded(after);
+        }
+        Feed::with_state(hub, interest, InitialState { view, at, expired_upto, rest })
     }
 
     /// Returns a view that has the snapshot's revision. The next call may return a newer view.
@@ -168,6 +201,28 @@ impl LocalSnapshot {
         Ok(keys)
     }
 
+    /// Returns those of the `keys` of `lease` that are lock keys, each with the name of its queue.
+    /// May block on the disk.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn queues_of(
+        &self,
+        lease: LeaseId,
+        keys: &[Bytes],
+    ) -> Result<BTreeMap<Bytes, Bytes>, Error> {
+        let view = self.view()?;
+        let mut queues = BTreeMap::new();
+        for key in keys {
+            if let Some(name) = lease.queue_of(key)
+                && view.version_at(key, self.at)?.is_some_and(|found| found.is_lock_key(key))
+            {
+                queues.insert(key.clone(), key.slice_ref(name));
+            }
+        }
+        Ok(queues)
+    }
+
     /// Returns the last migration, as of the newest state of the snapshot.
     ///
     /// # Errors
@@ -207,7 +262,11 @@ impl LocalSnapshot {
     /// # Errors
     /// If the state cannot be read from the disk.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
-        self.view()?.get_at(key.as_ref(), self.at).map_err(Error::from)
+        let view = self.view()?;
+        let key = Bytes::copy_from_slice(key.as_ref());
+        let version = view.version_at(&key, self.at)?;
+        let live = version.filter(|version| !version.is_due(self.expired_upto));
+        Ok(live.map(|version| view.key_value(key, &version)).transpose()?)
     }
 
     /// Like [`get`](Self::get), but returns `None` if the read could block on the disk.
@@ -215,8 +274,19 @@ impl LocalSnapshot {
     /// # Errors
     /// If the row is corrupt.
     pub fn cached(&self, key: impl AsRef<[u8]>) -> Option<Result<Option<KeyValue>, Error>> {
-        let found = self.view.get().cached_at(key.as_ref(), self.at)?;
-        Some(found.map_err(Error::from))
+        let view = self.view.get();
+        if self.at < view.revision() {
+            return None;
+        }
+
+        let key = key.as_ref();
+        let version = match view.cached_version(key)? {
+            Ok(Some(version)) if !version.is_due(self.expired_upto) => version,
+            Ok(_) => return Some(Ok(None)),
+            Err(error) => return Some(Err(error.into())),
+        };
+        let value = view.cached_value(&version)?.map_err(Error::from);
+        Some(value.map(|value| Some(version.key_value(Bytes::copy_from_slice(key), value))))
     }
 
     /// Reads the length of the value of `key`, or 0 if there is none. May block on the disk.
@@ -327,7 +397,7 @@ impl LocalSnapshot {
     /// # Errors
     /// [`Error::Compacted`] if the snapshot was held for too long.
     pub fn counter(&self, range: &KeyRange) -> Result<KeyCounter, Error> {
-        Ok(KeyCounter::new(self.view()?, range, self.at))
+        Ok(KeyCounter::new(self.view()?, range, self.at, self.expired_upto))
     }
 
     /// Reads up to `versions_max` versions of `key`, newest first. With `below`, reads only the
@@ -432,7 +502,8 @@ impl LocalSnapshot {
 
     /// Returns a scan of `range`.
     pub(super) fn scan(&self, range: KeyRange, options: ScanOptions) -> Result<Scan, Error> {
-        Ok(Scan { view: self.view()?, at: self.at, rest: range, options })
+        let Self { at, expired_upto, .. } = *self;
+        Ok(Scan { view: self.view()?, at, expired_upto, rest: range, options })
     }
 }
 
@@ -453,7 +524,7 @@ fn indexed_lock_keys<'view>(
 impl View {
     /// Returns a snapshot at `at`, which must be neither compacted nor in the future.
     pub fn snapshot_at(&self, at: Revision) -> LocalSnapshot {
-        LocalSnapshot { view: self.clone().into(), at, applied_index: self.position().index }
+        LocalSnapshot { at, ..LocalSnapshot::new(self.clone().into()) }
     }
 }
 
@@ -468,7 +539,6 @@ mod tests {
     use crate::config::Config;
     use crate::mvcc::State;
     use crate::storage::memory::MemState;
-    use std::sync::Arc;
     use tokio::sync::watch;
 
     #[tokio::test]

@@ -14,11 +14,13 @@
 //! 6. Its [`Outcome`] becomes a [`WriteResult`]. The outcome of a transaction may lack the values
 //!    that it has read. This replica then reads them, at the revision that the outcome names.
 
-use super::{Local, LocalSnapshot, run_until};
+use super::{Local, LocalSnapshot, ReadKeys, newest_view, run_until};
 use crate::access::{Author, Authorization, NAME_BYTES_MAX};
 use crate::admission::{self, Tenant};
 use crate::error::{Error, Rejection};
-use crate::machine::commands::idempotency::{self, STORED_KEY_BYTES_MAX};
+use crate::machine::commands::idempotency::{
+    self, STORED_KEY_BYTES_MAX, STORED_KEY_OVERHEAD_BYTES, stored_key,
+};
 use crate::machine::commands::{
     Authorized, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, GrantLease,
     Idempotent, LoggedCommand, OpOutcome, OpenSession, Outcome, Put, PutOutcome, RevokeLease,
@@ -33,8 +35,8 @@ use crate::status::write_timer::{WritePhase, WriteTimer};
 use crate::storage::Table;
 use crate::store::{
     Deadline, Deleted, DeletedRange, IDEMPOTENCY_KEY_BYTES_MAX, IdempotencyKey, OpResult,
-    RESULT_BYTES_MAX, StoredCommit, TxnResult, Write, WriteRequest, WriteResult, Written,
-    unexpected,
+    RESULT_BYTES_MAX, ReadConsistency, StoredCommit, TxnResult, Write, WriteRequest, WriteResult,
+    Written, unexpected,
 };
 use crate::txn::{AdvisoryLock, RawExpiry, RawOp, Txn};
 use crate::types::{KeyValue, Limits, RequestId, Revision, SessionId};
@@ -46,10 +48,6 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// Keys that one batch of a range delete removes.
 const DELETE_BATCH_KEYS: u64 = 1_000;
-
-/// What [`stored_key`] adds to a user's name and an idempotency key: two lengths, and the batch
-/// index.
-const STORED_KEY_OVERHEAD_BYTES: usize = 2 + size_of::<u32>();
 
 const _: () = assert!(
     STORED_KEY_OVERHEAD_BYTES + NAME_BYTES_MAX + IDEMPOTENCY_KEY_BYTES_MAX <= STORED_KEY_BYTES_MAX,
@@ -195,7 +193,7 @@ impl Local {
         let view = replica.reader.view();
         let find = move || {
             let row = |row: &Bytes| view.row(Table::System, row);
-            idempotency::earlier_outcome(&key, fingerprint, view.metadata().clock, row)
+            idempotency::earlier_outcome(&key, fingerprint, view.metadata(), row)
         };
         Ok(self.scan(find).await?)
     }
@@ -314,15 +312,22 @@ impl Local {
         deadline: Deadline,
     ) -> Result<Outcome, Error> {
         admitted.timer.discard();
-        if !matches!(execution, Execution::Local) {
-            replica.client.linearize(deadline.left()).await?;
-        }
-        replica.health.check_running()?;
+        let consistency = match execution {
+            Execution::Local => ReadConsistency::Local,
+            Execution::InOwnSession | Execution::InClientSession(_) => {
+                replica.client.linearize(deadline.left()).await?;
+                ReadConsistency::Linearizable
+            }
+        };
+
+        let newest = LocalSnapshot::new(newest_view(replica)?);
+        let current = self.without_expired(newest, consistency, ReadKeys::All, deadline.left());
+        let expired_upto = current.await?.expired_upto;
 
         let reader = replica.reader.clone();
         let evaluate = move || {
             let _admitted = admitted;
-            Ok(reader.evaluate(command)?)
+            Ok(reader.evaluate(command, expired_upto)?)
         };
         run_until(deadline, &self.handle.short_scans, evaluate).await
     }
@@ -540,16 +545,6 @@ fn result_of(outcome: Outcome) -> Result<WriteResult, Error> {
         Outcome::Rejected(rejection) => WriteResult::Rejected(rejection.into()),
         other => return Err(unexpected(&other)),
     })
-}
-
-/// Returns an idempotency key as the state machine stores it. A call may make several writes under
-/// one key, which `batch_index` numbers from 0.
-fn stored_key(user: Option<&str>, key: &[u8], batch_index: u32) -> Bytes {
-    let user = user.unwrap_or_default();
-
-    // The lengths keep the user "ab" with the key "c" apart from the user "a" with the key "bc".
-    let lengths = [user.len() as u8, key.len() as u8];
-    [&lengths, user.as_bytes(), key, &batch_index.to_be_bytes()].concat().into()
 }
 
 /// Returns the highest revision at which a value must still be read. The outcome of such a get is

@@ -5,7 +5,8 @@
 //! * Deadlines are measured by the expiry clock, whose time leaders write into the log. It keeps
 //!   running while the cluster is down, and ignores jumps of a wall clock (`raft/expiry_clock.rs`).
 //! * A key exists until it is deleted, which the leader does with
-//!   [`ExpireKeys`](super::commands::ExpireKeys). Until then, reads return the key.
+//!   [`ExpireKeys`](super::commands::ExpireKeys). Until then, reads wait or hide the key
+//!   (`local/expiry.rs`).
 //! * No write sees a key whose deadline has passed. If a write meets one, the state machine first
 //!   deletes that key under a revision of its own, so that later reads agree with the write.
 //!
@@ -25,8 +26,8 @@ pub const PREFIX: u8 = 0xf6;
 pub(super) const ROW: Bytes = Bytes::from_static(&[1]);
 
 /// A key in the index.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ExpiringKey {
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ExpiringKey {
     pub due_millis: u64,
     pub key: Bytes,
 }
@@ -41,15 +42,16 @@ impl ExpiringKey {
     }
 }
 
+/// Returns a lower bound for the next deadline; `None` if no key can expire.
+pub(crate) fn next_due_millis(metadata: &Metadata) -> Option<u64> {
+    (metadata.expiring_keys > 0 && !metadata.is_migrating()).then_some(metadata.next_due_millis)
+}
+
 /// Returns the time up to which deadlines have passed, if there may be such keys and writes must
 /// not see them.
 pub(super) fn hidden_upto(metadata: &Metadata) -> Option<u64> {
-    let may_be_due =
-        metadata.expiring_keys > 0 && metadata.next_due_millis <= metadata.expiry_millis;
-
-    // No key expires during a migration.
-    let hides_keys = metadata.cluster_version >= VERSION_2 && !metadata.is_migrating();
-    (may_be_due && hides_keys).then_some(metadata.expiry_millis)
+    let may_be_due = next_due_millis(metadata).is_some_and(|due| due <= metadata.expiry_millis);
+    (may_be_due && metadata.cluster_version >= VERSION_2).then_some(metadata.expiry_millis)
 }
 
 /// Hides expired keys from a command, and records those that the command has met. The default
@@ -64,6 +66,11 @@ impl ExpiredKeys {
     /// Hides the keys that writes must not see in the state with `metadata`.
     pub fn of(metadata: &Metadata) -> Self {
         Self { upto_millis: hidden_upto(metadata), met: RefCell::default() }
+    }
+
+    /// Hides the keys that are due at `millis`.
+    pub fn upto(millis: u64) -> Self {
+        Self { upto_millis: Some(millis), met: RefCell::default() }
     }
 
     /// Reports whether this `version` of `key` is hidden, and records the key if so.
@@ -88,7 +95,7 @@ impl ExpiredKeys {
     }
 }
 
-pub(super) fn row_key(due_millis: u64, key: &[u8]) -> Bytes {
+pub(crate) fn row_key(due_millis: u64, key: &[u8]) -> Bytes {
     [&[PREFIX], due_millis.to_be_bytes().as_slice(), key].concat().into()
 }
 

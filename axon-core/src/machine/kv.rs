@@ -20,11 +20,10 @@
 //! After a compaction, a sweep deletes the superseded versions and their values.
 
 use super::abort::Result;
-use super::metadata::VERSION_2;
+use super::leases::Attachment;
 use super::meter::{MeteredRows, keyed_row_cost};
 use super::rows::{self, KeyChange, KeyDeadline, Value, ValueRef, VersionKind, VersionRow};
 use super::{Context, Metadata, WriteBatch, corrupt, deadlines, leases, values};
-use crate::error::Rejection;
 use crate::migration::SourceChange;
 use crate::storage::Table;
 use crate::types::{KeyRange, LeaseId, Revision};
@@ -45,6 +44,12 @@ const INLINED_KEYS_MAX: usize = 8;
 pub(crate) struct Current {
     row: Bytes,
     pub version: VersionRow,
+}
+
+impl Current {
+    fn attachment(&self) -> Option<Attachment> {
+        Some(Attachment { lease: self.version.lease?, is_data: self.version.is_data })
+    }
 }
 
 /// What an edit does to the value of its key.
@@ -68,12 +73,14 @@ pub(crate) struct KeyEdit {
     pub lease: Option<LeaseId>,
     /// The deadline of the new version.
     pub deadline: Option<KeyDeadline>,
+    /// See [`VersionRow::is_data`].
+    pub is_data: bool,
 }
 
 impl KeyEdit {
     /// Returns an edit that leaves `key` without a lease or a deadline.
     pub fn new(key: Bytes, before: Option<Current>, value: ValueEdit) -> Self {
-        Self { key, before, value, lease: None, deadline: None }
+        Self { key, before, value, lease: None, deadline: None, is_data: false }
     }
 
     /// Lets the key keep its lease or its deadline.
@@ -129,6 +136,7 @@ impl KeyEdit {
             value,
             lease: self.lease,
             deadline: self.deadline,
+            is_data: self.is_data,
         })
     }
 
@@ -169,10 +177,10 @@ impl KeyEdit {
         debug_assert!(self.previous() < Some(revision), "a version supersedes a later one");
         debug_assert!(self.lease.is_none() || self.deadline.is_none(), "a key expires in two ways");
 
-        let lease_before = self.before.as_ref().and_then(|before| before.version.lease);
-        if lease_before != self.lease {
-            leases::move_key(metadata, batch, &self.key, lease_before, self.lease);
-        }
+        let from = self.before.as_ref().and_then(Current::attachment);
+        let to = self.lease.map(|lease| Attachment { lease, is_data: self.is_data });
+        leases::move_key(metadata, batch, &self.key, from, to);
+
         let deadline_before = self.before.as_ref().and_then(|before| before.version.deadline);
         deadlines::move_key(metadata, batch, &self.key, deadline_before, self.deadline);
 
@@ -206,34 +214,6 @@ impl KeyEdit {
         let old = inlined.or(self.before.map(|before| before.row));
         batch.change(Table::Kv, self.key, old, new);
     }
-}
-
-/// Rejects the `edits` of a client if they could give a lock two holders, or give a holder a
-/// fencing token that is not higher than the last one.
-///
-/// A token is the revision that created a lock key, and a guarded write compares only that
-/// revision. So a key must be a lock key either for its whole life or never, and a revision must
-/// not create two lock keys in one queue.
-pub(crate) fn check_lock_keys(metadata: &Metadata, edits: &[KeyEdit]) -> Result<()> {
-    if metadata.cluster_version < VERSION_2 {
-        return Ok(());
-    }
-
-    let mut entered = BTreeSet::new();
-    for edit in edits.iter().filter(|edit| edit.value != ValueEdit::Remove) {
-        let queue = edit.lease.and_then(|lease| lease.queue_of(&edit.key));
-
-        if let Some(before) = &edit.before {
-            if before.version.is_lock_key(&edit.key) != queue.is_some() {
-                return Err(Rejection::LockKeyChanged.into());
-            }
-        } else if let Some(name) = queue
-            && !entered.insert(name)
-        {
-            return Err(Rejection::QueueEnteredTwice.into());
-        }
-    }
-    Ok(())
 }
 
 /// Writes `edits` under one new revision and returns it. Without edits, the revision stays.
@@ -360,11 +340,17 @@ fn overwrite(
     before: Option<Current>,
     change: &SourceChange,
 ) {
-    let lease_before = before.as_ref().and_then(|before| before.version.lease);
+    // The source does not tell how a key was created, so it may belong to a lock.
     let lease = change.stored().and_then(|stored| stored.lease);
-    if lease_before != lease {
-        leases::move_key(metadata, batch, change.key(), lease_before, lease);
-    }
+    let to = lease.map(|lease| Attachment { lease, is_data: false });
+    leases::move_key(
+        metadata,
+        batch,
+        change.key(),
+        before.as_ref().and_then(Current::attachment),
+        to,
+    );
+
     let deadline_before = before.as_ref().and_then(|before| before.version.deadline);
     deadlines::move_key(metadata, batch, change.key(), deadline_before, None);
 
@@ -384,6 +370,7 @@ fn overwrite(
             value: values::store(metadata, batch, stored.value.clone()),
             lease,
             deadline: None,
+            is_data: false,
         })
     });
     if old != new {

@@ -369,28 +369,47 @@ pub(super) fn set_remaining(
     Ok(())
 }
 
+/// How a key is attached to a lease.
+#[derive(Clone, Copy)]
+pub(super) struct Attachment {
+    pub lease: LeaseId,
+    /// See [`VersionRow::is_data`](super::rows::VersionRow::is_data).
+    pub is_data: bool,
+}
+
+impl Attachment {
+    /// Returns the key of the row that `key` has in the index of lock keys, if any.
+    fn lock_row_key(self, key: &[u8]) -> Option<Bytes> {
+        if self.is_data { None } else { lock_keys::row_key(self.lease, key) }
+    }
+}
+
 /// Detaches `key` from one lease and attaches it to another. Keeps the index of [`lock_keys`] up to
 /// date.
 pub(super) fn move_key(
     metadata: &mut Metadata,
     batch: &mut WriteBatch,
     key: &[u8],
-    from: Option<LeaseId>,
-    to: Option<LeaseId>,
+    from: Option<Attachment>,
+    to: Option<Attachment>,
 ) {
-    if let Some(lease) = from {
-        batch.change(Table::System, prefixed(LEASED_KEY, lease, key), Some(KEY_ROW), None);
+    if from.map(|from| from.lease) == to.map(|to| to.lease) {
+        return;
+    }
+
+    if let Some(from) = from {
+        batch.change(Table::System, prefixed(LEASED_KEY, from.lease, key), Some(KEY_ROW), None);
         metadata.leased_keys -= 1;
-        if let Some(row_key) = lock_keys::row_key(lease, key) {
+        if let Some(row_key) = from.lock_row_key(key) {
             batch.change(Table::System, row_key, Some(lock_keys::ROW), None);
             metadata.lock_keys -= 1;
         }
     }
 
-    if let Some(lease) = to {
-        batch.change(Table::System, prefixed(LEASED_KEY, lease, key), None, Some(KEY_ROW));
+    if let Some(to) = to {
+        batch.change(Table::System, prefixed(LEASED_KEY, to.lease, key), None, Some(KEY_ROW));
         metadata.leased_keys += 1;
-        if let Some(row_key) = lock_keys::row_key(lease, key) {
+        if let Some(row_key) = to.lock_row_key(key) {
             batch.change(Table::System, row_key, None, Some(lock_keys::ROW));
             metadata.lock_keys += 1;
         }

@@ -1,14 +1,13 @@
 //! An index of the keys that queue for a lock or an election.
 //!
-//! A lock key is an ordinary leased key below the name of the queue, among any amount of other
-//! data. With this index, a queue is read without scanning that data. `LeaseId::queue_of` decides
-//! which keys are lock keys.
+//! A lock key is a leased key below the name of the queue, among any amount of other data. With
+//! this index, a queue is read without scanning that data.
 //!
 //! The rows, in `system`: the key is `f8`, the escaped name, and the rest of the lock key. The
 //! row is `1`.
 
 use super::corrupt;
-use super::rows::{put_escaped, take_escaped};
+use super::rows::{VersionRow, put_escaped, take_escaped};
 use crate::storage::Result;
 use crate::types::LeaseId;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -24,6 +23,11 @@ pub fn row_key(lease: LeaseId, key: &[u8]) -> Option<Bytes> {
     let mut row_key = rows_of(name);
     row_key.put_slice(&key[name.len()..]);
     Some(row_key.freeze())
+}
+
+/// Returns the key of the row of `key`, if its `version` is a lock key.
+pub fn row_key_of(key: &[u8], version: &VersionRow) -> Option<Bytes> {
+    if version.is_data { None } else { row_key(version.lease?, key) }
 }
 
 /// The inverse of [`row_key`]: returns the lock key that a row refers to.

@@ -74,11 +74,13 @@ pub struct Metadata {
 }
 
 /// The newest cluster version that this Axon supports: the version of the replicated commands.
-pub const CLUSTER_VERSION: u16 = VERSION_2;
+pub const CLUSTER_VERSION: u16 = VERSION_3;
 
 /// The cluster version of Axon 0.2. Wherever a command does something else than at version 1, it
 /// compares the cluster's version with this constant, so a search finds every difference.
 pub(crate) const VERSION_2: u16 = 2;
+/// The cluster version of the next release, which is used in the same way.
+pub(crate) const VERSION_3: u16 = 3;
 
 const METADATA_FORMAT: u8 = 5;
 

@@ -36,6 +36,7 @@ pub mod key_queues;
 pub mod kv;
 pub mod leases;
 pub mod lock_keys;
+mod lock_rules;
 pub(crate) mod metadata;
 pub mod meter;
 pub mod nodes;
@@ -555,12 +556,14 @@ impl StateMachine {
     }
 }
 
-/// Returns the outcome that a read-only command would have if it were applied to `rows`.
+/// Returns the outcome that a read-only command would have if it were applied to `rows`, without
+/// the keys that are due at `expired_upto`.
 pub(crate) fn evaluate(
     logged: LoggedCommand,
     rows: &impl ReadRows,
     metadata: Metadata,
     access: Arc<Access>,
+    expired_upto: u64,
 ) -> Result<Outcome> {
     let LoggedCommand { cost_limit, command, .. } = logged;
     assert!(command.is_read_only(), "the changes of a command would be lost");
@@ -569,7 +572,7 @@ pub(crate) fn evaluate(
     let mut batch = WriteBatch { answer_bytes_left: usize::MAX, ..WriteBatch::default() };
     let mut machine = StateMachine { metadata, access, ..StateMachine::default() };
 
-    let rows = MeteredRows::new(rows, cost_limit);
+    let rows = MeteredRows::new(rows, cost_limit).without(ExpiredKeys::upto(expired_upto));
     let result = machine
         .execute(&rows, &mut batch, LogIndex::default(), |context| command.apply(context))?;
     Ok(result.into_first_response())

@@ -2,6 +2,7 @@
 //!
 //! If nothing was lost, the result is the same rows.
 
+use super::commands::idempotency;
 use super::leases::{self, LeaseRow};
 use super::rows::VersionRow;
 use super::{Metadata, deadlines, key_queues, lock_keys, quotas};
@@ -36,13 +37,13 @@ impl SystemRows {
         if let Some(lease) = version.lease {
             self.attach(lease, key);
         }
+        if let Some(indexed) = lock_keys::row_key_of(key, version) {
+            self.0.insert(indexed, lock_keys::ROW);
+        }
     }
 
     fn attach(&mut self, lease: LeaseId, key: &[u8]) {
         self.0.insert(leases::prefixed(leases::LEASED_KEY, lease, key), leases::KEY_ROW);
-        if let Some(indexed) = lock_keys::row_key(lease, key) {
-            self.0.insert(indexed, lock_keys::ROW);
-        }
 
         self.0.entry(leases::row_key(lease)).or_insert_with(|| {
             let ttl_millis = FALLBACK_TTL_MILLIS;
@@ -54,10 +55,15 @@ impl SystemRows {
         });
     }
 
-    /// Forgets all idempotency keys, because their queues cannot have gaps. Their rows sort last.
-    pub(crate) fn forget_idempotency_keys(&mut self, metadata: &mut Metadata) {
+    /// Builds new queues for the idempotency keys, because a queue cannot have gaps. Their rows
+    /// sort last.
+    pub(crate) fn requeue_idempotency_keys(&mut self, metadata: &mut Metadata) -> Result<()> {
+        let records = self.0.split_off(&[idempotency::PREFIX][..]);
         self.0.split_off(&[key_queues::PREFIX][..]);
-        metadata.idempotency_removed = metadata.idempotency_stored;
+
+        metadata.idempotency_removed = metadata.idempotency_stored - records.len() as u64;
+        self.0.extend(idempotency::requeue(records, metadata)?);
+        Ok(())
     }
 
     /// Makes the next leader count the usage of each quota again.

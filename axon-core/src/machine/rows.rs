@@ -23,6 +23,7 @@
 //! version    1 | create revision | mod - create revision | version | lease or 0 | value
 //!            2 | the same four numbers | reference
 //!            with the flag 4 in its first byte, a deadline follows the four numbers
+//!            the flag 8 marks data that is named like a lock key
 //! deadline   expiry clock | milliseconds since 1970
 //! reference  value id | length | digest (u64, big endian)
 //! header     1 | milliseconds since 1970 | length of the user's name, 0 if unknown | name
@@ -50,6 +51,8 @@ const FORMAT: u8 = 1;
 const FORMAT_SEPARATE: u8 = 2;
 /// A flag in the format of a version.
 const HAS_DEADLINE: u8 = 4;
+/// The flag of [`VersionRow::is_data`].
+const IS_DATA: u8 = 8;
 
 /// Flags in the tag of a change, for the fields that follow its key. The other bits are its kind.
 const HAS_SUPERSEDED: u8 = 4;
@@ -216,6 +219,8 @@ pub struct VersionRow<B = Bytes> {
     pub lease: Option<LeaseId>,
     /// When the key expires. A key with a lease has no deadline.
     pub deadline: Option<KeyDeadline>,
+    /// Whether the key is data, although it is named after its lease like a lock key.
+    pub is_data: bool,
 }
 
 /// When a key with a time to live expires.
@@ -231,26 +236,32 @@ impl<B> VersionRow<B> {
     /// Reports whether this version of `key` is in the queue of a lock or an election.
     #[must_use]
     pub fn is_lock_key(&self, key: &[u8]) -> bool {
-        self.lease.is_some_and(|lease| lease.queue_of(key).is_some())
+        !self.is_data && self.lease.is_some_and(|lease| lease.queue_of(key).is_some())
+    }
+
+    /// Reports whether the key has a deadline, and the expiry clock reaches it at `millis`.
+    #[must_use]
+    pub fn is_due(&self, millis: u64) -> bool {
+        self.deadline.is_some_and(|deadline| deadline.due_millis <= millis)
     }
 
     /// Returns the version together with its key, and with `value` in place of its own.
     pub fn key_value<V, K>(&self, key: K, value: V) -> KeyValue<V, K> {
-        let Self { create_revision, mod_revision, version, lease, .. } = *self;
+        let Self { create_revision, mod_revision, version, lease, is_data, .. } = *self;
         let expires_at = self.deadline.map(|deadline| time(deadline.wall_millis));
-        KeyValue { key, value, create_revision, mod_revision, version, lease, expires_at }
+        KeyValue { key, value, create_revision, mod_revision, version, lease, expires_at, is_data }
     }
 }
 
 impl VersionRow {
     /// Returns the same version with a borrowed value.
     pub fn borrowed(&self) -> VersionRow<&[u8]> {
-        let Self { create_revision, mod_revision, version, lease, deadline, .. } = *self;
+        let Self { create_revision, mod_revision, version, lease, deadline, is_data, .. } = *self;
         let value = match &self.value {
             Value::Inline(bytes) => Value::Inline(&bytes[..]),
             Value::Separate(reference) => Value::Separate(*reference),
         };
-        VersionRow { create_revision, mod_revision, version, value, lease, deadline }
+        VersionRow { create_revision, mod_revision, version, value, lease, deadline, is_data }
     }
 }
 
@@ -263,7 +274,9 @@ pub fn encode_version(version: &VersionRow) -> Bytes {
     };
 
     let mut row = BytesMut::with_capacity(1 + 4 * VARINT_BYTES_MAX + value_bytes);
-    row.put_u8(if version.deadline.is_some() { format | HAS_DEADLINE } else { format });
+    let deadline_flag = if version.deadline.is_some() { HAS_DEADLINE } else { 0 };
+    let data_flag = if version.is_data { IS_DATA } else { 0 };
+    row.put_u8(format | deadline_flag | data_flag);
     put_varint(&mut row, version.create_revision.0);
     put_varint(&mut row, version.mod_revision.0 - version.create_revision.0);
     put_varint(&mut row, version.version);
@@ -283,7 +296,7 @@ pub fn encode_version(version: &VersionRow) -> Bytes {
 /// Decodes a version row; an inline value shares its bytes.
 pub fn decode_version<B: RowBytes>(row: &B) -> Result<VersionRow<B>> {
     let first = row.first().copied().unwrap_or_default();
-    let flags = first & HAS_DEADLINE;
+    let flags = first & (HAS_DEADLINE | IS_DATA);
     let is_separate = first == FORMAT_SEPARATE | flags;
     let format = if is_separate { FORMAT_SEPARATE } else { FORMAT };
     let mut reader = RowReader::new("a version", row, format | flags)?;
@@ -294,7 +307,7 @@ pub fn decode_version<B: RowBytes>(row: &B) -> Result<VersionRow<B>> {
         .ok_or_else(|| corrupt("a version", "a revision out of range"))?;
     let version = reader.varint()?;
     let lease = reader.nonzero_varint()?.map(LeaseId);
-    let deadline = if flags == HAS_DEADLINE {
+    let deadline = if flags & HAS_DEADLINE != 0 {
         Some(KeyDeadline { due_millis: reader.varint()?, wall_millis: reader.varint()? })
     } else {
         None
@@ -313,6 +326,7 @@ pub fn decode_version<B: RowBytes>(row: &B) -> Result<VersionRow<B>> {
         value,
         lease,
         deadline,
+        is_data: flags & IS_DATA != 0,
     })
 }
 

@@ -7,7 +7,9 @@
 //! been looked up. So a limit that is lowered never rejects the retry of a write that was applied.
 //!
 //! The row, in `system`: the key is `fa`, the row [`StoredSettings`] encoded by [`codec`]. From
-//! cluster version 2 on, [`ConfiguredVoters`] may follow. The row is in memory as well.
+//! cluster version 2 on, [`ConfiguredVoters`] may follow. From version 3 on, an option of those,
+//! the archive's retention and its [`RetentionSource`] may follow instead. The row is in memory as
+//! well.
 
 use super::abort;
 use super::rows::{self, VersionRow};
@@ -20,6 +22,7 @@ use crate::types::Limits;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The key of the row.
 pub const KEY: u8 = 0xfa;
@@ -35,6 +38,18 @@ pub struct StoredSettings {
     /// What the members last agreed on; `None` until that is recorded.
     #[serde(skip)]
     pub configured_voters: Option<ConfiguredVoters>,
+    /// Who has set the archive's retention; `None` if nobody has, so that it is not stored.
+    #[serde(skip)]
+    pub retention_source: Option<RetentionSource>,
+}
+
+/// Who has set the archive's retention.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RetentionSource {
+    /// It is the longest one with which a member was configured.
+    Members,
+    /// The configurations of the members no longer count.
+    Operator,
 }
 
 /// The number of voters in the configuration of a replica, if it has one.
@@ -42,7 +57,41 @@ pub struct StoredSettings {
 pub struct ConfiguredVoters(pub Option<usize>);
 
 impl StoredSettings {
+    /// Creates the settings of a new cluster.
+    pub(crate) fn new(current: Settings) -> Self {
+        let highest_limits = current.limits;
+        Self { current, highest_limits, configured_voters: None, retention_source: None }
+    }
+
+    /// Returns the archive's retention, on a replica that is `configured` with one. It is not
+    /// shorter than that even before the cluster has recorded it.
+    pub(crate) fn archive_retention(&self, configured: Duration) -> Duration {
+        match self.retention_source {
+            None => configured,
+            Some(RetentionSource::Members) => configured.max(self.current.archive_retention),
+            Some(RetentionSource::Operator) => self.current.archive_retention,
+        }
+    }
+
+    /// Reports whether the cluster has yet to record the retention that a member is `configured`
+    /// with.
+    pub(crate) fn lacks_retention(&self, configured: Duration) -> bool {
+        self.retention_source.is_none()
+            || self.archive_retention(configured) != self.current.archive_retention
+    }
+
     pub(super) fn decode(row: &Bytes) -> Result<Self> {
+        if let Ok((stored, configured_voters, archive_retention, source)) =
+            codec::decode::<(Self, _, _, _)>(row)
+        {
+            let current = Settings { archive_retention, ..stored.current };
+            return Ok(Self {
+                current,
+                configured_voters,
+                retention_source: Some(source),
+                ..stored
+            });
+        }
         if let Ok((stored, configured)) = codec::decode::<(Self, ConfiguredVoters)>(row) {
             return Ok(Self { configured_voters: Some(configured), ..stored });
         }
@@ -50,32 +99,37 @@ impl StoredSettings {
     }
 
     fn encode(&self) -> Bytes {
-        match self.configured_voters {
-            Some(configured) => codec::encode(&(self, configured)),
-            None => codec::encode(self),
+        match (self.configured_voters, self.retention_source) {
+            (voters, Some(source)) => {
+                codec::encode(&(self, voters, self.current.archive_retention, source))
+            }
+            (Some(configured), None) => codec::encode(&(self, configured)),
+            (None, None) => codec::encode(self),
         }
     }
 }
 
 /// Replaces the settings.
 pub(super) fn store(context: &mut Context<'_>, current: Settings) {
-    let configured_voters = context.settings.as_ref().and_then(|old| old.configured_voters);
-    store_with(context, current, configured_voters);
+    store_with(context, current, |_| {});
 }
 
-/// Replaces the settings, and the number of voters that the members are configured with.
+/// Replaces the settings, and lets `record` change what is stored with them.
 pub(super) fn store_with(
     context: &mut Context<'_>,
     current: Settings,
-    configured_voters: Option<ConfiguredVoters>,
+    record: impl FnOnce(&mut StoredSettings),
 ) {
     let old = context.settings.as_deref();
-    let before = old.map_or(current.limits, |old| old.highest_limits);
-    let highest_limits = Limits {
-        key_bytes_max: before.key_bytes_max.max(current.limits.key_bytes_max),
-        value_bytes_max: before.value_bytes_max.max(current.limits.value_bytes_max),
+    let mut new = match old {
+        Some(old) => StoredSettings { current, ..*old },
+        None => StoredSettings::new(current),
     };
-    let new = StoredSettings { current, highest_limits, configured_voters };
+
+    let Limits { key_bytes_max, value_bytes_max } = &mut new.highest_limits;
+    *key_bytes_max = new.current.limits.key_bytes_max.max(*key_bytes_max);
+    *value_bytes_max = new.current.limits.value_bytes_max.max(*value_bytes_max);
+    record(&mut new);
 
     let key = Bytes::from_static(&[KEY]);
     context.batch.change(Table::System, key, old.map(StoredSettings::encode), Some(new.encode()));

@@ -262,7 +262,7 @@ impl Checkpoint {
 
         let read = || self.view.get(table, key);
         let checksummed = if table == Table::Kv { self.latency.measure(read) } else { read() }?;
-        if checksummed.is_none() && table == Table::Kv {
+        if checksummed.is_none() && verifies_absence(table) {
             let only = Bound::Included(&key[..]);
             let mut stop = |_: &[u8], _: &[u8]| Ok(ControlFlow::Break(()));
             if self.visit(table, only, only, Direction::Forward, &mut stop)?.is_break() {
@@ -328,7 +328,7 @@ impl Checkpoint {
         Ok(flow)
     }
 
-    /// Returns the range of a scan, after it has verified the row of `kv` before that range.
+    /// Returns the range of a scan, after it has verified the row before that range.
     fn prepare_scan<'k>(
         &self,
         table: Table,
@@ -349,11 +349,17 @@ impl Checkpoint {
     }
 }
 
+/// Reports whether an absent row of `table` is verified. Only an existing value is ever looked up,
+/// so its absence is an error anyway.
+fn verifies_absence(table: Table) -> bool {
+    table != Table::Values
+}
+
 /// The keys that a scan reads.
 ///
 /// An absent key has no checksum. But a search that a flipped bit has misled ends next to a damaged
-/// row, or between two rows that do not enclose the key. So a scan of `kv` also verifies the row on
-/// either side of its range.
+/// row, or between two rows that do not enclose the key. So a scan also verifies the row on either
+/// side of its range.
 struct ScanRange<K> {
     table: Table,
     direction: Direction,
@@ -376,19 +382,19 @@ impl<'k> ScanRange<&'k [u8]> {
         }
     }
 
-    /// Returns the start and the end for the engine, which reads `kv` beyond the range.
+    /// Returns the start and the end for the engine, which reads beyond the range.
     fn engine_bounds(&self) -> (Bound<&'k [u8]>, Bound<&'k [u8]>) {
-        let last = if self.table == Table::Kv { Bound::Unbounded } else { self.last };
+        let last = if verifies_absence(self.table) { Bound::Unbounded } else { self.last };
         match self.direction {
             Direction::Forward => (self.first, last),
             Direction::Reverse => (last, self.first),
         }
     }
 
-    /// Returns the keys of `kv` before this range, in the opposite direction.
+    /// Returns the keys before this range, in the opposite direction.
     fn before(&self) -> Option<Self> {
         let first = match self.first {
-            _ if self.table != Table::Kv => return None,
+            _ if !verifies_absence(self.table) => return None,
             Bound::Included(key) => Bound::Excluded(key),
             Bound::Excluded(key) => Bound::Included(key),
             Bound::Unbounded => return None,

@@ -9,8 +9,10 @@
 //! The later pages of a list need none of that: each page leaves the count for the next one.
 
 use super::count_cache::{CountBlock, CountCache, CountChange, RangeAt};
+use super::view::NONE_EXPIRED;
 use super::view::View;
 use crate::error::Error;
+use crate::machine::deadlines::ExpiringKey;
 use crate::machine::rows::VersionKind;
 use crate::runtime::lock;
 use crate::sizes::Sizes;
@@ -55,13 +57,25 @@ pub struct KeyCounter {
     changes_left: u64,
     /// Which of the two caches it uses.
     cache: usize,
+    /// The keys that have expired, and so are subtracted from `total`.
+    expired: ExpiredCount,
+}
+
+/// Counts the keys of the range that are due, but not deleted yet.
+#[derive(Clone, Default)]
+struct ExpiredCount {
+    /// Keys that are due at this time count; `None` once all are counted.
+    upto_millis: Option<u64>,
+    last: Option<ExpiringKey>,
+    keys: u64,
 }
 
 opaque_debug!(KeyCounter);
 
 impl KeyCounter {
     /// Starts to count `range` at revision `at`, which must be neither compacted nor in the future.
-    pub(crate) fn new(view: View, range: &KeyRange, at: Revision) -> Self {
+    /// Leaves out the keys that are due at `expired_upto`.
+    pub(crate) fn new(view: View, range: &KeyRange, at: Revision, expired_upto: u64) -> Self {
         let start = match &range.start {
             Bound::Included(key) => key.clone(),
             Bound::Excluded(key) => KeyRange::key_after(key),
@@ -83,8 +97,10 @@ impl KeyCounter {
         };
 
         let next = start.clone();
+        let upto_millis = (expired_upto != NONE_EXPIRED).then_some(expired_upto);
+        let expired = ExpiredCount { upto_millis, ..ExpiredCount::default() };
         let mut counter =
-            Self { view, at, start, next, end, keys: 0, total, changes_left: 0, cache: 0 };
+            Self { view, at, start, next, end, keys: 0, total, changes_left: 0, cache: 0, expired };
         if total.is_none() {
             counter.choose_cache();
         }
@@ -97,19 +113,44 @@ impl KeyCounter {
     /// # Errors
     /// If the state cannot be read from the disk.
     pub fn advance(&mut self) -> std::result::Result<Option<u64>, Error> {
+        if let Some(millis) = self.expired.upto_millis {
+            self.count_expired(millis)?;
+            return Ok(None);
+        }
+
         if self.total.is_none() {
             match self.consult_cache() {
                 Missing::Changes(after) => self.read_changes(after)?,
                 Missing::Rows { next_block } => self.total = self.read_rows(next_block)?,
             }
         }
-        Ok(self.total)
+        Ok(self.total.map(|total| total - self.expired.keys))
+    }
+
+    /// Reads one chunk of the keys that are due at `millis`.
+    fn count_expired(&mut self, millis: u64) -> Result<()> {
+        let due = self.view.due_keys(self.expired.last.as_ref(), millis)?;
+        let mut due = due.take(CHUNK_CHANGES as usize).collect::<Result<Vec<_>>>()?;
+
+        for ExpiringKey { key, .. } in &due {
+            let is_in_range = *key >= self.start && self.end.as_ref().is_none_or(|end| key < end);
+            if is_in_range && let Some(version) = self.view.version_at(key, self.at)? {
+                self.expired.keys += u64::from(version.is_due(millis));
+            }
+        }
+
+        self.expired.last = due.pop();
+        if self.expired.last.is_none() {
+            self.expired.upto_millis = None;
+        }
+        Ok(())
     }
 
     /// Prepares the count for the next page of a list, once this count has ended. The page must
     /// have had exactly the first `page_keys` keys of the range, up to and including `last_key`.
     pub fn record_page(&self, page_keys: u64, last_key: &[u8]) {
-        let Some(total) = self.total else { return };
+        // The cache counts stored keys, and the page may have skipped expired ones.
+        let Some(total) = self.total.filter(|_| self.expired.keys == 0) else { return };
 
         // The bound is copied, because it may share the memory of a whole request.
         let end = self.end.as_deref().map(Bytes::copy_from_slice);

@@ -14,7 +14,7 @@
 mod neighbors;
 mod walk;
 
-use super::view::View;
+use super::view::{NONE_EXPIRED, View};
 use crate::machine::rows::{self, Value, VersionRow};
 use crate::storage::{Direction, Result, Table, break_if};
 use crate::types::{KeyRange, KeyValue, Revision};
@@ -24,13 +24,15 @@ use std::ops::ControlFlow;
 
 impl View {
     /// Reads a key at revision `at`, which must be neither compacted nor in the future.
+    #[cfg(any(test, feature = "testing"))]
     pub fn get_at(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>> {
         let key = Bytes::copy_from_slice(key);
         let version = self.version_at(&key, at)?;
         version.map(|version| self.key_value(key, &version)).transpose()
     }
 
-    /// Like [`get_at`](Self::get_at), but reads no separate value.
+    /// Reads the version of a key at revision `at`, which must be neither compacted nor in the
+    /// future.
     pub(crate) fn version_at(&self, key: &Bytes, at: Revision) -> Result<Option<VersionRow>> {
         if at >= self.revision() {
             return self.report_error(self.current_version(key));
@@ -40,35 +42,24 @@ impl View {
         Ok(event.and_then(|event| event.version))
     }
 
-    /// Like [`get_at`](Self::get_at), but returns `None` if the read could block on the disk.
-    pub(crate) fn cached_at(&self, key: &[u8], at: Revision) -> Option<Result<Option<KeyValue>>> {
-        if at < self.revision() {
-            return None;
-        }
-
-        let found = self.cached(key)?;
-        Some(self.report_error(found))
+    /// Reads the current version of `key` if it is in memory. `None` means that it is not, and
+    /// `Some(Ok(None))` that the key is known to be absent.
+    pub(crate) fn cached_version(&self, key: &[u8]) -> Option<Result<Option<VersionRow>>> {
+        let row = self.state_version.layers().cached(Table::Kv, key)?;
+        Some(self.report_error(row.and_then(decode_version)))
     }
 
-    /// Reads the current key-value if its version and its value are in memory. `None` means that
-    /// they are not, and `Some(Ok(None))` that the key is known to be absent.
-    fn cached(&self, key: &[u8]) -> Option<Result<Option<KeyValue>>> {
-        let layers = self.state_version.layers();
-        let version = match layers.cached(Table::Kv, key)?.and_then(decode_version) {
-            Ok(Some(version)) => version,
-            Ok(None) => return Some(Ok(None)),
-            Err(error) => return Some(Err(error)),
-        };
-
-        let value = match &version.value {
-            Value::Inline(bytes) => Ok(bytes.clone()),
+    /// Reads the value of `version` if it is in memory.
+    pub(crate) fn cached_value(&self, version: &VersionRow) -> Option<Result<Bytes>> {
+        match &version.value {
+            Value::Inline(bytes) => Some(Ok(bytes.clone())),
             Value::Separate(reference) => {
                 // A value that is missing is left to the blocking read, which reports it.
+                let layers = self.state_version.layers();
                 let row = layers.cached(Table::Values, &reference.id.to_be_bytes())?;
-                row.transpose()?
+                self.report_error(row).transpose()
             }
-        };
-        Some(value.map(|value| Some(version.key_value(Bytes::copy_from_slice(key), value))))
+        }
     }
 
     /// Reads the version of `key` in `kv`.
@@ -111,15 +102,17 @@ impl View {
         items_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<KeyValue>> {
-        self.page_at(range, self.revision(), items_max, bytes_max)
+        self.page_at(range, self.revision(), NONE_EXPIRED, items_max, bytes_max)
     }
 
     /// Reads the key-values of `range` at revision `at` in key order, at most `items_max` of them
-    /// and, after the first, none that would exceed `bytes_max` (keys and values).
+    /// and, after the first, none that would exceed `bytes_max` (keys and values). Skips the keys
+    /// that are due at `expired_upto`.
     pub(crate) fn page_at(
         &self,
         range: &KeyRange,
         at: Revision,
+        expired_upto: u64,
         items_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<KeyValue>> {
@@ -127,7 +120,9 @@ impl View {
         let mut bytes_left = bytes_max;
 
         let _ = self.walk(range, at, Direction::Forward, |walked| {
-            let Some(found) = walked.key_value()? else { return Ok(ControlFlow::Continue(())) };
+            let Some(found) = walked.key_value(expired_upto)? else {
+                return Ok(ControlFlow::Continue(()));
+            };
 
             let bytes = found.key.len() + found.value.size();
             let is_full = page.len() == items_max || (bytes > bytes_left && !page.is_empty());

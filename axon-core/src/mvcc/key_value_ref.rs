@@ -69,10 +69,7 @@ impl KeyValueRef<'_> {
     /// # Errors
     /// If the value cannot be read from the disk.
     pub fn read(&self) -> Result<KeyValue, StorageError> {
-        let Self { create_revision, mod_revision, version, lease, expires_at, .. } = *self;
-        let key = Bytes::copy_from_slice(self.key);
-        let value = self.value.read()?;
-        Ok(KeyValue { key, value, create_revision, mod_revision, version, lease, expires_at })
+        Ok(self.with(Bytes::copy_from_slice(self.key), self.value.read()?))
     }
 }
 

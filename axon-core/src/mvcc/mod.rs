@@ -67,6 +67,7 @@ pub(crate) use row_checksums::edit_with_checksum;
 pub use scrub::Scrub;
 #[cfg(feature = "testing")]
 pub use verify::scrub;
+pub(crate) use view::NONE_EXPIRED;
 pub use view::{HashRecord, View};
 
 use crate::access::Access;

@@ -44,14 +44,19 @@ impl StateReader {
     }
 
     /// Returns the outcome of a read-only command in the current state. May block on the disk.
-    pub(crate) fn evaluate(&self, command: LoggedCommand) -> Result<Outcome, StorageError> {
+    pub(crate) fn evaluate(
+        &self,
+        command: LoggedCommand,
+        expired_upto: u64,
+    ) -> Result<Outcome, StorageError> {
         // The view is taken first, so that the permissions are at least as new as the rows.
         let view = self.view();
         let access = self.access();
 
         let rows =
             CommandRows { layers: view.state_version.layers(), cache: &ScanCache::default() };
-        view.report_error(machine::evaluate(command, &rows, view.metadata().clone(), access))
+        let metadata = view.metadata().clone();
+        view.report_error(machine::evaluate(command, &rows, metadata, access, expired_upto))
     }
 
     /// Keeps `view` readable for as long as the disk has space for that.

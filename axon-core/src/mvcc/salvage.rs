@@ -9,6 +9,7 @@ use super::checkpoint::Summary;
 use super::row_checksums::{RowHasher, Totals, add_checksum, verify_checksum};
 use super::verify;
 use crate::error::StorageError;
+use crate::machine::access;
 use crate::machine::rebuild::SystemRows;
 use crate::machine::rows::{self, Value};
 use crate::runtime;
@@ -32,6 +33,8 @@ pub struct Damage {
     pub lost_key_names: Vec<Bytes>,
     /// The number of other records that cannot be read, such as users, leases and settings.
     pub lost_records: u64,
+    /// Whether users may be among those. The recovered cluster then requires authentication.
+    pub may_have_lost_users: bool,
     /// Whether the log is damaged after the checkpoint, so that the last writes may be lost.
     pub has_lost_writes: bool,
     /// Whether reads may be wrong although their checksums are right: the state hash does not
@@ -46,6 +49,7 @@ impl Damage {
             lost_keys: 0,
             lost_key_names: Vec::new(),
             lost_records: 0,
+            may_have_lost_users: false,
             has_lost_writes: false,
             is_inconsistent: false,
         }
@@ -72,9 +76,16 @@ pub(crate) fn assess(view: &dyn StateView) -> Result<Option<Damage>> {
     // If no row is unreadable or missing, nothing tells which one is wrong.
     damage.is_inconsistent = found.is_ok_and(|found| found.rows == expected.rows);
 
+    let mut has_access_rows = false;
+    let mut named_records = 0;
     let mut count_lost = |table: Table| -> Result<u64> {
         let mut intact = 0;
         visit_rows(view, table, &mut |key, row| {
+            if table == Table::System {
+                has_access_rows |= key.starts_with(&[access::PREFIX]);
+                named_records += u64::from(row.is_none());
+            }
+
             if row.is_some() {
                 intact += 1;
                 damage.is_inconsistent |= read_row(view, table, &key)? != row;
@@ -89,7 +100,11 @@ pub(crate) fn assess(view: &dyn StateView) -> Result<Option<Damage>> {
     };
     let lost_keys = count_lost(Table::Kv)?;
     let lost_records = count_lost(Table::System)?;
-    Ok(Some(Damage { lost_keys, lost_records, ..damage }))
+
+    // The key of a damaged row may be wrong, too. But with a user, there is also a role.
+    let has_unnamed_loss = lost_records > named_records;
+    let may_have_lost_users = lost_records > 0 && (has_access_rows || has_unnamed_loss);
+    Ok(Some(Damage { lost_keys, lost_records, may_have_lost_users, ..damage }))
 }
 
 /// Replaces the state in `store` with the readable current data of `view`, atomically.
@@ -131,7 +146,7 @@ impl StateCopy {
             Ok(())
         })?;
         if intact != summary.totals.rows[Table::System.index()] {
-            system.forget_idempotency_keys(&mut summary.metadata);
+            system.requeue_idempotency_keys(&mut summary.metadata)?;
         }
 
         let mut value_ids = Vec::new();

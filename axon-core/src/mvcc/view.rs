@@ -14,9 +14,10 @@
 use super::checkpoint::{Checkpoint, Position};
 use super::count_cache::CountCaches;
 use super::footprint::Footprint;
-use super::memtable::Memtable;
+use super::memtable::{Memtable, as_slice};
 use super::merge::Layers;
 use super::row_checksums::Totals;
+use crate::machine::deadlines::{self, ExpiringKey};
 use crate::machine::quotas::QuotaTracker;
 use crate::machine::rows::{self, KeyChange, RevisionHeader, VersionRow};
 use crate::machine::settings::StoredSettings;
@@ -29,6 +30,9 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::ops::{Bound, ControlFlow};
 use std::sync::{Arc, Mutex};
+
+/// A time at which no key is due yet.
+pub(crate) const NONE_EXPIRED: u64 = 0;
 
 /// The hash of the state at one entry, which replicas compare.
 ///
@@ -246,7 +250,9 @@ impl View {
         // A put shows in the `mod_revision` of its key, unless the key was deleted later.
         let mut is_one_unchanged_key = false;
         let has_put = self.walk(range, self.swept_revision(), Direction::Forward, |walked| {
-            let Some(found) = walked.key_value()? else { return Ok(ControlFlow::Continue(())) };
+            let Some(found) = walked.key_value(NONE_EXPIRED)? else {
+                return Ok(ControlFlow::Continue(()));
+            };
             is_one_unchanged_key = range.as_key().is_some_and(|key| key == found.key);
             Ok(break_if(found.mod_revision >= from))
         })?;
@@ -332,6 +338,24 @@ impl View {
                 self.report_error(Err(corrupt("history", reason)))
             }
         }
+    }
+
+    /// Reads the keys that are due at `millis` in the order of their deadlines: all of them, or
+    /// those `after` a key.
+    pub(crate) fn due_keys(
+        &self,
+        after: Option<&ExpiringKey>,
+        millis: u64,
+    ) -> Result<impl Iterator<Item = Result<ExpiringKey>> + use<'_>> {
+        // Starting at the first row would pass the tombstones of all deleted keys.
+        let start = match after {
+            Some(last) => Bound::Excluded(deadlines::row_key(last.due_millis, &last.key)),
+            None => Bound::Included(deadlines::row_key(self.metadata().next_due_millis, &[])),
+        };
+        let end = deadlines::row_key(millis.saturating_add(1), &[]);
+
+        let rows = self.rows(Table::System, as_slice(&start), Bound::Excluded(&end))?;
+        Ok(rows.map(|row| ExpiringKey::decode(&row?.0)))
     }
 
     /// Reads one row of any table but `meta`.

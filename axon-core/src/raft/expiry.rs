@@ -17,6 +17,7 @@ use super::reader::RaftReader;
 use super::ticker::Ticks;
 use crate::error::Error;
 use crate::machine::commands::ExpireKeys;
+use crate::machine::deadlines;
 use crate::machine::wall_clock::JUMP_MILLIS_MIN;
 use crate::mvcc::StateReader;
 use crate::runtime;
@@ -26,8 +27,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// How long an expired key waits for others, to be deleted by the same command.
-const EXPIRY_DELAY: Duration = Duration::from_millis(20);
+/// How long an expired key waits for others, to be deleted by the same command. A linearizable read
+/// of the key waits, too.
+const EXPIRY_DELAY: Duration = Duration::from_millis(2);
 /// The pause before a leader that could not delete the backlog tries again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -143,11 +145,8 @@ async fn expire_some(task: &ExpiryTask) -> Result<(), Error> {
     task.leader_client.write_housekeeping(ExpireKeys.into()).await
 }
 
-/// Returns a lower bound for the next deadline; `None` if no key can expire.
 fn next_due_millis(task: &ExpiryTask) -> Option<u64> {
-    let view = task.reader.view();
-    let metadata = view.metadata();
-    (metadata.expiring_keys > 0 && !metadata.is_migrating()).then_some(metadata.next_due_millis)
+    deadlines::next_due_millis(task.reader.view().metadata())
 }
 
 fn time_until_due(task: &ExpiryTask) -> Option<Duration> {

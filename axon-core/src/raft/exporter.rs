@@ -1,22 +1,17 @@
-//! Reads the data of a replica for backups and for the archive: snapshots, and applied entries.
+//! Opens snapshots of a replica, for backups and for the archive.
 
 use super::client::RaftClient;
-use super::engine::log::Log;
 use super::health::Health;
 use super::reader::RaftReader;
-use crate::error::{Error, StorageError};
+use crate::error::Error;
 use crate::mvcc::transfer::SnapshotSource;
 use crate::mvcc::{Checkpointer, StateReader};
 use crate::runtime;
-use crate::storage::LogRecord;
-use crate::types::LogIndex;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Opens snapshots, and reads the log.
+/// Opens snapshots.
 pub(crate) struct Exporter {
-    pub(super) log: Log,
     pub(super) raft: Arc<RaftReader>,
     pub(super) client: Arc<RaftClient>,
     pub(super) health: Arc<Health>,
@@ -24,23 +19,7 @@ pub(crate) struct Exporter {
     pub(super) checkpointer: Checkpointer,
 }
 
-#[cfg_attr(not(feature = "archive"), allow(dead_code, reason = "the log is read for the archive"))]
 impl Exporter {
-    /// Reports whether the applied entry `index` is still in the log.
-    pub(crate) fn has_entry(&self, index: LogIndex) -> bool {
-        self.log.purged_index() < Some(index.0)
-    }
-
-    /// Reads about `bytes_max` of the applied entries in `range`, or none if the first one is
-    /// purged. Blocks on the disk.
-    pub(crate) fn read_applied(
-        &self,
-        range: RangeInclusive<LogIndex>,
-        bytes_max: usize,
-    ) -> Result<Vec<LogRecord>, StorageError> {
-        self.log.read_applied(range.start().0..range.end().0 + 1, bytes_max)
-    }
-
     /// Opens a snapshot with every write that was acknowledged before the call.
     pub(crate) async fn snapshot(&self, timeout: Duration) -> Result<SnapshotSource, Error> {
         // This is the read barrier. It also gives a new cluster its id and settings.

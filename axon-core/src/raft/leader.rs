@@ -459,6 +459,7 @@ mod tests {
             version: 1,
             lease: None,
             expires_at: None,
+            is_data: false,
         };
         let large = |key_values| {
             let results = vec![OpOutcome::Got(Some(key_value.clone())); key_values];

@@ -18,7 +18,8 @@
 //! * [`election`] has Raft's timers, and [`ticker`] the timer of all other periodic work.
 //! * The parts that other layers use, each with the least that it needs: [`reader`] reads what Raft
 //!   knows, [`health`] judges this replica, [`client`] writes and reads, [`changes`] requests and
-//!   [`admin`] makes changes of membership, and [`exporter`] serves backups.
+//!   [`admin`] makes changes of membership, [`exporter`] serves backups, and [`unarchived`] the
+//!   archive.
 //! * The tasks: [`server`] answers peers, and [`purge`], [`expiry`] and [`event_detector`] run at
 //!   each tick.
 //! * [`replica`] connects all of these.
@@ -48,5 +49,6 @@ pub(crate) mod reader;
 pub(crate) mod replica;
 mod server;
 pub(crate) mod ticker;
+pub(crate) mod unarchived;
 
 pub(crate) use replica::{ReplicaParts, start};

@@ -9,7 +9,6 @@ use super::{LeaseStatus, Store};
 use crate::error::{Error, Rejection};
 use crate::runtime::{self, AbortOnDrop, lock};
 use crate::types::LeaseId;
-use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,15 +21,18 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 const RENEWALS: u32 = 3;
 /// The pause after an attempt that failed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a shutdown waits for the holders of lost leases to drop them, before it revokes them.
-const DROP_GRACE: Duration = Duration::from_millis(250);
+/// How long a shutdown waits for the holders of lost leases to drop them.
+const DROP_GRACE: Duration = Duration::from_secs(1);
+/// How often it looks whether they have.
+const DROP_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A lease that is kept alive for as long as this process holds it. Created by [`Store::lease`].
 /// Cheap to clone.
 ///
 /// * When the last clone is dropped, the lease is revoked in the background, and its keys are
 ///   removed. If the process dies instead, the lease ends after its time to live.
-/// * When its replica is shut down, the lease is lost first, and revoked afterwards.
+/// * When its replica is shut down, the lease is lost. It is revoked if you drop it within a
+///   second, and otherwise ends after its time to live.
 /// * The lease is [lost](Self::lost) when it was revoked, or could not be kept alive for its time
 ///   to live. This process notices that before the cluster ends the lease, unless its own clock
 ///   stands still. See [`Store::lock`] for writes that must not happen after the loss.
@@ -154,9 +156,10 @@ impl Store {
     /// An earlier call may have left little of its time, or none. So the handle's expiry holds only
     /// once [`Lease::renew`] has succeeded.
     pub(super) async fn joint_lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        // The idempotency key counts against the caller's limit, so only the handle is trusted.
         let id = self.leases().create_for_lock(None, ttl).await?;
         let now = self.runtime().poll(runtime::now);
-        Ok(self.keep(id, ttl, now, Keeping::Joint))
+        Ok(self.trusted().keep(id, ttl, now, Keeping::Joint))
     }
 
     /// Returns a handle that keeps the lease `id` alive, which lasts `ttl` from `renewed_at`.
@@ -354,28 +357,25 @@ impl HeldLeases {
         }
     }
 
-    /// Tells all holders that their leases are lost, and then revokes those that are not detached.
-    /// So the holder of a lock learns of its loss before its successor starts. Also waits for the
-    /// cleanup of the handles that were dropped before.
-    ///
-    /// A lease that cannot be revoked within `timeout` expires by itself.
+    /// Tells all holders that their leases are lost, and waits for the cleanup of the handles that
+    /// are dropped in time. A lease that is still held must expire instead, because its holder may
+    /// still be working under a lock. So does one that cannot be revoked within `timeout`.
     pub(crate) async fn release_all(&self, timeout: Duration) {
         let held = lock(&self.leases).take().unwrap_or_default();
-        let mut leases: Vec<Lease> = held.values().filter_map(Weak::upgrade).map(Lease).collect();
-        leases.iter().for_each(Lease::abandon);
-        join_all(leases.iter().map(Lease::lost)).await;
-
-        let lost_at = runtime::now();
-        while leases.iter().any(Lease::is_shared) && lost_at.elapsed() < DROP_GRACE {
-            sleep(DROP_GRACE / 10).await;
+        for lease in held.values().filter_map(Weak::upgrade) {
+            lease.keeper.abort();
         }
 
-        leases.retain(|lease| lease.0.revokes_on_drop.load(Ordering::Relaxed));
-        let revoking = async {
-            join_all(leases.into_iter().map(Lease::revoke)).await;
-            self.cleanups.closed().await;
-        };
-        let _ = tokio::time::timeout(timeout, revoking).await;
+        let lost_at = runtime::now();
+        let is_any_held = || held.values().any(|lease| lease.strong_count() > 0);
+        let mut is_dropping = !held.is_empty();
+        while is_dropping && lost_at.elapsed() < DROP_GRACE {
+            // The last handle starts its cleanup only after its count has reached 0.
+            is_dropping = is_any_held();
+            sleep(DROP_CHECK_INTERVAL).await;
+        }
+
+        let _ = tokio::time::timeout(timeout, self.cleanups.closed()).await;
     }
 }
 

@@ -102,6 +102,13 @@ pub enum ReadConsistency {
 
 /// The longest idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
+/// How long the cluster stores an idempotency key.
+pub const IDEMPOTENCY_KEY_LIFETIME: Duration = Duration::from_hours(24);
+/// The start of a retry key: an idempotency key that a client makes up for the attempts of one
+/// call. Such keys take none of the space of the others.
+pub const RETRY_KEY_PREFIX: &str = "axon-retry-";
+/// How long the cluster stores a [retry key](RETRY_KEY_PREFIX).
+pub const RETRY_KEY_LIFETIME: Duration = Duration::from_mins(10);
 
 /// A handle on the replicated store, either of a replica in this process (`Cluster::store`) or of a
 /// remote cluster (`Store::connect`). Cheap to clone.
@@ -171,11 +178,10 @@ impl Store {
     /// it is sent under `key`. A repeated write returns the result of the first one. A different
     /// write under the same key is rejected.
     ///
-    /// Each [user](Self::as_user) has its own keys. The cluster stores a key for 24 h, or less if
-    /// all keys exceed the setting `idempotency_bytes` (by default about a million short keys).
-    /// After that a key can be used again. A write that is rejected, or whose condition is false,
-    /// does not use up its key. A key also identifies the attempts of a
-    /// [lock](Self::lock) or a campaign. Undo ignores it.
+    /// Each [user](Self::as_user) has its own keys. The cluster stores a key for 24 hours, however
+    /// many there are. After that a key can be used again. A write that is rejected does not use up
+    /// its key. A key also identifies the attempts of a [lock](Self::lock) or a campaign. Undo
+    /// ignores it.
     ///
     /// The retries that [`Store`] makes within one call are always safe, and need no key.
     ///

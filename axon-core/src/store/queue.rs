@@ -21,8 +21,8 @@
 //! * Values are read only for those who ask for them, so large ones do not slow the queue down.
 
 use super::{
-    Compare, Expiry, Lease, Op, OpResult, PAGE_BYTES_MAX, Page, Store, Transaction, TxnRequest,
-    TxnResult,
+    Compare, Expiry, Lease, Op, OpResult, PAGE_BYTES_MAX, Page, RETRY_KEY_PREFIX, Store,
+    Transaction, TxnRequest, TxnResult,
 };
 use crate::error::{Error, ErrorOutcome, Limit, Rejection, check_len};
 use crate::runtime;
@@ -151,12 +151,14 @@ impl QueueRequest {
         }
 
         // The guard must be able to revoke the lease after the caller has lost its permissions.
-        let store = self.store.trusted();
-        let Some(key) = &self.idempotency_key else { return store.new_lock_lease(self.ttl).await };
+        let Some(key) = &self.idempotency_key else {
+            return self.store.trusted().new_lock_lease(self.ttl).await;
+        };
 
         // The grant does not name the queue, so its key does: two queues never share a lease.
-        let key_in_queue = format!("{:032x}{:032x}", xxh3_128(&self.name), xxh3_128(key));
-        store.with_idempotency_key(key_in_queue)?.joint_lease(self.ttl).await
+        let kind = if key.starts_with(RETRY_KEY_PREFIX.as_bytes()) { RETRY_KEY_PREFIX } else { "" };
+        let key_in_queue = format!("{kind}{:032x}{:032x}", xxh3_128(&self.name), xxh3_128(key));
+        self.store.with_idempotency_key(key_in_queue)?.joint_lease(self.ttl).await
     }
 
     /// Enters the queue, and waits until the lock key is the first one. Leaves again if that takes

@@ -5,11 +5,12 @@ use crate::error::{ConfigError, Error};
 use crate::runtime::TaskRuntime;
 use crate::types::{KeyRange, Revision};
 use crate::watch::{Interest, ProgressRequester, WatchBudget, WatchEvent};
+use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 /// The default longest time without an event.
@@ -23,6 +24,8 @@ pub struct Watch {
     interest: Interest,
     from: Option<Revision>,
     initial_state: bool,
+    /// The revision and the last key of an initial state that was interrupted.
+    interrupted_state: Option<(Revision, Bytes)>,
 }
 
 /// The events of a watch: every change of the range once and in order, all changes of a revision
@@ -37,31 +40,59 @@ pub struct Watch {
 ///
 /// It also ends, with a [retryable](Error::is_retryable) error, when the replica has been without a
 /// leader for three election timeouts (3 s by default), or takes no writes because of its disk.
-/// Resume [`from`](Watch::from) the next revision, on this replica or another one. An ordinary
-/// election ends no watch.
+/// Resume [`from`](Watch::from) the revision after that of the last event, on this replica or
+/// another one. There is always such an event: if nothing has changed, a `Progress` precedes the
+/// error. An ordinary election ends no watch.
 ///
 /// A client's watch resumes on another node by itself. It ends with a retryable error if no node
 /// has served it for the store's timeout, or if it is interrupted during the initial state.
 #[must_use = "dropping the watcher ends the watch"]
 pub struct Watcher {
     pub(crate) events: BoxStream<'static, Result<WatchEvent, Error>>,
+    /// The revision after which the watch has started, if the caller has not chosen it, and has got
+    /// no event yet.
+    pub(crate) start_revision: Option<Revision>,
+    /// The error that follows the `Progress` of `start_revision`.
+    pub(crate) error: Option<Error>,
     pub(crate) progress: ProgressRequester,
     /// Declared last, so that it outlives the timers and reads of `events`.
     pub(crate) runtime: TaskRuntime,
 }
 
 /// Where a watch starts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum WatchStart {
     NextChange,
     From(Revision),
     InitialState,
+    /// The keys of the state at `revision` that follow `after`.
+    RestOfState {
+        revision: Revision,
+        after: Bytes,
+    },
 }
 
 opaque_debug!(Watcher);
 
+impl Watcher {
+    pub(crate) fn new(
+        events: BoxStream<'static, Result<WatchEvent, Error>>,
+        start_revision: Option<Revision>,
+        progress: ProgressRequester,
+        runtime: TaskRuntime,
+    ) -> Self {
+        Self { events, start_revision, error: None, progress, runtime }
+    }
+}
+
 #[cfg(feature = "serve")]
 impl Watcher {
+    /// Returns the revision after which a watch of the next changes has started. The caller must
+    /// then report that position itself. `None` for other watches, and after the first event.
+    pub fn take_start_revision(&mut self) -> Option<Revision> {
+        self.start_revision.take()
+    }
+
     /// Returns a handle that asks for [`WatchEvent::Progress`] before the interval is over. A
     /// client gets that event within 2 s.
     ///
@@ -87,8 +118,19 @@ impl Stream for Watcher {
     type Item = Result<WatchEvent, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { events, runtime, .. } = &mut *self;
-        runtime.poll(|| events.poll_next_unpin(context))
+        let Self { events, start_revision, error, runtime, .. } = &mut *self;
+        if let Some(error) = error.take() {
+            return Poll::Ready(Some(Err(error)));
+        }
+
+        let event = ready!(runtime.poll(|| events.poll_next_unpin(context)));
+        Poll::Ready(match (event, start_revision.take()) {
+            (Some(Err(cause)), Some(revision)) if cause.is_retryable() => {
+                *error = Some(cause);
+                Some(Ok(WatchEvent::progress(revision)))
+            }
+            (event, _) => event,
+        })
     }
 }
 
@@ -96,7 +138,7 @@ impl Watch {
     pub(super) fn new(store: Store, range: KeyRange) -> Self {
         let progress_interval = PROGRESS_INTERVAL_DEFAULT;
         let interest = Interest { range, with_previous: false, progress_interval, budget: None };
-        Self { store, interest, from: None, initial_state: false }
+        Self { store, interest, from: None, initial_state: false, interrupted_state: None }
     }
 
     /// Starts with the changes of `revision`. By default a watch starts with the next change.
@@ -168,6 +210,14 @@ impl Watch {
     /// ```
     pub fn with_initial_state(mut self) -> Self {
         self.initial_state = true;
+        self
+    }
+
+    /// Continues an initial state that was interrupted: starts with the key-values at `revision`
+    /// that follow the key `after`. Takes precedence over the other starts. Only a replica can.
+    #[cfg(feature = "serve")]
+    pub fn with_rest_of_state(mut self, revision: Revision, after: Bytes) -> Self {
+        self.interrupted_state = Some((revision, after));
         self
     }
 
@@ -248,18 +298,19 @@ impl Watch {
     /// # Ok(()) }
     /// ```
     pub async fn start(self) -> Result<Watcher, Error> {
-        let Self { store, interest, from, initial_state } = self;
+        let Self { store, interest, from, initial_state, interrupted_state } = self;
 
         // The watch of a single key checks it, as a get does.
         if let Some(key) = interest.range.as_key() {
             store.validate_key(key)?;
         }
 
-        let start = match (from, initial_state) {
-            (None, false) => WatchStart::NextChange,
-            (Some(from), false) => WatchStart::From(from),
-            (None, true) => WatchStart::InitialState,
-            (Some(_), true) => {
+        let start = match (interrupted_state, from, initial_state) {
+            (Some((revision, after)), ..) => WatchStart::RestOfState { revision, after },
+            (None, None, false) => WatchStart::NextChange,
+            (None, Some(from), false) => WatchStart::From(from),
+            (None, None, true) => WatchStart::InitialState,
+            (None, Some(_), true) => {
                 let reason = "cannot be combined with the initial state";
                 return Err(ConfigError::new("from", reason).into());
             }

@@ -168,3 +168,18 @@ pub enum WriteResult {
     /// The client's session has expired. This attempt changed nothing, but an earlier one may have.
     SessionExpired,
 }
+
+impl WriteResult {
+    /// Returns the revision that the store had after a write, if the result has it.
+    #[cfg(feature = "client")]
+    pub(crate) fn revision(&self) -> Option<Revision> {
+        match self {
+            Self::Put(written) => Some(written.revision),
+            Self::Deleted(deleted) => Some(deleted.revision),
+            Self::Txn(done) => Some(done.revision),
+            Self::Committed(revision) => Some(*revision),
+            Self::DeletedBatch { done, .. } => Some(done.revision),
+            _ => None,
+        }
+    }
+}

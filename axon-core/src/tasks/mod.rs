@@ -11,6 +11,7 @@ pub(crate) mod compaction;
 pub(crate) mod disk_space;
 pub(crate) mod fencing;
 pub(crate) mod handover;
+pub(crate) mod idempotency_keys;
 pub(crate) mod integrity;
 pub(crate) mod leader_finder;
 pub(crate) mod leadership;

@@ -47,7 +47,11 @@ pub(crate) async fn run(task: SettingsTask) {
             _ => ticks.next().await,
         }
     };
-    log_overridden(&task.initial_settings, &stored.current);
+    let archive_retention = stored.archive_retention(task.config.archive_retention);
+    log_overridden(
+        &task.initial_settings,
+        &Settings { archive_retention, ..stored.current.clone() },
+    );
 
     // If the archive was expected and no longer is, an operator has decided so, and that stands.
     let mut was_ever_expected = false;
@@ -171,6 +175,7 @@ fn log_overridden(own: &Settings, cluster: &Settings) {
             ("value-bytes-max", settings.limits.value_bytes_max.to_string()),
             ("history-bytes", settings.history_bytes.to_string()),
             ("history-age", format!("{:?}", settings.history_age)),
+            ("archive-retention", format!("{:?}", settings.archive_retention)),
         ]
     };
 

@@ -116,7 +116,7 @@ impl<'a> Envelope<'a> {
     /// Converts the envelope back to a key-value. An omitted value is empty.
     pub fn into_key_value(self) -> Result<KeyValue, String> {
         let value = self.value.map(|value| value.decode("value", self.encoding)).transpose()?;
-        Ok(KeyValue {
+        let mut key_value = KeyValue {
             key: self.key.decode("key", self.key_encoding)?,
             value: value.unwrap_or_default(),
             create_revision: Revision(self.create_revision),
@@ -124,7 +124,10 @@ impl<'a> Envelope<'a> {
             version: self.version,
             lease: self.lease.map(|lease| lease.parse()).transpose()?,
             expires_at: self.expires_at.map(time),
-        })
+            is_data: false,
+        };
+        key_value.is_data = key_value.is_lock_key() && self.queue_bytes.is_none();
+        Ok(key_value)
     }
 }
 

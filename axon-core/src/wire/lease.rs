@@ -4,6 +4,7 @@ use super::text::{Encoding, Text};
 use crate::store::LeaseStatus;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A lease.
@@ -46,11 +47,17 @@ impl LeasedKey<'_> {
 }
 
 impl<'a> Lease<'a> {
-    /// Converts a lease with the first `keys_max` of `keys`.
+    /// Converts a lease with the first `keys_max` of `keys`. `queues` has the queue of each lock
+    /// key among them.
     #[must_use]
-    pub fn new(status: &LeaseStatus, keys: &'a [Bytes], keys_max: usize) -> Self {
+    pub fn new(
+        status: &LeaseStatus,
+        keys: &'a [Bytes],
+        queues: &BTreeMap<Bytes, Bytes>,
+        keys_max: usize,
+    ) -> Self {
         let shown = keys.iter().take(keys_max).map(|key| {
-            let queue_bytes = status.id.queue_of(key).map(<[u8]>::len);
+            let queue_bytes = queues.get(key).map(Bytes::len);
             let key = Text::new(key);
             LeasedKey { key_encoding: key.encoding(), key, queue_bytes }
         });

@@ -90,6 +90,11 @@ impl Change<'_> {
 pub enum EventLine<'a> {
     /// All changes of one revision; for the initial state, some of the existing key-values.
     Change {
+        /// In the initial state: the position to resume after, for `Last-Event-ID`. The position of
+        /// any other event is its revision.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
+        id: Option<Cow<'a, str>>,
         /// The revision.
         revision: u64,
         /// With `user=true`: who made the changes, if known.
@@ -127,6 +132,7 @@ impl<'a> From<&'a WatchEvent> for EventLine<'a> {
     fn from(event: &'a WatchEvent) -> Self {
         match event {
             WatchEvent::Batch { revision, changes, user, time } => Self::Change {
+                id: None,
                 revision: revision.0,
                 user: user.as_deref().map(Cow::from),
                 time: time.map(kv::millis),
@@ -143,7 +149,7 @@ impl EventLine<'_> {
     /// means that the line is malformed.
     pub fn into_event(self) -> Result<Result<WatchEvent, Error>, String> {
         Ok(match self {
-            Self::Change { revision, user, time, changes } => Ok(WatchEvent::Batch {
+            Self::Change { revision, user, time, changes, .. } => Ok(WatchEvent::Batch {
                 revision: Revision(revision),
                 changes: changes.into_iter().map(Change::into_change).collect::<Result<_, _>>()?,
                 user: user.map(Into::into),
@@ -163,7 +169,8 @@ impl EventLine<'_> {
 pub struct ServerSentEvent<'a> {
     /// `change`, `progress`, `resync` or `error`.
     pub event: &'a str,
-    /// The revision, for `Last-Event-ID`. The initial state and errors have none.
+    /// The position, for `Last-Event-ID`: the revision, and in the initial state also the last key.
+    /// Errors have none.
     #[schema(nullable = false)]
     pub id: Option<&'a str>,
     /// A JSON document on one line.

@@ -8,6 +8,7 @@ use axon_core::config::History;
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::transport::memory::MemNetwork;
+use axon_core::settings::Change;
 use axon_testkit::bucket::Behavior;
 use axon_testkit::{replicas, simulate};
 use std::path::Path;
@@ -233,8 +234,10 @@ async fn another_path_begins_a_new_archive_that_cannot_replace_the_first() {
     let start_with = async |path: &Path| {
         let archive = Archive::open(path.to_str().unwrap(), Encryption::Plaintext).unwrap();
         let builder = Cluster::builder().data_dir(dir.path().join("data")).init();
-        let builder =
-            builder.configure(|config| config.archive_interval = Duration::from_millis(100));
+        let builder = builder.configure(|config| {
+            config.archive_interval = Duration::from_millis(100);
+            config.archive_local = true;
+        });
         builder.archive(archive).start().await.unwrap()
     };
 
@@ -248,6 +251,96 @@ async fn another_path_begins_a_new_archive_that_cannot_replace_the_first() {
     std::fs::rename(&second, &first).unwrap();
     let replica = start_with(&first).await;
     assert!(until_found(&replica, "archive_error").await.contains("replaced"));
+}
+
+#[tokio::test]
+async fn a_directory_beside_the_data_is_no_backup_unless_that_is_asked_for() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("not mounted");
+
+    for (is_asked_for, exists) in [(false, false), (true, true), (false, true)] {
+        let archive = Archive::open(path.to_str().unwrap(), Encryption::Plaintext).unwrap();
+        let builder = Cluster::builder().data_dir(dir.path().join("data")).init().archive(archive);
+        let builder = builder.configure(|config| {
+            config.archive_interval = Duration::from_millis(100);
+            config.archive_local = is_asked_for;
+        });
+        let replica = builder.start().await.unwrap();
+
+        if !is_asked_for {
+            assert!(until_found(&replica, "archive_error").await.contains("mount its volume"));
+        }
+        if exists {
+            put(&replica).await;
+            archived(&replica).await;
+        }
+        assert_eq!(path.exists(), exists);
+        replica.shutdown().await.unwrap();
+    }
+}
+
+#[test]
+fn a_shorter_retention_of_one_replica_deletes_nothing() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replicas = start(&[&bucket; 3], |config| {
+            config.archive_base_backup_interval = 4 * INTERVAL;
+            if config.name == "node3" {
+                config.archive_retention = INTERVAL;
+            }
+        })
+        .await;
+        let oldest_after_a_while = async || {
+            for _ in 0..8 {
+                put(&replicas[0]).await;
+                sleep(4 * INTERVAL).await;
+            }
+            archived(&replicas[2]).await.windows[0].from.revision
+        };
+
+        let first = archived(&replicas[2]).await.windows[0].from.revision;
+        assert_eq!(oldest_after_a_while().await, first);
+
+        replicas[0].change_settings([Change::ArchiveRetention(INTERVAL)]).await.unwrap();
+        assert!(oldest_after_a_while().await > first);
+    });
+}
+
+#[test]
+fn entries_that_the_archive_lacks_outlive_a_deploy_without_disks() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let network = MemNetwork::new();
+        let describe = |number| {
+            let builder = replicas::in_memory(&network, number).archive(bucket.archive());
+            builder.configure(|config| config.log_retention_bytes = 0)
+        };
+        let mut running = replicas::start(3, describe).await;
+        put(&running[0]).await;
+        archived(&running[0]).await;
+        sleep(4 * INTERVAL).await;
+
+        // Each replica is replaced twice, so some pass on what they have got themselves.
+        bucket.set(Behavior::Denies);
+        let revision = fill(&running[0], 3).await;
+        for number in 4..=9 {
+            let joining = describe(number).join([format!("n{}", number - 1)]).start();
+            let new = simulation::on_node(number, joining).await.unwrap();
+            new.wait_ready(DEADLINE).await.unwrap();
+            put(&new).await;
+
+            running.push(new);
+            running.remove(0).shutdown().await.unwrap();
+        }
+        let purged = running[0].status().unwrap().purged_index;
+        assert!(purged.0 > 0, "the new replicas have had no snapshot");
+
+        bucket.set(Behavior::Healthy);
+        let begun = Instant::now();
+        assert_eq!(archived(&running[0]).await.windows.len(), 1);
+        assert!(begun.elapsed() < 12 * INTERVAL, "{:?}", begun.elapsed());
+        assert_restores(&bucket, &running[0], revision).await;
+    });
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Users, roles, tokens, and who made a change.
 
 use super::*;
-use axon_core::access::{Edit, NewToken, PasswordChange, Permission, TokenDigest};
+use axon_core::access::{
+    Amendment, Edit, NewToken, PasswordChange, Permission, Precondition, TokenDigest,
+};
 use axon_core::internals::machine::commands::{
     EditAccess, ExpireLeases, GrantLease, Idempotent, RevokeLease,
 };
@@ -23,6 +25,31 @@ fn set_user(roles: &[&str]) -> Edit {
     Edit::SetUser { name: "ada".into(), password, roles: Some(roles) }
 }
 
+/// Adds a user who may write only `a/`, and an administrator.
+pub fn add_tenant(replica: &mut TestMachine, name: &str) {
+    let roles = Some(["admin".to_owned()].into());
+    let tenant = Edit::SetUser { name: name.into(), password: PasswordChange::Keep, roles };
+    for edit in [set_role(), set_user(&["admin"]), tenant] {
+        assert_eq!(replica.apply(None, trusted(edit)), Outcome::Done);
+    }
+}
+
+#[test]
+fn from_version_3_on_only_a_request_for_that_turns_authentication_off() {
+    let remove = || Edit::RemoveUser("ada".into());
+    for (version, expected) in [(2, Outcome::Done), (3, Outcome::Rejected(Rejection::NoAdminLeft))]
+    {
+        for edit in [remove(), remove().only(Precondition::Present)] {
+            let mut replica = TestMachine::at_version(version);
+            replica.apply(None, trusted(set_role()));
+            replica.apply(None, trusted(set_user(&["admin"])));
+
+            assert_eq!(replica.apply(None, trusted(edit)), expected);
+            assert_eq!(replica.machine.access.is_enforced(), version == 3);
+        }
+    }
+}
+
 #[test]
 fn users_roles_and_tokens_survive_a_restart() {
     let mut replica = TestMachine::default();
@@ -40,8 +67,9 @@ fn users_roles_and_tokens_survive_a_restart() {
     let refused = replica.apply(None, trusted(set_user(&[])));
     assert!(matches!(refused, Outcome::Rejected(_)), "{refused:?}");
     assert_eq!(replica.store.0, before);
+    replica.apply(None, trusted(Edit::Amend(Amendment::Enforce(false))));
     replica.apply(None, trusted(Edit::RemoveUser("ada".into())));
-    assert_eq!(replica.system_rows().count(), 1, "the role is left");
+    assert_eq!(replica.system_rows().count(), 2, "the role and the switch are left");
     assert_eq!(replica.reload(), replica.machine);
 }
 

@@ -1,21 +1,26 @@
 //! Idempotency keys.
 
+use super::access::add_tenant;
 use super::commands::any_write;
 use super::{TestMachine, by, hex, put, request};
-use axon_core::internals::machine::commands::idempotency::{EXPIRES_AFTER, STORED_KEY_BYTES_MAX};
+use axon_core::access::{Author, Authorization};
+use axon_core::internals::machine::commands::idempotency::{STORED_KEY_BYTES_MAX, stored_key};
 use axon_core::internals::machine::commands::{
-    Command, Idempotent, OpOutcome, OpenSession, Outcome, TxnOutcome,
+    Authorized, Command, ExpireIdempotencyKeys, Idempotent, OpOutcome, OpenSession, Outcome,
+    TxnOutcome,
 };
 use axon_core::internals::types::SessionId;
+use axon_core::limits::{IDEMPOTENCY_KEY_LIFETIME, RETRY_KEY_LIFETIME};
 use axon_core::serve::{RawOp as TxnOp, Txn};
 use axon_core::settings::Change;
-use axon_core::{Rejection, Revision};
+use axon_core::{Limit, Rejection, Revision};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-const EXPIRES_MILLIS: u64 = EXPIRES_AFTER.as_millis() as u64;
+const LIMIT: u64 = 64 << 10;
+const EXPIRES_MILLIS: u64 = IDEMPOTENCY_KEY_LIFETIME.as_millis() as u64;
 
 fn once(key: impl Into<Bytes>, fingerprint: u128, op: Command) -> Command {
     Command::Idempotent(Idempotent { key: key.into(), fingerprint, command: Box::new(op) })
@@ -110,10 +115,8 @@ fn expired_keys_are_removed_faster_than_new_ones_arrive() {
 }
 
 #[test]
-fn whoever_has_the_most_keys_loses_its_oldest() {
-    const LIMIT: u64 = 64 << 10;
-
-    let mut replica = TestMachine::default();
+fn before_version_3_whoever_has_the_most_keys_loses_its_oldest() {
+    let mut replica = TestMachine::at_version(2);
     replica.change_settings(Change::IdempotencyBytes(LIMIT));
 
     // Returns whether the write is applied, and not just answered.
@@ -137,6 +140,67 @@ fn whoever_has_the_most_keys_loses_its_oldest() {
     replica.stamp += EXPIRES_MILLIS;
     assert!((0..600).all(|number| is_applied(&mut replica, "later", number)));
     assert!(!is_applied(&mut replica, "later", 0));
+}
+
+impl TestMachine {
+    /// Puts under an idempotency key of `user`. Returns whether that has made a revision.
+    fn pay(&mut self, user: &str, key: &str) -> Result<bool, Rejection> {
+        let before = self.machine.metadata.revision;
+        let key = stored_key(Some(user), key.as_bytes(), 0);
+        let command = Box::new(once(key, 0, put(b"a/k", b"v")));
+        let author = Author::User { name: user.into(), token: None };
+        let authorization = Authorization::new(author, Vec::new());
+
+        match self.apply(None, Authorized { authorization, command }.into()) {
+            Outcome::Rejected(rejection) => Err(rejection),
+            _ => Ok(self.machine.metadata.revision > before),
+        }
+    }
+}
+
+#[test]
+fn a_key_is_honoured_for_its_whole_time_however_many_follow() {
+    let mut replica = TestMachine::default();
+    replica.change_settings(Change::IdempotencyBytes(LIMIT));
+
+    for is_new in [true, false] {
+        for number in 0..2_000 {
+            assert_eq!(replica.pay("shop", &number.to_string()), Ok(is_new), "{number}");
+        }
+        replica.stamp += EXPIRES_MILLIS - 1;
+    }
+}
+
+#[test]
+fn a_tenant_is_refused_what_does_not_fit_and_its_retries_take_none_of_that_room() {
+    let mut replica = TestMachine::default();
+    replica.change_settings(Change::IdempotencyBytes(LIMIT));
+    add_tenant(&mut replica, "shop");
+    add_tenant(&mut replica, "other");
+
+    for number in 0..2_000 {
+        assert_eq!(replica.pay("shop", &format!("axon-retry-{number}")), Ok(true));
+    }
+    let accepted = (0..2_000).take_while(|key| replica.pay("shop", &key.to_string()).is_ok());
+    let accepted = accepted.count();
+    assert!((500..1_000).contains(&accepted), "{accepted}");
+
+    let full = Rejection::LimitReached { what: Limit::IdempotencyBytes, limit: LIMIT };
+    assert_eq!(replica.pay("shop", "one more"), Err(full));
+    assert_eq!(replica.pay("shop", "0"), Ok(false));
+    assert_eq!(replica.pay("shop", "axon-retry-0"), Ok(false));
+    assert_eq!(replica.pay("shop", "axon-retry-new"), Ok(true));
+    assert_eq!(replica.pay("other", "0"), Ok(true));
+
+    for (lifetime, left) in [(RETRY_KEY_LIFETIME, accepted + 1), (IDEMPOTENCY_KEY_LIFETIME, 0)] {
+        replica.stamp += lifetime.as_millis() as u64;
+        for _batch in 0..3 {
+            replica.apply(None, ExpireIdempotencyKeys.into());
+        }
+        assert_eq!(replica.machine.metadata.idempotency_keys(), left as u64);
+        assert_eq!(replica.reload(), replica.machine);
+    }
+    assert_eq!(replica.pay("shop", "one more"), Ok(true));
 }
 
 #[test]

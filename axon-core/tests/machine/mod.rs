@@ -287,7 +287,8 @@ proptest! {
         let value = id.map_or(Value::Inline(value.clone().into()), |id| Value::Separate(ValueRef::new(id, &value)));
         let lease = lease.map(LeaseId);
         let deadline = deadline.map(|[due_millis, wall_millis]| rows::KeyDeadline { due_millis, wall_millis });
-        let version = VersionRow { create_revision, mod_revision, version, value, lease, deadline };
+        let is_data = lease.is_some() && version % 2 == 0;
+        let version = VersionRow { create_revision, mod_revision, version, value, lease, deadline, is_data };
         prop_assert_eq!(rows::decode_version(&rows::encode_version(&version)).unwrap(), version);
     }
 

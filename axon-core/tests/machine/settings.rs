@@ -3,7 +3,7 @@
 use super::commands::any_write;
 use super::*;
 use axon_core::Rejection;
-use axon_core::internals::machine::commands::{CountUsage, Idempotent};
+use axon_core::internals::machine::commands::{CountUsage, ExtendRetention, Idempotent};
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::serve::{RawExpiry, RawOp, Txn};
@@ -163,5 +163,28 @@ proptest! {
         }
         replica.end_batch();
         prop_assert_eq!(replica.reload(), replica.machine);
+    }
+}
+
+#[test]
+fn the_retention_of_the_archive_is_the_longest_of_any_member_until_an_operator_sets_it() {
+    let days = |count: u64| std::time::Duration::from_hours(24 * count);
+    let member = |count| Command::from(ExtendRetention { configured: days(count) });
+    let change = |change| Command::from(ChangeSettings { changes: vec![change] });
+
+    let mut replica = TestMachine::default();
+    replica.apply(None, change(SettingsChange::LeasesPerUser(1)));
+    for (command, expected) in [
+        (member(3), 3),
+        (member(30), 30),
+        (member(7), 30),
+        (change(SettingsChange::LeasesPerUser(2)), 30),
+        (change(SettingsChange::ArchiveRetention(days(1))), 1),
+        (member(30), 1),
+    ] {
+        assert_eq!(replica.apply(None, command), Outcome::Done);
+        let stored = replica.reload().settings.unwrap();
+        assert_eq!(stored.current.archive_retention, days(expected));
+        assert_eq!(replica.reload(), replica.machine);
     }
 }

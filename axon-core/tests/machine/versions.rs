@@ -1,4 +1,5 @@
-//! What cluster version 2 changes. Each test also checks that version 1 still behaves as it did.
+//! What a cluster version changes. Each test also checks that the one before still behaves as it
+//! did.
 
 use super::commands::{any_key, any_txn};
 use super::{TestMachine, by, delete, put, request};
@@ -12,7 +13,7 @@ use axon_core::internals::types::SessionId;
 use axon_core::serve::{Commit, RawCompare, RawExpiry, RawOp, Read, Txn};
 use axon_core::settings::{Change, Quota};
 use axon_core::storage::Table;
-use axon_core::{KeyRange, LeaseId, Rejection, Revision};
+use axon_core::{KeyRange, LeaseId, Rejection, Relation, Revision};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -79,6 +80,28 @@ fn a_put_neither_ends_a_lock_key_nor_makes_an_old_key_one() {
             let outcome = replica.apply(None, command.clone());
             assert_eq!(rejection(outcome), expected, "version {version}: {command:?}");
         }
+    }
+}
+
+#[test]
+fn a_key_that_is_named_after_its_lease_is_a_lock_key_only_if_a_lock_has_made_it() {
+    let put = || RawOp::put_expiring("services/a", "", A);
+    let is_new = RawCompare::create_revision("services/a", Relation::Equal, Revision(0));
+    let create = Txn { when: vec![is_new], then: vec![put()], ..Txn::default() };
+    let etcd_recipe = Txn { or_else: vec![RawOp::get("services/a")], ..create.clone() };
+
+    for (version, command, lock_keys) in [
+        (2, txn([put()]), 1),
+        (3, txn([put()]), 0),
+        (3, create.into(), 0),
+        (3, etcd_recipe.into(), 1),
+    ] {
+        let mut replica = TestMachine::with_leases(version);
+        for command in [command, txn([put()])] {
+            assert_eq!(rejection(replica.apply(None, command)), None);
+            assert_eq!(replica.machine.metadata.lock_keys, lock_keys, "version {version}");
+        }
+        assert_eq!(replica.reload(), replica.machine);
     }
 }
 

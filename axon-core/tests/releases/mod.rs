@@ -13,13 +13,14 @@ use axon_core::internals::machine::access;
 use axon_core::internals::storage::redb::RedbState;
 use axon_core::storage::disk::RealDisk;
 use axon_core::storage::{Direction, StateStore, Table};
-use axon_core::{Builder, Cluster, KeyRange};
+use axon_core::{Builder, Cluster, Config, KeyRange};
 use axon_testkit::{ARCHIVE_KEY, DEADLINE};
 use scenario::Round;
 use std::fs;
 use std::ops::Bound::Unbounded;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 const DATA: &str = "data.tar.gz";
 const ARCHIVE: &str = "archive.tar.gz";
@@ -45,6 +46,37 @@ async fn the_backups_of_every_release_restore() {
     for release in releases() {
         check_backups(&release).await;
     }
+}
+
+#[tokio::test]
+async fn an_archive_that_spans_an_upgrade_replays_the_rules_of_each_version() {
+    let data = unpack(fixtures().join("0.2.0").join(DATA));
+    let bucket = tempfile::tempdir().unwrap();
+    let archive = archive_at(bucket.path());
+    let builder = replica_at(data.path()).archive(archive.clone());
+    let often = |config: &mut Config| config.archive_interval = Duration::from_millis(100);
+    let cluster = start(builder.configure(often)).await;
+    crate::archive::archived(&cluster).await;
+
+    let store = cluster.store();
+    let lease = store.leases().grant(None, Duration::from_hours(1)).await.unwrap();
+    let register = async |name: &str| {
+        let once = store.with_idempotency_key(format!("axon-retry-{name}")).unwrap();
+        once.put(format!("services/{name}/{lease}"), "").lease(lease).await.unwrap();
+    };
+    register("before").await;
+    let reader =
+        cluster.members().unwrap().into_iter().find(|entry| entry.member.name == "reader").unwrap();
+    cluster.remove(reader.id).await.unwrap();
+    assert_eq!(cluster.finish_upgrade().await, Ok(3));
+    register("after").await;
+    crate::archive::archived(&cluster).await;
+
+    let scratch = tempfile::tempdir().unwrap();
+    let restored = archive.read(RestorePoint::Latest.into(), scratch.path(), drop).await.unwrap();
+    let keys = restored.range(&KeyRange::prefix("services/")).unwrap();
+    let are_locks: Vec<_> = keys.map(|key| key.unwrap().is_lock_key()).collect();
+    assert_eq!(are_locks, [false, true]);
 }
 
 #[test]
@@ -97,6 +129,7 @@ fn replica_at(path: &Path) -> Builder {
     Cluster::builder().data_dir(path).configure(|config| {
         config.disk_reserve_bytes = 0;
         config.request_timeout = DEADLINE;
+        config.archive_local = true;
     })
 }
 

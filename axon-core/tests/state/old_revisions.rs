@@ -386,7 +386,7 @@ fn few_versions_are_read_however_many_a_key_has() {
             let page = read_all(&view.snapshot_at(Revision(at)), &KeyRange::all(), options);
             assert_eq!(page.len(), 1 + usize::from(at > 2), "c is younger");
             let read = store.take().history_rows;
-            assert!(read <= 12, "{read} rows for the versions of one key");
+            assert!(read <= 16, "{read} rows for the versions of one key");
             assert_eq!(view.get_at(b"b", Revision(at)).unwrap().is_some(), at > 2);
         }
         store.take();

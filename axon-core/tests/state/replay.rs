@@ -59,7 +59,7 @@ fn limits_keep_their_numbers() {
         ClusterName Prefix UserName RoleName TokenName Operations Compares Reads NestingLevels \
         LockedRanges PageItems BatchCalls SettingChanges UndoBytes Bytes Keys Quotas Users Roles \
         Tokens Invitations LeasesPerUser RolesPerUser TokensPerUser PermissionsPerRole \
-        PermissionBytes PasswordHashBytes HostBytes";
+        PermissionBytes PasswordHashBytes HostBytes IdempotencyBytes";
     assert_eq!(Limit::NAMES.join(" "), known);
 }
 
@@ -117,6 +117,7 @@ fn script() -> Vec<LoggedCommand> {
         account_variants(),
         credential_variants(),
         version_2(),
+        version_3(),
     ];
     let mut log =
         vec![logged(OpenSession), LoggedCommand { cost_limit: 1, ..logged(put("a", "")) }];
@@ -483,5 +484,20 @@ fn finished_migration() -> Vec<Command> {
         migrate(Step::Leases { granted: [(LEASE, 9_000)].into(), ended: [unused].into() }),
         migrate(Step::Finish { revision: Revision(7), accounts }),
         put("a", "again"),
+    ]
+}
+
+fn version_3() -> Vec<Command> {
+    let retention = Duration::from_secs;
+    let key = idempotency::stored_key(None, b"axon-retry-1", 0);
+
+    vec![
+        Upgrade { version: 3 }.into(),
+        grant(Some(LeaseId(0x33))),
+        txn([RawOp::put_expiring("services/33", "", LeaseId(0x33))]),
+        Idempotent { key, fingerprint: 1, command: Box::new(put("retried", "")) }.into(),
+        ExpireIdempotencyKeys.into(),
+        ExtendRetention { configured: retention(9) }.into(),
+        ChangeSettings { changes: vec![Change::ArchiveRetention(retention(5))] }.into(),
     ]
 }

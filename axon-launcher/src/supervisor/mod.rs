@@ -53,6 +53,7 @@ const NOT_FOR_NODES: &[&str] = &[
     "AXON_ADVERTISE",
     "AXON_PEER_ADVERTISE",
     "AXON_JOIN",
+    "AXON_JOIN_TOKEN",
     "AXON_CONFIG",
     "AXON_SECRET_FILE",
     "AXON_TOKEN",

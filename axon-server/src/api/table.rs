@@ -173,6 +173,7 @@ fn cluster_routes() -> Vec<Route> {
         access::users: Admin, Read;
         access::put_user: Admin, Admin, "put_user";
         access::delete_user: Admin, Admin, "delete_user";
+        access::put_authentication: Admin, Admin, "put_authentication";
         access::roles: Admin, Read;
         access::put_role: Admin, Admin, "put_role";
         access::delete_role: Admin, Admin, "delete_role";

@@ -37,6 +37,8 @@ use tokio::sync::watch;
 /// client.
 pub const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-axon-forwarded-for");
 
+const USER_TOKEN_PREFIX: &str = "axon_";
+
 const POLICY: HeaderValue =
     HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'; sandbox");
 const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
@@ -57,11 +59,15 @@ impl BearerToken {
     pub const BYTES_MAX: usize = 1024;
 
     /// Creates a token. Returns `None` if `text` is too short or too long, or has anything but
-    /// printable ASCII characters, the only ones that a header can carry.
+    /// printable ASCII characters, the only ones that a header can carry. It also returns `None`
+    /// for a user's token, which must not gain full access or outlive its revocation.
     #[must_use]
     pub fn new(text: &str) -> Option<Self> {
         let has_valid_length = (Self::BYTES_MIN..=Self::BYTES_MAX).contains(&text.len());
         if !has_valid_length || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return None;
+        }
+        if is_user_token(text) {
             return None;
         }
 
@@ -115,6 +121,18 @@ impl BearerToken {
 pub fn random_digits() -> String {
     let mut random = rand::rng();
     format!("{:032x}{:032x}", random.random::<u128>(), random.random::<u128>())
+}
+
+/// Returns a new token for a user.
+pub(crate) fn random_user_token() -> String {
+    format!("{USER_TOKEN_PREFIX}{}", random_digits())
+}
+
+/// Reports whether `text` has the form of a [user's token](random_user_token).
+pub(crate) fn is_user_token(text: &str) -> bool {
+    let is_random =
+        |digits: &str| digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    text.trim().strip_prefix(USER_TOKEN_PREFIX).is_some_and(is_random)
 }
 
 impl PartialEq for BearerToken {

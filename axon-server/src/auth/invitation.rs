@@ -1,6 +1,6 @@
 //! Invitations: a new node gets certificates for its own key, once.
 //!
-//! An invitation is a line of text for `axon-server run --join-token`. It names a member, the
+//! An invitation is a line of text for `AXON_JOIN_TOKEN`. It names a member, the
 //! cluster's certificate authority and a code. Whoever has the secret can make one. The new
 //! node connects to the member with HTTPS, and sends the code only to a node with a certificate of
 //! that authority. It stores its [`NodeCredentials`] in its data directory, and joins.

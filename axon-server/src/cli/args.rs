@@ -99,8 +99,8 @@ Pass the settings of the member that the new node will join through. An invited
 node never gets the cluster secret, so removing the node revokes its key.
 
   axon-server invite --listen 10.0.0.1:9000 --secret-file secret --host 10.0.0.4
-  axon-server run --name node4 --data-dir ./data --listen 10.0.0.4:9000 \\
-      --token-file token --join-token TOKEN";
+  AXON_JOIN_TOKEN=INVITATION axon-server run --name node4 --data-dir ./data \\
+      --listen 10.0.0.4:9000 --token-file token";
 
 /// The settings that `init` and `invite` use. They accept all others.
 const INIT_FLAGS: &[&str] = &["name", "data-dir", "config", "cluster-id", "log", "log-format"];
@@ -149,6 +149,7 @@ pub fn parse(
 ) -> Result<ServerCommand, ArgsError> {
     let matches = parser().try_get_matches_from(arguments).map_err(|error| args_error(&error))?;
     let (verb, flags) = matches.subcommand().unwrap_or(("", &matches));
+    let environment = &access::without_user_token(environment);
 
     let mut known: Vec<_> =
         SETTINGS.iter().map(|setting| sources::variable(setting.flag)).collect();
@@ -296,7 +297,7 @@ fn invite_parser() -> Parser {
     );
 
     Parser::new("invite")
-        .about("Print a single-use invitation for `run --join-token`")
+        .about("Print a single-use invitation, which a new node takes in AXON_JOIN_TOKEN")
         .args([host, valid_for])
         .args(all_args_showing(INVITE_FLAGS))
         .after_help(INVITE_HELP)

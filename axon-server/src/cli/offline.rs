@@ -206,7 +206,7 @@ fn describe_recovered(recovered: &Recovered, old_members: &[String]) -> String {
          --members, --join or --archive: at a member's address, it stops the old cluster.\n\
          To replace the old cluster, start it with its previous command line: axon-server run \
          --name {name} --data-dir {} ...\n\
-         If it was invited, pass --secret-file in place of --join-token.\n\
+         If it was invited, pass --secret-file in place of the invitation.\n\
          If it has --expected-cluster-id, change that to {cluster_id} on every node.\n\
          Then start the other nodes with empty directories to join it. If their --members does not \
          list {name}, start one of them with --join instead.\n\
@@ -263,6 +263,7 @@ fn losses_json(damage: &Damage) -> Value {
         "keys": damage.lost_keys,
         "key_names": names.collect::<Vec<_>>(),
         "records": damage.lost_records,
+        "users": damage.may_have_lost_users,
         "last_writes": damage.has_lost_writes,
         "inconsistent": damage.is_inconsistent,
     })
@@ -283,9 +284,15 @@ fn describe_losses(status: &OfflineStatus) -> Vec<String> {
     }
     if *lost_records > 0 {
         lines.push(format!(
-            "unreadable records of users, leases or settings: {lost_records}; check the users and \
-             roles before you let clients connect"
+            "unreadable records of users, leases, settings or idempotency keys: {lost_records}"
         ));
+    }
+    if damage.may_have_lost_users {
+        lines.push(
+            "users may be lost, so the new cluster requires authentication: start it with \
+             --secret-file and --token-file, and use that token to add them again"
+                .into(),
+        );
     }
     if *lost_keys + *lost_records > 0 && status.last_index > status.checkpoint_index {
         lines.push(format!(

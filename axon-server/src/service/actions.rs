@@ -3,7 +3,7 @@
 
 use super::Call;
 use crate::auth::caller::unix_seconds;
-use crate::auth::guard::{BearerToken, random_digits, unauthorized};
+use crate::auth::guard::{BearerToken, random_user_token, unauthorized};
 use crate::auth::passwords;
 use crate::net::ClientId;
 use crate::wire;
@@ -217,7 +217,7 @@ fn invalid_credentials() -> Problem {
 /// Generates a token that is valid for `seconds`. Returns what the cluster stores, and what the
 /// client gets. A token without a `name` is a login token.
 fn generate_token(user: String, name: Option<String>, seconds: u64) -> (NewToken, String) {
-    let token = format!("axon_{}", random_digits());
+    let token = random_user_token();
     let digest = BearerToken::digest(token.as_bytes()).expect("it is short enough");
     let created = unix_seconds();
     (NewToken { digest, user, name, created, seconds }, token)

@@ -10,8 +10,8 @@ use crate::net::stream_permits::StreamPermits;
 use crate::net::{Budget, ConnectionLimits};
 use crate::wire::change_cache::ChangeCache;
 use axon_core::access::Authorization;
-use axon_core::serve::LocalSnapshot;
 use axon_core::serve::LogRateLimiter;
+use axon_core::serve::{LocalSnapshot, ReadKeys};
 use axon_core::{Cluster, ClusterId, Error, NodeId, ReadConsistency, Revision, Store};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -202,12 +202,12 @@ impl Node {
 
     /// Returns a snapshot of what this node has applied.
     pub(crate) async fn local_snapshot(&self) -> Result<LocalSnapshot, Error> {
-        self.cluster.snapshot(ReadConsistency::Local).await
+        self.cluster.snapshot(ReadConsistency::Local, ReadKeys::All).await
     }
 
-    /// Returns a snapshot that has every acknowledged write.
-    pub(crate) async fn latest_snapshot(&self) -> Result<LocalSnapshot, Error> {
-        self.cluster.snapshot(ReadConsistency::Linearizable).await
+    /// Returns a snapshot that has every acknowledged write, for a read of `keys`.
+    pub(crate) async fn latest_snapshot(&self, keys: ReadKeys<'_>) -> Result<LocalSnapshot, Error> {
+        self.cluster.snapshot(ReadConsistency::Linearizable, keys).await
     }
 
     /// Waits until the replica has applied every acknowledged write, so that local reads see them.
@@ -230,7 +230,7 @@ impl Node {
             return Ok(snapshot);
         }
 
-        let waiting = self.cluster.snapshot(ReadConsistency::AtLeast(reported));
+        let waiting = self.cluster.snapshot(ReadConsistency::AtLeast(reported), ReadKeys::All);
         match Box::pin(tokio::time::timeout(APPLY_TIMEOUT, waiting)).await {
             Ok(Ok(later)) => Ok(later),
             _ => Ok(snapshot),

@@ -255,6 +255,14 @@ pub struct Users<'a> {
     pub enforced: bool,
 }
 
+/// The body of `PUT /v1/authentication`.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AuthenticationRequest {
+    /// Whether requests need the token of a user who has the permission for them.
+    pub enforced: bool,
+}
+
 /// A user.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct User<'a> {

@@ -72,7 +72,7 @@ pub struct ListedInvitation {
 pub struct NewInvitation {
     /// The id, which you can use to revoke the invitation.
     pub id: String,
-    /// The value of `--join-token`. It cannot be shown again.
+    /// The value of `AXON_JOIN_TOKEN`. It cannot be shown again.
     pub token: String,
     /// When the invitation expires, in Unix milliseconds.
     pub expires: u64,

@@ -22,8 +22,8 @@ pub struct ClusterSettings {
     /// How long history is retained, if the size limit and disk space allow. 0 keeps only the
     /// latest version of each key.
     pub history_age_seconds: u64,
-    /// The maximum total size of idempotency keys and their results, in bytes. Above this limit,
-    /// the oldest keys of the heaviest user are evicted early.
+    /// The maximum size of the idempotency keys of a user who may not write all keys, in bytes.
+    /// Above it, that user's writes with a new idempotency key are rejected.
     pub idempotency_bytes: u64,
     /// The maximum number of leases per user.
     pub leases_per_user: u64,
@@ -31,6 +31,10 @@ pub struct ClusterSettings {
     pub archive_expected: bool,
     /// The number of voters. Additional nodes are standbys.
     pub voters: usize,
+    /// How far the archive reaches back at least.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub archive_retention_seconds: u64,
 }
 
 impl From<settings::Settings> for ClusterSettings {
@@ -45,6 +49,7 @@ impl From<settings::Settings> for ClusterSettings {
             leases_per_user: settings.leases_per_user,
             archive_expected: settings.archive_expected,
             voters: settings.voters,
+            archive_retention_seconds: settings.archive_retention.as_secs(),
         }
     }
 }
@@ -71,6 +76,9 @@ pub struct SettingsChange {
     pub archive_expected: Option<bool>,
     /// From 1 to 32. The cluster promotes or demotes members to match it.
     pub voters: Option<usize>,
+    /// At least 1. Lowering it deletes the older part of the archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archive_retention_seconds: Option<u64>,
 }
 
 impl SettingsChange {
@@ -86,6 +94,7 @@ impl SettingsChange {
             self.leases_per_user.map(Change::LeasesPerUser),
             self.archive_expected.map(Change::ArchiveExpected),
             self.voters.map(Change::Voters),
+            self.archive_retention_seconds.map(Duration::from_secs).map(Change::ArchiveRetention),
         ];
         changes.into_iter().flatten().collect()
     }

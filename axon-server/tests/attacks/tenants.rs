@@ -145,3 +145,36 @@ async fn an_invitation_is_listed_until_it_is_revoked() {
         json!([])
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tenant_whose_idempotency_keys_do_not_fit_is_refused_and_loses_none() {
+    let cluster = SecuredCluster::start(&[]).await;
+    cluster.ok("root", "PATCH", "/v1/settings", &json!({"idempotency_bytes": 64 << 10})).await;
+    let pay = async |user, number: u32| {
+        cluster.call_once(user, "POST", &format!("/v1/add/b/{number:0100}?amount=1"), "").await
+    };
+
+    let mut number = 0;
+    let refused = loop {
+        let answer = pay("other", number).await;
+        if !answer.is_success() || number == 1_000 {
+            break answer;
+        }
+        number += 1;
+    };
+    assert!(refused.text().contains("idempotency-bytes"), "{}", refused.text());
+    assert_eq!(pay("other", 0).await.json()["value"], 1);
+    assert!(pay("root", number).await.is_success());
+
+    // The keys of lock requests count, too, unless they are retry keys.
+    for (key, status) in [("own", 400), ("axon-retry-1", 200)] {
+        let headers = [cluster.headers("other"), vec![("idempotency-key", key)]].concat();
+        let mut statuses = Vec::new();
+        for lock in 0..3 {
+            let path = format!("/v1/locks/b/{status}/{lock}");
+            let mut client = Client::to(cluster.node.api);
+            statuses.push(client.call_with("POST", &path, &headers, b"{}").await.status);
+        }
+        assert_eq!(statuses[2], status, "{statuses:?}");
+    }
+}

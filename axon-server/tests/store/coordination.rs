@@ -1,7 +1,9 @@
 //! Leases, locks and elections.
 
 use axon_core::serve::RawOp;
-use axon_core::{Error, Expiry, KeyRange, Op, Rejection, Revision, Store, WatchEvent};
+use axon_core::{
+    Compare, Error, Expiry, KeyRange, Op, Rejection, Relation, Revision, Store, WatchEvent,
+};
 use axon_testkit::until;
 use futures_util::StreamExt;
 use std::time::Duration;
@@ -115,10 +117,14 @@ async fn a_key_that_exists_already_does_not_jump_the_queue(store: Store) {
     store.put(&key, "note").await.unwrap();
     let _holder = store.lock("job").ttl(MINUTE).await.unwrap();
 
-    let attached = store.put(&key, "").lease(&session).await;
-    assert_eq!(attached, Err(Rejection::LockKeyChanged.into()));
+    // The key stays data, which no lock may take for its lock key.
+    store.put(&key, "").lease(&session).await.unwrap();
+    let is_new = Compare::create_revision(&key, Relation::Equal, Revision(0));
+    let recipe = store.txn().when([is_new]).then([Op::put_expiring(&key, "", session.id())]);
+    let recipe = recipe.or_else([Op::get(&key)]);
+    assert_eq!(recipe.commit().await.unwrap_err(), Rejection::LockKeyChanged.into());
     let entered = store.try_lock("job").reentrant(&session).await;
-    assert!(matches!(entered, Err(Error::Held { .. })), "{entered:?}");
+    assert_eq!(entered.unwrap_err(), Rejection::LockKeyChanged.into());
 }
 
 async fn data_that_is_named_after_its_lease_is_not_hidden(store: Store) {

@@ -4,11 +4,12 @@
 use super::request_through;
 use crate::permissions::PASSWORD;
 use axon_core::access::{Edit, Permission};
+use axon_core::backup::RestoreOptions;
 use axon_core::config::Secret;
 use axon_core::testing::TestCluster;
 use axon_core::{
     Cluster, Error, ErrorKind, KeyRange, Leadership, Lease, Live, LockGuard, NodeId, Store,
-    WatchEvent, backup,
+    WatchEvent,
 };
 use axon_server::Options;
 use axon_testkit::harness::relay::Relay;
@@ -224,7 +225,8 @@ impl HandleFixture {
         let path = self.directory.insert(tempfile::tempdir().unwrap()).path().join("data");
         if event == LifecycleEvent::Restore {
             let target = Cluster::builder().data_dir(&path);
-            target.restore(&self.backup[..], backup::RestoreOptions::default()).unwrap();
+            let options = axon_testkit::fill!(RestoreOptions { accept_old_users: true });
+            target.restore(&self.backup[..], options).unwrap();
         }
 
         let server = Server::of(Cluster::open(path).await.unwrap(), Options::default()).await;

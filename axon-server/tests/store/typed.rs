@@ -9,6 +9,9 @@ on_both_backends! {
     typed_keys_are_read_by_prefix_and_range_in_both_directions,
     a_typed_watch_reports_an_invalid_change_and_goes_on,
     an_index_follows_every_kind_of_change,
+    an_update_keeps_the_fields_that_its_type_lacks,
+    a_live_view_never_takes_an_invalid_value_for_an_absent_one,
+    a_service_that_is_named_after_its_lease_is_no_lock,
 }
 
 type Charges = Typed<i32, (String, i32)>;
@@ -76,7 +79,7 @@ async fn an_index_follows_every_kind_of_change(store: Store) {
     let cities = store.typed::<String>("cities/").keys::<u8>();
     cities.put(1, &"Oslo".into()).await.unwrap();
 
-    let view = cities.live().await.unwrap();
+    let view = cities.range(..).live_skipping_invalid().await.unwrap();
     let by_city = view.index(String::clone);
     let by_initial = view.index(|city| city.chars().next().expect("an empty name panics"));
     let indexed = async || {
@@ -100,4 +103,45 @@ async fn an_index_follows_every_kind_of_change(store: Store) {
     let _ = store.undo(moved.revision).await.unwrap().apply().await.unwrap();
     indexed().await;
     assert!(by_city.entries().keys().eq(["", "Oslo"]));
+}
+
+async fn an_update_keeps_the_fields_that_its_type_lacks(store: Store) {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Older {
+        count: u32,
+    }
+    store.put("shards/1", r#"{"count":1,"newer":[18446744073709551616]}"#).await.unwrap();
+    let shards = store.typed::<Older>("shards/");
+
+    shards.update("1", |shard| shard.count += 1).await.unwrap();
+    let in_transaction = store.transact(async |tx| {
+        let old = tx.typed(&shards).get("1").await?.unwrap();
+        tx.typed(&shards).put("1", &Older { count: old.count + 1 }).map(drop)
+    });
+    in_transaction.await.unwrap();
+
+    let stored = store.get("shards/1").await.unwrap().unwrap().value;
+    assert_eq!(stored, r#"{"count":3,"newer":[18446744073709551616]}"#);
+}
+
+async fn a_live_view_never_takes_an_invalid_value_for_an_absent_one(store: Store) {
+    let limits = store.typed::<u32>("limits/");
+    limits.put("a", &1).await.unwrap();
+    let view = limits.live().await.unwrap();
+
+    let invalid = store.put("limits/a", "none").await.unwrap();
+    assert!(matches!(view.barrier(invalid.revision).await, Err(Error::Value { .. })));
+    assert_eq!(view.get("a").as_deref(), Some(&1));
+    assert!(matches!(limits.live().await, Err(Error::Value { .. })));
+}
+
+async fn a_service_that_is_named_after_its_lease_is_no_lock(store: Store) {
+    let lease = store.lease(Duration::from_mins(1)).await.unwrap();
+    let key = format!("services/{}", lease.id());
+    store.put(key.clone(), "7").lease(&lease).await.unwrap();
+
+    assert_eq!(store.typed::<u32>("services/").live().await.unwrap().len(), 1);
+    assert_eq!(store.lock_queue("services").await.unwrap().len(), 0);
+    assert_eq!(store.prefix("services/").delete().await.unwrap().deleted, 1);
+    assert_eq!(store.get(key).await, Ok(None));
 }

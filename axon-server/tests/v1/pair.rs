@@ -39,7 +39,7 @@ async fn values_are_any_bytes_and_entity_tags_are_revisions() {
         assert!(method == "HEAD" || read.body == every_byte);
     }
     let envelope = request(&mut client, "GET", "/v1/kv/a%ff%2Fb", &[JSON]).await;
-    assert_eq!(envelope.header("etag"), Some("\"4\""), "the tag does not depend on the media type");
+    assert_eq!(envelope.header("etag"), Some("\"4-json\""));
     assert_eq!(envelope.header("content-type"), Some("application/json"));
     let envelope = envelope.json();
     assert_eq!(envelope["key"], "Yf8vYg==");
@@ -283,4 +283,58 @@ async fn rejects_keys_and_values_over_the_limits() {
     client.send(b"2\r\nab\r\n3\r\ncde\r\n0\r\n\r\n").await;
     assert_eq!(client.answer().await.unwrap().status, 201);
     assert_eq!(server.call("GET", "/v1/kv/a", "").await.text(), "abcde");
+}
+
+#[tokio::test]
+async fn a_cache_cannot_take_one_representation_for_the_other() {
+    let server = Server::start().await;
+    let mut client = server.client();
+    server.call("PUT", "/v1/kv/k", "v").await;
+
+    let (raw, json) = (("accept", "*/*"), JSON);
+    for (cached, wanted, status) in
+        [(raw, raw, 304), (json, json, 304), (raw, json, 200), (json, raw, 200)]
+    {
+        let first = request(&mut client, "GET", "/v1/kv/k", &[cached]).await;
+        let tag = first.header("etag").unwrap();
+        let again =
+            request(&mut client, "GET", "/v1/kv/k", &[wanted, ("if-none-match", tag)]).await;
+        assert_eq!(again.status, status, "{cached:?} {wanted:?}");
+
+        // Either tag names the version for a write.
+        for status in [200, 412] {
+            let put = client.call_with("PUT", "/v1/kv/k", &[("if-match", tag)], b"w").await;
+            assert_eq!(put.status, status);
+        }
+    }
+}
+
+#[tokio::test]
+async fn no_api_returns_a_key_after_its_deadline() {
+    const TTL: std::time::Duration = std::time::Duration::from_secs(1);
+    let reads = [
+        ("GET", "/v1/kv/k", ""),
+        ("GET", "/v1/kv", ""),
+        ("GET", "/kv/k", ""),
+        ("GET", "/kv", ""),
+        ("POST", "/v1/txn", r#"{"success":[{"get":{"key":"k"}}]}"#),
+        ("POST", "/v1/batch", r#"{"op":{"get":{"key":"k"}}}"#),
+        ("POST", "/v3/kv/range", r#"{"key":"aw=="}"#),
+        ("POST", "/v3/kv/range", r#"{"key":"AA==","range_end":"AA==","serializable":true}"#),
+    ];
+    let server = Server::start().await;
+    let have_value = || {
+        futures_util::future::join_all(reads.map(async |(method, path, body)| {
+            let answer = server.call(method, path, body).await;
+            answer.text().contains("expiring") || answer.text().contains("ZXhwaXJpbmc=")
+        }))
+    };
+
+    let store = server.cluster.store();
+    store.put("k", "expiring").await.unwrap();
+    assert_eq!(have_value().await, [true; 8]);
+
+    store.put("k", "expiring").ttl(TTL).await.unwrap();
+    tokio::time::sleep(TTL).await;
+    assert_eq!(have_value().await, [false; 8]);
 }

@@ -216,6 +216,7 @@ impl Prerequisites {
                 setup = Setup::with_args(&[
                     &format!("--archive={}", archive.display()),
                     "--archive-plaintext",
+                    "--archive-local",
                     "--archive-interval=200ms",
                     "--archive-base-backup-interval=5s",
                 ]);

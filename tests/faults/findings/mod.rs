@@ -42,7 +42,7 @@ pub async fn run(run: &TestRun) -> Check<String> {
     if is_chosen("full load") {
         let archive = tempfile::tempdir_in(run.directory()).map_err(|error| error.to_string())?;
         let archive_flag = format!("--archive={}", archive.path().display());
-        let setup = Setup::with_args(&[&archive_flag, "--archive-plaintext"]);
+        let setup = Setup::with_args(&[&archive_flag, "--archive-plaintext", "--archive-local"]);
 
         let puts = run.on(setup, async |cluster| full_load(run, cluster).await).await?;
         figures = format!("{figures}; {puts} puts of {WRITERS} writers had none");

@@ -26,6 +26,7 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
+use tokio::process::Command;
 
 /// The nodes, in the order in which they change builds.
 const FIRST: usize = 0;
@@ -34,6 +35,7 @@ const LAST: usize = 2;
 
 /// The nodes' own token, which grants full access.
 const ROOT_TOKEN: &str = "5d1c7e90b3a846f2c09e4b7a61d83f25";
+const ARCHIVE_LOCAL: &str = "--archive-local";
 /// The finding of an upgrade that can be finished.
 const UNFINISHED: &str = "upgrade_unfinished";
 /// How many writes the clients make before a change of leader, and again after it.
@@ -343,6 +345,14 @@ async fn restart(cluster: &mut Cluster, node: usize, signal: Signal, build: &Pat
 }
 
 async fn start(cluster: &mut Cluster, node: usize, build: &Path) -> Check {
+    // Releases up to 0.2.0 accept an archive on the local disk, and lack the flag for that.
+    let help = Command::new(build).args(["help", "run"]).output().await.map_err(text)?;
+    let args = &mut cluster.nodes[node].args;
+    args.retain(|arg| arg != ARCHIVE_LOCAL);
+    if String::from_utf8_lossy(&help.stdout).contains(ARCHIVE_LOCAL) {
+        args.push(ARCHIVE_LOCAL.into());
+    }
+
     build.clone_into(&mut cluster.nodes[node].binary);
     cluster.start_node(node)?;
 

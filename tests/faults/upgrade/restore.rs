@@ -46,7 +46,7 @@ impl SavedState {
     ) -> Check {
         let mut archive = archive_flags(home).to_vec();
         archive.extend([format!("--at={}", self.revision), "--users=then".to_owned()]);
-        let backup = vec![format!("--from={}", self.backup.display())];
+        let backup = vec![format!("--from={}", self.backup.display()), "--users=then".into()];
 
         for source in [archive, backup] {
             let (_root, mut nodes) = run.nodes(1)?;

@@ -39,12 +39,15 @@ struct FinalAnswer {
 
 /// Returns the lines of `script` that apply to `cluster_version`.
 pub fn lines_at(script: &str, cluster_version: u64) -> Vec<&str> {
-    let selector = format!("v{cluster_version} ");
     let mut lines = Vec::new();
-    for line in script.lines() {
-        let line = line.strip_prefix(&selector).unwrap_or(line);
-        if !line.is_empty() && !line.starts_with(['#', 'v']) {
-            lines.push(line);
+    for line in script.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        match line.strip_prefix('v').and_then(|rest| rest.split_once(' ')) {
+            None => lines.push(line),
+            Some((versions, rest)) => {
+                let applies =
+                    versions.split(',').any(|version| version == cluster_version.to_string());
+                lines.extend(applies.then_some(rest));
+            }
         }
     }
     lines

@@ -44,7 +44,8 @@ export class Servers {
 		const args = [
 			...['run', '--name', name, '--data-dir', this.file(name), '--listen', this.address(name)],
 			...['--secret-file', this.file('secret'), '--token-file', this.file('token')],
-			...['--archive', this.file('archive'), '--archive-plaintext', '--archive-interval', '1s'],
+			...['--archive', this.file('archive'), '--archive-plaintext', '--archive-local'],
+			...['--archive-interval', '1s'],
 			...(flags.length > 0 ? flags : ['--members', NAMES.map((one) => this.address(one, 1)).join()])
 		];
 		this.running.set(name, spawn(SERVER, args, { env: {}, stdio: 'ignore' }));

@@ -30,7 +30,7 @@ async fn last_shared_point(archiver: &Archiver) -> Result<Option<Point>> {
         {
             return Ok(Some(head.point));
         }
-        if !parts.exporter.has_entry(first) {
+        if !parts.unarchived.has_entry(first) {
             break;
         }
     }
@@ -42,10 +42,10 @@ async fn last_shared_point(archiver: &Archiver) -> Result<Option<Point>> {
 pub(super) async fn has_same_log(archiver: &Archiver, head: &Head) -> Result<Option<bool>> {
     let Some(theirs) = head.fingerprint else { return Ok(None) };
 
-    let exporter = archiver.parts.exporter.clone();
-    let range = theirs.first..=head.index;
+    let entries = archiver.parts.unarchived.clone();
+    let range = theirs.first..head.index.next();
     let bytes_max = usize::MAX;
-    let records = runtime::blocking(move || exporter.read_applied(range, bytes_max)).await?;
+    let records = runtime::blocking(move || entries.read(range, bytes_max)).await?;
 
     let is_complete = records.last().is_some_and(|last| last.index == head.index);
     Ok(is_complete.then(|| records.iter().fold(None, LogDigest::after) == Some(theirs)))

@@ -3,6 +3,9 @@
 //! The first replica to use a location puts a random id there, and [records](RecordArchive) it in
 //! the cluster. From then on, a location without that id is an error: its file system may only be
 //! unmounted. Another URL is another location, and so is the folder of a restored cluster.
+//!
+//! Before that, only its file system shows that a volume is not mounted. So no archive begins on a
+//! local disk, unless the configuration allows it.
 
 use super::Archiver;
 use crate::archive::error::{ArchiveError, Result};
@@ -11,12 +14,16 @@ use crate::machine::commands::{LoggedCommand, RecordArchive};
 use crate::machine::corrupt;
 use crate::runtime::{self, codec};
 use crate::storage::Table;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Returns the id of the archive, which it begins if the location is new. Returns `None` if that
 /// has to wait for a quorum.
 pub(super) async fn establish(archiver: &Archiver) -> Result<Option<u128>> {
     let Archiver { parts, folder, config, .. } = archiver;
+    let is_unmounted = is_unmounted(archiver).await;
+    archiver.known().is_unmounted = is_unmounted;
     if let Some(id) = recorded(archiver).await? {
         return Ok(Some(id));
     }
@@ -29,6 +36,9 @@ pub(super) async fn establish(archiver: &Archiver) -> Result<Option<u128>> {
         return Ok(Some(id));
     }
 
+    if is_unmounted {
+        return Err(ArchiveError::NotMounted);
+    }
     folder.put_new(ORIGIN, runtime::random_u128()).await?;
     let id = folder.get(ORIGIN).await?;
     folder.probe(id).await?;
@@ -52,6 +62,27 @@ pub(super) async fn check(archiver: &Archiver, id: u128) -> Result<()> {
         Ok(_) | Err(ArchiveError::Missing(_)) => Err(ArchiveError::Vanished),
         Err(error) => Err(error),
     }
+}
+
+/// Reports whether the archive is a directory on a local disk, which nobody has asked for.
+async fn is_unmounted(archiver: &Archiver) -> bool {
+    let Some(directory) = archiver.folder.archive.directory.clone() else { return false };
+    if archiver.config.archive_local {
+        return false;
+    }
+
+    let data_dir = archiver.config.data_dir.clone();
+    runtime::blocking(move || {
+        let mut local = data_dir.as_deref().into_iter().chain([Path::new("/")]);
+        let archive = file_system(&directory);
+        local.any(|path| file_system(path) == archive)
+    })
+    .await
+}
+
+/// Identifies the file system on which `path` is, or would be created. Blocks on the disk.
+fn file_system(path: &Path) -> Option<u64> {
+    path.ancestors().find_map(|ancestor| ancestor.metadata().ok()).map(|metadata| metadata.dev())
 }
 
 /// Reads the id of the archive from this replica's state.

@@ -10,8 +10,8 @@
 //! * A replica compares each new head with its own log. If they differ, it marks the [`fork`] and
 //!   stops archiving.
 //! * A replica keeps its log until it has seen it in the archive, within the limits that
-//!   `raft/purge.rs` sets. When no replica has the next entry any more, the chain continues
-//!   after a gap, which is a segment without entries.
+//!   `raft/purge.rs` sets, and passes it on if it stops (`raft/unarchived.rs`). When no replica has
+//!   the next entry any more, the chain continues after a gap, which is a segment without entries.
 
 use super::{ArchiveJob, Archiver, ArchiverParts, ArchiverRole, fork, identity};
 use crate::archive::error::{ArchiveError, Result};
@@ -20,8 +20,8 @@ use crate::archive::objects::{
     ArchiveSegment, BLOCK_BYTES, EntryBlock, HEAD, Head, OBJECT_BYTES, Point,
 };
 use crate::archive::users;
-use crate::raft::exporter::Exporter;
 use crate::raft::ticker::Ticks;
+use crate::raft::unarchived::Unarchived;
 use crate::runtime;
 use crate::storage::space::DiskPressure;
 use crate::types::LogIndex;
@@ -181,7 +181,7 @@ impl<'a> SegmentWriter<'a> {
         let has_new_entries = self.head.index < *parts.reader.applied().borrow();
         let is_new_archive = self.head.is_empty();
         let continues_chain = has_new_entries && !is_new_archive;
-        if continues_chain && !parts.exporter.has_entry(self.head.index.next()) {
+        if continues_chain && !parts.unarchived.has_entry(self.head.index.next()) {
             if self.is_next_entry_lost(archive_id) {
                 return self.write(NextSegment::Gap).await;
             }
@@ -313,6 +313,7 @@ impl<'a> SegmentWriter<'a> {
         // The log keeps the entries of the fingerprint as well, for the next comparison.
         let needed = head.fingerprint.map_or(head.index.next(), |fingerprint| fingerprint.first);
         parts.state.send_modify(|state| state.needed = Some(needed));
+        parts.unarchived.forget_before(needed);
         self.archiver.known().catalog.head = head.clone();
         Ok(true)
     }
@@ -382,9 +383,9 @@ impl<'a> SegmentWriter<'a> {
         match link {
             NextSegment::Gap => segment.head.skip(target.point),
             NextSegment::Entries => {
-                let exporter = self.archiver.parts.exporter.clone();
+                let entries = self.archiver.parts.unarchived.clone();
                 segment =
-                    runtime::paced(move || fill(segment, &exporter, target.point.index)).await?;
+                    runtime::paced(move || fill(segment, &entries, target.point.index)).await?;
             }
         }
 
@@ -401,7 +402,7 @@ impl<'a> SegmentWriter<'a> {
 /// the disk.
 fn fill(
     mut segment: ArchiveSegment,
-    exporter: &Exporter,
+    entries: &Unarchived,
     last: LogIndex,
 ) -> Result<ArchiveSegment> {
     let ArchiveSegment { head, blocks } = &mut segment;
@@ -414,7 +415,7 @@ fn fill(
             break;
         }
 
-        let records = exporter.read_applied(head.index.next()..=last, BLOCK_BYTES)?;
+        let records = entries.read(head.index.next()..last.next(), BLOCK_BYTES)?;
         if records.is_empty() {
             break;
         }

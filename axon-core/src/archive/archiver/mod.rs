@@ -35,6 +35,7 @@ use crate::raft::health::files::FileHealth;
 use crate::raft::peers::Peers;
 use crate::raft::reader::RaftReader;
 use crate::raft::ticker::Ticks;
+use crate::raft::unarchived::Unarchived;
 use crate::runtime::{self, TaskSet, lock};
 use crate::storage::StorageEngine;
 use crate::types::NodeId;
@@ -49,6 +50,7 @@ pub(crate) struct ArchiverParts {
     pub(crate) health: Arc<Health>,
     pub(crate) client: Arc<RaftClient>,
     pub(crate) exporter: Arc<Exporter>,
+    pub(crate) unarchived: Arc<Unarchived>,
     pub(crate) reader: StateReader,
     pub(crate) peers: Arc<Peers>,
     pub(crate) disk_guard: Arc<DiskGuard>,
@@ -78,6 +80,7 @@ pub(crate) fn start(
     tasks.spawn(floor::run(archiver.clone()));
     tasks.spawn(report::run(archiver.clone()));
     tasks.spawn(log::run(archiver.clone(), stopping));
+    tasks.spawn(retention::propose(archiver.clone()));
     tasks.spawn(base_backups::run(archiver.clone()));
 
     let engine = scratch_engine(&verification::config(&archiver.config));
@@ -103,6 +106,8 @@ struct Known {
     backup_damage: Option<ArchiveError>,
     /// Whether the archive has the mark of a [`fork`].
     is_forked: bool,
+    /// Whether it is on a local disk by mistake.
+    is_unmounted: bool,
     /// The age of the oldest entry that is applied here and not in the archive.
     lag: Duration,
     /// The current failure of each [`ArchiveJob`].

@@ -106,7 +106,8 @@ impl Backlog {
     }
 }
 
-/// Describes the first job that fails, or a fork. An error that may pass is `tolerated` for a while.
+/// Describes the first job that fails, a local disk or a fork. An error that may pass is
+/// `tolerated` for a while.
 fn error(known: &Known, tolerated: Duration) -> Option<String> {
     let jobs = [
         (ArchiveJob::Log, "archive the log"),
@@ -124,6 +125,11 @@ fn error(known: &Known, tolerated: Duration) -> Option<String> {
         if !may_pass || since.elapsed() >= tolerated {
             return Some(format!("cannot {what}: {error}"));
         }
+    }
+
+    // An archive that exists there is continued: it is better than none.
+    if known.is_unmounted {
+        return Some(ArchiveError::NotMounted.to_string());
     }
 
     // Only the side that has lost the race fails to archive. The other one has to know, too.

@@ -1,5 +1,6 @@
 //! Deletes what precedes a verified base backup that is older than the retention.
 //!
+//! * The retention is the cluster's, so a replica with a shorter one of its own deletes no more.
 //! * Age is cluster time before the newest archived entry. So neither a wrong clock nor a stopped
 //!   cluster empties an archive.
 //! * Manifests go first, oldest first. So wherever the deletion is interrupted, every base backup
@@ -8,7 +9,32 @@
 use super::Archiver;
 use crate::archive::error::Result;
 use crate::archive::objects::{ArchiveSegment, BASE_BACKUPS, PARTS};
+use crate::machine::commands::{ExtendRetention, LoggedCommand};
+use crate::machine::metadata::VERSION_3;
 use crate::types::LogIndex;
+use std::sync::Arc;
+
+/// Has the cluster record this replica's retention, if that is the longest so far.
+pub(super) async fn propose(archiver: Arc<Archiver>) {
+    let Archiver { parts, config, .. } = &*archiver;
+    let configured = config.archive_retention;
+    let mut ticks = parts.ticks.clone();
+
+    loop {
+        match parts.reader.settings() {
+            Some(stored) if !stored.lacks_retention(configured) => return,
+            Some(_) if parts.reader.cluster_version() >= VERSION_3 => {
+                let command = LoggedCommand::repeatable(ExtendRetention { configured });
+                match parts.client.propose(&command, config.request_timeout).await {
+                    Ok(_) => return,
+                    Err(error) => tracing::debug!("postponed recording the retention: {error}"),
+                }
+            }
+            _ => {}
+        }
+        ticks.next().await;
+    }
+}
 
 /// Deletes what has expired. `deleted_before` is the index up to which earlier calls have deleted.
 pub(super) async fn run(archiver: &Archiver, deleted_before: &mut LogIndex) -> Result<()> {
@@ -41,8 +67,11 @@ pub(super) async fn run(archiver: &Archiver, deleted_before: &mut LogIndex) -> R
 /// Returns the index of the oldest base backup to keep, if there may be something to delete before
 /// it.
 fn due(archiver: &Archiver, deleted_before: LogIndex) -> Option<LogIndex> {
+    let settings = archiver.parts.reader.settings()?;
+    let retention = settings.archive_retention(archiver.config.archive_retention);
+
     let catalog = &archiver.known().catalog;
-    let kept = catalog.oldest_needed(archiver.config.archive_retention)?.point.index;
+    let kept = catalog.oldest_needed(retention)?.point.index;
 
     // The base backups are sorted, and include the kept one.
     let has_older_backup = catalog.backups[0].point.index < kept;

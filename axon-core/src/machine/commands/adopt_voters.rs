@@ -43,7 +43,9 @@ impl ReplicatedCommand for AdoptVoters {
             current.voters = voters;
         }
 
-        settings::store_with(context, current, Some(configured));
+        settings::store_with(context, current, |stored| {
+            stored.configured_voters = Some(configured);
+        });
         Ok(Outcome::Done.into())
     }
 }

@@ -4,6 +4,8 @@ use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::access::Fingerprint;
 use crate::error::{Limit, Rejection, check_len};
 use crate::machine::abort::Result;
+use crate::machine::metadata::VERSION_3;
+use crate::machine::settings::RetentionSource;
 use crate::machine::{Context, settings};
 use crate::settings::{Change, NAME_BYTES_MAX, PREFIX_BYTES_MAX, QUOTAS_MAX, Settings};
 use crate::txn::at_most;
@@ -17,7 +19,17 @@ pub struct ChangeSettings {
     pub changes: Vec<Change>,
 }
 
+impl ChangeSettings {
+    fn sets_retention(&self) -> bool {
+        self.changes.iter().any(|change| matches!(change, Change::ArchiveRetention(_)))
+    }
+}
+
 impl ReplicatedCommand for ChangeSettings {
+    fn required_cluster_version(&self) -> u16 {
+        if self.sets_retention() { VERSION_3 } else { 1 }
+    }
+
     /// A cluster whose disks are full may need a quota or a shorter history.
     fn space_use(&self) -> SpaceUse {
         SpaceUse::Essential
@@ -50,6 +62,7 @@ impl ReplicatedCommand for ChangeSettings {
         // Work on copies, so that an invalid result changes nothing.
         let mut changed = context.current_settings().clone();
         let mut quotas = context.quotas.clone();
+        let source = self.sets_retention().then_some(RetentionSource::Operator);
 
         for change in self.changes {
             match change {
@@ -72,7 +85,9 @@ impl ReplicatedCommand for ChangeSettings {
 
         // Most prefixes have few keys. One batch counts them, so their quotas hold at once.
         quotas.count_batch(context.metadata, context.rows)?;
-        settings::store(context, changed);
+        settings::store_with(context, changed, |stored| {
+            stored.retention_source = source.or(stored.retention_source);
+        });
 
         // The state machine charges for the batch after this returns. If it rejected the command
         // then, it would not roll back the quotas. So check that cost before they are replaced.

@@ -2,7 +2,9 @@
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::access::{Author, Edit};
+use crate::error::Rejection;
 use crate::machine::abort::Result;
+use crate::machine::metadata::VERSION_3;
 use crate::machine::{Context, access};
 use crate::types::Limits;
 use serde::{Deserialize, Serialize};
@@ -28,7 +30,17 @@ impl ReplicatedCommand for EditAccess {
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         context.access.check_author(&self.author, &self.edit)?;
-        access::change(context, |access, at| access.apply(self.edit, at))?;
+
+        // Before version 3, removing the last user turned authentication off.
+        let needs_a_user =
+            context.access.is_enforced() && context.metadata.cluster_version >= VERSION_3;
+        access::change(context, |access, at| {
+            let items = access.apply(self.edit, at)?;
+            if needs_a_user && access.users.is_empty() {
+                return Err(Rejection::NoAdminLeft);
+            }
+            Ok(items)
+        })?;
         Ok(Outcome::Done.into())
     }
 }

@@ -29,8 +29,10 @@ mod count_usage;
 mod delete;
 mod delete_range;
 mod edit_access;
+mod expire_idempotency_keys;
 mod expire_keys;
 mod expire_leases;
+mod extend_retention;
 mod grant_lease;
 mod hashes;
 pub mod idempotency;
@@ -46,6 +48,7 @@ mod revoke_lease;
 mod settle_node;
 mod sweep;
 mod txn;
+mod txn_outcome;
 mod upgrade;
 
 pub use super::metadata::CLUSTER_VERSION;
@@ -63,9 +66,11 @@ pub use count_usage::CountUsage;
 pub use delete::{Delete, DeleteOutcome};
 pub use delete_range::{DeleteRange, DeleteRangeOutcome};
 pub use edit_access::EditAccess;
+pub use expire_idempotency_keys::ExpireIdempotencyKeys;
 pub use expire_keys::ExpireKeys;
 pub(super) use expire_keys::delete_met_keys;
 pub use expire_leases::ExpireLeases;
+pub use extend_retention::ExtendRetention;
 pub use grant_lease::GrantLease;
 pub use hashes::{CompareHashes, HashComparison, HashReport, RecordHash, RecordedHash};
 pub use idempotent::Idempotent;
@@ -78,7 +83,7 @@ pub use record_archive::RecordArchive;
 pub use revoke_lease::{RevokeLease, RevokeLeaseOutcome};
 pub use settle_node::SettleNode;
 pub use sweep::{SWEEP_REVISIONS_MAX, Sweep, SweepOutcome};
-pub use txn::{OpOutcome, TxnOutcome};
+pub use txn_outcome::{OpOutcome, TxnOutcome};
 pub use upgrade::Upgrade;
 
 use super::{Context, abort};
@@ -123,6 +128,8 @@ commands! {
     BanNode,
     ExpireKeys,
     AdoptVoters,
+    ExpireIdempotencyKeys,
+    ExtendRetention,
 }
 
 outcomes! {
@@ -447,7 +454,7 @@ mod tests {
         let migration = Migration { source: 7, start_revision: Revision(8) };
         let deleted = migration::SourceChange::Delete { key: "k".into(), revision: Revision(2) };
 
-        let commands: [Command; 30] = [
+        let commands: [Command; 32] = [
             OpenSession.into(),
             put("k", "v"),
             Delete { key: "k".into() }.into(),
@@ -481,6 +488,8 @@ mod tests {
             BanNode { id: NodeId(3) }.into(),
             ExpireKeys.into(),
             AdoptVoters { configured: ConfiguredVoters(Some(3)), voters: 3 }.into(),
+            ExpireIdempotencyKeys.into(),
+            ExtendRetention { configured: std::time::Duration::from_secs(9) }.into(),
         ];
 
         let encoded = commands.map(|command| {
@@ -522,6 +531,8 @@ mod tests {
             "010901fb2c0102011b03",
             "010901fb2c0102011c",
             "010901fb2c0102011d010303",
+            "010901fb2c0102011e",
+            "010901fb2c0102011f0900",
         ];
         assert_eq!(encoded, known);
     }

@@ -4,7 +4,7 @@ use super::outcome::stored;
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_key_value};
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, KeyEdit, ValueEdit};
-use crate::machine::{Context, leases};
+use crate::machine::{Context, leases, lock_rules};
 use crate::types::{Limits, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -44,9 +44,10 @@ impl ReplicatedCommand for Put {
         let Self { key, value } = self;
 
         let before = kv::current(context.metadata, context.rows, &key)?;
-        let edit = KeyEdit::new(key, before, ValueEdit::Put(value));
+        let mut edit = KeyEdit::new(key, before, ValueEdit::Put(value));
         let previous = edit.previous();
-        kv::check_lock_keys(context.metadata, std::slice::from_ref(&edit))?;
+        let is_for_lock = |_: &KeyEdit| false;
+        lock_rules::check_edits(context.metadata, std::slice::from_mut(&mut edit), is_for_lock)?;
         leases::end_with_locks(context, edit.released_lock())?;
 
         let revision = kv::commit(context.metadata, context.batch, [edit]);

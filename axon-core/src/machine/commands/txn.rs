@@ -9,77 +9,23 @@
 //!   the version in the store.
 //! * The meter limits how many keys its ranges visit, and how much its reads return.
 
-use super::outcome::Stored;
 use super::{
-    Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, TTL_MILLIS_MAX, check_bound,
-    check_key_value, check_lease, check_range, check_ttl,
+    Checked, CommandResult, OpOutcome, Outcome, ReplicatedCommand, SpaceUse, TTL_MILLIS_MAX,
+    TxnOutcome, check_bound, check_key_value, check_lease, check_range, check_ttl,
 };
 use crate::error::Rejection;
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, Current, KeyEdit, ValueEdit};
+use crate::machine::lock_rules::{self, LockRequest};
+use crate::machine::metadata::VERSION_3;
 use crate::machine::meter::{MeteredRows, returned_cost};
-use crate::machine::rows::{RowReader, VersionRow, put_varint};
-use crate::machine::{Context, Metadata, WriteBatch, corrupt, deadlines, leases, values};
-use crate::storage;
-use crate::txn::{
-    DEPTH_MAX, OPERATIONS_MAX, RawCompare, RawExpiry, RawOp, Relation, Target, Txn, sum,
-};
-use crate::types::{KeyRange, KeyValue, LeaseId, Limits, Revision};
-use bytes::{BufMut, Bytes, BytesMut};
-use serde::{Deserialize, Serialize};
+use crate::machine::rows::VersionRow;
+use crate::machine::{Context, Metadata, WriteBatch, deadlines, leases, values};
+use crate::txn::{RawCompare, RawExpiry, RawOp, Relation, Target, Txn, sum};
+use crate::types::{KeyRange, LeaseId, Limits, Revision};
+use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-
-/// What a transaction did.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TxnOutcome {
-    /// Whether the compares held.
-    pub succeeded: bool,
-    /// The store's revision after it; unchanged when it changed nothing.
-    pub revision: Revision,
-    /// One for each operation of the branch that was done.
-    pub results: Vec<OpOutcome>,
-}
-
-/// What one operation of a transaction did.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OpOutcome {
-    /// The key-value at that moment; `None` when the key was absent.
-    Got(Option<KeyValue>),
-    /// The caller must read the key at this revision. Either the values of the log entry would be
-    /// too large together, or the request is a retry, and values are not stored.
-    ///
-    /// It is the transaction's own revision if an earlier operation changed the key, and otherwise
-    /// the one before.
-    GotAt(Revision),
-    /// The value is stored.
-    Put {
-        /// The key's version.
-        version: u64,
-        /// The revision of the value that it replaced; `None` when the key is new.
-        previous: Option<Revision>,
-    },
-    /// The key is absent.
-    Deleted {
-        /// The revision of the value that was removed; `None` when there was none.
-        previous: Option<Revision>,
-    },
-    /// The keys of the range are absent.
-    DeletedRange {
-        /// How many keys were removed.
-        deleted: u64,
-    },
-    /// The inner transaction is applied.
-    Txn {
-        /// Whether its compares held.
-        succeeded: bool,
-        /// One for each operation of the branch that was done.
-        #[serde(deserialize_with = "crate::runtime::codec::nested")]
-        results: Vec<OpOutcome>,
-    },
-    /// The sum is stored.
-    Added(i64),
-}
 
 impl ReplicatedCommand for Txn {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
@@ -117,23 +63,47 @@ impl ReplicatedCommand for Txn {
         // changed twice, which `Execution` relies on.
         Self::check(&self)?;
 
+        let lock_requests = LockRequest::all_of(&self);
+        for request in &lock_requests {
+            check_adopted_key(context, request)?;
+        }
+
         // Run the operations. They only read, and collect their edits.
         let mut execution = Execution::new(context.metadata, context.rows, context.batch);
         let BranchOutcome { succeeded, results } = execution.run(self)?;
-        let Execution { edits, attached, left_queue, reads, answer_bytes_left, .. } = execution;
+        let Execution { mut edits, attached, left_queue, reads, answer_bytes_left, .. } = execution;
         context.batch.answer_bytes_left = answer_bytes_left;
 
-        for lease in attached {
-            leases::authorize(context, lease)?;
+        for lease in attached.keys() {
+            leases::authorize(context, *lease)?;
         }
 
-        kv::check_lock_keys(context.metadata, &edits)?;
+        let is_for_lock = |edit: &KeyEdit| {
+            let is_requested = lock_requests.iter().any(|request| request.key == edit.key);
+            is_requested || edit.lease.is_some_and(|lease| attached.get(&lease) == Some(&true))
+        };
+        lock_rules::check_edits(context.metadata, &mut edits, is_for_lock)?;
         let releases = edits.iter().filter(|edit| !left_queue.contains(&edit.key));
         leases::end_with_locks(context, releases.filter_map(KeyEdit::released_lock))?;
 
         let revision = kv::commit(context.metadata, context.batch, edits);
         let stored = Outcome::Txn(TxnOutcome { succeeded, revision, results });
         Ok(CommandResult { reads, ..stored.into() })
+    }
+}
+
+/// Rejects a request that would take a key for its lock key although it is data. Axon's locks would
+/// not wait for that key.
+fn check_adopted_key(context: &Context<'_>, request: &LockRequest) -> Result<()> {
+    if !request.adopts_key || context.metadata.cluster_version < VERSION_3 {
+        return Ok(());
+    }
+
+    match kv::current(context.metadata, context.rows, &request.key)? {
+        Some(found) if !found.version.is_lock_key(&request.key) => {
+            Err(Rejection::LockKeyChanged.into())
+        }
+        _ => Ok(()),
     }
 }
 
@@ -197,8 +167,8 @@ struct Execution<'a> {
     edits: Vec<KeyEdit>,
     /// The position in `edits` of each key.
     edited: BTreeMap<Bytes, usize>,
-    /// The leases to which it attaches keys.
-    attached: BTreeSet<LeaseId>,
+    /// The leases to which it attaches keys, and whether each was created for a lock.
+    attached: BTreeMap<LeaseId, bool>,
     /// The keys of [`RawOp::LeaveQueue`].
     left_queue: BTreeSet<Bytes>,
     /// One for each `GotAt` of the results, in their order: the key-value, or `GotAt` again if that
@@ -224,7 +194,7 @@ impl<'a> Execution<'a> {
             store,
             edits: Vec::new(),
             edited: BTreeMap::new(),
-            attached: BTreeSet::new(),
+            attached: BTreeMap::new(),
             left_queue: BTreeSet::new(),
             reads: Vec::new(),
             answer_bytes_left: batch.answer_bytes_left,
@@ -316,10 +286,9 @@ impl<'a> Execution<'a> {
             RawExpiry::Never => {}
             RawExpiry::Keep | RawExpiry::KeepExisting => edit.keep_expiry(),
             RawExpiry::Lease(lease) => {
-                if leases::read(self.store, lease)?.is_none_or(|known| known.is_ending()) {
-                    return Err(Rejection::LeaseNotFound { lease }.into());
-                }
-                self.attached.insert(lease);
+                let known = leases::read(self.store, lease)?.filter(|known| !known.is_ending());
+                let known = known.ok_or(Rejection::LeaseNotFound { lease })?;
+                self.attached.insert(lease, known.for_lock);
                 edit.lease = Some(lease);
             }
             RawExpiry::After { ttl_millis } => {
@@ -362,7 +331,8 @@ impl<'a> Execution<'a> {
         let bytes = key.len() + version.value.size();
         let rows = self.store.prepay(returned_cost(bytes))?;
 
-        if bytes <= self.answer_bytes_left {
+        // An outcome cannot tell another replica that a key is data, so that replica reads it.
+        if bytes <= self.answer_bytes_left && !version.is_data {
             self.answer_bytes_left -= bytes;
             let value = values::read(rows, &version.value)?;
             self.reads.push(OpOutcome::Got(Some(version.key_value(key, value))));
@@ -485,149 +455,5 @@ impl<'a> Execution<'a> {
             // `current` is one key of the range already.
             Target::Each { target, .. } => self.holds_for(current, target, relation)?,
         })
-    }
-}
-
-impl TxnOutcome {
-    /// Counts the bytes of the key-values that it carries.
-    pub(super) fn key_value_bytes(&self) -> usize {
-        fn of(results: &[OpOutcome]) -> usize {
-            let bytes = results.iter().map(|result| match result {
-                OpOutcome::Got(Some(found)) => found.size(),
-                OpOutcome::Txn { results, .. } => of(results),
-                _ => 0,
-            });
-            bytes.sum()
-        }
-
-        of(&self.results)
-    }
-
-    /// Reports whether its compares failed, and it did nothing but read.
-    pub(super) fn is_conflict(&self) -> bool {
-        !self.succeeded && self.results.iter().all(|result| matches!(result, OpOutcome::GotAt(_)))
-    }
-
-    /// Replaces each `GotAt` by the next of `reads`.
-    pub(super) fn fill_reads(&mut self, reads: Vec<OpOutcome>) {
-        fn fill(results: &mut [OpOutcome], reads: &mut impl Iterator<Item = OpOutcome>) {
-            for result in results {
-                match result {
-                    OpOutcome::GotAt(_) => {
-                        if let Some(read) = reads.next() {
-                            *result = read;
-                        }
-                    }
-                    OpOutcome::Txn { results, .. } => fill(results, reads),
-                    _ => {}
-                }
-            }
-        }
-
-        let mut reads = reads.into_iter();
-        fill(&mut self.results, &mut reads);
-        assert!(reads.next().is_none(), "a read belongs to no operation");
-    }
-}
-
-impl Stored for TxnOutcome {
-    fn put(&self, out: &mut BytesMut) {
-        self.succeeded.put(out);
-        self.revision.put(out);
-        put_results(out, &self.results);
-    }
-
-    fn take(reader: &mut RowReader) -> storage::Result<Self> {
-        let depth = 1;
-        Ok(Self {
-            succeeded: Stored::take(reader)?,
-            revision: Stored::take(reader)?,
-            results: take_results(reader, depth)?,
-        })
-    }
-}
-
-/// Appends the count of the results, then each with a tag before its fields.
-fn put_results(out: &mut BytesMut, results: &[OpOutcome]) {
-    put_varint(out, results.len() as u64);
-    for result in results {
-        match result {
-            OpOutcome::Got(_) => unreachable!("a stored outcome has no values"),
-            OpOutcome::GotAt(revision) => {
-                out.put_u8(1);
-                revision.put(out);
-            }
-            OpOutcome::Put { version, previous } => {
-                out.put_u8(2);
-                version.put(out);
-                previous.put(out);
-            }
-            OpOutcome::Deleted { previous } => {
-                out.put_u8(3);
-                previous.put(out);
-            }
-            OpOutcome::DeletedRange { deleted } => {
-                out.put_u8(4);
-                deleted.put(out);
-            }
-            OpOutcome::Txn { succeeded, results } => {
-                out.put_u8(5);
-                succeeded.put(out);
-                put_results(out, results);
-            }
-            OpOutcome::Added(sum) => {
-                out.put_u8(6);
-                sum.cast_unsigned().put(out);
-            }
-        }
-    }
-}
-
-/// Reads what [`put_results`] appended, for a transaction that is nested `depth` levels deep.
-fn take_results(reader: &mut RowReader, depth: usize) -> storage::Result<Vec<OpOutcome>> {
-    let count = reader.varint()?;
-    if count > OPERATIONS_MAX as u64 || depth > DEPTH_MAX {
-        return Err(corrupt("an outcome", "more results than a transaction can have"));
-    }
-
-    let results = (0..count).map(|_| {
-        let [tag] = reader.array()?;
-        Ok(match tag {
-            1 => OpOutcome::GotAt(Stored::take(reader)?),
-            2 => OpOutcome::Put { version: Stored::take(reader)?, previous: Stored::take(reader)? },
-            3 => OpOutcome::Deleted { previous: Stored::take(reader)? },
-            4 => OpOutcome::DeletedRange { deleted: Stored::take(reader)? },
-            5 => OpOutcome::Txn {
-                succeeded: Stored::take(reader)?,
-                results: take_results(reader, depth + 1)?,
-            },
-            6 => OpOutcome::Added(reader.varint()?.cast_signed()),
-            other => return Err(corrupt("an outcome", format_args!("result {other}"))),
-        })
-    });
-    results.collect()
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-    use crate::runtime::codec;
-
-    #[test]
-    fn a_read_keeps_its_lease_between_replicas() {
-        let pair = |lease| KeyValue {
-            key: "k".into(),
-            value: "v".into(),
-            create_revision: Revision(2),
-            mod_revision: Revision(3),
-            version: 2,
-            lease,
-            expires_at: None,
-        };
-        for found in [None, Some(pair(None)), Some(pair(Some(LeaseId(9))))] {
-            let got = OpOutcome::Got(found);
-            assert_eq!(codec::decode(&codec::encode(&got)), Ok(got));
-        }
     }
 }

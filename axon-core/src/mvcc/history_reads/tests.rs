@@ -60,7 +60,7 @@ fn answers(view: &View, compacted: Revision) -> Vec<String> {
             let mut present = Vec::new();
             let walked = view.walk(&KeyRange::all(), at, direction, |walked| {
                 let existed = walked.existed()?;
-                let found = walked.key_value()?;
+                let found = walked.key_value(crate::mvcc::NONE_EXPIRED)?;
                 assert_eq!(existed, found.is_some());
 
                 present.extend(found.map(|found| found.read()));

@@ -89,16 +89,18 @@ impl<'a> WalkedKey<'a> {
         self.current.is_some() || neighbors.newer.is_some()
     }
 
-    /// Returns the key with its version; `None` if it was absent.
-    pub(crate) fn key_value(&mut self) -> Result<Option<KeyValueRef<'_>>> {
+    /// Returns the key with its version; `None` if it was absent, or is due at `expired_upto`.
+    pub(crate) fn key_value(&mut self, expired_upto: u64) -> Result<Option<KeyValueRef<'_>>> {
         let Self { key, view, at, .. } = *self;
         let Some(neighbors) = &self.neighbors else {
-            return Ok(self.current.as_ref().map(|current| view.lend(key, current)));
+            let current = self.current.as_ref().filter(|current| !current.is_due(expired_upto));
+            return Ok(current.map(|current| view.lend(key, current)));
         };
 
         let event = neighbors.last_change(view, key, self.current_numbers(), at)?;
         self.older = event.and_then(|event| event.version);
-        Ok(self.older.as_ref().map(|older| view.lend(key, &older.borrowed())))
+        let older = self.older.as_ref().filter(|older| !older.is_due(expired_upto));
+        Ok(older.map(|older| view.lend(key, &older.borrowed())))
     }
 
     fn current_numbers(&self) -> Option<VersionNumbers> {

@@ -60,6 +60,7 @@ impl Feed {
     ///
     /// # Errors
     /// As [`from`](Self::from).
+    #[cfg(any(test, feature = "testing"))]
     #[doc(hidden)]
     pub fn with_initial_state(
         hub: &Arc<Hub>,
@@ -68,8 +69,18 @@ impl Feed {
     ) -> Result<Self, Error> {
         let view = view.into();
         let at = view.get().revision();
-        let initial = InitialState { view, at, rest: interest.range.clone() };
-        Self::start(hub, interest, at.next(), Some(initial))
+        let rest = interest.range.clone();
+        let expired_upto = crate::mvcc::NONE_EXPIRED;
+        Self::with_state(hub, interest, InitialState { view, at, expired_upto, rest })
+    }
+
+    /// Returns a feed that starts with `state`, and continues with the changes after it.
+    pub(crate) fn with_state(
+        hub: &Arc<Hub>,
+        interest: Interest,
+        state: InitialState,
+    ) -> Result<Self, Error> {
+        Self::start(hub, interest, state.at.next(), Some(state))
     }
 
     fn start(
@@ -123,11 +134,14 @@ impl Stream for Feed {
 }
 
 /// The key-values that a feed delivers before any change.
-struct InitialState {
-    view: HeldView,
-    at: Revision,
+#[derive(Clone)]
+pub(crate) struct InitialState {
+    pub view: HeldView,
+    pub at: Revision,
+    /// Keys that are due at this time are skipped.
+    pub expired_upto: u64,
     /// The part of the range that was not delivered yet.
-    rest: KeyRange,
+    pub rest: KeyRange,
 }
 
 /// The position of a feed, and what it delivers next.
@@ -338,9 +352,8 @@ impl FeedState {
 
         // The view is taken only when the budget has room: that may be much later.
         let revision = initial.at;
-        let held = initial.view.clone();
-        let range = initial.rest.clone();
-        let reading = move || read_page(&held, &range, revision);
+        let state = initial.clone();
+        let reading = move || read_page(&state);
         let size =
             |page: &Result<Vec<KeyValue>, Error>| page.iter().flatten().map(KeyValue::size).sum();
         let page = self.read_state(reading, size).await??;
@@ -372,21 +385,18 @@ fn read_or_resync(
     Ok(ScanResult { events: VecDeque::from([WatchEvent::Resync { from, to }]), through: to })
 }
 
-/// Reads the first key-values of `range` at revision `at`, for one event of the initial state.
+/// Reads the next key-values of the initial state, for one event.
 ///
 /// The outer error is a fault of the state. The inner one ends only this feed: its view was
 /// refreshed, and `at` is compacted in the new one.
-fn read_page(
-    held: &HeldView,
-    range: &KeyRange,
-    at: Revision,
-) -> Result<Result<Vec<KeyValue>, Error>, StorageError> {
-    let view = match held.readable_at(at) {
+fn read_page(state: &InitialState) -> Result<Result<Vec<KeyValue>, Error>, StorageError> {
+    let InitialState { view, at, expired_upto, rest } = state;
+    let view = match view.readable_at(*at) {
         Ok(view) => view,
         Err(compacted) => return Ok(Err(compacted)),
     };
 
-    let page = view.page_at(range, at, INITIAL_ITEMS_MAX, INITIAL_BYTES_MAX)?;
+    let page = view.page_at(rest, *at, *expired_upto, INITIAL_ITEMS_MAX, INITIAL_BYTES_MAX)?;
     Ok(Ok(page))
 }
 

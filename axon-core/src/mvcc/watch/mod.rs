@@ -42,6 +42,7 @@ mod slot;
 pub use crate::watch::Interest;
 pub use crate::watch::{WatchChange, WatchEvent};
 pub use feed::Feed;
+pub(crate) use feed::InitialState;
 pub use hub::Hub;
 #[cfg(feature = "testing")]
 pub use hub::WATCHERS_MAX;

@@ -25,6 +25,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 /// The most commands in one forwarded batch. Without a limit, a frame of empty commands would take
@@ -103,6 +104,11 @@ pub(crate) enum PeerRequest {
     Lineage,
     /// To a leader or a candidate: asks whether it has this entry, which the sender has committed.
     HasEntry(HasEntry),
+    /// From a replica that stops: applied entries that the archive may lack.
+    Unarchived {
+        first: LogIndex,
+        payloads: Vec<Bytes>,
+    },
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -221,6 +227,7 @@ pub(crate) enum PeerReply {
     ConfiguredVoters(Option<usize>),
     Term(u64),
     Lineage(Lineage),
+    WantedEntries(Option<Range<LogIndex>>),
 }
 
 /// The reply to a ping, in which a replica describes itself.

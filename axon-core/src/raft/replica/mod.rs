@@ -28,6 +28,7 @@ use super::peers::gossip_link::GossipLink;
 use super::peers::join_requests::JoinRequests;
 use super::reader::RaftReader;
 use super::ticker::Ticks;
+use super::unarchived::Unarchived;
 use crate::deadlines::{LAST_CHECKPOINT_DEADLINE, LAST_UPLOAD_DEADLINE, TASKS_STOP_DEADLINE};
 use crate::error::Error;
 use crate::mvcc::{Checkpointer, StateReader};
@@ -36,6 +37,8 @@ use crate::settings::Settings;
 use crate::status::ReplicaCounters;
 use crate::status::events::EventBuffer;
 use crate::storage::Storage;
+use crate::types::NodeId;
+use futures_util::future::{join, join_all};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -53,6 +56,7 @@ pub(crate) struct Replica {
     pub(crate) changes: Arc<ChangeQueue>,
     pub(crate) admin: Arc<RaftAdmin>,
     pub(crate) exporter: Arc<Exporter>,
+    pub(crate) unarchived: Arc<Unarchived>,
     pub(crate) checkpointer: Checkpointer,
     pub(crate) peers: Arc<Peers>,
     pub(crate) join_requests: Arc<JoinRequests>,
@@ -90,10 +94,21 @@ impl Replica {
         self.stopping.send_replace(true);
     }
 
-    /// Lets the archiver upload the last entries.
+    /// Lets the archiver upload the last entries. In case it cannot, gives them to the peers that
+    /// lack them.
     pub(crate) async fn finish_archiving(&self) {
         self.archive_stop.send_replace(true);
-        let _ = tokio::time::timeout(LAST_UPLOAD_DEADLINE, self.archive_stop.closed()).await;
+
+        let is_alive = |id: &NodeId| self.peers.report(*id).is_some_and(|report| report.is_alive());
+        let heirs = self.raft.member_ids().into_iter().filter(is_alive);
+        let bequests = join_all(heirs.map(|id| self.unarchived.clone().bequeath(&self.peers, id)));
+
+        let both = join(self.archive_stop.closed(), bequests);
+        if tokio::time::timeout(LAST_UPLOAD_DEADLINE, both).await.is_err() {
+            tracing::warn!(
+                "stopping before the archive or all peers have confirmed the last entries"
+            );
+        }
     }
 
     /// Stops the replica. Afterwards nothing writes to its files. Its transport stays open.
@@ -126,6 +141,17 @@ impl Replica {
         match tokio::time::timeout(LAST_CHECKPOINT_DEADLINE, checkpoint).await {
             Ok(Err(error)) => Err(error.into()),
             Ok(Ok(_)) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Returns the time by which keys expire. Until a member has told it, the wall clock counts.
+    pub(crate) fn expiry_millis(&self) -> u64 {
+        let clock = &self.leader_client.expiry_clock;
+        let view = self.reader.view();
+        if clock.is_synchronized() {
+            clock.now_millis().max(view.metadata().expiry_millis)
+        } else {
+            view.metadata().expiry_millis_at(self.peers.wall_clock_millis())
         }
     }
 }

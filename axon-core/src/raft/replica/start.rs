@@ -35,6 +35,7 @@ use crate::raft::purge::{self, PurgeTask};
 use crate::raft::reader::{RaftReader, measure_lag};
 use crate::raft::server::{self, PeerServer};
 use crate::raft::ticker::ticker;
+use crate::raft::unarchived::Unarchived;
 use crate::runtime::{self, TaskSet};
 use crate::settings::Settings;
 use crate::status::events::EventBuffer;
@@ -293,7 +294,6 @@ fn connect(
     let admin =
         RaftAdmin { core, raft: raft.clone(), peers: peers.clone(), events: events.clone() };
     let exporter = Exporter {
-        log,
         raft: raft.clone(),
         client: client.clone(),
         health: health.clone(),
@@ -309,6 +309,7 @@ fn connect(
         changes: Arc::new(changes),
         admin: Arc::new(admin),
         exporter: Arc::new(exporter),
+        unarchived: Arc::new(Unarchived::new(log, health.sources.archiving.clone())),
         checkpointer: checkpointer.clone(),
         peers,
         join_requests: Arc::default(),
@@ -344,6 +345,7 @@ impl Replica {
             health: self.health.clone(),
             client: self.client.clone(),
             changes: self.changes.clone(),
+            unarchived: self.unarchived.clone(),
             leader_client: self.leader_client.clone(),
             lease_client: self.lease_client.clone(),
             reader: self.reader.clone(),

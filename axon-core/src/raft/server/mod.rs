@@ -35,6 +35,7 @@ use super::peers::join_requests::JoinRequests;
 use super::peers::message::{self, BatchReply, Control, PeerReply, PeerRequest};
 use super::peers::votes::{RequestVote, TimeoutNow};
 use super::reader::RaftReader;
+use super::unarchived::Unarchived;
 use crate::config::Config;
 use crate::deadlines::READ_INDEX_DEADLINE;
 use crate::error::{RefusalCode, TransportError};
@@ -84,6 +85,7 @@ pub(super) struct PeerServer {
     pub(super) incoming_snapshots: Arc<IncomingSnapshots>,
     pub(super) join_requests: Arc<JoinRequests>,
     pub(super) gossip: Arc<GossipLink>,
+    pub(super) unarchived: Arc<Unarchived>,
     pub(super) host: HostHooks,
     pub(super) config: Arc<Config>,
     pub(super) events: Arc<EventBuffer>,
@@ -439,6 +441,7 @@ impl PeerServer {
                     Err(reason) => implausible(peer, reason),
                 }
             }
+            PeerRequest::Unarchived { first, payloads } => self.unarchived.answer(first, payloads),
             PeerRequest::Lineage => PeerReply::Lineage(self.health.lineage()),
             PeerRequest::Identify => Box::pin(self.identify(peer.node_id)).await,
             PeerRequest::Introduce(_) | PeerRequest::CreateCluster(_) => PeerReply::Done,

@@ -3,6 +3,7 @@
 //! A panic of redb, which damaged pages can cause, becomes [`StorageError::Corrupt`].
 
 use super::backend::RedbBackend;
+use super::deferred_row::{decode_deferred, encode_deferred};
 use super::paced::Closed;
 use crate::error::StorageError;
 use crate::storage::disk::DiskFile;
@@ -49,36 +50,6 @@ const fn deferred_table(table: Table) -> Definition {
         Table::Meta => "deferred_meta",
         Table::Values => "deferred_value_index",
     })
-}
-
-/// Encodes a deferred change: the row and one more byte, or nothing for a removal, followed by a
-/// checksum. The extra byte distinguishes an empty row from a removal. The checksum covers the key,
-/// so that a damaged removal cannot delete another row.
-fn encode_deferred(change: &RowChange) -> Bytes {
-    let body_bytes = change.value.as_ref().map_or(0, |row| row.len() + 1);
-    let mut stored = Vec::with_capacity(body_bytes + size_of::<u32>());
-    if let Some(row) = &change.value {
-        stored.extend_from_slice(row);
-        stored.push(0);
-    }
-
-    let checksum = deferred_checksum(&change.key, &stored);
-    stored.extend_from_slice(&checksum);
-    stored.into()
-}
-
-/// Verifies a deferred change, and returns its row, or `None` for a removal.
-fn decode_deferred(path: &Path, key: &[u8], stored: &Bytes) -> Result<Option<Bytes>> {
-    match stored.split_last_chunk::<4>() {
-        Some((body, checksum)) if *checksum == deferred_checksum(key, body) => {
-            Ok(body.len().checked_sub(1).map(|row_bytes| stored.slice(..row_bytes)))
-        }
-        _ => Err(StorageError::corrupt(path, "checksum mismatch in a deferred change")),
-    }
-}
-
-fn deferred_checksum(key: &[u8], body: &[u8]) -> [u8; 4] {
-    crc32c::crc32c_append(crc32c::crc32c(key), body).to_le_bytes()
 }
 
 /// Holds a value of redb, and catches a panic while that value is dropped.
@@ -396,6 +367,23 @@ impl Tables {
         })))
     }
 
+    /// Verifies the deferred changes on either side of `key`. A search that a flipped bit has
+    /// misled would otherwise miss a change, and the outdated row would be read instead.
+    fn verify_deferred_around(&self, table: Table, key: &[u8]) -> Result<()> {
+        let first_key = |start, end, direction| -> Result<Option<Bytes>> {
+            let first = self.scan_deferred(table, start, end, direction)?.next().transpose()?;
+            Ok(first.map(|(key, _)| key))
+        };
+        let before = first_key(Bound::Unbounded, Bound::Excluded(key), Direction::Reverse)?;
+        let after = first_key(Bound::Included(key), Bound::Unbounded, Direction::Forward)?;
+
+        if before.is_some_and(|found| found >= key) || after.is_some_and(|found| found < key) {
+            let reason = "a search has ended at the wrong deferred change";
+            return Err(StorageError::corrupt(&self.database.path, reason));
+        }
+        Ok(())
+    }
+
     fn get_from(&self, table: &OpenTable, key: &[u8]) -> Result<Option<Bytes>> {
         guarded(&self.database.path, || {
             Ok(table.get(key)?.map(|row| Bytes::copy_from_slice(row.value())))
@@ -437,10 +425,11 @@ impl Tables {
 impl StateView for Tables {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
         let OpenTables { applied, deferred } = &self.by_table[table.index()];
-        if let Some(deferred) = deferred
-            && let Some(stored) = self.get_from(deferred, key)?
-        {
-            return decode_deferred(&self.database.path, key, &stored);
+        if let Some(deferred) = deferred {
+            if let Some(stored) = self.get_from(deferred, key)? {
+                return decode_deferred(&self.database.path, key, &stored);
+            }
+            self.verify_deferred_around(table, key)?;
         }
         self.get_from(applied, key)
     }
@@ -455,6 +444,12 @@ impl StateView for Tables {
         let applied = self.scan_applied(table, start, end, direction)?;
         if self.by_table[table.index()].deferred.is_none() {
             return Ok(applied);
+        }
+
+        for bound in [start, end] {
+            if let Bound::Included(key) | Bound::Excluded(key) = bound {
+                self.verify_deferred_around(table, key)?;
+            }
         }
 
         let applied = Box::new(applied.map(|row| row.map(|(key, row)| (key, Some(row)))));
@@ -571,7 +566,9 @@ mod tests {
         transaction.commit().unwrap();
 
         let tables = Tables::open(Arc::new(database)).unwrap();
-        assert!(tables.get(Table::Kv, b"c").unwrap_err().is_corrupt());
+        for key in [b"a", b"c"] {
+            assert!(tables.get(Table::Kv, key).unwrap_err().is_corrupt());
+        }
         let all = Bound::Unbounded;
         let mut changes = tables.scan_deferred(Table::Kv, all, all, Direction::Forward).unwrap();
         assert!(changes.next().unwrap().unwrap_err().is_corrupt());

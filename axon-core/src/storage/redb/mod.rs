@@ -13,6 +13,7 @@
 mod backend;
 mod database;
 mod deferred;
+mod deferred_row;
 mod load;
 mod paced;
 mod shrink;

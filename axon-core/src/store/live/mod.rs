@@ -3,9 +3,9 @@
 //! A task watches the range (`updater.rs`). It applies each revision as a whole, to the values and
 //! their indexes, before it publishes that the view has that revision.
 //!
-//! The content of a view depends only on its revision, not on when it started. That is why a key
-//! with an invalid value is left out instead of keeping its former value: a restarted process could
-//! not know that value, and would differ from the others.
+//! A view always has the content that the store had at its revision. So it stops before a value
+//! that it cannot decode. Leaving the key out would claim that it is absent, and keeping its former
+//! value would show half of a transaction.
 
 mod entries;
 mod index;
@@ -42,9 +42,10 @@ type ChangedKeys<K> = Mutex<BTreeMap<K, bool>>;
 /// * Reads do not wait and cost nanoseconds. They return what this replica has applied, as
 ///   [`Local`](super::ReadConsistency::Local) reads do; [`barrier`](Self::barrier) waits for a
 ///   revision.
-/// * A key or a value that cannot be decoded, or makes the decoder panic, is left out:
-///   [`invalid`](Self::invalid) lists it, and a warning is logged. The keys of locks and elections
-///   are left out silently.
+/// * If a value cannot be decoded, or makes the decoder panic, the view does not start. A running
+///   view stops following until that value is replaced or deleted.
+/// * A key that is not a `K` is left out: [`invalid`](Self::invalid) lists it, and a warning is
+///   logged. The keys of locks and elections are left out silently.
 /// * While it cannot follow, as without a quorum or a permission, the values remain, and
 ///   [`readiness`](Self::readiness) says why they may be stale. It catches up by itself afterwards.
 /// * On a store with [`Local`](super::ReadConsistency::Local) consistency, it also starts without a
@@ -54,6 +55,13 @@ pub struct Live<T, K = String> {
     view: Arc<LiveState<T, K>>,
     following: Arc<AbortOnDrop>,
     store: Store,
+}
+
+/// What a view does with a value that it cannot decode.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum InvalidValues {
+    Interrupt,
+    Skip,
 }
 
 /// What a view shares with the task that follows the store.
@@ -121,6 +129,7 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
     pub(super) async fn start<C: Codec<T>>(
         typed: Typed<T, K, C>,
         range: KeyRange,
+        invalid_values: InvalidValues,
     ) -> Result<Self, Error> {
         let store = typed.store.clone();
         let view = Arc::new(LiveState {
@@ -130,7 +139,7 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
             progress: watch::Sender::default(),
         });
 
-        let updater = Arc::new(LiveUpdater { typed, range, view: view.clone() });
+        let updater = Arc::new(LiveUpdater { typed, range, invalid_values, view: view.clone() });
         let following = store.runtime().run(updater.start()).await?;
         Ok(Self { view, following: Arc::new(AbortOnDrop::new(following)), store })
     }
@@ -201,8 +210,9 @@ impl<T, K: Key> Live<T, K> {
         Entries(self.view.read().values.clone())
     }
 
-    /// Returns the stored keys that are left out because they or their values cannot be decoded,
-    /// each with its [`Error::Value`].
+    /// Returns the stored keys that are left out because they cannot be decoded, each with its
+    /// [`Error::Value`]. So are those with invalid values, if the view
+    /// [skips them](super::TypedQuery::live_skipping_invalid).
     #[must_use]
     pub fn invalid(&self) -> BTreeMap<Bytes, Error> {
         self.view.read().invalid.clone()
@@ -230,7 +240,7 @@ impl<T, K: Key> Live<T, K> {
     ///
     /// # Errors
     /// The reason why the values may be stale: the replica has been without a leader for some
-    /// seconds, or has stopped; or no node serves the client.
+    /// seconds, or has stopped; no node serves the client; or a value cannot be decoded.
     pub fn readiness(&self) -> Result<(), Error> {
         match &self.view.progress.borrow().interrupted {
             Some(cause) => Err(cause.clone()),

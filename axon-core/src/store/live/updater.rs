@@ -5,7 +5,7 @@
 //! Decoders and index functions are the service's code, and may be slow. So they run on threads
 //! that may block, never on those that send Raft's heartbeats.
 
-use super::{LiveChange, LiveState, Update, is_final};
+use super::{InvalidValues, LiveChange, LiveState, Update, is_final};
 use crate::error::{Error, ErrorKind};
 use crate::key::Key;
 use crate::runtime::{self, Backoff, catch_panic};
@@ -30,6 +30,7 @@ const CHUNK_MAX: usize = 64;
 pub(super) struct LiveUpdater<T, K, C> {
     pub(super) typed: Typed<T, K, C>,
     pub(super) range: KeyRange,
+    pub(super) invalid_values: InvalidValues,
     pub(super) view: Arc<LiveState<T, K>>,
 }
 
@@ -61,7 +62,7 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
         loop {
             match watcher.next().await.unwrap_or(Err(Error::ShutDown))? {
                 WatchEvent::Batch { changes: part, .. } => {
-                    changes.extend(self.blocking(move |this| this.decode_all(&part)).await);
+                    changes.extend(self.blocking(move |this| this.decode_all(&part)).await?);
                 }
                 WatchEvent::Progress { revision, .. } => {
                     self.replace_content(revision, changes).await;
@@ -78,10 +79,10 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
 
         let mut changes = Vec::new();
         while let Some(part) = parts.try_next().await.map_err(|error| error.1)? {
-            let decode = move |this: &Self| -> Vec<_> {
+            let decode = move |this: &Self| -> Result<Vec<_>, Error> {
                 part.iter().map(|stored| this.decode(&stored.key, Some(stored))).collect()
             };
-            changes.extend(self.blocking(decode).await);
+            changes.extend(self.blocking(decode).await?);
         }
         self.replace_content(snapshot.revision(), changes).await;
         Ok(())
@@ -145,7 +146,7 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
         for event in events {
             match event? {
                 WatchEvent::Batch { revision, changes, .. } => {
-                    let changes = self.decode_all(&changes);
+                    let changes = self.decode_all(&changes)?;
                     self.view.apply(&Update { revision, changes, is_complete: false });
                 }
                 WatchEvent::Progress { revision, .. } => {
@@ -168,7 +169,7 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
         self.view.progress.send_modify(|progress| progress.interrupted = Some(cause.clone()));
     }
 
-    fn decode_all(&self, changes: &[WatchChange]) -> Vec<LiveChange<T, K>> {
+    fn decode_all(&self, changes: &[WatchChange]) -> Result<Vec<LiveChange<T, K>>, Error> {
         let decode = |change: &WatchChange| match change {
             WatchChange::Put { key_value, .. } => self.decode(&key_value.key, Some(key_value)),
             WatchChange::Delete { key, .. } => self.decode(key, None),
@@ -177,7 +178,11 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
     }
 
     /// Decodes a key and its new version, if any. The put of a lock's key counts as a removal.
-    fn decode(&self, stored_key: &Bytes, stored: Option<&KeyValue>) -> LiveChange<T, K> {
+    fn decode(
+        &self,
+        stored_key: &Bytes,
+        stored: Option<&KeyValue>,
+    ) -> Result<LiveChange<T, K>, Error> {
         let stored_key = stored_key.clone();
         let key = catch_decoder_panic(&stored_key, || self.typed.key_of(&stored_key));
 
@@ -185,7 +190,10 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
             Some(key_value) if !key_value.is_lock_key() => {
                 let value = catch_decoder_panic(&stored_key, || self.typed.value_of(key_value));
                 match &key {
-                    Ok(_) => Some(value.map(Arc::new)),
+                    Ok(_) if self.invalid_values == InvalidValues::Skip => {
+                        Some(value.map(Arc::new))
+                    }
+                    Ok(_) => Some(Ok(Arc::new(value?))),
                     Err(invalid_key) => Some(Err(invalid_key.clone())),
                 }
             }
@@ -195,7 +203,7 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
         if let Some(Err(error)) = &value {
             tracing::warn!("{error}; the key is omitted from the live view");
         }
-        LiveChange { stored_key, key: key.ok(), value }
+        Ok(LiveChange { stored_key, key: key.ok(), value })
     }
 }
 

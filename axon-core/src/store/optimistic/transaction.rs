@@ -33,6 +33,8 @@ struct TxnAttempt {
     snapshot: Snapshot,
     reads: Mutex<Reads>,
     writes: Mutex<WriteBuffer>,
+    /// The values that typed reads have decoded, by their keys.
+    decoded: Mutex<BTreeMap<Bytes, Bytes>>,
     /// The error of the first write that was invalid, but could not return it.
     invalid_write: OnceLock<Error>,
 }
@@ -73,6 +75,7 @@ impl Transaction {
             snapshot,
             reads: Mutex::default(),
             writes: Mutex::default(),
+            decoded: Mutex::default(),
             invalid_write: OnceLock::new(),
         });
         let untracked = Self { attempt: attempt.clone(), untracked: None };
@@ -156,6 +159,17 @@ impl Transaction {
         PendingPut { is_typed: true, ..self.put(key, value) }
     }
 
+    /// Records the key-values that a typed read has decoded.
+    pub(in crate::store) fn record_decoded(&self, stored: impl IntoIterator<Item = KeyValue>) {
+        let values = stored.into_iter().map(|stored| (stored.key, stored.value));
+        lock(&self.attempt.decoded).extend(values);
+    }
+
+    /// Returns the value of `key` that a typed read has decoded, unless the key was removed since.
+    pub(in crate::store) fn decoded(&self, key: &[u8]) -> Option<Bytes> {
+        lock(&self.attempt.decoded).get(key).cloned()
+    }
+
     /// Adds `amount` to the number under `key`, like [`Store::add`](crate::Store::add). This does
     /// not read the key, so it causes no conflict.
     ///
@@ -168,6 +182,7 @@ impl Transaction {
 
     /// Removes `key`, if it exists.
     pub fn delete(&self, key: impl AsRef<[u8]>) {
+        lock(&self.attempt.decoded).remove(key.as_ref());
         lock(&self.attempt.writes).delete(key_bytes(key));
     }
 
@@ -175,7 +190,9 @@ impl Transaction {
     /// transaction stores later. It does not read them, so it causes no conflict. They count
     /// towards the [cost](crate::limits::COST_MAX) of the commit.
     pub fn delete_range(&self, range: impl Into<KeyRange>) {
-        lock(&self.attempt.writes).delete_range(range.into());
+        let range = range.into();
+        lock(&self.attempt.decoded).retain(|key, _| !range.contains(key));
+        lock(&self.attempt.writes).delete_range(range);
     }
 
     /// Reports whether a read has failed because the snapshot is compacted.

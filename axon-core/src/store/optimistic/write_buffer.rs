@@ -100,6 +100,7 @@ impl WriteBuffer {
 
         let create_revision = stored.map_or(Revision(0), |stored| stored.create_revision);
         let version = stored.map_or(1, |stored| stored.version + 1);
+        let is_data = !is_lock_key && lease.is_some_and(|lease| lease.queue_of(&key).is_some());
         Ok(Some(KeyValue {
             key,
             value,
@@ -108,6 +109,7 @@ impl WriteBuffer {
             version,
             lease,
             expires_at,
+            is_data,
         }))
     }
 

@@ -1,6 +1,7 @@
 //! How typed values are stored.
 
 use super::null_check::NullCheck;
+use super::unknown_fields;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::error::Error;
@@ -50,6 +51,17 @@ pub trait Codec<T>: Send + Sync + 'static {
     /// If the format cannot represent `value`.
     fn encode(&self, value: &T) -> Result<Vec<u8>, Self::Error>;
 
+    /// Encodes `value`, which was decoded from `stored` and then changed. Implement this if
+    /// `stored` can have parts that `T` lacks, because a newer build of your service has written
+    /// it.
+    ///
+    /// # Errors
+    /// As [`encode`](Self::encode).
+    #[allow(unused_variables, reason = "by default, `T` has all that is stored")]
+    fn encode_update(&self, value: &T, stored: &[u8]) -> Result<Vec<u8>, Self::Error> {
+        self.encode(value)
+    }
+
     /// Decodes what [`encode`](Self::encode) returned.
     ///
     /// # Errors
@@ -63,6 +75,8 @@ pub trait Codec<T>: Send + Sync + 'static {
 /// `Some(None)`, all of which JSON writes as `null`, and one that its own type cannot decode. All
 /// other floats keep every bit, except that serde may round an `f32` in a flattened struct or in an
 /// internally tagged or untagged enum.
+///
+/// An update keeps the fields that the type does not know, at any depth.
 #[derive(Debug, Clone, Copy, Default)]
 #[allow(clippy::exhaustive_structs, reason = "it has no state")]
 pub struct Json;
@@ -77,6 +91,10 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
         let encoded = serde_json::to_vec(value)?;
         serde_json::from_slice::<T>(&encoded)?;
         Ok(encoded)
+    }
+
+    fn encode_update(&self, value: &T, stored: &[u8]) -> Result<Vec<u8>, Self::Error> {
+        unknown_fields::keep::<T>(stored, self.encode(value)?)
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<T, Self::Error> {

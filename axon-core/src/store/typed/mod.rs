@@ -4,6 +4,7 @@ mod codec;
 mod null_check;
 mod query;
 mod transaction;
+mod unknown_fields;
 mod watch;
 
 pub use codec::{Codec, Json};
@@ -201,8 +202,9 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     }
 
     /// Changes the value of `key` in a [transaction](Store::transact): after a conflict, `change`
-    /// is called again with the new value. The key keeps its expiry. Returns the changed value, or
-    /// `None` if the key does not exist.
+    /// is called again with the new value. The key keeps its expiry, and with [`Json`], the value
+    /// keeps the fields that `T` does not know. Returns the changed value, or `None` if the key
+    /// does not exist.
     ///
     /// Under an idempotency key, a repeated call returns the first result. A value over
     /// [`RESULT_BYTES_MAX`] is then read from the history.
@@ -321,7 +323,8 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
             let Some(mut value) = found.or_else(if_absent) else { return Ok::<_, E>(None) };
 
             lock(&change)(&mut value)?;
-            tx.put(&key, self.encode(&key, &value)?).expiry(Expiry::Keep);
+            let stored = stored.map(|stored| stored.value);
+            tx.put(&key, self.encode_over(&key, &value, stored.as_deref())?).expiry(Expiry::Keep);
             Ok(Some(value))
         };
         let encode_stored_result =
@@ -386,6 +389,19 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         self.codec.encode(value).map_err(|error| Error::value(stored_key.clone(), error))
     }
 
+    /// Encodes `value`, which is a change of what was decoded from `stored`, if anything was.
+    fn encode_over(
+        &self,
+        stored_key: &Bytes,
+        value: &T,
+        stored: Option<&[u8]>,
+    ) -> Result<Vec<u8>, Error> {
+        let Some(stored) = stored else { return self.encode(stored_key, value) };
+        self.codec
+            .encode_update(value, stored)
+            .map_err(|error| Error::value(stored_key.clone(), error))
+    }
+
     pub(super) fn key_of(&self, stored_key: &Bytes) -> Result<K, Error> {
         let key = stored_key.strip_prefix(&*self.prefix).and_then(key::decode);
         key.ok_or_else(|| {
@@ -402,11 +418,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     }
 
     fn entry_of(&self, stored: &KeyValue) -> Result<KeyValue<T, K>, Error> {
-        let key = self.key_of(&stored.key)?;
-        let value = self.value_of(stored)?;
-
-        let KeyValue { create_revision, mod_revision, version, lease, expires_at, .. } = *stored;
-        Ok(KeyValue { key, value, create_revision, mod_revision, version, lease, expires_at })
+        Ok(stored.with(self.key_of(&stored.key)?, self.value_of(stored)?))
     }
 
     fn entries(&self, stored: &[KeyValue]) -> Result<Vec<KeyValue<T, K>>, Error> {

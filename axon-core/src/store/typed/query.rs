@@ -3,6 +3,7 @@
 use super::{Codec, Json, Typed, TypedWatch};
 use crate::error::Error;
 use crate::key::{self, AsKey, Key, KeyBounds, StartsWith};
+use crate::store::live::InvalidValues;
 use crate::store::{Counted, Cursor, DeletedRange, Live, Page, Query, ReadOnly, WholeRange};
 use crate::types::{KeyRange, KeyValue};
 use futures_util::StreamExt;
@@ -199,12 +200,26 @@ impl<T: 'static, K: Key, C: Codec<T>> TypedQuery<T, K, C, WholeRange> {
     /// Cancel safe.
     ///
     /// # Errors
-    /// As [`Query::page`]. An invalid value is no error: see [`Live::invalid`].
+    /// As [`page`](Self::page), except that an invalid key is no error: see [`Live::invalid`].
     pub async fn live(self) -> Result<Live<T, K>, Error>
     where
         T: Send + Sync,
     {
-        Live::start(self.typed, self.range).await
+        Live::start(self.typed, self.range, InvalidValues::Interrupt).await
+    }
+
+    /// Like [`live`](Self::live), but the view leaves out the values that cannot be decoded, and
+    /// lists them in [`Live::invalid`]. Use this only if such a key may safely look absent.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Query::page`].
+    pub async fn live_skipping_invalid(self) -> Result<Live<T, K>, Error>
+    where
+        T: Send + Sync,
+    {
+        Live::start(self.typed, self.range, InvalidValues::Skip).await
     }
 }
 

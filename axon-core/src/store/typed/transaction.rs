@@ -60,7 +60,9 @@ impl Transaction {
         let limit = limit.unwrap_or(usize::MAX);
         let stored =
             self.select(RangeSelection { range, reverse, limit, with_lock_keys: false }).await?;
-        typed.entries(&stored)
+        let entries = typed.entries(&stored)?;
+        self.record_decoded(stored);
+        Ok(entries)
     }
 }
 
@@ -73,7 +75,9 @@ impl<'a, T: 'static, K: Key, C: Codec<T>> TypedTransaction<'a, T, K, C> {
     /// As [`Transaction::get`]; [`Error::Value`] with the key if the value is invalid.
     pub async fn get(&self, key: impl AsKey<K>) -> Result<Option<T>, Error> {
         let found = self.transaction.get(self.typed.stored_key(key)).await?;
-        found.map(|stored| self.typed.value_of(&stored)).transpose()
+        let value = found.as_ref().map(|stored| self.typed.value_of(stored)).transpose()?;
+        self.transaction.record_decoded(found);
+        Ok(value)
     }
 
     /// Reads the value of `key` with its revisions and its expiry.
@@ -84,17 +88,24 @@ impl<'a, T: 'static, K: Key, C: Codec<T>> TypedTransaction<'a, T, K, C> {
     /// As [`get`](Self::get).
     pub async fn entry(&self, key: impl AsKey<K>) -> Result<Option<KeyValue<T, K>>, Error> {
         let found = self.transaction.get(self.typed.stored_key(key)).await?;
-        found.map(|stored| self.typed.entry_of(&stored)).transpose()
+        let entry = found.as_ref().map(|stored| self.typed.entry_of(stored)).transpose()?;
+        self.transaction.record_decoded(found);
+        Ok(entry)
     }
 
-    /// Stores `value` under `key`, like [`Transaction::put`].
+    /// Stores `value` under `key`, like [`Transaction::put`]. If the transaction has read the key,
+    /// this is an [update](Typed::update), which keeps the fields that `T` does not know.
     ///
     /// # Errors
     /// [`Error::Value`] if the value cannot be encoded. The commit fails with that error too if the
     /// key would be a lock key, as with [`Typed::put`].
     pub fn put(&self, key: impl AsKey<K>, value: &T) -> Result<PendingPut<'a>, Error> {
         let key = self.typed.stored_key(key);
-        let value = self.typed.encode(&key, value)?;
+        let decoded = self.transaction.decoded(&key);
+
+        // The transaction may have read the key as another type.
+        let stored = decoded.filter(|stored| self.typed.decode(&key, stored).is_ok());
+        let value = self.typed.encode_over(&key, value, stored.as_deref())?;
         Ok(self.transaction.put_typed(&key, value))
     }
 

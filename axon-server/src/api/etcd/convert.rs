@@ -3,6 +3,7 @@
 use super::messages::{self, KeyPermission, PermissionType, ResponseHeader};
 use crate::service::Call;
 use axon_core::access::Permission::{self, Read, Write};
+use axon_core::serve::ReadKeys;
 use axon_core::{KeyRange, KeyValue, LeaseId, Revision};
 use bytes::Bytes;
 use std::ops::Bound;
@@ -37,7 +38,7 @@ pub(super) fn header(call: &Call, at: Revision) -> Option<ResponseHeader> {
 /// Its revision includes every earlier write. If the quorum is lost meanwhile, it has the applied
 /// revision instead: the response may be that of a write, so it must not fail.
 pub(super) async fn latest_header(call: &Call) -> Option<ResponseHeader> {
-    match call.latest_snapshot().await {
+    match call.latest_snapshot(ReadKeys::None).await {
         Ok(snapshot) => header(call, snapshot.revision()),
         Err(_) => local_header(call).await,
     }

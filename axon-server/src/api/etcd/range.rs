@@ -7,7 +7,7 @@ use super::messages::{RangeRequest, RangeResponse, ResponseHeader, SortOrder, So
 use super::reply::{GrpcReply, Lister, MessageField};
 use super::status::GrpcStatus;
 use crate::service::Call;
-use axon_core::serve::LocalSnapshot;
+use axon_core::serve::{LocalSnapshot, ReadKeys};
 use axon_core::{KeyValue, Revision};
 use prost::Message;
 use std::sync::Arc;
@@ -59,8 +59,11 @@ pub(super) async fn snapshot(
     // already reported, so that a client sees its own writes.
     let mut snapshot = if request.serializable {
         call.reported_snapshot().await?
+    } else if request.range_end.is_empty() {
+        call.latest_snapshot(ReadKeys::One(&request.key)).await?
     } else {
-        call.latest_snapshot().await?
+        let range = convert::range(&request.key, &request.range_end);
+        call.latest_snapshot(ReadKeys::In(&range)).await?
     };
     let mut newest = snapshot.revision();
 

@@ -9,13 +9,13 @@ use super::params::Params;
 use super::{Answer, Request, json, path_parameter, receive_json};
 use crate::service::Call;
 use crate::wire::access::{
-    ClusterIdentity, LoginRequest, Me, NewToken, PasswordRequest, PermissionDocument, RoleRequest,
-    Roles, TokenRequest, Tokens, UserRequest, Users,
+    AuthenticationRequest, ClusterIdentity, LoginRequest, Me, NewToken, PasswordRequest,
+    PermissionDocument, RoleRequest, Roles, TokenRequest, Tokens, UserRequest, Users,
 };
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, Success, key};
 use axon_core::Rejection;
-use axon_core::access::{Access, Edit, PasswordChange, Permission, Precondition, Token};
+use axon_core::access::{Access, Amendment, Edit, PasswordChange, Permission, Precondition, Token};
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -79,8 +79,7 @@ pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
 
 /// Removes a user and all of their tokens.
 ///
-/// The last administrator can be removed only if no other users remain. After that, permissions are
-/// no longer checked.
+/// While permissions are enforced, the last administrator with a password cannot be removed.
 #[utoipa::path(
     delete, path = "/v1/users/{name}", tag = "access", operation_id = "delete_user",
     params(
@@ -93,6 +92,22 @@ pub(crate) async fn delete_user(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
     let precondition = conditions::precondition(request.headers())?;
     apply_with(&call, precondition, Edit::RemoveUser(name)).await
+}
+
+/// Turns authentication on or off. Users, roles and tokens stay.
+///
+/// Turning it on requires an administrator with a password.
+#[utoipa::path(
+    put, path = "/v1/authentication", tag = "access", operation_id = "put_authentication",
+    request_body = AuthenticationRequest,
+    responses((status = 200, description = "The change was made.", body = Success), LoginProblems),
+)]
+pub(crate) async fn put_authentication(call: Arc<Call>, request: Request) -> Answer {
+    let AuthenticationRequest { enforced } =
+        receive(&call, request, r#"{"enforced":true}"#).await?;
+
+    call.set_audit_object(if enforced { "on" } else { "off" });
+    apply(&call, Edit::Amend(Amendment::Enforce(enforced))).await
 }
 
 /// Lists the roles with their permissions.

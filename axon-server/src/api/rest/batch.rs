@@ -23,7 +23,7 @@ use crate::wire::text::Text;
 use axon_core::access::Permission;
 use axon_core::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_BYTES_MAX};
 use axon_core::serve::{
-    IdempotencyKey, LocalSnapshot, RequestId, SessionId, Write, WriteRequest, WriteResult,
+    IdempotencyKey, LocalSnapshot, ReadKeys, RequestId, SessionId, Write, WriteRequest, WriteResult,
 };
 use axon_core::{
     Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, LeaseStatus, Limit, ReadConsistency,
@@ -260,7 +260,7 @@ impl BatchContext {
     fn new(call: Arc<Call>, memory: Permit) -> Self {
         let latest = {
             let call = call.clone();
-            async move { call.latest_snapshot().await }.boxed().shared()
+            async move { call.latest_snapshot(ReadKeys::None).await }.boxed().shared()
         };
         let unreserved_bytes = AtomicUsize::new(0);
         Self { call, begun: Instant::now(), latest, unreserved_bytes, _memory: memory }
@@ -339,21 +339,22 @@ impl BatchContext {
             BatchAction::Lease(id) => Box::pin(self.lease(index, id, timeout)).await?,
             BatchAction::KeepAlive(id) => Box::pin(self.keep_alive(index, id, timeout)).await?,
             BatchAction::Get(key) => {
-                let snapshot = self.snapshot(consistency, at, timeout).await?;
+                let snapshot = self.snapshot(consistency, at, ReadKeys::One(&key), timeout).await?;
                 self.get(index, snapshot, key).await?
             }
             BatchAction::LockKeys(name) => {
-                let snapshot = self.snapshot(consistency, None, timeout).await?;
+                let snapshot = self.snapshot(consistency, None, ReadKeys::None, timeout).await?;
                 Box::pin(self.lock_keys(index, snapshot, name)).await?
             }
             BatchAction::Snapshot => {
-                let revision = self.snapshot(consistency, at, timeout).await?.revision().0;
+                let revision =
+                    self.snapshot(consistency, at, ReadKeys::All, timeout).await?.revision().0;
                 ResultLine::new(index, Reply::Snapshot { revision })
             }
             BatchAction::Committed => {
                 let missing = || Problem::bad_request("`committed` needs `idempotency`");
                 let key = idempotency_key.ok_or_else(missing)?.key;
-                let snapshot = self.snapshot(consistency, at, timeout).await?;
+                let snapshot = self.snapshot(consistency, at, ReadKeys::None, timeout).await?;
                 self.committed(index, snapshot, key).await?
             }
         };
@@ -364,19 +365,23 @@ impl BatchContext {
         Ok(line)
     }
 
-    /// Returns the snapshot that a read sees: at the revision `at`, or else with `consistency`.
+    /// Returns the snapshot that a read of `keys` sees: at the revision `at`, or else with
+    /// `consistency`.
     async fn snapshot(
         &self,
         consistency: ReadConsistency,
         at: Option<Revision>,
+        keys: ReadKeys<'_>,
         timeout: Duration,
     ) -> Result<LocalSnapshot, Error> {
         let cluster = &self.call.cluster;
         let taking = async {
             match (at, consistency) {
                 (Some(revision), _) => Box::pin(cluster.snapshot_at(revision)).await,
-                (None, ReadConsistency::Linearizable) => self.latest.clone().await,
-                (None, _) => Box::pin(cluster.snapshot(consistency)).await,
+                (None, ReadConsistency::Linearizable) => {
+                    cluster.snapshot_from(self.latest.clone().await?, keys).await
+                }
+                (None, _) => Box::pin(cluster.snapshot(consistency, keys)).await,
             }
         };
 

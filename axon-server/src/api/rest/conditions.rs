@@ -1,8 +1,8 @@
 //! Request headers that change the response: entity tags, `Idempotency-Key` and `Accept`.
 //!
-//! The entity tag of a key is the revision of its last change, in quotes. It is the same in every
-//! media type, so a tag from one representation works in a write of the other. That of a user,
-//! a role or a quota is its fingerprint.
+//! The entity tag of a key is the revision of its last change, in quotes. Its envelope has a tag of
+//! its own, or a cache would return one representation for the other. `If-Match` takes either. The
+//! tag of a user, a role or a quota is its fingerprint.
 //!
 //! Reads support all conditions of RFC 9110. A write compares one revision of one key, so it
 //! supports `If-Match` with one tag or `*`, and `If-None-Match: *`. Any other condition is
@@ -10,7 +10,6 @@
 
 use super::params::parse_digits;
 use crate::service::IDEMPOTENCY_KEY;
-use crate::wire;
 use crate::wire::problem::Problem;
 use axon_core::access::{Fingerprint, Precondition};
 use axon_core::limits::IDEMPOTENCY_KEY_BYTES_MAX;
@@ -20,9 +19,29 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use std::borrow::Cow;
 
-/// Returns the entity tag of a key that was last changed by `revision`.
-pub(crate) fn etag(revision: Revision) -> HeaderValue {
-    HeaderValue::try_from(wire::etag(revision.0)).expect("digits in quotes are a valid header")
+/// Follows the revision in the tag of an envelope.
+const ENVELOPE_SUFFIX: &str = "-json";
+
+/// How a response presents a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Representation {
+    Value,
+    Envelope,
+}
+
+impl Representation {
+    /// Returns the entity tag of a key that was last changed by `revision`.
+    pub(crate) fn etag(self, revision: Revision) -> HeaderValue {
+        let etag = format!("\"{}\"", self.opaque_tag(revision));
+        HeaderValue::try_from(etag).expect("a tag is a valid header")
+    }
+
+    fn opaque_tag(self, revision: Revision) -> String {
+        match self {
+            Self::Value => revision.to_string(),
+            Self::Envelope => format!("{revision}{ENVELOPE_SUFFIX}"),
+        }
+    }
 }
 
 /// The value of `If-Match` or `If-None-Match`.
@@ -70,16 +89,21 @@ impl Tags {
         Ok(Some(Self::Listed(listed)))
     }
 
-    /// Reports whether they match a key that was last changed by `current`. An absent key matches
-    /// nothing.
-    fn match_key(&self, current: Option<Revision>, comparison: EtagComparison) -> bool {
+    /// Reports whether they match a `representation` of a key that was last changed by `current`.
+    /// An absent key matches nothing.
+    fn match_key(
+        &self,
+        current: Option<Revision>,
+        representation: Representation,
+        comparison: EtagComparison,
+    ) -> bool {
         let Some(current) = current else { return false };
         let Self::Listed(tags) = self else { return true };
 
-        let digits = current.to_string();
+        let opaque = representation.opaque_tag(current);
         let mut comparable =
             tags.iter().filter(|tag| comparison == EtagComparison::Weak || !tag.is_weak);
-        comparable.any(|tag| tag.opaque == digits.as_bytes())
+        comparable.any(|tag| tag.opaque == opaque.as_bytes())
     }
 }
 
@@ -143,14 +167,18 @@ pub(crate) enum ReadDecision {
 pub(crate) fn evaluate(
     headers: &HeaderMap,
     current: Option<Revision>,
+    representation: Representation,
 ) -> Result<ReadDecision, Problem> {
-    let expected = Tags::parse(headers, &IF_MATCH)?;
-    if expected.is_some_and(|tags| !tags.match_key(current, EtagComparison::Strong)) {
+    let is_expected = |tags: Tags| {
+        let all = [Representation::Value, Representation::Envelope];
+        all.into_iter().any(|any| tags.match_key(current, any, EtagComparison::Strong))
+    };
+    if !Tags::parse(headers, &IF_MATCH)?.is_none_or(is_expected) {
         return Ok(ReadDecision::Failed);
     }
 
     let known = Tags::parse(headers, &IF_NONE_MATCH)?;
-    if known.is_some_and(|tags| tags.match_key(current, EtagComparison::Weak)) {
+    if known.is_some_and(|tags| tags.match_key(current, representation, EtagComparison::Weak)) {
         return Ok(ReadDecision::NotModified);
     }
     Ok(ReadDecision::Met)
@@ -225,7 +253,7 @@ fn number(tags: &[Tag]) -> Option<u64> {
     if opaque.starts_with(b"0") {
         return None;
     }
-    parse_digits(opaque)
+    parse_digits(opaque.strip_suffix(ENVELOPE_SUFFIX.as_bytes()).unwrap_or(opaque))
 }
 
 /// Rejects `Idempotency-Key` on a route that does not support it. `error` says what to do instead.
@@ -303,7 +331,7 @@ mod tests {
     }
 
     fn read(name: HeaderName, line: &str, current: Option<u64>) -> Option<ReadDecision> {
-        evaluate(&headers(&[(name, line)]), current.map(Revision)).ok()
+        evaluate(&headers(&[(name, line)]), current.map(Revision), Representation::Value).ok()
     }
 
     #[test]
@@ -327,13 +355,16 @@ mod tests {
 
         let both = headers(&[(IF_NONE_MATCH, "\"17\""), (IF_MATCH, "\"16\"")]);
         assert_eq!(
-            evaluate(&both, Some(Revision(17))).unwrap(),
+            evaluate(&both, Some(Revision(17)), Representation::Value).unwrap(),
             Failed,
             "If-Match takes precedence"
         );
 
         let lines = headers(&[(IF_NONE_MATCH, "\"16\""), (IF_NONE_MATCH, "\"17\"")]);
-        assert_eq!(evaluate(&lines, Some(Revision(17))).unwrap(), NotModified);
+        assert_eq!(
+            evaluate(&lines, Some(Revision(17)), Representation::Value).unwrap(),
+            NotModified
+        );
     }
 
     #[test]
@@ -396,7 +427,8 @@ mod tests {
     proptest! {
         #[test]
         fn any_header_is_parsed_or_rejected(line in r#"[ -~é]{0,20}|([W/"*, 0-9]){0,20}"#) {
-            let _ = evaluate(&headers(&[(IF_MATCH, &line), (IF_NONE_MATCH, &line)]), Some(Revision(1)));
+            let both = headers(&[(IF_MATCH, &line), (IF_NONE_MATCH, &line)]);
+            let _ = evaluate(&both, Some(Revision(1)), Representation::Value);
         }
     }
 }

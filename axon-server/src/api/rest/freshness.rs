@@ -4,7 +4,7 @@ use super::params::{Params, invalid};
 use super::{APPLIED_INDEX, with_revision};
 use crate::service::Call;
 use crate::wire::problem::Problem;
-use axon_core::serve::LocalSnapshot;
+use axon_core::serve::{LocalSnapshot, ReadKeys};
 use axon_core::{Error, LogIndex, ReadConsistency, Revision};
 use axum::body::Body;
 use axum::http::{HeaderValue, Response};
@@ -75,11 +75,15 @@ impl Freshness {
         }
     }
 
-    /// Takes the snapshot that the read sees.
-    pub(super) async fn snapshot(&self, call: &Call) -> Result<LocalSnapshot, Error> {
+    /// Takes the snapshot that a read of `keys` sees.
+    pub(super) async fn snapshot(
+        &self,
+        call: &Call,
+        keys: ReadKeys<'_>,
+    ) -> Result<LocalSnapshot, Error> {
         match self.revision {
             Some(revision) => call.cluster.snapshot_at(revision).await,
-            None => call.cluster.snapshot(self.consistency()).await,
+            None => call.cluster.snapshot(self.consistency(), keys).await,
         }
     }
 

@@ -8,7 +8,7 @@ use crate::service::Call;
 use crate::wire::problem::Code;
 use crate::wire::{self, kv};
 use axon_core::limits::PAGE_BYTES_MAX;
-use axon_core::serve::LocalSnapshot;
+use axon_core::serve::{LocalSnapshot, ReadKeys};
 use axon_core::{Error, KeyRange, KeyValue, KeyVersion, Revision};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ pub(crate) async fn history(call: Arc<Call>, request: Request) -> Answer {
 
     call.authorize_read(KeyRange::key(&key)).await?;
     call.reserve_page().await?;
-    let snapshot = freshness.snapshot(&call).await?;
+    let snapshot = freshness.snapshot(&call, ReadKeys::None).await?;
     let revision = snapshot.revision();
     let applied_index = snapshot.applied_index();
 
@@ -89,7 +89,7 @@ pub(crate) async fn revision(call: Arc<Call>, request: Request) -> Answer {
         return Err(invalid("time", "cannot be combined with `revision`"));
     }
 
-    let snapshot = freshness.snapshot(&call).await?;
+    let snapshot = freshness.snapshot(&call, ReadKeys::None).await?;
     let read = move || {
         let revision = match time {
             Some(time) => snapshot.revision_at(time)?,

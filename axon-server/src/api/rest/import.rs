@@ -14,7 +14,7 @@ use crate::wire::problem::{Code, Problem};
 use crate::wire::text::decode;
 use axon_core::access::Permission;
 use axon_core::limits::OPERATIONS_MAX;
-use axon_core::serve::LocalSnapshot;
+use axon_core::serve::{LocalSnapshot, ReadKeys};
 use axon_core::{Error, Expiry, KeyRange, Op, Revision};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -85,7 +85,7 @@ pub(crate) async fn import(call: Arc<Call>, request: Request) -> Answer {
     call.authorize(&needed_permissions(&values)).await?;
 
     call.reserve_page().await?;
-    let snapshot = call.latest_snapshot().await?;
+    let snapshot = call.latest_snapshot(ReadKeys::All).await?;
     let compared_at = snapshot.revision();
     let mut actions = plan(&call, snapshot, &values).await?;
     call.recheck_permissions()?;

@@ -104,7 +104,7 @@ fn parse_invitation_id(digits: &str) -> Option<InvitationId> {
 
 /// Issues certificates for an invited node.
 ///
-/// `axon-server run --join-token` sends this request. No token is required, because the single-use
+/// A node with an invitation sends this request. No token is required, because the single-use
 /// invitation authenticates the request.
 #[utoipa::path(
     post, path = "/v1/join", tag = "cluster", request_body = JoinRequest,

@@ -16,7 +16,7 @@ use crate::service::Call;
 use crate::wire;
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
-use axon_core::serve::PageOptions;
+use axon_core::serve::{PageOptions, ReadKeys};
 use axon_core::{KeyRange, KeyValue};
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, TRAILER};
@@ -54,7 +54,7 @@ pub(crate) async fn get_text(call: Arc<Call>, request: Request) -> Answer {
     let key = &*key::text(path_parameter(&call, &request))?;
     call.authorize_read(KeyRange::key(key)).await?;
 
-    let snapshot = call.latest_snapshot().await?;
+    let snapshot = call.latest_snapshot(ReadKeys::One(key.as_bytes())).await?;
     let revision = snapshot.revision();
 
     let response = match call.cluster.read_key(&snapshot, key.as_bytes()).await? {

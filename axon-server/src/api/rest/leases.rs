@@ -10,7 +10,7 @@ use super::{Answer, Request, json, path_parameter, receive_json, with_revision};
 use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{kv, lease};
-use axon_core::{KeyRange, LeaseId};
+use axon_core::{Error, KeyRange, LeaseId};
 use axum::http::StatusCode;
 use futures_util::future::try_join_all;
 use std::sync::Arc;
@@ -81,11 +81,19 @@ pub(crate) async fn list(call: Arc<Call>, request: Request) -> Answer {
     let keys = found.iter().map(|status| local.keys(status.id, None, LISTED_KEYS_MAX + 1));
     let keys = try_join_all(keys).await?;
 
+    let snapshot = call.local_snapshot().await?;
+    let listed: Vec<_> = found.iter().map(|status| status.id).zip(keys.clone()).collect();
+    let find_queues = move || -> Result<Vec<_>, Error> {
+        listed.iter().map(|(id, keys)| snapshot.queues_of(*id, keys)).collect()
+    };
+    let queues = call.cluster.scan(find_queues).await?;
+
     let is_full = found.len() == limit;
     let next = if is_full { found.last().map(|last| last.id.to_string()) } else { None };
 
-    let leases = found.iter().zip(&keys);
-    let leases = leases.map(|(status, keys)| lease::Lease::new(status, keys, LISTED_KEYS_MAX));
+    let leases = found.iter().zip(&keys).zip(&queues);
+    let leases = leases
+        .map(|((status, keys), queues)| lease::Lease::new(status, keys, queues, LISTED_KEYS_MAX));
     Ok(json(&lease::Leases { leases: leases.collect(), next }))
 }
 
@@ -119,9 +127,12 @@ pub(crate) async fn lease(call: Arc<Call>, request: Request) -> Answer {
     };
 
     // One key more than is shown tells whether the lease has further keys.
-    let read = move || snapshot.leased_keys(id, readable, after, KEYS_MAX + 1);
-    let keys = call.cluster.scan(read).await?;
-    Ok(json(&lease::Lease::new(&status, &keys, KEYS_MAX)))
+    let read = move || {
+        let keys = snapshot.leased_keys(id, readable, after, KEYS_MAX + 1)?;
+        snapshot.queues_of(id, &keys).map(|queues| (keys, queues))
+    };
+    let (keys, queues) = call.cluster.scan(read).await?;
+    Ok(json(&lease::Lease::new(&status, &keys, &queues, KEYS_MAX)))
 }
 
 /// Renews a lease, resetting its TTL.

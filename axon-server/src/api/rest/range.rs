@@ -11,7 +11,7 @@ use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, kv};
 use axon_core::limits::LIMIT_MAX;
-use axon_core::serve::PageOptions;
+use axon_core::serve::{PageOptions, ReadKeys};
 use axon_core::{Counted, Cursor, KeyRange, KeyValue, Query};
 use axum::http::HeaderValue;
 use axum::http::header::{CONTENT_TYPE, VARY};
@@ -307,7 +307,7 @@ async fn ndjson(call: &Arc<Call>, params: ListParams) -> Answer {
     let range = params.keys.range()?;
 
     call.reserve_page().await?;
-    let snapshot = params.freshness.snapshot(call).await?;
+    let snapshot = params.freshness.snapshot(call, ReadKeys::In(&range)).await?;
     let revision = snapshot.revision();
     let applied_index = snapshot.applied_index();
 

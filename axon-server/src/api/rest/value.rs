@@ -1,6 +1,6 @@
 //! One key. The value is the raw body; the entity tag is the revision of its last change.
 
-use super::conditions::{self, ReadDecision};
+use super::conditions::{self, ReadDecision, Representation};
 use super::freshness::Freshness;
 use super::openapi::responses::{IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::{Params, invalid};
@@ -9,6 +9,7 @@ use crate::service::Call;
 use crate::wire::kv;
 use crate::wire::lease::TTL_SECONDS_MAX;
 use crate::wire::problem::{Code, Problem};
+use axon_core::serve::ReadKeys;
 use axon_core::{Compare, Expiry, KeyRange, KeyValue, Op, OpResult, Revision, Store, Written};
 use axum::body::Body;
 use axum::http::header::{
@@ -36,6 +37,7 @@ problems! {
 /// Reads a value.
 ///
 /// With `Accept: application/json`, the response is an `Envelope` with the value and its revisions.
+/// Its entity tag ends with `-json`.
 // The envelope is not listed as a media type. Generated clients would expect it, but send no
 // `Accept`.
 #[utoipa::path(
@@ -66,20 +68,27 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     params.finish()?;
     call.authorize_read(KeyRange::key(key)).await?;
 
-    let snapshot = freshness.snapshot(&call).await?;
+    let snapshot = freshness.snapshot(&call, ReadKeys::One(key)).await?;
     let revision = snapshot.revision();
     let applied_index = snapshot.applied_index();
     let found = call.cluster.read_key(&snapshot, key).await?;
 
     let current = found.as_ref().map(|key_value| key_value.mod_revision);
-    let mut response = match (conditions::evaluate(request.headers(), current)?, found) {
+    let representation = if conditions::accepts(request.headers(), "application/json", RAW) {
+        Representation::Envelope
+    } else {
+        Representation::Value
+    };
+
+    let decision = conditions::evaluate(request.headers(), current, representation)?;
+    let mut response = match (decision, found) {
         (ReadDecision::Failed, _) => precondition_failed(current).into_response(),
         (ReadDecision::NotModified, _) => StatusCode::NOT_MODIFIED.into_response(),
         (ReadDecision::Met, None) => {
             Problem::new(Code::NotFound, "the key does not exist").into_response()
         }
         (ReadDecision::Met, Some(key_value)) => {
-            if conditions::accepts(request.headers(), "application/json", RAW) {
+            if representation == Representation::Envelope {
                 encode_key_value(&call, snapshot, key_value, envelope).await?
             } else if call.try_reserve(key_value.value.len()) {
                 raw(&key_value)
@@ -91,7 +100,7 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
 
     if let Some(current) = current {
         let headers = response.headers_mut();
-        headers.insert(ETAG, conditions::etag(current));
+        headers.insert(ETAG, representation.etag(current));
         // Caches may store the value but must revalidate it, which costs only a 304.
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         headers.insert(VARY, HeaderValue::from_static("accept"));
@@ -162,7 +171,7 @@ pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
     if written.previous.is_none() {
         *response.status_mut() = StatusCode::CREATED;
     }
-    response.headers_mut().insert(ETAG, conditions::etag(written.revision));
+    response.headers_mut().insert(ETAG, Representation::Value.etag(written.revision));
     Ok(with_revision(written.revision, response))
 }
 
@@ -315,7 +324,7 @@ fn precondition_failed(current: Option<Revision>) -> Problem {
     let error = format!("the key was last changed at revision {revision}");
     Problem::new(Code::PreconditionFailed, error)
         .detail("current_revision", revision.0)
-        .header(ETAG, conditions::etag(revision))
+        .header(ETAG, Representation::Value.etag(revision))
 }
 
 /// Rejects a partial or encoded body, which would be stored as the value.

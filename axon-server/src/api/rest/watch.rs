@@ -8,7 +8,8 @@
 //!   connection's buffer, until the stall timeout disconnects it. Core tracks how far it is behind.
 //! * A large change is encoded once for all its watchers, which copy it in parts.
 //! * A client that resumes after the `id` of the last complete event misses nothing and sees
-//!   nothing twice. The initial state has no ids: if it is interrupted, it starts again.
+//!   nothing twice. A watch of the next changes starts with a `progress` event, so that there is
+//!   such an id. In the initial state, an id also has the last key.
 //! * Invalid requests and compacted history are answered with an error status. A later error is an
 //!   `error` event, which is the last one.
 //! * The stream is never silent for longer than [`KEEP_ALIVE`], or as NDJSON for longer than its
@@ -31,9 +32,11 @@ use axon_core::{Error, KeyRange, Revision, WatchChange, WatchEvent};
 use axum::body::Body;
 use axum::http::header::VARY;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use std::convert::Infallible;
+use std::fmt;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,14 +67,15 @@ problems! {
 /// Streams changes, in order and without gaps, until the client disconnects.
 ///
 /// The range is a `prefix`, a `key`, the keys from `start` up to but not including `end`, or
-/// everything. The stream starts with the changes of revision `from`, or with new changes by
-/// default. With `initial` it starts with the existing key-values, as `change` events without an
-/// id, up to the first `progress`.
+/// everything. By default, the stream starts with a `progress` event of the current revision,
+/// followed by new changes. With `from`, it starts with the changes of that revision. With
+/// `initial` it starts with the existing key-values, as `change` events, up to the first
+/// `progress`.
 ///
 /// Events are `change` (one per revision), `progress`, `resync` (the changes from `from` to `to`
 /// were compacted before they could be sent, or exceed 64 MiB) and `error` (a problem document; the
-/// last event). The `id` of an event is its revision. A client that reconnects with `Last-Event-ID`
-/// continues after it.
+/// last event). The `id` of an event is its revision, to which the initial state adds a key. A
+/// client that reconnects with `Last-Event-ID` continues after that event.
 ///
 /// With `Accept: text/event-stream`, which an `EventSource` sends, the statuses 429, 503 and 504
 /// become a 200 with an `error` event, so that the client reconnects.
@@ -81,7 +85,7 @@ problems! {
         RangeParams,
         ("key" = Option<String>, Query, min_length = 1, description = "Watches a single key."),
         WatchParams,
-        ("Last-Event-ID" = Option<u64>, Header,
+        ("Last-Event-ID" = Option<String>, Header,
             description = "The id of the last received event. The watch continues after it; `from` and \
                 `initial` are ignored."),
     ),
@@ -108,6 +112,10 @@ pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
     if params.initial {
         watch = watch.with_initial_state();
     }
+    let has_initial_state = params.initial || params.interrupted_state.is_some();
+    if let Some((revision, after)) = params.interrupted_state {
+        watch = watch.with_rest_of_state(revision, after);
+    }
     if params.previous {
         watch = watch.with_previous();
     }
@@ -115,12 +123,18 @@ pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
         watch = watch.progress_interval(interval);
     }
 
-    let watcher = watch.start().await?.map_err(Problem::from);
-    let revision = call.local_snapshot().await?.revision();
+    let mut watcher = watch.start().await?;
+    let start_revision = watcher.take_start_revision();
+    let revision = match start_revision {
+        Some(revision) => revision,
+        None => call.local_snapshot().await?.revision(),
+    };
 
-    let mut feed = EncodedFeed::new(call.clone().guard_stream(watcher), format);
+    let position = start_revision.map(|revision| Ok(WatchEvent::progress(revision)));
+    let events = stream::iter(position).chain(watcher).map_err(Problem::from);
+    let mut feed = EncodedFeed::new(call.clone().guard_stream(events), format);
     feed.cache = call.change_cache.clone();
-    feed.is_initial_state = params.initial;
+    feed.is_initial_state = has_initial_state;
     feed.names_users = params.user;
     feed.shows_times = params.time;
 
@@ -152,13 +166,44 @@ impl StreamFormat {
     }
 }
 
+/// The id of an event: `REVISION`, or in the initial state `REVISION.KEY` with the last key in
+/// base64url.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct EventId {
+    revision: Revision,
+    last_key: Option<Bytes>,
+}
+
+impl EventId {
+    fn of(revision: Revision) -> Self {
+        Self { revision, last_key: None }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (digits, last_key) = match text.split_once('.') {
+            Some((digits, key)) => (digits, Some(BASE64_URL_SAFE_NO_PAD.decode(key).ok()?.into())),
+            None => (text, None),
+        };
+        Some(Self { revision: Revision(parse_digits(digits.as_bytes())?), last_key })
+    }
+}
+
+impl fmt::Display for EventId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.last_key {
+            Some(key) => write!(f, "{}.{}", self.revision, BASE64_URL_SAFE_NO_PAD.encode(key)),
+            None => self.revision.fmt(f),
+        }
+    }
+}
+
 /// Parses `Last-Event-ID`, which a reconnecting client sends.
-fn last_event_id(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
+fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, Problem> {
     let Some(id) = headers.get(LAST_EVENT_ID) else { return Ok(None) };
 
-    let error = "`Last-Event-ID` must be a revision: the id of an event of this stream";
-    let revision = parse_digits(id.as_bytes()).ok_or_else(|| Problem::bad_request(error))?;
-    Ok(Some(Revision(revision)))
+    let error = "`Last-Event-ID` must be the id of an event of this stream";
+    let id = id.to_str().ok().and_then(EventId::parse);
+    id.map(Some).ok_or_else(|| Problem::bad_request(error))
 }
 
 /// The parameters of `GET /v1/watch`.
@@ -168,6 +213,9 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
 pub(crate) struct WatchParams {
     #[param(ignore)]
     range: KeyRange,
+    /// The revision and the last key of an initial state that the client has received in part.
+    #[param(ignore)]
+    interrupted_state: Option<(Revision, Bytes)>,
     /// The first revision to send. Default: the next one.
     #[param(value_type = Option<u64>, minimum = 1)]
     from: Option<Revision>,
@@ -192,7 +240,7 @@ pub(crate) struct WatchParams {
 }
 
 impl WatchParams {
-    fn parse(query: Option<&str>, last_event_id: Option<Revision>) -> Result<Self, Problem> {
+    fn parse(query: Option<&str>, last_event_id: Option<EventId>) -> Result<Self, Problem> {
         let mut params = Params::parse(query)?;
         let keys = RangeParams::take(&mut params)?;
         let key = params.bytes("key")?;
@@ -228,9 +276,10 @@ impl WatchParams {
             return Err(invalid("initial", "cannot be combined with `from`"));
         }
 
-        let resumed = last_event_id.map(|last| Revision(last.0.saturating_add(1)));
+        let resumed = last_event_id.as_ref().map(|id| Revision(id.revision.0.saturating_add(1)));
         Ok(Self {
             range,
+            interrupted_state: last_event_id.and_then(|id| Some((id.revision, id.last_key?))),
             from: resumed.or(from),
             // A reconnecting client already has the initial state.
             initial: initial && resumed.is_none(),
@@ -254,7 +303,7 @@ struct EncodedFeed<S> {
     events: S,
     format: StreamFormat,
     cache: ChangeCache,
-    /// Whether the events still belong to the initial state, which has no ids.
+    /// Whether the events still belong to the initial state.
     is_initial_state: bool,
     /// Whether events name the user who made the changes.
     names_users: bool,
@@ -339,8 +388,9 @@ where
     fn write_event(&mut self, event: WatchEvent, chunk: &mut Vec<u8>) {
         match event {
             WatchEvent::Batch { revision, changes, user, time, .. } => {
-                let id = if self.is_initial_state { None } else { Some(revision) };
-                self.write_head("change", id, chunk);
+                let last = changes.last().filter(|_| self.is_initial_state);
+                let id = EventId { revision, last_key: last.map(|change| change.key().clone()) };
+                self.write_head("change", Some(id), chunk);
                 append(chunk, format_args!(r#""revision":{revision},"#));
 
                 if self.names_users
@@ -364,12 +414,12 @@ where
             }
             WatchEvent::Progress { revision, .. } => {
                 self.is_initial_state = false;
-                self.write_head("progress", Some(revision), chunk);
+                self.write_head("progress", Some(EventId::of(revision)), chunk);
                 append(chunk, format_args!(r#""revision":{revision}"#));
                 self.write_tail(chunk);
             }
             WatchEvent::Resync { from, to, .. } => {
-                self.write_head("resync", Some(to), chunk);
+                self.write_head("resync", Some(EventId::of(to)), chunk);
                 append(chunk, format_args!(r#""from":{from},"to":{to}"#));
                 self.write_tail(chunk);
             }
@@ -427,8 +477,11 @@ where
     }
 
     /// Starts an event and the JSON object that is its data.
-    fn write_head(&self, name: &str, id: Option<Revision>, chunk: &mut Vec<u8>) {
+    fn write_head(&self, name: &str, id: Option<EventId>, chunk: &mut Vec<u8>) {
         match (self.format, id) {
+            (StreamFormat::NdJson, Some(id)) if id.last_key.is_some() => {
+                append(chunk, format_args!(r#"{{"type":"{name}","id":"{id}","#));
+            }
             (StreamFormat::NdJson, _) => append(chunk, format_args!(r#"{{"type":"{name}","#)),
             (StreamFormat::ServerSentEvents, None) => {
                 append(chunk, format_args!("event: {name}\ndata: {{"));
@@ -448,7 +501,7 @@ where
     }
 }
 
-fn append(chunk: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
+fn append(chunk: &mut Vec<u8>, text: fmt::Arguments<'_>) {
     chunk.write_fmt(text).expect("writing to a buffer succeeds");
 }
 

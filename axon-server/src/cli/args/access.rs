@@ -4,14 +4,26 @@
 //! of the machine can see. Errors contain a remedy, but never the content of a file.
 
 use super::ArgsError;
-use crate::auth::guard::BearerToken;
+use crate::auth::guard::{BearerToken, is_user_token};
 use crate::auth::read_private;
 use axon_core::config::Secret;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
 /// The variable that can contain the token.
 pub(crate) const TOKEN_VARIABLE: &str = "AXON_TOKEN";
+
+/// Returns `environment` without a user's token in [`TOKEN_VARIABLE`]. That is meant for clients,
+/// which read the same variable.
+pub(super) fn without_user_token(
+    environment: &BTreeMap<OsString, OsString>,
+) -> BTreeMap<OsString, OsString> {
+    let mut environment = environment.clone();
+    environment
+        .retain(|name, text| name != TOKEN_VARIABLE || !is_user_token(&text.to_string_lossy()));
+    environment
+}
 
 /// Reads the cluster's secret: one line, or two during a rotation.
 ///
@@ -58,6 +70,12 @@ pub fn token(
     let (first, second) = text.split_once('\n').unwrap_or((&text, &text));
     let first = first.strip_suffix('\r').unwrap_or(first);
 
+    if is_user_token(first) || is_user_token(second) {
+        return usage(format!(
+            "{source}: this is a user's token, but the token of a node grants full access: \
+             generate another one with openssl rand -hex 32"
+        ));
+    }
     let (Some(token), Some(other)) = (BearerToken::new(first), BearerToken::new(second)) else {
         return usage(format!(
             "{source}: a token must be {} to {} printable ASCII characters, without spaces: \

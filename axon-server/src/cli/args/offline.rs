@@ -92,7 +92,7 @@ pub enum RestoreSource {
 #[derive(Args)]
 struct RestoreArgs {
     /// Backup file or etcd snapshot, or `-` for standard input (the default without --archive)
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["archive", "at", "from_cluster", "users", "ignore_fork"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["archive", "at", "from_cluster", "ignore_fork"])]
     from: Option<PathBuf>,
 
     /// Point in the archive to restore: `latest`, a revision, or a time such as 10m (ago) or
@@ -108,7 +108,8 @@ struct RestoreArgs {
     #[arg(long)]
     ignore_fork: bool,
 
-    /// Users, roles and tokens to restore; required if they changed after --at
+    /// Users, roles and tokens to restore; required if they changed after --at, or if a file has
+    /// users
     #[arg(long, value_name = "WHEN", value_parser = ["then", "latest"])]
     users: Option<String>,
 
@@ -120,11 +121,13 @@ struct RestoreArgs {
 impl RestoreArgs {
     fn source(self, values: &ArgValues) -> Result<RestoreSource, String> {
         // Any flag that only makes sense for an archive selects it, unless a file is named.
-        let mentions_archive = values.archive.is_some()
-            || self.at.is_some()
-            || self.from_cluster.is_some()
-            || self.users.is_some();
+        let mentions_archive =
+            values.archive.is_some() || self.at.is_some() || self.from_cluster.is_some();
         if self.from.is_some() || !mentions_archive {
+            if self.users.is_some_and(|when| when == "latest") {
+                return Err("--users latest needs an archive: a file has only --users then".into());
+            }
+
             let path = self.from.unwrap_or_else(|| "-".into());
             let key = values.archive_key_file.as_deref().map(archive::key).transpose()?;
             return Ok(RestoreSource::File { path, key });
@@ -192,6 +195,7 @@ impl RestoreCommand {
 
         let mut options = RestoreOptions::default();
         options.cluster_id = values.cluster_id;
+        options.accept_old_users = args.users.is_some();
         options.drop_tokens = args.drop_tokens;
 
         let source = args.source(&values).map_err(ArgsError::Usage)?;

@@ -83,9 +83,9 @@ settings! {
         /// The node then never creates a cluster, and neither joins nor opens another one.
         /// `axon status` shows the id. A restore or a recovery gives a cluster a new id.
         "expected-cluster-id": optional("ID") => config.expected_cluster_id, common(), never_empty();
-        /// Invitation printed by `axon-server invite`.
-        /// A node with an empty directory uses it to get certificates for its own key, and joins.
-        /// Ignored once the node has certificates.
+        /// Invitation printed by `axon-server invite`. Pass it in `AXON_JOIN_TOKEN`, which other
+        /// users cannot read. A node with an empty directory uses it to get certificates for its
+        /// own key, and joins. Ignored once the node has certificates.
         "join-token": optional("TOKEN") => join_token, conflicts_with(&["join", "members", "secret-file"]);
         /// When joining, replace an unreachable member with the same --name and a different peer
         /// address. The old member must never be started again. Not needed if only the data
@@ -235,12 +235,16 @@ settings! {
         "archive-key-file": path("FILE") => archive_key_file, common(), never_empty();
         /// Use an archive without encryption, instead of --archive-key-file.
         "archive-plaintext": switch() => archive_plaintext;
+        /// Accept an archive directory on the file system of the data, or on the root file system.
+        /// Without this flag, such a directory is taken for a volume that is not mounted.
+        "archive-local": switch() => config.archive_local;
         /// Interval between log uploads. If all nodes are lost, you can lose the writes made during
         /// this interval plus the time that one upload takes.
         "archive-interval": duration() => config.archive_interval;
         /// Interval between base backups, and between test restores.
         "archive-base-backup-interval": duration() => config.archive_base_backup_interval;
-        /// Minimum period that the archive covers. Use the same value on every node.
+        /// Minimum period that the archive covers.
+        /// The cluster keeps the longest value of any node, until you run `axon config set`.
         "archive-retention": duration() => config.archive_retention;
         /// Size of the Raft log retained on disk until it is archived, unless disk space is low.
         "archive-backlog-bytes": size() => config.archive_backlog_bytes;

@@ -256,6 +256,22 @@ fn a_secret_and_a_token_from_files_allow_other_machines() {
 }
 
 #[test]
+fn the_token_of_a_user_never_becomes_that_of_a_node() {
+    let of_user = crate::auth::guard::random_user_token();
+    let environment = [("AXON_TOKEN", of_user.as_str())];
+    for flags in [&["--name", "n1", "--data-dir", "/d"][..], &[]] {
+        let given = parse_with(flags, &environment);
+        let Ok(ServerCommand::Run(settings)) = given else { panic!("{given:?}") };
+        assert_eq!(settings.options.token, None);
+    }
+
+    let file = file(&of_user, 0o600);
+    let flags = ["--name", "n1", "--data-dir", "/d", "--token-file", file.path().to_str().unwrap()];
+    assert!(line(&flags, &[]).contains("a user's token"));
+    assert_eq!(BearerToken::new(&of_user), None);
+}
+
+#[test]
 fn the_token_can_come_from_the_environment_but_not_from_a_flag_or_the_config_file() {
     let secret = file(RANDOM, 0o600);
     let secret = ("AXON_SECRET_FILE", secret.path().to_str().unwrap());

@@ -14,6 +14,7 @@ export interface Settings {
 	idempotency_bytes: number;
 	leases_per_user: number;
 	archive_expected: boolean;
+	archive_retention_seconds: number;
 	voters: number;
 }
 

@@ -62,7 +62,7 @@ async fn ndjson_is_encoded_as_documented() {
 }
 
 #[tokio::test]
-async fn the_initial_state_has_no_ids_before_its_progress() {
+async fn an_id_in_the_initial_state_has_the_last_key() {
     let events = vec![
         batch(7, vec![put("a", "1", 2)]),
         batch(7, vec![put("b", "2", 7)]),
@@ -76,7 +76,7 @@ async fn the_initial_state_has_no_ids_before_its_progress() {
         .map(|event| event.lines().find_map(|line| line.strip_prefix("id: ")))
         .collect();
     // The last event is the error at the end.
-    assert_eq!(ids, [None, None, Some("7"), Some("8"), None]);
+    assert_eq!(ids, [Some("7.YQ"), Some("7.Yg"), Some("7"), Some("8"), None]);
 }
 
 #[tokio::test]
@@ -196,7 +196,8 @@ fn a_watch_covers_a_key_a_prefix_a_range_or_everything() {
 
 #[test]
 fn last_event_id_takes_precedence_over_the_query() {
-    let resume = |query, last| WatchParams::parse(Some(query), Some(Revision(last))).unwrap();
+    let resume =
+        |query, last| WatchParams::parse(Some(query), Some(EventId::of(Revision(last)))).unwrap();
     assert_eq!(resume("from=3", 7).from, Some(Revision(8)));
     let resumed = resume("initial=true", 7);
     assert_eq!((resumed.from, resumed.initial), (Some(Revision(8)), false));
@@ -207,8 +208,8 @@ fn last_event_id_takes_precedence_over_the_query() {
         headers.insert(LAST_EVENT_ID, HeaderValue::from_bytes(id).unwrap());
         last_event_id(&headers).ok()
     };
-    assert_eq!(parsed(b"0"), Some(Some(Revision(0))));
-    for wrong in [&b""[..], b"+1", b"-1", b"x", b"\xff", b"18446744073709551616"] {
+    assert_eq!(parsed(b"0"), Some(Some(EventId::of(Revision(0)))));
+    for wrong in [&b""[..], b"+1", b"-1", b"x", b"1.*", b".aw", b"\xff", b"18446744073709551616"] {
         assert_eq!(parsed(wrong), None);
     }
     assert_eq!(last_event_id(&HeaderMap::new()).unwrap(), None);

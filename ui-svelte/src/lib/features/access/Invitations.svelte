@@ -73,7 +73,7 @@
 	<ul class="divide-y divide-line" aria-label="Invitations">
 		{#each invitations as { id, host, expires } (id)}
 			{@const token = tokens[id]}
-			{@const command = token && joinCommand(live.nodes, `--join-token ${token}`)}
+			{@const command = token && `AXON_JOIN_TOKEN=${token} ${joinCommand(live.nodes)}`}
 			<li class="flex items-start gap-2 py-1.5 text-xs">
 				<div class="min-w-0 flex-1 space-y-1">
 					<p class="num font-medium break-all">{id}</p>

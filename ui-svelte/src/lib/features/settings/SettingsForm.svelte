@@ -131,8 +131,8 @@
 	<Dialog bind:open={confirming} title="Shorten the history?" size="sm">
 		{#each cuts as cut (cut)}<p class="font-medium">{cut}</p>{/each}
 		<p class="mt-2 text-ink-2">
-			History that exceeds the new limit will be deleted immediately. This cannot be undone. Current
-			values are not affected.
+			Whatever exceeds the new limit will be deleted. This cannot be undone. Current values are not
+			affected.
 		</p>
 		{#snippet footer()}
 			<Button variant="ghost" onclick={() => (confirming = false)}>Cancel</Button>

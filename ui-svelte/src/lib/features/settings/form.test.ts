@@ -12,6 +12,7 @@ const SAVED: Settings = {
 	idempotency_bytes: 2 ** 64,
 	leases_per_user: 100_000,
 	archive_expected: true,
+	archive_retention_seconds: 604_800,
 	voters: 3
 };
 

@@ -20,6 +20,11 @@ export const LIMITS: Record<Limit, { label: string; hint: string; notation: Nota
 		hint: 'Above this size, the oldest versions are deleted.',
 		notation: SIZE
 	},
+	archive_retention_seconds: {
+		label: 'Archive retention',
+		hint: 'How far back you can restore, if the cluster has an archive.',
+		notation: DURATION
+	},
 	key_bytes_max: {
 		label: 'Maximum key size',
 		hint: 'Applies to new keys. Existing keys can still be read.',
@@ -31,8 +36,8 @@ export const LIMITS: Record<Limit, { label: string; hint: string; notation: Nota
 		notation: SIZE
 	},
 	idempotency_bytes: {
-		label: 'Storage for idempotency keys',
-		hint: 'When full, the oldest keys of the heaviest user are evicted.',
+		label: 'Idempotency keys per user',
+		hint: 'For users who may not write all keys. When full, new keys are refused.',
 		notation: SIZE
 	},
 	leases_per_user: {
@@ -49,7 +54,11 @@ export const LIMITS: Record<Limit, { label: string; hint: string; notation: Nota
 
 const LIMIT_NAMES = Object.keys(LIMITS) as Limit[];
 
-export const HISTORY_LIMITS: readonly Limit[] = ['history_age_seconds', 'history_bytes'];
+export const HISTORY_LIMITS: readonly Limit[] = [
+	'history_age_seconds',
+	'history_bytes',
+	'archive_retention_seconds'
+];
 export const OTHER_LIMITS = LIMIT_NAMES.filter((name) => !HISTORY_LIMITS.includes(name));
 
 export function toForm(settings: Settings): Form {

@@ -1,9 +1,14 @@
 //! Leases, locks and elections on three replicas, in simulated time.
 
+mod shutdown;
+
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::{Cut, CutScope, Faults, MemNetwork};
 use axon_core::transport::Lane;
-use axon_core::{Cluster, Error, Lease, NodeId, Op, ReadConsistency, Rejection, Store};
+use axon_core::{
+    Cluster, Compare, Error, Lease, NodeId, Op, ReadConsistency, Rejection, Relation, Revision,
+    Store,
+};
 use axon_testkit::replicas;
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};
@@ -38,59 +43,6 @@ impl LeaseCluster {
 /// Runs `future` on the node, with which it ends.
 async fn on<F: Future>(node: u64, future: F) -> F::Output {
     simulation::on_node(node, future).await
-}
-
-#[test]
-fn a_shutdown_passes_its_locks_on_and_leaves_the_leases_of_clients() {
-    // The first replica is the leader.
-    for number in [1, 2] {
-        simulate(|fixture| async move {
-            let store = fixture.store(number);
-            let of_client = store.lock("client").await.unwrap().detach();
-            let _observed = store.foreign_lease(of_client).await.unwrap();
-            let _leader = store.election("job").campaign("old").await.unwrap();
-            let holder = store.lock("l").await.unwrap();
-            let waiter = tokio::spawn(store.lock("l").into_future());
-            tokio::time::sleep(Duration::from_millis(100)).await;
-
-            let succeed = async {
-                let _next =
-                    fixture.store(3).lock_within("l", Duration::from_secs(1)).await.unwrap();
-                assert!(holder.lease().is_lost());
-            };
-            let (stopped, ()) = tokio::join!(fixture.replicas[number - 1].shutdown(), succeed);
-            stopped.unwrap();
-
-            assert_eq!(waiter.await.unwrap().unwrap_err(), Error::ShutDown);
-            assert_eq!(fixture.store(3).lock_queue("job").await.unwrap().len(), 0);
-            assert_eq!(fixture.store(3).lock_queue("client").await.unwrap().len(), 1);
-        });
-    }
-}
-
-#[test]
-fn a_shutdown_waits_for_the_release_of_a_guard_that_was_dropped_before() {
-    for has_own_lease in [true, false] {
-        simulate(|fixture| async move {
-            // Under an idempotency key, the guard removes its lock key instead of its lease.
-            let mut store = fixture.store(2);
-            if !has_own_lease {
-                store = store.with_idempotency_key("k").unwrap();
-            }
-            let guard = store.lock("l").await.unwrap();
-
-            // The release takes a while.
-            fixture.network.isolate("n2", Some(Cut::Break));
-            drop(guard);
-            let outage = async {
-                tokio::time::sleep(Duration::from_millis(400)).await;
-                fixture.network.heal();
-            };
-            tokio::join!(fixture.replicas[1].shutdown(), outage).0.unwrap();
-
-            assert_eq!(fixture.store(1).lock_queue("l").await.unwrap(), []);
-        });
-    }
 }
 
 #[test]
@@ -350,7 +302,10 @@ fn large_values_of_candidates_are_read_only_for_those_who_ask() {
         let lease = store.lease(TTL).await.unwrap();
         for number in 0..5 {
             let key = format!("scheduler/{}-{number:016x}", lease.id());
-            store.put(key, vec![number; 1 << 20]).lease(&lease).await.unwrap();
+            let is_new = Compare::create_revision(&key, Relation::Equal, Revision(0));
+            let put = Op::put_expiring(&key, vec![number; 1 << 20], lease.id());
+            let enter = store.txn().when([is_new]).then([put]).or_else([Op::get(key)]);
+            assert!(enter.commit().await.unwrap().succeeded);
         }
 
         let election = store.election("scheduler");
