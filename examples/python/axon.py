@@ -1,7 +1,9 @@
 """A client for Axon, with failover, locks, elections and live configuration.
 
 Copy this file into your project. It needs Python 3.10 or later, and only the standard library.
-You can share a client between threads. All durations are in seconds.
+You can share a client between threads, and use it after a fork. All durations are in seconds.
+In text, a byte that is not UTF-8 is a surrogate escape, as in file names, so it is written back
+unchanged.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ import ssl
 import threading
 import time
 import uuid
+import weakref
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -29,6 +32,9 @@ from urllib.request import HTTPRedirectHandler, HTTPSHandler, ProxyHandler, Requ
 # How long a node may stay silent before the client tries the next node.
 _SILENCE_MAX = 3.0
 _RETRY_INTERVAL = 0.1
+# The cluster stores an idempotency key with this prefix for ten minutes, apart from your own keys.
+_RETRY_KEY_PREFIX = "axon-retry-"
+_RETRY_KEY_USE_MAX = 300.0
 # No cluster stores a larger value. A node ends such an upload, which would look like a failure.
 _VALUE_BYTES_MAX = 16 << 20
 _RETRYABLE_STATUSES = (408, 429, 502, 503, 504)
@@ -43,6 +49,19 @@ _VALID_FOR = 0.9
 
 _log = logging.getLogger("axon")
 _T = TypeVar("_T")
+
+# A forked process has none of its parent's other threads, which may have held mutexes.
+_fork_aware: weakref.WeakSet[Lock | Live | _Nodes] = weakref.WeakSet()
+
+
+def _after_fork() -> None:
+    # The threads that a live view starts need the mutex of its nodes.
+    for item in sorted(_fork_aware, key=lambda item: isinstance(item, Live)):
+        item._after_fork()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)
 
 
 class AxonError(Exception):
@@ -96,12 +115,12 @@ class Axon:
     def get(self, key: str) -> str | None:
         """Returns the value as text, or `None` if the key doesn't exist."""
         value = self.get_bytes(key)
-        return None if value is None else value.decode(errors="replace")
+        return None if value is None else _to_text(value)
 
     def get_bytes(self, key: str) -> bytes | None:
         """Returns the exact value, or `None` if the key doesn't exist."""
         try:
-            return _decode(self.call("GET", f"/v1/kv/{quote(key)}"))
+            return _decode(self.call("GET", f"/v1/kv/{_quote(key)}"))
         except AxonError as error:
             # An endpoint with a wrong path prefix causes the same error code.
             if error.code == "not_found" and str(error) != "no such path":
@@ -114,11 +133,11 @@ class Axon:
             raise AxonError("too_large", "the value is larger than 16 MiB")
 
         query = "" if ttl is None else f"?ttl={ttl}"
-        return int(self.call("PUT", f"/v1/kv/{quote(key)}{query}", value)["revision"])
+        return int(self.call("PUT", f"/v1/kv/{_quote(key)}{query}", value)["revision"])
 
     def delete(self, key: str) -> bool:
         """Deletes a key and returns whether it existed."""
-        return bool(self.call("DELETE", f"/v1/kv/{quote(key)}")["deleted"])
+        return bool(self.call("DELETE", f"/v1/kv/{_quote(key)}")["deleted"])
 
     def call(
         self, method: str, path: str, body: object = None, *, idempotency_key: str | None = None
@@ -153,7 +172,7 @@ class Axon:
 
     def leader(self, name: str) -> str | None:
         """Returns the value that an election's leader published, or `None` if nobody leads."""
-        leader = self.call("GET", f"/v1/elections/{quote(name)}")["leader"]
+        leader = self.call("GET", f"/v1/elections/{_quote(name)}")["leader"]
         return _text(leader) if leader else None
 
     def live(self, prefix: str) -> Live:
@@ -185,6 +204,7 @@ class Lock:
         self._valid_until = time.monotonic() + ttl * _VALID_FOR
         self._holder_token: int | None = None
         self._error: AxonError | None = None
+        _fork_aware.add(self)
 
     @property
     def held(self) -> bool:
@@ -198,13 +218,14 @@ class Lock:
 
     def put(self, key: str, value: str | bytes) -> int:
         """Stores a value only if you still hold the lock. Otherwise raises the error `not_held`."""
-        data = value.encode() if isinstance(value, str) else value
-        put = {"key": key, "value": b64encode(data).decode(), "encoding": "base64"}
-        return int(self.txn([{"put": put}])["revision"])
+        put = {"key": _base64(key), "value": _base64(value)}
+        encodings = {"key_encoding": "base64", "encoding": "base64"}
+        return int(self.txn([{"put": put | encodings}])["revision"])
 
     def txn(self, operations: Sequence[Mapping[str, Any]]) -> Any:
         """Applies `/v1/txn` operations atomically, with the same check as `put`."""
-        lock_key = {"key": f"{self._name}/{self._lease}", "op": "="}
+        key = _base64(f"{self._name}/{self._lease}")
+        lock_key = {"key": key, "key_encoding": "base64", "op": "="}
         fence = [
             {**lock_key, "target": "create_revision", "create_revision": self.token},
             {**lock_key, "target": "lease", "lease": self._lease},
@@ -244,7 +265,7 @@ class Lock:
         self._lease = self._call("POST", "/v1/leases", {"ttl": self._ttl, "for_lock": True})["id"]
         self._repeat_in_background(self._renew)
 
-        path = f"/v1/kv/{quote(self._name)}/{self._lease}?lease={self._lease}"
+        path = f"/v1/kv/{_quote(self._name)}/{self._lease}?lease={self._lease}"
         self.token = self._call("PUT", path, value)["revision"]
         self._repeat_in_background(self._follow_queue)
 
@@ -281,7 +302,7 @@ class Lock:
 
     def _read_queue(self) -> str:
         """Records the holder. Returns the lease ahead of this client's, or its own if first."""
-        lock = self._call("GET", f"/v1/locks/{quote(self._name)}")
+        lock = self._call("GET", f"/v1/locks/{_quote(self._name)}")
         queue = [lock["holder"], *lock["queue"]] if lock["holder"] else []
         tokens = [entry["token"] for entry in queue]
         if self.token not in tokens:
@@ -328,6 +349,12 @@ class Lock:
     def _lost_error(self) -> AxonError:
         return AxonError("not_held", f"the lock {self._name} was lost or released")
 
+    def _after_fork(self) -> None:
+        # The parent keeps the lock. The child neither holds it nor releases it.
+        self._changed = threading.Condition()
+        self._lease = ""
+        self._end()
+
 
 class Live:
     """An in-memory copy of the keys under a prefix. Key names don't include the prefix."""
@@ -340,8 +367,8 @@ class Live:
         self._fresh_until = -math.inf
         self._is_closed = False
 
-        events = self._load()
-        threading.Thread(target=self._follow, args=[events], name="axon live", daemon=True).start()
+        self._follow_in_background(self._load())
+        _fork_aware.add(self)
 
     def __enter__(self) -> Live:
         return self
@@ -376,6 +403,13 @@ class Live:
         with self._changed:
             self._is_closed = True
             self._changed.notify_all()
+
+    def _after_fork(self) -> None:
+        self._changed = threading.Condition()
+        self._follow_in_background(None)
+
+    def _follow_in_background(self, events: Iterator[WatchEvent] | None) -> None:
+        threading.Thread(target=self._follow, args=[events], name="axon live", daemon=True).start()
 
     def _load(self) -> Iterator[WatchEvent]:
         # A watch starts with a linearizable read, so reloading never brings back older values.
@@ -416,8 +450,9 @@ def _watch(nodes: _Nodes, prefix: str, after: int | None) -> Iterator[WatchEvent
     """Like `Axon.watch`, but also yields an empty event every second while nothing changes."""
     while True:
         start = "initial=true" if after is None else f"from={after + 1}"
-        path = f"/v1/watch?prefix={quote(prefix)}&progress=1&{start}"
+        path = f"/v1/watch?prefix={_quote(prefix)}&progress=1&{start}"
         changes: list[Change] = []
+        process = os.getpid()
 
         with nodes.stream(path) as lines, suppress(*_CONNECTION_ERRORS):
             for event in map(json.loads, lines):
@@ -432,6 +467,10 @@ def _watch(nodes: _Nodes, prefix: str, after: int | None) -> Iterator[WatchEvent
                     after = event["revision"]
                     yield WatchEvent(event["revision"], changes)
                     changes = []
+
+                # After a fork, the connection belongs to the parent.
+                if os.getpid() != process:
+                    break
 
         nodes.skip(lines.url.removesuffix(path))
         time.sleep(_RETRY_INTERVAL)
@@ -457,6 +496,10 @@ class _Nodes:
 
         tls = HTTPSHandler(context=ssl.create_default_context(cafile=ca))
         self._opener = build_opener(ProxyHandler({}), _NoRedirects(), tls)
+        _fork_aware.add(self)
+
+    def _after_fork(self) -> None:
+        self._mutex = threading.Lock()
 
     def skip(self, url: str) -> None:
         # Concurrent calls that fail on the same node must move on by only one node.
@@ -475,22 +518,26 @@ class _Nodes:
         silence: float = _SILENCE_MAX,
     ) -> Any:
         headers = {**self._credentials, "Accept": "application/json"}
+        timeout = self.timeout if timeout is None else timeout
 
         # All attempts share one idempotency key, so a write is applied only once.
-        if method != "GET":
-            headers["Idempotency-Key"] = idempotency_key or str(uuid.uuid4())
+        if method != "GET" and idempotency_key:
+            headers["Idempotency-Key"] = idempotency_key
+        elif method != "GET":
+            headers["Idempotency-Key"] = f"{_RETRY_KEY_PREFIX}{uuid.uuid4()}"
+            timeout = min(timeout, _RETRY_KEY_USE_MAX)
 
         if body is not None and not isinstance(body, (str, bytes)):
             headers["Content-Type"] = "application/json"
             body = json.dumps(body)
-        data = body.encode() if isinstance(body, str) else body
+        data = None if body is None else _to_bytes(body)
 
         def attempt(url: str, limit: float) -> Any:
             request = Request(url + path, data, headers, method=method)
             with self._open(request, limit) as response:
                 return json.load(response)
 
-        return self._retry(attempt, self.timeout if timeout is None else timeout, silence)
+        return self._retry(attempt, timeout, silence)
 
     def stream(self, path: str) -> HTTPResponse:
         def attempt(url: str, limit: float) -> HTTPResponse:
@@ -544,16 +591,29 @@ def _url(endpoint: str, *, has_ca: bool) -> str:
 def _change(entry: Any) -> Change:
     key = _text(entry, "key", "key_encoding")
     value = _text(entry) if entry["type"] == "put" else None
-
-    # A lock key is named after the lease that it is attached to.
-    suffix = re.search(r"/([0-9a-f]+)(-[0-9a-f]{16})?\Z", key)
-    return Change(key, value, is_lock_key=suffix is not None and suffix[1] == entry.get("lease"))
+    return Change(key, value, is_lock_key="queue_bytes" in entry)
 
 
 def _text(entry: Any, field: str = "value", encoding: str = "encoding") -> str:
-    return _decode(entry, field, encoding).decode(errors="replace")
+    return _to_text(_decode(entry, field, encoding))
 
 
 def _decode(entry: Any, field: str = "value", encoding: str = "encoding") -> bytes:
     text: str = entry[field]
     return b64decode(text) if entry.get(encoding) == "base64" else text.encode()
+
+
+def _to_text(data: bytes) -> str:
+    return data.decode(errors="surrogateescape")
+
+
+def _to_bytes(data: str | bytes) -> bytes:
+    return data.encode(errors="surrogateescape") if isinstance(data, str) else data
+
+
+def _base64(data: str | bytes) -> str:
+    return b64encode(_to_bytes(data)).decode()
+
+
+def _quote(text: str) -> str:
+    return quote(_to_bytes(text))

@@ -1,8 +1,10 @@
 // A client for Axon, with failover, locks, elections and live configuration.
 //
 // Copy this file into your project. It needs Node.js 20 or later, and no packages. Calls on one
-// client can run concurrently. All durations are in seconds.
+// client can run concurrently. All durations are in seconds. In text, a byte that is not UTF-8 is
+// one of the lone surrogates U+DC80 to U+DCFF, so it is written back unchanged.
 
+import { isUtf8 } from 'node:buffer';
 import { randomUUID } from 'node:crypto';
 import { EventEmitter, once } from 'node:events';
 import { readFileSync } from 'node:fs';
@@ -16,6 +18,12 @@ import { isDeepStrictEqual } from 'node:util';
 const SILENCE_MAX = 3;
 const RETRY_INTERVAL = 0.1;
 const RETRYABLE_STATUSES = [408, 429, 502, 503, 504];
+/** The cluster stores an idempotency key with this prefix for ten minutes, apart from your own. */
+const RETRY_KEY_PREFIX = 'axon-retry-';
+const RETRY_KEY_USE_MAX = 300;
+
+const ESCAPED_BYTE = /[\udc80-\udcff]/u;
+const ESCAPE_OFFSET = 0xdc00;
 
 // These are fractions of a lock's TTL. They leave time for several renewal attempts, and make the
 // holder give up shortly before the cluster can pass the lock on.
@@ -60,7 +68,7 @@ type WireChange = WireValue & {
 	type: string;
 	key: string;
 	key_encoding?: 'base64';
-	lease?: string;
+	queue_bytes?: number;
 };
 
 /** A failed call. `code` is one of the server's error codes, or `unavailable`. */
@@ -86,7 +94,8 @@ export class Axon {
 
 	/** Returns the value as text, or `undefined` if the key doesn't exist. */
 	async get(key: string): Promise<string | undefined> {
-		return (await this.getBytes(key))?.toString();
+		const value = await this.getBytes(key);
+		return value && toText(value);
 	}
 
 	/** Returns the exact value, or `undefined` if the key doesn't exist. */
@@ -129,7 +138,7 @@ export class Axon {
 	/** Returns the value that an election's leader published, or `undefined` if nobody leads. */
 	async leader(name: string): Promise<string | undefined> {
 		const { leader } = await this.call<{ leader: WireValue | null }>('GET', electionPath(name));
-		return leader ? decode(leader).toString() : undefined;
+		return leader ? toText(decode(leader)) : undefined;
 	}
 
 	/** Loads the keys under `prefix` into memory, and keeps them up to date. */
@@ -213,16 +222,17 @@ class Lock {
 
 	/** Stores a value only if you still hold the lock. Otherwise throws the error `not_held`. */
 	async put(key: string, value: string | Uint8Array): Promise<number> {
-		const put = { key, value: Buffer.from(value).toString('base64'), encoding: 'base64' };
+		const encodings = { key_encoding: 'base64', encoding: 'base64' };
+		const put = { key: toBase64(key), value: toBase64(value), ...encodings };
 		return (await this.txn([{ put }])).revision;
 	}
 
 	/** Applies `/v1/txn` operations atomically, with the same check as `put`. */
 	async txn(operations: readonly object[]): Promise<TxnResult> {
-		const key = `${this.#name}/${this.#lease}`;
+		const lockKey = { key: toBase64(`${this.#name}/${this.#lease}`), key_encoding: 'base64' };
 		const compare = [
-			{ key, op: '=', target: 'create_revision', create_revision: this.#token },
-			{ key, op: '=', target: 'lease', lease: this.#lease }
+			{ ...lockKey, op: '=', target: 'create_revision', create_revision: this.#token },
+			{ ...lockKey, op: '=', target: 'lease', lease: this.#lease }
 		];
 
 		if (this.held) {
@@ -312,7 +322,7 @@ class Lock {
 
 	/** Records the holder. Returns the lease ahead of this client's, or its own if first. */
 	async #readQueue(): Promise<string> {
-		const path = `/v1/locks/${encodeURIComponent(this.#name)}`;
+		const path = `/v1/locks/${quote(this.#name)}`;
 		const lock = await this.#call<WireLock>('GET', path, '', { signal: this.signal });
 		const queue = lock.holder ? [lock.holder, ...lock.queue] : [];
 		const position = queue.findIndex(({ token }) => token === this.#token);
@@ -462,7 +472,7 @@ async function* watch(
 ): AsyncGenerator<WatchEvent, never> {
 	for (;;) {
 		const start = after === undefined ? 'initial=true' : `from=${after + 1}`;
-		const path = `/v1/watch?prefix=${encodeURIComponent(prefix)}&progress=1&${start}`;
+		const path = `/v1/watch?prefix=${quote(prefix)}&progress=1&${start}`;
 		const { url, lines } = await nodes.stream(path, signal);
 		let changes: Change[] = [];
 
@@ -512,14 +522,18 @@ class Nodes {
 		const headers: Record<string, string> = { ...this.#credentials, accept: 'application/json' };
 
 		// All attempts share one idempotency key, so a write is applied only once.
-		if (method !== 'GET') headers['idempotency-key'] = options.idempotencyKey ?? randomUUID();
+		let { timeout = this.timeout } = options;
+		if (method !== 'GET') {
+			headers['idempotency-key'] = options.idempotencyKey ?? RETRY_KEY_PREFIX + randomUUID();
+			if (options.idempotencyKey === undefined) timeout = Math.min(timeout, RETRY_KEY_USE_MAX);
+		}
 
 		const isRaw = typeof data === 'string' || data instanceof Uint8Array;
-		const body = isRaw ? data : JSON.stringify(data);
+		const body = isRaw ? toBytes(data) : JSON.stringify(data);
 		if (!isRaw) headers['content-type'] = 'application/json';
 
 		const outgoing = { method, path, headers, body, signal: options.signal };
-		return this.#retry(options, async (url, limit) => {
+		return this.#retry({ ...options, timeout }, async (url, limit) => {
 			return (await json(await this.#open(url, outgoing, limit))) as T;
 		});
 	}
@@ -615,12 +629,50 @@ function toUrl(endpoint: string, ca?: string): string {
 }
 
 function toChange(entry: WireChange): Change {
-	const key = Buffer.from(entry.key, entry.key_encoding).toString();
-	const value = entry.type === 'put' ? decode(entry).toString() : undefined;
+	const key = toText(Buffer.from(entry.key, entry.key_encoding));
+	const value = entry.type === 'put' ? toText(decode(entry)) : undefined;
+	return { key, value, isLockKey: entry.queue_bytes !== undefined };
+}
 
-	// A lock key is named after the lease that it is attached to.
-	const suffix = /\/([0-9a-f]+)(-[0-9a-f]{16})?$/.exec(key);
-	return { key, value, isLockKey: suffix !== null && suffix[1] === entry.lease };
+function toText(bytes: Buffer): string {
+	if (isUtf8(bytes)) return bytes.toString();
+
+	const text = Buffer.alloc(2 * bytes.length);
+	let end = 0;
+	for (let at = 0; at < bytes.length; ) {
+		const byte = bytes[at]!;
+		const length = byte < 0xe0 ? 2 : byte < 0xf0 ? 3 : 4;
+		const maySpan = byte >= 0xc2 && (bytes[at + 1] ?? 0) >> 6 === 0b10;
+
+		if (maySpan && isUtf8(bytes.subarray(at, at + length))) {
+			end += text.write(bytes.toString('utf8', at, at + length), end, 'utf16le');
+			at += length;
+		} else {
+			end = text.writeUInt16LE(byte < 0x80 ? byte : ESCAPE_OFFSET + byte, end);
+			at += 1;
+		}
+	}
+	return text.toString('utf16le', 0, end);
+}
+
+function toBytes(data: string | Uint8Array): Buffer {
+	if (typeof data !== 'string' || !ESCAPED_BYTE.test(data)) return Buffer.from(data);
+
+	const bytes = Buffer.alloc(Buffer.byteLength(data));
+	let end = 0;
+	for (const character of data) {
+		const code = character.charCodeAt(0);
+		const isByte = code < 0x80 || ESCAPED_BYTE.test(character);
+		if (isByte) bytes[end++] = code & 0xff;
+		else end += bytes.write(character, end);
+	}
+	return bytes.subarray(0, end);
+}
+
+function quote(text: string): string {
+	const escape = (byte: string) => `%${byte.charCodeAt(0).toString(16).padStart(2, '0')}`;
+	const bytes = toBytes(text).toString('latin1');
+	return bytes.replace(/[^\w.~-]/g, escape);
 }
 
 function hasCode(error: unknown, ...codes: string[]): boolean {
@@ -628,7 +680,8 @@ function hasCode(error: unknown, ...codes: string[]): boolean {
 }
 
 const decode = (entry: WireValue) => Buffer.from(entry.value, entry.encoding);
-const keyPath = (key: string) => `/v1/kv/${encodeURIComponent(key)}`;
-const electionPath = (name: string) => `/v1/elections/${encodeURIComponent(name)}`;
+const toBase64 = (data: string | Uint8Array) => toBytes(data).toString('base64');
+const keyPath = (key: string) => `/v1/kv/${quote(key)}`;
+const electionPath = (name: string) => `/v1/elections/${quote(name)}`;
 const now = () => performance.now() / 1000;
 const sleep = (seconds: number) => delay(seconds * 1000);

@@ -74,6 +74,11 @@ class Examples:
         program = self.start("live_config", [proxy])
         program.until("the view is loaded", program.lines)
 
+    def test_its_own_idempotency_keys_are_retry_keys(self):
+        proxy = Proxy(self, self.leader)
+        self.start("hello", [proxy]).finish()
+        self.assertIn(b"idempotency-key: axon-retry-", b"".join(proxy.traffic).lower())
+
     def test_a_redirect_is_not_followed(self):
         self.leader.put("config/a", "existing")
         elsewhere = Proxy(self, self.leader)
@@ -94,8 +99,9 @@ class Examples:
 
     def test_a_waiter_is_not_woken_by_every_change_of_holder(self):
         headers = {"Content-Type": "application/json"}
-        grant = json.loads(self.leader.call("POST", "/v1/leases", b'{"ttl":600}', headers))
-        other = json.loads(self.leader.call("POST", "/v1/leases", b'{"ttl":600}', headers))
+        request = b'{"ttl":600,"for_lock":true}'
+        grant = json.loads(self.leader.call("POST", "/v1/leases", request, headers))
+        other = json.loads(self.leader.call("POST", "/v1/leases", request, headers))
 
         # Lock keys with a suffix can share a lease, as they do in the Rust client.
         leases = [grant["id"]] * 30 + [other["id"]] * 2

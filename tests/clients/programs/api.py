@@ -1,6 +1,7 @@
 """Checks the client's methods against a healthy cluster."""
 
 import os
+import signal
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -32,6 +33,43 @@ for key in ["a b+c?d#e%f", "x/../y", "/é//"]:
             assert view.values == {"": value}
     assert axon.delete(key)
     assert axon.get(key) is None
+
+# So are bytes that are not UTF-8, in values and in keys.
+for data in [b"\xff", "é".encode() + b"\xc3(\xed\xa0\x80", bytes(range(256))]:
+    axon.put("binary", data)
+    text = axon.get("binary") or ""
+    axon.put(f"copy/{text}", text)
+    with axon.live("copy/") as view:
+        assert view.values == {text: text}
+    assert axon.get_bytes(f"copy/{text}") == data
+    assert axon.delete(f"copy/{text}")
+
+# A service that is named after its lease is no lock.
+lease = axon.call("POST", "/v1/leases", {"ttl": 60})["id"]
+axon.call("PUT", f"/v1/kv/services/{lease}?lease={lease}", "address")
+with axon.lock("services/lock"), axon.live("services/") as view:
+    assert view.values == {lease: "address"}
+
+# A forked process has views and watches of its own, and leaves its parent's lock alone.
+axon.put("fork/level", "before")
+events = axon.watch("fork/")
+next(events)
+with axon.live("fork/") as view, axon.lock("fork") as lock:
+    if (child := os.fork()) == 0:
+        try:
+            signal.alarm(30)
+            assert not lock.held
+            lock._release()
+            axon.put("fork/level", "after")
+            assert next(events).changes
+            assert any(values["level"] == "after" for values in view.updates())
+            os._exit(0)
+        finally:
+            os._exit(1)
+
+    assert os.waitpid(child, 0)[1] == 0
+    assert any(change.value == "after" for event in events for change in event.changes)
+    lock.put("bytes", "still held")
 
 with fails_with("too_large"):
     axon.put("large", bytes(50 << 20))

@@ -20,6 +20,28 @@ for (const key of ['a b+c?d#e%f', 'x/../y', '/é//']) {
 	assert.equal(await axon.get(key), undefined);
 }
 
+// So are bytes that are not UTF-8, in values and in keys.
+const everyByte = Buffer.from(Array.from({ length: 256 }, (_, byte) => byte));
+for (const data of [Buffer.of(255), Buffer.from('f09f9280c328eda080', 'hex'), everyByte]) {
+	await axon.put('binary', data);
+	const text = (await axon.get('binary')) ?? '';
+	await axon.put(`copy/${text}`, text);
+	const view = await axon.live('copy/');
+	assert.deepEqual([...view.values], [[text, text]]);
+	view.close();
+	assert.deepEqual(await axon.getBytes(`copy/${text}`), data);
+	assert(await axon.delete(`copy/${text}`));
+}
+
+// A service that is named after its lease is no lock.
+const { id } = await axon.call<{ id: string }>('POST', '/v1/leases', { ttl: 60 });
+await axon.call('PUT', `/v1/kv/services/${id}?lease=${id}`, 'address');
+await axon.lock('services/lock', async () => {
+	const view = await axon.live('services/');
+	assert.deepEqual([...view.values], [[id, 'address']]);
+	view.close();
+});
+
 // A waiter that gives up leaves the queue, and a released lock can't write.
 const released = await axon.elect('a job', 'me', async (lock) => {
 	await lock.put('bytes', Uint8Array.of(255));
