@@ -133,6 +133,7 @@ helm upgrade store deploy/helm --reuse-values >/dev/null
 [ "$(axon user ls --json | jq -r '.users[].name')" = ada ]
 
 # At an installation, the job waits for the service. The volumes have the role but no user, as after an interrupted job.
+axon auth disable --yes
 axon user rm ada --yes
 helm get values store -o yaml >values.yaml
 uninstall store

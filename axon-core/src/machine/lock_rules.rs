@@ -1,8 +1,9 @@
-//! Decides which keys become [lock keys](super::lock_keys), and keeps them so for their whole lives.
+//! Decides which keys become [lock keys](super::lock_keys), and keeps them so for their whole
+//! lives.
 //!
 //! A lock key is named after its lease (`LeaseId::queue_of`). A service may name its registration
-//! the same way. So from cluster version 3 on, such a key is [data](super::rows::VersionRow::is_data) unless a
-//! lock has created it: see [`check_edits`].
+//! the same way. So from cluster version 3 on, such a key is
+//! [data](super::rows::VersionRow::is_data) unless a lock has created it: see [`check_edits`].
 
 use super::kv::{KeyEdit, ValueEdit};
 use super::metadata::{VERSION_2, VERSION_3};

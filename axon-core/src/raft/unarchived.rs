@@ -24,7 +24,8 @@ const INHERITED_BYTES_MAX: usize = 256 << 20;
 /// About how many bytes of entries a request has.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The applied entries that a replica has for the archive: its log, and those that it has inherited.
+/// The applied entries that a replica has for the archive: its log, and those that it has
+/// inherited.
 pub(crate) struct Unarchived {
     log: Log,
     archiving: watch::Receiver<ArchivingState>,

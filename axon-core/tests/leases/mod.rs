@@ -155,7 +155,8 @@ fn a_long_lease_keeps_its_remaining_time_in_a_new_term() {
         let ttl = Duration::from_mins(7);
         let unused = leases.grant(None, ttl).await.unwrap();
         let used = leases.grant(None, ttl).await.unwrap();
-        // Otherwise the leader may take it for a lease of an earlier term, which it checkpoints sooner.
+        // Otherwise the leader may take it for a lease of an earlier term, which it checkpoints
+        // sooner.
         leases.keep_alive(unused).await.unwrap();
         tokio::time::sleep(Duration::from_secs(365)).await;
         leases.keep_alive(used).await.unwrap();

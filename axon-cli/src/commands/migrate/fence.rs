@@ -1,8 +1,8 @@
 //! Keeps the clients that were left behind from writing to etcd after the switch.
 //!
-//! The fence is a `NOSPACE` alarm, under which etcd refuses puts and new leases, but not deletes. It
-//! has a member id of its own, so it is never confused with a real alarm. It also stops `migrate
-//! back`, which lifts it for each batch, and notices if a client writes meanwhile.
+//! The fence is a `NOSPACE` alarm, under which etcd refuses puts and new leases, but not deletes.
+//! It has a member id of its own, so it is never confused with a real alarm. It also stops
+//! `migrate back`, which lifts it for each batch, and notices if a client writes meanwhile.
 
 use super::client::{GrpcClient, message_contains};
 use axon_server::etcd::{AlarmAction, AlarmRequest, AlarmResponse, AlarmType};

@@ -22,7 +22,7 @@ const PREFIX: &str = "tenants/";
 const ROLE: &str = "tenant";
 const NOISY: &str = "noisy";
 
-/// The limit for all idempotency keys.
+/// The limit for the idempotency keys of a user.
 const IDEMPOTENCY_BYTES: u64 = 64 << 10;
 /// The number of keys in a flood, and the length of each. Together they exceed the limit.
 const FLOOD_KEYS: u64 = 200;
@@ -188,7 +188,8 @@ impl Tenants {
         self.sim.retry_on_cluster(&mut self.rng, commit).await
     }
 
-    /// Stores new idempotency keys. Each attempt continues where the previous one stopped.
+    /// Sends new idempotency keys, which are refused at the limit. Each attempt continues where the
+    /// previous one stopped.
     async fn flood(&mut self, round: u64) {
         let stored = Arc::new(AtomicU64::new(0));
 
@@ -198,7 +199,10 @@ impl Tenants {
                 let store = store_of(&cluster, NOISY, PREFIX);
                 let commit = async |number: u64| {
                     let key = format!("{:0FLOOD_KEY_BYTES$}", round * FLOOD_KEYS + number);
-                    store.with_idempotency_key(key)?.txn().commit().await
+                    match store.with_idempotency_key(key)?.txn().commit().await {
+                        Err(Error::Rejected(Rejection::LimitReached { .. })) => Ok(()),
+                        result => result.map(drop),
+                    }
                 };
 
                 for first in (stored.load(Ordering::Relaxed)..FLOOD_KEYS).step_by(FLOOD_WIDTH) {
