@@ -213,9 +213,9 @@ fn a_restore_onto_too_small_a_disk_names_the_space_that_it_needs() {
     let _mount = Mount::over(&root.path().join("small"), 12).unwrap();
 
     // The archive has these values in its log, and the file has them as rows.
-    let archive = ["--archive", &path("archive"), "--archive-plaintext", "--archive-local"];
-    let flags =
-        [&archive[..], &["--archive-interval", "100ms", "--listen", "127.0.0.1:0"]].concat();
+    let archive = ["--archive", &path("archive"), "--archive-plaintext"];
+    let serving = ["--archive-local", "--archive-interval", "100ms", "--listen", "127.0.0.1:0"];
+    let flags = [&archive[..], &serving].concat();
     let node = Running::create(&["--name", "n1", "--data-dir", &path("data")], &flags);
     let archived =
         || node.get_json("/v1/status")?["archive"]["windows"][0]["to"]["revision"].as_u64();

@@ -159,9 +159,10 @@ impl Cluster {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// use axon_core::serve::ReadKeys;
     /// use axon_core::{KeyRange, ReadConsistency};
     ///
-    /// let snapshot = cluster.snapshot(ReadConsistency::Linearizable).await?;
+    /// let snapshot = cluster.snapshot(ReadConsistency::Linearizable, ReadKeys::All).await?;
     /// let keys = cluster.scan(move || snapshot.count(&KeyRange::all())).await?;
     /// assert_eq!(keys, 0);
     /// # Ok(()) }
