@@ -219,8 +219,9 @@ pub struct Config {
     /// Bytes of log retained on disk until they are archived, unless disk space is short. Default
     /// 4 GiB.
     pub archive_backlog_bytes: u64,
-    /// Whether the archive may be a directory on the file system of the data or on the root file
-    /// system. Otherwise that is taken for a volume that is not mounted. Default `false`.
+    /// Whether the archive may be a directory on the file system of the data, on the root file
+    /// system or on a tmpfs. Otherwise that is taken for a volume that is not mounted. Default
+    /// `false`.
     pub archive_local: bool,
     /// The runtime of its own tasks.
     pub runtime: RuntimeChoice,

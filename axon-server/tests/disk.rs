@@ -232,3 +232,23 @@ fn a_restore_onto_too_small_a_disk_names_the_space_that_it_needs() {
         assert!(code != 0 && error.contains("MiB are needed"), "{error}");
     }
 }
+
+#[test]
+#[ignore = "needs mounts: root, or user namespaces"]
+fn a_directory_in_memory_is_no_backup() {
+    if !may_mount("disk::a_directory_in_memory_is_no_backup") {
+        return;
+    }
+    let root = tempfile::tempdir().unwrap();
+    let path = |name: &str| root.path().join(name).display().to_string();
+    fs::create_dir(path("run")).unwrap();
+    let _mount = Mount::over(&root.path().join("run"), 12).unwrap();
+
+    let archive = path("run/archive");
+    let flags = ["--archive", &archive, "--archive-plaintext", "--listen", "127.0.0.1:0"];
+    let node = Running::create(&["--name", "n1", "--data-dir", &path("data")], &flags);
+    within(WAIT_MAX, "the node asks for the volume", || {
+        node.get_json("/v1/status")?.to_string().contains("mount its volume").then_some(())
+    });
+    assert!(!fs::exists(archive).unwrap());
+}

@@ -111,8 +111,8 @@ pub enum ArchiveError {
     Vanished,
     /// The directory is on a disk of this machine, and the configuration does not allow that.
     #[error(
-        "the archive directory is on the file system of the data or on the root file system, so it \
-         would be lost with this machine: mount its volume, or pass --archive-local \
+        "the archive directory is on the file system of the data, on the root file system or in \
+         memory, so it would be lost with this machine: mount its volume, or pass --archive-local \
          (`Config::archive_local`)"
     )]
     NotMounted,

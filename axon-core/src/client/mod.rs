@@ -20,8 +20,8 @@
 //! * Calls use `/v1` over HTTP/1.1. The peer port is for trusted processes only, and etcd's gRPC
 //!   API cannot report the outcome of a failed write. Batches need few connections, so they do not
 //!   need HTTP/2, and every proxy passes them.
-//! * Writes use a session instead of an idempotency key each. At 10,000 writes a second, such keys
-//!   would evict those of the applications within 100 s.
+//! * Writes use a session instead of an idempotency key each. Each such key is a row that every
+//!   replica stores, and later deletes.
 //! * The client is a feature of this crate instead of a crate below it, because [`Store`] and its
 //!   errors would otherwise need public constructors for the replica.
 

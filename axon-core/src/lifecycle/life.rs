@@ -262,7 +262,7 @@ impl Lifecycle {
             handed_over = handover::run(&wiring.handover(), begun).await;
             replica.changes.step_down("shutting down").await;
             replica.client.finish_commands().await;
-            replica.finish_archiving().await;
+            replica.finish_archiving(begun).await;
         }
         ReplicaPhase::Stopped { cause, result: replica.stop(mode).await.and(handed_over) }
     }

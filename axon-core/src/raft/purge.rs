@@ -22,11 +22,13 @@ use super::health::Health;
 use super::peers::Peers;
 use super::reader::RaftReader;
 use super::ticker::Ticks;
+use super::unarchived::Unarchived;
 use crate::config::Config;
 use crate::deadlines::TICK;
 use crate::mvcc::{Checkpointer, StateReader};
 use crate::runtime;
 use crate::storage::space::DiskPressure;
+use crate::types::LogIndex;
 use openraft::errors::Fatal;
 use openraft::rt::WatchReceiver;
 use std::sync::Arc;
@@ -55,6 +57,7 @@ pub(super) struct PurgeTask {
     pub(super) config: Arc<Config>,
     pub(super) ticks: Ticks,
     pub(super) archiving: watch::Receiver<ArchivingState>,
+    pub(super) unarchived: Arc<Unarchived>,
     pub(super) log: Log,
     pub(super) core: Raft,
 }
@@ -85,6 +88,7 @@ pub(super) async fn run(task: PurgeTask) {
         } else if is_under_pressure && is_archiving {
             spare_archive(&task, purgeable_under_pressure(&task))
         } else if is_under_pressure {
+            task.unarchived.forget_before(LogIndex(u64::MAX)).await;
             purgeable_under_pressure(&task)
         } else {
             let beyond_retention = task.log.purgeable(retention_bytes(&task));

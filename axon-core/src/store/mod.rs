@@ -179,7 +179,8 @@ impl Store {
     /// write under the same key is rejected.
     ///
     /// Each [user](Self::as_user) has its own keys. The cluster stores a key for 24 hours, however
-    /// many there are. After that a key can be used again. A write that is rejected does not use up
+    /// many there are, and a [retry key](RETRY_KEY_PREFIX) for ten minutes. After that a key can be
+    /// used again. A write that is rejected does not use up
     /// its key. A key also identifies the attempts of a [lock](Self::lock) or a campaign. Undo
     /// ignores it.
     ///

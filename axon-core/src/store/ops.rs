@@ -222,13 +222,13 @@ impl From<Expiry> for RawExpiry {
     }
 }
 
-/// Rejects a typed key that would pass for a lock key, because typed reads would leave it out.
+/// Rejects a typed key that is named like a lock key. It would be one with the lease of a lock, or
+/// before cluster version 3, and typed reads would leave it out.
 pub(super) fn check_is_data(key: &Bytes, expiry: Expiry) -> Result<(), Error> {
     match expiry {
         Expiry::Lease(lease) if lease.queue_of(key).is_some() => Err(Error::value(
             key.clone(),
-            "a key that is named after its lease is treated as part of a lock: use a different key \
-             name",
+            "a key that is named after its lease can be taken for a lock: use a different key name",
         )),
         _ => Ok(()),
     }

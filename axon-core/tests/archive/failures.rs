@@ -14,7 +14,7 @@ use axon_testkit::{replicas, simulate};
 use std::path::Path;
 use tokio::time::{Instant, sleep};
 
-const INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Starts a replica with each connection. The first one leads.
 pub async fn start(buckets: &[&FaultyBucket], settings: fn(&mut Config)) -> Vec<Cluster> {
@@ -27,7 +27,7 @@ pub async fn start(buckets: &[&FaultyBucket], settings: fn(&mut Config)) -> Vec<
 }
 
 /// Writes `megabytes` that cannot be compressed, and returns the revision.
-async fn fill(replica: &Cluster, megabytes: u64) -> Revision {
+pub(super) async fn fill(replica: &Cluster, megabytes: u64) -> Revision {
     let mut rng = Rng::new(megabytes);
     let noise: Vec<u8> = (0..125_000).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
     for _ in 0..megabytes {
@@ -303,43 +303,6 @@ fn a_shorter_retention_of_one_replica_deletes_nothing() {
 
         replicas[0].change_settings([Change::ArchiveRetention(INTERVAL)]).await.unwrap();
         assert!(oldest_after_a_while().await > first);
-    });
-}
-
-#[test]
-fn entries_that_the_archive_lacks_outlive_a_deploy_without_disks() {
-    simulate(1, async {
-        let bucket = FaultyBucket::default();
-        let network = MemNetwork::new();
-        let describe = |number| {
-            let builder = replicas::in_memory(&network, number).archive(bucket.archive());
-            builder.configure(|config| config.log_retention_bytes = 0)
-        };
-        let mut running = replicas::start(3, describe).await;
-        put(&running[0]).await;
-        archived(&running[0]).await;
-        sleep(4 * INTERVAL).await;
-
-        // Each replica is replaced twice, so some pass on what they have got themselves.
-        bucket.set(Behavior::Denies);
-        let revision = fill(&running[0], 3).await;
-        for number in 4..=9 {
-            let joining = describe(number).join([format!("n{}", number - 1)]).start();
-            let new = simulation::on_node(number, joining).await.unwrap();
-            new.wait_ready(DEADLINE).await.unwrap();
-            put(&new).await;
-
-            running.push(new);
-            running.remove(0).shutdown().await.unwrap();
-        }
-        let purged = running[0].status().unwrap().purged_index;
-        assert!(purged.0 > 0, "the new replicas have had no snapshot");
-
-        bucket.set(Behavior::Healthy);
-        let begun = Instant::now();
-        assert_eq!(archived(&running[0]).await.windows.len(), 1);
-        assert!(begun.elapsed() < 12 * INTERVAL, "{:?}", begun.elapsed());
-        assert_restores(&bucket, &running[0], revision).await;
     });
 }
 

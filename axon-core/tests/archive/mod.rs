@@ -1,5 +1,6 @@
 //! The archive: what a restore returns or refuses, and how replicas write it when something fails.
 
+mod deploys;
 mod failures;
 mod restore;
 

@@ -10,7 +10,7 @@
 //! * A replica compares each new head with its own log. If they differ, it marks the [`fork`] and
 //!   stops archiving.
 //! * A replica keeps its log until it has seen it in the archive, within the limits that
-//!   `raft/purge.rs` sets, and passes it on if it stops (`raft/unarchived.rs`). When no replica has
+//!   `raft/purge.rs` sets, and passes it on if it stops (`raft/unarchived/`). When no replica has
 //!   the next entry any more, the chain continues after a gap, which is a segment without entries.
 
 use super::{ArchiveJob, Archiver, ArchiverParts, ArchiverRole, fork, identity};
@@ -313,7 +313,7 @@ impl<'a> SegmentWriter<'a> {
         // The log keeps the entries of the fingerprint as well, for the next comparison.
         let needed = head.fingerprint.map_or(head.index.next(), |fingerprint| fingerprint.first);
         parts.state.send_modify(|state| state.needed = Some(needed));
-        parts.unarchived.forget_before(needed);
+        parts.unarchived.forget_before(needed).await;
         self.archiver.known().catalog.head = head.clone();
         Ok(true)
     }

@@ -29,10 +29,12 @@ use super::peers::join_requests::JoinRequests;
 use super::reader::RaftReader;
 use super::ticker::Ticks;
 use super::unarchived::Unarchived;
-use crate::deadlines::{LAST_CHECKPOINT_DEADLINE, LAST_UPLOAD_DEADLINE, TASKS_STOP_DEADLINE};
+use crate::deadlines::{
+    HANDOVER_DEADLINE, LAST_CHECKPOINT_DEADLINE, LAST_UPLOAD_DEADLINE, TASKS_STOP_DEADLINE,
+};
 use crate::error::Error;
 use crate::mvcc::{Checkpointer, StateReader};
-use crate::runtime::TaskSet;
+use crate::runtime::{self, TaskSet};
 use crate::settings::Settings;
 use crate::status::ReplicaCounters;
 use crate::status::events::EventBuffer;
@@ -41,6 +43,7 @@ use crate::types::NodeId;
 use futures_util::future::{join, join_all};
 use std::sync::Arc;
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
 /// The parts of a running replica. openraft and the log are behind them.
 pub(crate) struct Replica {
@@ -95,16 +98,18 @@ impl Replica {
     }
 
     /// Lets the archiver upload the last entries. In case it cannot, gives them to the peers that
-    /// lack them.
-    pub(crate) async fn finish_archiving(&self) {
+    /// lack them, in the time that the shutdown, which has `begun` then, has left.
+    pub(crate) async fn finish_archiving(&self, begun: Instant) {
         self.archive_stop.send_replace(true);
 
         let is_alive = |id: &NodeId| self.peers.report(*id).is_some_and(|report| report.is_alive());
         let heirs = self.raft.member_ids().into_iter().filter(is_alive);
         let bequests = join_all(heirs.map(|id| self.unarchived.clone().bequeath(&self.peers, id)));
 
-        let both = join(self.archive_stop.closed(), bequests);
-        if tokio::time::timeout(LAST_UPLOAD_DEADLINE, both).await.is_err() {
+        let upload_deadline = runtime::now() + LAST_UPLOAD_DEADLINE;
+        let uploaded = timeout_at(upload_deadline, self.archive_stop.closed());
+        let passed_on = timeout_at(upload_deadline.max(begun + HANDOVER_DEADLINE), bequests);
+        if !matches!(join(uploaded, passed_on).await, (Ok(()), Ok(_))) {
             tracing::warn!(
                 "stopping before the archive or all peers have confirmed the last entries"
             );

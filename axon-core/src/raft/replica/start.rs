@@ -205,7 +205,9 @@ async fn assemble(
 
     let (lessor, lease_calls) = mpsc::channel(lessor::CALLS_MAX);
     let senders = Senders { queue, lessor, stopping, archive_stop };
-    let replica = Arc::new(connect(&parts, started, leader_client, health, senders));
+    let unarchived =
+        Unarchived::open(started.log.clone(), health.clone(), parts.myself.cluster_id).await;
+    let replica = Arc::new(connect(&parts, started, leader_client, health, unarchived, senders));
 
     let server = replica.peer_server(parts.host, claims, refused_snapshot);
     replica.tasks.spawn(server::accept(Arc::new(server)));
@@ -270,6 +272,7 @@ fn connect(
     started: StartedRaft,
     leader_client: Arc<LeaderClient>,
     health: Arc<Health>,
+    unarchived: Unarchived,
     senders: Senders,
 ) -> Replica {
     let StartedRaft { raft: core, log, peers, clock, events, snapshots, unsettled_revocation } =
@@ -280,7 +283,7 @@ fn connect(
     let client = Arc::new(client);
 
     let tasks = TaskSet::new(reader.fault_latch().clone());
-    let (ticks, ticking) = ticker(&core, log.clone());
+    let (ticks, ticking) = ticker(&core, log);
     tasks.spawn(ticking);
 
     let changes = ChangeQueue {
@@ -309,7 +312,7 @@ fn connect(
         changes: Arc::new(changes),
         admin: Arc::new(admin),
         exporter: Arc::new(exporter),
-        unarchived: Arc::new(Unarchived::new(log, health.sources.archiving.clone())),
+        unarchived: Arc::new(unarchived),
         checkpointer: checkpointer.clone(),
         peers,
         join_requests: Arc::default(),
@@ -386,6 +389,7 @@ impl Replica {
             config: self.health.config.clone(),
             ticks: self.ticks.clone(),
             archiving: self.health.sources.archiving.clone(),
+            unarchived: self.unarchived.clone(),
             log: self.leader_client.log.clone(),
             core: self.leader_client.raft.clone(),
         }));

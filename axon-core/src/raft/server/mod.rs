@@ -441,7 +441,9 @@ impl PeerServer {
                     Err(reason) => implausible(peer, reason),
                 }
             }
-            PeerRequest::Unarchived { first, payloads } => self.unarchived.answer(first, payloads),
+            PeerRequest::Unarchived { first, payloads } => {
+                self.unarchived.clone().answer(first, payloads).await
+            }
             PeerRequest::Lineage => PeerReply::Lineage(self.health.lineage()),
             PeerRequest::Identify => Box::pin(self.identify(peer.node_id)).await,
             PeerRequest::Introduce(_) | PeerRequest::CreateCluster(_) => PeerReply::Done,

@@ -35,7 +35,7 @@ impl<'a> FileEnvelope<'a> {
 }
 
 /// Returns the contents of a file that holds `value`.
-pub(super) fn encode<T: Serialize>(magic: [u8; 8], value: &T) -> Vec<u8> {
+pub(crate) fn encode<T: Serialize>(magic: [u8; 8], value: &T) -> Vec<u8> {
     let mut bytes = magic.to_vec();
     bytes.extend_from_slice(&FORMAT.to_le_bytes());
     bytes.extend_from_slice(&codec::encode(value));
@@ -44,7 +44,7 @@ pub(super) fn encode<T: Serialize>(magic: [u8; 8], value: &T) -> Vec<u8> {
 }
 
 /// Decodes the value in a file.
-pub(super) fn decode<T>(bytes: &[u8], magic: [u8; 8], path: &Path) -> Result<T, StorageError>
+pub(crate) fn decode<T>(bytes: &[u8], magic: [u8; 8], path: &Path) -> Result<T, StorageError>
 where
     T: for<'de> Deserialize<'de>,
 {

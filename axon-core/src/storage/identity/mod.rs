@@ -10,6 +10,7 @@
 //! clusters   the addresses of the other clusters that block this replica (see `tasks/fencing.rs`)
 //! reserve    bytes reserved on the disk, without meaning (see `storage/space.rs`)
 //! recovery   exists while a recovery swaps the files of the old replica for the new ones
+//! unarchived log entries of other replicas that the archive lacks (see `raft/unarchived/`)
 //! quarantine says that the other files must not be used (see `quarantine.rs`)
 //! ```
 //!
@@ -27,7 +28,7 @@
 //! format is rejected before it is locked, and left unchanged. `tests/fixtures` has a data
 //! directory of each supported format.
 
-mod envelope;
+pub(crate) mod envelope;
 #[cfg(test)]
 mod format_tests;
 mod other_clusters;
@@ -452,7 +453,7 @@ fn list_names(directory: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(bytes)?;
     file.sync_all()

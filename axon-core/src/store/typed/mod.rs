@@ -131,8 +131,8 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     /// Stores `value` under `key`, like [`Store::put`]. Await the returned request.
     ///
     /// # Errors
-    /// As [`Store::put`]; [`Error::Value`] if the value cannot be encoded, or if the key would be
-    /// [a lock key](KeyValue::is_lock_key), because its last segment is the id of its lease.
+    /// As [`Store::put`]; [`Error::Value`] if the value cannot be encoded, or if the key looks
+    /// like [a lock key](KeyValue::is_lock_key), because its last segment is the id of its lease.
     pub fn put(&self, key: impl AsKey<K>, value: &T) -> PutRequest {
         let store = self.store.clone();
         let key = self.stored_key(key);

@@ -235,8 +235,9 @@ settings! {
         "archive-key-file": path("FILE") => archive_key_file, common(), never_empty();
         /// Use an archive without encryption, instead of --archive-key-file.
         "archive-plaintext": switch() => archive_plaintext;
-        /// Accept an archive directory on the file system of the data, or on the root file system.
-        /// Without this flag, such a directory is taken for a volume that is not mounted.
+        /// Accept an archive directory on the file system of the data, on the root file system or
+        /// on a tmpfs. Without this flag, such a directory is taken for a volume that is not
+        /// mounted.
         "archive-local": switch() => config.archive_local;
         /// Interval between log uploads. If all nodes are lost, you can lose the writes made during
         /// this interval plus the time that one upload takes.
