@@ -14,7 +14,7 @@
 mod neighbors;
 mod walk;
 
-use super::view::{NONE_EXPIRED, View};
+use super::view::View;
 use crate::machine::rows::{self, Value, VersionRow};
 use crate::storage::{Direction, Result, Table, break_if};
 use crate::types::{KeyRange, KeyValue, Revision};
@@ -24,7 +24,6 @@ use std::ops::ControlFlow;
 
 impl View {
     /// Reads a key at revision `at`, which must be neither compacted nor in the future.
-    #[cfg(any(test, feature = "testing"))]
     pub fn get_at(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>> {
         let key = Bytes::copy_from_slice(key);
         let version = self.version_at(&key, at)?;
@@ -102,7 +101,7 @@ impl View {
         items_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<KeyValue>> {
-        self.page_at(range, self.revision(), NONE_EXPIRED, items_max, bytes_max)
+        self.page_at(range, self.revision(), super::NONE_EXPIRED, items_max, bytes_max)
     }
 
     /// Reads the key-values of `range` at revision `at` in key order, at most `items_max` of them
