@@ -15,6 +15,22 @@ pub(crate) use unix::*;
 #[cfg(windows)]
 pub(crate) use windows::*;
 
+/// Reports whether `path` is, or would be created, on a tmpfs of Linux.
+#[cfg(feature = "archive")]
+pub(crate) fn is_in_memory(path: &Path) -> bool {
+    cfg_select! {
+        target_os = "linux" => {
+            const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+            let found = path.ancestors().find_map(|ancestor| rustix::fs::statfs(ancestor).ok());
+            found.is_some_and(|found| found.f_type == TMPFS_MAGIC)
+        }
+        _ => {
+            let _ = path;
+            false
+        }
+    }
+}
+
 #[cfg(unix)]
 mod unix {
     use super::{File, FreeAndTotal, Path, io};

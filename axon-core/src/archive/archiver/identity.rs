@@ -12,7 +12,7 @@ use crate::archive::error::{ArchiveError, Result};
 use crate::archive::objects::ORIGIN;
 use crate::machine::commands::{LoggedCommand, RecordArchive};
 use crate::machine::corrupt;
-use crate::runtime::{self, codec};
+use crate::runtime::{self, codec, system};
 use crate::storage::Table;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -75,7 +75,7 @@ async fn is_unmounted(archiver: &Archiver) -> bool {
     runtime::blocking(move || {
         let mut local = data_dir.as_deref().into_iter().chain([Path::new("/")]);
         let archive = file_system(&directory);
-        local.any(|path| file_system(path) == archive) || is_in_memory(&directory)
+        local.any(|path| file_system(path) == archive) || system::is_in_memory(&directory)
     })
     .await
 }
@@ -83,21 +83,6 @@ async fn is_unmounted(archiver: &Archiver) -> bool {
 /// Identifies the file system on which `path` is, or would be created. Blocks on the disk.
 fn file_system(path: &Path) -> Option<u64> {
     path.ancestors().find_map(|ancestor| ancestor.metadata().ok()).map(|metadata| metadata.dev())
-}
-
-/// Reports whether `path` is, or would be created, on a tmpfs. Blocks on the disk.
-fn is_in_memory(path: &Path) -> bool {
-    cfg_select! {
-        target_os = "linux" => {
-            const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
-            let found = path.ancestors().find_map(|ancestor| rustix::fs::statfs(ancestor).ok());
-            found.is_some_and(|found| found.f_type == TMPFS_MAGIC)
-        }
-        _ => {
-            let _ = path;
-            false
-        }
-    }
 }
 
 /// Reads the id of the archive from this replica's state.
