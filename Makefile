@@ -16,6 +16,8 @@ ROUNDS ?= 200
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
 export CHROMIUM ?= $(or $(shell command -v chromium),/usr/bin/chromium)
+# Debug builds read the pages from here, instead of building them (axon-dashboard/build.rs).
+export DASHBOARD_PAGES := $(CURDIR)/ui-svelte/build
 export AXON_LAUNCHER_BIN ?= $(TARGET)/debug/axon-launcher
 
 # The other randomized tests read AXON_TEST_SEED themselves.
@@ -28,7 +30,7 @@ CORES := $(shell getconf _NPROCESSORS_ONLN)
 export RUST_TEST_THREADS ?= $(shell echo $$(( $(CORES) + 6 )))
 
 NPM       := npm --prefix ui-svelte run
-PROGRAMS  := -p axon-server -p axon-launcher -p axon-cli --features axon-server/jemalloc
+PROGRAMS  := -p axon-server -p axon-launcher -p axon-cli
 CLIENT    := -p axon-core --no-default-features --features client
 STABLE    := archive,client,discovery,tcp,testing
 SIM       := cargo test --profile sim -p axon-core --test sim -- --nocapture --test-threads 1
@@ -45,7 +47,7 @@ TORTURE_TESTS := log::corruption:: log::power_cuts:: state::
 SIM_WORKLOADS := despite_faults bank_transfers
 
 # The targets that `test-deep` and the scheduled workflow run. Keep each under 40 minutes on two cores, excluding its build.
-DEEP_PARTS := large-tests test-e2e slow-tests torture browser-tests browser-deep downstream semver fuzz clients \
+DEEP_PARTS := large-tests test-e2e slow-tests torture browser-tests browser-deep downstream installation embedded semver fuzz clients \
 	sim-workloads sim-scenarios mutants faults-safety faults-operations faults-load steady upgrade-test s3 \
 	etcd-diff etcd-suite etcd-common etcd-migrate kubernetes-storage kubernetes
 
@@ -61,7 +63,7 @@ help:
 run: tools ## Start three nodes and the dashboard (BUILD=release NODES=5 DATA=./axon-data)
 	$(if $(filter debug release,$(BUILD)),,$(error BUILD must be debug or release))
 	@node scripts/check-ports.mjs --data-dir $(DATA) --nodes $(NODES) $(ARGS)
-	+@$(SUBMAKE) -j2 ui $(BUILD)
+	+@$(SUBMAKE) -j2 $(BUILD) $(if $(filter debug,$(BUILD)),ui)
 	$(TARGET)/$(BUILD)/axon-launcher --data-dir $(DATA) --nodes $(NODES) $(ARGS)
 
 check: test-programs ## Check formatting and module layering, and run the tests whose names contain TEST (TEST=leases::)
@@ -180,13 +182,16 @@ bench-client: ## Compare the Rust client with an embedded replica, plain HTTP an
 
 ## Releases
 
-# Optimized programs contain the dashboard's pages; the others read them from disk.
-release: tools ui ## Build optimized binaries in target/release
+release: tools ## Build optimized binaries in target/release
 	cargo build --release $(PROGRAMS)
 
-dist: tools ui ## Build a tarball and a Debian package in target/dist; builds cargo-deb if it is missing
+dist: tools ## Build a tarball and a Debian package in target/dist; builds cargo-deb if it is missing
 	cargo build --profile lto $(PROGRAMS)
 	deploy/dist.sh $(TARGET)
+
+# Git ignores the pages, so Cargo takes them for uncommitted changes.
+package: tools ui ## Package the crates in target/package; they carry the dashboard's pages
+	cargo package --no-verify --allow-dirty -p axon-core -p axon-dashboard $(PROGRAMS)
 
 deploy-test: dist ## Test the package, the image, the chart and the alerts; needs root, Debian and micromamba
 	tests/deploy/run.sh $(TARGET)
@@ -244,7 +249,7 @@ examples:
 
 # The optimized programs, with `faults` and `load`. These two enable the `testing` feature of axon-core, so Cargo cannot share
 # this build with `release`. The deep tests that need optimized programs use this target, so that they share one build.
-release-harness: tools ui
+release-harness: tools
 	cargo build --release $(PROGRAMS) -p axon-benches -p axon-tests --features axon-tests/faults \
 		-p axon-examples --bins --example scaled_service
 
@@ -329,3 +334,11 @@ downstream:
 	cargo check -p axon-server --no-default-features
 	rm -rf $(TARGET)/downstream/data
 	cargo run --manifest-path tests/downstream/Cargo.toml --target-dir $(TARGET)/downstream -- $(TARGET)/downstream/data
+
+installation: package
+	tests/installation/run.sh $(TARGET)
+
+embedded: debug examples ui etcd-clients
+	@scripts/need.sh ip=iproute2 || $(SKIP)
+	go build -C tests/etcd/clients/go -o $(TARGET)/etcd-clients/go/sync ./sync
+	unshare --net --mount $$([ $$EUID = 0 ] || echo --map-root-user) tests/embedded/run.sh $(TARGET)

@@ -13,6 +13,10 @@ trap 'rm -rf "$TMPDIR"' EXIT
 chmod 1777 "$TMPDIR"
 export TMPDIR
 
+# As in the Makefile.
+DASHBOARD_PAGES=$(cd "$(dirname "$0")/.." && pwd)/ui-svelte/build
+export DASHBOARD_PAGES
+
 # Leaves out the programs in which no test is selected.
 report() {
     local line has_run=false

@@ -11,30 +11,15 @@
 
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use rust_embed::RustEmbed;
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-/// Served in place of a dashboard that was not built.
-const NOT_BUILT: &str = "\
-The dashboard has not been built. The cluster and the API at /api/v1 work without it.
-
-To build it, install Node.js and run in the repository:
-
-    npm --prefix ui-svelte ci
-    npm --prefix ui-svelte run build
-
-Then build this program again.
-";
+/// Served in place of a page while the directory has none, as during `make ui`.
+const NOT_BUILT: &str = "The dashboard has not been built. Run `make ui` in the repository.\n";
 
 /// The most slashes in the name of a page.
 const PAGE_DEPTH_MAX: usize = 16;
-
-#[derive(RustEmbed)]
-#[folder = "../ui-svelte/build"]
-#[allow_missing = true]
-struct Built;
 
 /// The source of the dashboard.
 #[derive(Debug)]
@@ -166,11 +151,21 @@ impl Ui {
 }
 
 impl Asset {
+    #[cfg(not(pages_on_disk))]
     fn built_in(name: &str) -> Option<Self> {
-        let file = Built::get(name)?;
-        let hash = file.metadata.sha256_hash();
-        let hash = u128::from_be_bytes(*hash.first_chunk().expect("a SHA-256 hash has 32 bytes"));
-        Some(Self { bytes: file.data, etag: format!("\"{hash:032x}\"") })
+        use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+        static PAGES: include_dir::Dir<'_> = include_dir::include_dir!("$PAGES");
+
+        let bytes = PAGES.get_file(name)?.contents();
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(bytes);
+        Some(Self { bytes: bytes.into(), etag: format!("\"{hash:016x}\"") })
+    }
+
+    /// See `build.rs`.
+    #[cfg(pages_on_disk)]
+    fn built_in(name: &str) -> Option<Self> {
+        Self::read(&Path::new(env!("PAGES")).canonicalize().ok()?, name)
     }
 
     /// Reads the file `name` in the canonical directory `root`.
