@@ -32,6 +32,7 @@
 //! | change several keys atomically | [`Store::transact`] | [`Transacted`] |
 //! | store your own types | [`Store::typed`] | [`Typed`] |
 //! | let keys expire | [`PutRequest::ttl`], [`Store::lease`] | [`Lease`] |
+//! | tell others that this process runs | [`Store::register`] | [`Registration`] |
 //! | exclude other processes | [`Store::lock`], [`Store::election`] | [`LockGuard`], [`Election`] |
 //!
 //! Every call fails with the one type [`Error`].
@@ -157,9 +158,10 @@ pub use store::{
     Applied, Child, Codec, Compare, Counted, Cursor, Deleted, DeletedRange, Election, Entries,
     Expect, Expiry, Index, IndexEntries, Json, KeyValueStream, KeyVersion, Leadership, Lease,
     LeaseStatus, Leases, Listing, Live, LockGuard, LockRequest, Op, OpResult, Page, PendingPut,
-    PutRequest, Query, ReadConsistency, ReadOnly, Restore, SkipReason, Skipped, Snapshot, Store,
-    Swap, Transacted, Transaction, TxnRequest, TxnResult, Typed, TypedEvent, TypedQuery,
-    TypedTransaction, TypedWatch, Undo, UndoPlan, Watch, Watcher, WholeRange, Written,
+    PutRequest, Query, ReadConsistency, ReadOnly, Registration, RegistrationEvent, Restore,
+    SkipReason, Skipped, Snapshot, Store, Swap, Transacted, Transaction, TxnRequest, TxnResult,
+    Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch, Undo, UndoPlan, Watch, Watcher,
+    WholeRange, Written,
 };
 pub use txn::Relation;
 pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, ParseError, Revision};
@@ -191,7 +193,7 @@ pub mod serve {
     pub use crate::store::{IdempotencyKey, StoredCommit, Write, WriteRequest, WriteResult};
     pub use crate::txn::{AdvisoryLock, Commit, RawCompare, RawExpiry, RawOp, Read, Target, Txn};
     pub use crate::types::{RequestId, SessionId};
-    pub use crate::watch::{ProgressRequester, Reservation, WatchBudget};
+    pub use crate::watch::{ProgressPrompt, ProgressRequester, Reservation, WatchBudget};
 
     #[cfg(feature = "client")]
     pub use crate::client::{

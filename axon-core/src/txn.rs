@@ -212,7 +212,7 @@ pub enum RawExpiry {
     Lease(LeaseId),
     /// After a time to live.
     After {
-        /// The time from the write until the deadline; at least 1,000.
+        /// The time from the write until the deadline; at least 1.
         ttl_millis: u64,
     },
     /// At a deadline. If that has passed, the key is stored, and deleted a moment later.
@@ -228,7 +228,8 @@ impl RawExpiry {
     /// Returns the expiry after `ttl`.
     #[must_use]
     pub fn after(ttl: Duration) -> Self {
-        Self::After { ttl_millis: ttl_millis(ttl) }
+        // Less than a millisecond is not the same as none, which is invalid.
+        Self::After { ttl_millis: ttl_millis(ttl).max(u64::from(!ttl.is_zero())) }
     }
 
     /// Returns the expiry at `deadline`.

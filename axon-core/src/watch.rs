@@ -192,6 +192,28 @@ pub struct Interest {
     pub budget: Option<Arc<dyn WatchBudget>>,
 }
 
+/// Asks a watcher for [`WatchEvent::Progress`] of a certain revision, even if it is served by
+/// another process. Cheap to clone.
+#[derive(Clone)]
+pub struct ProgressPrompt(Arc<dyn Fn(Revision) -> BoxFuture<'static, ()> + Send + Sync>);
+
+opaque_debug!(ProgressPrompt);
+
+impl ProgressPrompt {
+    pub(crate) fn new<F>(prompt: impl Fn(Revision) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        Self(Arc::new(move |revision| Box::pin(prompt(revision))))
+    }
+
+    /// Lets the watcher send progress once its replica has applied `revision`. Gives up if that
+    /// takes more than a moment. Must be polled in a runtime.
+    pub async fn at(&self, revision: Revision) {
+        self.0(revision).await;
+    }
+}
+
 /// Asks a watcher for [`WatchEvent::Progress`]. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct ProgressRequester(Arc<ProgressRequest>);

@@ -56,6 +56,8 @@ groups:
         expr: >
           sum by (job) (rate(axon_http_requests_total{status=~"5..|429", route!~"/livez|/readyz|/health|/metrics"}[5m]))
           / sum by (job) (rate(axon_http_requests_total{route!~"/livez|/readyz|/health|/metrics"}[5m])) > 0.05
+          or sum by (job) (rate(axon_store_calls_total{result="unavailable"}[5m]))
+          / sum by (job) (rate(axon_store_calls_total[5m])) > 0.05
         for: 10m
         labels: { severity: warning }
         annotations:

@@ -85,6 +85,13 @@ tests:
       - { series: 'axon_http_requests_total{job="axon", route="/livez"}', values: 0+500x20 }
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="AxonRequestsFailing", alertstate="firing"})', eval_time: 20m, exp_samples: [{ value: 1 }] }
+  - name: AxonRequestsFailing in a service that embeds a replica
+    interval: 1m
+    input_series:
+      - { series: 'axon_store_calls_total{job="axon", result="ok"}', values: 0+100x20 }
+      - { series: 'axon_store_calls_total{job="axon", result="unavailable"}', values: 0+10x20 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="AxonRequestsFailing", alertstate="firing"})', eval_time: 20m, exp_samples: [{ value: 1 }] }
   - name: AxonDiskFillingUp
     interval: 1m
     input_series:

@@ -417,6 +417,15 @@ impl NodePool {
         Ok(body)
     }
 
+    /// Sends `request` to `node` alone, and returns the body of the response.
+    pub(super) async fn send_to(
+        &self,
+        node: &RemoteNode,
+        request: &HttpRequest,
+    ) -> Result<Bytes, Error> {
+        self.link.send(&node.connections, request).await?.bytes().await
+    }
+
     /// Asks `node` for its cluster, the members and the leader.
     async fn ask(
         &self,

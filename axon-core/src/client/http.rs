@@ -4,7 +4,7 @@ use super::endpoint::{Endpoint, invalid};
 use super::tcp::TcpConnector;
 use crate::error::{Error, Stage};
 use crate::runtime::{self, lock};
-use crate::wire::NDJSON;
+use crate::wire::{NDJSON, WATCH_ID};
 use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -174,6 +174,7 @@ impl ConnectionPool {
         let status = response.status();
         let body = Body {
             endpoint: self.endpoint.clone(),
+            watch_id: response.headers().get(WATCH_ID).cloned(),
             incoming: response.into_body(),
             buffer: BytesMut::new(),
             searched: 0,
@@ -221,6 +222,8 @@ impl ConnectionPool {
 /// The body of a response. Its reads are cancel safe.
 pub(super) struct Body {
     endpoint: Arc<Endpoint>,
+    /// The id of the watch that this is the stream of, if its node has given it one.
+    pub(super) watch_id: Option<HeaderValue>,
     incoming: Incoming,
     buffer: BytesMut,
     /// The bytes at the start of `buffer` that are known to have no newline.

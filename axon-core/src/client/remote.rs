@@ -445,6 +445,7 @@ impl Backend for Remote {
         }
 
         let progress = subscription.progress.clone();
+        let prompt = subscription.progress_prompt();
         let runtime = self.runtime.clone();
         let events = stream::try_unfold((subscription, self), |(mut subscription, remote)| async {
             let event = subscription.next().await?;
@@ -455,7 +456,7 @@ impl Backend for Remote {
             }
             Ok(Some((event, (subscription, remote))))
         });
-        Ok(Watcher::new(events.boxed(), start_revision, progress, runtime))
+        Ok(Watcher::new(events.boxed(), start_revision, progress, prompt, runtime))
     }
 
     async fn history(

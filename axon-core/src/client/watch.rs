@@ -8,13 +8,13 @@
 
 use super::failover::{NodePool, RemoteNode};
 use super::http::Body;
-use super::target::RequestTarget;
+use super::target::{RequestTarget, encoded};
 use crate::error::{Error, Stage};
-use crate::runtime;
+use crate::runtime::{self, lock};
 use crate::types::Revision;
-use crate::watch::{Interest, ProgressRequester, WatchEvent};
+use crate::watch::{Interest, ProgressPrompt, ProgressRequester, WatchEvent};
 use crate::wire::watch::EventLine;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -25,6 +25,15 @@ const PROGRESS_MAX: Duration = Duration::from_secs(2);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The shortest pause before the watch connects again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a node may take to answer a request for progress.
+const PROMPT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Where to request the progress of a watch.
+#[derive(Clone)]
+struct PromptTarget {
+    node: Weak<RemoteNode>,
+    target: RequestTarget,
+}
 
 /// The state of a watch, which outlives its connections.
 pub(super) struct Subscription {
@@ -32,6 +41,8 @@ pub(super) struct Subscription {
     interest: Interest,
     timeout: Duration,
     pub(super) progress: ProgressRequester,
+    /// `None` if the node of the latest connection takes no such requests.
+    prompt_target: Arc<Mutex<Option<PromptTarget>>>,
     connection: Option<(Arc<RemoteNode>, Body)>,
     /// The next revision to deliver; `None` until the end of the initial state.
     next: Option<Revision>,
@@ -52,6 +63,7 @@ impl Subscription {
             interest,
             timeout,
             progress: ProgressRequester::default(),
+            prompt_target: Arc::default(),
             connection: None,
             next,
             delivered_at: runtime::now(),
@@ -77,8 +89,35 @@ impl Subscription {
             .with("progress_ms", progress_ms);
         let request = target.request("GET")?.watch();
 
-        self.connection = Some(self.nodes.open(&request, self.timeout).await?);
+        let (node, body) = self.nodes.open(&request, self.timeout).await?;
+        *lock(&self.prompt_target) = body.watch_id.as_ref().map(|id| PromptTarget {
+            node: Arc::downgrade(&node),
+            target: RequestTarget::new(format!("/v1/watch/{}/progress", encoded(id.as_bytes()))),
+        });
+        self.connection = Some((node, body));
         Ok(())
+    }
+
+    /// Returns the prompt, which asks whichever node serves the watch at the time.
+    pub(super) fn progress_prompt(&self) -> ProgressPrompt {
+        let nodes = self.nodes.clone();
+        let prompt_target = self.prompt_target.clone();
+        let progress = self.progress.clone();
+
+        ProgressPrompt::new(move |revision| {
+            progress.request();
+            let nodes = nodes.clone();
+            let prompt_target = lock(&prompt_target).clone();
+
+            async move {
+                let Some(PromptTarget { node, target }) = prompt_target else { return };
+                let Some(node) = node.upgrade() else { return };
+                let Ok(request) = target.with("revision", revision).request("POST") else { return };
+
+                // After a failure, the node's periodic progress does the same.
+                let _ = tokio::time::timeout(PROMPT_TIMEOUT, nodes.send_to(&node, &request)).await;
+            }
+        })
     }
 
     /// Returns the next event for the caller.

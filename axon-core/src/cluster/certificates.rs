@@ -31,6 +31,14 @@ impl Cluster {
         if let Some(transport) = self.inner.transport.get() {
             transport.set_secret(secret);
         }
+        self.inner.new_secret.send_replace(Some(secret.clone()));
+    }
+
+    /// Returns a channel with the latest argument of [`set_secret`](Self::set_secret).
+    #[cfg(feature = "serve")]
+    #[must_use]
+    pub fn new_secrets(&self) -> tokio::sync::watch::Receiver<Option<Secret>> {
+        self.inner.new_secret.subscribe()
     }
 
     /// Allocates a node id, and signs `public_key` for it with the cluster's `secret`. The

@@ -36,14 +36,14 @@ impl Cluster {
 
     /// Sends `request` to the process that hosts the member `id`, and returns its response. Uses
     /// the connection between the replicas, so both ends are authenticated. Needs no quorum. Meant
-    /// for small messages, such as a status.
+    /// for small messages, such as a status. Returns `None` if that process has set no responder.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     /// [`Error::UnknownMember`]; [`Error::NotReady`] with the reason if there is no response within
     /// about a second.
-    pub async fn ask_host(&self, id: NodeId, request: Bytes) -> Result<Bytes, Error> {
+    pub async fn ask_host(&self, id: NodeId, request: Bytes) -> Result<Option<Bytes>, Error> {
         let replica = self.inner.running()?.replica.clone();
         let unknown = || Error::UnknownMember { member: id.to_string() };
         let member = replica.raft.member(id).ok_or_else(unknown)?.member;
@@ -57,8 +57,9 @@ impl Cluster {
         };
 
         let reason = match reply {
-            Ok(PeerReply::Host(response)) => return Ok(response),
-            Ok(PeerReply::Unavailable(reason) | PeerReply::Unsupported(reason)) => reason,
+            Ok(PeerReply::Host(response)) => return Ok(Some(response)),
+            Ok(PeerReply::Unsupported(_)) => return Ok(None),
+            Ok(PeerReply::Unavailable(reason)) => reason,
             Ok(_) => "it rejected this replica".into(),
             Err(error) => error.to_string(),
         };

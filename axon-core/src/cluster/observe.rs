@@ -44,6 +44,7 @@ impl Cluster {
     /// ```
     pub fn metrics(&self) -> Metrics {
         let mut metrics = Metrics {
+            is_ready: self.readiness().is_ok(),
             calls: self.inner.calls.read(),
             write_phases: self.inner.write_recorder.read(),
             ..Metrics::default()

@@ -52,7 +52,16 @@ impl Error {
         source: impl Into<Box<dyn StdError + Send + Sync>>,
     ) -> Self {
         let source = ValueSource(source.into().into());
-        Self::Value { key: key.into(), reason: source.to_string(), source }
+        Self::Value { key: key.into(), reason: source.to_string(), source, is_stored: false }
+    }
+
+    /// Creates [`Self::Value`] for a stored key or value that cannot be decoded.
+    pub fn stored_value(
+        key: impl Into<Bytes>,
+        source: impl Into<Box<dyn StdError + Send + Sync>>,
+    ) -> Self {
+        let source = ValueSource(source.into().into());
+        Self::Value { key: key.into(), reason: source.to_string(), source, is_stored: true }
     }
 }
 

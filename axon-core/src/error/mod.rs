@@ -39,7 +39,7 @@ pub enum ErrorKind {
     /// The cluster cannot serve the call now. Retry later or on another replica; for a write, check
     /// [`Error::outcome`] first.
     Unavailable,
-    /// An argument, a stored value or a setting is invalid. The same call fails again.
+    /// An argument or a setting is invalid. The same call fails again.
     InvalidInput,
     /// The lease, key or member does not exist.
     NotFound,
@@ -51,6 +51,9 @@ pub enum ErrorKind {
     Stopped,
     /// The client's credentials are missing or wrong, or its user lacks a permission.
     Denied,
+    /// A stored key or value cannot be decoded as the type that the call expects. The caller's
+    /// arguments are not at fault.
+    InvalidData,
 }
 
 /// The stage at which a request to a node has failed.
@@ -193,7 +196,7 @@ pub enum Error {
         token: Revision,
     },
     /// The time to live of a key or a lease is out of range.
-    #[error("the TTL must be between 1 and 9,000,000,000 seconds")]
+    #[error("the TTL must be between 1 and 9,000,000,000 seconds; a key's may be as short as 1 ms")]
     InvalidTtl,
     /// The call exceeds a limit, or the current data does not allow it.
     #[error(transparent)]
@@ -228,6 +231,8 @@ pub enum Error {
         reason: String,
         /// The error of the codec, which [`source`](std::error::Error::source) returns too.
         source: ValueSource,
+        /// Whether the value is in the store, and not an argument of the call.
+        is_stored: bool,
     },
     /// Too many requests are in flight on this replica.
     #[error("too many requests in flight; retry after {}", humanized(*retry_after))]
@@ -430,6 +435,7 @@ impl Error {
             | Self::NotReady { .. }
             | Self::Unreachable { .. }
             | Self::UpgradeNeeded { .. } => ErrorKind::Unavailable,
+            Self::Value { is_stored: true, .. } => ErrorKind::InvalidData,
             Self::InvalidRequest { .. }
             | Self::FutureRevision { .. }
             | Self::BadCursor { .. }

@@ -55,6 +55,9 @@ pub(crate) struct Handle {
     pub(crate) write_recorder: Arc<WriteRecorder>,
     /// Set before the replica is returned.
     pub(crate) transport: OnceLock<Arc<dyn Transport>>,
+    /// The secret that has replaced the one in `config`, if any.
+    #[cfg(feature = "tcp")]
+    pub(crate) new_secret: watch::Sender<Option<crate::config::Secret>>,
     pub(crate) phase: watch::Sender<ReplicaPhase>,
     stop: watch::Sender<Option<StopMode>>,
     /// Identifies the replica's [`Resources`].
@@ -114,6 +117,8 @@ impl Handle {
                 calls: CallCounters::default(),
                 write_recorder: Arc::new(WriteRecorder::new(config)),
                 transport: OnceLock::new(),
+                #[cfg(feature = "tcp")]
+                new_secret: watch::Sender::default(),
                 phase: phase.clone(),
                 stop,
                 resources: resources.id(),

@@ -41,6 +41,7 @@ use crate::raft::lease::client::CALL_QUERIES_MAX;
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::raft::replica::Replica;
 use crate::runtime::{self, ScanPool, TaskRuntime};
+use crate::status::EventKind;
 use crate::status::calls::CallKind;
 use crate::storage::Table;
 use crate::store::{
@@ -49,7 +50,7 @@ use crate::store::{
     Undo, WatchStart, Watcher, WriteRequest, WriteResult, unexpected,
 };
 use crate::types::{KeyRange, KeyValue, LeaseId, NodeId, Revision, key_bytes};
-use crate::watch::Interest;
+use crate::watch::{Interest, ProgressPrompt, ProgressRequester};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -57,10 +58,14 @@ use futures_util::future::try_join_all;
 use std::fmt;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 use tokio::sync::Semaphore;
 
 type Result<T> = std::result::Result<T, Error>;
+
+/// How long a [`ProgressPrompt`] waits for its revision.
+const PROMPT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Returns the authorization of a write that is made now.
 pub(crate) type Authorize = dyn Fn() -> Authorization + Send + Sync;
@@ -100,6 +105,23 @@ impl Local {
 
     fn authorization(&self) -> Authorization {
         self.authorize.as_ref().map_or(Authorization::TRUSTED, |authorize| authorize())
+    }
+
+    /// Returns the prompt of the watcher with `progress`. It does not keep the replica running.
+    fn progress_prompt(&self, progress: ProgressRequester) -> ProgressPrompt {
+        let handle = Arc::downgrade(&self.handle);
+        ProgressPrompt::new(move |revision| {
+            let local = handle.upgrade().map(Self::new);
+            let progress = progress.clone();
+            async move {
+                let Some(local) = local else { return };
+                let consistency = ReadConsistency::AtLeast(revision);
+                let options = ReadOptions { consistency, at: None, timeout: PROMPT_TIMEOUT };
+                if local.snapshot(options, ReadKeys::None).await.is_ok() {
+                    progress.request();
+                }
+            }
+        })
     }
 
     /// Makes a call, and records it in the metrics unless it comes from a server's client.
@@ -342,6 +364,13 @@ impl Backend for Local {
         Some(&self.handle.held_leases)
     }
 
+    fn record_lease_loss(&self, text: String) {
+        if let Ok(replica) = self.handle.replica() {
+            replica.counters.leases_lost.fetch_add(1, Ordering::Relaxed);
+            self.runtime().poll(|| replica.events.record_frequent(EventKind::LeaseLost, text));
+        }
+    }
+
     fn contention(&self) -> &Contention {
         &self.handle.contention
     }
@@ -471,7 +500,8 @@ impl Backend for Local {
         };
 
         let progress = feed.progress_requester();
-        Ok(Watcher::new(feed.boxed(), start_revision, progress, self.runtime().clone()))
+        let prompt = self.progress_prompt(progress.clone());
+        Ok(Watcher::new(feed.boxed(), start_revision, progress, prompt, self.runtime().clone()))
     }
 
     async fn history(

@@ -43,6 +43,7 @@ use crate::types::{KeyValue, Limits, RequestId, Revision, SessionId};
 use bytes::Bytes;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -160,6 +161,12 @@ impl Local {
             }
             (outcome, _) => outcome?,
         };
+
+        if let Outcome::Conflict(_) = outcome
+            && let Ok(replica) = self.handle.replica()
+        {
+            replica.counters.transaction_conflicts.fetch_add(1, Ordering::Relaxed);
+        }
 
         match (outcome, follow_up) {
             (Outcome::Done, FollowUp::AwaitLock(lock)) => {

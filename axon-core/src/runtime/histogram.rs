@@ -35,6 +35,15 @@ impl Histogram {
         &self.counts
     }
 
+    /// Returns the upper bound of each bucket but the last, and the number of values up to it.
+    pub fn cumulative_counts(&self) -> impl Iterator<Item = (u64, u64)> {
+        let mut total = 0;
+        self.counts[..Self::BUCKETS - 1].iter().enumerate().map(move |(exponent, count)| {
+            total += count;
+            (1 << exponent, total)
+        })
+    }
+
     /// Returns the sum of all values.
     #[must_use]
     pub const fn sum(&self) -> u64 {

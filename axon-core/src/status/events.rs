@@ -7,16 +7,19 @@
 //! * Recording never waits for a reader and never fails.
 //! * No decision depends on events.
 
-use crate::runtime::{self, lock};
+use crate::runtime::{self, LogRateLimiter, lock};
 use crate::types::Member;
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::sync::Mutex;
 
 /// The number of retained events.
 pub const EVENTS_MAX: usize = 1_024;
+/// How many of them may be [frequent](EventKind::is_frequent) ones, which would displace the rest.
+const FREQUENT_MAX: usize = 256;
 
 /// The kind of an event.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum EventKind {
     /// This replica started an election.
@@ -74,6 +77,10 @@ pub enum EventKind {
     /// Two processes run with the same identity, from copies of one data directory: one of them
     /// halts.
     DuplicateIdentity,
+    /// A handle in this process lost its lease; the text says why.
+    LeaseLost,
+    /// This replica, as the leader, expired a lease whose keepalives had stopped.
+    LeaseExpired,
 }
 
 impl EventKind {
@@ -108,7 +115,14 @@ impl EventKind {
             Self::StateDiffers => "state_differs",
             Self::Quarantined => "quarantined",
             Self::DuplicateIdentity => "duplicate_identity",
+            Self::LeaseLost => "lease_lost",
+            Self::LeaseExpired => "lease_expired",
         }
+    }
+
+    /// Reports whether clients can cause any number of such events.
+    const fn is_frequent(self) -> bool {
+        matches!(self, Self::LeaseLost | Self::LeaseExpired)
     }
 }
 
@@ -160,6 +174,7 @@ pub struct RecentEvents {
 pub struct EventBuffer {
     boot: u64,
     ring: Mutex<EventRing>,
+    frequent: LogRateLimiter<EventKind>,
 }
 
 #[derive(Debug, Default)]
@@ -171,7 +186,11 @@ struct EventRing {
 
 impl Default for EventBuffer {
     fn default() -> Self {
-        Self { boot: runtime::wall_clock_millis(), ring: Mutex::default() }
+        Self {
+            boot: runtime::wall_clock_millis(),
+            ring: Mutex::default(),
+            frequent: LogRateLimiter::default(),
+        }
     }
 }
 
@@ -190,7 +209,32 @@ impl EventBuffer {
     /// Records and logs an event.
     pub fn add(&self, event: Event) {
         tracing::info!(event = event.kind.as_str(), "{}", event.text);
+        self.push(event);
+    }
 
+    /// Records an event that clients can cause, unless there have just been many. Returns whether
+    /// it was recorded. Logs nothing.
+    pub(crate) fn record_frequent(&self, kind: EventKind, text: impl Display) -> bool {
+        let Some(omitted) = self.frequent.allow(kind) else { return false };
+        let text = match omitted {
+            0 => text.to_string(),
+            _ => format!("{text} ({omitted} such events before it were omitted)"),
+        };
+
+        let mut ring = lock(&self.ring);
+        let is_frequent = |event: &Event| event.kind.is_frequent();
+        if ring.events.iter().filter(|event| is_frequent(event)).count() >= FREQUENT_MAX
+            && let Some(oldest) = ring.events.iter().position(is_frequent)
+        {
+            ring.events.remove(oldest);
+        }
+        drop(ring);
+
+        self.push(Event::new(kind, text));
+        true
+    }
+
+    fn push(&self, event: Event) {
         let mut ring = lock(&self.ring);
         ring.last += 1;
         let event = Event { seq: ring.last, time_millis: runtime::wall_clock_millis(), ..event };
@@ -224,5 +268,18 @@ mod tests {
         assert_eq!((kept.len(), kept[0].seq), (EVENTS_MAX, 4));
         let newest = events.after(EVENTS_MAX as u64 + 2);
         assert_eq!(newest.iter().map(|event| event.text.as_str()).collect::<Vec<_>>(), ["1026"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn frequent_events_do_not_displace_the_others() {
+        let events = EventBuffer::default();
+        events.record(EventKind::QuorumLost, "");
+        for _ in 0..2 * EVENTS_MAX {
+            assert!(events.record_frequent(EventKind::LeaseExpired, ""));
+            tokio::time::advance(std::time::Duration::from_secs(1)).await;
+        }
+
+        let kept = events.after(0);
+        assert_eq!((kept.len(), kept[0].kind), (1 + FREQUENT_MAX, EventKind::QuorumLost));
     }
 }

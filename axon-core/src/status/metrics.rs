@@ -42,6 +42,9 @@ counters! {
     forwarded_in: "axon_proposals_received_total", "Writes received from other nodes.";
     read_index_rounds: "axon_read_index_rounds_total", "ReadIndex rounds.";
     linearizable_reads: "axon_linearizable_reads_total", "Linearizable reads.";
+    transaction_conflicts: "axon_transaction_conflicts_total", "Commits through this node that failed because a key that the transaction had read was changed.";
+    leases_expired: "axon_leases_expired_total", "Leases that this node has expired as the leader.";
+    leases_lost: "axon_leases_lost_total", "Leases that handles in this process have lost.";
 }
 
 /// Counters and gauges of a replica, for monitoring. Counters start at zero with the replica.
@@ -50,6 +53,7 @@ counters! {
 pub struct Metrics {
     /// `None` while the replica is joining, and after it has stopped.
     pub(crate) status: Option<Status>,
+    pub(crate) is_ready: bool,
     pub(crate) health: Option<Health>,
     /// The findings that have lasted long enough for an alert.
     pub(crate) alerts: Vec<Finding>,
@@ -196,6 +200,7 @@ impl Metrics {
         }
 
         list.log_and_state(self);
+        list.calls(&self.calls);
         list.write_phases(&self.write_phases);
         list.quotas(&self.quotas);
         list.0.extend(self.counters.iter().cloned());
@@ -350,6 +355,20 @@ impl MeasurementList {
             ];
             let is_due = alerts.iter().any(|alert| alert.is_same(finding));
             self.add("axon_finding", help, labels, MeasuredValue::Gauge(is_due.number()));
+        }
+    }
+
+    fn calls(&mut self, calls: &Calls) {
+        let succeeded = calls.reads.count() + calls.writes.count();
+        for (result, count) in [("ok", succeeded), ("unavailable", calls.errors.count())] {
+            let help = "Reads and writes of the process that embeds the replica.";
+            let labels = vec![("result", result.to_owned())];
+            self.add(
+                "axon_store_calls_total",
+                help,
+                labels,
+                MeasuredValue::Counter(count.number()),
+            );
         }
     }
 

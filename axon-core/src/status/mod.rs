@@ -5,6 +5,7 @@ pub(crate) mod events;
 pub(crate) mod health;
 mod json;
 mod metrics;
+mod prometheus;
 pub(crate) mod write_timer;
 
 pub use crate::runtime::histogram::Histogram;

@@ -35,6 +35,9 @@ pub(crate) trait Backend: Debug + Send + Sync {
         None
     }
 
+    /// Counts a lease that a handle has lost, and records `text` as an event. Only a replica can.
+    fn record_lease_loss(&self, _text: String) {}
+
     /// Returns the length above which a key can be rejected without asking the cluster.
     fn key_bytes_max(&self) -> usize;
 

@@ -13,6 +13,7 @@ use crate::types::{ClusterId, KeyRange, Limits, Revision};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 use std::ops::Bound;
 use std::str::FromStr;
@@ -29,8 +30,8 @@ const CHECKSUM_BYTES: usize = 4;
 const TEXT_BYTES_MAX: usize =
     (HEAD_BYTES + Limits::COMMAND_BYTES_MAX + CHECKSUM_BYTES).div_ceil(3) * 4;
 
-/// The position at which the next page of a query starts. Opaque; use `to_string` and `parse` to
-/// pass it to clients and back.
+/// The position at which the next page of a query starts. Opaque; use `to_string` and `parse`, or
+/// serde, to pass it to clients and back.
 ///
 /// It contains the cluster, the query and the revision, so that all pages of a listing show the
 /// same state, whichever replica serves them. Its text is a third longer than the last key: up to
@@ -176,6 +177,18 @@ impl fmt::Display for Cursor {
         out.put_u32(crc32c::crc32c(&out));
 
         f.write_str(&URL_SAFE_NO_PAD.encode(&out))
+    }
+}
+
+impl Serialize for Cursor {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Cursor {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
     }
 }
 

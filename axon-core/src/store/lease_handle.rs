@@ -1,11 +1,12 @@
 //! [`Lease`]: a handle that keeps its lease alive, and reports when the lease is lost.
 //!
-//! A background task renews the lease and publishes its expiry. The expiry is counted from the
-//! moment before each request was sent, so it passes here before it does in the cluster. A handle
-//! from `Store::foreign_lease` only observes its lease, and gives no such guarantee. The calls
-//! that take a lease's id are in `lease_by_id.rs`.
+//! A background task (`lease_keeper.rs`) renews the lease and publishes its expiry. The expiry is
+//! counted from the moment before each request was sent, so it passes here before it does in the
+//! cluster. A handle from `Store::foreign_lease` only observes its lease, and gives no such
+//! guarantee. The calls that take a lease's id are in `lease_by_id.rs`.
 
-use super::{LeaseStatus, Store};
+use super::lease_keeper::{LeaseLoss, LossRecord, keep_alive, observe};
+use super::{Deadline, Store};
 use crate::error::{Error, Rejection};
 use crate::runtime::{self, AbortOnDrop, lock};
 use crate::types::LeaseId;
@@ -15,12 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, Sleep, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
-/// How often a lease is renewed within its time to live.
-const RENEWALS: u32 = 3;
-/// The pause after an attempt that failed.
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a shutdown waits for the holders of lost leases to drop them.
 const DROP_GRACE: Duration = Duration::from_secs(1);
 /// How often it looks whether they have.
@@ -36,6 +33,8 @@ const DROP_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// * The lease is [lost](Self::lost) when it was revoked, or could not be kept alive for its time
 ///   to live. This process notices that before the cluster ends the lease, unless its own clock
 ///   stands still. See [`Store::lock`] for writes that must not happen after the loss.
+/// * A lost lease stays lost, and a warning in the log says why. For a key that should come back
+///   after an outage, use [`Store::register`].
 #[derive(Clone)]
 #[must_use = "dropping the last clone revokes the lease"]
 pub struct Lease(Arc<LeaseInner>);
@@ -57,6 +56,7 @@ struct LeaseInner {
     /// The time until which the lease is known to last. The channel closes when the lease is lost.
     expiry: watch::Receiver<Instant>,
     keeping: Keeping,
+    loss: LossRecord,
     revokes_on_drop: AtomicBool,
     /// The task that owns the sender of `expiry`: [`keep_alive`], or [`observe`] if foreign.
     keeper: AbortOnDrop,
@@ -95,7 +95,8 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        self.own_lease(ttl, self.leases().grant(None, ttl)).await
+        let leases = self.leases();
+        self.runtime().run(self.own_lease(ttl, || leases.grant(None, ttl))).await
     }
 
     /// Like [`lease`](Self::lease), but the lease also ends with the lock that you acquire with it
@@ -112,20 +113,52 @@ impl Store {
     }
 
     pub(super) async fn new_lock_lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        self.own_lease(ttl, self.leases().create_for_lock(None, ttl)).await
+        let leases = self.leases();
+        self.runtime().run(self.own_lease(ttl, || leases.create_for_lock(None, ttl))).await
     }
 
-    /// Returns the handle that owns the lease that `grant` creates.
-    async fn own_lease(
-        &self,
-        ttl: Duration,
-        grant: impl Future<Output = Result<LeaseId, Error>>,
-    ) -> Result<Lease, Error> {
-        self.check_not_shutting_down()?;
-        let requested_at = self.runtime().poll(runtime::now);
-        let id = grant.await?;
+    /// Returns the handle that owns the lease that `grant` creates, with most of its time left.
+    async fn own_lease<F>(&self, ttl: Duration, grant: impl Fn() -> F) -> Result<Lease, Error>
+    where
+        F: Future<Output = Result<LeaseId, Error>>,
+    {
+        let deadline = Deadline::after(self.timeout);
+        // Under an idempotency key, an earlier call may have created the lease long ago.
+        let is_new = self.idempotency_key.is_none();
 
-        let lease = self.keep(id, ttl, requested_at, Keeping::Own);
+        loop {
+            self.check_not_shutting_down()?;
+            let requested_at = runtime::now();
+            let id = grant().await?;
+            if is_new && is_recent(requested_at, ttl) {
+                return self.own(id, ttl, requested_at);
+            }
+
+            match self.resume_lease(id, ttl).await {
+                // The lease has expired while the answer was on its way.
+                Err(Error::Rejected(Rejection::LeaseNotFound { .. })) if is_new => {
+                    deadline.check()?;
+                }
+                resumed => return resumed,
+            }
+        }
+    }
+
+    /// Renews the lease `id`, and returns a handle that owns it, with most of its time left.
+    pub(super) async fn resume_lease(&self, id: LeaseId, ttl: Duration) -> Result<Lease, Error> {
+        let deadline = Deadline::after(self.timeout);
+        loop {
+            let requested_at = runtime::now();
+            self.leases().keep_alive(id).await?;
+            if is_recent(requested_at, ttl) {
+                return self.own(id, ttl, requested_at);
+            }
+            deadline.check()?;
+        }
+    }
+
+    fn own(&self, id: LeaseId, ttl: Duration, renewed_at: Instant) -> Result<Lease, Error> {
+        let lease = self.keep(id, ttl, renewed_at, Keeping::Own);
         if let Some(held) = self.backend.held_leases() {
             held.insert(&lease)?;
         }
@@ -166,7 +199,8 @@ impl Store {
     fn keep(&self, id: LeaseId, ttl: Duration, renewed_at: Instant, keeping: Keeping) -> Lease {
         let (sender, expiry) = watch::channel(renewed_at + ttl);
         let store = self.for_inner_calls();
-        let keeper = self.runtime().spawn(keep_alive(store.clone(), id, ttl, sender));
+        let loss = LossRecord::default();
+        let keeper = self.runtime().spawn(keep_alive(store.clone(), id, ttl, sender, loss.clone()));
 
         Lease(Arc::new(LeaseInner {
             store,
@@ -174,6 +208,7 @@ impl Store {
             ttl,
             expiry,
             keeping,
+            loss,
             revokes_on_drop: AtomicBool::new(keeping == Keeping::Own),
             keeper: AbortOnDrop::new(keeper),
         }))
@@ -213,10 +248,16 @@ impl Store {
             ttl: status.ttl,
             expiry,
             keeping: Keeping::Foreign,
+            loss: LossRecord::default(),
             revokes_on_drop: AtomicBool::new(false),
             keeper: AbortOnDrop::new(observer),
         })))
     }
+}
+
+/// Reports whether a request that was sent then leaves enough of `ttl` for the next renewal.
+fn is_recent(requested_at: Instant, ttl: Duration) -> bool {
+    requested_at.elapsed() < ttl / 2
 }
 
 impl Lease {
@@ -273,6 +314,17 @@ impl Lease {
         self.0.keeper.abort();
     }
 
+    /// Loses the lease now, because a write has found that it has ended.
+    pub(super) fn mark_ended(&self) {
+        self.0.loss.set(&self.0.store, self.id(), LeaseLoss::Ended);
+        self.abandon();
+    }
+
+    /// Returns why the lease was lost; `None` if it was not, or with its replica's shutdown.
+    pub(super) fn loss(&self) -> Option<&LeaseLoss> {
+        self.0.loss.get()
+    }
+
     /// Reports whether there are other clones.
     pub(super) fn is_shared(&self) -> bool {
         Arc::strong_count(&self.0) > 1
@@ -293,6 +345,7 @@ impl Lease {
     /// # Errors
     /// As [`Store::put`]. A lease that has already ended is no error.
     pub async fn revoke(self) -> Result<(), Error> {
+        self.0.loss.set(&self.0.store, self.id(), LeaseLoss::Released);
         match self.0.store.leases().revoke(self.0.id).await {
             Ok(_) | Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {}
             Err(error) => return Err(error),
@@ -351,8 +404,11 @@ impl HeldLeases {
         Ok(())
     }
 
+    /// Forgets a handle that is being dropped. A later handle of the same lease stays.
     fn remove(&self, id: LeaseId) {
-        if let Some(leases) = &mut *lock(&self.leases) {
+        if let Some(leases) = &mut *lock(&self.leases)
+            && leases.get(&id).is_some_and(|lease| lease.strong_count() == 0)
+        {
             leases.remove(&id);
         }
     }
@@ -376,81 +432,5 @@ impl HeldLeases {
         }
 
         let _ = tokio::time::timeout(timeout, self.cleanups.closed()).await;
-    }
-}
-
-/// Updates the `expiry` of a foreign lease, until it is lost.
-async fn observe(store: Store, id: LeaseId, expiry: watch::Sender<Instant>) {
-    let leases = store.leases();
-    loop {
-        // Look the lease up when it would expire, but pause even if that time has passed.
-        let due = (runtime::now() + RETRY_INTERVAL).max(*expiry.borrow());
-        sleep_until(due).await;
-
-        let deadline = sleep(store.timeout);
-        let Some(confirmed) = confirm(deadline, || leases.get(id)).await else { return };
-        expiry.send_replace(confirmed.requested_at + confirmed.status.remaining);
-    }
-}
-
-/// Keeps a lease alive and updates its `expiry`, until it is lost.
-async fn keep_alive(store: Store, id: LeaseId, ttl: Duration, expiry: watch::Sender<Instant>) {
-    // What is left of the TTL when a renewal is due.
-    let margin = ttl / RENEWALS * (RENEWALS - 1);
-
-    // A client tries another node after a part of its timeout, which must come before the expiry.
-    let leases = store.with_timeout(store.timeout.min(margin)).leases();
-
-    let renewals = async {
-        loop {
-            let expires = *expiry.borrow();
-            sleep_until(expires - margin).await;
-
-            let deadline = sleep_until(expires);
-            let Some(confirmed) = confirm(deadline, || leases.keep_alive(id)).await else {
-                return;
-            };
-            expiry.send_replace(confirmed.requested_at + ttl);
-        }
-    };
-
-    // A restore loses the lease, because it may have brought back keys that their owner has
-    // removed, such as that of a released lock.
-    tokio::select! {
-        biased;
-        () = store.backend.restored() => {}
-        () = renewals => {}
-    }
-}
-
-/// The answer to a request that has found the lease.
-struct LeaseAck {
-    /// When the request was sent. The times in `status` count from some moment after that.
-    requested_at: Instant,
-    status: LeaseStatus,
-}
-
-/// Repeats `request` until it finds the lease. Returns `None` if the lease has ended, or at the
-/// `deadline`.
-async fn confirm<F>(deadline: Sleep, request: impl Fn() -> F) -> Option<LeaseAck>
-where
-    F: Future<Output = Result<LeaseStatus, Error>>,
-{
-    let attempts = async {
-        loop {
-            let requested_at = runtime::now();
-            match request().await {
-                Ok(status) => return Some(LeaseAck { requested_at, status }),
-                Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => return None,
-                Err(_) => sleep(RETRY_INTERVAL).await,
-            }
-        }
-    };
-
-    // The deadline comes first: a late answer must not revive a lease that was reported as lost.
-    tokio::select! {
-        biased;
-        () = deadline => None,
-        confirmed = attempts => confirmed,
     }
 }

@@ -8,7 +8,8 @@
 //!   (`optimistic/`).
 //! * [`Query`] reads a range, [`Snapshot`] reads one revision, and [`Watch`] delivers changes.
 //! * [`Lease`] keeps itself alive (`lease_handle.rs`), while [`Leases`] leaves that to the caller
-//!   (`lease_by_id.rs`). Locks and elections are queues of leased keys (`queue.rs`).
+//!   (`lease_by_id.rs`). A [`Registration`] is a leased key that comes back. Locks and elections
+//!   are queues of leased keys (`queue.rs`).
 //! * [`Typed`] encodes and decodes values, and [`Live`] is a map in memory that follows the store.
 //!
 //! All of this is written once, on top of the few calls of a [`Backend`]. The backend is either a
@@ -31,12 +32,14 @@ mod typed;
 mod election;
 mod lease_handle;
 mod lock;
+mod registration;
 
 mod backend;
 mod compact;
 pub(crate) mod cursor;
 mod delete_range;
 mod lease_by_id;
+mod lease_keeper;
 mod live;
 mod query;
 mod queue;
@@ -63,6 +66,7 @@ pub use query::{
     Child, Counted, LIMIT_DEFAULT, LIMIT_MAX, Listing, PAGE_BYTES_MAX, Page, Query, ReadOnly,
     WholeRange,
 };
+pub use registration::{Registration, RegistrationEvent};
 #[cfg(feature = "replica")]
 pub(crate) use snapshot::history_end;
 pub use snapshot::{KeyVersion, Snapshot};
@@ -85,6 +89,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// How fresh a read must be.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -120,6 +125,8 @@ pub struct Store {
     timeout: Duration,
     /// Set by [`with_idempotency_key`](Self::with_idempotency_key).
     idempotency_key: Option<Bytes>,
+    /// The hash of what was passed to [`with_fingerprint`](Self::with_fingerprint), or else 0.
+    fingerprint: u64,
     /// Set by [`as_user`](Self::as_user).
     user: Option<Arc<str>>,
     /// Set by [`for_address`](Self::for_address).
@@ -140,7 +147,15 @@ impl Store {
     pub(crate) fn new(backend: Arc<dyn Backend>, timeout: Duration) -> Self {
         let consistency = ReadConsistency::default();
         let timeout = timeout.min(TIMEOUT_MAX);
-        Self { backend, consistency, timeout, idempotency_key: None, user: None, address: None }
+        Self {
+            backend,
+            consistency,
+            timeout,
+            idempotency_key: None,
+            fingerprint: 0,
+            user: None,
+            address: None,
+        }
     }
 
     /// Returns a handle that reads with `consistency`.
@@ -176,13 +191,15 @@ impl Store {
 
     /// Returns a handle for one write that is applied once, however often and by whichever client
     /// it is sent under `key`. A repeated write returns the result of the first one. A different
-    /// write under the same key is rejected.
+    /// write under the same key is rejected. The closure of a [transaction](Self::transact) or of
+    /// an [update](Typed::update) cannot be compared, so give it a
+    /// [fingerprint](Self::with_fingerprint).
     ///
     /// Each [user](Self::as_user) has its own keys. The cluster stores a key for 24 hours, however
     /// many there are, and a [retry key](RETRY_KEY_PREFIX) for ten minutes. After that a key can be
     /// used again. A write that is rejected does not use up
-    /// its key. A key also identifies the attempts of a [lock](Self::lock) or a campaign. Undo
-    /// ignores it.
+    /// its key, but one whose condition fails does. A key also identifies the attempts of a
+    /// [lock](Self::lock) or a campaign. Undo ignores it.
     ///
     /// The retries that [`Store`] makes within one call are always safe, and need no key.
     ///
@@ -211,6 +228,31 @@ impl Store {
         check_len(Limit::IdempotencyKey, key.len(), IDEMPOTENCY_KEY_BYTES_MAX)?;
 
         Ok(Self { idempotency_key: Some(key), ..self.clone() })
+    }
+
+    /// Returns a handle whose [transactions](Self::transact) and [updates](Typed::update) are
+    /// identified by `request`, besides their [idempotency key](Self::with_idempotency_key). Pass
+    /// whatever the closure depends on, such as the body of the request that you are serving.
+    ///
+    /// If the idempotency key is then reused with another fingerprint, or with none, the call is
+    /// rejected. Without a fingerprint, it returns the first result and writes nothing.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// use axon_core::{Error, Rejection};
+    ///
+    /// let pay = async |amount: i64| {
+    ///     let once = store.with_idempotency_key("payment 7")?.with_fingerprint(amount.to_string());
+    ///     once.transact(async |tx| tx.add("paid", amount)).await
+    /// };
+    /// pay(30).await?;
+    /// assert_eq!(pay(40).await, Err(Rejection::IdempotencyMismatch.into()));
+    /// # Ok(()) }
+    /// ```
+    pub fn with_fingerprint(&self, request: impl AsRef<[u8]>) -> Self {
+        Self { fingerprint: xxh3_64(request.as_ref()), ..self.clone() }
     }
 
     /// Returns a handle whose writes are attributed to `user`, in the history ([`KeyVersion`]) and

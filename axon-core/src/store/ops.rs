@@ -180,7 +180,7 @@ pub enum Expiry {
 }
 
 impl Expiry {
-    /// Returns the expiry after `ttl`, which must be at least 1 s.
+    /// Returns the expiry after `ttl`, which must not be zero.
     #[must_use]
     pub fn after(ttl: Duration) -> Self {
         Self::After { ttl }

@@ -72,7 +72,7 @@ impl<T> PutRequest<T> {
         self.expiry(Expiry::Lease(lease.into()))
     }
 
-    /// Deletes the key after `ttl` (at least 1 s), unless it is stored again before. The time
+    /// Deletes the key after `ttl` (not zero), unless it is stored again before. The time
     /// also passes while the store is closed.
     ///
     /// Read the deadline from [`KeyValue::expires_at`](crate::KeyValue::expires_at), and extend it
@@ -96,7 +96,7 @@ impl<T> PutRequest<T> {
 }
 
 impl Store {
-    /// Deletes `key` after `ttl` (at least 1 s), in place of its current deadline or lease. Returns
+    /// Deletes `key` after `ttl` (not zero), in place of its current deadline or lease. Returns
     /// `false` if the key does not exist.
     ///
     /// The key keeps its value, but gets a new version, which watchers see as a put.

@@ -243,7 +243,8 @@ impl<S> Query<S> {
     }
 
     /// Continues after the page that returned `cursor`, at the same revision. The rest of the query
-    /// must be the same, except for the limits.
+    /// must be the same, except for the limits. For an `Option`, use
+    /// [`resume`](Self::resume).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -259,6 +260,30 @@ impl<S> Query<S> {
     /// ```
     pub fn cursor(mut self, cursor: Cursor) -> Query {
         self.read.cursor = Some(cursor);
+        self.read_only()
+    }
+
+    /// Like [`cursor`](Self::cursor), but starts at the beginning if there is none. Use it in place
+    /// of `if let Some(cursor) = cursor { query = query.cursor(cursor) }`, which changes the type
+    /// of the query.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// let mut cursor = None;
+    /// loop {
+    ///     let page = store.prefix("user/").resume(cursor).page().await?;
+    ///     println!("{:?}", page.items);
+    ///     cursor = page.next;
+    ///     if cursor.is_none() {
+    ///         break;
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn resume(mut self, cursor: Option<Cursor>) -> Query {
+        self.read.cursor = cursor;
         self.read_only()
     }
 

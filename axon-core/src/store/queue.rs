@@ -347,11 +347,14 @@ impl LockKey {
     fn position_in(&self, lock_keys: &[KeyValue]) -> Result<usize, Error> {
         match lock_keys.iter().position(|lock_key| self.matches(lock_key)) {
             Some(position) if !self.lease.is_lost() => Ok(position),
-            // The lease still exists, but its handle could not confirm that in time.
-            Some(_) if self.lease.has_other_keepers() => Err(Error::Timeout {
-                waited: self.store.timeout,
-                outcome: ErrorOutcome::NotApplied,
-            }),
+            // The lease still exists, but its handle could not confirm that in time. A retry helps,
+            // unless it would use the same handle.
+            Some(_) if self.lease.has_other_keepers() || !self.lease.is_shared() => {
+                Err(Error::Timeout {
+                    waited: self.store.timeout,
+                    outcome: ErrorOutcome::NotApplied,
+                })
+            }
             _ => Err(Error::Rejected(Rejection::LeaseNotFound { lease: self.lease.id() })),
         }
     }

@@ -4,7 +4,7 @@ use super::Store;
 use crate::error::{ConfigError, Error};
 use crate::runtime::TaskRuntime;
 use crate::types::{KeyRange, Revision};
-use crate::watch::{Interest, ProgressRequester, WatchBudget, WatchEvent};
+use crate::watch::{Interest, ProgressPrompt, ProgressRequester, WatchBudget, WatchEvent};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
@@ -55,6 +55,7 @@ pub struct Watcher {
     /// The error that follows the `Progress` of `start_revision`.
     pub(crate) error: Option<Error>,
     pub(crate) progress: ProgressRequester,
+    pub(crate) prompt: ProgressPrompt,
     /// Declared last, so that it outlives the timers and reads of `events`.
     pub(crate) runtime: TaskRuntime,
 }
@@ -79,9 +80,10 @@ impl Watcher {
         events: BoxStream<'static, Result<WatchEvent, Error>>,
         start_revision: Option<Revision>,
         progress: ProgressRequester,
+        prompt: ProgressPrompt,
         runtime: TaskRuntime,
     ) -> Self {
-        Self { events, start_revision, error: None, progress, runtime }
+        Self { events, start_revision, error: None, progress, prompt, runtime }
     }
 }
 
@@ -111,6 +113,12 @@ impl Watcher {
     #[must_use]
     pub fn progress_requester(&self) -> ProgressRequester {
         self.progress.clone()
+    }
+
+    /// Returns a handle that asks this watcher for the progress of a certain revision.
+    #[must_use]
+    pub fn progress_prompt(&self) -> ProgressPrompt {
+        self.prompt.clone()
     }
 }
 

@@ -88,6 +88,10 @@ impl Backend for ReconnectingStore {
         &self.contention
     }
 
+    fn record_lease_loss(&self, text: String) {
+        (self.replica)().backend().record_lease_loss(text);
+    }
+
     fn key_bytes_max(&self) -> usize {
         (self.replica)().backend().key_bytes_max()
     }

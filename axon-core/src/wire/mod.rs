@@ -24,6 +24,8 @@ use utoipa::ToSchema;
 /// The request header with the id of the cluster that the client expects. A node of another cluster
 /// rejects the request.
 pub const CLUSTER_ID: &str = "x-axon-cluster-id";
+/// The header with the id of a watch on its node.
+pub const WATCH_ID: &str = "x-axon-watch-id";
 /// The media type of JSON documents that are separated by newlines.
 pub const NDJSON: &str = "application/x-ndjson";
 

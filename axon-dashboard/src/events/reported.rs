@@ -36,7 +36,8 @@ const ERRORS: [EventKind; 4] = [
     EventKind::DuplicateIdentity,
 ];
 
-const WARNINGS: [EventKind; 6] = [
+const WARNINGS: [EventKind; 7] = [
+    EventKind::LeaseLost,
     EventKind::ClockSkew,
     EventKind::LeadershipLost,
     EventKind::MemberUnreachable,

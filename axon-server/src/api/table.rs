@@ -119,6 +119,7 @@ fn data_routes() -> Vec<Route> {
         import::import: Keys, Write;
         txn::transact: Keys, Write;
         watch::watch: Keys, Read, Waits;
+        watch_progress::request: User, Read;
         batch::batch: Keys, Mixed;
         batch::open_session: User, Write;
         history::compact: Operator, Admin, "compact";

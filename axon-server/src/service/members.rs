@@ -5,9 +5,10 @@
 
 use super::Node;
 use crate::wire;
-use crate::wire::problem::Problem;
+use crate::wire::problem::{Code, Problem};
 use axon_core::access::Permission;
 use axon_core::config::validate_name;
+use axon_core::status::RecentEvents;
 use axon_core::{Error, KeyRange};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,11 @@ use std::sync::{Arc, Weak};
 pub(crate) enum Question {
     Status,
     Members,
+    Counters,
+    /// The events after this one.
+    Events {
+        after: u64,
+    },
     /// The usage, with only the prefixes that `user` may read. `None` sees all of them.
     Usage {
         user: Option<Arc<str>>,
@@ -49,7 +55,13 @@ impl Node {
             return Err(Error::not_ready(format!("{name} is unreachable")).into());
         }
 
-        Ok(self.cluster.ask_host(member.id, wire::encode(&question)).await?)
+        match self.cluster.ask_host(member.id, wire::encode(&question)).await? {
+            Some(answer) => Ok(answer),
+            None if member.member.address.is_empty() => {
+                Err(Problem::new(Code::NotFound, format!("{name} serves no API")))
+            }
+            None => Err(Error::not_ready(format!("{name} is starting")).into()),
+        }
     }
 
     fn answer(&self, question: Question) -> Result<Bytes, Error> {
@@ -62,6 +74,11 @@ impl Node {
             }),
             Question::Members => {
                 wire::encode(&wire::Members::new(cluster.members()?, cluster.seen()?))
+            }
+            Question::Counters => wire::encode(&super::metrics::counters(self)),
+            Question::Events { after } => {
+                let RecentEvents { events, boot, .. } = cluster.events(after)?;
+                wire::encode(&wire::Events::new(boot, &events))
             }
             Question::Usage { user } => {
                 let access = cluster.access()?;

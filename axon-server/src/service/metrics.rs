@@ -369,21 +369,15 @@ fn counter(value: f64) -> Counter {
 /// Converts a histogram of core, whose upper bounds are the powers of two.
 fn histogram(values: &status::Histogram, per_unit: f64) -> Histogram {
     // The last bucket has no upper bound. Prometheus derives it from the total count.
-    let bounded = values.counts().iter().take(status::Histogram::BUCKETS - 1);
-
-    let mut buckets = Vec::new();
-    let mut cumulative_count = 0;
-    for (exponent, count) in bounded.enumerate() {
-        cumulative_count += count;
-
+    let buckets = values.cumulative_counts().map(|(bound, count)| {
         let mut bucket = Bucket::default();
-        bucket.set_upper_bound((1_u64 << exponent) as f64 / per_unit);
-        bucket.set_cumulative_count(cumulative_count);
-        buckets.push(bucket);
-    }
+        bucket.set_upper_bound(bound as f64 / per_unit);
+        bucket.set_cumulative_count(count);
+        bucket
+    });
 
     let mut histogram = Histogram::default();
-    histogram.set_bucket(buckets);
+    histogram.set_bucket(buckets.collect());
     histogram.set_sample_count(values.counts().iter().sum());
     histogram.set_sample_sum(values.sum() as f64 / per_unit);
     histogram

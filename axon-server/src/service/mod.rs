@@ -25,6 +25,7 @@ pub(crate) mod metrics;
 #[cfg(feature = "dashboard")]
 mod monitor;
 mod node;
+mod open_watches;
 mod options;
 mod permissions;
 mod request_id;
@@ -35,6 +36,7 @@ pub(crate) use call::{BatchedCall, Call};
 pub(crate) use exchange::{Failed, IDEMPOTENCY_KEY, Service};
 pub(crate) use members::Question;
 pub(crate) use node::Node;
+pub(crate) use options::CLIENT_MEMORY_BYTES_MIN;
 pub use options::{ClientAuth, Options};
 pub(crate) use route::{Api, Handler, Router, Rules};
 pub use route::{Class, Route, RouteAccess};

@@ -1,6 +1,7 @@
 //! The state that all requests share: the replica, the options, the budgets and the counters.
 
 use super::metrics::ServerMetrics;
+use super::open_watches::OpenWatches;
 use super::usage::UsageTracker;
 use super::{Options, Router};
 use crate::auth::audit::Audit;
@@ -49,6 +50,7 @@ pub(crate) struct Node {
     /// For [downloads](super::Call::start_download).
     pub(super) downloads: StreamPermits,
     pub(crate) change_cache: ChangeCache,
+    pub(crate) open_watches: OpenWatches,
     pub(crate) passwords: Passwords,
     pub(crate) metrics: ServerMetrics,
     pub(crate) usage: UsageTracker,
@@ -154,6 +156,7 @@ impl Node {
             backups: StreamPermits::new(BACKUPS_MAX),
             downloads: StreamPermits::new(downloads_max),
             change_cache: ChangeCache::default(),
+            open_watches: OpenWatches::default(),
             passwords: Passwords::default(),
             metrics: ServerMetrics::new(),
             usage: UsageTracker::default(),

@@ -9,6 +9,11 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// With less, a page of a listing does not fit.
+pub(crate) const CLIENT_MEMORY_BYTES_MIN: usize = 64 << 20;
+/// The memory of an idle connection with TLS.
+const CONNECTION_BYTES: usize = 48 << 10;
+
 /// Whether clients need a certificate, on a server that has a CA bundle for them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ClientAuth {
@@ -33,15 +38,16 @@ pub struct Options {
     pub connections_max: NonZeroUsize,
     /// The memory that clients can make the node hold, in bytes: a quarter each for requests, for
     /// responses and events, for streams, and for connections. Data that cannot be refused may
-    /// exceed its part by half. Default 2 GiB.
+    /// exceed its part by half. Default 2 GiB, or half of the memory of a smaller machine.
     pub client_memory_bytes: usize,
-    /// The node's own token, which allows everything. Without this token and without users,
-    /// everybody may do everything. Default none.
+    /// The node's own token, which allows everything. Without this token and without users, only a
+    /// listener on loopback serves anybody, and then everybody. Default none.
     pub token: Option<BearerToken>,
     /// The token of the launcher that manages the node, which allows everything as well. Setting it
     /// does not make other clients need a token. Default none.
     pub launcher_token: Option<BearerToken>,
-    /// Encrypts connections. Default none.
+    /// Encrypts connections. Default none, which makes [`start`](crate::start) derive the
+    /// certificate from the cluster's secret.
     pub tls: Option<Arc<Tls>>,
     /// Whether clients need a certificate, if [`tls`](Self::tls) has a CA bundle for them. Default
     /// required.
@@ -65,8 +71,8 @@ pub struct Options {
     /// Whether the node serves the dashboard at `/ui`, keeps its history in the data directory, and
     /// sends alerts. Default yes. Needs the feature `dashboard`.
     pub dashboard: bool,
-    /// Whether a [`router`](crate::router) without a token serves everybody while there are no
-    /// users. Default no.
+    /// Whether a [`router`](crate::router), or a listener for other machines, serves everybody
+    /// while there is no token and there are no users. Default no.
     pub insecure: bool,
     /// How long a shutdown waits for requests in flight. Default 1 s.
     pub shutdown_grace: Duration,
@@ -97,6 +103,19 @@ impl Default for Options {
 }
 
 impl Options {
+    /// Shrinks the default memory for clients to half of a small machine's.
+    pub(crate) fn fit_memory(&mut self) {
+        let half = axon_core::config::memory_limit().map_or(usize::MAX, |bytes| bytes / 2);
+        self.client_memory_bytes = half.clamp(CLIENT_MEMORY_BYTES_MIN, self.client_memory_bytes);
+    }
+
+    /// Shrinks the default number of connections to what fits into a quarter of that memory.
+    pub(crate) fn fit_connections(&mut self) {
+        let fitting = self.client_memory_bytes / 4 / CONNECTION_BYTES;
+        let fitting = NonZeroUsize::new(fitting).unwrap_or(NonZeroUsize::MIN);
+        self.connections_max = self.connections_max.min(fitting);
+    }
+
     /// Reports whether clients need a certificate.
     pub(crate) fn requires_certificate(&self) -> bool {
         let has_client_ca = self.tls.as_ref().is_some_and(|tls| tls.has_client_ca());

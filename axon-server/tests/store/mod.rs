@@ -28,11 +28,14 @@ macro_rules! on_both_backends {
 mod client;
 mod connections;
 mod contention;
+mod conveniences;
 mod coordination;
 mod handles;
 mod keys;
+mod outages;
 mod pairs;
 mod queries;
+mod registration;
 mod transactions;
 mod typed;
 mod undo;

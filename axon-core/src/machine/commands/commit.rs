@@ -70,6 +70,10 @@ impl ReplicatedCommand for Commit {
         txn::space_use(&self.writes)
     }
 
+    fn required_cluster_version(&self) -> u16 {
+        txn::required_cluster_version(&self.writes)
+    }
+
     fn parts(&self) -> usize {
         self.reads.len().min(OPERATIONS_MAX) + self.writes.len()
     }

@@ -165,7 +165,7 @@ outcomes! {
     21 => Conflict(u64),
 }
 
-/// The shortest time to live of a lease or a key.
+/// The shortest time to live of a lease.
 const TTL_MILLIS_MIN: u64 = 1_000;
 /// The longest time to live of a lease or a key: etcd's limit.
 const TTL_MILLIS_MAX: u64 = 9_000_000_000 * 1_000;
@@ -315,7 +315,7 @@ fn check_lease(lease: LeaseId) -> Checked {
     if lease.0 > 0 { Ok(()) } else { Err(invalid_request("a lease id must not be 0")) }
 }
 
-/// Checks the time to live of a lease or a key.
+/// Checks the time to live of a lease.
 fn check_ttl(millis: u64) -> Checked {
     let valid = (TTL_MILLIS_MIN..=TTL_MILLIS_MAX).contains(&millis);
     if valid { Ok(()) } else { Err(Error::InvalidTtl) }

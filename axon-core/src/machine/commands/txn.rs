@@ -11,9 +11,9 @@
 
 use super::{
     Checked, CommandResult, OpOutcome, Outcome, ReplicatedCommand, SpaceUse, TTL_MILLIS_MAX,
-    TxnOutcome, check_bound, check_key_value, check_lease, check_range, check_ttl,
+    TTL_MILLIS_MIN, TxnOutcome, check_bound, check_key_value, check_lease, check_range,
 };
-use crate::error::Rejection;
+use crate::error::{Error, Rejection};
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, Current, KeyEdit, ValueEdit};
 use crate::machine::lock_rules::{self, LockRequest};
@@ -44,6 +44,10 @@ impl ReplicatedCommand for Txn {
 
     fn space_use(&self) -> SpaceUse {
         space_use(self.then.iter().chain(&self.or_else))
+    }
+
+    fn required_cluster_version(&self) -> u16 {
+        required_cluster_version(self.then.iter().chain(&self.or_else))
     }
 
     fn parts(&self) -> usize {
@@ -121,6 +125,23 @@ pub(super) fn space_use<'a>(ops: impl IntoIterator<Item = &'a RawOp>) -> SpaceUs
     if ops.into_iter().any(may_store) { SpaceUse::Takes } else { SpaceUse::Frees }
 }
 
+/// Returns the cluster version that `ops` need. Members of version 2 reject a key's time to live
+/// below that of a lease.
+pub(super) fn required_cluster_version<'a>(ops: impl IntoIterator<Item = &'a RawOp>) -> u16 {
+    let version = |op: &RawOp| match op {
+        RawOp::PutExpiring {
+            expiry: RawExpiry::After { ttl_millis: 1..TTL_MILLIS_MIN }, ..
+        } => VERSION_3,
+        RawOp::Txn(inner) => inner.required_cluster_version(),
+        _ => 1,
+    };
+    ops.into_iter().map(version).max().unwrap_or(1)
+}
+
+fn check_key_ttl(millis: u64) -> Checked {
+    if (1..=TTL_MILLIS_MAX).contains(&millis) { Ok(()) } else { Err(Error::InvalidTtl) }
+}
+
 /// Checks the keys, values, ranges and leases of all branches.
 pub(super) fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
     for compare in &txn.when {
@@ -147,7 +168,7 @@ pub(super) fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
                     | RawExpiry::KeepExisting
                     | RawExpiry::At { .. } => {}
                     RawExpiry::Lease(lease) => check_lease(*lease)?,
-                    RawExpiry::After { ttl_millis } => check_ttl(*ttl_millis)?,
+                    RawExpiry::After { ttl_millis } => check_key_ttl(*ttl_millis)?,
                 }
             }
             RawOp::DeleteRange { range } | RawOp::DeleteRangeWithLocks { range } => {

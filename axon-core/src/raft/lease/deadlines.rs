@@ -70,6 +70,17 @@ pub(crate) struct LeaseDeadlines {
     last_owner: Owner,
     /// The leases that the running checkpoint has yet to write.
     to_checkpoint: Vec<LeaseId>,
+    /// The leases that have expired, and are not reported yet.
+    unreported: Vec<ExpiredLease>,
+}
+
+/// A lease whose time is up.
+pub(crate) struct ExpiredLease {
+    pub(crate) id: LeaseId,
+    pub(crate) ttl_millis: u64,
+    /// Whether anybody is known to have kept it alive, or may have in an earlier term. Otherwise
+    /// it was probably meant to expire.
+    pub(crate) had_holder: bool,
 }
 
 /// A hash of the name of a user.
@@ -87,6 +98,8 @@ struct LeaseDeadline {
     expired: bool,
     /// It is from an earlier term, and was not kept alive in this one.
     inherited: bool,
+    /// It was kept alive in this term.
+    renewed: bool,
 }
 
 impl LeaseDeadline {
@@ -150,6 +163,7 @@ impl LeaseDeadlines {
             logged: row.remaining_millis,
             expired: row.is_ending(),
             inherited: false,
+            renewed: false,
         };
         self.leases.insert(lease, deadline);
         self.queue.push(Reverse((ends, lease)));
@@ -196,6 +210,7 @@ impl LeaseDeadlines {
         if let Some(known) = self.leases.get_mut(&lease).filter(|known| !known.expired) {
             known.ends = known.ends.max(at.saturating_add(known.ttl));
             known.inherited = false;
+            known.renewed = true;
         }
     }
 
@@ -243,6 +258,11 @@ impl LeaseDeadlines {
         Vec::new()
     }
 
+    /// Returns the leases that have expired since the last call.
+    pub(crate) fn take_unreported(&mut self) -> Vec<ExpiredLease> {
+        std::mem::take(&mut self.unreported)
+    }
+
     /// Moves the leases whose time is up from the queue to their owners.
     fn collect_expired(&mut self, now: u64) {
         while let Some(&Reverse((queued, lease))) = self.queue.peek()
@@ -258,6 +278,9 @@ impl LeaseDeadlines {
                 // It needs no entry in the queue any more; this makes all of them obsolete.
                 known.queued = u64::MAX;
                 self.expired.entry(known.owner).or_default().push_back(lease);
+
+                let had_holder = known.renewed || known.inherited;
+                self.unreported.push(ExpiredLease { id: lease, ttl_millis: known.ttl, had_holder });
             } else {
                 // The lease was kept alive since it was queued.
                 known.queued = known.ends;

@@ -21,7 +21,7 @@
 //! * Many leases that end together are removed in batches, with other writes in between.
 
 use super::client::LeaseCall;
-use super::deadlines::{LeaseClock, LeaseDeadlines};
+use super::deadlines::{ExpiredLease, LeaseClock, LeaseDeadlines};
 use crate::deadlines::CONFIRM_DEADLINE;
 use crate::error::Error;
 use crate::machine::commands::{CheckpointLeases, Command, ExpireLeases, LoggedCommand};
@@ -31,11 +31,13 @@ use crate::raft::leader::LeaderClient;
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::raft::ticker::Ticks;
 use crate::runtime;
+use crate::status::events::{EventBuffer, EventKind};
 use crate::storage::{self, Table};
 use crate::types::LeaseId;
 use std::convert::Infallible;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -68,12 +70,13 @@ struct TermEnded;
 pub(crate) async fn run(
     leader_client: Arc<LeaderClient>,
     reader: StateReader,
+    events: Arc<EventBuffer>,
     mut ticks: Ticks,
     mut calls: mpsc::Receiver<LeaseCall>,
 ) {
     loop {
         if leader_client.is_leader() && leader_client.expiry_clock.is_synchronized() {
-            if let Ok(mut lessor) = Lessor::start(&leader_client, &reader).await {
+            if let Ok(mut lessor) = Lessor::start(&leader_client, &reader, &events).await {
                 let _ = lessor.serve(&mut ticks, &mut calls).await;
             }
 
@@ -95,6 +98,7 @@ pub(crate) async fn run(
 struct Lessor<'a> {
     leader_client: &'a LeaderClient,
     reader: &'a StateReader,
+    events: &'a EventBuffer,
     term: u64,
     clock: LeaseClock,
     deadlines: LeaseDeadlines,
@@ -112,6 +116,7 @@ impl<'a> Lessor<'a> {
     async fn start(
         leader_client: &'a LeaderClient,
         reader: &'a StateReader,
+        events: &'a EventBuffer,
     ) -> Result<Self, Error> {
         let term = leader_client.catch_up().await?;
 
@@ -127,6 +132,7 @@ impl<'a> Lessor<'a> {
         Ok(Self {
             leader_client,
             reader,
+            events,
             term,
             clock,
             deadlines,
@@ -229,8 +235,25 @@ impl<'a> Lessor<'a> {
         if !leases.is_empty() {
             self.leader_client.disk_guard.charge_housekeeping();
             self.write(ExpireLeases { leases }).await?;
+            self.report_expired();
         }
         Ok(())
+    }
+
+    /// Counts the leases that have expired, and records those whose holders may ask why.
+    fn report_expired(&mut self) {
+        let expired = self.deadlines.take_unreported();
+        let counter = &self.leader_client.counters.leases_expired;
+        counter.fetch_add(expired.len() as u64, Ordering::Relaxed);
+
+        // The keys are left out, because whoever reads events may not be allowed to read keys.
+        for ExpiredLease { id, ttl_millis, .. } in expired.iter().filter(|lease| lease.had_holder) {
+            let ttl = Duration::from_millis(*ttl_millis);
+            let text = format_args!("lease {id} expired: no keepalive arrived for {ttl:?}");
+            if self.events.record_frequent(EventKind::LeaseExpired, text) {
+                tracing::info!(event = EventKind::LeaseExpired.as_str(), "{text}");
+            }
+        }
     }
 
     /// Writes the next part of a checkpoint, if one is running or due. A checkpoint first queues

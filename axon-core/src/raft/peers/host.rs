@@ -27,7 +27,7 @@ impl HostHooks {
 
     pub(crate) fn reply(&self, request: &[u8]) -> PeerReply {
         let Some(respond) = lock(&self.0).respond.clone() else {
-            return PeerReply::Unavailable(
+            return PeerReply::Unsupported(
                 "its process does not serve requests from other members".into(),
             );
         };

@@ -395,7 +395,14 @@ impl Replica {
         }));
 
         let leader_client = self.leader_client.clone();
-        tasks.spawn(lessor::run(leader_client, self.reader.clone(), ticks.clone(), lease_calls));
+        let events = self.events.clone();
+        tasks.spawn(lessor::run(
+            leader_client,
+            self.reader.clone(),
+            events,
+            ticks.clone(),
+            lease_calls,
+        ));
         tasks.spawn(expiry::run(self.expiry_task()));
 
         tasks.spawn(event_detector::run(EventTask {

@@ -1,5 +1,6 @@
 //! The content of a live view at one revision.
 
+use crate::types::KeyValue;
 use rpds::RedBlackTreeMapSync;
 use std::borrow::Borrow;
 use std::fmt;
@@ -10,12 +11,15 @@ use std::sync::Arc;
 /// A sorted map whose clones share their nodes. A change copies only the path to its key.
 pub(super) type SharedMap<K, V> = RedBlackTreeMapSync<K, V>;
 
+/// A decoded value with its revisions and its expiry. The map has its key.
+pub(super) type Versioned<T> = KeyValue<Arc<T>, ()>;
+
 /// The keys and values of a [`Live`](super::Live) view at one revision. Returned by
 /// [`Live::entries`](super::Live::entries).
 ///
 /// It never changes, and shares its memory with the view. You can hold it for as long as you like
 /// without slowing the view down.
-pub struct Entries<T, K = String>(pub(super) SharedMap<K, Arc<T>>);
+pub struct Entries<T, K = String>(pub(super) SharedMap<K, Versioned<T>>);
 
 impl<T, K: Ord> Entries<T, K> {
     /// Returns the value of `key`.
@@ -24,12 +28,22 @@ impl<T, K: Ord> Entries<T, K> {
     where
         K: Borrow<Q>,
     {
-        self.0.get(key)
+        self.0.get(key).map(|entry| &entry.value)
+    }
+
+    /// Returns the value of `key` with its revisions and its expiry.
+    #[must_use]
+    pub fn entry<Q: Ord + ?Sized>(&self, key: &Q) -> Option<KeyValue<Arc<T>, K>>
+    where
+        K: Borrow<Q> + Clone,
+    {
+        let (key, entry) = self.0.get_key_value(key)?;
+        Some(entry.with(key.clone(), entry.value.clone()))
     }
 
     /// Iterates over all keys and values, in key order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &Arc<T>)> {
-        self.0.iter()
+        self.0.iter().map(|(key, entry)| (key, &entry.value))
     }
 
     /// Iterates over the keys in `range` and their values, in key order.
@@ -37,7 +51,7 @@ impl<T, K: Ord> Entries<T, K> {
         &self,
         range: impl RangeBounds<K>,
     ) -> impl DoubleEndedIterator<Item = (&K, &Arc<T>)> {
-        within(&self.0, range)
+        within(&self.0, range).map(|(key, entry)| (key, &entry.value))
     }
 
     /// Iterates over the keys, in order.
@@ -47,7 +61,7 @@ impl<T, K: Ord> Entries<T, K> {
 
     /// Iterates over the values, in key order.
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &Arc<T>> {
-        self.0.values()
+        self.0.values().map(|entry| &entry.value)
     }
 
     /// Returns the number of keys.

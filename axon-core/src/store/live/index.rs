@@ -209,7 +209,7 @@ where
         let mut entries = Vec::new();
         for change in &update.changes {
             if let Some(key) = &change.key {
-                let entry = change.valid_value().and_then(|value| self.entry(value));
+                let entry = change.valid_value().and_then(|stored| self.entry(&stored.value));
                 entries.push((key.clone(), entry));
             }
         }

@@ -18,9 +18,9 @@ use super::{Codec, Store, Typed};
 use crate::error::{Error, ErrorKind, ErrorOutcome};
 use crate::key::Key;
 use crate::runtime::{AbortOnDrop, lock, read_lock, write_lock};
-use crate::types::{KeyRange, Revision};
+use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
-use entries::{SharedMap, copied};
+use entries::{SharedMap, Versioned, copied};
 use futures_util::stream::{self, BoxStream};
 use index::Derived;
 use std::borrow::Borrow;
@@ -71,10 +71,12 @@ struct LiveState<T, K> {
     indexes: Mutex<Vec<Weak<dyn Derived<T, K>>>>,
     subscribers: Mutex<Vec<Weak<ChangedKeys<K>>>>,
     progress: watch::Sender<LiveProgress>,
+    /// The revision for which a barrier has last asked.
+    awaited: watch::Sender<Revision>,
 }
 
 struct Content<T, K> {
-    values: SharedMap<K, Arc<T>>,
+    values: SharedMap<K, Versioned<T>>,
     /// The stored keys that are left out, and why.
     invalid: BTreeMap<Bytes, Error>,
 }
@@ -93,7 +95,7 @@ struct LiveChange<T, K> {
     /// The decoded key; `None` if it is invalid.
     key: Option<K>,
     /// The new value, or why it is left out; `None` if the key is removed.
-    value: Option<Result<Arc<T>, Error>>,
+    value: Option<Result<Versioned<T>, Error>>,
 }
 
 /// The progress of a view.
@@ -137,6 +139,7 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
             indexes: Mutex::default(),
             subscribers: Mutex::default(),
             progress: watch::Sender::default(),
+            awaited: watch::Sender::default(),
         });
 
         let updater = Arc::new(LiveUpdater { typed, range, invalid_values, view: view.clone() });
@@ -150,7 +153,17 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
     where
         K: Borrow<Q>,
     {
-        self.view.read().values.get(key).cloned()
+        self.view.read().values.get(key).map(|entry| entry.value.clone())
+    }
+
+    /// Returns the value of `key` with its revisions and its expiry. Use its `mod_revision` as the
+    /// condition of a write that depends on the value.
+    #[must_use]
+    pub fn entry<Q: Ord + ?Sized>(&self, key: &Q) -> Option<KeyValue<Arc<T>, K>>
+    where
+        K: Borrow<Q>,
+    {
+        self.entries().entry(key)
     }
 
     /// Returns a stream of the keys that are stored or removed from now on, in sorted batches. The
@@ -248,8 +261,9 @@ impl<T, K: Key> Live<T, K> {
         }
     }
 
-    /// Waits until the view has everything up to `revision`, such as a write's. That takes up to
-    /// 100 ms if the latest revisions changed nothing in the view.
+    /// Waits until the view has everything up to `revision`, such as a write's. For a read of the
+    /// view that is as current as a linearizable one, pass the revision of a
+    /// [snapshot](Store::snapshot).
     ///
     /// Cancel safe.
     ///
@@ -258,7 +272,15 @@ impl<T, K: Key> Live<T, K> {
     /// [`Error::Timeout`]. The cause if the replica has stopped.
     pub async fn barrier(&self, revision: Revision) -> Result<(), Error> {
         let waited = self.store.timeout;
-        let reached = self.wait_until(|progress| progress.revision >= revision);
+        let reached = self.wait_until(|progress| {
+            // The view hears of revisions that changed nothing in it only if it asks. Ask at each
+            // step, because another barrier may have asked for an earlier revision meanwhile.
+            let is_reached = progress.revision >= revision;
+            if !is_reached {
+                self.view.awaited.send_replace(revision);
+            }
+            is_reached
+        });
         // The block delays creating the timer until it is in the store's runtime.
         let waiting = async { tokio::time::timeout(waited, reached).await };
 
@@ -380,7 +402,7 @@ impl<T, K: Key> Content<T, K> {
 }
 
 impl<T, K> LiveChange<T, K> {
-    fn valid_value(&self) -> Option<&Arc<T>> {
+    fn valid_value(&self) -> Option<&Versioned<T>> {
         self.value.as_ref()?.as_ref().ok()
     }
 }

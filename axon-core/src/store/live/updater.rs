@@ -11,15 +11,17 @@ use crate::key::Key;
 use crate::runtime::{self, Backoff, catch_panic};
 use crate::store::{Codec, ReadConsistency, Typed, Watcher};
 use crate::types::{KeyRange, KeyValue, Revision};
-use crate::watch::{WatchChange, WatchEvent};
+use crate::watch::{ProgressPrompt, WatchChange, WatchEvent};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
+use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// How long a barrier waits for a revision that changed nothing in the view.
+/// How often the view hears of revisions that changed nothing in it, without asking. A barrier
+/// waits that long if its request does not reach the watch, as behind a load balancer.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay before the range is read again after an error.
 const BACKOFF: Backoff = Backoff { min: Duration::from_millis(50), max: Duration::from_secs(1) };
@@ -111,7 +113,12 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
             let followed = match loaded {
                 Ok(watcher) => {
                     failures = 0;
-                    self.follow(watcher).await
+                    let prompt = watcher.prompt.clone();
+                    tokio::select! {
+                        biased;
+                        never = self.prompt_for_barriers(prompt) => match never {},
+                        followed = self.follow(watcher) => followed,
+                    }
                 }
                 Err(cause) => Err(cause),
             };
@@ -127,6 +134,16 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
                 tokio::time::sleep(BACKOFF.jittered_delay(failures)).await;
             }
             loaded = self.load().await;
+        }
+    }
+
+    /// Asks for the revisions that barriers wait for, one at a time.
+    async fn prompt_for_barriers(&self, prompt: ProgressPrompt) -> Infallible {
+        let mut awaited = self.view.awaited.subscribe();
+        loop {
+            awaited.changed().await.expect("the view has the sender");
+            let revision = *awaited.borrow_and_update();
+            prompt.at(revision).await;
         }
     }
 
@@ -189,11 +206,10 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
         let value = match stored {
             Some(key_value) if !key_value.is_lock_key() => {
                 let value = catch_decoder_panic(&stored_key, || self.typed.value_of(key_value));
+                let value = value.map(|value| key_value.with((), Arc::new(value)));
                 match &key {
-                    Ok(_) if self.invalid_values == InvalidValues::Skip => {
-                        Some(value.map(Arc::new))
-                    }
-                    Ok(_) => Some(Ok(Arc::new(value?))),
+                    Ok(_) if self.invalid_values == InvalidValues::Skip => Some(value),
+                    Ok(_) => Some(Ok(value?)),
                     Err(invalid_key) => Some(Err(invalid_key.clone())),
                 }
             }
@@ -214,6 +230,6 @@ fn catch_decoder_panic<V>(
 ) -> Result<V, Error> {
     match catch_panic("the decoder", || Ok(decode())) {
         Ok(decoded) => decoded,
-        Err(panic) => Err(Error::value(stored_key.clone(), panic.to_string())),
+        Err(panic) => Err(Error::stored_value(stored_key.clone(), panic.to_string())),
     }
 }

@@ -27,7 +27,7 @@ use attempts::{Attempts, CommitResult};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The longest result of a transaction under an idempotency key, in bytes of JSON.
 pub const RESULT_BYTES_MAX: usize = 4 << 10;
@@ -73,7 +73,8 @@ impl Store {
     ///
     /// Under an [idempotency key](Self::with_idempotency_key) the result is stored as JSON, which
     /// is why `T` must be serializable. A repeated call returns it without running `body`: closures
-    /// cannot be compared, so the key alone identifies the transaction.
+    /// cannot be compared, so the key and the [fingerprint](Self::with_fingerprint) identify the
+    /// transaction.
     ///
     /// Not cancel safe: if the future is dropped, the writes may still be applied, but only once.
     ///
@@ -140,7 +141,7 @@ impl Store {
             Ok(encoded)
         };
 
-        // A closure has no name to compare, so the idempotency key alone identifies it.
+        // A closure has no name to compare, so the idempotency key and the fingerprint identify it.
         match self.run_transaction(b"", body, encode).await? {
             Committed::Now(transacted) => Ok(transacted),
             Committed::Earlier(Transacted { result, revision }) => match Json.decode(&result) {
@@ -152,15 +153,15 @@ impl Store {
 
     /// Runs `body` until it commits.
     ///
-    /// Under an idempotency key, the commit stores the hash of `name`, followed by the
-    /// result as `encode` returns it. A repeated call must have the same `name`.
+    /// Under an idempotency key, the commit stores a hash of `name` and the fingerprint, followed
+    /// by the result as `encode` returns it. A repeated call must have the same hash.
     pub(super) async fn run_transaction<T, E: From<Error>>(
         &self,
         name: &[u8],
         body: impl AsyncFnOnce(&Transaction) -> Result<T, E> + Clone,
         encode: impl Fn(&T) -> Result<Vec<u8>, Error>,
     ) -> Result<Committed<T>, E> {
-        let name_hash = xxh3_64(name).to_be_bytes();
+        let name_hash = xxh3_64_with_seed(name, self.fingerprint).to_be_bytes();
         let runtime = self.runtime();
         let mut attempts = runtime.poll(|| Attempts::new(self));
 

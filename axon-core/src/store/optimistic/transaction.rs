@@ -340,7 +340,7 @@ impl PendingPut<'_> {
         self.expiry(Expiry::Lease(lease.into()));
     }
 
-    /// Removes the key `ttl` (at least 1 s) after the commit.
+    /// Removes the key `ttl` (not zero) after the commit.
     pub fn ttl(self, ttl: Duration) {
         self.expiry(Expiry::after(ttl));
     }

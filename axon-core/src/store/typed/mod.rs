@@ -15,8 +15,8 @@ pub use watch::{TypedEvent, TypedWatch};
 use super::ops::check_is_data;
 use super::optimistic::Committed;
 use super::{
-    Deleted, Expect, Expiry, Live, PutRequest, RESULT_BYTES_MAX, Store, Swap, Transacted,
-    Transaction, Written,
+    Deleted, Expect, Expiry, Live, PutRequest, RESULT_BYTES_MAX, Registration, Store, Swap,
+    Transacted, Transaction, Written,
 };
 use crate::error::Error;
 use crate::key::{self, AsKey, Key};
@@ -106,6 +106,21 @@ impl<T, K, C> Typed<T, K, C> {
 }
 
 impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
+    /// Returns `key` as it is stored, with the prefix: for a [`Compare`](super::Compare), an
+    /// [`Op`](super::Op), or the [history](super::Snapshot::history).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// let charges = store.typed::<u32>("charges/").keys::<(String, u16)>();
+    /// assert_eq!(charges.stored_key(("ann", 41)), "charges/ann$/00041");
+    /// # Ok(()) }
+    /// ```
+    pub fn stored_key(&self, key: impl AsKey<K>) -> Bytes {
+        key::encode(&self.prefix, &key)
+    }
+
     /// Reads the value of `key`.
     ///
     /// Cancel safe.
@@ -164,6 +179,23 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
             let swap = typed.store.put_if(key, expected, value?).expiry(expiry).await?;
             typed.swap_of(swap)
         })
+    }
+
+    /// Stores `value` under `key` for as long as this process runs, like [`Store::register`].
+    ///
+    /// Not cancel safe: if the future is dropped, the key may exist until `ttl` has passed.
+    ///
+    /// # Errors
+    /// As [`Store::register`]; [`Error::Value`] if the value cannot be encoded.
+    pub async fn register(
+        &self,
+        key: impl AsKey<K>,
+        value: &T,
+        ttl: Duration,
+    ) -> Result<Registration, Error> {
+        let key = self.stored_key(key);
+        let value = self.encode(&key, value)?;
+        self.store.register(key, value, ttl).await
     }
 
     /// Gives `key` a new time to live, like [`Store::set_ttl`]. Returns `false` if it is absent.
@@ -381,10 +413,6 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         written.as_ref().map(|stored| self.value_of(stored)).transpose()
     }
 
-    fn stored_key(&self, key: impl AsKey<K>) -> Bytes {
-        key::encode(&self.prefix, &key)
-    }
-
     fn encode(&self, stored_key: &Bytes, value: &T) -> Result<Vec<u8>, Error> {
         self.codec.encode(value).map_err(|error| Error::value(stored_key.clone(), error))
     }
@@ -405,7 +433,10 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     pub(super) fn key_of(&self, stored_key: &Bytes) -> Result<K, Error> {
         let key = stored_key.strip_prefix(&*self.prefix).and_then(key::decode);
         key.ok_or_else(|| {
-            Error::value(stored_key.clone(), "the key does not match the key type of this prefix")
+            Error::stored_value(
+                stored_key.clone(),
+                "the key does not match the key type of this prefix",
+            )
         })
     }
 
@@ -414,7 +445,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     }
 
     fn decode(&self, stored_key: &Bytes, bytes: &[u8]) -> Result<T, Error> {
-        self.codec.decode(bytes).map_err(|error| Error::value(stored_key.clone(), error))
+        self.codec.decode(bytes).map_err(|error| Error::stored_value(stored_key.clone(), error))
     }
 
     fn entry_of(&self, stored: &KeyValue) -> Result<KeyValue<T, K>, Error> {

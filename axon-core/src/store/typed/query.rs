@@ -123,6 +123,12 @@ impl<T: 'static, K: Key, C: Codec<T>, S> TypedQuery<T, K, C, S> {
         TypedQuery { cursor: Some(cursor), ..self.read_only() }
     }
 
+    /// Like [`cursor`](Self::cursor), but starts at the beginning if there is none. See
+    /// [`Query::resume`].
+    pub fn resume(self, cursor: Option<Cursor>) -> TypedQuery<T, K, C> {
+        TypedQuery { cursor, ..self.read_only() }
+    }
+
     /// Reads a page.
     ///
     /// Cancel safe.

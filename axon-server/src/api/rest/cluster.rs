@@ -30,7 +30,7 @@ problems! {
 #[into_params(parameter_in = Query)]
 pub(super) struct NodeParam {
     /// The name of another member to query instead of this node.
-    node: Option<String>,
+    pub(super) node: Option<String>,
 }
 
 /// Responds with the answer of this node, or of the member that `request` names.

@@ -1,15 +1,16 @@
 //! The event log of this node.
 
+use super::cluster::NodeParam;
 use super::openapi::responses::{REPLICA, problems};
 use super::params::Params;
-use super::{Answer, Request, json};
-use crate::service::Call;
+use super::{Answer, Request, json_document};
+use crate::service::{Call, Question};
 use crate::wire;
-use axon_core::status::RecentEvents;
+use crate::wire::problem::Code;
 use std::sync::Arc;
 
 problems! {
-    EventsProblems = REPLICA;
+    EventsProblems = [Code::NotFound], REPLICA;
 }
 
 /// Returns the events that this node has recorded since it started, such as elections, membership
@@ -19,14 +20,14 @@ problems! {
 /// at 0 when `boot` changes.
 #[utoipa::path(
     get, path = "/v1/events", tag = "cluster", operation_id = "events",
-    params(("after" = Option<u64>, Query, description = "Returns events after this `seq`. Default 0: all stored events.")),
+    params(("after" = Option<u64>, Query, description = "Returns events after this `seq`. Default 0: all stored events."), NodeParam),
     responses((status = 200, description = "The events, oldest first.", body = wire::Events<'_>), EventsProblems),
 )]
 pub(crate) async fn events(call: Arc<Call>, request: Request) -> Answer {
     let mut params = Params::parse(request.uri().query())?;
     let after = params.number("after")?.unwrap_or(0);
+    let query = NodeParam { node: params.text("node")? };
     params.finish()?;
 
-    let RecentEvents { events, boot, .. } = call.cluster.events(after)?;
-    Ok(json(&wire::Events::new(boot, &events)))
+    Ok(json_document(call.ask_member(query.node.as_deref(), Question::Events { after }).await?))
 }

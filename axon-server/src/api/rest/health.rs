@@ -125,10 +125,11 @@ pub(crate) async fn metrics(call: Arc<Call>, _: Request) -> Answer {
 /// Returns the counters that a dashboard needs, as totals since this node started.
 #[utoipa::path(
     get, path = "/v1/counters", tag = "process",
-    responses((status = 200, description = "The counters.", body = Counters), Problems),
+    params(NodeParam),
+    responses((status = 200, description = "The counters.", body = Counters), UsageProblems),
 )]
-pub(crate) async fn counters(call: Arc<Call>, _: Request) -> Answer {
-    Ok(json(&metrics::counters(&call)))
+pub(crate) async fn counters(call: Arc<Call>, request: Request) -> Answer {
+    ask(&call, request, Question::Counters).await
 }
 
 /// Returns the load on this node in the last minute, by user, address and key prefix.

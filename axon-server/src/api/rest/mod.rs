@@ -35,6 +35,7 @@ pub(crate) mod txn;
 pub(crate) mod undo;
 pub(crate) mod value;
 pub(crate) mod watch;
+pub(crate) mod watch_progress;
 
 use crate::net::RequestBody;
 use crate::net::receive::ReceivedBody;

@@ -28,6 +28,7 @@ use crate::wire::change_cache::ChangeCache;
 use crate::wire::event_source::EVENT_STREAM;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::watch::{Change, EventLine, ServerSentEvent};
+use axon_core::wire::WATCH_ID;
 use axon_core::{Error, KeyRange, Revision, WatchChange, WatchEvent};
 use axum::body::Body;
 use axum::http::header::VARY;
@@ -94,6 +95,7 @@ problems! {
             content((ServerSentEvent<'_> = "text/event-stream"), (EventLine<'_> = "application/x-ndjson")),
             headers(
                 ("X-Axon-Revision" = u64, description = "The revision of the store at the start of the watch."),
+                ("X-Axon-Watch-Id" = String, description = "Identifies the watch on this node, for a request of its progress."),
                 ("Cache-Control" = String, description = "`no-store`"),
             )),
         WatchProblems,
@@ -131,7 +133,14 @@ pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
     };
 
     let position = start_revision.map(|revision| Ok(WatchEvent::progress(revision)));
-    let events = stream::iter(position).chain(watcher).map_err(Problem::from);
+    let open = call.open_watches.insert(watcher.progress_prompt());
+    let id = HeaderValue::from(open.id);
+    let events = stream::iter(position).chain(watcher).map_err(move |error| {
+        // The watch is listed for as long as its stream exists.
+        let _open = &open;
+        Problem::from(error)
+    });
+
     let mut feed = EncodedFeed::new(call.clone().guard_stream(events), format);
     feed.cache = call.change_cache.clone();
     feed.is_initial_state = has_initial_state;
@@ -140,6 +149,7 @@ pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
 
     let mut response = typed(format.media_type(), Body::from_stream(feed.into_chunks()));
     response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
+    response.headers_mut().insert(WATCH_ID, id);
     Ok(with_revision(revision, response))
 }
 

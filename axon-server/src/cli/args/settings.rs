@@ -7,21 +7,16 @@ use crate::auth::credentials::{NodeCredentials, canonical_host};
 use crate::auth::invitation::{Invitation, VALID_FOR_MAX};
 use crate::cli::watched_file::WatchedFile;
 use crate::net::tls::{Certificates, ClientCa, Tls, TlsVersion};
+use crate::service::CLIENT_MEMORY_BYTES_MIN;
 use crate::service::Options;
 use crate::wire::{Advertise, HostPort};
 use axon_core::archive::Archive;
 use axon_core::config::{History, Origin, Promotion, RuntimeChoice, Secret};
 use axon_core::{Cluster, Config};
 use std::ffi::OsString;
-use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// With less, a page of a listing does not fit.
-const CLIENT_MEMORY_BYTES_MIN: usize = 64 << 20;
-/// The memory of an idle connection with TLS.
-const CONNECTION_BYTES: usize = 48 << 10;
 
 /// The settings of the program.
 #[derive(Debug, Clone)]
@@ -188,17 +183,11 @@ fn server_options(values: &ArgValues, config: &Config) -> Options {
     let advertised = api_address(&values.listen, values.advertise.as_ref());
     options.public_hosts.insert(0, advertised.host);
 
-    // The defaults shrink to fit a small machine: half of its memory is for clients, and a quarter
-    // of that for idle connections.
     if !values.given.contains("client-memory-bytes") {
-        let half = axon_core::config::memory_limit().map_or(usize::MAX, |bytes| bytes / 2);
-        options.client_memory_bytes =
-            half.clamp(CLIENT_MEMORY_BYTES_MIN, options.client_memory_bytes);
+        options.fit_memory();
     }
     if !values.given.contains("connections-max") {
-        let fitting = options.client_memory_bytes / 4 / CONNECTION_BYTES;
-        let fitting = NonZeroUsize::new(fitting).unwrap_or(NonZeroUsize::MIN);
-        options.connections_max = options.connections_max.min(fitting);
+        options.fit_connections();
     }
     options
 }

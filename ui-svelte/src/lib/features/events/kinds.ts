@@ -68,6 +68,8 @@ const KINDS: Record<string, Look> = {
 	answers_again: { label: 'Responding again', group: 'Processes', icon: CircleCheck, tone: 'ok' },
 	adopted: { label: 'Adopted', group: 'Processes', icon: Plug },
 	disowned: { label: 'Disowned', group: 'Processes', icon: Unplug },
+	lease_lost: { label: 'Lease lost', group: 'Processes', icon: Clock },
+	lease_expired: { label: 'Lease expired', group: 'Processes', icon: Clock },
 
 	snapshot_sent: { label: 'Snapshot sent', group: 'Storage', icon: HardDrive },
 	snapshot_installed: { label: 'Snapshot installed', group: 'Storage', icon: HardDrive },

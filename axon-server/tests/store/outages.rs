@@ -1,0 +1,143 @@
+//! Leases and registrations in outages that last longer than their time to live.
+
+use super::request_through;
+use axon_core::status::EventKind;
+use axon_core::testing::TestCluster;
+use axon_core::{Cluster, RegistrationEvent, Store};
+use axon_server::Options;
+use axon_testkit::harness::relay::Relay;
+use axon_testkit::server::Server;
+use axon_testkit::{DEADLINE, until};
+use futures_util::StreamExt;
+use std::time::Duration;
+
+const TTL: Duration = Duration::from_secs(3);
+/// The replica that serves the calls.
+const SERVING: usize = 2;
+
+/// Declares two tests for each `async fn(is_remote)`.
+macro_rules! in_a_cluster {
+    ($($test:ident,)*) => {$(
+        mod $test {
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn embedded() {
+                super::$test(super::Fixture::start(false).await).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn remote() {
+                super::$test(super::Fixture::start(true).await).await;
+            }
+        }
+    )*};
+}
+
+in_a_cluster! {
+    a_registration_outlasts_a_lost_quorum,
+    a_registration_that_was_cut_off_comes_back,
+    a_lease_and_a_lock_that_had_to_wait_are_not_lost,
+}
+
+struct Fixture {
+    cluster: TestCluster,
+    store: Store,
+    relay: Relay,
+    _server: Server,
+    is_remote: bool,
+}
+
+impl Fixture {
+    async fn start(is_remote: bool) -> Self {
+        let cluster = TestCluster::start().await.unwrap();
+        let server = Server::of(cluster.replica(SERVING), Options::default()).await;
+        let relay = Relay::to(server.address);
+
+        let store =
+            if is_remote { request_through(&relay).await.unwrap() } else { cluster.store(SERVING) };
+        Self { cluster, store: store.with_timeout(DEADLINE), relay, _server: server, is_remote }
+    }
+}
+
+/// Waits until `replica` has recorded an event of `kind` that contains `part`, and counted it.
+async fn until_recorded(replica: &Cluster, kind: EventKind, part: &str, counter: &str) {
+    until(kind.as_str(), async || {
+        let events = replica.events(0).unwrap().events;
+        events.into_iter().find(|event| event.kind == kind && event.text.contains(part))
+    })
+    .await;
+    let page = replica.metrics().to_prometheus();
+    assert!(page.contains(&format!("\n{counter} ")) && !page.contains(&format!("\n{counter} 0\n")));
+}
+
+async fn a_registration_outlasts_a_lost_quorum(fixture: Fixture) {
+    let Fixture { cluster, store, .. } = &fixture;
+    let registration = store.register("worker", "", 2 * TTL).await.unwrap();
+    let mut events = registration.events();
+    let before = store.get("worker").await.unwrap();
+
+    cluster.isolate(0);
+    cluster.isolate(1);
+    let lost = events.next().await;
+    assert!(
+        matches!(&lost, Some(RegistrationEvent::Lost { reason, .. }) if reason.contains("keepalive")),
+        "{lost:?}"
+    );
+    assert!(!registration.is_registered());
+
+    cluster.heal().await.unwrap();
+    let restored = events.next().await;
+    assert!(
+        matches!(restored, Some(RegistrationEvent::Restored { was_deleted: false, .. })),
+        "{restored:?}"
+    );
+    assert_eq!(store.get("worker").await.unwrap(), before);
+}
+
+async fn a_registration_that_was_cut_off_comes_back(fixture: Fixture) {
+    let Fixture { cluster, store, .. } = &fixture;
+    let registration = store.register("worker", "", TTL).await.unwrap();
+    let mut events = registration.events();
+    let lease = store.get("worker").await.unwrap().unwrap().lease.unwrap();
+    store.leases().keep_alive(lease).await.unwrap();
+
+    cluster.isolate(SERVING);
+    let majority = cluster.store(0);
+    until("the key is gone", async || majority.get("worker").await.ok()?.is_none().then_some(()))
+        .await;
+    assert!(matches!(events.next().await, Some(RegistrationEvent::Lost { .. })));
+
+    // Both sides say what has happened to the lease.
+    let id = lease.to_string();
+    let is_leader = |replica: &Cluster| replica.status().unwrap().raft_state.is_leader();
+    let leader = [0, 1].map(|number| cluster.replica(number)).into_iter().find(is_leader).unwrap();
+    until_recorded(&leader, EventKind::LeaseExpired, &id, "axon_leases_expired_total").await;
+    if !fixture.is_remote {
+        let holder = cluster.replica(SERVING);
+        until_recorded(&holder, EventKind::LeaseLost, &id, "axon_leases_lost_total").await;
+    }
+
+    cluster.heal().await.unwrap();
+    let restored = events.next().await;
+    assert!(matches!(restored, Some(RegistrationEvent::Restored { was_deleted: true, .. })));
+    assert!(majority.get("worker").await.unwrap().is_some());
+}
+
+async fn a_lease_and_a_lock_that_had_to_wait_are_not_lost(fixture: Fixture) {
+    let Fixture { cluster, store, relay, .. } = &fixture;
+    cluster.stop(SERVING).await.unwrap();
+
+    let outage = async {
+        // The calls must wait for longer than their TTL.
+        tokio::time::sleep(TTL).await;
+        cluster.restart(SERVING).await.unwrap();
+        let server = Server::of(cluster.replica(SERVING), Options::default()).await;
+        relay.set_targets(&[server.address]);
+        relay.break_connections();
+        server
+    };
+    let lease = async { store.lease(TTL).await.unwrap().is_lost() };
+    let lock = async { store.try_lock("free").ttl(TTL).await.map(drop) };
+
+    let (_server, is_lost, locked) = tokio::join!(outage, lease, lock);
+    assert_eq!((is_lost, locked), (false, Ok(())));
+}
