@@ -2,13 +2,16 @@
 //! file exactly. Run it with `cargo run --example guide [directory]`.
 
 use axon_core::{
-    Cluster, Compare, Error, ErrorOutcome, Expect, Expiry, Op, ReadConsistency, Store, Swap,
-    Transaction, Undo, WatchChange, WatchEvent,
+    Cluster, Compare, Error, ErrorOutcome, Expect, Expiry, Op, OpResult, ReadConsistency, Store,
+    Swap, Transaction, Undo, WatchChange, WatchEvent,
 };
 use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+
+/// The calls that a user may make in a minute.
+const CALLS_MAX: i64 = 100;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
@@ -127,14 +130,18 @@ async fn compare_and_swap(store: &Store) -> Result<(), Error> {
         Swap::Conflict(current) => println!("somebody was faster: {current:?}"),
     }
 
-    let result = store
-        .txn()
-        .when([Compare::absent("rate/ann")])
-        .then([Op::put_expiring("rate/ann", "1", Expiry::after(Duration::from_mins(1)))])
-        .or_else([Op::add("rate/ann", 1)])
-        .commit()
-        .await?;
-    assert!(result.succeeded);
+    let calls = store.typed::<i64>("rate/").get("ann").await?.unwrap_or(0);
+    let is_allowed = calls < CALLS_MAX && {
+        let result = store
+            .txn()
+            .when([Compare::absent("rate/ann")])
+            .then([Op::put_expiring("rate/ann", "1", Expiry::after(Duration::from_mins(1)))])
+            .or_else([Op::add("rate/ann", 1)])
+            .commit()
+            .await?;
+        !matches!(result.results[0], OpResult::Add { value, .. } if value > CALLS_MAX)
+    };
+    assert!(is_allowed);
     Ok(())
 }
 
@@ -200,11 +207,13 @@ async fn typed_keys(store: &Store) -> Result<(), Error> {
     assert_eq!(last_five.items, some.items);
     assert!(store.get("charges/ann$/00000000000000000041").await?.is_some());
 
+    let order_id = 42;
     store
         .transact(async |tx| {
             let last = tx.read(charges.prefix("ann").reverse().limit(1)).await?;
-            let number = last.first().map_or(1, |charge| charge.key.1 + 1);
-            tx.typed(&charges).put(("ann", number), &990)?;
+            if last.first().is_none_or(|charge| charge.value != 990) {
+                tx.typed(&charges).put(("ann", order_id), &990)?;
+            }
             Ok(())
         })
         .await
@@ -301,6 +310,10 @@ async fn change_a_key(store: &Store) -> Result<(), Error> {
 async fn coordination(store: &Store) -> Result<(), Error> {
     let lease = store.lease(Duration::from_secs(10)).await?;
     store.put("services/web/1", "10.0.0.7:80").lease(&lease).await?;
+
+    let ttl = Duration::from_secs(10);
+    let registration = store.register("services/web/2", "10.0.0.8:80", ttl).await?;
+    assert!(registration.is_registered());
 
     store.put("session/7", "ann").ttl(Duration::from_mins(30)).await?;
     store.set_ttl("session/7", Duration::from_hours(1)).await?;

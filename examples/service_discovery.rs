@@ -1,6 +1,6 @@
 //! Services that find each other: an instance that dies disappears by itself.
 //!
-//! Each instance registers its name with a lease, which it keeps alive for as long as it runs.
+//! Each instance registers its name for as long as it runs, and comes back after an outage.
 //! Every instance also watches the names.
 //!
 //! Run it with `cargo run --example service_discovery [directory]`.
@@ -22,8 +22,7 @@ const DEADLINE: Duration = Duration::from_mins(1);
 async fn serve(replica: &Cluster) -> Result<(), Error> {
     let store = replica.store();
     let name = replica.status()?.name;
-    let lease = store.lease(TTL).await?;
-    store.put(format!("services/web/{name}"), name).lease(&lease).await?;
+    let _registration = store.register(format!("services/web/{name}"), name, TTL).await?;
 
     let mut instances = BTreeSet::new();
     let mut watcher = store.prefix("services/web/").watch().with_initial_state().start().await?;

@@ -5,6 +5,7 @@ mod archive;
 mod certificates;
 mod cluster;
 mod commands;
+mod embedded;
 mod help;
 mod migrate;
 mod migrate_export;

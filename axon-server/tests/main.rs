@@ -6,6 +6,7 @@ mod attacks;
 mod backup;
 mod cluster;
 mod disk;
+mod embedded;
 mod errors;
 mod etcd;
 mod hostile;

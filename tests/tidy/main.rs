@@ -21,7 +21,7 @@ const LAYERS: [(&str, &str); 5] = [
         "axon-dashboard",
         "wire files availability report events health plan metrics incidents history webhook ring subscribers monitor ui",
     ),
-    ("axon-server", "wire net auth service api etcd_snapshot embed cli"),
+    ("axon-server", "wire net auth service api etcd_snapshot listener embed cli"),
     ("axon-cli", "failure retry_key values interrupt terminal context connection commands help"),
     (
         "axon-launcher",

@@ -23,14 +23,19 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 const CHANGES_MAX: usize = 5;
 const CHANGE_AGE_MAX: Duration = Duration::from_hours(1);
 
-/// Asks `member` itself, at the address that it advertises.
+/// Asks `member` itself, at the address that it advertises. If it has none, as when a service has
+/// mounted the router, another member passes the question on.
 pub async fn ask<T: DeserializeOwned>(
     axon: &Axon,
     member: &MemberStatus,
     target: &str,
 ) -> Result<T> {
     if member.address.is_empty() {
-        return Err(FailureCode::Failed.because("the member does not serve an API"));
+        if !member.alive {
+            return Err(FailureCode::Failed.because("the member is down"));
+        }
+        let target = format!("{target}?node={}", encoded(&member.name));
+        return get(&axon.client.with_timeout(MEMBER_TIMEOUT), &target).await;
     }
     get(&axon.client.member(&member.address)?.with_timeout(MEMBER_TIMEOUT), target).await
 }
@@ -106,6 +111,7 @@ impl ClusterReport {
         match &view.status {
             Ok(status) if is_alive => status.raft_state.as_str().into(),
             Ok(_) => "cut off".into(),
+            Err(_) if is_alive && view.member.address.is_empty() => "up, no API".into(),
             Err(_) if is_alive => "no response".into(),
             Err(_) => "down".into(),
         }
@@ -176,6 +182,7 @@ pub async fn status(axon: &Axon) -> Result {
     for MemberInfo { member, status } in &cluster.members {
         if let Err(failure) = status
             && cluster.is_alive(member)
+            && !member.address.is_empty()
         {
             terminal::say(format_args!("{}: {}", member.name, failure.message));
             if let Some(hint) = &failure.hint {
@@ -257,9 +264,14 @@ async fn fetch_new_events(
 ) -> Result<Vec<MemberEvent>> {
     let Members { members, .. } = axon.get("/v1/members").await?;
     let requests = members.iter().map(|member| ask::<wire::Events>(axon, member, "/v1/events"));
-    let logs = join_all(requests).await;
+    let mut logs = join_all(requests).await;
 
+    // An empty output would claim that nothing has happened.
     let is_first_round = positions.is_empty();
+    if is_first_round && logs.iter().all(Result::is_err) {
+        logs.swap_remove(0)?;
+    }
+
     let mut events = Vec::new();
     for (member, log) in members.iter().zip(logs) {
         let position = positions.entry(member.id).or_default();
@@ -497,6 +509,11 @@ async fn invite(axon: &Axon, host: Option<String>) -> Result {
         return terminal::line(format_args!("AXON_JOIN_TOKEN={token} {start}"));
     }
 
+    if cluster.responsive().all(|member| member.address.is_empty()) {
+        let failure = FailureCode::Failed.because("no member has an address for invited nodes");
+        return Err(failure.hint("start another process of your service instead"));
+    }
+
     let peers: Vec<_> = cluster.responsive().map(|member| escaped(&member.peer_address)).collect();
     let peers = peers.join(",");
     if peers.is_empty() {
@@ -523,7 +540,7 @@ async fn request_invitation(
     host: Option<&str>,
 ) -> Result<Option<Value>> {
     let body = json!({ "host": host });
-    for member in cluster.responsive() {
+    for member in cluster.responsive().filter(|member| !member.address.is_empty()) {
         let node = axon.client.member(&member.address)?;
         match node.request("POST", "/v1/invitations", Some(&body)).await {
             Ok(answer) => return serde_json::from_slice(&answer).map(Some).map_err(malformed),

@@ -126,10 +126,11 @@ async fn renew(axon: &Axon, id: LeaseId) -> Result<Duration> {
     Ok(ttl)
 }
 
-/// Renews a lease four times in each TTL. Errors that may pass are ignored while the lease lasts.
+/// Renews a lease four times in each TTL, until the cluster says that it has ended. Time without a
+/// quorum does not count against a lease, so it may outlast an outage of any length.
 async fn keep_alive(axon: &Axon, id: LeaseId) -> Result {
     // A TTL counts from before its request was sent.
-    let mut renewed = Instant::now();
+    let renewed = Instant::now();
     let ttl = renew(axon, id).await?;
     interrupt::set_state(format!(
         "the lease will expire within {} unless it is renewed",
@@ -139,11 +140,19 @@ async fn keep_alive(axon: &Axon, id: LeaseId) -> Result {
     let leases = axon.store.leases();
     let period = ttl / 4;
     let mut ticks = tokio::time::interval_at((renewed + period).into(), period);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
+    let mut is_failing = false;
     loop {
-        let begun = ticks.tick().await.into_std();
+        ticks.tick().await;
         match leases.keep_alive(id).await {
-            Ok(_) => renewed = begun,
-            Err(error) if error.is_retryable() && renewed.elapsed() < ttl => {}
+            Ok(_) => is_failing = false,
+            Err(error) if error.is_retryable() => {
+                if !is_failing {
+                    terminal::say(format_args!("cannot renew the lease, still trying: {error}"));
+                }
+                is_failing = true;
+            }
             Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {
                 return Err(FailureCode::Absent.because("the lease has expired or was revoked"));
             }

@@ -12,7 +12,7 @@ use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
 use axon_core::access::Permission;
 use axon_core::{KeyRange, Store};
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Uri};
 use parking_lot::{Mutex, MutexGuard};
 use std::net::IpAddr;
 use std::ops::{Bound, Deref};
@@ -35,6 +35,8 @@ pub(crate) struct Call {
     pub(crate) is_grpc: bool,
     /// Whether the connection uses TLS.
     pub(crate) is_encrypted: bool,
+    /// The target of a call of etcd's API, on a replica that does not know its own address.
+    pub(crate) target: Option<Box<Uri>>,
     /// Reads are linearizable. Writes name the caller, and are applied only if the caller still has
     /// the permissions that the request has used.
     pub(crate) store: Store,
@@ -48,6 +50,7 @@ pub(super) struct CallOrigin {
     pub(super) address: IpAddr,
     pub(super) is_grpc: bool,
     pub(super) is_encrypted: bool,
+    pub(super) target: Option<Box<Uri>>,
     pub(super) connection: Connection,
 }
 
@@ -103,7 +106,7 @@ impl Call {
         caller: Caller,
         arrival: CallOrigin,
     ) -> Self {
-        let CallOrigin { address, is_grpc, is_encrypted, connection } = arrival;
+        let CallOrigin { address, is_grpc, is_encrypted, target, connection } = arrival;
         let client = caller.client(address);
         let caller = Arc::new(caller);
 
@@ -126,6 +129,7 @@ impl Call {
             address,
             is_grpc,
             is_encrypted,
+            target,
             store,
             connection,
             client,
@@ -139,6 +143,7 @@ impl Call {
             address: self.address,
             is_grpc: self.is_grpc,
             is_encrypted: self.is_encrypted,
+            target: self.target.clone(),
             connection: self.connection.clone(),
         };
 

@@ -166,10 +166,12 @@ impl Service {
         let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
 
         let address = client_behind(&node.options.trusted_proxies, connection.address(), headers);
+        let needs_target = route.api.has_grpc && node.cluster.config().api_address.is_empty();
         let arrival = CallOrigin {
             address: node.authenticator.address(headers, address),
             is_grpc: route.api.has_grpc && media_type.starts_with(b"application/grpc"),
             is_encrypted: request.extensions().get::<Encrypted>().is_some(),
+            target: needs_target.then(|| Box::new(request.uri().clone())),
             connection: connection.clone(),
         };
         let call = Call::new(node.clone(), route, caller, arrival);

@@ -63,7 +63,16 @@ async fn members(call: &Call) -> Result<MembersResponse, GrpcStatus> {
     let is_plaintext = !call.is_encrypted && !call.address.to_canonical().is_loopback();
 
     let members = call.cluster.members()?.into_iter();
-    let members = members.map(|status| member(status, is_plaintext)).collect();
+    let mut members: Vec<_> = members.map(|status| member(status, is_plaintext)).collect();
+
+    // etcd's clients replace their endpoints with these URLs. So a replica behind a router names
+    // the one that has reached it.
+    if let Some(target) = &call.target
+        && let (Some(scheme), Some(authority)) = (target.scheme(), target.authority())
+        && let Some(own) = members.iter_mut().find(|member| member.id == call.origin().node_id.0)
+    {
+        own.client_urls = vec![format!("{scheme}://{authority}")];
+    }
     Ok(MembersResponse { header: local_header(call).await, members })
 }
 

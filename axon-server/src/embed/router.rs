@@ -14,6 +14,9 @@ use std::sync::Arc;
 /// Returns Axon's HTTP API, `/metrics` and the dashboard for `cluster`, to be nested into a host's
 /// router with [`nest_service`](Router::nest_service).
 ///
+/// Below a path, only browsers and plain HTTP clients can use it. For `axon`, etcd's clients and
+/// `Store::connect`, use [`start`](crate::start) instead.
+///
 /// Clients need [`Options::token`] or the token of a user. If the host's own middleware decides who
 /// may reach the router, set [`Options::insecure`] instead. [`Options::name`] is replaced by the
 /// name of `cluster`.
@@ -28,10 +31,10 @@ use std::sync::Arc;
 /// If called outside of a tokio runtime.
 pub fn router(
     cluster: &Cluster,
-    mut options: Options,
+    options: Options,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Router {
-    options.name.clone_from(&cluster.config().name);
+    let mut options = super::adapt(options, &cluster.config().name);
     options.require_credentials();
 
     let node = Node::new(cluster.clone(), options, api::router());
