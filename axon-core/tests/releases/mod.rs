@@ -13,7 +13,7 @@ use axon_core::internals::machine::access;
 use axon_core::internals::storage::redb::RedbState;
 use axon_core::storage::disk::RealDisk;
 use axon_core::storage::{Direction, StateStore, Table};
-use axon_core::{Builder, Cluster, Config, KeyRange};
+use axon_core::{Builder, Cluster, Config, Error, KeyRange};
 use axon_testkit::{ARCHIVE_KEY, DEADLINE};
 use scenario::Round;
 use std::fs;
@@ -65,10 +65,7 @@ async fn an_archive_that_spans_an_upgrade_replays_the_rules_of_each_version() {
         once.put(format!("services/{name}/{lease}"), "").lease(lease).await.unwrap();
     };
     register("before").await;
-    let reader =
-        cluster.members().unwrap().into_iter().find(|entry| entry.member.name == "reader").unwrap();
-    cluster.remove(reader.id).await.unwrap();
-    assert_eq!(cluster.finish_upgrade().await, Ok(3));
+    finish_upgrade(&cluster).await;
     register("after").await;
     crate::archive::archived(&cluster).await;
 
@@ -77,6 +74,20 @@ async fn an_archive_that_spans_an_upgrade_replays_the_rules_of_each_version() {
     let keys = restored.range(&KeyRange::prefix("services/")).unwrap();
     let are_locks: Vec<_> = keys.map(|key| key.unwrap().is_lock_key()).collect();
     assert_eq!(are_locks, [false, true]);
+}
+
+#[tokio::test]
+async fn a_ttl_below_a_second_is_refused_until_the_upgrade_is_finished() {
+    let data = unpack(fixtures().join("0.2.0").join(DATA));
+    let cluster = start(replica_at(data.path())).await;
+    let store = cluster.store();
+    let save = async || store.put("last second", "").ttl(Duration::from_millis(999)).await;
+
+    let refusal = save().await.unwrap_err();
+    assert!(matches!(refusal, Error::UpgradeNeeded { version: 3, .. }), "{refusal}");
+
+    finish_upgrade(&cluster).await;
+    save().await.unwrap();
 }
 
 #[test]
@@ -137,6 +148,14 @@ async fn start(builder: Builder) -> Cluster {
     let cluster = builder.start().await.unwrap();
     cluster.wait_ready(DEADLINE).await.unwrap();
     cluster
+}
+
+/// Takes the cluster of the 0.2.0 fixture to version 3. Its other member never ran this build.
+async fn finish_upgrade(cluster: &Cluster) {
+    let reader =
+        cluster.members().unwrap().into_iter().find(|entry| entry.member.name == "reader").unwrap();
+    cluster.remove(reader.id).await.unwrap();
+    assert_eq!(cluster.finish_upgrade().await, Ok(3));
 }
 
 async fn check_data_directory(release: &Path) {
