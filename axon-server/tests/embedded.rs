@@ -131,8 +131,8 @@ async fn the_library_renders_its_metrics_as_a_node_does() {
     };
     let own = until("both pages have the same series", async || {
         let own = replica.metrics().to_prometheus();
-        let served = Client::to(server.local_address()).call("GET", "/metrics", "").await;
-        series(&own).is_subset(&series(&served.text())).then_some(own)
+        let page = Client::to(server.local_address()).call("GET", "/metrics", "").await;
+        series(&own).is_subset(&series(page.text())).then_some(own)
     })
     .await;
 

@@ -197,9 +197,9 @@ impl Store {
     ///
     /// Each [user](Self::as_user) has its own keys. The cluster stores a key for 24 hours, however
     /// many there are, and a [retry key](RETRY_KEY_PREFIX) for ten minutes. After that a key can be
-    /// used again. A write that is rejected does not use up
-    /// its key, but one whose condition fails does. A key also identifies the attempts of a
-    /// [lock](Self::lock) or a campaign. Undo ignores it.
+    /// used again. A write that is rejected does not use up its key, but one whose condition fails
+    /// does. A key also identifies the attempts of a [lock](Self::lock) or a campaign. Undo ignores
+    /// it.
     ///
     /// The retries that [`Store`] makes within one call are always safe, and need no key.
     ///

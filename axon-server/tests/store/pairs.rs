@@ -10,7 +10,7 @@ on_both_backends! {
     every_read_rejects_a_limit_of_zero,
     no_typed_put_creates_a_lock_key,
     a_lost_leadership_is_not_held_in_any_call,
-    a_short_ttl_of_a_key_is_not_blamed_on_a_lease,
+    an_invalid_ttl_of_a_key_is_not_blamed_on_a_lease,
     a_codec_has_state_and_its_error_is_the_source,
 }
 
@@ -104,8 +104,8 @@ async fn a_lost_leadership_is_not_held_in_any_call(store: Store) {
     assert_eq!(leadership.proclaim("second").await, by_token);
 }
 
-async fn a_short_ttl_of_a_key_is_not_blamed_on_a_lease(store: Store) {
-    let error = store.put("k", "v").ttl(Duration::from_millis(500)).await.unwrap_err();
+async fn an_invalid_ttl_of_a_key_is_not_blamed_on_a_lease(store: Store) {
+    let error = store.put("k", "v").ttl(Duration::ZERO).await.unwrap_err();
     assert!(!error.to_string().contains("lease"), "{error}");
 }
 

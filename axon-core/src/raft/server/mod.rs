@@ -435,12 +435,9 @@ impl PeerServer {
             PeerRequest::Join(_) | PeerRequest::Replace(_) => {
                 self.answer_join_request(request).await
             }
-            PeerRequest::CompareEntry(vote, digest) => {
-                match self.compare_entry(&vote.into(), digest) {
-                    Ok(()) => PeerReply::Done,
-                    Err(reason) => implausible(peer, reason),
-                }
-            }
+            PeerRequest::CompareEntry(vote, digest) => self
+                .compare_entry(&vote.into(), digest)
+                .map_or_else(|reason| implausible(peer, reason), |()| PeerReply::Done),
             PeerRequest::Unarchived { first, payloads } => {
                 self.unarchived.clone().answer(first, payloads).await
             }
