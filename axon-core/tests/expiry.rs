@@ -56,6 +56,25 @@ fn an_overwrite_or_a_delete_leaves_nothing_and_waiting_keys_write_nothing() {
 }
 
 #[test]
+fn a_ttl_that_is_shorter_than_a_tick_holds_up_no_read() {
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let nodes = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
+        let store = nodes[0].store();
+
+        for round in 0..10 {
+            sleep(Duration::from_millis(37 * round)).await;
+            store.put("k", "v").ttl(Duration::from_millis(20)).await.unwrap();
+            sleep(Duration::from_millis(23)).await;
+
+            let begun = Instant::now();
+            store.snapshot().await.unwrap();
+            assert!(begun.elapsed() < Duration::from_millis(20), "{:?}", begun.elapsed());
+        }
+    });
+}
+
+#[test]
 fn no_read_on_any_replica_returns_a_key_after_its_deadline() {
     simulate(1, async {
         let network = MemNetwork::new();

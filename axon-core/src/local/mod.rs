@@ -56,6 +56,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use std::fmt;
+use std::future::ready;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -418,7 +419,11 @@ impl Backend for Local {
     }
 
     async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<(Revision, Arc<dyn Backend>)> {
-        let snapshot = self.snapshot(options, ReadKeys::All).await?;
+        // A snapshot is not a read yet. But without a quorum, it is where a transaction fails.
+        let snapshot = match self.snapshot(options, ReadKeys::All).await {
+            Ok(snapshot) => snapshot,
+            Err(error) => return self.with_metrics(CallKind::Read, || ready(Err(error))).await,
+        };
         let view = snapshot.view()?;
         let pinned = Some(PinnedSnapshot {
             revision: view.revision(),

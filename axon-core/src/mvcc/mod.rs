@@ -75,6 +75,7 @@ use crate::config::{Config, MemoryBudget};
 use crate::error::StorageError;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::{HashComparison, Outcome};
+use crate::machine::deadlines::next_due_millis;
 use crate::runtime::histogram::Histogram;
 use crate::runtime::{self, AbortOnDrop, FaultLatch, Pacer, WorkerQueue, lock};
 use crate::storage::{Result, StateStore, Table};
@@ -148,6 +149,8 @@ pub(crate) struct SharedState {
     /// because a long command holds that lock.
     lease_changes: Mutex<Option<Vec<LeaseChange>>>,
     leases_changed: Notify,
+    /// Signals that the next deadline of a key has become earlier.
+    deadline_advanced: Notify,
 
     /// The index up to which this node's own log is durable.
     durable: Receiver<LogIndex>,
@@ -200,11 +203,15 @@ impl SharedState {
         let mut lease_changes = lock(&self.lease_changes);
         self.queue_lease_changes(&mut lease_changes, std::mem::take(&mut apply.lease_changes));
 
+        let next_due = |state: &StateVersion| next_due_millis(&state.metadata).unwrap_or(u64::MAX);
         let mut published = self.published.write().unwrap_or_else(PoisonError::into_inner);
         let former = std::mem::replace(&mut *published, view.into());
         drop(published);
         drop(lease_changes);
 
+        if next_due(&apply.state_version) < next_due(&former.state_version()) {
+            self.deadline_advanced.notify_one();
+        }
         lock(&self.held).track(&former);
     }
 
@@ -349,6 +356,7 @@ impl State {
             pins: Mutex::default(),
             lease_changes: Mutex::default(),
             leases_changed: Notify::new(),
+            deadline_advanced: Notify::new(),
             faults,
             applied: Sender::new(apply.state_version.position.index),
             access: Sender::new(apply.machine.access.clone()),

@@ -249,6 +249,11 @@ impl StateReader {
         self.shared.leases_changed.notified().await;
     }
 
+    /// Waits until a key may have an earlier deadline than all others. Cancel safe.
+    pub(crate) async fn deadline_advanced(&self) {
+        self.shared.deadline_advanced.notified().await;
+    }
+
     /// Returns the changes of leases since the last call. `None` means that some are lost: call
     /// [`follow_leases`](Self::follow_leases) again.
     pub(crate) fn take_lease_changes(&self) -> Option<Vec<LeaseChange>> {

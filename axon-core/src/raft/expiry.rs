@@ -77,15 +77,25 @@ async fn expire_or_wait(task: &ExpiryTask, ticks: &mut Ticks) {
     // The previous leader's clock may have been ahead of this one.
     let clock = &task.expiry_clock;
     clock.advance_to(task.reader.view().metadata().expiry_millis);
-    let Some(idle) = time_until_due(task) else { return ticks.next().await };
+    let Some(idle) = time_until_due(task) else { return wait_for_change(task, ticks).await };
 
     // Unless an entry records a jump of the wall clock, the next start takes it for a downtime.
     let has_jumped = by_wall_clock(task) > clock.now_millis() + JUMP_MILLIS_MIN;
 
     if !idle.is_zero() && !has_jumped {
-        let _ = timeout(idle.min(runtime::TIMEOUT_MAX) + EXPIRY_DELAY, ticks.next()).await;
+        let pause = idle.min(runtime::TIMEOUT_MAX) + EXPIRY_DELAY;
+        let _ = timeout(pause, wait_for_change(task, ticks)).await;
     } else if expire_some(task).await.is_err() {
         ticks.next().await;
+    }
+}
+
+/// Waits for a tick, or for a new deadline, which may come before it.
+async fn wait_for_change(task: &ExpiryTask, ticks: &mut Ticks) {
+    tokio::select! {
+        biased;
+        () = ticks.next() => {}
+        () = task.reader.deadline_advanced() => {}
     }
 }
 
