@@ -6,7 +6,7 @@
 //! guarantee. The calls that take a lease's id are in `lease_by_id.rs`.
 
 use super::lease_keeper::{LeaseLoss, LossRecord, keep_alive, observe};
-use super::{Deadline, Store};
+use super::{Deadline, Leases, Store};
 use crate::error::{Error, Rejection};
 use crate::runtime::{self, AbortOnDrop, lock};
 use crate::types::LeaseId;
@@ -134,7 +134,7 @@ impl Store {
                 return self.own(id, ttl, requested_at);
             }
 
-            match self.resume_lease(id, ttl).await {
+            match self.resume_lease(&self.leases(), id, ttl).await {
                 // The lease has expired while the answer was on its way.
                 Err(Error::Rejected(Rejection::LeaseNotFound { .. })) if is_new => {
                     deadline.check()?;
@@ -144,12 +144,18 @@ impl Store {
         }
     }
 
-    /// Renews the lease `id`, and returns a handle that owns it, with most of its time left.
-    pub(super) async fn resume_lease(&self, id: LeaseId, ttl: Duration) -> Result<Lease, Error> {
+    /// Renews the lease `id` through `leases`, and returns a handle that owns it, with most of its
+    /// time left.
+    pub(super) async fn resume_lease(
+        &self,
+        leases: &Leases,
+        id: LeaseId,
+        ttl: Duration,
+    ) -> Result<Lease, Error> {
         let deadline = Deadline::after(self.timeout);
         loop {
             let requested_at = runtime::now();
-            self.leases().keep_alive(id).await?;
+            leases.keep_alive(id).await?;
             if is_recent(requested_at, ttl) {
                 return self.own(id, ttl, requested_at);
             }

@@ -1,7 +1,7 @@
 //! The tasks behind a [`Lease`](super::Lease): one renews its lease, and the other only observes
 //! it.
 
-use super::{LeaseStatus, Store};
+use super::{LeaseStatus, Leases, Store};
 use crate::error::{Error, Rejection};
 use crate::runtime;
 use crate::types::LeaseId;
@@ -67,6 +67,17 @@ pub(super) async fn observe(store: Store, id: LeaseId, expiry: watch::Sender<Ins
     }
 }
 
+/// Returns what is left of `ttl` when a renewal is due.
+fn margin(ttl: Duration) -> Duration {
+    ttl / RENEWALS * (RENEWALS - 1)
+}
+
+/// Returns the calls that renew a lease of `ttl`. A client tries another node after a part of its
+/// timeout, which must come before the expiry.
+pub(super) fn keepalive_calls(store: &Store, ttl: Duration) -> Leases {
+    store.with_timeout(store.timeout.min(margin(ttl))).leases()
+}
+
 /// Keeps a lease alive and updates its `expiry`, until it is lost.
 pub(super) async fn keep_alive(
     store: Store,
@@ -75,16 +86,11 @@ pub(super) async fn keep_alive(
     expiry: watch::Sender<Instant>,
     record: LossRecord,
 ) {
-    // What is left of the TTL when a renewal is due.
-    let margin = ttl / RENEWALS * (RENEWALS - 1);
-
-    // A client tries another node after a part of its timeout, which must come before the expiry.
-    let leases = store.with_timeout(store.timeout.min(margin)).leases();
-
+    let leases = keepalive_calls(&store, ttl);
     let renewals = async {
         loop {
             let expires = *expiry.borrow();
-            sleep_until(expires - margin).await;
+            sleep_until(expires - margin(ttl)).await;
 
             match confirm(sleep_until(expires), || leases.keep_alive(id)).await {
                 Ok(confirmed) => expiry.send_replace(confirmed.requested_at + ttl),

@@ -4,11 +4,12 @@
 //! to renew the same one: time without a quorum does not count in the cluster, so the key has
 //! usually never gone away.
 
+use super::lease_keeper::keepalive_calls;
 use super::{Expect, Lease, Store};
 use crate::error::{Error, ErrorKind, Rejection};
 use crate::runtime::{self, AbortOnDrop, Backoff, lock};
 use crate::types::{KeyRange, key_bytes};
-use crate::watch::WatchEvent;
+use crate::watch::{WatchChange, WatchEvent};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -30,8 +31,10 @@ const EVENTS_MAX: usize = 64;
 /// * If the process dies or is cut off, the key is deleted after its time to live.
 /// * If the key was deleted while the process still holds the registration, it is stored again as
 ///   soon as the cluster can be reached. [`events`](Self::events) reports each such gap.
-/// * If another writer replaces the key, that value stays. The key is stored again once it is
-///   deleted.
+/// * To change the value, keep the key's lease, as [`Typed::update`](super::Typed::update) and
+///   [`Expiry::Keep`](super::Expiry::Keep) do. After a gap, the key comes back with that value.
+/// * Any other put replaces the key, which then no longer belongs to the registration. The key is
+///   stored again once it is deleted.
 /// * Dropping the registration, or shutting its replica down, deletes the key.
 ///
 /// A registration excludes nobody. For that, use [`Store::lock`] or [`Store::election`].
@@ -152,7 +155,7 @@ impl Registration {
         }))
     }
 
-    /// Ends the registration, and returns once its key is deleted.
+    /// Ends the registration, and returns once its key is deleted, unless it was replaced.
     ///
     /// Cancel safe: if the future is dropped, the key is deleted in the background.
     ///
@@ -192,7 +195,7 @@ struct Keeper {
 
 impl Keeper {
     /// Keeps the key registered until the replica stops.
-    async fn run(self, mut lease: Lease) {
+    async fn run(mut self, mut lease: Lease) {
         loop {
             tokio::select! {
                 biased;
@@ -200,7 +203,7 @@ impl Keeper {
                 never = self.hold_key(&lease) => match never {},
             }
             self.begin_gap(match lease.loss() {
-                Some(loss) => format!("lost its lease: {loss}"),
+                Some(loss) => format!("lost its lease {}: {loss}", lease.id()),
                 None => Error::ShutDown.to_string(),
             });
 
@@ -215,10 +218,11 @@ impl Keeper {
 
     /// Returns a new handle of the `lost` lease, or else a new lease; `None` if the replica stops.
     async fn regain(&self, lost: &Lease) -> Option<Lease> {
+        let leases = keepalive_calls(&self.store, lost.ttl());
         let mut failures = 0;
         loop {
             self.store.check_not_shutting_down().ok()?;
-            let regained = match self.store.resume_lease(lost.id(), lost.ttl()).await {
+            let regained = match self.store.resume_lease(&leases, lost.id(), lost.ttl()).await {
                 Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {
                     self.store.lease(lost.ttl()).await
                 }
@@ -234,7 +238,7 @@ impl Keeper {
     }
 
     /// Stores the key with `lease` whenever it is absent.
-    async fn hold_key(&self, lease: &Lease) -> Infallible {
+    async fn hold_key(&mut self, lease: &Lease) -> Infallible {
         let mut failures = 0;
         loop {
             match self.check_key(lease).await {
@@ -249,26 +253,40 @@ impl Keeper {
     }
 
     /// Stores the key if it is absent. Otherwise waits until it may have changed.
-    async fn check_key(&self, lease: &Lease) -> Result<(), Error> {
-        let Self { store, key, value, .. } = self;
-        let page = store.range(KeyRange::key(key)).keys_only().page().await?;
+    async fn check_key(&mut self, lease: &Lease) -> Result<(), Error> {
+        let page = self.store.range(KeyRange::key(&self.key)).page().await?;
 
         match page.items.first() {
-            Some(found) if found.lease == Some(lease.id()) => self.end_gap(),
+            Some(found) if found.lease == Some(lease.id()) => {
+                self.value = found.value.clone();
+                self.end_gap();
+            }
             Some(_) => self.begin_gap("another writer has replaced the key".into()),
             None => {
                 self.begin_gap("the key was deleted".into());
                 if let Some(gap) = &mut lock(&self.state).gap {
                     gap.was_deleted = true;
                 }
-                let _ = store.put_if(key, Expect::Absent, value.clone()).lease(lease).await?;
-                return Ok(());
+                let put = self.store.put_if(&self.key, Expect::Absent, self.value.clone());
+                return put.lease(lease).await.map(drop);
             }
         }
 
-        let mut watcher = store.watch(key).from(page.revision.next()).start().await?;
-        while let WatchEvent::Progress { .. } = watcher.next().await.ok_or(Error::ShutDown)?? {}
-        Ok(())
+        // A read could miss a new value that is deleted right afterwards.
+        let mut watcher = self.store.watch(&self.key).from(page.revision.next()).start().await?;
+        loop {
+            match &watcher.next().await.ok_or(Error::ShutDown)?? {
+                WatchEvent::Progress { .. } => {}
+                WatchEvent::Batch { changes, .. }
+                    if let [WatchChange::Put { key_value, .. }] = &changes[..]
+                        && key_value.lease == Some(lease.id())
+                        && lock(&self.state).gap.is_none() =>
+                {
+                    self.value = key_value.value.clone();
+                }
+                _ => return Ok(()),
+            }
+        }
     }
 
     /// Pauses after a failure. Logs the first of a series, unless it may pass by itself.
@@ -286,6 +304,10 @@ impl Keeper {
         let mut state = lock(&self.state);
         if state.gap.is_none() {
             state.gap = Some(Gap { since: runtime::now(), was_deleted: false });
+            if self.store.check_not_shutting_down().is_ok() {
+                tracing::warn!(key = ?self.key, "a registration is interrupted: {reason}");
+            }
+
             // Nobody may be listening.
             let _ = self.events.send(RegistrationEvent::Lost { reason });
         }
@@ -295,7 +317,7 @@ impl Keeper {
         let Some(Gap { since, was_deleted }) = lock(&self.state).gap.take() else { return };
 
         let gap = since.elapsed();
-        tracing::info!(?gap, was_deleted, "a registration is restored");
+        tracing::info!(key = ?self.key, ?gap, was_deleted, "a registration is restored");
         let _ = self.events.send(RegistrationEvent::Restored { gap, was_deleted });
     }
 }

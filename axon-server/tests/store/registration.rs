@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 on_both_backends! {
     a_registration_comes_back_after_a_delete_and_a_revocation,
     a_registration_yields_to_another_writer_of_its_key,
+    a_registration_comes_back_with_its_latest_value,
     dropping_a_registration_deletes_its_key,
 }
 
@@ -54,6 +55,22 @@ async fn a_registration_yields_to_another_writer_of_its_key(store: Store) {
     let _newest = store.register("worker", "newest", DEADLINE).await.unwrap();
     old.deregister().await.unwrap();
     assert_eq!(store.get("worker").await.unwrap().unwrap().version, 2);
+}
+
+async fn a_registration_comes_back_with_its_latest_value(store: Store) {
+    let workers = store.typed::<String>("workers/");
+    let registration = workers.register("1", &"active".into(), DEADLINE).await.unwrap();
+    let mut events = registration.events();
+
+    // After a first gap, the registration is known to watch its key.
+    for state in ["active", "draining"] {
+        workers.update("1", |stored| *stored = state.into()).await.unwrap();
+        store.delete(registration.key()).await.unwrap();
+
+        assert!(matches!(events.next().await, Some(RegistrationEvent::Lost { .. })));
+        assert!(matches!(events.next().await, Some(RegistrationEvent::Restored { .. })));
+        assert_eq!(workers.get("1").await.unwrap().unwrap(), state);
+    }
 }
 
 async fn dropping_a_registration_deletes_its_key(store: Store) {
