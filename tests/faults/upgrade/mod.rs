@@ -188,7 +188,7 @@ impl Rollout<'_> {
         for signal in [Signal::KILL, Signal::TERM] {
             self.check_replicas().await?;
             self.cluster.nodes[FIRST].end(signal).await?;
-            old.clone_into(&mut self.cluster.nodes[FIRST].binary);
+            set_build(self.cluster, FIRST, old).await?;
             self.cluster.start_node(FIRST)?;
 
             let process = self.cluster.nodes[FIRST].process()?;
@@ -344,7 +344,7 @@ async fn restart(cluster: &mut Cluster, node: usize, signal: Signal, build: &Pat
     start(cluster, node, build).await
 }
 
-async fn start(cluster: &mut Cluster, node: usize, build: &Path) -> Check {
+async fn set_build(cluster: &mut Cluster, node: usize, build: &Path) -> Check {
     // Releases up to 0.2.0 accept an archive on the local disk, and lack the flag for that.
     let help = Command::new(build).args(["help", "run"]).output().await.map_err(text)?;
     let args = &mut cluster.nodes[node].args;
@@ -354,6 +354,11 @@ async fn start(cluster: &mut Cluster, node: usize, build: &Path) -> Check {
     }
 
     build.clone_into(&mut cluster.nodes[node].binary);
+    Ok(())
+}
+
+async fn start(cluster: &mut Cluster, node: usize, build: &Path) -> Check {
+    set_build(cluster, node, build).await?;
     cluster.start_node(node)?;
 
     // If the build has refused the data directory, its output is the more useful error.
