@@ -35,8 +35,8 @@ fn main() -> ExitCode {
         Err(error) => {
             println!("cargo::error=cannot build Axon's dashboard: {error}");
             println!(
-                "cargo::error=It needs Node.js 20.19 or later, with npm (https://nodejs.org). To \
-                 leave it out, disable the default feature `dashboard` of axon-server \
+                "cargo::error=From source, it needs Node.js (20.19, 22.13, or 24 and later) with \
+                 npm. To leave it out, disable the default feature `dashboard` of axon-server \
                  (--no-default-features, or `default-features = false`). axon-launcher cannot do \
                  without it."
             );
@@ -56,10 +56,14 @@ fn find_pages() -> io::Result<PathBuf> {
 
     // In the repository, `pages` is a link to what `make ui` has last built, which may be outdated.
     let is_packaged = Path::new("Cargo.toml.orig").exists();
-    if is_packaged {
-        let missing =
-            |_| io::Error::other("this package has no pages: run `make ui` to package it");
-        return fs::canonicalize("pages").map_err(missing);
+    if is_packaged && Path::new("pages/index.html").exists() {
+        return fs::canonicalize("pages");
+    }
+    if is_packaged || !Path::new(SOURCE).exists() {
+        return Err(io::Error::other(
+            "this copy of the crate has neither the pages nor their source, as after `cargo \
+             vendor`; use the crates of `make package` instead",
+        ));
     }
     build_pages()
 }

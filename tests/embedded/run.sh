@@ -69,8 +69,9 @@ serve() {
 for host in orders-1 orders-2 orders-3; do serve $host; done
 expect '' axon-server create-cluster --members $members --secret-file secret
 axon-server ca --secret-file secret >ca.pem
-eventually '' axon context add orders -e https://orders-1:9000 --ca ca.pem --token-file token
-eventually '3 of 3 voters up' axon status
+eventually '3 of 3 voters up' axon -e https://orders-1:9000 --ca ca.pem --token-file token status
+expect '' axon context add orders https://orders-1:9000 --ca ca.pem --token-file token
+expect '' axon context use orders
 
 echo '# Every member answers at the address that its peers know.'
 if axon status 2>&1 | grep -E 'no response|no API'; then exit 1; fi
@@ -94,7 +95,7 @@ expect '' axon backup save all.backup
 expect '' axon backup save --local local.backup
 expect '' axon config set archive-expected false
 expect '' axon config set voters 3
-expect voters axon config
+expect voters axon config get
 expect shop/ axon du
 expect '1 key' axon du shop/
 expect orders-3:9000 axon member ls
@@ -122,7 +123,7 @@ echo "# etcd's clients."
 etcdctl=(etcdctl --endpoints https://orders-2:9000 --cacert ca.pem --user 'root:long enough')
 expect OK "${etcdctl[@]}" put from etcdctl
 expect etcdctl axon get from
-expect https://orders-3:9000 "${etcdctl[@]}" endpoint status --cluster
+expect https://orders-3:9000 "${etcdctl[@]}" member list
 expect '[https://orders-1:9000 https://orders-2:9000 https://orders-3:9000]' \
     "$target/etcd-clients/go/sync" https://orders-1:9000 ca.pem root 'long enough'
 

@@ -76,7 +76,7 @@ for program in $(compgen -c | sort -u | grep -Evx 'node|nodejs|npm|npx'); do
 done
 
 echo '# Without Node.js, a build from source fails, and names the feature.'
-if PATH=$scratch/without-node cargo build --manifest-path $name/axon-dashboard/Cargo.toml --release 2>build.log; then
+if PATH=$scratch/without-node cargo check --manifest-path $name/axon-dashboard/Cargo.toml 2>build.log; then
     fail 'the build succeeded'
 fi
 grep -q 'feature `dashboard`' build.log || fail "$(tail build.log)"

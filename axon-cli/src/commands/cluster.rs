@@ -57,6 +57,13 @@ pub struct MemberInfo {
     pub status: Result<Status>,
 }
 
+impl MemberInfo {
+    fn serves_no_api(&self) -> bool {
+        let is_absent = matches!(&self.status, Err(failure) if failure.exit == FailureCode::Absent);
+        is_absent && self.member.address.is_empty()
+    }
+}
+
 impl ClusterReport {
     /// Asks any node for the members, and then each member for its status.
     pub async fn fetch(axon: &Axon) -> Result<Self> {
@@ -111,7 +118,7 @@ impl ClusterReport {
         match &view.status {
             Ok(status) if is_alive => status.raft_state.as_str().into(),
             Ok(_) => "cut off".into(),
-            Err(_) if is_alive && view.member.address.is_empty() => "up, no API".into(),
+            Err(_) if is_alive && view.serves_no_api() => "up, no API".into(),
             Err(_) if is_alive => "no response".into(),
             Err(_) => "down".into(),
         }
@@ -179,10 +186,10 @@ pub async fn status(axon: &Axon) -> Result {
     cluster.print_recent_changes(axon).await?;
 
     // If the cluster hears from a member that has not answered, the cause is on this side.
-    for MemberInfo { member, status } in &cluster.members {
+    for view @ MemberInfo { member, status } in &cluster.members {
         if let Err(failure) = status
             && cluster.is_alive(member)
-            && !member.address.is_empty()
+            && !view.serves_no_api()
         {
             terminal::say(format_args!("{}: {}", member.name, failure.message));
             if let Some(hint) = &failure.hint {

@@ -162,8 +162,9 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             alert_after_seconds: 300,
             meaning: "The membership does not match a member's settings, such as `members`.",
             remedy: "finish the rollout if one is in progress; otherwise update the settings to \
-                     match `axon member ls` and `axon config`, then restart the nodes one at a time. \
-                     To change the cluster's number of voters instead, run `axon config set voters`",
+                     match `axon member ls` and `axon config get`, then restart the nodes one at a \
+                     time. To change the cluster's number of voters instead, run \
+                     `axon config set voters`",
         },
         ReplicaCheck::Myself(membership::differs),
     ),
