@@ -29,10 +29,10 @@ git -C $name add --all
 git -C $name -c user.name=test -c user.email=test@example.com commit --quiet --message test
 url=file://$scratch/$name
 
-# Runs Cargo, and fails if it warns.
+# Runs Cargo, and fails if it warns of anything but this script's own PATH and patches.
 build() {
     cargo "$@" >build.log 2>&1 || fail "cargo $*: $(tail -n 40 build.log)"
-    if grep '^warning' build.log | grep -v 'be sure to add'; then fail "cargo $* has warned"; fi
+    if grep '^warning' build.log | grep -Ev 'be sure to add|^warning: patch '; then fail "cargo $* has warned"; fi
 }
 
 # Puts and gets a key with the `axon` in BIN, and loads the dashboard at the path UI with its files.
