@@ -408,7 +408,6 @@ fn every_peer_message_is_served_to_exactly_those_who_may_send_it() {
     simulated(async |mut cluster| {
         cluster.start_voters(4).await;
         simulation::on_node(1, cluster.replicas[&1].remove(NodeId(4))).await.unwrap();
-        cluster.replicas[&1].respond_to_hosts(|_| Ok(bytes::Bytes::new()));
         let leader = cluster.replica(1);
 
         for (sender, claimed, certified) in [

@@ -24,6 +24,7 @@ impl Replica {
     /// Serves a control message as if `peer` had sent it.
     pub(crate) async fn handle(&self, peer: &Hello, message: Bytes) -> Bytes {
         let host = HostHooks::default();
+        host.set_responder(Arc::new(|_| Ok(Bytes::new())));
         let server = self.peer_server(host, watch::Sender::default(), watch::Sender::default());
         server.handle(peer, message).await
     }
