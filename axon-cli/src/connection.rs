@@ -9,13 +9,14 @@ use crate::values::{self, quoted};
 use crate::{interrupt, retry_key, terminal};
 use axon_core::client::{Client, Connect};
 use axon_core::{ClusterId, Error, ReadConsistency, Store};
+use axon_server::cli::args::reject_typos;
+use axon_server::cli::input::split_list;
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::fmt::Display;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -95,10 +96,18 @@ impl GlobalArgs {
 
     /// Returns the cluster that the flags, the environment and the stored contexts select.
     pub fn resolve(&self) -> Result<TargetCluster> {
-        // The file is needed even with explicit endpoints, which may belong to a context.
-        let mut all = Contexts::load()?;
-        let name = self.context.clone().or(self.variable("AXON_CONTEXT")).or(all.current.take());
+        self.check_variables()?;
         let endpoints = self.given_endpoints();
+        let named = self.context.clone().or(self.variable("AXON_CONTEXT"));
+
+        // Explicit endpoints may belong to the current context, but they also work without one.
+        let is_optional = endpoints.is_some() && named.is_none();
+        let mut all = if is_optional && !Contexts::is_accessible() {
+            Contexts::default()
+        } else {
+            Contexts::load()?
+        };
+        let name = named.or(all.current.take());
 
         if let Some(name) = name {
             let stored =
@@ -116,13 +125,32 @@ impl GlobalArgs {
         Ok(TargetCluster { name: None, context: self.with_credentials(context)? })
     }
 
+    /// Fails if a variable was meant to choose the cluster, but would be ignored. The command would
+    /// go to another cluster.
+    fn check_variables(&self) -> Result {
+        const CHOICES: [&str; 2] = ["AXON_ENDPOINTS", "AXON_CONTEXT"];
+
+        let is_chosen = CHOICES.iter().any(|name| self.variable(name).is_some());
+        if is_chosen || self.context.is_some() || !self.endpoints.is_empty() {
+            return Ok(());
+        }
+
+        if let Some(name) = CHOICES.iter().find(|name| std::env::var_os(name).is_some()) {
+            return Err(FailureCode::Usage.because(format!("{name} is empty: set it, or unset it")));
+        }
+        let known = [CHOICES[0], CHOICES[1], "AXON_CONTEXTS_FILE"].map(String::from);
+        reject_typos(&known, &std::env::vars_os().collect())
+            .map_err(|reason| FailureCode::Usage.because(reason))
+    }
+
     /// Returns the addresses of `--endpoints`, or else those of `AXON_ENDPOINTS`.
     fn given_endpoints(&self) -> Option<Vec<String>> {
-        if !self.endpoints.is_empty() {
-            return Some(self.endpoints.clone());
-        }
-        let list = self.variable("AXON_ENDPOINTS")?;
-        Some(list.split(',').map(Into::into).collect())
+        let list = if self.endpoints.is_empty() {
+            self.variable("AXON_ENDPOINTS")?
+        } else {
+            self.endpoints.join(",")
+        };
+        Some(split_list(&list).map(Into::into).collect())
     }
 
     /// Returns the `stored` context with the `given` endpoints, or `None` if it does not apply.
@@ -142,21 +170,20 @@ impl GlobalArgs {
     /// Replaces the credentials of `context` by those of the flags and the environment.
     pub fn with_credentials(&self, mut context: ClusterContext) -> Result<ClusterContext> {
         if let Some(path) = self.ca.clone().or(self.variable("AXON_CA").map(Into::into)) {
-            context.ca = Some(String::from_utf8_lossy(&terminal::read(&path)?).into());
+            context.ca = Some(terminal::read_pem(&path)?.encode());
         }
         if let (Some(certificate), Some(key)) = (&self.cert, &self.cert_key) {
             context.identity = Some((std::path::absolute(certificate)?, std::path::absolute(key)?));
         }
 
-        let token = self.token_file.as_deref().map(terminal::secret).transpose()?;
+        let token = self.token_file.as_deref().map(terminal::read_token).transpose()?;
         context.token = token.or(self.variable("AXON_TOKEN")).or(context.token);
         Ok(context)
     }
 
     /// Prepares a connection to the cluster of `context`.
     pub fn request(&self, context: &ClusterContext) -> Result<Connect> {
-        let endpoints = context.addresses().map(|address| with_default_port(address));
-        let mut request = Store::connect(endpoints).timeout(self.timeout);
+        let mut request = Store::connect(context.addresses()).timeout(self.timeout);
         if let Some(id) = &context.cluster_id {
             let invalid = |_| FailureCode::Failed.because("the context has an invalid cluster id");
             request = request.cluster_id(id.parse().map_err(invalid)?);
@@ -343,26 +370,20 @@ impl Axon {
     }
 
     /// Runs the only write of this command, under an idempotency key. If its outcome is unknown,
-    /// the report has a command line that repeats it safely.
+    /// the report says how to repeat it safely.
     pub async fn write_once<T>(
         &self,
         write: impl AsyncFnOnce(Store) -> Result<T, Error>,
     ) -> Result<T> {
-        let mut words: Vec<_> =
-            std::env::args_os().skip(1).map(|word| quoted(word.as_bytes())).collect();
-        let key = if let Some(key) = &self.idempotency_key {
-            retry_key::check_reusable(key)?;
-            key.clone()
-        } else {
-            let key = retry_key::generate();
-            words.insert(0, format!("--idempotency-key {key}"));
-            key
-        };
+        let key = self.idempotency_key.clone().unwrap_or_else(retry_key::generate);
+        retry_key::check_reusable(&key)?;
 
+        // The command line itself is not shown, because its value may be a secret.
         let advice = format!(
-            "to retry within {} without applying the write twice, run:\n  axon {}",
+            "to retry within {} without applying the write twice, begin the same command with:\n  \
+             axon --idempotency-key {}",
             humantime::format_duration(retry_key::REUSE_WITHIN),
-            words.join(" ")
+            quoted(key.as_bytes())
         );
         interrupt::writing(advice, write(self.store.with_idempotency_key(key)?)).await
     }
@@ -404,32 +425,5 @@ impl Consent {
         }
         terminal::confirm(&format!("{action} in {cluster}?"))?;
         Ok(true)
-    }
-}
-
-/// Adds the port to an address that has none. The library would choose 80 or 443 for a URL.
-fn with_default_port(address: &str) -> String {
-    let address = address.trim().trim_end_matches('/');
-    let Some((_, host)) = address.split_once("://") else { return address.to_owned() };
-
-    // The colons of an IPv6 address are within brackets.
-    let has_port = host.contains(':') && !host.ends_with(']');
-    if has_port { address.to_owned() } else { format!("{address}:9000") }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_url_without_a_port_means_port_9000() {
-        for (given, expected) in [
-            ("https://db.example/", "https://db.example:9000"),
-            ("http://[::1]", "http://[::1]:9000"),
-            ("https://db.example:443", "https://db.example:443"),
-            ("db.example", "db.example"),
-        ] {
-            assert_eq!(with_default_port(given), expected);
-        }
     }
 }

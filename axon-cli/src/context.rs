@@ -2,6 +2,8 @@
 
 use crate::failure::{Failure, FailureCode, Result};
 use crate::terminal::NewFile;
+use axon_core::serve::decode_text;
+use axon_server::cli::input::parse_path;
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -101,13 +103,23 @@ fn lock_directory(path: &Path) -> io::Result<fs::File> {
 }
 
 impl Contexts {
+    /// Reports whether this user may look for the file. A container may set `HOME` to the directory
+    /// of another user.
+    pub fn is_accessible() -> bool {
+        path().is_some_and(|path| path.try_exists().is_ok())
+    }
+
     /// Reads the file. A missing one has no contexts.
     pub fn load() -> Result<Self> {
         let Some(path) = path() else { return Ok(Self::default()) };
         let unusable = |error| Failure::of_file(&path)(error).hint("repair or remove that file");
+        parse_path(&path).map_err(io::Error::other).map_err(unusable)?;
 
+        let parse = |bytes: &[u8]| -> io::Result<Self> {
+            Ok(serde_json::from_str(&decode_text(bytes).map_err(io::Error::other)?)?)
+        };
         match fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(io::Error::from).map_err(unusable),
+            Ok(bytes) => parse(&bytes).map_err(unusable),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(unusable(error)),
         }
@@ -118,8 +130,9 @@ impl Contexts {
         let path = path().ok_or_else(|| {
             FailureCode::Failed.because("cannot find your home directory; set AXON_CONTEXTS_FILE")
         })?;
+        parse_path(&path).map_err(io::Error::other).map_err(Failure::of_file(&path))?;
 
-        // If the file is a link, replace its target.
+        // If the file is a link, the directory of its target is locked.
         let path = path.canonicalize().unwrap_or(path);
         let _lock = lock_directory(&path).map_err(Failure::of_file(&path))?;
 

@@ -1,6 +1,7 @@
 //! Why a command has failed, what to do next, and the exit code.
 
 use axon_core::{Error, ErrorKind, ErrorOutcome, Rejection, Stage};
+use axon_server::wire::describe_path;
 use std::io;
 use std::path::Path;
 
@@ -82,7 +83,7 @@ impl Failure {
 
     /// Returns a function that turns an I/O error into a failure that names `path`.
     pub fn of_file(path: &Path) -> impl Fn(io::Error) -> Self {
-        move |error| FailureCode::Failed.because(format!("{}: {error}", path.display()))
+        move |error| FailureCode::Failed.because(format!("{}: {error}", describe_path(path)))
     }
 }
 

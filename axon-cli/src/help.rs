@@ -1,8 +1,52 @@
 //! Makes the help of each command: a summary, examples, arguments, details. Adds the aliases.
 
 use crate::commands::{Cli, GROUPS, examples_of};
-use clap::{Command, CommandFactory};
+use crate::failure::FailureCode;
+use axon_server::cli::input::without_values;
+use clap::error::ErrorKind;
+use clap::{ArgMatches, Command, CommandFactory};
+use std::ffi::OsString;
 use std::fmt::Write;
+
+/// Parses the command line, or else prints the help or an error, and exits.
+pub fn parse_or_exit() -> ArgMatches {
+    let arguments: Vec<OsString> = std::env::args_os().collect();
+    let error = match parser().try_get_matches_from(&arguments) {
+        Ok(matches) => return matches,
+        Err(error) => without_values(error),
+    };
+
+    // `axon put key "$value"` must not succeed without storing a value that begins with -h.
+    if error.kind() == ErrorKind::DisplayHelp && may_be_operand(&arguments) {
+        eprintln!(
+            "{error}\nNothing was done. To pass a value that begins with a dash, put -- first."
+        );
+        std::process::exit(FailureCode::Usage.code().into());
+    }
+    error.exit()
+}
+
+/// Reports whether the help flag in `arguments` is among the operands of a command.
+fn may_be_operand(arguments: &[OsString]) -> bool {
+    let is_help = |word: &OsString| word == "--help" || word.as_encoded_bytes().starts_with(b"-h");
+    let Some(at) = arguments.iter().position(is_help) else { return false };
+
+    let lenient = with_aliases(Cli::command()).ignore_errors(true);
+    let Ok(matches) = lenient.clone().try_get_matches_from(&arguments[..at]) else { return false };
+
+    let (mut command, mut matches) = (&lenient, &matches);
+    while let Some((name, inner)) = matches.subcommand()
+        && let Some(subcommand) = command.find_subcommand(name)
+    {
+        (command, matches) = (subcommand, inner);
+    }
+
+    let is_followed = at + 1 < arguments.len();
+    command.get_positionals().any(|operand| {
+        let source = matches.value_source(operand.get_id().as_str());
+        is_followed || source == Some(clap::parser::ValueSource::CommandLine)
+    })
+}
 
 /// Returns the parser of the command line.
 pub fn parser() -> Command {

@@ -5,6 +5,7 @@
 
 use crate::failure::{Failure, FailureCode, Result};
 use crate::values::escaped_except;
+use axon_server::cli::hangup::Hangup;
 use console::{StyledObject, style};
 use rustix::termios::{OptionalActions, Termios, tcsetattr};
 use std::io::{self, Write};
@@ -83,7 +84,7 @@ fn print_labeled(label: StyledObject<&str>, text: &str) {
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
-    hangup: Signal,
+    hangup: Hangup,
 }
 
 impl Signals {
@@ -91,7 +92,7 @@ impl Signals {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
-            hangup: signal(SignalKind::hangup())?,
+            hangup: Hangup::new()?,
         })
     }
 
@@ -100,7 +101,7 @@ impl Signals {
         tokio::select! {
             _ = self.interrupt.recv() => rustix::process::Signal::INT,
             _ = self.terminate.recv() => rustix::process::Signal::TERM,
-            _ = self.hangup.recv() => rustix::process::Signal::HUP,
+            () = self.hangup.next() => rustix::process::Signal::HUP,
         }
     }
 }

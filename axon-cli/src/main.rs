@@ -29,7 +29,7 @@ use failure::{FailureCode, Result};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let matches = help::parser().get_matches();
+    let matches = help::parse_or_exit();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
 
     // The output is flushed after a failure as well.

@@ -4,14 +4,16 @@
 use crate::failure::{Failure, FailureCode, Result};
 use crate::interrupt::{TERMINAL, lock};
 use crate::values::{controls_terminal, escaped, escaped_except};
+use axon_core::serve::{PemFile, decode_text, secret_lines};
 use console::{Alignment, measure_text_width, pad_str, style};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use rustix::fs::{fstat, stat};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde::Serialize;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Read, Stdout, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex};
 use tempfile::NamedTempFile;
 
@@ -177,7 +179,7 @@ pub fn confirm(question: &str) -> Result {
 /// Reads a password from `file`, or else asks for it without echo.
 pub fn password(file: Option<&Path>, question: &str) -> Result<String> {
     if let Some(file) = file {
-        return secret(file);
+        return read_password(file);
     }
 
     // The settings are published before they are changed, so that a signal can restore them.
@@ -204,10 +206,31 @@ pub fn new_password(user: &str) -> Result<String> {
     Ok(new)
 }
 
-/// Reads the first line of a file.
-pub fn secret(path: &Path) -> Result<String> {
-    let first = String::from_utf8_lossy(&read(path)?).lines().next().map(ToOwned::to_owned);
-    first.ok_or_else(|| FailureCode::Usage.because(format!("{} is empty", path.display())))
+/// Reads the only line of a file.
+pub fn read_password(path: &Path) -> Result<String> {
+    match secret_lines(&read_text(path)?).map_err(unusable(path))?[..] {
+        [password] => Ok(password.to_owned()),
+        _ => Err(unusable(path)("has several lines, but must contain only the password")),
+    }
+}
+
+/// Reads the first line of a file. During a rotation, the file of a node has a second token.
+pub fn read_token(path: &Path) -> Result<String> {
+    Ok(secret_lines(&read_text(path)?).map_err(unusable(path))?[0].to_owned())
+}
+
+pub fn read_pem(path: &Path) -> Result<PemFile> {
+    let invalid = |reason| FailureCode::Usage.because(format!("{}: {reason}", path.display()));
+    PemFile::parse(&read(path)?).map_err(invalid)
+}
+
+/// Reads a whole file of text; standard input for `-`.
+pub fn read_text(path: &Path) -> Result<String> {
+    Ok(decode_text(&read(path)?).map_err(unusable(path))?.into())
+}
+
+fn unusable(path: &Path) -> impl Fn(&'static str) -> Failure {
+    move |reason| FailureCode::Usage.because(format!("{} {reason}", path.display()))
 }
 
 /// Opens a file; standard input for `-`.
@@ -230,23 +253,25 @@ pub fn read(path: &Path) -> Result<Vec<u8>> {
 
 /// A file that only its owner can read, and that gets its name once it is complete. The path `-`
 /// means standard output.
-pub struct NewFile<'a> {
-    path: &'a Path,
+pub struct NewFile {
+    path: PathBuf,
     /// The temporary file in the same directory; `None` for standard output.
     partial: Option<BufWriter<NamedTempFile>>,
 }
 
-impl<'a> NewFile<'a> {
-    pub fn create(path: &'a Path) -> Result<Self> {
-        if path == "-" {
-            return Ok(Self { path, partial: None });
+impl NewFile {
+    pub fn create(path: &Path) -> Result<Self> {
+        if is_standard_output(path) {
+            return Ok(Self { path: path.into(), partial: None });
         }
         if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             let message = format!("{} is not a regular file", path.display());
             return Err(FailureCode::Usage.because(message).hint("use - for standard output"));
         }
 
-        let partial = temporary_beside(path)?;
+        // If the path is a link, replace its target.
+        let path = path.canonicalize().unwrap_or_else(|_| path.into());
+        let partial = temporary_beside(&path)?;
         Ok(Self { path, partial: Some(BufWriter::new(partial)) })
     }
 
@@ -257,7 +282,7 @@ impl<'a> NewFile<'a> {
 
     pub fn write(&mut self, bytes: &[u8]) -> Result {
         match &mut self.partial {
-            Some(file) => file.write_all(bytes).map_err(Failure::of_file(self.path)),
+            Some(file) => file.write_all(bytes).map_err(Failure::of_file(&self.path)),
             None => write(bytes),
         }
     }
@@ -265,10 +290,16 @@ impl<'a> NewFile<'a> {
     /// Gives the file its name. It is durable when this returns.
     pub fn finish(self) -> Result {
         match self.partial {
-            Some(file) => persist(file, self.path).map_err(Failure::of_file(self.path)),
+            Some(file) => persist(file, &self.path).map_err(Failure::of_file(&self.path)),
             None => flush(),
         }
     }
+}
+
+/// Reports whether `path` is `-`, or another name of standard output, such as `/dev/stdout`.
+pub fn is_standard_output(path: &Path) -> bool {
+    let (Ok(file), Ok(output)) = (stat(path), fstat(io::stdout())) else { return path == "-" };
+    path == "-" || (file.st_dev, file.st_ino) == (output.st_dev, output.st_ino)
 }
 
 /// Creates a temporary file in the directory of `path`. Only its owner can read it.

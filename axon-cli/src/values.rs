@@ -4,7 +4,8 @@
 //! another machine, and can be compared with the logs of the nodes.
 
 use crate::failure::Failure;
-use axon_core::{Bytes, Error, KeyValue, KeyVersion, Revision, Snapshot, Store};
+use axon_core::serve::{parse_duration, parse_time};
+use axon_core::{Bytes, Error, KeyValue, KeyVersion, ParseError, Revision, Snapshot, Store};
 use std::ffi::OsString;
 use std::fmt::{self, Display, Write};
 use std::ops::Deref;
@@ -118,15 +119,6 @@ pub fn size(bytes: u64) -> String {
     bytesize::ByteSize(bytes).to_string()
 }
 
-/// Parses a number of bytes, with or without a unit.
-pub fn bytes(text: &str) -> Result<u64, String> {
-    // bytesize saturates on overflow.
-    match text.parse() {
-        Ok(bytesize::ByteSize(bytes)) if i64::try_from(bytes).is_ok() => Ok(bytes),
-        _ => Err("expected a size such as 4096, 64KiB or 1GiB".into()),
-    }
-}
-
 /// Returns a time in the form that [`time`] parses.
 pub fn timestamp(time: SystemTime) -> String {
     // A node may report any number, but years have four digits.
@@ -135,32 +127,19 @@ pub fn timestamp(time: SystemTime) -> String {
 }
 
 /// Parses a time: how long ago, or RFC 3339.
-pub fn time(text: &str) -> Result<SystemTime, String> {
-    if text == "now" {
-        return Ok(SystemTime::now());
-    }
-
-    // humantime takes a bare 0 for a duration, but a number alone is not a time.
-    if text != "0"
-        && let Ok(ago) = humantime::parse_duration(text.trim_end_matches("ago"))
-    {
-        return Ok(SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH));
-    }
-
-    match chrono::DateTime::parse_from_rfc3339(text) {
-        Ok(time) => Ok(time.into()),
-        Err(_) => Err("expected a time such as 10m (ago) or 2030-01-31T14:05:00+01:00".into()),
-    }
+pub fn time(text: &str) -> Result<SystemTime, ParseError> {
+    parse_time(text, SystemTime::now())
 }
 
 /// Parses a duration of up to ten years. A number without a unit is in seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
     const TEN_YEARS: Duration = Duration::from_hours(10 * 366 * 24);
 
-    let seconds = text.parse::<u64>().map(Duration::from_secs);
-    match seconds.or_else(|_| humantime::parse_duration(text)) {
+    let seconds = text.trim().parse().map(Duration::from_secs);
+    match seconds.or_else(|_| parse_duration(text)) {
         Ok(duration) if duration <= TEN_YEARS => Ok(duration),
-        _ => Err("expected a duration such as 500ms, 30s or 2h (at most ten years)".into()),
+        Ok(_) => Err("expected a duration of at most ten years".into()),
+        Err(error) => Err(error.to_string()),
     }
 }
 

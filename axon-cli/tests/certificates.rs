@@ -122,3 +122,39 @@ async fn a_server_is_trusted_only_if_a_valid_ca_has_signed_its_certificate() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_default_certificate_of_openssl_is_its_own_ca() {
+    let directory = tempfile::tempdir().unwrap();
+    let [certificate, key] = ["cert", "key"].map(|name| directory.path().join(name));
+
+    let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let key_pair = KeyPair::generate().unwrap();
+    let other = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+    fs::write(directory.path().join("other"), other.pem()).unwrap();
+    fs::write(&certificate, params.self_signed(&key_pair).unwrap().pem()).unwrap();
+    // As after `echo $(cat key)`.
+    fs::write(&key, key_pair.serialize_pem().replace('\n', " ")).unwrap();
+
+    let files = Certificates::Files { certificate, key, secret: None };
+    let tls = Some(Arc::new(Tls::new(&files, None, TlsVersion::V1_3).unwrap()));
+    let axon = Server::with(Options { tls, ..Options::default() }).await;
+
+    let shell = Shell::new(axon.address);
+    let put = format!("axon put k v -e https://127.0.0.1:9000 --ca {}", directory.path().display());
+    shell.expect(&format!("{put}/cert"), 0, "").await;
+    shell.expect(&format!("{put}/other"), 6, "TLS handshake failed").await;
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn a_migration_reaches_an_etcd_that_has_generated_its_certificate() {
+    let etcd = EtcdProcess::start_with(&["--auto-tls"]).await;
+    let axon = Server::start().await;
+
+    let ca = etcd.data_dir().join("fixtures/client/cert.pem");
+    let check = format!("axon migrate check --etcd {} --etcd-ca {}", etcd.address, ca.display());
+    let (_, printed) = Shell::new(axon.address).start(&check).end().await;
+    assert!(printed.contains("0 keys"), "{printed}");
+}

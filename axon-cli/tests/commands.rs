@@ -221,7 +221,8 @@ async fn an_unknown_outcome_comes_with_a_command_that_is_safe() {
     assert_eq!(code, 7, "{printed}");
     proxy.drop_containing(b"");
     let repeat = printed.lines().find(|line| line.starts_with("  axon")).unwrap();
-    assert_eq!(shell.expect(repeat, 0, "").await, "5\n");
+    assert!(!printed.contains("a counter"), "{printed}");
+    assert_eq!(shell.expect(&format!("{repeat} add 'a counter' 5"), 0, "").await, "5\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

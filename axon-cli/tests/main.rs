@@ -7,6 +7,7 @@ mod cluster;
 mod commands;
 mod embedded;
 mod help;
+mod inputs;
 mod migrate;
 mod migrate_export;
 mod migrate_lag;

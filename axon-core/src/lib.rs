@@ -138,6 +138,11 @@ macro_rules! constructors {
 
 // `Store` and its types, which a replica and a client share.
 mod error;
+#[cfg_attr(
+    not(all(feature = "client", feature = "serve")),
+    allow(unused, reason = "the programs use the rest")
+)]
+mod input;
 pub mod key;
 #[allow(clippy::disallowed_methods, reason = "the one place that calls them")]
 #[cfg_attr(not(feature = "replica"), allow(unused, reason = "a client uses a part"))]
@@ -185,6 +190,7 @@ pub mod limits {
 /// * Bounds on the memory of a client's watches, and the id of a request in the logs.
 /// * The backoff, the fair queues, the rate limit for logs and the TCP connector that core uses
 ///   itself.
+/// * The readers of text files, secrets, PEM, durations and times.
 /// * The request to create a cluster, for a program that runs no replica.
 #[cfg(feature = "serve")]
 pub mod serve {
@@ -200,6 +206,11 @@ pub mod serve {
         ca_bundle::{CaBundle, CertificatePurpose},
         tcp::connect_tcp,
     };
+    #[cfg(feature = "client")]
+    pub use crate::input::{decode_text, pem_file::PemFile, secret::secret_lines};
+
+    #[cfg(feature = "archive")]
+    pub use crate::input::time::{parse_duration, parse_time};
 
     #[cfg(feature = "replica")]
     pub use crate::{

@@ -1,6 +1,8 @@
 //! The command line and its environment.
 
 use crate::data_dir::manifest::NODES_MAX;
+use axon_server::cli::input::parse_path;
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Parser, Subcommand};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -58,7 +60,8 @@ pub struct Args {
         global = true,
         env = "AXON_LAUNCHER_DATA_DIR",
         value_name = "DIR",
-        default_value = "./axon-data"
+        default_value = "./axon-data",
+        value_parser = OsStringValueParser::new().try_map(parse_path)
     )]
     pub data_dir: PathBuf,
 
@@ -79,7 +82,7 @@ pub struct Args {
         env = "AXON_LAUNCHER_PUBLIC_HOSTS",
         value_name = "HOST,...",
         value_delimiter = ',',
-        value_parser = axon_server::wire::parse_host
+        value_parser = |text: &str| axon_server::wire::parse_host(text.trim())
     )]
     pub public_hosts: Vec<String>,
 
@@ -90,7 +93,7 @@ pub struct Args {
         env = "AXON_LAUNCHER_TRUSTED_PROXIES",
         value_name = "NETWORK,...",
         value_delimiter = ',',
-        value_parser = axon_server::net::parse_network
+        value_parser = |text: &str| axon_server::net::parse_network(text.trim())
     )]
     pub trusted_proxies: Vec<axon_server::net::IpNet>,
 

@@ -43,6 +43,7 @@ use actions::{Actions, recover};
 use args::{TOKEN_VARIABLE, find_server};
 use auth::guard::AccessPolicy;
 use axon_dashboard::ui::Ui;
+use axon_server::cli::hangup::Hangup;
 use data_dir::LauncherDir;
 use data_dir::manifest::{Desired, Manifest};
 use http::{api, serve};
@@ -190,7 +191,7 @@ fn print(line: &str) {
 struct ShutdownSignals {
     interrupt: Signal,
     terminate: Signal,
-    hang_up: Signal,
+    hang_up: Hangup,
 }
 
 impl ShutdownSignals {
@@ -198,7 +199,7 @@ impl ShutdownSignals {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
-            hang_up: signal(SignalKind::hangup())?,
+            hang_up: Hangup::new()?,
         })
     }
 
@@ -207,7 +208,7 @@ impl ShutdownSignals {
         tokio::select! {
             _ = self.interrupt.recv() => "interrupted",
             _ = self.terminate.recv() => "terminated",
-            _ = self.hang_up.recv() => "the terminal was closed",
+            () = self.hang_up.next() => "the terminal was closed",
         }
     }
 }

@@ -2,12 +2,13 @@
 
 use axon_launcher::Args;
 use axon_server::cli::args::LogFormat;
+use axon_server::cli::input::without_values;
 use axon_server::cli::logging;
 use clap::Parser;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let args = Args::parse();
+    let args = Args::try_parse().unwrap_or_else(|error| without_values(error).exit());
     if let Err(error) = logging::start(&args.log, LogFormat::Text) {
         logging::print(&format!("axon-launcher: {error}"));
         return ExitCode::from(2);

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 const LAYERS: [(&str, &str); 5] = [
     (
         "axon-core",
-        "types key error runtime sizes deadlines txn watch session store admission wire client access migration transport storage settings config status \
+        "types key error input runtime sizes deadlines txn watch session store admission wire client access migration transport storage settings config status \
          fencing machine mvcc raft backup archive discovery tasks lifecycle local cluster testing",
     ),
     (
@@ -47,16 +47,17 @@ const PUBLIC: [&str; 13] = [
 ];
 
 /// Dependencies, and the only paths under `axon-core/src` that use them.
-const ONLY_IN: [(&str, &str); 10] = [
-    ("object_store", "archive/object_bucket.rs"),
+const ONLY_IN: [(&str, &str); 11] = [
+    ("object_store", "archive/object_bucket/"),
     ("openraft", "raft/"),
     ("chitchat", "discovery/"),
     ("anyhow", "discovery/"),
     ("bincode", "runtime/codec.rs"),
     ("redb", "storage/redb"),
+    ("pem", "input/pem_file.rs"),
     ("rustix", "runtime/system.rs"),
     ("ring", "transport/secret.rs archive/encryption.rs"),
-    ("rustls", "transport/tls.rs client/ archive/object_bucket.rs"),
+    ("rustls", "transport/tls.rs client/ input/pem_file.rs archive/object_bucket/"),
     ("tokio_rustls", "transport/tls.rs"),
 ];
 

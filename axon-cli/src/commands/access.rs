@@ -199,7 +199,7 @@ impl UserSettings {
         if self.password {
             body["password"] = terminal::new_password(name)?.into();
         } else if let Some(file) = &self.password_file {
-            body["password"] = terminal::secret(file)?.into();
+            body["password"] = terminal::read_password(file)?.into();
         } else if self.no_password {
             body["password"] = Value::Null;
         }

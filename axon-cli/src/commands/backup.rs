@@ -2,7 +2,7 @@
 
 use super::archive::{ArchiveStatusArgs, RestorePrefix};
 use crate::connection::{Axon, ConsistencyArgs, GlobalArgs};
-use crate::failure::{FailureCode, Result};
+use crate::failure::{Failure, FailureCode, Result};
 use crate::interrupt;
 use crate::terminal::{self, NewFile, cell};
 use crate::values::{escaped, size};
@@ -76,7 +76,7 @@ fn read_key(file: Option<&Path>) -> Result<Option<Key>> {
 }
 
 async fn save(axon: &Axon, path: &Path, key: Option<Key>) -> Result {
-    if path == "-" && terminal::is_terminal() {
+    if terminal::is_standard_output(path) && terminal::is_terminal() {
         return Err(
             FailureCode::Usage.because("cannot write a backup to a terminal; specify a file")
         );
@@ -105,7 +105,8 @@ async fn save(axon: &Axon, path: &Path, key: Option<Key>) -> Result {
 }
 
 fn inspect(options: &GlobalArgs, path: &Path, key: Option<Key>) -> Result {
-    let contents = axon_core::backup::inspect(decrypted(terminal::open(path)?, key))?;
+    let backup = decrypted(terminal::open(path)?, key).map_err(Failure::of_file(path))?;
+    let contents = axon_core::backup::inspect(backup)?;
     let Contents { cluster_id, revision, keys, users, .. } = contents;
     let cluster_id = cluster_id.map(|id| id.to_string());
 

@@ -5,6 +5,7 @@ use crate::failure::{FailureCode, Result, malformed};
 use crate::terminal::{self, Table};
 use crate::values::{self, escaped};
 use axon_server::cli::args::format_size;
+use axon_server::cli::input::parse_size;
 use axon_server::wire::settings::{ClusterSettings, SettingsChange};
 use clap::{Subcommand, ValueEnum};
 use serde::Deserialize;
@@ -88,12 +89,12 @@ impl SettingName {
         let mut change = SettingsChange::default();
         match self {
             Self::Name => change.name = Some(text.into()),
-            Self::KeyBytesMax => change.key_bytes_max = Some(values::bytes(text)? as usize),
-            Self::ValueBytesMax => change.value_bytes_max = Some(values::bytes(text)? as usize),
-            Self::HistoryBytes => change.history_bytes = Some(values::bytes(text)?),
+            Self::KeyBytesMax => change.key_bytes_max = Some(parse_size(text)? as usize),
+            Self::ValueBytesMax => change.value_bytes_max = Some(parse_size(text)? as usize),
+            Self::HistoryBytes => change.history_bytes = Some(parse_size(text)?),
             Self::HistoryAge => change.history_age_seconds = Some(parse_period(text)?),
             Self::ArchiveRetention => change.archive_retention_seconds = Some(parse_period(text)?),
-            Self::IdempotencyBytes => change.idempotency_bytes = Some(values::bytes(text)?),
+            Self::IdempotencyBytes => change.idempotency_bytes = Some(parse_size(text)?),
             Self::LeasesPerUser => {
                 change.leases_per_user = Some(text.parse().map_err(|_| "expected a number")?);
             }
@@ -113,7 +114,7 @@ fn format_period(seconds: u64) -> String {
 /// Parses how long something is kept, in seconds.
 fn parse_period(text: &str) -> Result<u64, String> {
     // Taking 7 as seconds when days were meant would delete almost all of it.
-    if text.parse::<u64>().is_ok_and(|number| number > 0) {
+    if text.trim().parse::<u64>().is_ok_and(|number| number > 0) {
         return Err("add a unit, as in 12h or 7d".into());
     }
 

@@ -7,6 +7,7 @@ use crate::interrupt;
 use crate::terminal::{self, Table, cell};
 use axon_core::Error;
 use axon_core::client::Client;
+use axon_server::cli::input::split_list;
 use axon_server::wire::access::NewToken;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -232,6 +233,7 @@ impl ContextCommand {
 }
 
 async fn add(options: &GlobalArgs, name: &str, endpoints: Vec<String>) -> Result {
+    let endpoints = split_list(&endpoints.join(",")).map(Into::into).collect();
     let mut context =
         options.with_credentials(ClusterContext { endpoints, ..ClusterContext::default() })?;
     let client = options.request(&context)?.client().await?;

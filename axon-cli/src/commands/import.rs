@@ -1,6 +1,7 @@
 //! `import`: sends the lines of an export to `POST /v1/import`, which decides what they mean.
 
 use super::bulk::{BulkWriter, PREVIEW_KEYS, preview, report_skipped};
+use super::import_file::ImportFile;
 use super::scope::ScopeArgs;
 use crate::connection::{Axon, Consent};
 use crate::failure::{Failure, FailureCode, Result, malformed};
@@ -12,8 +13,7 @@ use axon_core::wire::NDJSON;
 use axon_core::{Bytes, Error, Revision};
 use axon_server::wire::import::{ImportAction, Imported};
 use clap::Args;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::PathBuf;
 
 /// The most bytes in a request, unless it is a single line.
@@ -22,6 +22,9 @@ const PART_BYTES_MAX: usize = 1 << 20;
 const LINE_BYTES_MAX: u64 = 128 << 20;
 
 /// Import keys from an export file
+///
+/// Reads lines of JSON, a JSON array, or the output of `etcdctl get -w json` or `consul kv export`.
+/// In an error, each item of an array counts as a line.
 ///
 /// The entire file is validated before anything is written. Each line only needs "key" and "value".
 /// Existing keys are overwritten, and keep their TTL or lease unless the line has an expiry time.
@@ -40,9 +43,9 @@ pub struct ImportArgs {
 impl ImportArgs {
     pub async fn run(self, axon: &Axon) -> Result {
         interrupt::set_state("nothing was changed");
-        let file = self.open().map_err(Failure::of_file(&self.file))?;
+        let mut file = ImportFile::open(&self.file).map_err(Failure::of_file(&self.file))?;
 
-        let plan = self.check(axon, &file).await?;
+        let plan = self.check(axon, &mut file).await?;
         report_skipped(plan.skipped);
         if plan.keys == 0 {
             let message = format!("{} has no keys to import", self.file.display());
@@ -53,16 +56,17 @@ impl ImportArgs {
         if !self.consent.confirm(axon, plan.action()).await? {
             return Ok(());
         }
-        self.write(axon, &file, &plan).await
+        self.write(axon, &mut file, &plan).await
     }
 
     /// Has the cluster check the whole file, and returns what importing it would do.
-    async fn check(&self, axon: &Axon, file: &File) -> Result<ImportPlan> {
+    async fn check(&self, axon: &Axon, file: &mut ImportFile) -> Result<ImportPlan> {
         let mut plan = ImportPlan::default();
-        let mut parts = ImportChunks::new(file)?;
+        let query = self.query(file)?;
+        let mut parts = ImportChunks::new(file.text()?);
 
         while let Some(part) = parts.read_next().map_err(Failure::of_file(&self.file))? {
-            let target = format!("{}&dry_run=true", self.target(&part)?);
+            let target = format!("{}&dry_run=true", part.target(&query));
             let answer = send(axon, &target, part).await.map_err(|error| {
                 let failure = Failure::from(error).not_applied();
                 let message = format!("{}: {}", self.file.display(), failure.message);
@@ -73,18 +77,19 @@ impl ImportArgs {
         Ok(plan)
     }
 
-    async fn write(&self, axon: &Axon, file: &File, plan: &ImportPlan) -> Result {
+    async fn write(&self, axon: &Axon, file: &mut ImportFile, plan: &ImportPlan) -> Result {
         let mut writer = BulkWriter::new(axon, "imported", terminal::progress(plan.keys)).await?;
         for key in plan.bounds.iter().flatten() {
             writer.expect_key(key);
         }
 
-        let mut parts = ImportChunks::new(file)?;
+        let query = self.query(file)?;
+        let mut parts = ImportChunks::new(file.text()?);
         while let Some(part) = parts.read_next().map_err(Failure::of_file(&self.file))? {
             let last_line = part.first_line + part.lines as u64 - 1;
             let keys = format!("the keys of lines {} to {last_line}", part.first_line);
 
-            let target = self.target(&part)?;
+            let target = part.target(&query);
             let answer = writer.attempt(&keys, send(axon, &target, part)).await?;
             let done: Imported<'_> = serde_json::from_slice(&answer).map_err(malformed)?;
             if !done.keys.is_empty() {
@@ -94,22 +99,10 @@ impl ImportArgs {
         writer.finish().await
     }
 
-    /// Returns the path and the query of the request for `part`.
-    fn target(&self, part: &ImportChunk) -> Result<String> {
-        Ok(format!("/v1/import?{}&first_line={}", self.scope.query()?, part.first_line))
-    }
-
-    /// Returns the input as a file that can be read twice. A pipe is copied to a temporary one.
-    fn open(&self) -> io::Result<File> {
-        let mut source: Box<dyn Read> = match &*self.file {
-            path if path == "-" => Box::new(io::stdin()),
-            path if path.is_file() => return File::open(path),
-            pipe => Box::new(File::open(pipe)?),
-        };
-
-        let mut copy = tempfile::tempfile()?;
-        io::copy(&mut source, &mut copy)?;
-        Ok(copy)
+    /// Returns the parameters that all requests for `file` have.
+    fn query(&self, file: &ImportFile) -> Result<String> {
+        let format = if file.is_from_etcd { "&from_etcd=true" } else { "" };
+        Ok(format!("{}{format}", self.scope.query()?))
     }
 }
 
@@ -175,20 +168,24 @@ struct ImportChunk {
     lines: usize,
 }
 
+impl ImportChunk {
+    fn target(&self, query: &str) -> String {
+        format!("/v1/import?{query}&first_line={}", self.first_line)
+    }
+}
+
 /// Splits a file into parts.
-struct ImportChunks<'a> {
-    reader: BufReader<&'a File>,
+struct ImportChunks<R> {
+    reader: BufReader<R>,
     /// A line that was read, and did not fit into the last part; or empty.
     pending: Vec<u8>,
     /// The number of the first line of the next part.
     next_line: u64,
 }
 
-impl<'a> ImportChunks<'a> {
-    /// Starts at the beginning of `file`.
-    fn new(mut file: &'a File) -> io::Result<Self> {
-        file.rewind()?;
-        Ok(Self { reader: BufReader::new(file), pending: Vec::new(), next_line: 1 })
+impl<R: Read> ImportChunks<R> {
+    fn new(text: R) -> Self {
+        Self { reader: BufReader::new(text), pending: Vec::new(), next_line: 1 }
     }
 
     /// Returns the next part; `None` at the end of the file.

@@ -198,7 +198,7 @@ impl Transact {
             FailureCode::Failed
                 .because(format!("invalid transaction at `{}`: {}", fault.path, fault.reason))
         };
-        let txn = txn::parse(&terminal::read(&self.file)?).map_err(invalid)?;
+        let txn = txn::parse(terminal::read_text(&self.file)?.as_bytes()).map_err(invalid)?;
 
         let commit = axon.write_once(async |store| store.raw_txn(txn).commit().await);
         let done = commit.await?;

@@ -145,6 +145,12 @@ impl JobArgs {
         let mut taken_over = interrupt::take_over()?;
         let signals = &mut taken_over.signals;
 
+        // All processes of the job inherit this variable, by which `signal_job` finds them.
+        let marker = format!("AXON_LEASE_{}", lease.id());
+
+        // This program's file may be replaced or deleted during the wait.
+        let watchdog = WatchdogInput::spawn(&marker)?;
+
         let acquired = tokio::select! {
             acquired = acquire(&lease, self.wait.unwrap_or(FOREVER)) => acquired.map_err(not_run),
             _ = signals.next() => Err(FailureCode::Interrupted.because("interrupted")),
@@ -152,7 +158,7 @@ impl JobArgs {
         };
 
         let result = match &acquired {
-            Ok(held) => self.supervise(&lease, held, signals).await,
+            Ok(held) => self.supervise(&lease, held, watchdog, &marker, signals).await,
             Err(failure) => Err(failure.clone()),
         };
 
@@ -169,19 +175,23 @@ impl JobArgs {
     }
 
     /// Runs the job to its end, forwards signals to it, and ends it if the lock is in danger.
-    async fn supervise(&self, lease: &Lease, held: &LockGuard, signals: &mut Signals) -> Result {
-        // All processes of the job inherit this variable, by which `signal_job` finds them.
-        let marker = format!("AXON_LEASE_{}", lease.id());
+    async fn supervise(
+        &self,
+        lease: &Lease,
+        held: &LockGuard,
+        mut watchdog: WatchdogInput,
+        marker: &str,
+        signals: &mut Signals,
+    ) -> Result {
         let kill_at = || uptime() + lease.remaining().saturating_sub(self.ttl / KILL_DIVISOR);
 
         // Arm the watchdog first: this process may be stopped or killed as soon as the job runs.
-        let mut watchdog = WatchdogInput::spawn(&marker)?;
         watchdog.arm(NO_GROUP, kill_at()).await?;
 
-        let mut child = self.spawn(held.token(), &marker)?;
+        let mut child = self.spawn(held.token(), marker)?;
         interrupt::clear_state();
         let group = child.id().expect("it was not waited for").cast_signed();
-        let signal = |signal| signal_job(group, &marker, signal);
+        let signal = |signal| signal_job(group, marker, signal);
 
         let mut checks = tokio::time::interval(self.ttl / CHECKS_PER_TTL);
         let mut lost = std::pin::pin!(held.lost());

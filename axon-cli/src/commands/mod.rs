@@ -15,6 +15,7 @@ mod edit;
 mod export;
 mod history;
 mod import;
+mod import_file;
 mod keys;
 mod lease;
 mod list;

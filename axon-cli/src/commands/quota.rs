@@ -4,7 +4,7 @@ use super::scope::ImpliedPrefix;
 use crate::connection::Axon;
 use crate::failure::{Result, malformed};
 use crate::terminal::{self, Table, cell};
-use crate::values::{self, Raw, counted, encoded, key_text, size};
+use crate::values::{Raw, counted, encoded, key_text, size};
 use axon_server::wire::settings::{self as wire, QuotaRequest, Quotas};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
@@ -26,7 +26,7 @@ pub enum QuotaCommand {
         #[command(flatten)]
         _implied: ImpliedPrefix,
         /// Maximum total size of keys and values
-        #[arg(long, value_name = "SIZE", value_parser = values::bytes, group = "limit")]
+        #[arg(long, value_name = "SIZE", value_parser = axon_server::cli::input::parse_size, group = "limit")]
         bytes: Option<u64>,
         /// Maximum number of keys
         #[arg(long, value_name = "N", group = "limit")]

@@ -66,7 +66,12 @@ impl ValueFormat {
                 }
             }
             Self::Toml => {
-                text.parse::<toml::Table>()?;
+                // The error itself would quote the line, which may have a secret.
+                text.parse::<toml::Table>().map_err(|error| {
+                    let offset = error.span().map_or(0, |span| span.start);
+                    let line = value[..offset].split(|byte| *byte == b'\n').count();
+                    format!("{} at line {line}", error.message())
+                })?;
             }
         }
         Ok(())

@@ -4,7 +4,7 @@
 use super::Archive;
 use super::error::{ArchiveError, Result};
 use super::objects::{
-    ArchiveSegment, BASE_BACKUPS, BaseBackup, FORK, HEAD, Head, ORIGIN, Point, SEGMENTS, index_in,
+    ArchiveSegment, BASE_BACKUPS, BaseBackup, FORK, ORIGIN, Point, SEGMENTS, index_in,
 };
 use crate::error::Error;
 use crate::runtime::{self, codec};
@@ -49,10 +49,10 @@ pub(super) struct ReadableObjects<T> {
     pub(super) damage: Option<ArchiveError>,
 }
 
-/// A segment, a part or a base backup in a listing.
+/// A segment, a head, a part or a base backup in a listing.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ListedObject {
-    /// The log index at the start of its name.
+    /// The log index at the start of its name. A head has its generation there.
     pub(super) index: LogIndex,
     pub(super) name: String,
 }
@@ -74,7 +74,8 @@ pub(super) struct ArchiveFolder {
 impl ArchiveFolder {
     /// Returns the folders of all clusters in `archive`.
     pub(super) async fn all(archive: &Archive) -> Result<Vec<Self>> {
-        let mut names = within(REQUEST_DEADLINE, archive.bucket.folders()).await?;
+        let list = || within(REQUEST_DEADLINE, archive.bucket.folders());
+        let mut names = archive.patience.read(list).await?;
         names.sort_unstable();
         let ids = names.iter().filter_map(|name| name.parse().ok());
         Ok(ids.map(|cluster_id| Self { archive: archive.clone(), cluster_id }).collect())
@@ -87,7 +88,7 @@ impl ArchiveFolder {
     /// Reads an object that must exist.
     pub(super) async fn get<T: DeserializeOwned + Send + 'static>(&self, name: &str) -> Result<T> {
         let path = self.path(name);
-        let Some(object) = self.download(&path).await? else {
+        let Some(object) = self.archive.patience.read(|| self.download(&path)).await? else {
             return Err(ArchiveError::Missing(path));
         };
 
@@ -160,9 +161,11 @@ impl ArchiveFolder {
         within(REQUEST_DEADLINE, self.archive.bucket.delete(&self.path(name))).await
     }
 
-    /// Returns the segments, the parts or the base backups, in order.
+    /// Returns the segments, the heads, the parts or the base backups, in order.
     pub(super) async fn list(&self, kind: &str) -> Result<Vec<ListedObject>> {
-        let names = within(LIST_DEADLINE, self.archive.bucket.list(&self.path(kind))).await?;
+        let folder = self.path(kind);
+        let list = || within(LIST_DEADLINE, self.archive.bucket.list(&folder));
+        let names = self.archive.patience.read(list).await?;
 
         let parse = |name: String| {
             Some(ListedObject { index: index_in(&name)?, name: format!("{kind}/{name}") })
@@ -216,38 +219,6 @@ impl ArchiveFolder {
             // A damaged mark still shows that there is a fork.
             shared => Some(shared.unwrap_or_default()),
         })
-    }
-
-    /// Finds the end of the log.
-    pub(super) async fn find_head(&self) -> Result<ReadableObjects<Head>> {
-        let mut head = match separate_damage(self.get::<Head>(HEAD).await)? {
-            Ok(found) => ReadableObjects { found, damage: None },
-            Err(damage) => ReadableObjects { found: Head::default(), damage: Some(damage) },
-        };
-
-        // A writer may have stopped between a segment and the head. Then the newest segment that
-        // can be read has the end.
-        let mut unreadable = None;
-        for first in self.segments().await?.into_iter().rev() {
-            if first <= head.found.index {
-                break;
-            }
-            match separate_damage(self.get::<ArchiveSegment>(&ArchiveSegment::name(first)).await)? {
-                Ok(segment) => {
-                    head.found = segment.head;
-                    break;
-                }
-                Err(damage) => unreadable = Some((first, damage)),
-            }
-        }
-
-        // An object that does not continue the chain is foreign, and hides no entries.
-        if let Some((first, damage)) = unreadable
-            && first == head.found.index.next()
-        {
-            head.damage = Some(damage);
-        }
-        Ok(head)
     }
 
     /// Returns the newest readable version of each base backup, in order. Those that are `known`

@@ -29,8 +29,9 @@
 //! ```
 //!
 //! From the bottom up: [`bucket`] and [`object_bucket`] store bytes, [`encryption`] encrypts them,
-//! [`objects`] and [`folder`] give them their layout, [`catalog`] decides what is restorable and
-//! what is due, [`replay`] and [`restore`] read the archive, and [`archiver`] writes it.
+//! [`objects`], [`folder`] and [`heads`] give them their layout, [`catalog`] decides what is
+//! restorable and what is due, [`replay`] and [`restore`] read the archive, and [`archiver`] writes
+//! it.
 
 pub(crate) mod archiver;
 mod bucket;
@@ -39,8 +40,10 @@ mod encrypted_backup;
 mod encryption;
 mod error;
 mod folder;
+mod heads;
 mod object_bucket;
 mod objects;
+mod patience;
 mod replay;
 mod restore;
 mod users;
@@ -54,6 +57,7 @@ pub use restore::{ArchivedStore, Selection};
 pub use users::RestoredUsers;
 
 use crate::error::ConfigError;
+use patience::Patience;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -68,6 +72,8 @@ pub struct Archive {
     encryption: Encryption,
     /// The directory, if the bucket is one.
     directory: Option<PathBuf>,
+    /// Whether reads wait out a failure.
+    patience: Patience,
 }
 
 impl fmt::Debug for Archive {
@@ -87,14 +93,20 @@ impl Archive {
     /// # Errors
     /// If the URL or an `AWS_` variable is invalid.
     pub fn open(url: &str, encryption: impl Into<Encryption>) -> Result<Self, ConfigError> {
-        let bucket = object_bucket::ObjectBucket::open(url);
+        let encryption = encryption.into();
+        let bucket = object_bucket::ObjectBucket::open(url, &encryption);
         let bucket = bucket.map_err(|reason| ConfigError { setting: "archive", reason })?;
-        let directory = bucket.directory.clone();
+        let directory = bucket.directory();
         Ok(Self { directory, ..Self::new(Arc::new(bucket), encryption) })
     }
 
     /// Describes an archive in another kind of object store.
     pub fn new(bucket: Arc<dyn Bucket>, encryption: impl Into<Encryption>) -> Self {
-        Self { bucket, encryption: encryption.into(), directory: None }
+        Self {
+            bucket,
+            encryption: encryption.into(),
+            directory: None,
+            patience: Patience::default(),
+        }
     }
 }

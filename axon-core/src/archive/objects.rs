@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `origin` | a random id | tells whether this is the archive that the cluster has recorded |
 //! | `log/FIRST_INDEX` | [`ArchiveSegment`] | one chain: each begins after the previous one |
-//! | `head` | [`Head`] | how far the chain reaches at least; replaced after each segment |
+//! | `head`, `heads/GENERATION` | [`Head`] | how far the chain reaches at least; replaced after each segment |
 //! | `fork` | [`Point`] | the last state that two writers share, if there were two |
 //! | `part/INDEX-RANDOM.NUMBER` | chunks of a snapshot | |
 //! | `base/INDEX-RANDOM.VERSION` | [`BaseBackup`] | written after its parts; each verification adds a version |
@@ -28,7 +28,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The name of the object that holds the archive's id.
 pub(super) const ORIGIN: &str = "origin";
-pub(super) const HEAD: &str = "head";
 pub(super) const FORK: &str = "fork";
 pub(super) const SEGMENTS: &str = "log";
 pub(super) const PARTS: &str = "part";

@@ -9,6 +9,7 @@ use super::folder::{ArchiveFolder, separate_damage};
 use super::objects::{ArchiveSegment, BaseBackup, EntryBlock, Point};
 use crate::config::Config;
 use crate::error::StorageError;
+use crate::input::time::parse_time;
 use crate::machine::clock::Stamp;
 use crate::mvcc::transfer::SnapshotSink;
 use crate::raft::engine::entry;
@@ -58,17 +59,9 @@ impl FromStr for RestorePoint {
         }
 
         let now = super::objects::time(runtime::wall_clock_millis());
-        if let Ok(ago) = humantime::parse_duration(text.trim_end_matches("ago"))
-            && let Some(time) = now.checked_sub(ago)
-        {
-            return Ok(Self::Time(time));
-        }
-        if let Ok(time) = chrono::DateTime::parse_from_rfc3339(text) {
-            return Ok(Self::Time(time.into()));
-        }
-        Err(ParseError::new(
-            "expected latest, a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00+01:00",
-        ))
+        let expected =
+            "expected latest, a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00+01:00";
+        parse_time(text, now).map(Self::Time).map_err(|_| ParseError::new(expected))
     }
 }
 
@@ -104,6 +97,8 @@ pub enum Progress {
     Log(f64),
     /// It continues with an older base backup, because of this damage. The result is the same.
     SkippedBaseBackup(ArchiveError),
+    /// It waits for the bucket after this failure, and gives up if that lasts for ten minutes.
+    Waiting(ArchiveError),
 }
 
 /// A temporary state. Dropping it removes its files, which blocks.

@@ -10,6 +10,7 @@ use super::catalog::Catalog;
 use super::error::{ArchiveError, Result, describe_windows};
 use super::folder::{ArchiveFolder, separate_damage};
 use super::objects::{BaseBackup, ORIGIN, Point};
+use super::patience::Patience;
 use super::replay::{Progress, Reached, Replay, RestorePoint, Scratch};
 use super::users::{self, RestoredUsers};
 use crate::access::Access;
@@ -55,7 +56,22 @@ impl Archive {
         target: RestoreTarget,
         progress: impl Fn(Progress) + Sync,
     ) -> Result<Restored> {
-        let source = SourceFolder::select(self, selection, &progress).await?;
+        let job = |patience| self.with(patience).restore_to(selection, users, target, &progress);
+        Patience::during(&progress, job).await
+    }
+
+    fn with(&self, patience: Patience) -> Self {
+        Self { patience, ..self.clone() }
+    }
+
+    async fn restore_to(
+        self,
+        selection: Selection,
+        users: Option<RestoredUsers>,
+        target: RestoreTarget,
+        progress: &(dyn Fn(Progress) + Sync),
+    ) -> Result<Restored> {
+        let source = SourceFolder::select(&self, selection, progress).await?;
         let scratch_path = target.data_dir.join(SCRATCH);
         let restore = runtime::blocking(move || PendingRestore::begin(target)).await?;
         let Replayed { access: then, .. } =
@@ -98,7 +114,17 @@ impl Archive {
         parent: &Path,
         progress: impl Fn(Progress) + Sync,
     ) -> Result<ArchivedStore> {
-        let source = SourceFolder::select(self, selection, &progress).await?;
+        let job = |patience| self.with(patience).read_into(selection, parent, &progress);
+        Patience::during(&progress, job).await
+    }
+
+    async fn read_into(
+        self,
+        selection: Selection,
+        parent: &Path,
+        progress: &(dyn Fn(Progress) + Sync),
+    ) -> Result<ArchivedStore> {
+        let source = SourceFolder::select(&self, selection, progress).await?;
         let name = format!("axon-{:032x}", runtime::random_u128());
         let scratch = scratch_on_disk(parent.join(name)).await?;
 

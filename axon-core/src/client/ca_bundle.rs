@@ -7,14 +7,15 @@
 //! * A certificate signs others only if it is a CA, its key usages allow it, and it has no critical
 //!   extension that cannot be parsed. Its path length constraint is enforced.
 //! * Validity periods are checked at each verification, so a CA can expire while it is in use.
-//! * A self-signed entry that is not a CA identifies only itself.
+//! * An entry also identifies itself, even if it is a CA, as `openssl req -x509` makes it by default.
 //!
 //! Revocation is left to the caller.
 
+use super::signatures::ALGORITHMS;
+use crate::input::pem_file::PemFile;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, OtherError, SignatureScheme};
@@ -34,7 +35,6 @@ pub struct CaBundle {
     /// The name and the key of each entry, in the same order.
     anchors: Vec<TrustAnchor<'static>>,
     purpose: CertificatePurpose,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 /// Whose certificates a [`CaBundle`] verifies.
@@ -47,35 +47,29 @@ pub enum CertificatePurpose {
 }
 
 impl CaBundle {
-    /// Parses a bundle in PEM. An entry that cannot sign is not an error, because the others must
-    /// stay in use: see [`warnings`](Self::warnings).
+    /// Takes the certificates of `file`. An entry that cannot sign is not an error, because the
+    /// others must stay in use: see [`warnings`](Self::warnings).
     ///
     /// # Errors
     /// One line, if there is no certificate or one is malformed.
-    pub fn parse(pem: &[u8], purpose: CertificatePurpose) -> Result<Self, String> {
+    pub fn new(file: &PemFile, purpose: CertificatePurpose) -> Result<Self, String> {
         let mut entries = Vec::new();
         let mut anchors = Vec::new();
-        for (index, der) in CertificateDer::pem_slice_iter(pem).enumerate() {
+        for (index, der) in file.certificates()?.iter().enumerate() {
             let malformed = |error: &dyn fmt::Display| {
                 format!("certificate {} is malformed: {error}", index + 1)
             };
-            let der = der.map_err(|error| malformed(&error))?;
-            let anchor = webpki::anchor_from_trusted_cert(&der);
+            let anchor = webpki::anchor_from_trusted_cert(der);
             anchors.push(anchor.map_err(|error| malformed(&error))?.to_owned());
-            entries.push(Issuer::parse(&der, purpose).map_err(|error| malformed(&error))?);
+            entries.push(Issuer::parse(der, purpose).map_err(|error| malformed(&error))?);
         }
-        if entries.is_empty() {
-            return Err("no PEM certificate found".into());
-        }
+        Ok(Self { entries, anchors, purpose })
+    }
 
-        #[allow(deprecated, reason = "the provider with post-quantum algorithms needs cmake")]
-        let provider = rustls::crypto::ring::default_provider();
-        Ok(Self {
-            entries,
-            anchors,
-            purpose,
-            algorithms: provider.signature_verification_algorithms,
-        })
+    /// Returns the algorithms with which it verifies signatures.
+    #[must_use]
+    pub fn algorithms(&self) -> &WebPkiSupportedAlgorithms {
+        &ALGORITHMS
     }
 
     /// Returns the certificates of the bundle.
@@ -120,7 +114,7 @@ impl CaBundle {
 
         let revocation = None;
         let verified = end_entity.verify_for_usage(
-            self.algorithms.all,
+            self.algorithms().all,
             &self.anchors,
             intermediates,
             now,
@@ -128,8 +122,16 @@ impl CaBundle {
             revocation,
             Some(&check),
         );
+        let own_entry = || self.entries.iter().find(|entry| entry.der == *certificate);
         match verified {
             Ok(_) => Ok(()),
+            Err(webpki::Error::CaUsedAsEndEntity) if let Some(entry) = own_entry() => {
+                if is_revoked(&entry.der) {
+                    return Err(CertificateError::Revoked);
+                }
+                let intermediates = 0;
+                Ok(entry.check(now, intermediates)?)
+            }
             Err(error) => Err(refusal.take().unwrap_or_else(|| certificate_error(error))),
         }
     }
@@ -191,7 +193,7 @@ impl ServerCertVerifier for CaBundle {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        verify_tls12_signature(message, certificate, signature, self.algorithms())
     }
 
     fn verify_tls13_signature(
@@ -200,11 +202,11 @@ impl ServerCertVerifier for CaBundle {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        verify_tls13_signature(message, certificate, signature, self.algorithms())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        self.algorithms().supported_schemes()
     }
 }
 
@@ -220,7 +222,9 @@ fn certificate_error(error: webpki::Error) -> CertificateError {
         }
         webpki::Error::InvalidSignatureForPublicKey => CertificateError::BadSignature,
         webpki::Error::RequiredEkuNotFoundContext(_) => CertificateError::InvalidPurpose,
-        webpki::Error::UnknownIssuer => CertificateError::UnknownIssuer,
+        webpki::Error::UnknownIssuer | webpki::Error::CaUsedAsEndEntity => {
+            CertificateError::UnknownIssuer
+        }
         other => CertificateError::Other(OtherError(Arc::new(other))),
     }
 }

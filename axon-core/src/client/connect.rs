@@ -8,12 +8,12 @@ use super::http::Connectors;
 use super::link::{Credentials, Link, Login};
 use super::remote::Remote;
 use crate::error::Error;
+use crate::input::pem_file::PemFile;
 use crate::runtime::{self, TaskRuntime};
 use crate::store::Store;
 use crate::types::ClusterId;
 use futures_util::future::BoxFuture;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 use std::fmt;
 use std::sync::Arc;
@@ -207,7 +207,8 @@ impl Connect {
             .expect("the provider supports the default versions");
 
         let builder = if let Some(pem) = &self.ca {
-            let bundle = CaBundle::parse(pem, CertificatePurpose::ServerAuth)
+            let bundle = PemFile::parse(pem)
+                .and_then(|file| CaBundle::new(&file, CertificatePurpose::ServerAuth))
                 .map_err(|reason| invalid("ca", reason))?;
             builder.dangerous().with_custom_certificate_verifier(Arc::new(bundle))
         } else {
@@ -217,20 +218,15 @@ impl Connect {
         };
 
         let Some(identity) = &self.identity else { return Ok(builder.with_no_client_auth()) };
-        let key = PrivateKeyDer::from_pem_slice(&identity.key)
-            .map_err(|error| invalid("identity", format!("invalid private key: {error}")))?;
-        let chain = parse_chain(&identity.chain)?;
-        let config = builder.with_client_auth_cert(chain, key);
-        config.map_err(|error| invalid("identity", error.to_string()))
+        let key = identity.certified_key().map_err(|reason| invalid("identity", reason))?;
+        Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))))
     }
 }
 
-/// Parses the certificate chain of the client's identity.
-fn parse_chain(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
-    match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
-        Ok(found) if found.is_empty() => Err(invalid("identity", "no PEM certificate found")),
-        Ok(found) => Ok(found),
-        Err(error) => Err(invalid("identity", error.to_string())),
+impl ClientCertificate {
+    fn certified_key(&self) -> Result<CertifiedKey, String> {
+        let chain = PemFile::parse(&self.chain)?.certificates()?;
+        PemFile::parse(&self.key)?.certified_key(chain)
     }
 }
 

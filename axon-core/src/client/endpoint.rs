@@ -27,6 +27,10 @@ pub(super) struct Endpoint {
 impl Endpoint {
     /// Parses an endpoint. Without a scheme it has TLS, unless it is local and TLS is not wanted.
     pub(super) fn parse(text: &str, wants_tls: bool) -> Result<Self, Error> {
+        if text.contains('@') {
+            return Err(invalid("endpoint", "must not contain a user name or a password"));
+        }
+
         let expected = "HOST:PORT, http://HOST:PORT or https://HOST:PORT";
         Self::try_parse(text, wants_tls)
             .ok_or_else(|| invalid("endpoint", format!("{text:?} is not {expected}")))
@@ -34,8 +38,7 @@ impl Endpoint {
 
     fn try_parse(text: &str, wants_tls: bool) -> Option<Self> {
         let uri: Uri = text.trim().trim_end_matches('/').parse().ok()?;
-        let is_only_an_address =
-            uri.path().len() <= 1 && uri.query().is_none() && !text.contains('@');
+        let is_only_an_address = uri.path().len() <= 1 && uri.query().is_none();
         if !is_only_an_address {
             return None;
         }

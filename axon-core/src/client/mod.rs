@@ -33,6 +33,7 @@ mod failover;
 mod http;
 mod link;
 mod remote;
+mod signatures;
 mod target;
 pub(crate) mod tcp;
 mod watch;

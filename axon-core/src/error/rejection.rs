@@ -73,7 +73,7 @@ rejections! {
     /// The write keeps the value or the lease of a key that does not exist.
     KeyNotFound => NotFound("key not found: there is no value or lease to keep");
     /// An add found a value that is not a decimal integer.
-    NotANumber => Conflict("cannot add: the value is not a decimal integer");
+    NotANumber => Conflict("cannot add: the value is not a decimal integer, without spaces or a final newline");
     /// The result of an add would not fit into an `i64`.
     Overflow => Conflict("cannot add: the sum does not fit into a signed 64-bit integer");
     /// The idempotency key was used for another request.

@@ -14,6 +14,7 @@
 
 use super::certificate::{AuthorityKey, Certificate, Subject};
 use crate::error::ConfigError;
+use crate::input::secret::check_line;
 use crate::runtime::codec;
 use ring::rand::SystemRandom;
 use ring::signature::{
@@ -31,6 +32,7 @@ const STRETCH_ROUNDS: NonZeroU32 =
 /// The fewest distinct differences between adjacent bytes of a secret. Sixteen random digits have
 /// about twelve; a run of equal or consecutive characters has one.
 const STEPS_MIN: usize = 6;
+const ADVICE: &str = "generate one with openssl rand -hex 32";
 /// The derivation label of the key that peers present, and that signs certificates.
 const PEERS: &str = "axon peers";
 /// The PKCS #8 prefix of a 32-byte private key (RFC 8410).
@@ -64,7 +66,8 @@ impl Secret {
     /// the lines, remove the old one.
     ///
     /// # Errors
-    /// If a line is too short, too long or not random, or if there are more than two.
+    /// If a line is too short, too long or not random, or if there are more than two. If `text` has
+    /// a comment, a byte-order mark, or quotes or spaces around a secret.
     ///
     /// ```
     /// use axon_core::config::Secret;
@@ -75,22 +78,27 @@ impl Secret {
     /// assert!(Secret::new("aaaaaaaaaaaaaaaa").is_err());
     /// ```
     pub fn new(text: impl AsRef<[u8]>) -> Result<Self, ConfigError> {
-        let text = text.as_ref();
-        let text = text.strip_suffix(b"\n").unwrap_or(text);
+        let invalid = |reason: String| ConfigError { setting: "secret", reason };
 
-        let mut keys = Vec::new();
-        for line in text.split(|byte| *byte == b'\n') {
-            let line = line.strip_suffix(b"\r").unwrap_or(line);
-            check(line).map_err(|reason| ConfigError { setting: "secret", reason })?;
-            keys.push(stretch(line));
-        }
+        // Axon 0.2 derived its keys from these bytes too. Leaving them out in silence would give an
+        // upgraded member other keys than its peers.
+        let lines = split_lines(text.as_ref()).map_err(|reason| {
+            invalid(format!(
+                "{reason}: remove that. If a cluster of Axon 0.2 or earlier runs with this text, \
+                 first rotate its secret, as the changelog describes"
+            ))
+        })?;
 
-        if keys.len() > 2 {
-            let reason = "has more than two lines: expected the secret, and at most one more during a \
-                 rotation";
-            return Err(ConfigError { setting: "secret", reason: reason.into() });
+        if lines.len() > 2 {
+            let reason = "has more than two lines: expected the secret, and at most one more \
+                          during a rotation";
+            return Err(invalid(reason.into()));
         }
-        Ok(Self(SecretKind::Shared(keys)))
+        if lines.is_empty() {
+            return Err(invalid(format!("is empty: {ADVICE}")));
+        }
+        lines.iter().try_for_each(|line| check(line)).map_err(invalid)?;
+        Ok(Self(SecretKind::Shared(lines.into_iter().map(stretch).collect())))
     }
 
     /// Uses a node's own key (PKCS #8, on the curve P-256) instead of the cluster's secret.
@@ -197,10 +205,24 @@ fn public_key(seed: [u8; 32]) -> AuthorityKey {
     pair.public_key().as_ref().try_into().expect("an Ed25519 public key has 32 bytes")
 }
 
+/// Returns the lines that are not blank. A secret may be any bytes, but text must be nothing more
+/// than a person sees in it.
+fn split_lines(bytes: &[u8]) -> Result<Vec<&[u8]>, &'static str> {
+    let lines = bytes.split(|byte| *byte == b'\n');
+    let lines = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+    let lines: Vec<_> = lines.filter(|line| !line.trim_ascii().is_empty()).collect();
+
+    for line in &lines {
+        if encoding_rs::Encoding::for_bom(line).is_some() {
+            return Err("has a byte-order mark, but must be plain ASCII");
+        }
+        str::from_utf8(line).map_or(Ok(()), check_line)?;
+    }
+    Ok(lines)
+}
+
 /// Rejects a secret that can be guessed.
 fn check(line: &[u8]) -> Result<(), String> {
-    const ADVICE: &str = "generate one with openssl rand -hex 32";
-
     let got = line.len();
     let min = Secret::BYTES_MIN;
     let max = Secret::BYTES_MAX;
@@ -265,7 +287,21 @@ mod tests {
         let both = Secret::new(format!("{ONE}\n{TWO}\n")).unwrap();
         assert_eq!(both.keys("a"), [one, two]);
         assert!(Secret::new(format!("{ONE}\n{TWO}\n{ONE}x")).is_err());
-        assert!(Secret::new(format!("{ONE}\n\n")).is_err(), "an empty line is no secret");
+        assert_eq!(Secret::new(format!("{ONE}\n\n")), Secret::new(ONE));
+    }
+
+    #[test]
+    fn what_surrounds_a_secret_never_becomes_a_part_of_it() {
+        for (text, cause) in [
+            (format!("# written by the deploy tool\n{ONE}\n"), "comment"),
+            (format!("{ONE} \n"), "space"),
+            (format!("\"{ONE}\""), "quotes"),
+            (format!("\u{feff}{ONE}"), "byte-order mark"),
+        ] {
+            let reason = Secret::new(text).unwrap_err().reason;
+            assert!(reason.contains(cause) && reason.contains("rotate"), "{reason}");
+        }
+        assert!(Secret::new([b" \xff", ONE.as_bytes()].concat()).is_ok(), "it is not text");
     }
 
     #[test]

@@ -467,3 +467,34 @@ fn a_replica_that_stops_uploads_its_last_writes() {
         assert_eq!(read(&bucket, RestorePoint::Latest).await.unwrap().0, revision);
     });
 }
+
+#[test]
+fn the_head_moves_before_its_name_is_used_up() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let cut_off = bucket.connect();
+        let replicas = start(&[&bucket, &bucket, &cut_off], |_| {}).await;
+        archived(&replicas[2]).await;
+
+        cut_off.set(Behavior::Denies);
+        let mut revision = Revision(0);
+        while !bucket.paths("/head").iter().all(|path| path.contains("/heads/")) {
+            revision = put(&replicas[0]).await;
+            assert!(revision < Revision(1_000), "{:?}", bucket.paths("/head"));
+            sleep(INTERVAL).await;
+        }
+
+        cut_off.set(Behavior::Healthy);
+        for replica in &replicas {
+            assert_eq!(archived(replica).await.windows.len(), 1);
+        }
+        assert_restores(&bucket, &replicas[0], revision).await;
+        assert_eq!(bucket.paths("/head").len(), 2);
+
+        // The head still shows that the end of the log is gone.
+        let last = bucket.paths("/log/").pop().unwrap();
+        bucket.objects().remove(&last);
+        let shortened = read(&bucket, RestorePoint::Latest).await;
+        assert!(matches!(shortened, Err(ArchiveError::Incomplete { .. })), "{shortened:?}");
+    });
+}

@@ -3,7 +3,7 @@
 use super::failures::start;
 use super::*;
 use axon_core::access::Authorization;
-use axon_core::archive::{Archive, Decryptor, Encryption, Encryptor, Key};
+use axon_core::archive::{Archive, Decryptor, Encryption, Encryptor, Key, Progress};
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::migration::{Migration, SourceChange, Step};
 use axon_core::{Error, KeyValue, Rejection};
@@ -198,6 +198,30 @@ fn a_restore_waits_for_a_slow_bucket_but_not_for_a_silent_one() {
             let restored = copy.archive().read(select_latest(), scratch.path(), drop).await;
             assert_eq!(restored.is_ok(), succeeds, "{behavior:?}: {:?}", restored.err());
         }
+    });
+}
+
+#[test]
+fn a_restore_waits_out_minutes_of_throttling_and_says_so() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replica = &start(&[&bucket], |_| {}).await[0];
+        let revision = put(replica).await;
+        archived(replica).await;
+
+        let copy = bucket.fork();
+        copy.set(Behavior::Throttles);
+        let begun = tokio::time::Instant::now();
+        let recover = |progress| {
+            if matches!(progress, Progress::Waiting(_)) && begun.elapsed() > Duration::from_mins(5)
+            {
+                copy.set(Behavior::Flaky);
+            }
+        };
+
+        let scratch = tempfile::tempdir().unwrap();
+        let restored = copy.archive().read(select_latest(), scratch.path(), recover).await;
+        assert_eq!(restored.unwrap().contents().revision, revision);
     });
 }
 

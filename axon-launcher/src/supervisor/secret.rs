@@ -139,7 +139,7 @@ fn read_token(path: &Path) -> Result<AccessToken, String> {
 
     let bytes =
         axon_server::auth::read_private(path, BearerToken::BYTES_MIN, BearerToken::BYTES_MAX)?;
-    let text = String::from_utf8(bytes).map_err(|_| malformed())?;
+    let text = str::from_utf8(bytes.trim_ascii_end()).map_err(|_| malformed())?.to_owned();
     let token = BearerToken::new(&text).ok_or_else(malformed)?;
     Ok(AccessToken { token, text })
 }

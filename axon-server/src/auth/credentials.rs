@@ -22,9 +22,9 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +34,7 @@ use tokio_rustls::TlsConnector;
 /// The file in the data directory, and its name while it is written.
 const FILE_NAME: &str = "credentials";
 const NEW_FILE_NAME: &str = "credentials.new";
+const MODE: u32 = 0o600;
 /// The age at which certificates are renewed even if the secret is unchanged. The one for HTTPS is
 /// valid for 30 days.
 const RENEW_AFTER_SECONDS: u64 = 24 * 3600;
@@ -68,6 +69,9 @@ impl NodeCredentials {
             return Ok(None);
         }
 
+        // Kubernetes' `fsGroup` makes every file of a volume writable for the group, at each mount.
+        let _ = fs::set_permissions(&file, Permissions::from_mode(MODE));
+
         let bytes_min = 1;
         let bytes = read_private(&file, bytes_min, BYTES_MAX)?;
         let damaged = |_| {
@@ -86,7 +90,7 @@ impl NodeCredentials {
             .write(true)
             .create(true)
             .truncate(true)
-            .mode(0o600)
+            .mode(MODE)
             .open(directory.join(NEW_FILE_NAME))
     }
 
@@ -259,6 +263,8 @@ mod tests {
         let path = directory.path();
         NodeCredentials::create_file(path).unwrap().write_all(text).unwrap();
         fs::rename(path.join(NEW_FILE_NAME), path.join("credentials")).unwrap();
+        // As Kubernetes' `fsGroup` does.
+        fs::set_permissions(path.join("credentials"), Permissions::from_mode(0o660)).unwrap();
 
         let loaded = NodeCredentials::load(path).unwrap().unwrap();
         assert_eq!(loaded.private_key.0, [1; 3]);

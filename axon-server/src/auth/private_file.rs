@@ -3,18 +3,19 @@
 //! Only the owner may have access, except that the group may read a file of root. That is how
 //! Kubernetes and systemd hand a secret to a service that does not run as root.
 
+use crate::wire::describe_path;
 use std::fs::{File, Metadata};
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Reads a secret of `min` to `max` bytes from a file, without a final newline.
+/// Reads a file that has a secret of `min` to `max` bytes, and perhaps a final newline.
 ///
 /// # Errors
 /// One line without the content, if the file cannot be read, is accessible to others or has a wrong
 /// length.
 pub fn read_private(file: &Path, min: usize, max: usize) -> Result<Vec<u8>, String> {
-    let path = file.display();
+    let path = describe_path(file);
     let unreadable = |error: std::io::Error| format!("{path} cannot be read: {error}");
 
     // Check the file that was opened: the path may point to another one by now.
@@ -25,10 +26,9 @@ pub fn read_private(file: &Path, min: usize, max: usize) -> Result<Vec<u8>, Stri
     let mut bytes = Vec::new();
     opened.take(max as u64 + 3).read_to_end(&mut bytes).map_err(unreadable)?;
     let newline = if bytes.ends_with(b"\r\n") { 2 } else { usize::from(bytes.ends_with(b"\n")) };
-    bytes.truncate(bytes.len() - newline);
 
     let remedy = format!("generate a value with openssl rand -hex 32 > {path}");
-    match bytes.len() {
+    match bytes.len() - newline {
         0 => Err(format!("{path} is empty: {remedy}")),
         got if got < min => {
             Err(format!("{path} has {got} bytes, but at least {min} are required: {remedy}"))

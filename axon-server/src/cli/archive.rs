@@ -3,10 +3,14 @@
 //!
 //! Each error is one line.
 
+use super::input::parse_path;
 use crate::auth::read_private;
+use crate::etcd_snapshot;
 use axon_core::archive::{Archive, ArchiveError, Decryptor, Encryption, Key, Progress};
+use axon_core::serve::{decode_text, secret_lines};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use std::io::{self, BufReader, Read, Write};
+use std::fmt;
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 /// Reads the file of `--archive-key-file`.
@@ -16,8 +20,12 @@ pub fn key(file: &Path) -> Result<Key, String> {
     const BYTES_MAX: usize = 1024;
 
     let invalid = |reason: String| format!("--archive-key-file: {reason}");
-    let text = read_private(file, BYTES_MIN, BYTES_MAX).map_err(invalid)?;
-    Key::new(text).map_err(|error| invalid(format!("{} {}", file.display(), error.reason)))
+    let unusable = |reason: &str| invalid(format!("{} {reason}", file.display()));
+
+    let bytes = read_private(file, BYTES_MIN, BYTES_MAX).map_err(invalid)?;
+    let text = decode_text(&bytes).map_err(unusable)?;
+    let digits = secret_lines(text.trim()).map_err(unusable)?.join("\n");
+    Key::new(digits).map_err(|error| unusable(&error.reason))
 }
 
 /// Returns the archive of `--archive`, `--archive-key-file` and `--archive-plaintext`.
@@ -32,14 +40,42 @@ pub fn open(url: &str, key_file: Option<&Path>, plaintext: bool) -> Result<Archi
             return Err("the archive needs --archive-key-file FILE, or --archive-plaintext for no encryption".into());
         }
     };
+    parse_path(url).map_err(|reason| format!("--archive: {reason}"))?;
     Archive::open(url, encryption).map_err(|error| format!("--archive: {}", error.reason))
 }
 
 /// Reads a backup file, which is encrypted if there is a `key`.
-pub fn decrypted(file: Box<dyn Read + Send>, key: Option<Key>) -> Box<dyn Read> {
-    match key {
-        Some(key) => Box::new(Decryptor::new(key, BufReader::new(file))),
-        None => Box::new(BufReader::new(file)),
+///
+/// # Errors
+/// If the file cannot be read, or is of another format that is known.
+pub fn decrypted(mut file: Box<dyn Read + Send>, key: Option<Key>) -> io::Result<Box<dyn Read>> {
+    const HEAD_BYTES: u64 = 512;
+
+    let mut head = Vec::new();
+    file.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
+    check_format(&head).map_err(io::Error::other)?;
+
+    let file = io::BufReader::new(io::Cursor::new(head).chain(file));
+    Ok(match key {
+        Some(key) => Box::new(Decryptor::new(key, file)),
+        None => Box::new(file),
+    })
+}
+
+/// Names the format of a file that begins with `head`, if it is given in place of a backup.
+fn check_format(head: &[u8]) -> Result<(), String> {
+    use infer::archive::{is_bz2, is_gz, is_lz4, is_xz, is_zip, is_zst};
+
+    if etcd_snapshot::is_snapshot_head(head) {
+        return Err("this is a snapshot of etcd, which only `axon-server restore --from FILE` \
+                    reads, and not from a pipe"
+            .into());
+    }
+
+    let checks = [is_bz2, is_gz, is_lz4, is_xz, is_zip, is_zst];
+    match infer::get(head).filter(|_| checks.iter().any(|is_format| is_format(head))) {
+        Some(format) => Err(format!("it is compressed ({}): unpack it first", format.extension())),
+        None => Ok(()),
     }
 }
 
@@ -53,14 +89,18 @@ pub fn progress_bar() -> impl Fn(Progress) + Sync {
     let bar = bar.with_finish(ProgressFinish::AndClear);
 
     move |progress| {
+        let warn = |text: fmt::Arguments<'_>| {
+            let _ = bar.suspend(|| writeln!(io::stderr(), "warning: {text}"));
+        };
+
         let (stage, fraction) = match progress {
             Progress::BaseBackup(fraction) => ("loading the base backup", fraction),
             Progress::Log(fraction) => ("replaying the log", fraction),
             Progress::SkippedBaseBackup(damage) => {
-                let _ = bar.suspend(|| {
-                    writeln!(io::stderr(), "warning: {damage}; using another base backup")
-                });
-                return;
+                return warn(format_args!("{damage}; using another base backup"));
+            }
+            Progress::Waiting(failure) => {
+                return warn(format_args!("{failure}; retrying for up to 10 minutes"));
             }
             _ => return,
         };

@@ -19,9 +19,11 @@ mod values;
 pub use create::CreateCluster;
 pub use offline::{Recover, RestoreCommand, RestoreSource};
 pub use settings::ServerSettings;
+pub use sources::reject_typos;
 pub use syntax::format_size;
 pub use values::LogFormat;
 
+use super::input::without_values;
 use crate::auth::invitation::{Invitation, VALID_FOR, VALID_FOR_MAX};
 use axon_core::config::Secret;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -147,7 +149,8 @@ pub fn parse(
     arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
     environment: &BTreeMap<OsString, OsString>,
 ) -> Result<ServerCommand, ArgsError> {
-    let matches = parser().try_get_matches_from(arguments).map_err(|error| args_error(&error))?;
+    let matches = parser().try_get_matches_from(arguments);
+    let matches = matches.map_err(|error| args_error(&without_values(error)))?;
     let (verb, flags) = matches.subcommand().unwrap_or(("", &matches));
     let environment = &access::without_user_token(environment);
 

@@ -2,6 +2,8 @@
 
 pub mod archive;
 pub mod args;
+pub mod hangup;
+pub mod input;
 pub mod logging;
 pub mod offline;
 pub mod reload;

@@ -34,7 +34,9 @@ pub async fn restore(restore: &RestoreCommand) -> Result<(), ArchiveError> {
             if etcd_snapshot::is_snapshot(&file) {
                 restore_etcd(&builder, file, &path, options).await?
             } else {
-                builder.restore(decrypted(Box::new(file), key), options)?
+                let backup = decrypted(Box::new(file), key);
+                builder
+                    .restore(backup.map_err(StorageError::wrap("cannot read", &path))?, options)?
             }
         }
     };

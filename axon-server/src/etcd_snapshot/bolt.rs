@@ -25,6 +25,8 @@ use std::os::unix::fs::FileExt;
 type Result<T> = std::result::Result<T, SnapshotError>;
 
 const MAGIC: u32 = 0xed0c_daed;
+/// The offset in the file after the magic number.
+pub(super) const MAGIC_END: usize = HEADER_BYTES + size_of::<u32>();
 const VERSION: u32 = 2;
 const BRANCH: u16 = 1;
 const LEAF: u16 = 2;
@@ -53,9 +55,8 @@ pub(super) struct BoltDb {
 }
 
 /// Reports whether `file` begins like a database.
-pub(super) fn has_magic(file: &File) -> bool {
-    let mut magic = [0; 4];
-    file.read_exact_at(&mut magic, HEADER_BYTES as u64).is_ok() && magic == MAGIC.to_le_bytes()
+pub(super) fn has_magic(head: &[u8]) -> bool {
+    head.get(HEADER_BYTES..MAGIC_END) == Some(&MAGIC.to_le_bytes())
 }
 
 impl BoltDb {

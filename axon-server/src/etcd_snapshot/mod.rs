@@ -76,7 +76,13 @@ pub struct EtcdSnapshot {
 /// Reports whether `file` begins like a snapshot. A pipe never does.
 #[must_use]
 pub fn is_snapshot(file: &File) -> bool {
-    bolt::has_magic(file)
+    let mut head = [0; bolt::MAGIC_END];
+    file.read_exact_at(&mut head, 0).is_ok() && is_snapshot_head(&head)
+}
+
+/// Reports whether a file that begins with `head` is a snapshot.
+pub(crate) fn is_snapshot_head(head: &[u8]) -> bool {
+    bolt::has_magic(head)
 }
 
 impl EtcdSnapshot {

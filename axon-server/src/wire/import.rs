@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// A line of `POST /v1/import`: a key-value in the export format.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ImportLine {
     /// The key.
@@ -34,6 +34,31 @@ pub struct ImportLine {
     /// Ignored.
     #[schema(value_type = Option<u64>)]
     pub queue_bytes: Option<IgnoredAny>,
+    /// Marks an item of `consul kv export`, whose value is in base64. The flags are not stored.
+    #[schema(value_type = Option<u64>)]
+    pub flags: Option<IgnoredAny>,
+}
+
+/// A key-value that `etcdctl get -w json` prints. It leaves out the fields that are empty.
+#[derive(Debug, Deserialize)]
+pub(crate) struct EtcdLine {
+    key: String,
+    #[serde(default)]
+    value: String,
+    lease: Option<serde_json::Value>,
+}
+
+impl From<EtcdLine> for ImportLine {
+    fn from(EtcdLine { key, value, lease }: EtcdLine) -> Self {
+        Self {
+            key,
+            key_encoding: Some(Encoding::Base64),
+            value,
+            encoding: Some(Encoding::Base64),
+            lease: lease.map(|id| id.to_string()),
+            ..Self::default()
+        }
+    }
 }
 
 /// What an import has done, or would do. The keys are compared just before they are written.

@@ -22,6 +22,7 @@ pub mod join;
 pub mod key;
 pub mod lease;
 pub mod migration;
+mod path;
 pub mod problem;
 pub mod settings;
 pub(crate) mod shape;
@@ -40,6 +41,7 @@ pub use join::{
     Base64, InvitationRequest, Invitations, JoinRequest, ListedInvitation, NewInvitation,
     NodeCertificates, RenewRequest,
 };
+pub use path::describe_path;
 pub use simple::{Pair, PutRequest, Success};
 
 use bytes::Bytes;

@@ -64,6 +64,8 @@ pub enum Behavior {
     SlowUploads,
     /// Every request is denied.
     Denies,
+    /// Every request is told to slow down.
+    Throttles,
     /// Conditional writes overwrite.
     Overwrites,
     /// This many deletes succeed, and all later ones fail.
@@ -129,6 +131,7 @@ impl FaultyBucket {
         let fate = match self.behavior() {
             Behavior::Hangs => std::future::pending().await,
             Behavior::Denies => return Err(ArchiveError::Denied("no credentials".into())),
+            Behavior::Throttles => return Err(ArchiveError::Unavailable("SlowDown".into())),
             Behavior::Flaky => {
                 sleep(runtime::jitter(Duration::from_millis(30))).await;
                 Fate::random()

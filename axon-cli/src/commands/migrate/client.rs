@@ -71,6 +71,10 @@ impl GrpcClient {
         tls: Option<&EtcdTls>,
         login: Option<AuthenticateRequest>,
     ) -> Result<Self> {
+        if endpoints.iter().any(|endpoint| endpoint.contains('@')) {
+            let message = "--etcd must not contain a user name or a password";
+            return Err(FailureCode::Usage.because(message).hint("use --etcd-user"));
+        }
         if login.is_some() && tls.is_none() {
             for endpoint in endpoints {
                 check_plain_text(endpoint)?;

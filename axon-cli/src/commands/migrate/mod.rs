@@ -46,6 +46,7 @@ use crate::values::{counted, size};
 use axon_core::Revision;
 use axon_core::migration::Step;
 use axon_core::serve::{CaBundle, CertificatePurpose};
+use axon_server::cli::input::split_list;
 use axon_server::etcd::AuthenticateRequest;
 use axon_server::wire::migration::MigrationPhase;
 use clap::{Args, Subcommand};
@@ -158,16 +159,17 @@ impl MigrateArgs {
 
 impl EtcdOptions {
     fn connect(&self) -> Result<Etcd> {
-        if self.etcd.is_empty() {
+        if self.etcd.iter().all(|list| split_list(list).next().is_none()) {
             let text = "no etcd endpoints were specified";
             return Err(FailureCode::Usage
                 .because(text)
                 .hint("pass --etcd, or set ETCDCTL_ENDPOINTS"));
         }
 
-        let mut client = GrpcClient::new(&self.etcd, self.tls()?.as_ref(), self.login()?)?;
+        let endpoints: Vec<String> = split_list(&self.etcd.join(",")).map(Into::into).collect();
+        let mut client = GrpcClient::new(&endpoints, self.tls()?.as_ref(), self.login()?)?;
         if let (Some(ca), Some(_)) = (&self.etcd_ca, &self.etcd_cert) {
-            let anonymous = GrpcClient::new(&self.etcd, Some(&tls_with_ca(ca)?), None)?;
+            let anonymous = GrpcClient::new(&endpoints, Some(&tls_with_ca(ca)?), None)?;
             client.without_certificate = Some(Arc::new(anonymous));
         }
         Ok(Etcd::new(client))
@@ -178,8 +180,7 @@ impl EtcdOptions {
             (None, None, None) => Ok(None),
             (Some(ca), None, None) => tls_with_ca(ca).map(Some),
             (Some(ca), Some(cert), Some(key)) => {
-                let identity = Identity::from_pem(terminal::read(cert)?, terminal::read(key)?);
-                let config = ClientTlsConfig::new().identity(identity);
+                let config = ClientTlsConfig::new().identity(read_identity(cert, key)?);
                 Ok(Some(EtcdTls { config, ..tls_with_ca(ca)? }))
             }
             _ => Err(FailureCode::Usage.because(
@@ -202,9 +203,19 @@ impl EtcdOptions {
     }
 }
 
+fn read_identity(certificate: &Path, key: &Path) -> Result<Identity> {
+    let certificate = terminal::read_pem(certificate)?;
+    let key = terminal::read_pem(key)?;
+
+    // tonic's own errors would not name the cause.
+    let checked = certificate.certificates().and_then(|chain| key.certified_key(chain));
+    checked.map_err(|reason| FailureCode::Usage.because(format!("--etcd-cert: {reason}")))?;
+    Ok(Identity::from_pem(certificate.encode(), key.encode()))
+}
+
 /// Returns TLS settings that trust the CA in `file`.
 fn tls_with_ca(file: &Path) -> Result<EtcdTls> {
-    let ca = CaBundle::parse(&terminal::read(file)?, CertificatePurpose::ServerAuth)
+    let ca = CaBundle::new(&terminal::read_pem(file)?, CertificatePurpose::ServerAuth)
         .map_err(|reason| FailureCode::Usage.because(format!("--etcd-ca: {reason}")))?;
     Ok(EtcdTls { ca: Arc::new(ca), config: ClientTlsConfig::new() })
 }

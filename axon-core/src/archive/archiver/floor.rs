@@ -4,7 +4,7 @@
 use super::Archiver;
 use crate::archive::error::Result;
 use crate::archive::folder::separate_damage;
-use crate::archive::objects::{HEAD, Head};
+use crate::archive::heads::HeadObject;
 use crate::runtime;
 use std::pin::pin;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ async fn keep_reading(archiver: &Archiver) -> u64 {
 /// Returns the last archived entry; 0 if there is none, or if it may be another copy's.
 async fn archived_index(archiver: &Archiver, begun: Instant) -> Result<u64> {
     let folder = &archiver.folder;
-    let head = separate_damage(folder.get::<Head>(HEAD).await)?.unwrap_or_default();
+    let head = separate_damage(HeadObject::default().read(folder).await)?.unwrap_or_default();
 
     // After the deadline, this cluster may have started, and marked the fork itself.
     let is_in_time = begun.elapsed() < READ_DEADLINE;

@@ -16,10 +16,10 @@
 use super::{ArchiveJob, Archiver, ArchiverParts, ArchiverRole, fork, identity};
 use crate::archive::error::{ArchiveError, Result};
 use crate::archive::folder::separate_damage;
-use crate::archive::objects::{
-    ArchiveSegment, BLOCK_BYTES, EntryBlock, HEAD, Head, OBJECT_BYTES, Point,
-};
+use crate::archive::heads::HeadObject;
+use crate::archive::objects::{ArchiveSegment, BLOCK_BYTES, EntryBlock, Head, OBJECT_BYTES, Point};
 use crate::archive::users;
+use crate::machine::metadata::VERSION_3;
 use crate::raft::ticker::Ticks;
 use crate::raft::unarchived::Unarchived;
 use crate::runtime;
@@ -37,6 +37,8 @@ const TAKEOVER_INTERVALS: u32 = 6;
 const GAP_INTERVALS: u32 = 18;
 /// The least such time: long enough for a replica that has the entries to restart.
 const GAP_AFTER_MIN: Duration = Duration::from_secs(90);
+/// The pause between two heads during a backlog. Cloudflare R2 allows no faster writes to one name.
+const HEAD_PAUSE: Duration = Duration::from_secs(1);
 /// How long a round waits for a quorum. Without one, it uploads what is applied.
 const QUORUM_DEADLINE: Duration = Duration::from_millis(500);
 /// The interval between rounds under disk pressure.
@@ -141,6 +143,7 @@ struct SegmentWriter<'a> {
     id: Option<u128>,
     /// The newest head that was seen.
     head: Head,
+    stored: HeadObject,
     /// The rounds in which the head was read and had not changed.
     unchanged: u32,
     /// When this replica last wrote the head.
@@ -157,6 +160,7 @@ impl<'a> SegmentWriter<'a> {
             archiver,
             id: None,
             head: Head::default(),
+            stored: HeadObject::default(),
             unchanged: 0,
             written: runtime::now(),
             target: None,
@@ -240,7 +244,7 @@ impl<'a> SegmentWriter<'a> {
         let folder = &self.archiver.folder;
 
         // A missing or damaged head reads as an empty one. The segments then tell where the end is.
-        let stored = separate_damage(folder.get::<Head>(HEAD).await)?.unwrap_or_default();
+        let stored = separate_damage(self.stored.read(folder).await)?.unwrap_or_default();
         if stored.index < self.head.index {
             self.follow_rollback().await?;
         }
@@ -366,8 +370,11 @@ impl<'a> SegmentWriter<'a> {
 
         // Without a new segment only the time differs, and the known head may have a later one.
         self.head = std::cmp::max_by_key(head, self.head.clone(), Head::order);
-        folder.put(HEAD, self.head.clone()).await?;
-        self.written = runtime::now();
+        if !has_backlog || self.written.elapsed() >= HEAD_PAUSE {
+            let may_move = self.archiver.parts.reader.cluster_version() >= VERSION_3;
+            self.stored.write(folder, self.head.clone(), may_move).await?;
+            self.written = runtime::now();
+        }
 
         self.check_and_publish_head().await?;
         Ok(if has_backlog { UploadOutcome::More } else { UploadOutcome::Done })

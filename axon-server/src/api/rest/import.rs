@@ -7,11 +7,11 @@ use super::range::RangeParams;
 use super::{Answer, Request, conditions, json, txn, with_revision};
 use crate::net::receive::ReceivedBody;
 use crate::service::Call;
-use crate::wire::import::{ImportAction, ImportLine, Imported};
+use crate::wire::import::{EtcdLine, ImportAction, ImportLine, Imported};
 use crate::wire::json::parse_object;
 use crate::wire::kv::{millis, time};
 use crate::wire::problem::{Code, Problem};
-use crate::wire::text::decode;
+use crate::wire::text::{Encoding, decode};
 use axon_core::access::Permission;
 use axon_core::limits::OPERATIONS_MAX;
 use axon_core::serve::{LocalSnapshot, ReadKeys};
@@ -38,6 +38,9 @@ struct ImportQuery {
     /// The number that errors give the first line of the body. Default 1.
     #[param(required = false)]
     first_line: u64,
+    /// Whether the lines are the items of `kvs` in the output of `etcdctl get -w json`.
+    #[param(required = false)]
+    from_etcd: bool,
 }
 
 impl ImportQuery {
@@ -46,9 +49,10 @@ impl ImportQuery {
         let dry_run = params.flag("dry_run")?;
         let keys = RangeParams::take(&mut params)?.range()?;
         let first_line = params.number("first_line")?.unwrap_or(1);
+        let from_etcd = params.flag("from_etcd")?;
         params.finish()?;
 
-        Ok(Self { dry_run, keys, first_line })
+        Ok(Self { dry_run, keys, first_line, from_etcd })
     }
 }
 
@@ -136,25 +140,32 @@ impl ImportEntries {
             }
 
             let number = query.first_line.saturating_add(index as u64);
-            let added = entries.add(call, line.trim_ascii(), &query.keys);
+            let added = entries.add(call, line.trim_ascii(), query);
             added.map_err(|problem| problem.in_line(number))?;
         }
         Ok(entries)
     }
 
-    /// Adds `line`, unless it is blank or its key is not in `keys`.
-    fn add(&mut self, call: &Call, line: &[u8], keys: &KeyRange) -> Result<(), Problem> {
+    /// Adds `line`, unless it is blank or its key is not selected.
+    fn add(&mut self, call: &Call, line: &[u8], query: &ImportQuery) -> Result<(), Problem> {
         if line.is_empty() {
             return Ok(());
         }
 
-        let line = parse_line(line).map_err(Problem::bad_request)?;
+        let line = if query.from_etcd {
+            parse_object::<EtcdLine>(line).map(ImportLine::from)
+        } else {
+            parse_line(line)
+        };
+        // Each line is parsed alone, so serde's own line number is always 1.
+        let line = line.map_err(|error| Problem::bad_request(error.replace("line 1 ", "")))?;
+
         let key = decode("key", line.key.into(), line.key_encoding);
         let key = key.map_err(Problem::bad_request)?;
         let value = decode("value", line.value.into(), line.encoding);
         let value = value.map_err(Problem::bad_request)?;
 
-        if !keys.contains(&key) {
+        if !query.keys.contains(&key) {
             return Ok(());
         }
         let has_expired = line.expires_at.is_some_and(|at| at <= millis(SystemTime::now()));
@@ -170,9 +181,25 @@ impl ImportEntries {
     }
 }
 
-fn parse_line(line: &[u8]) -> Result<ImportLine, String> {
-    // Each line is parsed alone, so serde's own line number is always 1.
-    parse_object(line).map_err(|error| error.replace("line 1 ", ""))
+fn parse_line(text: &[u8]) -> Result<ImportLine, String> {
+    let mut line: ImportLine = parse_object(text)?;
+    if line.flags.is_some() {
+        line.encoding = Some(Encoding::Base64);
+    }
+
+    // etcdctl's items have the same fields as an export, but in another order, and in base64.
+    let position = |field: &[u8]| memchr::memmem::find(text, field);
+    let is_in_etcd_order =
+        line.version.is_some() && position(b"\"version\":") < position(b"\"value\":");
+    let is_base64 = || decode("key", line.key.clone().into(), Some(Encoding::Base64)).is_ok();
+    if is_in_etcd_order && line.key_encoding.is_none() && is_base64() {
+        return Err(
+            "this looks like an item of etcdctl, whose key and value are in base64: import \
+                    the whole output of `etcdctl get -w json`. If they are text, remove `version`"
+                .into(),
+        );
+    }
+    Ok(line)
 }
 
 /// Returns the permissions for `values`. An import reveals whether a key has a value, so it reads.

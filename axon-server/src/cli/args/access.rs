@@ -7,6 +7,7 @@ use super::ArgsError;
 use crate::auth::guard::{BearerToken, is_user_token};
 use crate::auth::read_private;
 use axon_core::config::Secret;
+use axon_core::serve::{decode_text, secret_lines};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
@@ -53,7 +54,7 @@ pub fn token(
     variable: Option<OsString>,
 ) -> Result<Option<(BearerToken, String)>, ArgsError> {
     let usage = |line: String| Err(ArgsError::Usage(line));
-    let (source, text) = match (file, variable) {
+    let (source, bytes) = match (file, variable) {
         (None, None) => return Ok(None),
         (Some(_), Some(_)) => {
             return usage(format!("--token-file and {name} are both set: use only one of them"));
@@ -61,14 +62,18 @@ pub fn token(
         (Some(file), None) => {
             let bytes = read_private(file, BearerToken::BYTES_MIN, BearerToken::BYTES_MAX)
                 .map_err(|error| ArgsError::Usage(format!("--token-file: {error}")))?;
-            ("--token-file", String::from_utf8(bytes).unwrap_or_default())
+            ("--token-file", bytes)
         }
-        (None, Some(text)) => (name, text.into_string().unwrap_or_default()),
+        (None, Some(text)) => (name, text.into_encoded_bytes()),
     };
 
-    // A single line serves as both texts of the token.
-    let (first, second) = text.split_once('\n').unwrap_or((&text, &text));
-    let first = first.strip_suffix('\r').unwrap_or(first);
+    let unusable = |reason| ArgsError::Usage(format!("{source} {reason}"));
+    let text = decode_text(&bytes).map_err(unusable)?;
+    let (first, second) = match secret_lines(&text).map_err(unusable)?[..] {
+        [only] => (only, only),
+        [first, second] => (first, second),
+        _ => return Err(unusable("has more than two lines")),
+    };
 
     if is_user_token(first) || is_user_token(second) {
         return usage(format!(

@@ -3,6 +3,7 @@
 
 use super::syntax::Syntax;
 use super::values::ArgValues;
+use axon_core::serve::decode_text;
 use clap::{Arg, ArgMatches, value_parser};
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -110,7 +111,10 @@ pub(super) fn variable(flag: &str) -> String {
 ///
 /// Others are ignored: `axon` and the launcher have variables of their own, and Kubernetes sets
 /// some for a service named `axon`.
-pub(super) fn reject_typos(known: &[String], environment: Environment<'_>) -> Result<(), String> {
+pub fn reject_typos(
+    known: &[String],
+    environment: &BTreeMap<OsString, OsString>,
+) -> Result<(), String> {
     for name in environment.keys().filter_map(|name| name.to_str()) {
         if !name.starts_with("AXON_") || known.iter().any(|known| known == name) {
             continue;
@@ -183,7 +187,8 @@ fn apply_overrides(
 
 fn read_file(settings: &[&Setting], path: &Path) -> Result<ArgValues, String> {
     let invalid = |error: String| format!("invalid settings file {}: {error}", path.display());
-    let text = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
+    let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
+    let text = decode_text(&bytes).map_err(|reason| invalid(format!("the file {reason}")))?;
     parse_file(settings, &text).map_err(invalid)
 }
 

@@ -2,11 +2,12 @@
 //! syntax.
 
 use super::values::LogFormat;
+use crate::cli::input::{self, parse_path, split_list};
 use crate::net::parse_network;
 use crate::net::tls::TlsVersion;
 use crate::service::ClientAuth;
 use crate::wire::{HostPort, parse_host};
-use bytesize::{ByteSize, GIB, KIB, MIB};
+use bytesize::{GIB, KIB, MIB};
 use clap::{Arg, ArgAction};
 use ipnet::IpNet;
 use std::ffi::OsStr;
@@ -35,7 +36,7 @@ fn takes(placeholder: &'static str) -> Arg {
 }
 
 fn from_str<T: FromStr<Err: Display>>(text: &OsStr) -> Result<T, String> {
-    text.to_string_lossy().parse().map_err(|error: T::Err| error.to_string())
+    text.to_string_lossy().trim().parse().map_err(|error: T::Err| error.to_string())
 }
 
 /// A value with its own parser, and a default.
@@ -50,32 +51,27 @@ pub(super) fn optional<T: FromStr<Err: Display>>(placeholder: &'static str) -> S
 
 /// A path, which need not be UTF-8.
 pub(super) fn path(placeholder: &'static str) -> Syntax<Option<PathBuf>> {
-    let parse = |text: &OsStr| {
-        if text.is_empty() { Err("the path is empty".into()) } else { Ok(Some(text.into())) }
-    };
-    Syntax { arg: takes(placeholder), parse, show: |_| None }
+    Syntax { arg: takes(placeholder), parse: |text| parse_path(text).map(Some), show: |_| None }
 }
 
 /// Comma-separated addresses. The flag may be repeated.
 pub(super) fn addresses() -> Syntax<Vec<HostPort>> {
     Syntax {
         arg: takes("HOST:PORT,...").action(ArgAction::Append),
-        parse: |text| text.to_string_lossy().split_terminator(',').map(str::parse).collect(),
+        parse: |text| split_list(&text.to_string_lossy()).map(str::parse).collect(),
         show: |_| None,
     }
 }
 
 /// Comma-separated hosts without ports. The flag may be repeated.
 pub(super) fn hosts() -> Syntax<Vec<String>> {
-    let parse =
-        |text: &OsStr| text.to_string_lossy().split_terminator(',').map(parse_host).collect();
+    let parse = |text: &OsStr| split_list(&text.to_string_lossy()).map(parse_host).collect();
     Syntax { arg: takes("HOST,...").action(ArgAction::Append), parse, show: |_| None }
 }
 
 /// Comma-separated networks or single addresses. The flag may be repeated.
 pub(super) fn networks() -> Syntax<Vec<IpNet>> {
-    let parse =
-        |text: &OsStr| text.to_string_lossy().split_terminator(',').map(parse_network).collect();
+    let parse = |text: &OsStr| split_list(&text.to_string_lossy()).map(parse_network).collect();
     Syntax { arg: takes("NETWORK,...").action(ArgAction::Append), parse, show: |_| None }
 }
 
@@ -94,17 +90,9 @@ pub(super) fn optional_size() -> Syntax<Option<usize>> {
 }
 
 fn parse_size<T: TryFrom<u64>>(text: &OsStr) -> Result<T, String> {
-    let invalid = || {
-        let text = text.to_string_lossy();
-        format!("{text:?} is not a size: use a value such as 4096, 64KiB, 8MiB or 1GiB")
-    };
-    let ByteSize(bytes) = from_str(text).map_err(|_| invalid())?;
-
-    // bytesize saturates on overflow, so a huge result is not what was written.
-    if i64::try_from(bytes).is_err() {
-        return Err(invalid());
-    }
-    T::try_from(bytes).map_err(|_| invalid())
+    let text = text.to_string_lossy();
+    let invalid = |reason| format!("{text:?} is not a size: {reason}");
+    T::try_from(input::parse_size(&text).map_err(invalid)?).map_err(|_| invalid("it is too large"))
 }
 
 /// Formats a size as a flag takes it: exactly, with the largest unit that divides it.
@@ -113,7 +101,7 @@ pub fn format_size(bytes: u64) -> String {
     with_unit(bytes, &SIZE_UNITS)
 }
 
-/// A whole number with the unit `ms`, `s`, `m`, `h` or `d`.
+/// Numbers with units, such as `1h30m`.
 pub(super) fn duration() -> Syntax<Duration> {
     Syntax {
         arg: takes("DURATION"),
@@ -129,15 +117,8 @@ pub(super) fn optional_duration() -> Syntax<Option<Duration>> {
 }
 
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("{text:?} is not a duration: use a value such as 500ms, 5s, 1m or 1h");
-
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| invalid())?;
-    let (_, unit_millis) = TIME_UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(invalid)?;
-
-    let millis = number.checked_mul(*unit_millis).ok_or_else(invalid)?;
-    Ok(Duration::from_millis(millis))
+    let parsed = axon_core::serve::parse_duration(text);
+    parsed.map_err(|reason| format!("{text:?} is not a duration: {reason}"))
 }
 
 pub(super) fn format_duration(duration: Duration) -> String {
@@ -187,12 +168,14 @@ pub(super) fn dependent_choice<T: Choice>(placeholder: &'static str) -> Syntax<T
 }
 
 fn parse_choice<T: Choice>(text: &OsStr) -> Result<T, String> {
-    if let Some((_, value)) = T::NAMES.iter().find(|(name, _)| text == *name) {
+    let text = text.to_string_lossy();
+    let is_named = |name: &str| text.trim().eq_ignore_ascii_case(name);
+    if let Some((_, value)) = T::NAMES.iter().find(|(name, _)| is_named(name)) {
         return Ok(*value);
     }
 
     let names: Vec<_> = T::NAMES.iter().map(|(name, _)| *name).collect();
-    Err(format!("{:?} is not one of {}", text.to_string_lossy(), names.join(", ")))
+    Err(format!("{text:?} is not one of {}", names.join(", ")))
 }
 
 /// A flag without a value, or with `=true` or `=false`.

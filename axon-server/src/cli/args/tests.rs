@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod inputs;
 mod reference;
 mod standalone;
 
@@ -380,7 +381,7 @@ fn an_error_is_one_line_that_names_the_option() {
         (line(&here, &[("AXON_TOKN", RANDOM)]), &["mean AXON_TOKEN?"]),
         (line(&here, &[("AXON_ARCHIVE", "")]), &["AXON_ARCHIVE is empty"]),
         (line(&here, &[("AXON_TOKEN_FILE", "")]), &["AXON_TOKEN_FILE is empty"]),
-        (line(&here, &[("AXON_TOKEN", "")]), &["AXON_TOKEN", "16 to 1024"]),
+        (line(&here, &[("AXON_TOKEN", "")]), &["AXON_TOKEN is empty"]),
         (rejected(&["--history-bytes", "1000"]), &["--history-bytes", "at least 1MiB"]),
         (rejected(&["--history-age", "999ms"]), &["--history-age", "at least 1s"]),
         (rejected(&["--disk-low-bytes", "9"]), &["--disk-low-bytes", "at least 1MiB"]),

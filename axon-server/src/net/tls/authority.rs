@@ -1,7 +1,7 @@
 //! The certificate authority of a cluster.
 
 use axon_core::config::Secret;
-use p256::elliptic_curve::sec1::ToEncodedPoint;
+use p256::elliptic_curve::sec1::ToSec1Point;
 use parking_lot::Mutex;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -154,7 +154,7 @@ fn key_from_seed(mut seed: [u8; 32]) -> KeyPair {
     seed[0] &= 0x7f;
     let public = p256::SecretKey::from_slice(&seed).expect("it is not zero").public_key();
     let compress = false;
-    let public = public.to_encoded_point(compress);
+    let public = public.to_sec1_point(compress);
 
     let parts = [PKCS8_BEFORE_PRIVATE_KEY, &seed, PKCS8_BEFORE_PUBLIC_KEY, public.as_bytes()];
     let pkcs8 = PrivatePkcs8KeyDer::from(parts.concat());

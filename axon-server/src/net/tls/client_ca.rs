@@ -4,10 +4,10 @@
 //! an expired list stays in force: a late renewal must not lock out all clients.
 
 use super::revocations::Revocations;
-use super::{provider, unusable};
+use super::{read_pem, unusable};
 use axon_core::serve::{CaBundle, CertificatePurpose};
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
@@ -37,19 +37,21 @@ pub(super) struct ClientVerifier {
     subjects: Vec<DistinguishedName>,
     /// The warnings that result from the revocation lists.
     list_warnings: Vec<String>,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ClientCa<'_> {
     /// Reads the files.
     pub(super) fn verifier(self) -> Result<Arc<ClientVerifier>, String> {
-        let pem = std::fs::read(self.bundle).map_err(|error| unusable(self.bundle, error))?;
-        let bundle = CaBundle::parse(&pem, CertificatePurpose::ClientAuth)
-            .map_err(|error| unusable(self.bundle, error))?;
-        let revocations = match self.revocation_lists {
-            Some(file) => Revocations::read(file)?,
-            None => Revocations::default(),
-        };
+        let invalid = |reason| unusable(self.bundle, reason);
+        let pem = read_pem(self.bundle)?;
+        let bundle = CaBundle::new(&pem, CertificatePurpose::ClientAuth).map_err(invalid)?;
+
+        // Some servers expect the lists in the bundle, so people put them there.
+        let mut revocations = Revocations::default();
+        revocations.add_all(&pem).map_err(invalid)?;
+        if let Some(file) = self.revocation_lists {
+            revocations.add_file(file)?;
+        }
 
         let parsed = bundle.certificates().map(|der| parse(der).expect("the bundle has parsed it"));
         let entries: Vec<_> = parsed.collect();
@@ -79,7 +81,6 @@ impl ClientCa<'_> {
             revoked_entries,
             subjects,
             list_warnings,
-            algorithms: provider().signature_verification_algorithms,
         }))
     }
 }
@@ -155,7 +156,7 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        verify_tls12_signature(message, certificate, signature, self.bundle.algorithms())
     }
 
     fn verify_tls13_signature(
@@ -164,11 +165,11 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        verify_tls13_signature(message, certificate, signature, self.bundle.algorithms())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        self.bundle.algorithms().supported_schemes()
     }
 }
 

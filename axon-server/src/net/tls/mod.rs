@@ -26,12 +26,11 @@ pub(crate) use authority::PublicKey;
 pub use client::{client_config, trusting};
 pub use client_ca::ClientCa;
 
-use crate::wire::Base64;
+use crate::wire::{Base64, describe_path};
 use axon_core::config::Secret;
-use axon_core::serve::LogRateLimiter;
+use axon_core::serve::{LogRateLimiter, PemFile};
 use client_ca::ClientVerifier;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
@@ -339,26 +338,19 @@ impl TlsState {
 
 /// Reads a certificate chain and its private key.
 fn read_certified_key(chain_file: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, String> {
-    let key = PrivateKeyDer::from_pem_file(key_file).map_err(|error| unusable(key_file, error))?;
-    let chain = read_certificates(chain_file)?;
-
-    let certified = CertifiedKey::from_der(chain, key, &provider());
-    certified.map(Arc::new).map_err(|error| unusable(key_file, error))
+    let key = read_pem(key_file)?;
+    let chain =
+        read_pem(chain_file)?.certificates().map_err(|error| unusable(chain_file, error))?;
+    key.certified_key(chain).map(Arc::new).map_err(|error| unusable(key_file, error))
 }
 
-fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let certificates = CertificateDer::pem_file_iter(file)
-        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-        .map_err(|error| unusable(file, error))?;
-
-    if certificates.is_empty() {
-        return Err(unusable(file, "no PEM certificate found"));
-    }
-    Ok(certificates)
+fn read_pem(file: &Path) -> Result<PemFile, String> {
+    let bytes = std::fs::read(file).map_err(|error| unusable(file, error))?;
+    PemFile::parse(&bytes).map_err(|error| unusable(file, error))
 }
 
 fn unusable(file: &Path, reason: impl fmt::Display) -> String {
-    format!("{}: {reason}", file.display())
+    format!("{}: {reason}", describe_path(file))
 }
 
 /// Chooses the certificate of a connection: the given one, or a new one from the cluster's

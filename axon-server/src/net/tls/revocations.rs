@@ -5,8 +5,7 @@
 //! file is trusted like the CA bundle, and a list can only take access away.
 
 use super::unusable;
-use rustls::pki_types::CertificateRevocationListDer;
-use rustls::pki_types::pem::PemObject;
+use axon_core::serve::PemFile;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::Path;
 use x509_parser::asn1_rs::{Any, BmpString, Tag, UniversalString};
@@ -68,22 +67,23 @@ fn text_of(value: &Any<'_>) -> String {
 }
 
 impl Revocations {
-    /// Reads at least one list, so that an empty file makes no certificate valid again.
-    pub(super) fn read(file: &Path) -> Result<Self, String> {
+    /// Adds the lists in `file`. It must have one, so that an empty file makes no certificate valid
+    /// again.
+    pub(super) fn add_file(&mut self, file: &Path) -> Result<(), String> {
         let bytes = std::fs::read(file).map_err(|error| unusable(file, error))?;
-        let mut lists = CertificateRevocationListDer::pem_slice_iter(&bytes)
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| unusable(file, error))?;
-        if lists.is_empty() {
-            lists.push(bytes.into());
-        }
+        let pem = PemFile::parse(&bytes).map_err(|error| unusable(file, error))?;
 
-        let mut revocations = Self::default();
-        for (index, list) in lists.iter().enumerate() {
-            let invalid = |reason| unusable(file, format!("list {}: {reason}", index + 1));
-            revocations.add(list).map_err(invalid)?;
+        let is_der = pem.revocation_lists().next().is_none();
+        let added = if is_der { self.add(&bytes) } else { self.add_all(&pem) };
+        added.map_err(|reason| unusable(file, reason))
+    }
+
+    /// Adds the lists that `pem` has, if any.
+    pub(super) fn add_all(&mut self, pem: &PemFile) -> Result<(), String> {
+        for (index, list) in pem.revocation_lists().enumerate() {
+            self.add(list).map_err(|reason| format!("list {}: {reason}", index + 1))?;
         }
-        Ok(revocations)
+        Ok(())
     }
 
     fn add(&mut self, der: &[u8]) -> Result<(), String> {

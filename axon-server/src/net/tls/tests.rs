@@ -4,6 +4,7 @@ use super::*;
 use axon_core::config::Secret;
 use rcgen::{CertificateParams, DnType, KeyPair};
 use rustls::pki_types::ServerName;
+use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 use std::fs;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -4,7 +4,7 @@ use super::command;
 use super::process::Process;
 use crate::{ports, until};
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use tokio::net::TcpStream;
 
@@ -22,15 +22,20 @@ impl EtcdProcess {
         Self::start_with(&[]).await
     }
 
-    /// Starts etcd with additional flags. With `--cert-file` it serves only TLS.
+    /// Starts etcd with additional flags. With `--cert-file` or `--auto-tls` it serves only TLS.
     pub async fn start_with(flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let address = ports::address();
-        let has_tls = flags.iter().any(|flag| flag.starts_with("--cert-file"));
+        let has_tls =
+            flags.iter().any(|flag| flag.starts_with("--cert-file") || *flag == "--auto-tls");
         let scheme = if has_tls { "https" } else { "http" };
 
         let process = spawn(scheme, address, directory.path(), flags).await;
         Self { process, address, scheme, directory }
+    }
+
+    pub fn data_dir(&self) -> PathBuf {
+        self.directory.path().join("data")
     }
 
     /// Kills etcd, and starts it again with `flags`.
@@ -42,14 +47,14 @@ impl EtcdProcess {
     /// Kills etcd, and starts it without data. It keeps its cluster id, as after a restore.
     pub async fn wipe(&mut self) {
         self.process.kill();
-        std::fs::remove_dir_all(self.directory.path().join("data")).unwrap();
+        std::fs::remove_dir_all(self.data_dir()).unwrap();
         self.restart(&[]).await;
     }
 
     /// Kills etcd, and starts it with the data of `snapshot`, which must pass etcd's own check.
     pub async fn restore(&mut self, snapshot: &Path) {
         self.process.kill();
-        let data = self.directory.path().join("data");
+        let data = self.data_dir();
         std::fs::remove_dir_all(&data).unwrap();
 
         // etcd 3.4 has no etcdutl.

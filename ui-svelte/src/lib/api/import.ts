@@ -13,6 +13,8 @@ export interface Batch {
 	lines: Blob;
 	/** The number of the first one in the file, from 1. The server's errors count from it. */
 	firstLine: number;
+	/** Whether they are the key-values that etcdctl prints. */
+	fromEtcd?: boolean;
 }
 
 /** What the lines have done, or would do. */
@@ -31,18 +33,18 @@ const HEADERS = { 'content-type': 'application/x-ndjson' };
 const TIMEOUT_MS = 60_000;
 
 /** Checks lines without writing them. */
-export const planImport = ({ lines, firstLine }: Batch) =>
+export const planImport = ({ lines, firstLine, fromEtcd }: Batch) =>
 	request<Imported>('POST', '/v1/import', {
-		query: { dry_run: true, first_line: firstLine },
+		query: { dry_run: true, first_line: firstLine, from_etcd: fromEtcd },
 		body: lines,
 		headers: HEADERS,
 		timeoutMs: TIMEOUT_MS
 	});
 
 /** Imports lines in one transaction. */
-export const applyImport = ({ lines, firstLine }: Batch, idempotencyKey: string) =>
+export const applyImport = ({ lines, firstLine, fromEtcd }: Batch, idempotencyKey: string) =>
 	request<Imported>('POST', '/v1/import', {
-		query: { first_line: firstLine },
+		query: { first_line: firstLine, from_etcd: fromEtcd },
 		body: lines,
 		headers: { ...HEADERS, 'idempotency-key': idempotencyKey },
 		timeoutMs: TIMEOUT_MS

@@ -22,12 +22,12 @@ You can specify each setting in three ways. Flags override the environment, whic
 | Key in the `--config` TOML file | `history_bytes = \"4GiB\"` |
 
 - A `SIZE` is a number of bytes with an optional unit: `4096`, `64KiB`, `8MiB`, `1GiB`. `KB`, `MB` and `GB` are powers of 1000.
-- A `DURATION` is a whole number with a unit: `500ms`, `5s`, `10m`, `12h`, `7d`.
+- A `DURATION` has one or more numbers with units: `500ms`, `5s`, `1h30m`, `7d`.
 - A flag that takes no value is off unless a default is shown. It also accepts `=true` and `=false`. In the environment or the
   file, use `true` or `false`.
 - An empty variable counts as unset, but is an error for `--config`, tokens, secrets, certificates and the archive.
 - An unknown variable is ignored, unless it differs from a known one by only a letter or two.
-- A list is comma-separated; in the file it can also be an array.
+- A list is separated by commas or spaces; in the file it can also be an array.
 - You can set `AXON_TOKEN` instead of using `--token-file`. The token itself cannot be passed as a flag or in the `--config` file.
 ";
 

@@ -301,3 +301,15 @@ fn a_list_that_cannot_be_read_completely_is_refused() {
     }
     assert!(Verifier::load(&[&root], &list).is_ok());
 }
+
+#[test]
+fn no_list_is_dropped_from_a_file_that_was_joined_by_hand() {
+    let root = Identity::self_signed(ca("root CA", 1));
+    let clients = [2, 3].map(|serial| root.issue(client("ada", serial)));
+    let [first, second] = [2, 3].map(|serial| root.revoke(serial).pem().unwrap());
+
+    for lists in [format!("{}{second}", first.trim()), format!("\u{feff}{first}{second}")] {
+        let verifier = Verifier::load(&[&root], lists.as_bytes()).unwrap();
+        assert!(clients.iter().all(|client| verifier.verdict(&[client]) == REVOKED), "{lists}");
+    }
+}

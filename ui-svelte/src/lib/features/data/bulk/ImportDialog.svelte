@@ -53,7 +53,8 @@
 				>{'{"key":"a","value":"b"}'}</code
 			>. Add <code class="num text-xs">"key_encoding"</code> or
 			<code class="num text-xs">"encoding":"base64"</code> for binary data. Existing keys are overwritten,
-			but keep their expiry unless the file specifies one.
+			but keep their expiry unless the file specifies one. A JSON array, and the JSON that etcdctl and
+			Consul export, work too.
 		</p>
 		<div class="flex items-center gap-3">
 			<Button
@@ -81,13 +82,13 @@
 			{/if}
 		</div>
 		{#if job !== null}
-			{@const { plan, result, file } = job}
+			{@const { plan, result } = job}
 			{#if !isChecked}
 				<BatchProgress
 					batches={plan.batches}
 					label="Bytes checked"
 					done={plan.bytes}
-					total={file.size}
+					total={plan.size}
 					failure="Nothing was imported"
 				/>
 			{:else if stage === 'ready'}
@@ -121,7 +122,7 @@
 				{#if finished}
 					<p role="status">
 						Imported {plural(result.written, 'key')}.
-						{#if result.bytes < file.size}The import stopped at line {count(result.line)}. To finish
+						{#if result.bytes < plan.size}The import stopped at line {count(result.line)}. To finish
 							it, import the file again.{/if}
 					</p>
 				{/if}

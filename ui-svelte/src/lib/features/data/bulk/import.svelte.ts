@@ -4,6 +4,7 @@ import { applyImport, planImport, type Batch, type Imported } from '$lib/api/imp
 import type { Bytes } from '$lib/keys/range';
 import { batches } from './batches';
 import { Batches } from './bulk.svelte';
+import { readLines } from './lines';
 
 /** The most overwritten keys that are listed; the others are only counted. */
 const LISTED_MAX = 20;
@@ -11,7 +12,8 @@ const LISTED_MAX = 20;
 /** One pass over the file, with the sums of the server's responses. */
 class Pass {
 	readonly batches = new Batches();
-	/** Bytes of the file that are done. */
+	/** The bytes of all lines, and of those that are done. */
+	size = $state(0);
 	bytes = $state(0);
 	/** The first line of the current request. */
 	line = $state(1);
@@ -30,11 +32,14 @@ class Pass {
 	/** Sends the file. `send` returns null if the user has given up on a request. */
 	run(file: Blob, send: (batch: Batch) => Promise<Imported | null>): Promise<void> {
 		return this.batches.run(async () => {
-			for await (const batch of batches(file)) {
+			const { text, fromEtcd } = await readLines(file);
+			this.size = text.size;
+
+			for await (const batch of batches(text)) {
 				this.line = batch.firstLine;
 				if (this.batches.cancelled) return;
 
-				const done = await send(batch);
+				const done = await send({ ...batch, fromEtcd });
 				if (done === null) return;
 				this.#add(done);
 				this.bytes += batch.lines.size;
