@@ -1,5 +1,6 @@
 //! The archive on a real S3 server, `SeaweedFS`.
 
+use crate::flaky_proxy::FlakyProxy;
 use crate::{SKIPPED, TestRun};
 use axon_core::Store;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup, write_private};
@@ -13,6 +14,7 @@ use axon_testkit::{ARCHIVE_KEY, ensure, ports, try_until};
 use futures_util::future::try_join_all;
 use rustix::process::Signal;
 use std::process::Command;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -30,6 +32,8 @@ const ROUNDS: u32 = 3;
 /// An S3 server with one bucket. Its directory is the home of its clients, with their profile and the key.
 struct S3 {
     process: Process,
+    /// Nodes reach the server through it.
+    proxy: FlakyProxy,
     home: TempDir,
 }
 
@@ -56,6 +60,9 @@ impl S3 {
         let create: Vec<_> = create.split(' ').collect();
         try_until("the bucket is created", WAIT_MAX, async || command("curl", &create).map(Some))
             .await?;
+
+        let proxy = FlakyProxy::start(([127, 0, 0, 1], port).into()).await?;
+        let endpoint = format!("http://{}", proxy.address);
         std::fs::create_dir(root.join(".aws")).map_err(|error| error.to_string())?;
         write_private(
             &root.join(".aws/config"),
@@ -64,7 +71,7 @@ impl S3 {
         let credentials = "[default]\naws_access_key_id = test\naws_secret_access_key = testtest\n";
         write_private(&root.join(".aws/credentials"), credentials)?;
         write_private(&root.join("key"), ARCHIVE_KEY)?;
-        Ok(Self { process, home })
+        Ok(Self { process, proxy, home })
     }
 
     /// Returns the setup of a cluster that archives to `folder`.
@@ -114,10 +121,13 @@ pub async fn until_archived(cluster: &Cluster) -> Check {
     .await
 }
 
-/// Kills and pauses leaders under load, then destroys all nodes and restores the cluster.
+/// Kills and pauses leaders under load, then destroys all nodes and restores the cluster. The bucket
+/// is flaky, except while the test measures how many writes are lost.
 pub async fn leaders(run: &TestRun) -> Check<String> {
     let (s3, faults) = (S3::start(run).await?, run.count(FAULTS));
     let interval = format!("--archive-interval={}ms", INTERVAL.as_millis());
+    let set_flaky = |is_flaky| s3.proxy.faults.are_on.store(is_flaky, Relaxed);
+    set_flaky(true);
     run.on(s3.setup(0, &[&interval, "--log-retention-bytes=0"]), async |cluster| {
         until_archived(cluster).await?;
         let stream = PutStream::start(&cluster.http, &cluster.addresses(), "archive");
@@ -138,6 +148,7 @@ pub async fn leaders(run: &TestRun) -> Check<String> {
         }
         let mut ledger = PutLedger::default();
         stream.end(&mut ledger).await?;
+        set_flaky(false);
         until_archived(cluster).await?;
 
         let (begun, mut last) = (Instant::now(), Vec::new());
@@ -151,6 +162,7 @@ pub async fn leaders(run: &TestRun) -> Check<String> {
         let destroyed = Instant::now();
         try_join_all(cluster.nodes.iter_mut().map(|node| node.end(Signal::KILL))).await?;
         (0..NODES).try_for_each(|node| cluster.wipe(node))?;
+        set_flaky(true);
         s3.restore(0, &cluster.nodes[0])?;
         cluster.start_all()?;
         cluster.until_ready().await?;
@@ -160,9 +172,10 @@ pub async fn leaders(run: &TestRun) -> Check<String> {
         let span = first_lost.map_or(Duration::ZERO, |(_, at)| destroyed - *at);
         ensure!(span <= INTERVAL + UPLOAD_MAX, "the writes of {span:?} are lost");
         let puts = ledger.acknowledged().len();
+        let failed = s3.proxy.faults.injected.load(Relaxed);
         Ok(format!(
-            "no gap after {faults} kills and pauses, {puts} puts restored; with all nodes, the last {span:.0?} were lost at an \
-             interval of {INTERVAL:?}"
+            "no gap after {faults} kills and pauses and {failed} failed requests, {puts} puts restored; with all nodes, the last \
+             {span:.0?} were lost at an interval of {INTERVAL:?}"
         ))
     })
     .await

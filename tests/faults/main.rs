@@ -15,6 +15,7 @@ mod disks;
 mod distance;
 mod faults;
 mod findings;
+mod flaky_proxy;
 mod flips;
 mod full_store;
 mod hostile;
