@@ -298,7 +298,7 @@ large-tests: test-programs ui
 	+@$(SUBMAKE) other-tests ui-tests
 
 slow-tests: test-programs release-harness
-	@scripts/need.sh etcd=etcd-server
+	@scripts/need.sh etcd=etcd-server prometheus-alertmanager curl
 	tests/etcd/clients/build-rust.sh $(TARGET)/etcd-clients
 	scripts/test-ignored.sh slow
 	PROPTEST_CASES=20000 scripts/test.sh --lib -- any_

@@ -13,6 +13,10 @@
 //! Changes are streamed to the open pages through a [`Ring`]. Monitors merge their incidents and
 //! alert settings with each other.
 
+mod alerts;
+
+pub use alerts::Delivery;
+
 use crate::events::EventLog;
 use crate::events::reported::{MemberEvents, collect, is_recorded};
 use crate::health::{Assessment, Reports, fractional_millis};
@@ -25,12 +29,12 @@ use crate::report::{self, ReplicaReport, Report, ReportQuery};
 use crate::ring::{EVENTS_MAX, Ring};
 use crate::subscribers::{SubscriberPermit, Subscribers};
 use crate::wire::{
-    AlertSettings, Cluster, Event, Incident, MetricsPage, Node, NodeTick, Operation, Severity,
-    Snapshot, State, millis,
+    Cluster, Event, Incident, MetricsPage, Node, NodeTick, Operation, Severity, Snapshot, State,
+    millis,
 };
 use axon_core::status::{EventKind, HealthState, Membership};
 use axon_core::wire::counters::Counters;
-use futures_util::future::{BoxFuture, join, join_all, join3};
+use futures_util::future::{BoxFuture, join, join_all, join4};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -51,9 +55,6 @@ const UPDATE_EVERY: Duration = Duration::from_millis(100);
 /// How long a cluster may take to elect its first leader. Until then, nothing is an incident.
 const START_TIME: Duration = Duration::from_secs(30);
 
-/// The pause before alerts that have failed are sent again.
-const RETRY_AFTER: Duration = Duration::from_secs(10);
-
 /// How long the subscribers may take to receive the last message, and the files to be written.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -70,17 +71,6 @@ pub struct Overview {
     pub cluster: Cluster,
     /// Its nodes.
     pub nodes: Vec<Node>,
-}
-
-/// What became of an alert.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Delivery {
-    /// The webhook has accepted it.
-    Accepted,
-    /// The webhook has rejected it, or could not be reached.
-    Failed,
-    /// No webhook is configured.
-    NoWebhook,
 }
 
 /// How a [`Monitor`] reaches the cluster.
@@ -264,7 +254,7 @@ impl Monitor {
     /// Polls the members and sends alerts. Cancel safe.
     pub async fn run(&self) -> Infallible {
         // None of the loops ends, so `.0` only selects the type.
-        join3(self.poll(), self.publish(), self.send_alerts()).await.0
+        join4(self.poll(), self.publish(), self.send_alerts(), self.repeat_alerts()).await.0
     }
 
     fn is_watched(&self) -> bool {
@@ -600,80 +590,6 @@ impl Monitor {
         if !is_recorded(&event, &self.events) {
             self.events.record(event);
         }
-    }
-
-    /// Sends the alerts that are due. One that fails stays due, so a later update queues it again.
-    async fn send_alerts(&self) -> Infallible {
-        // A series of failures is recorded as a single event.
-        let mut is_failing = false;
-
-        loop {
-            self.alerts_ready.notified().await;
-            let due = std::mem::take(&mut *self.due_alerts.lock());
-
-            let mut must_retry = false;
-            for incident in due {
-                // Without a webhook, an alert counts as sent.
-                if self.send(&incident).await != Delivery::Failed {
-                    self.incidents.lock().mark_alerted(&incident);
-                    is_failing = false;
-                    continue;
-                }
-
-                let text = "the webhook did not accept an alert; retrying";
-                tracing::warn!(incident = incident.id, "{text}");
-                if !is_failing {
-                    self.events.record(Event::new(Severity::Error, "incident", text));
-                }
-                is_failing = true;
-                must_retry = true;
-            }
-
-            if must_retry {
-                sleep(RETRY_AFTER).await;
-            }
-
-            // Updates in the meantime may have queued alerts that have now been sent, and would be
-            // sent twice. The next update queues those that are still due.
-            self.due_alerts.lock().clear();
-        }
-    }
-
-    /// Sends the alert about `incident` to the webhook.
-    async fn send(&self, incident: &Incident) -> Delivery {
-        let Some(webhook) = self.settings().webhook else { return Delivery::NoWebhook };
-
-        let cluster = self.state().cluster;
-        let is_accepted = webhook.send(&cluster, incident).await;
-        if is_accepted { Delivery::Accepted } else { Delivery::Failed }
-    }
-
-    /// Sends a test alert. Cancel safe.
-    pub async fn test_alert(&self) -> Delivery {
-        let cause = "This is a test alert".to_owned();
-        self.send(&Incident { cause, ..Incident::new("test", now()) }).await
-    }
-
-    /// Returns the settings of alerts.
-    pub fn settings(&self) -> AlertSettings {
-        self.incidents.lock().shared().settings.clone()
-    }
-
-    /// Replaces the settings. The other monitors learn them as soon as they reach this one.
-    ///
-    /// # Errors
-    /// A message for the user, if the webhook is invalid.
-    pub fn set_settings(&self, settings: AlertSettings, actor: &str) -> Result<(), String> {
-        // Building a request validates the webhook.
-        if let Some(webhook) = &settings.webhook {
-            webhook.request(String::new())?;
-        }
-        self.incidents.lock().set_settings(now(), settings);
-
-        let event = Event::new(Severity::Info, "incident", "changed the alert settings");
-        self.events.record(event.actor(actor));
-        self.update();
-        Ok(())
     }
 
     /// Returns the incidents, newest first.

@@ -21,13 +21,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const URL_BYTES_MAX: usize = 2_048;
 
-/// How long Alertmanager keeps an unresolved alert firing, in milliseconds. By default, it would
-/// expect the alert to be repeated every few minutes.
-const FIRING_MAX: u64 = 30 * 24 * 3_600_000;
-
-/// The same for a test alert, which is never resolved.
-const TEST_FIRING_MAX: u64 = 60_000;
-
 impl Webhook {
     /// Returns a request to the webhook with this `body`.
     ///
@@ -151,13 +144,13 @@ fn describe(incident: &Incident) -> String {
     }
 }
 
+/// Returns the alerts for Alertmanager. A firing one has no times, so it does not depend on this
+/// machine's clock, and expires unless it is repeated.
 fn alertmanager_message(cluster: &str, text: &str, incident: &Incident) -> Value {
     let Incident { kind, node, started, ended, cause, .. } = incident;
-    let firing_max = if kind == "test" { TEST_FIRING_MAX } else { FIRING_MAX };
-    let ends = ended.unwrap_or(started.saturating_add(firing_max));
 
     let alert = |severity: &str| {
-        json!({
+        let mut alert = json!({
             "labels": {
                 "alertname": format!("axon_{kind}"),
                 "cluster": cluster,
@@ -165,9 +158,12 @@ fn alertmanager_message(cluster: &str, text: &str, incident: &Incident) -> Value
                 "severity": severity,
             },
             "annotations": { "summary": cause, "description": text },
-            "startsAt": rfc3339(*started),
-            "endsAt": rfc3339(ends),
-        })
+        });
+        if let Some(ended) = ended {
+            alert["startsAt"] = rfc3339(*started).into();
+            alert["endsAt"] = rfc3339(*ended).into();
+        }
+        alert
     };
 
     // The labels identify an alert. A critical incident may have begun, and fired, as a warning, so
@@ -190,6 +186,9 @@ fn rfc3339(millis: u64) -> String {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use std::net::TcpListener;
+    use std::time::SystemTime;
+    use tokio::process::Command;
 
     fn webhook(fields: &Value) -> Webhook {
         serde_json::from_value(fields.clone()).unwrap()
@@ -224,13 +223,55 @@ mod tests {
             [None, Some(29_000)].map(|ended| message("alertmanager", "prod", ended));
         let labels = json!({"alertname": "axon_no_quorum", "cluster": "prod", "node": "", "severity": "critical"});
         assert_eq!((&firing[0]["labels"], &resolved[0]["labels"]), (&labels, &labels));
-        assert_eq!(firing[0]["endsAt"], "1970-01-31T00:00:01.000Z");
+        assert_eq!(firing[0]["endsAt"], Value::Null);
         assert_eq!(resolved[0]["endsAt"], "1970-01-01T00:00:29.000Z");
 
         // The incident may have been announced as a warning, before it became critical.
         assert_eq!(resolved[1]["labels"]["severity"], "warning");
         assert_eq!(resolved[1]["endsAt"], resolved[0]["endsAt"]);
         assert_eq!(firing[1], Value::Null);
+    }
+
+    #[tokio::test]
+    #[ignore = "slow: needs Alertmanager"]
+    async fn alertmanager_resolves_an_alert_from_a_clock_that_is_ahead() {
+        const AHEAD: u64 = 3_000;
+
+        let directory = tempfile::tempdir().unwrap();
+        let config = "route: {receiver: none}\nreceivers: [{name: none}]";
+        std::fs::write(directory.path().join("config"), config).unwrap();
+        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let _alertmanager = Command::new("prometheus-alertmanager")
+            .args(["--config.file=config", "--storage.path=.", "--cluster.listen-address="])
+            .arg(format!("--web.listen-address={address}"))
+            .current_dir(directory.path())
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
+
+        let url = format!("http://{address}/api/v2/alerts");
+        let until_firing = async |count: usize| {
+            for _ in 0..300 {
+                let listed = Command::new("curl").args(["-s", &url]).output().await.unwrap().stdout;
+                if serde_json::from_slice::<Vec<Value>>(&listed).is_ok_and(|all| all.len() == count)
+                {
+                    return;
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            panic!("Alertmanager never had {count} alerts");
+        };
+        let webhook = webhook(&json!({"url": url, "format": "alertmanager"}));
+        let send =
+            async |incident: &Incident| webhook.post(webhook.message("", "prod", incident)).await;
+
+        until_firing(0).await;
+        let now = crate::wire::millis(SystemTime::now()) + AHEAD;
+        let incident = Incident::new("no_quorum", now);
+        send(&incident).await.unwrap();
+        until_firing(1).await;
+        send(&Incident { ended: Some(now + 1), ..incident }).await.unwrap();
+        until_firing(0).await;
     }
 
     #[test]

@@ -37,6 +37,8 @@ const SKEW: u64 = 2 * SECOND;
 const ALERT_STAGGER: u64 = 15 * SECOND;
 /// An alert about an incident that ended longer ago is not sent any more.
 const STALE: u64 = 3_600 * SECOND;
+/// How long the end of an incident is repeated. Another monitor may have gone on firing meanwhile.
+const RESOLVED_REPEATED: u64 = 120 * SECOND;
 /// The shortest gap in the observations that counts as an outage. A busy machine may cause shorter
 /// ones.
 const UNOBSERVED_MIN: u64 = 10 * SECOND;
@@ -425,6 +427,22 @@ impl Incidents {
             now.abs_diff(since) >= delay
         });
         due
+    }
+
+    /// Returns the incidents that a receiver without a memory must be reminded of `now`: the latest
+    /// of each kind and node, unless it ended a while ago.
+    pub(crate) fn repeated_alerts(&self, now: u64) -> Vec<Incident> {
+        let mut incidents: Vec<_> = self.shared.incidents.iter().collect();
+        incidents.sort_by_key(|incident| incident.ended.unwrap_or(u64::MAX));
+        let latest: BTreeMap<_, _> = incidents
+            .into_iter()
+            .map(|incident| ((&incident.kind, &incident.node), incident))
+            .collect();
+
+        let is_current = |incident: &&Incident| {
+            incident.ended.is_none_or(|ended| now.saturating_sub(ended) < RESOLVED_REPEATED)
+        };
+        latest.into_values().filter(is_current).cloned().collect()
     }
 }
 

@@ -209,3 +209,19 @@ fn one_monitor_sends_each_alert_and_the_next_one_if_that_fails() {
         assert_eq!(sent, expected);
     }
 }
+
+#[test]
+fn the_latest_state_of_an_incident_is_repeated() {
+    let mut monitor = monitor();
+    let repeated = |monitor: &Incidents, second| -> Vec<Alert> {
+        monitor.repeated_alerts(second * SECOND).iter().map(Incident::alert).collect()
+    };
+
+    let mut second = 0;
+    for (voters, expected) in [(1, Alert::Firing), (3, Alert::Resolved)].repeat(2) {
+        show(&mut monitor, second..second + 20, &up(voters));
+        second += 20;
+        assert_eq!(repeated(&monitor, second), [expected]);
+    }
+    assert_eq!(repeated(&monitor, second + 120), []);
+}
