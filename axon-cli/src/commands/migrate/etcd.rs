@@ -3,6 +3,7 @@
 use super::client::{GrpcClient, Responses, StreamEnd, message_contains};
 use super::fence::{self, Fence};
 use super::mirror::{LEASE_CALLS, Ttls};
+use super::scan::EtcdScan;
 use crate::failure::Result;
 use axon_core::migration::SourceChange;
 use axon_core::{Bytes, KeyRange, KeyValue, LeaseId, Revision};
@@ -14,7 +15,6 @@ use axon_server::etcd::{
     WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
-use prost::Message;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::time::Duration;
@@ -24,12 +24,6 @@ use tonic::{Code, Status};
 /// The first key. As the end of a range, it means all keys.
 const FIRST_KEY: Bytes = Bytes::from_static(&[0]);
 const COMPACTED: &str = "required revision has been compacted";
-
-/// The keys of the first page. etcd builds a page in its memory, however large its values are.
-const PAGE_KEYS_FIRST: i64 = 8;
-const PAGE_KEYS_MAX: i64 = 2_048;
-/// The size that pages aim at.
-const PAGE_BYTES: usize = 4 << 20;
 
 /// The leases that one stream keeps alive.
 const KEEP_ALIVE_LEASES: usize = 32;
@@ -93,8 +87,7 @@ impl Etcd {
 
     /// Reads the keys with `prefix` at revision `at`.
     pub fn scan(&self, prefix: &[u8], at: Revision) -> EtcdScan<'_> {
-        let rest = RangeRequest { limit: PAGE_KEYS_FIRST, ..prefix_request(prefix, Some(at)) };
-        EtcdScan { etcd: self, rest: Some(rest), page: VecDeque::new() }
+        EtcdScan::new(self, prefix, at)
     }
 
     /// Watches all keys from a revision on.
@@ -243,47 +236,6 @@ impl Etcd {
         }
         Ok(ttls)
     }
-}
-
-/// Reads a range of etcd in pages of one revision.
-pub struct EtcdScan<'a> {
-    etcd: &'a Etcd,
-    /// The request for the next page; `None` after the last.
-    rest: Option<RangeRequest>,
-    page: VecDeque<KeyValue>,
-}
-
-impl EtcdScan<'_> {
-    pub async fn next(&mut self) -> Result<Option<KeyValue>, Status> {
-        while self.page.is_empty()
-            && let Some(request) = &mut self.rest
-        {
-            let page = match self.etcd.range(request.clone()).await {
-                Err(status) if is_too_large(&status) && request.limit > 1 => {
-                    request.limit /= 2;
-                    continue;
-                }
-                page => page?,
-            };
-
-            // etcd limits a page only by its number of keys, so adapt that to the sizes seen.
-            let limit =
-                if page.encoded_len() < PAGE_BYTES { request.limit * 2 } else { request.limit / 2 };
-            request.limit = limit.clamp(1, PAGE_KEYS_MAX);
-
-            match page.kvs.last() {
-                Some(last) if page.more => request.key = KeyRange::key_after(&last.key),
-                _ => self.rest = None,
-            }
-            self.page = page.kvs.into_iter().map(KeyValue::from).collect();
-        }
-        Ok(self.page.pop_front())
-    }
-}
-
-/// Reports whether a response was too large. A compacted revision has the code `OutOfRange` too.
-fn is_too_large(status: &Status) -> bool {
-    matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange) && !is_compacted(status)
 }
 
 /// The revisions of a watch.

@@ -35,6 +35,7 @@ mod export;
 mod fence;
 mod mirror;
 mod prefix;
+mod scan;
 mod snapshot;
 mod status;
 mod switch;

@@ -4,8 +4,9 @@
 //! be repeated. It does not follow later changes: Axon's clients may write to the same keys, and a
 //! mirror would overwrite their writes.
 
-use super::etcd::{Etcd, EtcdScan, is_compacted, prefix_request};
+use super::etcd::{Etcd, is_compacted, prefix_request};
 use super::mirror::MirrorSide;
+use super::scan::EtcdScan;
 use crate::commands::bulk::BulkWriter;
 use crate::commands::scope::ImpliedPrefix;
 use crate::connection::{Axon, Consent};
