@@ -155,6 +155,5 @@ async fn a_migration_reaches_an_etcd_that_has_generated_its_certificate() {
 
     let ca = etcd.data_dir().join("fixtures/client/cert.pem");
     let check = format!("axon migrate check --etcd {} --etcd-ca {}", etcd.address, ca.display());
-    let (_, printed) = Shell::new(axon.address).start(&check).end().await;
-    assert!(printed.contains("0 keys"), "{printed}");
+    Shell::new(axon.address).expect(&check, 0, "ready to migrate").await;
 }
