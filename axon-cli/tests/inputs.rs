@@ -47,8 +47,12 @@ async fn an_import_reads_the_exports_of_axon_etcd_and_consul() {
         }
     }
 
-    fs::write(&file, ETCD_COLOR).unwrap();
-    shell.expect("axon import export -y", 1, "looks like an item of etcdctl").await;
+    let sorted = r#"{"create_revision":2,"key":"YXBw","value":"Z3LDvG4=","version":2}"#;
+    for item in [ETCD_COLOR, sorted] {
+        fs::write(&file, item).unwrap();
+        shell.expect("axon import export -y", 1, "looks like an item of etcdctl").await;
+    }
+    shell.expect("axon put YXBw true; axon export | axon import - -y", 0, "").await;
     fs::write(&file, format!(r#"{{"header":{{}},"kvs":[{ETCD_EMPTY}]}}"#)).unwrap();
     shell.expect("axon import export -y", 1, "without --keys-only").await;
 }

@@ -39,7 +39,7 @@ impl PemFile {
     /// One line, if a block cannot be read.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         // Only the blocks must be ASCII. The text around them may be in any encoding.
-        let (text, ..) = encoding_rs::UTF_8.decode(bytes);
+        let (text, encoding, _) = encoding_rs::UTF_8.decode(bytes);
         let lines = text.lines().map(str::trim);
         let lines: Vec<&str> =
             lines.filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
@@ -49,9 +49,21 @@ impl PemFile {
             return Err("the private key is encrypted: decrypt it with `openssl pkey`".into());
         }
 
+        // A part in another encoding, or in DER, would pass for text around the blocks.
+        let uppercase = text.to_ascii_uppercase();
+        let is_binary = |letter: char| letter.is_ascii_control() && !letter.is_whitespace();
+        let is_foreign = |letter: char| encoding != encoding_rs::UTF_8 && !letter.is_ascii();
+        if uppercase.contains("-BEGIN ") && text.chars().any(|it| is_binary(it) || is_foreign(it)) {
+            return Err("a part of the file is in DER or in another encoding: convert all parts \
+                        to PEM in UTF-8"
+                .into());
+        }
+
         // The parser skips an incomplete block, and its errors quote the text.
         let has_all = |blocks: &[pem::Pem]| {
-            ["-BEGIN ", "-END "].iter().all(|marker| text.matches(marker).count() == blocks.len())
+            ["-BEGIN ", "-END "]
+                .iter()
+                .all(|marker| uppercase.matches(marker).count() == blocks.len())
         };
         let Some(blocks) = pem::parse_many(&text).ok().filter(|blocks| has_all(blocks)) else {
             return Err("a PEM block is truncated or damaged: each needs a BEGIN line, base64 \
@@ -177,6 +189,9 @@ mod tests {
         for (second, cause) in [
             (TWO[..30].to_owned(), "truncated"),
             (TWO[1..].to_owned(), "truncated"),
+            (TWO.replace("BEGIN", "begin").replace("END", "end"), "damaged"),
+            (TWO.chars().flat_map(|letter| [letter, '\0']).collect(), "another encoding"),
+            ("0\x03\x02\x01\x01".to_owned(), "DER"),
             (TWO.replace('\n', "\\n"), "line breaks"),
             (TWO.replace("X509 CRL", "dHdv"), "block 2 has an unsupported type"),
             (TWO.replace("X509 CRL", "ENCRYPTED PRIVATE KEY"), "encrypted"),
@@ -185,6 +200,14 @@ mod tests {
             let error = lists(format!("{ONE}{second}").as_bytes()).unwrap_err();
             assert!(error.contains(cause) && !error.contains("dHdv"), "{second}: {error}");
         }
+    }
+
+    #[test]
+    fn a_block_after_utf16_is_not_dropped() {
+        let first = format!("\u{feff}{ONE}");
+        let bytes: Vec<u8> =
+            first.encode_utf16().flat_map(u16::to_le_bytes).chain(TWO.bytes()).collect();
+        assert!(lists(&bytes).unwrap_err().contains("another encoding"));
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! The lines of a file that holds a secret, a token or a password.
 
 const COMMENT_MARKS: [&str; 3] = ["#", "//", ";"];
+/// Zero-width spaces and marks of direction, which come along when text is copied from a page.
+const INVISIBLE: [char; 7] =
+    ['\u{200b}', '\u{200c}', '\u{200d}', '\u{200e}', '\u{200f}', '\u{2060}', '\u{feff}'];
 const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
 
 /// Returns the lines of `text` that are not blank. There is at least one.
@@ -14,18 +17,25 @@ pub fn secret_lines(text: &str) -> Result<Vec<&str>, &'static str> {
         return Err("is empty");
     }
 
-    lines.iter().try_for_each(|line| check_line(line))?;
+    lines.iter().try_for_each(|line| check_line(line, lines.len()))?;
     Ok(lines)
 }
 
-/// Rejects a line that has more than a secret.
-pub(crate) fn check_line(line: &str) -> Result<(), &'static str> {
-    let is_marked = COMMENT_MARKS.iter().any(|mark| line.starts_with(mark));
-    if is_marked && line.contains(char::is_whitespace) {
-        return Err("has a comment, but must contain nothing except the secret");
+/// Rejects a line that has more than a secret, in a file with that many `lines`.
+pub(crate) fn check_line(line: &str, lines: usize) -> Result<(), &'static str> {
+    if line.trim() != line || line.contains(INVISIBLE) {
+        return Err("has an invisible character, or a space at the start or the end of a line");
     }
-    if line.trim() != line {
-        return Err("has a space at the start or the end of a line");
+
+    // A line alone may be a passphrase. Beside another one, it is a title that anybody can guess.
+    let has_space = line.contains(char::is_whitespace);
+    let is_marked = COMMENT_MARKS.iter().any(|mark| line.starts_with(mark));
+    let is_title = lines > 1 && (has_space || line.starts_with(['#', ';']));
+    if is_title || (is_marked && has_space) || line.contains(" # ") {
+        return Err("has a comment or a title, but must contain nothing except the secret");
+    }
+    if line.starts_with("AXON_") && line.contains('=') {
+        return Err("has the name of a variable before the secret");
     }
     if QUOTES.iter().any(|(open, close)| line.starts_with(*open) && line.ends_with(*close)) {
         return Err("has quotes around the secret");
@@ -42,7 +52,8 @@ mod tests {
         for text in ["a #b", "a #b\n", "a #b\r\n", "\na #b\n \n\n"] {
             assert_eq!(secret_lines(text), Ok(vec!["a #b"]), "{text:?}");
         }
-        assert_eq!(secret_lines("#a\"\n'b\n"), Ok(vec!["#a\"", "'b"]));
+        assert_eq!(secret_lines("#a\""), Ok(vec!["#a\""]));
+        assert_eq!(secret_lines("//a\n'b\n"), Ok(vec!["//a", "'b"]));
     }
 
     #[test]
@@ -50,6 +61,11 @@ mod tests {
         for (text, cause) in [
             ("# do not edit\nhunter2", "comment"),
             ("hunter2\n; old one", "comment"),
+            ("#do-not-edit\nhunter2", "comment"),
+            ("Secret of production\nhunter2", "title"),
+            ("hunter2 # production", "comment"),
+            ("AXON_SECRET=hunter2", "variable"),
+            ("hunter2\u{200b}", "invisible"),
             ("hunter2 \n", "space"),
             ("\u{a0}hunter2", "space"),
             ("\"hunter2\"\r\n", "quotes"),

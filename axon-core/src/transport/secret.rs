@@ -67,7 +67,8 @@ impl Secret {
     ///
     /// # Errors
     /// If a line is too short, too long or not random, or if there are more than two. If `text` has
-    /// a comment, a byte-order mark, or quotes or spaces around a secret.
+    /// a comment, a byte-order mark, or quotes or spaces around a secret. One of two lines counts as
+    /// a comment if it has a space, or begins with `#` or `;`.
     ///
     /// ```
     /// use axon_core::config::Secret;
@@ -216,7 +217,7 @@ fn split_lines(bytes: &[u8]) -> Result<Vec<&[u8]>, &'static str> {
         if encoding_rs::Encoding::for_bom(line).is_some() {
             return Err("has a byte-order mark, but must be plain ASCII");
         }
-        str::from_utf8(line).map_or(Ok(()), check_line)?;
+        str::from_utf8(line).map_or(Ok(()), |text| check_line(text, lines.len()))?;
     }
     Ok(lines)
 }

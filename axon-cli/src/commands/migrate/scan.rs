@@ -99,6 +99,7 @@ fn is_too_large(status: &Status) -> bool {
 mod tests {
     use super::*;
     use axon_core::Bytes;
+    use axon_server::etcd;
 
     /// Scans the sorted `keys` as etcd would answer. Returns those found, and how many etcd counts.
     fn scan(keys: &[Bytes], prefix: &[u8]) -> (Vec<Bytes>, i64) {
@@ -114,7 +115,7 @@ mod tests {
             let count = i64::try_from(end - start).expect("it is small");
             let mut page = RangeResponse { count, more: count > limit, ..RangeResponse::default() };
             for key in keys[start..end].iter().take(limit as usize) {
-                page.kvs.push_mut(Default::default()).key = key.clone();
+                page.kvs.push_mut(etcd::KeyValue::default()).key = key.clone();
                 found.push(key.clone());
             }
             counted += count;

@@ -58,6 +58,10 @@ pub(super) fn classify(error: &Error) -> ArchiveError {
     match cause::<NoCredentials>(error) {
         Some(missing) if missing.were_found => ArchiveError::Unavailable(missing.to_string()),
         Some(missing) => ArchiveError::Denied(missing.to_string()),
+        None if description.contains("invalid peer certificate") => ArchiveError::Denied(format!(
+            "{description}; AWS_CA_BUNDLE must have the CA that has signed the bucket's \
+             certificate, and that certificate must not be a CA itself"
+        )),
         None if needs_operator => ArchiveError::Denied(description),
         None => ArchiveError::Unavailable(description),
     }

@@ -187,15 +187,16 @@ fn parse_line(text: &[u8]) -> Result<ImportLine, String> {
         line.encoding = Some(Encoding::Base64);
     }
 
-    // etcdctl's items have the same fields as an export, but in another order, and in base64.
+    // etcdctl's items have the same fields as an export, but in base64. Only the order that an
+    // export has tells them apart.
     let position = |field: &[u8]| memchr::memmem::find(text, field);
-    let is_in_etcd_order =
-        line.version.is_some() && position(b"\"version\":") < position(b"\"value\":");
+    let is_in_other_order =
+        line.create_revision.is_some() && position(b"\"create_revision\"") < position(b"\"value\"");
     let is_base64 = || decode("key", line.key.clone().into(), Some(Encoding::Base64)).is_ok();
-    if is_in_etcd_order && line.key_encoding.is_none() && is_base64() {
+    if is_in_other_order && line.key_encoding.is_none() && is_base64() {
         return Err(
             "this looks like an item of etcdctl, whose key and value are in base64: import \
-                    the whole output of `etcdctl get -w json`. If they are text, remove `version`"
+                    the whole output of `etcdctl get -w json`. If they are text, remove `create_revision`"
                 .into(),
         );
     }

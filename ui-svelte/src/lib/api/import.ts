@@ -14,7 +14,7 @@ export interface Batch {
 	/** The number of the first one in the file, from 1. The server's errors count from it. */
 	firstLine: number;
 	/** Whether they are the key-values that etcdctl prints. */
-	fromEtcd?: boolean;
+	fromEtcd?: boolean | undefined;
 }
 
 /** What the lines have done, or would do. */
