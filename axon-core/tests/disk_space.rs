@@ -417,6 +417,8 @@ async fn no_change_of_voters_makes_writes_depend_on_a_full_disk() {
     full.set_free(LOW).await;
     until("the leader knows", async || leader.finding("no_fault_tolerance")).await;
 
+    // The learner falls behind, but that is not the reason that helps.
+    leader.put("k").await.unwrap();
     let error = leader.cluster.promote(learner.status().node_id).await.unwrap_err();
     assert!(error.to_string().contains("node4 is low on disk space"), "{error}");
     for node in [healthy, leader] {

@@ -57,7 +57,7 @@ use crate::machine::commands::{
 };
 use crate::mvcc::StateReader;
 use crate::raft::admin::RaftAdmin;
-use crate::raft::changes::MembershipChange;
+use crate::raft::changes::{MembershipChange, low_on_space};
 use crate::raft::client::RaftClient;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::ChangeMembers;
@@ -532,7 +532,7 @@ async fn check_promotable(task: &MembershipTask, id: NodeId) -> Result<(), PeerR
 
     check_running(task, id).await?;
     if !task.peers.has_space(id) {
-        return Err(rejected(format!("{name} is low on disk space: free up space first")));
+        return Err(low_on_space(&name));
     }
     Ok(())
 }

@@ -3,7 +3,6 @@
 use super::client::{GrpcClient, Responses, StreamEnd, message_contains};
 use super::fence::{self, Fence};
 use super::mirror::{LEASE_CALLS, Ttls};
-use super::scan::EtcdScan;
 use crate::failure::Result;
 use axon_core::migration::SourceChange;
 use axon_core::{Bytes, KeyRange, KeyValue, LeaseId, Revision};
@@ -83,11 +82,6 @@ impl Etcd {
     /// Counts the keys of `range`.
     pub async fn count_range(&self, range: RangeRequest) -> Result<u64, Status> {
         Ok(self.range(RangeRequest { count_only: true, ..range }).await?.count.cast_unsigned())
-    }
-
-    /// Reads the keys with `prefix` at revision `at`.
-    pub fn scan(&self, prefix: &[u8], at: Revision) -> EtcdScan<'_> {
-        EtcdScan::new(self, prefix, at)
     }
 
     /// Watches all keys from a revision on.

@@ -27,11 +27,18 @@ pub struct EtcdScan<'a> {
     page: VecDeque<KeyValue>,
 }
 
-impl<'a> EtcdScan<'a> {
-    pub fn new(etcd: &'a Etcd, prefix: &[u8], at: Revision) -> Self {
-        Self { etcd, position: Some(ScanPosition::new(prefix, at)), page: VecDeque::new() }
+impl Etcd {
+    /// Reads the keys with `prefix` at revision `at`.
+    pub fn scan(&self, prefix: &[u8], at: Revision) -> EtcdScan<'_> {
+        EtcdScan {
+            etcd: self,
+            position: Some(ScanPosition::new(prefix, at)),
+            page: VecDeque::new(),
+        }
     }
+}
 
+impl EtcdScan<'_> {
     pub async fn next(&mut self) -> Result<Option<KeyValue>, Status> {
         while self.page.is_empty()
             && let Some(position) = &mut self.position

@@ -22,6 +22,11 @@ pub(crate) struct MembershipChange {
     pub(crate) reply: oneshot::Sender<PeerReply>,
 }
 
+/// Rejects the promotion of the learner `name`.
+pub(crate) fn low_on_space(name: &str) -> PeerReply {
+    PeerReply::Refused { reason: format!("{name} is low on disk space: free up space first") }
+}
+
 /// Submits requests for changes to this replica's queue, or to that of a peer.
 pub(crate) struct ChangeQueue {
     pub(super) queue: mpsc::Sender<MembershipChange>,
@@ -45,9 +50,17 @@ impl ChangeQueue {
         if let PeerRequest::Promote(id) = request
             && let Some(learner) = self.raft.member(id).filter(|entry| !entry.is_voter)
             && self.raft.is_leader()
-            && !self.raft.has_caught_up(id).await
         {
-            return PeerReply::Unavailable(format!("{} is catching up", learner.member.name));
+            // A learner without space takes no entries, so it would never catch up.
+            let name = &learner.member.name;
+            if self.peers.report(id).is_some_and(|report| report.is_alive())
+                && !self.peers.has_space(id)
+            {
+                return low_on_space(name);
+            }
+            if !self.raft.has_caught_up(id).await {
+                return PeerReply::Unavailable(format!("{name} is catching up"));
+            }
         }
         self.queue_change(request, None).await
     }
