@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn a_list_may_have_spaces_and_line_breaks() {
         for text in ["a:1,b:2", "a:1, b:2,", " a:1 b:2", "a:1,\r\nb:2\n"] {
-            assert_eq!(Vec::from_iter(split_list(text)), ["a:1", "b:2"], "{text:?}");
+            assert_eq!(split_list(text).collect::<Vec<_>>(), ["a:1", "b:2"], "{text:?}");
         }
     }
 
