@@ -269,6 +269,18 @@ pub(crate) enum AllowedValues<T> {
     Between(T, T),
 }
 
+impl Change {
+    /// Rejects a name that is invisible, but not empty.
+    pub(crate) fn check_name(&self) -> Result<(), ConfigError> {
+        match self {
+            Self::Name(name) if !name.is_empty() && name.trim().is_empty() => {
+                invalid("name", "must not consist of spaces only")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
 /// Checks a short text that is shown to people.
 pub(crate) fn check_label(setting: &'static str, text: &str) -> Result<(), ConfigError> {
     if text.len() > NAME_BYTES_MAX || text.contains(char::is_control) {

@@ -83,6 +83,12 @@ pub trait ReportSource: Send + Sync {
     /// Returns `None` if no report arrives within about a second.
     fn ask<'a>(&'a self, name: &'a str, query: ReportQuery) -> BoxFuture<'a, Option<Report>>;
 
+    /// Adds an event to the list of the member that the monitor runs on, which all monitors read.
+    /// Returns false if there is no such member.
+    fn report_event(&self, _kind: EventKind, _text: &str) -> bool {
+        false
+    }
+
     /// Returns the id of the cluster, if that is known without a report.
     fn cluster_id(&self) -> Option<String> {
         None

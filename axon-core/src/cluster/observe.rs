@@ -106,6 +106,16 @@ impl Cluster {
         Ok(RecentEvents { events: events.after(after), boot: events.boot() })
     }
 
+    /// Adds an event of the replica's server to its [`events`](Self::events).
+    ///
+    /// # Errors
+    /// As [`status`](Self::status).
+    #[cfg(feature = "serve")]
+    pub fn record_event(&self, kind: crate::status::EventKind, text: &str) -> Result<(), Error> {
+        self.inner.running()?.replica.events.record(kind, text);
+        Ok(())
+    }
+
     /// Waits until the replica is a member, knows a leader and has caught up with it.
     ///
     /// Cancel safe.

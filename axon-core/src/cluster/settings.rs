@@ -91,6 +91,9 @@ impl Cluster {
         authorization: Authorization,
         changes: Vec<Change>,
     ) -> Result<(), Error> {
+        // Not a rule of the command: every release must apply that in the same way.
+        changes.iter().try_for_each(Change::check_name)?;
+
         let command = ChangeSettings { changes }.into();
         let changing = self.local.execute(authorization, command, self.config().request_timeout);
         self.inner.runtime.run(changing).await?;

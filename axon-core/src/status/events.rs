@@ -81,6 +81,10 @@ pub enum EventKind {
     LeaseLost,
     /// This replica, as the leader, expired a lease whose keepalives had stopped.
     LeaseExpired,
+    /// A client of this replica's server changed the cluster's settings; the text says who.
+    SettingsChanged,
+    /// The dashboard's webhook did not accept an alert of this replica's server.
+    AlertFailed,
 }
 
 impl EventKind {
@@ -117,6 +121,8 @@ impl EventKind {
             Self::DuplicateIdentity => "duplicate_identity",
             Self::LeaseLost => "lease_lost",
             Self::LeaseExpired => "lease_expired",
+            Self::SettingsChanged => "settings_changed",
+            Self::AlertFailed => "alert_failed",
         }
     }
 

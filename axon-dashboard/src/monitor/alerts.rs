@@ -2,6 +2,7 @@
 
 use super::{Monitor, now};
 use crate::wire::{AlertSettings, Event, Incident, Severity, WebhookFormat};
+use axon_core::status::EventKind;
 use futures_util::future::join_all;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -46,7 +47,7 @@ impl Monitor {
                 let text = "the webhook did not accept an alert; retrying";
                 tracing::warn!(incident = incident.id, "{text}");
                 if !is_failing {
-                    self.events.record(Event::new(Severity::Error, "incident", text));
+                    self.record_failure(text);
                 }
                 is_failing = true;
                 must_retry = true;
@@ -59,6 +60,14 @@ impl Monitor {
             // Updates in the meantime may have queued alerts that have now been sent, and would be
             // sent twice. The next update queues those that are still due.
             self.due_alerts.lock().clear();
+        }
+    }
+
+    /// Records that an alert has failed, on all dashboards if this monitor runs on a member.
+    fn record_failure(&self, text: &str) {
+        let kind = EventKind::AlertFailed;
+        if !self.source.report_event(kind, text) {
+            self.events.record(Event::new(Severity::Error, kind.as_str(), text));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::members::Question;
 use super::{Node, Options};
+use axon_core::status::EventKind;
 use axon_core::{Cluster, Error};
 use axon_dashboard::report::{Report, ReportQuery};
 use axon_dashboard::{Monitor, ReportSource};
@@ -35,6 +36,10 @@ struct MemberSource {
 impl ReportSource for MemberSource {
     fn name(&self) -> Option<&str> {
         Some(&self.name)
+    }
+
+    fn report_event(&self, kind: EventKind, text: &str) -> bool {
+        self.node.upgrade().is_some_and(|node| node.cluster.record_event(kind, text).is_ok())
     }
 
     fn unready_reason(&self) -> Option<String> {

@@ -11,6 +11,7 @@ use crate::wire::{self, Success};
 use axon_core::KeyRange;
 use axon_core::access::{Permission, Precondition};
 use axon_core::settings::{Change, Quota, QuotaStatus};
+use axon_core::status::EventKind;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -44,9 +45,14 @@ pub(crate) async fn change(call: Arc<Call>, request: Request) -> Answer {
     let expected = r#"{"history_age_seconds":3600}"#;
     let parse = |body: &[u8]| wire::parse_object(body, expected);
     let change: SettingsChange = receive_json(&call, request, BODY_BYTES_MAX, parse).await?;
-    call.set_audit_object(describe(&change));
+    let described = describe(&change);
+    call.set_audit_object(&described);
 
     call.change_settings(change.changes()).await?;
+    let text =
+        format!("{} changed the settings: {described}", call.user().unwrap_or("an operator"));
+    call.cluster.record_event(EventKind::SettingsChanged, &text).ok();
+
     Ok(json(&ClusterSettings::from(call.cluster.settings()?)))
 }
 
