@@ -51,14 +51,20 @@ impl Availability {
     }
 
     /// Returns `time` without the periods that contain its start and its end: the span from the
-    /// first to the last moment at which no writes are known. `None` if nothing remains.
-    pub(crate) fn uncovered(&self, time: Range<u64>) -> Option<Range<u64>> {
+    /// first to the last moment at which no writes are known. If a period of at least `pause_max`
+    /// lies in between, only the part after it. `None` if nothing remains.
+    pub(crate) fn uncovered(&self, time: Range<u64>, pause_max: u64) -> Option<Range<u64>> {
         let period_at = |moment: u64| {
             self.0.iter().find(|period| (period.start..=period.end).contains(&moment))
         };
 
         let start = period_at(time.start).map_or(time.start, |period| period.end);
         let end = period_at(time.end).map_or(time.end, |period| period.start);
+
+        let divides = |period: &&Range<u64>| {
+            (start..end).contains(&period.end) && period.end - period.start >= pause_max
+        };
+        let start = self.0.iter().rfind(divides).map_or(start, |period| period.end);
         (start < end).then_some(start..end)
     }
 }

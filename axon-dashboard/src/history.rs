@@ -1,20 +1,21 @@
 //! The files that keep the incidents, metrics and availability of a monitor across restarts.
 
-use crate::availability::Availability;
 use crate::files::{create_private_directory, replace_file};
-use crate::incidents::Incidents;
+use crate::incidents::{Incidents, LastRun};
 use crate::metrics::history::{self, MetricsHistory, Saved};
+use crate::wire::millis;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
 const INCIDENTS_FILE: &str = "incidents.json";
 const METRICS_FILE: &str = "metrics.json";
 const AVAILABILITY_FILE: &str = "availability.json";
+const LAST_RUN_FILE: &str = "last-run.json";
 
 /// How often the metrics are saved.
 const METRICS_INTERVAL: Duration = Duration::from_mins(5);
@@ -40,6 +41,7 @@ pub(crate) struct Due {
     incidents: Option<Vec<u8>>,
     metrics: Option<Saved>,
     availability: Vec<u8>,
+    last_run: LastRun,
 }
 
 /// What an earlier run has saved.
@@ -59,8 +61,9 @@ impl HistoryFiles {
         }
 
         let path = |name| directory.as_ref().map(|directory| directory.join(name));
-        let incidents =
-            Incidents::new(read(path(INCIDENTS_FILE)), read(path(AVAILABILITY_FILE)), now);
+        let availability = read(path(AVAILABILITY_FILE));
+        let last_run = read(path(LAST_RUN_FILE));
+        let incidents = Incidents::new(read(path(INCIDENTS_FILE)), availability, last_run, now);
         let metrics = MetricsHistory::load(path(METRICS_FILE).as_deref());
 
         let history = Self {
@@ -101,17 +104,18 @@ impl HistoryFiles {
             incidents: has_incidents.then(|| encode(incidents.shared())),
             metrics: has_metrics.then(|| metrics.lock().saved()),
             availability: encode(&incidents.availability),
+            last_run: LastRun { until: millis(SystemTime::now()), was_stopped: false },
         })
     }
 
-    /// Returns the final contents of the files. A planned stop is not an outage, so the
-    /// availability is cleared.
+    /// Returns the final contents of the files, at a planned stop.
     pub(crate) fn close(&mut self, incidents: &Incidents, metrics: &Mutex<MetricsHistory>) -> Due {
         self.is_closed = true;
         Due {
             incidents: Some(encode(incidents.shared())),
             metrics: Some(metrics.lock().saved()),
-            availability: encode(&Availability::default()),
+            availability: encode(&incidents.availability),
+            last_run: LastRun { until: millis(SystemTime::now()), was_stopped: true },
         }
     }
 
@@ -140,7 +144,9 @@ fn write_files(directory: &Path, due: &Due) -> io::Result<()> {
         history::save(&directory.join(METRICS_FILE), metrics)?;
     }
 
-    // This file is written too often to sync it, and losing it only hides an outage that is over.
+    // These files are written too often to sync them. Losing them only hides or shortens an
+    // incident that is over.
+    std::fs::write(directory.join(LAST_RUN_FILE), encode(&due.last_run))?;
     std::fs::write(directory.join(AVAILABILITY_FILE), &due.availability)
 }
 

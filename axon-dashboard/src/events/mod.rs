@@ -231,6 +231,11 @@ impl EventLog {
         self.recent.lock().events.iter().rev().any(matches)
     }
 
+    /// Returns the times of the events in memory that match.
+    fn times_of(&self, matches: impl FnMut(&&Event) -> bool) -> Vec<u64> {
+        self.recent.lock().events.iter().filter(matches).map(|event| event.t).collect()
+    }
+
     /// Waits until all events are on disk, for 2 s at most.
     pub fn flush(&self) {
         if let Some(store) = &self.store {

@@ -2,7 +2,7 @@
 //!
 //! * An election is recorded once per term.
 //! * When the quorum or a member is lost or back, only the first report within [`SAME_WITHIN`] is
-//!   recorded.
+//!   recorded, unless the opposite has happened in between.
 //! * Each member's list is read from the last position, also after a restart of the monitor. A
 //!   restarted member has a new list, which is read from the start.
 
@@ -29,7 +29,12 @@ const ABOUT_MEMBERS: [EventKind; 7] = [
 /// Events about the quorum, which concern no single node.
 const ABOUT_QUORUM: [EventKind; 2] = [EventKind::QuorumLost, EventKind::QuorumBack];
 
-const ERRORS: [EventKind; 4] = [
+/// Pairs of events that undo each other.
+const OPPOSITES: [[EventKind; 2]; 2] =
+    [ABOUT_QUORUM, [EventKind::MemberUnreachable, EventKind::MemberBack]];
+
+const ERRORS: [EventKind; 5] = [
+    EventKind::AlertFailed,
     EventKind::QuorumLost,
     EventKind::StateDiffers,
     EventKind::Quarantined,
@@ -117,7 +122,18 @@ fn convert(reporter: &str, original: &ReplicaEvent) -> Event {
 
 /// Returns whether `log` already has another report of the event `new`.
 pub(crate) fn is_recorded(new: &Event, log: &EventLog) -> bool {
-    log.any(|known| is_duplicate(new, known))
+    let is_reversed_since = |known: u64| {
+        let between = known.min(new.t)..=known.max(new.t);
+        log.any(|other| is_opposite(new, other) && between.contains(&other.t))
+    };
+    let duplicates = log.times_of(|known| is_duplicate(new, known));
+    duplicates.into_iter().any(|known| !is_reversed_since(known))
+}
+
+fn is_opposite(one: &Event, other: &Event) -> bool {
+    let is_pair =
+        |pair: &[EventKind; 2]| is_one_of(&one.kind, pair) && is_one_of(&other.kind, pair);
+    one.kind != other.kind && one.node == other.node && OPPOSITES.iter().any(is_pair)
 }
 
 fn is_duplicate(new: &Event, known: &Event) -> bool {
@@ -234,6 +250,19 @@ mod tests {
         assert_eq!(&got[1..3], [asks("node1"), asks("node2")]);
         assert_eq!(got[3], pair("node2", "node2 is new"), "an unknown kind");
         assert_eq!(got.len(), 4);
+    }
+
+    #[test]
+    fn a_quorum_that_is_lost_again_at_once_is_recorded_again() {
+        let got = recorded(&[
+            ("node1", "quorum_lost", "lost", 1_000),
+            ("node1", "quorum_back", "back", 4_000),
+            ("node1", "quorum_lost", "lost again", 6_000),
+            ("node2", "quorum_lost", "lost", 1_200),
+            ("node2", "quorum_back", "back", 4_100),
+            ("node2", "quorum_lost", "lost again", 6_100),
+        ]);
+        assert_eq!(got, ["lost", "back", "lost again"].map(|text| pair("node1", text)));
     }
 
     #[test]

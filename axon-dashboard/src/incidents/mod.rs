@@ -6,6 +6,8 @@
 //!
 //! * Each monitor decides by itself what is ongoing, and [merges](Incidents::merge) the lists of
 //!   the others. That is how it learns what happened while it was down, and which alerts were sent.
+//! * A monitor records only what it has seen. When it stops, its ongoing incidents end. They
+//!   continue if another monitor has seen them last.
 //! * Every monitor is prepared to send every alert, but first waits one [`ALERT_STAGGER`] for each
 //!   reachable monitor with a lower node id. So normally one monitor sends an alert, the next one
 //!   takes over if that fails, and each side of a partition sends its own.
@@ -14,6 +16,7 @@
 //! * The latest [`INCIDENTS_MAX`] are kept.
 
 mod conditions;
+mod merge;
 
 pub(crate) use conditions::conditions;
 
@@ -22,7 +25,9 @@ use crate::report::MonitorsState;
 use crate::wire::{Alert, AlertSettings, Incident, Severity};
 use axon_core::status::HealthState;
 use conditions::{Condition, SECOND};
-use std::collections::BTreeMap;
+use merge::{SKEW, add, merge};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 const INCIDENTS_MAX: usize = 100;
@@ -31,8 +36,6 @@ const CAUSE_BYTES_MAX: usize = 300;
 /// An incident ends when its condition has been absent for this long. If the condition returns
 /// earlier, the incident continues.
 const QUIET: u64 = 5 * SECOND;
-/// How far apart two monitors may see the same incident.
-const SKEW: u64 = 2 * SECOND;
 /// How long a monitor has to send an alert, and the others to learn of that.
 const ALERT_STAGGER: u64 = 15 * SECOND;
 /// An alert about an incident that ended longer ago is not sent any more.
@@ -75,13 +78,8 @@ impl Incident {
         is_unsent && !is_stale
     }
 
-    /// Returns whether `other` is another monitor's record of this incident.
-    fn is_same(&self, other: &Self) -> bool {
-        let lasts_until = |incident: &Self, time: u64| {
-            incident.ended.is_none_or(|ended| ended.saturating_add(SKEW) >= time)
-        };
-        let overlaps = lasts_until(self, other.started) && lasts_until(other, self.started);
-        self.kind == other.kind && self.node == other.node && overlaps
+    fn condition(&self) -> ConditionKey {
+        (self.kind.clone(), self.node.clone())
     }
 
     /// Ends the incident at `last_held`, the last time at which its condition held.
@@ -96,7 +94,7 @@ impl Incident {
             return;
         }
 
-        let uncovered = availability.uncovered(self.started..ended).unwrap_or_default();
+        let uncovered = availability.uncovered(self.started..ended, QUIET).unwrap_or_default();
         let outage_time = uncovered.end - uncovered.start;
         let covered_time = ended - self.started - outage_time;
 
@@ -118,21 +116,18 @@ impl Incident {
         self.severity = self.severity.max(condition.severity);
         self.next_step = Some(condition.next_step.clone());
     }
+}
 
-    /// Adds what another monitor knows. Repeating it changes nothing.
-    fn merge(&mut self, other: &Self) {
-        // While the incident is ongoing here, this monitor has yet to announce its end, even if the
-        // other one has announced its own.
-        let sent_by_other = other.alerted.min(Some(self.alert()));
-        self.alerted = self.alerted.max(sent_by_other);
+/// The kind of a condition, and its node.
+type ConditionKey = (String, Option<String>);
 
-        // The incident covers both periods. If it is ongoing here, it stays ongoing.
-        self.started = self.started.min(other.started);
-        self.ended = self.ended.map(|ended| ended.max(other.ended.unwrap_or_default()));
-
-        self.severity = self.severity.max(other.severity);
-        self.failed_requests = self.failed_requests.max(other.failed_requests);
-    }
+/// How the previous run of a monitor ended.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct LastRun {
+    /// The last time at which it is known to have run.
+    pub(crate) until: u64,
+    /// Whether it was stopped on purpose. The time until the next start is then no outage.
+    pub(crate) was_stopped: bool,
 }
 
 /// The incidents and the alert settings of a monitor. Times are milliseconds since 1970.
@@ -141,13 +136,17 @@ pub(crate) struct Incidents {
     shared: MonitorsState,
     /// Increases whenever the others should learn of a change of `shared`.
     revision: u64,
-    /// The conditions that hold, by kind and node.
-    holding: BTreeMap<(String, Option<String>), ActiveCondition>,
+    /// The conditions that hold.
+    holding: BTreeMap<ConditionKey, ActiveCondition>,
     pub(crate) availability: Availability,
-    /// When this monitor started, until the time before that was checked for an outage.
-    unchecked_start: Option<u64>,
-    /// When the condition of each ongoing incident last held, by the id of the incident.
-    last_held: BTreeMap<u64, u64>,
+    /// When this monitor started.
+    started: u64,
+    /// Whether the time before that has yet to be checked for an outage.
+    is_start_unchecked: bool,
+    /// When the condition of each ongoing incident last held.
+    last_held: BTreeMap<ConditionKey, u64>,
+    /// The ids of the incidents that ended only because this monitor stopped.
+    interrupted: BTreeSet<u64>,
     /// Since when each alert has been due, by the id of its incident.
     due_since: BTreeMap<(u64, Alert), u64>,
 }
@@ -163,7 +162,19 @@ struct ActiveCondition {
 
 impl Incidents {
     /// Continues with what an earlier run has stored.
-    pub(crate) fn new(shared: MonitorsState, availability: Availability, now: u64) -> Self {
+    pub(crate) fn new(
+        mut shared: MonitorsState,
+        availability: Availability,
+        last_run: LastRun,
+        now: u64,
+    ) -> Self {
+        let mut interrupted = BTreeSet::new();
+        for incident in shared.incidents.iter_mut().filter(|incident| incident.ended.is_none()) {
+            incident.ended = Some(last_run.until.max(incident.started));
+            incident.next_step = None;
+            interrupted.insert(incident.id);
+        }
+
         Self {
             shared,
             // Other monitors may remember a revision of an earlier run. If it recurred, they would
@@ -172,8 +183,10 @@ impl Incidents {
             revision: now * 1_000,
             holding: BTreeMap::new(),
             availability,
-            unchecked_start: Some(now),
+            started: now,
+            is_start_unchecked: !last_run.was_stopped,
             last_held: BTreeMap::new(),
+            interrupted,
             due_since: BTreeMap::new(),
         }
     }
@@ -232,44 +245,46 @@ impl Incidents {
     /// has held for long enough.
     fn hold(&mut self, now: u64, condition: &Condition) {
         let Condition { kind, node, is_outage, cause, .. } = condition.clone();
+        let key = (kind.clone(), node.clone());
         let first = ActiveCondition { since: now, is_outage, failed_requests: 0 };
-        let holding = *self.holding.entry((kind.clone(), node.clone())).or_insert(first);
+        let holding = *self.holding.entry(key.clone()).or_insert(first);
 
         // A member that was down during an outage gets the usual time to return after it.
         if condition.pending_for.is_none() {
-            self.holding.remove(&(kind.clone(), node.clone()));
+            self.holding.remove(&key);
         }
         let held_for = now.saturating_sub(holding.since);
         let is_pending = condition.pending_for.is_none_or(|pending_for| held_for < pending_for);
 
-        let is_ongoing = |incident: &Incident| {
-            incident.kind == kind && incident.node == node && incident.ended.is_none()
-        };
-        let at = match self.shared.incidents.iter().position(is_ongoing) {
-            Some(at) => at,
-            None if is_pending => return,
-            None => self.push(Incident {
+        let incidents = &mut self.shared.incidents;
+        let is_ongoing = |known: &Incident| known.ended.is_none() && known.condition() == key;
+        if !is_pending && !incidents.iter().any(is_ongoing) {
+            let incident = Incident {
                 node,
                 outage: is_outage,
                 cause: cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned(),
                 failed_requests: (holding.failed_requests > 0).then_some(holding.failed_requests),
                 ..Incident::new(&kind, holding.since)
-            }),
-        };
+            };
+            add(incidents, incident);
+        }
 
-        self.shared.incidents[at].extend(condition);
-        self.last_held.insert(self.shared.incidents[at].id, now);
+        if let Some(incident) = incidents.iter_mut().find(|known| is_ongoing(known)) {
+            incident.extend(condition);
+            self.last_held.insert(key, now);
+        }
     }
 
     /// Ends the incidents whose conditions have been absent for [`QUIET`].
     fn end_quiet_incidents(&mut self, now: u64) {
         let incidents = &mut self.shared.incidents;
         for incident in incidents.iter_mut().filter(|incident| incident.ended.is_none()) {
-            // After a restart it is unknown when the condition last held.
-            let last_held = *self.last_held.entry(incident.id).or_insert(now);
-            if now.abs_diff(last_held) >= QUIET {
+            let key = incident.condition();
+            let last_held = self.last_held.get(&key).copied().unwrap_or(incident.started);
+            if now.abs_diff(last_held).min(now.abs_diff(self.started)) >= QUIET {
                 incident.end(last_held, &self.availability);
-                self.last_held.remove(&incident.id);
+                self.last_held.remove(&key);
+                self.interrupted.remove(&incident.id);
             }
         }
 
@@ -281,31 +296,20 @@ impl Incidents {
     ///
     /// Later gaps are ignored: a running monitor sees outages itself, so they are clock jumps.
     fn add_unobserved_outage(&mut self, now: u64) {
-        let Some(start) = self.unchecked_start else { return };
+        if !self.is_start_unchecked {
+            return;
+        }
 
-        let contains_start = |gap: &Range<u64>| gap.start <= start && start <= gap.end;
+        let contains_start = |gap: &Range<u64>| (gap.start..=gap.end).contains(&self.started);
         let Some(gap) = self.availability.gaps().find(contains_start) else { return };
 
         // Give the other monitors time to report what they saw.
         if now < gap.end + QUIET {
             return;
         }
-        self.unchecked_start = None;
+        self.is_start_unchecked = false;
 
         if gap.end - gap.start < UNOBSERVED_MIN {
-            return;
-        }
-
-        // A node that started before the others has only seen the end of the outage.
-        let overlaps = |incident: &Incident| {
-            incident.started < gap.end && incident.ended.is_none_or(|ended| ended > gap.start)
-        };
-        let seen = self.shared.incidents.iter().position(|known| known.outage && overlaps(known));
-        if let Some(at) = seen {
-            self.change(|this| {
-                let outage = &mut this.shared.incidents[at];
-                outage.started = outage.started.min(gap.start);
-            });
             return;
         }
 
@@ -316,19 +320,7 @@ impl Incidents {
             cause: "a majority of the voters was down".into(),
             ..Incident::new(HealthState::NoQuorum.as_str(), gap.start)
         };
-        self.change(|this| this.push(outage));
-    }
-
-    /// Adds `incident` with an id of this monitor, and returns its position.
-    fn push(&mut self, incident: Incident) -> usize {
-        let incidents = &mut self.shared.incidents;
-
-        // The id is the start time, or the next unused number after it.
-        let is_unused = |id: &u64| incidents.iter().all(|known| known.id != *id);
-        let id = (incident.started..=u64::MAX).find(is_unused).unwrap_or_default();
-
-        incidents.push(Incident { id, ..incident });
-        incidents.len() - 1
+        self.change(|this| add(&mut this.shared.incidents, outage));
     }
 
     /// Counts requests that have just failed, if there is an outage.
@@ -360,32 +352,25 @@ impl Incidents {
                 this.shared.settings_time = other.settings_time;
             }
 
-            for theirs in other.incidents.into_iter().take(INCIDENTS_MAX) {
-                if !theirs.refuted {
-                    this.merge_incident(theirs);
-                }
-            }
+            let theirs = &other.incidents[..other.incidents.len().min(INCIDENTS_MAX)];
+            this.continue_interrupted(theirs);
+            this.shared.incidents = merge(std::mem::take(&mut this.shared.incidents), theirs);
         });
     }
 
-    /// Merges an incident of another monitor into the closest match in this monitor's list.
-    fn merge_incident(&mut self, theirs: Incident) {
-        let matches = self.shared.incidents.iter_mut().filter(|ours| ours.is_same(&theirs));
-        let Some(ours) = matches.min_by_key(|ours| ours.started.abs_diff(theirs.started)) else {
-            // An ongoing incident is not copied: if it is ongoing here too, this monitor opens it.
-            if theirs.ended.is_some() {
-                self.push(theirs);
-            }
-            return;
-        };
+    /// Continues the interrupted incidents that are still ongoing among `theirs`.
+    fn continue_interrupted(&mut self, theirs: &[Incident]) {
+        for other in theirs.iter().filter(|other| other.ended.is_none()) {
+            let incidents = &mut self.shared.incidents;
+            let is_continued =
+                |ours: &&Incident| self.interrupted.contains(&ours.id) && ours.is_same(other);
+            let Some(ours) = incidents.iter().find(is_continued).cloned() else { continue };
 
-        // If the incident was ongoing when this monitor stopped, only the others saw it end.
-        let is_from_earlier_run = ours.ended.is_none() && !self.last_held.contains_key(&ours.id);
-        if is_from_earlier_run && theirs.ended.is_some() {
-            ours.ended = theirs.ended;
-            ours.next_step = None;
+            // Unless the condition holds here as well, the incident ends again where it did.
+            self.interrupted.remove(&ours.id);
+            self.last_held.entry(ours.condition()).or_insert(ours.ended.unwrap_or(ours.started));
+            add(incidents, Incident { ended: None, ..ours });
         }
-        ours.merge(&theirs);
     }
 
     pub(crate) fn set_settings(&mut self, now: u64, settings: AlertSettings) {
@@ -413,7 +398,8 @@ impl Incidents {
     /// `rank` is the number of monitors that may send an alert before this one.
     pub(crate) fn due_alerts(&mut self, now: u64, rank: usize) -> Vec<Incident> {
         let unsent = self.shared.incidents.iter().filter(|incident| incident.needs_alert(now));
-        let mut due: Vec<Incident> = unsent.cloned().collect();
+        let mut due: Vec<Incident> =
+            unsent.filter(|incident| !self.may_continue(incident, now)).cloned().collect();
 
         let alert_key = |incident: &Incident| (incident.id, incident.alert());
         self.due_since.retain(|key, _| due.iter().any(|incident| alert_key(incident) == *key));
@@ -429,6 +415,14 @@ impl Incidents {
         due
     }
 
+    /// Returns whether an interrupted `incident` must not be announced as resolved yet: this monitor
+    /// has only just started, or sees its condition again.
+    fn may_continue(&self, incident: &Incident, now: u64) -> bool {
+        let has_just_started = now.abs_diff(self.started) < ALERT_STAGGER;
+        let is_unsettled = has_just_started || self.holding.contains_key(&incident.condition());
+        incident.ended.is_some() && self.interrupted.contains(&incident.id) && is_unsettled
+    }
+
     /// Returns the incidents that a receiver without a memory must be reminded of `now`: the latest
     /// of each kind and node, unless it ended a while ago.
     pub(crate) fn repeated_alerts(&self, now: u64) -> Vec<Incident> {
@@ -440,11 +434,14 @@ impl Incidents {
             .collect();
 
         let is_current = |incident: &&Incident| {
-            incident.ended.is_none_or(|ended| now.saturating_sub(ended) < RESOLVED_REPEATED)
+            let is_recent = |ended| now.saturating_sub(ended) < RESOLVED_REPEATED;
+            incident.ended.is_none_or(is_recent) && !self.may_continue(incident, now)
         };
         latest.into_values().filter(is_current).cloned().collect()
     }
 }
 
+#[cfg(test)]
+mod restart_tests;
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,13 @@ use crate::wire::{State, Webhook, WebhookFormat};
 use std::ops::Range;
 
 fn monitor() -> Incidents {
-    Incidents::new(MonitorsState::default(), Availability::default(), 0)
+    Incidents::new(MonitorsState::default(), Availability::default(), LastRun::default(), 0)
+}
+
+/// Returns the next run of a monitor that was killed at the second `killed`.
+fn restarted(monitor: Incidents, killed: u64, started: u64) -> Incidents {
+    let last_run = LastRun { until: killed * SECOND, was_stopped: false };
+    Incidents::new(monitor.shared, monitor.availability, last_run, started * SECOND)
 }
 
 /// Lets `monitor` see `nodes` in each of these `seconds`.
@@ -22,7 +28,7 @@ fn up(up: u64) -> TestNodes {
 }
 
 /// Returns the kind of each incident, with its start and its end in seconds.
-fn periods(monitor: &Incidents) -> Vec<(&str, u64, Option<u64>)> {
+pub(super) fn periods(monitor: &Incidents) -> Vec<(&str, u64, Option<u64>)> {
     let mut periods = Vec::new();
     for Incident { kind, started, ended, .. } in &monitor.shared.incidents {
         periods.push((kind.as_str(), started / SECOND, ended.map(|ended| ended / SECOND)));
@@ -36,7 +42,7 @@ fn webhook(url: &str) -> AlertSettings {
     AlertSettings { webhook: Some(webhook) }
 }
 
-fn exchange(one: &mut Incidents, other: &mut Incidents) {
+pub(super) fn exchange(one: &mut Incidents, other: &mut Incidents) {
     other.merge(one.shared.clone());
     one.merge(other.shared.clone());
     other.availability.merge(one.availability.clone());
@@ -114,7 +120,7 @@ fn an_outage_in_which_no_monitor_ran_is_added_afterwards() {
     let mut monitors = [10, 30].map(|killed| {
         let mut monitor = monitor();
         show(&mut monitor, 0..killed + 1, &up(3));
-        Incidents::new(monitor.shared, monitor.availability, 74 * SECOND)
+        restarted(monitor, killed, 74)
     });
 
     for second in 75..90 {
@@ -134,11 +140,11 @@ fn an_outage_of_all_nodes_is_one_incident_if_they_return_one_by_one() {
     let mut before = monitor();
     show(&mut before, 0..31, &up(3));
 
-    let mut monitor = Incidents::new(before.shared, before.availability, 74 * SECOND);
+    let mut monitor = restarted(before, 30, 74);
     show(&mut monitor, 75..95, &up(1));
     show(&mut monitor, 95..97, &up(2));
     show(&mut monitor, 97..110, &up(3));
-    assert_eq!(periods(&monitor), [("no_quorum", 30, Some(94))]);
+    assert_eq!(periods(&monitor), [("no_quorum", 30, Some(95))]);
 }
 
 #[test]
@@ -158,7 +164,7 @@ fn monitors_agree_on_an_incident_whether_they_saw_all_of_it_a_part_or_nothing() 
     assert_eq!(periods(&nothing), [], "it is not ongoing there");
 
     show(&mut all, 40..50, &up(3));
-    let mut part = Incidents::new(part.shared, part.availability, 900 * SECOND);
+    let mut part = restarted(part, 14, 900);
     exchange(&mut all, &mut part);
     exchange(&mut all, &mut nothing);
     for monitor in [&all, &part, &nothing] {
@@ -168,6 +174,40 @@ fn monitors_agree_on_an_incident_whether_they_saw_all_of_it_a_part_or_nothing() 
     let revisions = (all.revision, nothing.revision);
     exchange(&mut all, &mut nothing);
     assert_eq!((all.revision, nothing.revision), revisions, "the exchange has come to an end");
+}
+
+#[test]
+fn an_incident_continues_on_a_monitor_that_restarts_during_it() {
+    let [mut stays, mut restarts] = [(); 2].map(|()| monitor());
+    show(&mut stays, 0..60, &up(2));
+    show(&mut restarts, 0..20, &up(2));
+    let [firing] = restarts.due_alerts(20 * SECOND, 0).try_into().unwrap();
+    restarts.mark_alerted(&firing);
+
+    let mut restarts = restarted(restarts, 19, 59);
+    assert_eq!(restarts.due_alerts(59 * SECOND, 0), []);
+    exchange(&mut stays, &mut restarts);
+    show(&mut restarts, 60..90, &up(2));
+
+    assert_eq!(periods(&restarts), [("member_unreachable", 0, None)]);
+    assert_eq!(restarts.due_alerts(90 * SECOND, 0), []);
+}
+
+#[test]
+fn a_node_that_was_cut_off_does_not_join_the_outages_of_the_others() {
+    let [mut alone, mut other] = [(); 2].map(|()| monitor());
+    show(&mut alone, 0..5, &up(3));
+    show(&mut alone, 5..100, &up(1));
+    for (seconds, voters) in [(0..20, 3), (20..30, 1), (30..60, 3), (60..70, 1), (70..100, 3)] {
+        show(&mut other, seconds, &up(voters));
+    }
+
+    for second in 100..115 {
+        exchange(&mut alone, &mut other);
+        show(&mut alone, second..second + 1, &up(3));
+        show(&mut other, second..second + 1, &up(3));
+    }
+    assert_eq!(periods(&other), [("no_quorum", 20, Some(29)), ("no_quorum", 59, Some(70))]);
 }
 
 #[test]
