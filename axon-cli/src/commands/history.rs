@@ -285,7 +285,7 @@ impl UndoChanges {
         }
 
         if axon.json {
-            terminal::json(&wire::undo::Undo::new(&plan, usize::MAX))?;
+            terminal::json(&wire::undo::Undo::new(&plan, 0, usize::MAX))?;
         }
         if self.consent.dry_run { Ok(()) } else { check_complete(&plan) }
     }

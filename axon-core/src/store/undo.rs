@@ -212,6 +212,21 @@ impl Store {
 }
 
 impl UndoPlan {
+    /// Keeps the first transactions of the plan, until they restore `keys` keys. Returns the number
+    /// of keys that it has removed, which another undo of the same changes restores.
+    #[cfg(feature = "serve")]
+    pub fn truncate(&mut self, keys: usize) -> usize {
+        let planned = self.restore.len();
+        for batch in batches(std::mem::take(&mut self.restore)) {
+            if self.restore.len() < keys {
+                self.restore.extend(batch);
+            }
+        }
+
+        self.restore.sort_by(|one, other| one.key.cmp(&other.key));
+        planned - self.restore.len()
+    }
+
     /// Restores the keys, and returns what was done. Keys that have changed since the plan was made
     /// are skipped as well, together with those that are [linked](SkipReason::Linked) to them.
     ///

@@ -19,6 +19,10 @@ pub struct Undo<'a> {
     delete_count: usize,
     /// The number of keys that are not restored.
     skipped_count: usize,
+    /// The number of keys that are left for another request, because of `step`.
+    #[serde(default)]
+    #[schema(required = true)]
+    remaining_count: usize,
     /// The first keys to restore.
     restore: Vec<RestoredKey<'a>>,
     /// The first keys that are not restored.
@@ -76,12 +80,13 @@ struct SkippedKey<'a> {
 impl<'a> Undo<'a> {
     /// Converts a plan, with up to `limit` keys in each list.
     #[must_use]
-    pub fn new(plan: &'a UndoPlan, limit: usize) -> Self {
+    pub fn new(plan: &'a UndoPlan, remaining_count: usize, limit: usize) -> Self {
         Self {
             revision: plan.revision.0,
             restore_count: plan.restore.len(),
             delete_count: plan.restore.iter().filter(|restore| restore.deletes).count(),
             skipped_count: plan.skipped.len(),
+            remaining_count,
             restore: plan.restore.iter().take(limit).map(RestoredKey::from).collect(),
             skipped: plan.skipped.iter().take(limit).map(SkippedKey::from).collect(),
         }

@@ -44,8 +44,26 @@ async fn an_undo_applies_what_was_planned() {
     }
     let done = json!({
         "revision": 5, "restore_count": 1, "delete_count": 1, "skipped_count": 1,
+        "remaining_count": 0,
         "restore": [{"key": "a", "to": 1, "deletes": true, "bytes": 1, "group": 0}],
         "skipped": [{"key": "b", "reason": "changed", "mod_revision": 4}],
     });
     assert_eq!(server.call("POST", "/v1/undo?since=0&until=3", "").await.json(), done);
+}
+
+#[tokio::test]
+async fn a_large_undo_is_applied_in_steps() {
+    let server = Server::start().await;
+    let store = server.cluster.store();
+    let puts = (0..1_200).map(async |number| store.put(format!("k{number}"), "v").await);
+    futures_util::future::try_join_all(puts).await.unwrap();
+    let deleted = store.prefix("k").delete().await.unwrap();
+
+    let path = format!("/v1/undo?revision={}&partial=true&step=500", deleted.revision);
+    for (restored, remaining) in [(512, 688), (512, 176), (176, 0)] {
+        let done = server.call("POST", &path, "").await.json();
+        let counts = ["restore_count", "remaining_count", "skipped_count"].map(|name| &done[name]);
+        assert_eq!(counts, [restored, remaining, 0]);
+    }
+    assert_eq!(store.prefix("k").count().await.unwrap().count, 1_200);
 }

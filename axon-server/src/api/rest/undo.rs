@@ -46,6 +46,10 @@ struct UndoQuery {
     /// Restores each key that can be restored, even if that undoes only a part of a revision.
     #[param(required = false)]
     partial: bool,
+    /// Stops after the transaction that reaches this many keys, so that a large undo can show its
+    /// progress. Repeat the request until `remaining_count` is 0.
+    #[param(minimum = 1)]
+    step: Option<usize>,
     /// The maximum number of keys in each list of the response. Default 1,000.
     #[param(required = false)]
     limit: usize,
@@ -61,10 +65,11 @@ impl UndoQuery {
         // Not `Params::text`: an empty name must not select the changes of everybody.
         let user = params.bytes("user")?.map(|user| String::from_utf8_lossy(&user).into_owned());
         let limit = params.number("limit")?.map_or(LIMIT_DEFAULT, |limit| limit as usize);
+        let step = params.count("step", usize::MAX)?;
         let partial = params.flag("partial")?;
         params.finish()?;
 
-        Ok(Self { revision, since, until, keys, user, partial, limit })
+        Ok(Self { revision, since, until, keys, user, partial, step, limit })
     }
 
     /// Describes the selected revisions for the audit log, which must not contain keys.
@@ -112,8 +117,8 @@ pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
     call.authorize_read(selection.keys.clone()).await?;
 
     let limit = selection.limit;
-    let plan = make_plan(&call, selection).await?;
-    Ok(call.cluster.scan(move || json(&wire::undo::Undo::new(&plan, limit))).await)
+    let Step { plan, remaining } = make_plan(&call, selection).await?;
+    Ok(call.cluster.scan(move || json(&wire::undo::Undo::new(&plan, remaining, limit))).await)
 }
 
 /// Restores keys to their state before the selected changes.
@@ -147,20 +152,29 @@ pub(crate) async fn apply(call: Arc<Call>, request: Request) -> Answer {
     conditions::reject_idempotency_key(request.headers(), error)?;
 
     let limit = selection.limit;
-    let plan = make_plan(&call, selection).await?;
+    let Step { plan, remaining } = make_plan(&call, selection).await?;
     let done = plan.apply().await?;
 
     call.set_audit_object(format!("{selected} new_revision={}", done.revision));
-    Ok(with_revision(done.revision, json(&wire::undo::Undo::new(&done, limit))))
+    Ok(with_revision(done.revision, json(&wire::undo::Undo::new(&done, remaining, limit))))
 }
 
-async fn make_plan(call: &Call, selection: UndoQuery) -> Result<UndoPlan, Problem> {
+/// The part of an undo that one request covers.
+struct Step {
+    plan: UndoPlan,
+    /// The number of keys that are left for later requests.
+    remaining: usize,
+}
+
+async fn make_plan(call: &Call, selection: UndoQuery) -> Result<Step, Problem> {
+    let step = selection.step;
     let undo = selection.undo()?;
     call.reserve(UNDO_BYTES_MAX).await?;
-    let plan = call.store.undo(undo).await?;
+    let mut plan = call.store.undo(undo).await?;
+    let remaining = step.map_or(0, |keys| plan.truncate(keys));
 
     // The caller may have lost a permission since it was authorized, and must not see changes that
     // were made after that.
     call.recheck_permissions()?;
-    Ok(plan)
+    Ok(Step { plan, remaining })
 }
