@@ -44,43 +44,67 @@ async fn every_path_supports_exactly_the_described_methods() {
 }
 
 #[tokio::test]
-async fn every_example_of_a_body_is_accepted() {
+async fn every_json_body_has_an_example_that_is_accepted() {
     let server = Server::start().await;
     let document = server.call("GET", "/openapi.json", "").await.json();
     let mut accepted = 0;
     for (path, item) in document["paths"].as_object().unwrap() {
-        // They need an empty store, and have a test of their own.
-        if path.starts_with("/v1/migration/") {
-            continue;
-        }
-
         for (method, operation) in item.as_object().unwrap() {
             let Some(content) = operation["requestBody"]["content"].as_object() else { continue };
-            for (media_type, body) in
-                content.iter().filter(|(_, body)| body.get("example").is_some())
-            {
+            for (media_type, body) in content.iter().filter(|(name, _)| name.contains("json")) {
+                let example_body = body.get("example").expect(path).to_string();
+
+                // They depend on each other, and have tests of their own.
+                if ["migration", "access"].iter().any(|tag| operation["tags"][0] == *tag) {
+                    continue;
+                }
+
+                let method = method.to_uppercase();
+                let query = if operation["operationId"] == "proclaim" { "?token=1" } else { "" };
                 let headers = [("content-type", media_type.as_str())];
-                let example_body = body["example"].to_string();
                 let mut client = server.client();
-                let answer = client
-                    .call_with(
-                        &method.to_uppercase(),
-                        &example(path),
-                        &headers,
-                        example_body.as_bytes(),
-                    )
-                    .await;
-                // A single node cannot transfer its leadership.
+                let target = example(path) + query;
+                let answer =
+                    client.call_with(&method, &target, &headers, example_body.as_bytes()).await;
+
+                // A single node cannot transfer its leadership, and has no secret to admit others.
                 assert!([200, 201, 409].contains(&answer.status), "{method} {path}: {answer:?}");
                 accepted += 1;
             }
         }
     }
-    assert_eq!(
-        accepted, 11,
-        "a put, an import, a transaction, a batch, a transfer, a lease, a lock, a candidate, an \
-         invitation, settings, a quota"
-    );
+    assert!(accepted >= 12, "{accepted}");
+}
+
+#[tokio::test]
+async fn the_examples_of_access_control_are_accepted_in_their_order() {
+    let server = Server::start().await;
+    let document = server.call("GET", "/openapi.json", "").await.json();
+
+    let mut bearer = None;
+    for (method, path, name) in [
+        ("put", "/v1/roles/{name}", "admin"),
+        ("put", "/v1/users/{name}", "ada"),
+        ("post", "/v1/login", ""),
+        ("put", "/v1/authentication", ""),
+        ("post", "/v1/tokens", ""),
+        ("put", "/v1/me/password", ""),
+    ] {
+        let content = &document["paths"][path][method]["requestBody"]["content"];
+        let body = content["application/json"]["example"].to_string();
+        let headers: Vec<_> =
+            bearer.iter().map(|bearer: &String| ("authorization", bearer.as_str())).collect();
+
+        let mut client = server.client();
+        let target = path.replace("{name}", name);
+        let answer =
+            client.call_with(&method.to_uppercase(), &target, &headers, body.as_bytes()).await;
+        assert_eq!(answer.status, 200, "{path}: {}", answer.json());
+
+        if path == "/v1/login" {
+            bearer = Some(format!("Bearer {}", answer.json()["token"].as_str().unwrap()));
+        }
+    }
 }
 
 #[tokio::test]

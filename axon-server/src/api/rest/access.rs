@@ -58,7 +58,8 @@ pub(crate) async fn users(call: Arc<Call>, _: Request) -> Answer {
         ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the user exists."),
         ("If-Match" = Option<String>, Header, description = "The `etag` that the user must have, or `*` for any. Fails with `not_found` if the user does not exist."),
     ),
-    request_body = UserRequest,
+    request_body(content = UserRequest,
+        example = json!({"password": "correct horse battery", "roles": ["admin"]})),
     responses((status = 200, description = "The user was created or updated.", body = Success), ConditionalProblems),
 )]
 pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
@@ -99,7 +100,8 @@ pub(crate) async fn delete_user(call: Arc<Call>, request: Request) -> Answer {
 /// Turning it on requires an administrator with a password.
 #[utoipa::path(
     put, path = "/v1/authentication", tag = "access", operation_id = "put_authentication",
-    request_body = AuthenticationRequest,
+    request_body(content = AuthenticationRequest,
+        example = json!({"enforced": true})),
     responses((status = 200, description = "The change was made.", body = Success), LoginProblems),
 )]
 pub(crate) async fn put_authentication(call: Arc<Call>, request: Request) -> Answer {
@@ -127,7 +129,8 @@ pub(crate) async fn roles(call: Arc<Call>, _: Request) -> Answer {
         ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the role exists."),
         ("If-Match" = Option<String>, Header, description = "The `etag` that the role must have, or `*` for any. Fails with `not_found` if the role does not exist."),
     ),
-    request_body = RoleRequest<'_>,
+    request_body(content = RoleRequest<'_>,
+        example = json!({"permissions": [{"allow": "admin"}, {"allow": "read", "prefix": "shop/"}]})),
     responses((status = 200, description = "The role was created or replaced.", body = Success), ConditionalProblems),
 )]
 pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
@@ -196,7 +199,8 @@ pub(crate) async fn tokens(call: Arc<Call>, request: Request) -> Answer {
 /// token or a client certificate cannot create a token for the same user.
 #[utoipa::path(
     post, path = "/v1/tokens", tag = "access", operation_id = "create_token",
-    request_body = TokenRequest,
+    request_body(content = TokenRequest,
+        example = json!({"name": "ci", "expires_in_days": 30})),
     responses((status = 200, description = "The token.", body = NewToken), TokenProblems),
 )]
 pub(crate) async fn create_token(call: Arc<Call>, request: Request) -> Answer {
@@ -252,7 +256,8 @@ pub(crate) async fn delete_token(call: Arc<Call>, request: Request) -> Answer {
 /// Signs in with a password. Returns a token that expires after 12 hours of inactivity.
 #[utoipa::path(
     post, path = "/v1/login", tag = "access", operation_id = "login",
-    request_body = LoginRequest,
+    request_body(content = LoginRequest,
+        example = json!({"user": "ada", "password": "correct horse battery"})),
     responses((status = 200, description = "The token.", body = NewToken), LoginProblems),
 )]
 pub(crate) async fn login(call: Arc<Call>, request: Request) -> Answer {
@@ -301,7 +306,8 @@ pub(crate) async fn me(call: Arc<Call>, _: Request) -> Answer {
 /// This revokes all of the user's login tokens and returns a new one. Named tokens stay valid.
 #[utoipa::path(
     put, path = "/v1/me/password", tag = "access", operation_id = "change_password",
-    request_body = PasswordRequest,
+    request_body(content = PasswordRequest,
+        example = json!({"current_password": "correct horse battery", "password": "another long password"})),
     responses((status = 200, description = "The new login token.", body = NewToken), LoginProblems),
 )]
 pub(crate) async fn change_password(call: Arc<Call>, request: Request) -> Answer {

@@ -120,7 +120,7 @@ pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
         ("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
         ("token" = u64, Query, minimum = 1, description = "The token of the candidate."),
     ),
-    request_body(content = lease::ProclaimRequest),
+    request_body(content = lease::ProclaimRequest, example = json!({"value": "10.0.0.8:80"})),
     responses(
         (status = 200, description = "Observers get the new value.", body = wire::Success,
             headers(("X-Axon-Revision" = u64, description = "The revision that stored it."))),

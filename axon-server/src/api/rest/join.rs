@@ -107,7 +107,9 @@ fn parse_invitation_id(digits: &str) -> Option<InvitationId> {
 /// A node with an invitation sends this request. No token is required, because the single-use
 /// invitation authenticates the request.
 #[utoipa::path(
-    post, path = "/v1/join", tag = "cluster", request_body = JoinRequest,
+    post, path = "/v1/join", tag = "cluster",
+    request_body(content = JoinRequest,
+        example = json!({"code": "Y29kZQ==", "public_key": "a2V5", "host": "10.0.0.7"})),
     responses((status = 200, description = "The certificates.", body = NodeCertificates), JoinProblems),
 )]
 pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
@@ -139,7 +141,8 @@ pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
 /// Invited nodes send this request automatically. No token is required, because a certificate is
 /// useless without its private key.
 #[utoipa::path(
-    post, path = "/v1/renew", tag = "cluster", request_body = RenewRequest,
+    post, path = "/v1/renew", tag = "cluster",
+    request_body(content = RenewRequest, example = json!({"certificate": "Y2VydGlmaWNhdGU="})),
     responses((status = 200, description = "The certificates.", body = NodeCertificates), JoinProblems),
 )]
 pub(crate) async fn renew(call: Arc<Call>, request: Request) -> Answer {
