@@ -203,6 +203,37 @@ impl Actions {
         started
     }
 
+    /// Cancels an operation before its next step, or immediately if it only waits.
+    ///
+    /// A new node joins by itself, so cancelling an `add` also stops the node.
+    ///
+    /// # Errors
+    /// If there is no such operation, it has ended, or it is too late to cancel it.
+    pub async fn cancel(&self, id: u64, actor: &str) -> Result<Operation, ControlError> {
+        let operation = self.operations.find(id).ok_or(ControlError::UnknownOperation(id))?;
+        let is_adding = operation.kind == "add" && operation.state == Progress::Running;
+        let added = operation.node.filter(|_| is_adding);
+        let added = added.and_then(|name| self.supervisor.nodes.find(&name).ok());
+
+        // It may be a voter by now, and stopping that could cost the quorum.
+        if let Some(node) = added.as_ref().filter(|node| node.view().is_ready()) {
+            let reason = format!("{} has already joined; decommission it instead", node.name());
+            return Err(ControlError::Rejected(reason));
+        }
+
+        let operation = self.operations.cancel(id)?;
+        let text = format!("asked to cancel operation {id} ({})", operation.kind);
+        let event = Event::new(Severity::Info, "operation", text).actor(actor);
+        let event =
+            Event { node: operation.node.clone(), operation: Some(id), is_request: true, ..event };
+        self.supervisor.events.record(event);
+
+        if let Some(node) = added {
+            self.act(NodeAction::Stop, node.name(), actor, IfBusy::Fail).await?;
+        }
+        Ok(operation)
+    }
+
     /// Adds a node to the manifest and supervises it, without starting it.
     async fn create_node(
         &self,

@@ -51,13 +51,10 @@ async fn restart(actions: &Actions, name: &str, run: &OperationHandle) -> Result
     run.unless_cancelled(until_others_are_ready(actions, name)).await??;
 
     run.note("stopping");
-    // The lock keeps other actions from starting, stopping or deleting the node until it is started
-    // again.
-    let request_lock =
-        take_down(actions, &node, NodeAction::Restart, QuorumLoss::Forbidden).await?;
+    let taken_down = take_down(actions, &node, NodeAction::Restart, QuorumLoss::Forbidden).await?;
 
     run.note("starting");
-    bring_up(&node, request_lock).await?;
+    bring_up(&node, taken_down).await?;
     wait_until_ready(actions, &node, run).await
 }
 

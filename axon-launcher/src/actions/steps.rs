@@ -129,10 +129,10 @@ async fn restart(
 ) -> Result<(), ControlError> {
     run.begin_step(Cancel::No)?;
     let loss = if dry_run.loses_quorum() { QuorumLoss::Accepted } else { QuorumLoss::Forbidden };
-    let request_lock = take_down(actions, node, NodeAction::Restart, loss).await?;
+    let taken_down = take_down(actions, node, NodeAction::Restart, loss).await?;
 
     run.force_step(Cancel::No);
-    bring_up(node, request_lock).await?;
+    bring_up(node, taken_down).await?;
 
     run.force_step(Cancel::Now);
     wait_until_ready(actions, node, run).await
@@ -149,19 +149,18 @@ async fn replace(
     run: &OperationHandle,
 ) -> Result<(), ControlError> {
     run.begin_step(Cancel::No)?;
-    let request_lock = take_down(actions, node, NodeAction::Replace, QuorumLoss::Forbidden).await?;
-    let stopped = node.until_stopped().await;
+    let taken_down = take_down(actions, node, NodeAction::Replace, QuorumLoss::Forbidden).await?;
 
     run.force_step(Cancel::No);
-    let deleted = match stopped {
+    let deleted = match taken_down.stopped {
         Ok(()) => decommission::delete_directory(&actions.supervisor, node.name()).await,
-        Err(error) => Err(error),
+        Err(_) => Ok(()),
     };
 
     // Errors are returned only after the start. Otherwise a failed stop or deletion would leave the
     // node stopped, although it should run even with its old data.
     run.force_step(Cancel::No);
-    let started = bring_up(node, request_lock).await;
+    let started = bring_up(node, taken_down).await;
     deleted?;
     started?;
 
@@ -262,19 +261,24 @@ pub async fn add(
     Ok(())
 }
 
-/// Asks a node to stop that is about to be started again.
-///
-/// Returns the node's request lock, for [`bring_up`]: no other request may reach the node until it
-/// is started.
+/// A node between [`take_down`] and [`bring_up`].
+pub struct TakenDown {
+    /// No other request may reach the node until it is started.
+    request_lock: OwnedMutexGuard<()>,
+    /// Whether its process has ended in time.
+    stopped: Result<(), ControlError>,
+}
+
+/// Stops a node that is about to be started again.
 pub async fn take_down(
     actions: &Actions,
     node: &NodeHandle,
     action: NodeAction,
     loss: QuorumLoss,
-) -> Result<OwnedMutexGuard<()>, ControlError> {
+) -> Result<TakenDown, ControlError> {
     // Decide again under the lock. Since the first decision, another voter may have failed, or this
     // node may have been elected.
-    let _taking_down = actions.supervisor.taking_down.lock().await;
+    let taking_down = actions.supervisor.taking_down.lock().await;
     let Decision { dry_run, checked } = decide_now(actions, action, node.name()).await?;
     checked?;
     if dry_run.loses_quorum() && loss == QuorumLoss::Forbidden {
@@ -291,15 +295,16 @@ pub async fn take_down(
     let request_lock = Arc::clone(&node.request_lock).lock_owned().await;
     actions.supervisor.manifest.set_desired(node.name(), Desired::Running).await?;
     node.stop().await;
-    Ok(request_lock)
+    drop(taking_down);
+
+    Ok(TakenDown { request_lock, stopped: node.until_stopped().await })
 }
 
 /// Starts a node again after [`take_down`], even if it did not stop in time.
 pub async fn bring_up(
     node: &NodeHandle,
-    request_lock: OwnedMutexGuard<()>,
+    TakenDown { request_lock, stopped }: TakenDown,
 ) -> Result<(), ControlError> {
-    let stopped = node.until_stopped().await;
     node.start().await;
     drop(request_lock);
 

@@ -46,8 +46,8 @@ struct LineHeader {
 pub struct LineFilter {
     /// Of this level or a higher one.
     pub level: Option<Level>,
-    /// Containing this text, ignoring case. Must be given in lower case.
-    pub text: Option<String>,
+    /// Containing this text, which is [`searchable`].
+    text: Option<String>,
     /// Written at or after this time, in milliseconds since 1970.
     pub since: Option<u64>,
     /// Written at or before this time.
@@ -59,7 +59,7 @@ pub struct LineFilter {
 impl LineFilter {
     /// Selects lines of a level or a higher one, with a text.
     pub fn new(level: Option<Level>, text: Option<&str>) -> Self {
-        Self { level, text: text.map(str::to_lowercase), ..Self::default() }
+        Self { level, text: text.map(searchable), ..Self::default() }
     }
 
     /// Returns whether the filter selects a line. Must be called for all lines, in order.
@@ -72,7 +72,7 @@ impl LineFilter {
         };
         self.was_in_range = Some(is_in_range);
 
-        is_in_range && self.text.as_ref().is_none_or(|text| line.text.to_lowercase().contains(text))
+        is_in_range && self.text.as_ref().is_none_or(|text| searchable(&line.text).contains(text))
     }
 
     /// Returns whether the level and the time of `line` are selected, as far as it has them.
@@ -82,6 +82,14 @@ impl LineFilter {
         let is_severe_enough = line.level.is_none_or(|level| level >= level_min);
         is_severe_enough && line.time.is_none_or(|time| period.contains(&time))
     }
+}
+
+/// Returns `text` in lower case, and without the punctuation in which the two formats and the
+/// dashboard's view of them differ: `event="x"`, `"event":"x"` and `event=x` become the same.
+fn searchable(text: &str) -> String {
+    let unquoted = text.to_lowercase().replace('"', "");
+    let words = unquoted.split([' ', ':', '=', ',']).filter(|word| !word.is_empty());
+    words.collect::<Vec<_>>().join(" ")
 }
 
 fn parse_text(text: &str) -> Option<LineHeader> {
@@ -130,6 +138,18 @@ mod tests {
         let object =
             r#"{"timestamp":"1970-01-01T00:00:01.5Z","level":"ERROR","fields":{"message":"x"}}"#;
         assert_eq!(parsed(object), (Some(1_500), Some(Level::Error)));
+    }
+
+    #[test]
+    fn a_field_is_found_as_the_dashboard_shows_it() {
+        let mut filter = LineFilter::new(None, Some("event=leader_elected"));
+        for (line, is_found) in [
+            (r#"INFO axon: elected event="leader_elected""#, true),
+            (r#"{"fields":{"event":"leader_elected"}}"#, true),
+            (r#"INFO axon: elected event="leader_lost""#, false),
+        ] {
+            assert_eq!(filter.accepts(&ParsedLine::parse(line.into())), is_found, "{line}");
+        }
     }
 
     #[test]

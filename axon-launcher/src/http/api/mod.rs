@@ -11,9 +11,11 @@ use crate::error::ControlError;
 use crate::launcher::Launcher;
 use axon_dashboard::ui::{Ui, UiHost};
 use axon_server::dashboard::{self, request::BODY_BYTES_MAX};
+use axon_server::routes_at;
 use axon_server::wire::problem::{Code, Problem};
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::Method;
+use axum::http::header::ACCEPT;
 use axum::response::Response;
 use axum::{Extension, Router, middleware};
 use std::sync::Arc;
@@ -47,12 +49,26 @@ async fn page(State(ui): State<Arc<Ui>>, request: Request) -> Result<Response, P
         return Err(Problem::new(Code::NotFound, format!("no route for {path}")));
     }
 
+    if is_for_a_node(&request) {
+        let text = format!("only the nodes serve {path}; /api/v1/nodes lists their addresses");
+        return Err(Problem::new(Code::NotFound, text));
+    }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return Err(Problem::method_not_allowed("GET, HEAD"));
     }
 
     let name = path.strip_prefix('/').unwrap_or(path);
     ui.serve(UiHost::Launcher, name, request.headers()).ok_or_else(dashboard::no_such_file)
+}
+
+/// Returns whether a program requests a route of the nodes. A page with status 200 would look like
+/// a value, or like a healthy node. To a browser, `/metrics` is a page.
+fn is_for_a_node(request: &Request) -> bool {
+    let accept = request.headers().get(ACCEPT).and_then(|accept| accept.to_str().ok());
+    let is_browser = accept.is_some_and(|accept| accept.contains("text/html"));
+
+    let path = request.uri().path();
+    !is_browser && path != "/" && !routes_at(path).is_empty()
 }
 
 /// Runs `work` to its end, also when the client disconnects.

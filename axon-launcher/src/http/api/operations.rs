@@ -1,8 +1,9 @@
 //! `/api/v1/operations`: running and recent operations, and how to cancel them.
 
+use super::detached;
 use crate::actions::Actions;
 use crate::error::ControlError;
-use axon_dashboard::wire::{Event, Operation, Severity};
+use axon_dashboard::wire::Operation;
 use axon_server::dashboard::request::{Actor, Id};
 use axon_server::wire::problem::Problem;
 use axum::extract::State;
@@ -25,19 +26,11 @@ async fn find(State(actions): State<Actions>, Id(id): Id<u64>) -> Result<Json<Op
     Ok(Json(actions.operations.find(id).ok_or(ControlError::UnknownOperation(id))?))
 }
 
-/// Cancels an operation before its next step, or immediately if it only waits. Responds with its
-/// current state.
+/// Cancels an operation, and responds with its current state.
 async fn cancel(
     State(actions): State<Actions>,
     Id(id): Id<u64>,
     Actor(actor): Actor,
 ) -> Result<Json<Operation>, Problem> {
-    let operation = actions.operations.cancel(id)?;
-
-    let text = format!("asked to cancel operation {id} ({})", operation.kind);
-    let event = Event::new(Severity::Info, "operation", text).actor(actor);
-    let event =
-        Event { node: operation.node.clone(), operation: Some(id), is_request: true, ..event };
-    actions.supervisor.events.record(event);
-    Ok(Json(operation))
+    Ok(Json(detached(async move { actions.cancel(id, &actor).await }).await?))
 }
