@@ -6,6 +6,7 @@
 	import { LAZY } from '$lib/features/shell/prefetch';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
+	import { ignoreRepeats } from '$lib/ui/repeats';
 	import { session } from '$lib/state/session.svelte';
 	import { theme } from '$lib/state/theme.svelte';
 	import { windowTitle } from '$lib/state/window-title.svelte';
@@ -30,6 +31,7 @@
 	});
 </script>
 
+<svelte:window onclickcapture={ignoreRepeats} onkeydowncapture={ignoreRepeats} />
 <svelte:head><title>{title}</title></svelte:head>
 
 {#if session.me !== null}<Shell {children} />{/if}

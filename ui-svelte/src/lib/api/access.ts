@@ -1,7 +1,7 @@
 // Users, roles and tokens of the cluster. Times are in milliseconds since 1970.
 
 import { request } from './client';
-import { condition, type Replaced } from './condition';
+import { replace, type Replaced } from './condition';
 import type { Encoding } from './types';
 
 export type Permission = {
@@ -43,7 +43,10 @@ export const putUser = (
 	replaced: Replaced,
 	name: string,
 	change: { password?: string; roles?: string[] }
-) => request<unknown>('PUT', named('users', name), { json: change, headers: condition(replaced) });
+) =>
+	replace('user', replaced, (headers) =>
+		request('PUT', named('users', name), { json: change, headers })
+	);
 
 /** Revokes all login tokens of the user who is signed in, and returns a new one. */
 export const changePassword = (current: string, password: string) =>
@@ -58,10 +61,9 @@ export const deleteUser = (name: string) => request<unknown>('DELETE', named('us
 export const listRoles = async () => (await request<{ roles: Role[] }>('GET', '/v1/roles')).roles;
 
 export const putRole = (replaced: Replaced, name: string, permissions: Permission[]) =>
-	request<unknown>('PUT', named('roles', name), {
-		json: { permissions },
-		headers: condition(replaced)
-	});
+	replace('role', replaced, (headers) =>
+		request('PUT', named('roles', name), { json: { permissions }, headers })
+	);
 
 export const deleteRole = (name: string) => request<unknown>('DELETE', named('roles', name));
 
@@ -71,8 +73,8 @@ export async function listTokens(whose: 'own' | 'all'): Promise<Token[]> {
 	return (await request<{ tokens: Token[] }>('GET', '/v1/tokens', { query })).tokens;
 }
 
-export const createToken = (name: string) =>
-	request<NewToken>('POST', '/v1/tokens', { json: { name } });
+export const createToken = (json: { user: string; name: string; expires_in_days: number }) =>
+	request<NewToken>('POST', '/v1/tokens', { json });
 
 /** Replaces a token by one for as many days. The previous one stays valid for an hour. */
 export const rotateToken = ({ user, name }: { user: string; name: string }) =>

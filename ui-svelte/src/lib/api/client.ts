@@ -103,7 +103,7 @@ export async function raw(
 	options: RequestOptions = {}
 ): Promise<Response> {
 	if (DOT_SEGMENT.test(path)) {
-		const message = 'Browsers cannot request the names "." and "..". Use the axon command instead.';
+		const message = 'A name cannot be "." or "..".';
 		const outcome = isWrite(method) ? 'not_applied' : null;
 		throw new ApiError({ status: 0, code: 'no_path', message, outcome });
 	}
@@ -152,6 +152,17 @@ export async function parse<T>(method: Method, response: Response): Promise<T> {
 	}
 }
 
+/** Awaits the reading of a response's body. A connection that breaks meanwhile is an ApiError. */
+export async function received<T>(reading: Promise<T>): Promise<T> {
+	try {
+		return await reading;
+	} catch (cause) {
+		if (!(cause instanceof TypeError)) throw cause;
+		const message = 'The connection was lost before the response was complete.';
+		throw new ApiError({ status: 0, code: 'unreachable', message, retryable: true, cause });
+	}
+}
+
 /** Whether the server responds at all, even with an error. */
 export async function serverResponds(): Promise<boolean> {
 	try {
@@ -194,12 +205,14 @@ export async function problemOf(response: Response, write: boolean): Promise<Api
 	if ([401, 403].includes(response.status)) for (const listener of denials) listener();
 	const problem = await readProblem(response);
 	const seconds = Number(response.headers.get('retry-after') ?? Number.NaN);
+	// A proxy that fails does not know what has become of the request.
+	const outcome = problem.outcome ?? (response.status >= 500 ? 'unknown' : 'not_applied');
 	return new ApiError({
 		status: response.status,
 		code: problem.code ?? 'http',
 		message: problem.error ?? `HTTP ${response.status} ${response.statusText}`.trim(),
 		retryable: problem.retryable ?? false,
-		outcome: write ? (problem.outcome ?? null) : null,
+		outcome: write ? outcome : null,
 		details: problem.details ?? {},
 		requestId: response.headers.get('x-request-id'),
 		retryAfterMs: Number.isFinite(seconds) ? seconds * 1000 : null

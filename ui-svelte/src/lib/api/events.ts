@@ -1,6 +1,6 @@
 // The events that the server stores.
 
-import { raw, request, type Query } from './client';
+import { raw, received, request, type Query } from './client';
 import type { Event, Severity } from './types';
 
 export interface EventFilter {
@@ -8,8 +8,6 @@ export interface EventFilter {
 	/** The lowest severity to include. */
 	severity?: Severity | undefined;
 	node?: string | undefined;
-	/** Search in the text, case-insensitive. */
-	q?: string | undefined;
 	since?: number | undefined;
 	until?: number | undefined;
 	/** Only events older than this id: `next` of the previous page. */
@@ -34,8 +32,8 @@ export const listEvents = (filter: EventFilter = {}, signal?: AbortSignal) =>
 	request<EventPage>('GET', PATH, { query: queryOf(filter), signal });
 
 /** Returns all matching events as JSON lines. A plain link cannot request this format: it needs a header. */
-export async function exportEvents(filter: EventFilter = {}): Promise<Blob> {
+export async function exportEvents(filter: EventFilter = {}): Promise<string> {
 	const headers = { accept: 'application/x-ndjson' };
 	const response = await raw('GET', PATH, { query: queryOf(filter), headers });
-	return response.blob();
+	return received(response.text());
 }

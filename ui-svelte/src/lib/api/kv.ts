@@ -100,7 +100,7 @@ const KV = '/v1/kv';
 
 // Browsers remove the segments `.` and `..` from URLs, even when they are percent-encoded. Requests for
 // these two keys use a transaction or a range instead of a path.
-const hasNoPath = (key: Uint8Array) => /^\.\.?$/.test(encodeText(key).text);
+export const hasNoPath = (key: Uint8Array) => /^\.\.?$/.test(encodeText(key).text);
 
 function noPath(what: string): ApiError {
 	const message = `Browsers cannot ${what} of the keys "." and "..".`;

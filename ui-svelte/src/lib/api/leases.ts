@@ -2,6 +2,7 @@
 
 import { decodeText } from './base64';
 import { percentEncode, request } from './client';
+import { getPage, hasNoPath } from './kv';
 import type { Delete, Encoding } from './types';
 
 export interface Lease {
@@ -18,8 +19,8 @@ export interface Lease {
 
 export interface LeasePage {
 	leases: Lease[];
-	/** There are more leases. */
-	more: boolean;
+	/** `after` of the next page; null: this is the last page. */
+	next: string | null;
 }
 
 /** The holder of a lock, the leader of an election, or a waiter. */
@@ -40,11 +41,10 @@ interface WireCandidate extends Omit<Candidate, 'value'> {
 	encoding?: Encoding;
 }
 
-export async function listLeases(signal?: AbortSignal): Promise<LeasePage> {
-	const page = await request<{ leases: WireLease[]; next: string | null }>('GET', '/v1/leases', {
-		signal
-	});
-	return { leases: page.leases.map(leaseOf), more: page.next !== null };
+export async function listLeases(after: string | null, signal?: AbortSignal): Promise<LeasePage> {
+	type WirePage = { leases: WireLease[]; next: string | null };
+	const page = await request<WirePage>('GET', '/v1/leases', { query: { after }, signal });
+	return { leases: page.leases.map(leaseOf), next: page.next };
 }
 
 function leaseOf(wire: WireLease): Lease {
@@ -57,13 +57,16 @@ function leaseOf(wire: WireLease): Lease {
 	return lease;
 }
 
-export const getLease = (id: string, signal?: AbortSignal) =>
-	request<Pick<Lease, 'ttl' | 'remaining'>>('GET', `/v1/leases/${id}`, { signal });
+/** Returns a lease with more of its keys than a list has. */
+export const getLease = async (id: string, signal?: AbortSignal) =>
+	leaseOf(await request<WireLease>('GET', `/v1/leases/${id}`, { signal }));
 
 export const revokeLease = (id: string) => request<Delete>('DELETE', `/v1/leases/${id}`);
 
 /** The candidates of a lock or an election, in queue order. */
 export async function candidates(name: Uint8Array, signal?: AbortSignal): Promise<Candidate[]> {
+	if (hasNoPath(name)) return candidatesByKey(name, signal);
+
 	const path = `/v1/elections/${percentEncode(name)}`;
 	const found = await request<{ leader: WireCandidate | null; candidates: WireCandidate[] }>(
 		'GET',
@@ -77,4 +80,16 @@ export async function candidates(name: Uint8Array, signal?: AbortSignal): Promis
 		...candidate,
 		value: decodeText(value, encoding)
 	}));
+}
+
+/** Reads the keys of a queue whose name cannot be a path. */
+async function candidatesByKey(name: Uint8Array, signal?: AbortSignal): Promise<Candidate[]> {
+	const { items } = await getPage({ prefix: Uint8Array.of(...name, 0x2f) }, signal);
+	const queued = items.filter(({ queue }) => queue?.length === name.length);
+	const all = queued.map(({ create_revision, lease, value }) => ({
+		token: create_revision,
+		lease: lease ?? '',
+		value: value ?? new Uint8Array()
+	}));
+	return all.sort((a, b) => a.token - b.token);
 }

@@ -1,6 +1,6 @@
 // The log of a node: its last lines, and new lines as they are written.
 
-import { raw, type ApiError } from './client';
+import { raw, received, type ApiError } from './client';
 import { backOff } from './backoff';
 import { sse, type Closable } from './sse';
 
@@ -45,7 +45,7 @@ const LINES_MAX = 10_000;
 /** Downloads the last lines as text. */
 export async function logFile(id: string, query: LogQuery = {}): Promise<Blob> {
 	const response = await raw('GET', logPath(id), { query: { lines: LINES_MAX, ...query } });
-	return response.blob();
+	return received(response.blob());
 }
 
 export function followLogs(id: string, query: LogQuery, handlers: LogHandlers): Closable {

@@ -5,7 +5,7 @@ import { SIZE } from '$lib/format/exact';
 import { sentence } from '$lib/format/sentence';
 import { keyLabel } from '$lib/keys/shorten';
 import { decodeText } from './base64';
-import { ApiError } from './client';
+import { ApiError, messageOf } from './client';
 
 export interface ProblemText {
 	readonly title: string;
@@ -27,7 +27,7 @@ const number = (value: unknown) => (typeof value === 'number' ? value : null);
 
 /** Returns a title and a sentence for an error. `what` is what failed: `The key was not saved`. */
 export function problemText(error: unknown, what: string): ProblemText {
-	if (!(error instanceof ApiError)) return { title: what, text: String(error) };
+	if (!(error instanceof ApiError)) return { title: what, text: messageOf(error) };
 	const { code, details, message } = error;
 	const title = code in CAUSES ? `${what}: ${CAUSES[code]}` : what;
 	const limit = number(details['limit']);

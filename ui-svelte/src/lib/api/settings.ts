@@ -2,7 +2,7 @@
 
 import { decodeText } from './base64';
 import { request } from './client';
-import { condition, type Replaced } from './condition';
+import { replace, type Replaced } from './condition';
 import type { Encoding } from './types';
 
 export interface Settings {
@@ -18,7 +18,8 @@ export interface Settings {
 	voters: number;
 }
 
-export const getSettings = () => request<Settings>('GET', '/v1/settings');
+export const getSettings = (signal?: AbortSignal) =>
+	request<Settings>('GET', '/v1/settings', { signal });
 
 /** Changes the given settings, all or none. Returns all settings. */
 export const changeSettings = (change: Partial<Settings>) =>
@@ -59,11 +60,9 @@ export async function listQuotas(signal?: AbortSignal): Promise<Quota[]> {
 
 /** Creates or replaces the quota of a prefix. */
 export const putQuota = (replaced: Replaced, prefix: Uint8Array, limits: QuotaLimits) =>
-	request<unknown>('PUT', '/v1/quotas', {
-		query: { prefix },
-		json: limits,
-		headers: condition(replaced)
-	});
+	replace('quota', replaced, (headers) =>
+		request('PUT', '/v1/quotas', { query: { prefix }, json: limits, headers })
+	);
 
 export const deleteQuota = (prefix: Uint8Array) =>
 	request<unknown>('DELETE', '/v1/quotas', { query: { prefix } });

@@ -26,6 +26,8 @@ export interface Undo {
 	/** The number of keys to restore that were absent, and are deleted. */
 	delete_count: number;
 	skipped_count: number;
+	/** The number of keys that a step has left for later. */
+	remaining_count: number;
 	/** The first keys. Each gets the value and the expiry that it had at the revision `to`. */
 	restore: (Key & { to: number; deletes: boolean })[];
 	skipped: Skipped[];
@@ -36,14 +38,14 @@ export interface Skipped extends Key {
 	user?: string;
 }
 
-function options({ keys, ...changes }: Selection) {
+function options({ keys, ...changes }: Selection, step?: number) {
 	const range = 'key' in keys ? { start: keys.key, end: successor(keys.key) } : keys;
-	return { query: { ...changes, ...range, limit: 100 }, timeoutMs: 60_000 };
+	return { query: { ...changes, ...range, step, limit: 100 }, timeoutMs: 120_000 };
 }
 
 export const planUndo = (selection: Selection) =>
 	request<Undo>('GET', '/v1/undo', options(selection));
 
-/** Needs `until` with `since`. It is safe to repeat. */
-export const applyUndo = (selection: Selection) =>
-	request<Undo>('POST', '/v1/undo', options(selection));
+/** Restores about `step` keys, or else all. Needs `until` with `since`. It is safe to repeat. */
+export const applyUndo = (selection: Selection, step?: number) =>
+	request<Undo>('POST', '/v1/undo', options(selection, step));

@@ -1,7 +1,7 @@
 // The space of the keys, the load on the nodes, and backups.
 
 import { decodeText } from './base64';
-import { raw, request } from './client';
+import { raw, received, request } from './client';
 import type { Encoding } from './types';
 
 export interface FolderSpace {
@@ -42,4 +42,7 @@ export const getUsage = (node: string, signal: AbortSignal) =>
 	request<Usage>('GET', '/v1/usage', { query: { node }, signal });
 
 /** Downloads a backup. Fails if it is incomplete. */
-export const getBackup = async () => (await raw('GET', '/v1/backup', { timeoutMs: 60_000 })).blob();
+export async function getBackup(): Promise<Blob> {
+	const response = await raw('GET', '/v1/backup', { timeoutMs: 60_000 });
+	return received(response.blob());
+}

@@ -25,6 +25,9 @@
 	shortcut(']', 'Longer time range', () => step(1));
 </script>
 
+{#if series.error !== null}
+	<p class="text-xs text-warn" role="alert">The charts of this range could not be loaded.</p>
+{/if}
 <Segmented
 	label="Time range"
 	{options}

@@ -109,7 +109,7 @@
 	<circle class="orbit" cx={CENTER} cy={CENTER} r={INNER} />
 	<circle class="orbit" cx={CENTER} cy={CENTER} r={OUTER} stroke-dasharray="2 5" />
 	{#if shown.leader}
-		{#each shown.voters as voter (voter.name)}
+		{#each shown.voters as voter, at (at)}
 			{@const up = responds(voter)}
 			{@const { x2, y2 } = spoke(voter)}
 			<line
@@ -134,7 +134,7 @@
 				/>
 			{/if}
 		{/each}
-		{#each shown.learners as learner (learner.name)}
+		{#each shown.learners as learner, at (at)}
 			{@const { x2, y2 } = spoke(learner)}
 			<line
 				x1={CENTER}
@@ -149,7 +149,8 @@
 			/>
 		{/each}
 	{/if}
-	{#each [...shown.voters, ...shown.learners] as placed (placed.name)}
+	<!-- While a node is replaced, two members have its name. -->
+	{#each [...shown.voters, ...shown.learners] as placed, at (at)}
 		{@render member(placed)}
 	{/each}
 	{#if shown.leader}

@@ -51,6 +51,8 @@ function lookOf(node: Node | undefined, learner: boolean): Look {
 			return 'stopped';
 		default:
 			if (node?.membership === 'standby' && node.role === null) return 'stopped';
+			// The process is a new member, which is about to replace this voter.
+			if (!learner && ['learner', 'standby'].includes(node?.membership ?? '')) return 'down';
 			// It does not respond: it hangs, or has just started.
 			if (node?.role === null) return 'down';
 			if (node?.role === 'leader') return 'alone';

@@ -4,7 +4,7 @@ import { COUNT, DURATION, SIZE } from './exact';
 describe('exact notations', () => {
 	it('format with the largest unit that divides the value', () => {
 		const sizes = [0, 2 ** 30, 1.5e9, 2 ** 20 + 1].map(SIZE.format);
-		expect(sizes).toEqual(['0', '1 GiB', '1,500 MB', '1,048,577 B']);
+		expect(sizes).toEqual(['0', '1 GiB', '1.5 GB', '1,048,577 B']);
 		expect([604_800, 5_400, 61].map(DURATION.format)).toEqual(['7 d', '90 min', '61 s']);
 	});
 

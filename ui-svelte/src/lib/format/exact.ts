@@ -40,6 +40,14 @@ function format(value: number, units: Units): string {
 	return count(value);
 }
 
+/** Formats a size as people type it, with one decimal if that is exact: `1.5 GB`. */
+function formatSize(bytes: number): string {
+	const isExact = (factor: number) => bytes >= factor && (bytes * 10) % factor === 0;
+	const [name, factor] = Object.entries(SIZE_UNITS).find(([, factor]) => isExact(factor)) ?? [];
+	const hasDecimal = factor !== undefined && bytes % factor !== 0 && bytes / factor < 100;
+	return hasDecimal ? `${bytes / factor} ${name}` : format(bytes, SIZE_UNITS);
+}
+
 function parse(text: string, units: Units): number | null {
 	if (text.trim() === '0') return 0;
 
@@ -54,7 +62,7 @@ function parse(text: string, units: Units): number | null {
 
 /** Bytes: `64 KiB`, `1.5 GB`, `4096`. */
 export const SIZE: Notation = {
-	format: (bytes) => format(bytes, SIZE_UNITS),
+	format: formatSize,
 	parse: (text) => parse(text, { ...SIZE_UNITS, '': 1 }),
 	expected: 'Enter a size such as 4096, 64 KiB or 1.5 GB.'
 };

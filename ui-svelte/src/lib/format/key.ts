@@ -79,3 +79,10 @@ export function fromEscapes(typed: string): Uint8Array | null {
 	}
 	return Uint8Array.from(out);
 }
+
+/** Reads a search text, which may be a name as `visibleName` shows it. */
+export function fromShown(typed: string): Uint8Array {
+	const spaced = typed.replaceAll('␣', ' ');
+	const hasEscapes = /\\x[0-9a-f]{2}/i.test(spaced);
+	return (hasEscapes ? fromEscapes(spaced) : null) ?? toBytes(spaced);
+}

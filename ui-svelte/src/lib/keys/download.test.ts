@@ -4,7 +4,7 @@ import { curlOf, exportName, fileName } from './download';
 
 describe('exported data', () => {
 	it('has a curl command for any key', () => {
-		expect(curlOf(toBytes("a/b'c ü"), 'http://h:1')).toBe(
+		expect(curlOf(toBytes("a/b'c ü"), null, 'http://h:1')).toBe(
 			"curl --path-as-is 'http://h:1/v1/kv/a%2Fb%27c%20%C3%BC'"
 		);
 	});

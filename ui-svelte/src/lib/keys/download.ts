@@ -6,10 +6,10 @@ import { display } from '$lib/format/key';
 /** Returns the start of a curl command, with the token of the user in a variable. */
 export const curl = () => (token.get() === null ? 'curl' : 'curl --oauth2-bearer "$AXON_TOKEN"');
 
-/** Returns a curl command that reads the key. */
-export function curlOf(key: Uint8Array, origin = location.origin): string {
+/** Returns a curl command that reads the key, by default at the latest revision. */
+export function curlOf(key: Uint8Array, revision: number | null, origin = location.origin): string {
 	// Without this option curl removes `.` and `..` from the path.
-	return `${curl()} --path-as-is '${origin}${url(`/v1/kv/${percentEncode(key)}`)}'`;
+	return `${curl()} --path-as-is '${origin}${url(`/v1/kv/${percentEncode(key)}`, { revision })}'`;
 }
 
 /** Returns a safe file name for the value of `key`. */

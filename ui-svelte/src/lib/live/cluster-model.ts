@@ -1,5 +1,5 @@
 // The state of the cluster, built from the messages of the stream: plain data that is updated in every
-// tab, even while the page is paused.
+// tab.
 
 import type { Cluster, Event, Incident, Node, Operation, Snapshot, Tick } from '../api/types';
 
@@ -39,6 +39,7 @@ type NodePatch = Partial<Node> & { id: string; gone?: boolean };
 
 export class ClusterModel {
 	version: string | null = null;
+	epoch: number | null = null;
 	/** The node that serves the stream; null: the launcher. */
 	servedBy: string | null = null;
 	cluster: Cluster | null = null;
@@ -79,6 +80,7 @@ export class ClusterModel {
 	private reset(snapshot: Snapshot, changes: Changes): void {
 		if (snapshot.served_by !== this.servedBy) this.events = [];
 		this.version = snapshot.version;
+		this.epoch = snapshot.epoch;
 		this.servedBy = snapshot.served_by;
 		this.cluster = snapshot.cluster;
 		this.nodes = [...snapshot.nodes].sort((a, b) => natural.compare(a.id, b.id));

@@ -137,19 +137,11 @@ describe('the live cluster', () => {
 		expect(live.canWrite.reason).toBe('A leader is being elected.');
 	});
 
-	it('keeps receiving while it is paused, and shows everything afterwards', async () => {
+	it('is forgotten when the user may no longer see it', async () => {
 		await begin();
-		onTestFinished((await import('./clock.svelte')).clock.start());
-		live.paused = true;
-		stream('cluster', '1-6', cluster({ health: 'degraded' }));
-		stream('event', '1-7', event(9));
-		await vi.advanceTimersByTimeAsync(14_000);
-		expect([live.cluster?.health, live.events[0]?.id]).toEqual(['healthy', 2]);
-		expect(live.behindMs).toBe(14_000);
-		live.paused = false;
-		await frame();
-		expect([live.cluster?.health, live.events[0]?.id]).toEqual(['degraded', 9]);
-		expect(live.behindMs).toBe(0);
+		stop();
+		expect([live.cluster, live.nodes]).toEqual([null, []]);
+		stop = live.start();
 	});
 
 	it('has chart data that does not change while it is paused', async () => {
@@ -171,11 +163,11 @@ describe('the live cluster', () => {
 		await frame();
 		expect(shown()).toEqual([2, 2]);
 		const version = series.version;
-		live.paused = true;
+		series.pause();
 		stream('tick', '1-6', tick(3_000));
 		await vi.advanceTimersByTimeAsync(1_000);
 		expect([shown().length, series.version]).toEqual([2, version]);
-		live.paused = false;
+		series.resume();
 		await vi.advanceTimersByTimeAsync(1_000);
 		expect(shown()).toEqual([2, 2, 2]);
 	});

@@ -1,7 +1,7 @@
 // The live state of the cluster, shared by all pages.
 //
 // Every tab applies the messages of the stream to a plain `ClusterModel`. The reactive state is updated
-// from it once per frame, and not at all while the page is paused.
+// from it once per frame.
 
 import { ROOT } from '../api/credentials';
 import { listIncidents } from '../api/incidents';
@@ -50,7 +50,7 @@ class Live {
 	#stale = $state(true);
 	#status = $state.raw<StreamStatus>(CONNECTING);
 	#online = $state(true);
-	#pausedAt = $state<number | null>(null);
+	#epoch = $state<number | null>(null);
 
 	// The received state.
 	#model = new ClusterModel();
@@ -134,20 +134,9 @@ class Live {
 	get stale(): boolean {
 		return this.#stale;
 	}
-	/** Whether updates are received but not shown. */
-	get paused(): boolean {
-		return this.#pausedAt !== null;
-	}
-	set paused(paused: boolean) {
-		if (paused === this.paused) return;
-		if (paused) series.pause();
-		else series.resume();
-		this.#pausedAt = paused ? clock.now : null;
-		if (!paused) this.#schedule();
-	}
-	/** How far the shown state is behind while paused. */
-	get behindMs(): number {
-		return this.#pausedAt === null ? 0 : Math.max(0, clock.now - this.#pausedAt);
+	/** Identifies the run of the server. A launcher forgets its operations when it starts again. */
+	get epoch(): number | null {
+		return this.#epoch;
 	}
 
 	node(name: string): Node | undefined {
@@ -168,7 +157,16 @@ class Live {
 			if (this.#users > 0) return;
 			this.#end?.();
 			this.#end = null;
+			this.#forget();
 		};
+	}
+
+	/** Drops the state, which would otherwise stay on the screen without being updated. */
+	#forget(): void {
+		this.#lastId = '';
+		this.#lastMessageAt = null;
+		this.#model.load(new ClusterModel().dump(), this.#changes);
+		this.#paint();
 	}
 
 	#follow(): () => void {
@@ -314,10 +312,10 @@ class Live {
 
 	#paint(): void {
 		this.#frame = 0;
-		if (this.paused && this.#cluster !== null) return;
 		const [model, changes] = [this.#model, this.#changes];
 		this.#changes = noChanges();
 		this.#version = model.version;
+		this.#epoch = model.epoch;
 		this.#servedBy = model.servedBy;
 		if (changes.cluster) this.#cluster = model.cluster;
 		if (changes.nodes) this.#nodes = model.nodes;

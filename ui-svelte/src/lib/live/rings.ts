@@ -96,6 +96,14 @@ export class Rings {
 		return this.values(nodeKey(node, column), since, until);
 	}
 
+	/** Returns the names of the nodes that have data after `since` up to `until`. */
+	nodes(since: number, until: number): string[] {
+		const suffix = nodeKey('', 'disk');
+		const keys = [...this.columns.keys()].filter((key) => key.endsWith(suffix));
+		const known = keys.filter((key) => !this.values(key, since, until).every(Number.isNaN));
+		return known.map((key) => key.slice(0, -suffix.length));
+	}
+
 	/** Returns all data, for another tab. */
 	dump(): RingsDump {
 		const cut = (all: Float64Array) => all.slice(this.from, this.to);

@@ -31,6 +31,8 @@ export interface Seconds {
 	/** One value per second, or per longer interval; NaN where unknown. */
 	column: (name: ClusterColumn) => Float64Array;
 	nodeColumn: (node: string, name: NodeColumn) => Float64Array;
+	/** The nodes that ran at some time, including those that were removed since. */
+	nodes: () => string[];
 }
 
 /** Returns the name under which a range is loaded; null if the stream has it. */
@@ -52,6 +54,8 @@ class Series {
 	#timer: ReturnType<typeof setTimeout> | undefined;
 	/** The last shown time while paused. */
 	#until = Number.POSITIVE_INFINITY;
+	/** Why the shown range could not be loaded, or loaded again. */
+	error = $state.raw<unknown>(null);
 	/** The range that was loaded last. */
 	#loaded = $state.raw<{ name: string; rings: Rings } | null>(null);
 
@@ -68,7 +72,8 @@ class Series {
 		return {
 			t: rings.times(since, until),
 			column: (name) => rings.cluster(name, since, until),
-			nodeColumn: (node, name) => rings.node(node, name, since, until)
+			nodeColumn: (node, name) => rings.node(node, name, since, until),
+			nodes: () => rings.nodes(since, until)
 		};
 	}
 
@@ -84,9 +89,11 @@ class Series {
 				typeof range === 'object'
 					? { since: range.from, until: range.to }
 					: { since: clock.now - RANGES[range] * 1_000 };
-			// A failed request is repeated; until then the chart ends earlier.
-			const page = await getMetrics(period, ended.signal).catch(() => null);
-			if (page === null || ended.signal.aborted) return;
+			const page = await getMetrics(period, ended.signal).catch((error: unknown) => {
+				if (!ended.signal.aborted) this.error = error;
+			});
+			if (!page || ended.signal.aborted) return;
+			this.error = null;
 			const rings = new Rings(page.interval_ms);
 			rings.take(page.ticks);
 			this.#loaded = { name, rings };
@@ -96,6 +103,7 @@ class Series {
 		return () => {
 			clearInterval(timer);
 			ended.abort();
+			this.error = null;
 		};
 	}
 

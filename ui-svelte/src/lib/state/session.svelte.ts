@@ -1,5 +1,6 @@
 // Who is signed in, and what they may do.
 
+import { untrack } from 'svelte';
 import type { Me, Permission } from '$lib/api/access';
 import { ApiError, messageOf, onDenied } from '$lib/api/client';
 import { ROOT, token, TOKEN_ENTRY } from '$lib/api/credentials';
@@ -12,7 +13,8 @@ import { userData } from './user-data';
 
 export const ALL_KEYS: Keys = { prefix: new Uint8Array() };
 
-const RETRY_MS = 2_000;
+/** How soon the page follows new permissions, or a new name of the cluster. */
+const REFRESH_MS = 3_000;
 /** Enough to distinguish clusters. */
 const SHORT_ID_LENGTH = 8;
 
@@ -22,6 +24,8 @@ class Session {
 	signInNeeded = $state(false);
 	/** Why the user is not known yet. */
 	error = $state<string | null>(null);
+	/** Counts the sign-ins and the changes of permissions. */
+	#renewals = $state(0);
 	#loading: Promise<void> | null = null;
 	/** Whether a load was requested after the last request was sent, whose response may be too old. */
 	#isOutdated = false;
@@ -29,7 +33,8 @@ class Session {
 	/** Loads the user, and keeps that up to date until the returned function is called. */
 	start(): () => void {
 		void this.#load();
-		const retry = setInterval(() => this.error !== null && void this.#load(), RETRY_MS);
+		const isIdle = () => document.hidden || this.signInNeeded || this.#loading !== null;
+		const polling = setInterval(() => isIdle() || this.refresh(), REFRESH_MS);
 		const stop = onDenied(() => this.refresh());
 
 		const onstorage = ({ key }: StorageEvent) => {
@@ -40,7 +45,7 @@ class Session {
 		document.addEventListener('visibilitychange', onvisibility);
 
 		return () => {
-			clearInterval(retry);
+			clearInterval(polling);
 			stop();
 			removeEventListener('storage', onstorage);
 			document.removeEventListener('visibilitychange', onvisibility);
@@ -54,6 +59,14 @@ class Session {
 		// The shared token may already be that of the next user.
 		token.clear('this');
 		this.#leave();
+	}
+
+	/** Calls `reload` after each sign-in or change of permissions, while the calling component is mounted. */
+	onRenewal(reload: () => void): void {
+		const first = untrack(() => this.#renewals);
+		$effect(() => {
+			if (this.#renewals !== first) untrack(reload);
+		});
 	}
 
 	/** The cluster's name, or else the start of its ID, or else the host. */
@@ -140,7 +153,10 @@ class Session {
 		if (this.me === null) userData.open(found.user);
 		else if (this.me.user !== found.user) return this.#leave();
 
-		if (JSON.stringify(found) !== JSON.stringify(this.me)) this.me = found;
+		const differs = (ours: unknown, theirs: unknown) =>
+			JSON.stringify(ours) !== JSON.stringify(theirs);
+		if (this.signInNeeded || differs(this.me?.permissions, found.permissions)) this.#renewals += 1;
+		if (differs(this.me, found)) this.me = found;
 		[this.signInNeeded, this.error] = [false, null];
 	}
 

@@ -23,5 +23,5 @@
 
 <label class={`inline-flex touch items-start gap-2 text-sm ${quiet ? 'p-1' : ''}`}>
 	<input {...rest} type="checkbox" bind:checked bind:indeterminate class="mt-0.5 tick" />
-	<span class={quiet ? 'sr-only' : ''}>{label}{@render children?.()}</span>
+	<span class={quiet ? 'sr-only' : 'wrap-anywhere'}>{label}{@render children?.()}</span>
 </label>

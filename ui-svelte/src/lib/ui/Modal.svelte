@@ -30,6 +30,8 @@
 		onclose
 	}: Props = $props();
 
+	const FIELD = 'input:not([disabled]), select, textarea, [contenteditable]';
+
 	const id = $props.id();
 	let dialog: HTMLDialogElement;
 	/** A press that starts inside and ends outside, as when selecting text, is not a click on the backdrop. */
@@ -47,14 +49,22 @@
 	 * button.
 	 */
 	function firstControl(): HTMLElement | null {
-		const field = 'input:not([disabled]), select, textarea, [contenteditable]';
 		return (
 			dialog.querySelector('[autofocus]') ??
-			dialog.querySelector(field) ??
+			dialog.querySelector(FIELD) ??
 			dialog.querySelector('footer button')
 		);
 	}
-	onMount(() => () => dialog.close());
+
+	/** A stray click must neither discard what was typed, nor cancel what is running. */
+	const closesOnBackdrop = () => dialog.querySelector('form, footer') === null;
+
+	// A dialog that is removed has no more to report: its `onclose` could close its successor.
+	let isRemoved = false;
+	onMount(() => () => {
+		isRemoved = true;
+		dialog.close();
+	});
 </script>
 
 <dialog
@@ -63,12 +73,13 @@
 	aria-describedby={description ? `${id}-text` : undefined}
 	class={`m-auto border border-line bg-surface text-ink shadow-overlay backdrop:bg-scrim ${look}`}
 	onclose={() => {
+		if (isRemoved) return;
 		open = false;
 		onclose?.();
 	}}
 	onpointerdown={(event) => (pressedBackdrop = event.target === dialog)}
 	onclick={(event) => {
-		if (event.target === dialog && pressedBackdrop) dialog.close();
+		if (event.target === dialog && pressedBackdrop && closesOnBackdrop()) dialog.close();
 	}}
 >
 	{#if open}
@@ -78,7 +89,7 @@
 					{#if phoneCaption}
 						<p class="text-xs wrap-anywhere text-ink-3 sm:hidden">{phoneCaption}</p>
 					{/if}
-					<h2 id="{id}-title" class="text-lg font-semibold tracking-tight break-words">
+					<h2 id="{id}-title" class="text-lg font-semibold tracking-tight wrap-anywhere">
 						{#if heading}{@render heading()}{:else}{title}{/if}
 					</h2>
 					{#if description}

@@ -28,8 +28,8 @@
 </script>
 
 <span
-	class={`pill inline-flex items-center gap-1.5 rounded-full px-2 py-0.5 align-middle text-xs font-medium whitespace-nowrap ${solid ? 'bg-accent text-accent-ink' : LOOK[tone]}`}
+	class={`pill inline-flex max-w-full items-center gap-1.5 rounded-full px-2 py-0.5 align-middle text-xs font-medium whitespace-nowrap ${solid ? 'bg-accent text-accent-ink' : LOOK[tone]}`}
 >
 	{#if Glyph}<Glyph class="size-3 shrink-0" aria-hidden="true" />{/if}
-	{@render children()}
+	<span class="truncate">{@render children()}</span>
 </span>

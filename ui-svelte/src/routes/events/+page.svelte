@@ -1,34 +1,27 @@
 <script lang="ts">
 	import Bell from '@lucide/svelte/icons/bell';
-	import Download from '@lucide/svelte/icons/download';
+	import DownloadIcon from '@lucide/svelte/icons/download';
 	import { page } from '$app/state';
-	import { ApiError } from '$lib/api/client';
 	import { exportEvents } from '$lib/api/events';
+	import type { Event } from '$lib/api/types';
 	import EventsView from '$lib/features/events/EventsView.svelte';
-	import { parseFilter, toApi } from '$lib/features/events/filter';
+	import { accepts, parseFilter, toQuery } from '$lib/features/events/filter';
 	import AlertsDialog from '$lib/features/incidents/AlertsDialog.svelte';
 	import IncidentsCard from '$lib/features/incidents/IncidentsCard.svelte';
 	import { zoneName } from '$lib/format/time';
 	import { clock } from '$lib/live/clock.svelte';
 	import Button from '$lib/ui/Button.svelte';
+	import { Download } from '$lib/ui/download';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
-	import { save } from '$lib/ui/save';
-	import { toasts } from '$lib/ui/toasts.svelte';
 
 	let alerts = $state(false);
-	let exporting = $state(false);
+	const download = new Download();
 
-	async function download() {
-		exporting = true;
-		try {
-			const lines = await exportEvents(toApi(parseFilter(page.url.searchParams), clock.now));
-			save(lines, 'axon-events.jsonl');
-		} catch (error) {
-			if (!(error instanceof ApiError)) throw error;
-			toasts.add({ tone: 'crit', title: 'The events were not exported', text: error.message });
-		} finally {
-			exporting = false;
-		}
+	async function matchingLines(): Promise<Blob> {
+		const { q, ...filter } = toQuery(parseFilter(page.url.searchParams), clock.now);
+		const lines = (await exportEvents(filter)).split('\n').filter(Boolean);
+		const matching = lines.filter((line) => accepts({ q }, JSON.parse(line) as Event));
+		return new Blob(matching.map((line) => `${line}\n`));
 	}
 </script>
 
@@ -36,7 +29,12 @@
 	{#snippet sub()}Incidents and cluster activity. Times are in {zoneName()}.{/snippet}
 	{#snippet actions()}
 		<Button icon={Bell} onclick={() => (alerts = true)}>Alerts</Button>
-		<Button icon={Download} busy={exporting} onclick={download}>Export JSONL</Button>
+		<Button
+			icon={DownloadIcon}
+			busy={download.busy}
+			onclick={() => download.start('The event log', 'axon-events.jsonl', matchingLines)}
+			>Export JSONL</Button
+		>
 	{/snippet}
 </PageHeader>
 <div class="grid items-start gap-4 xl:grid-cols-[minmax(23rem,1fr)_2fr]">

@@ -1,15 +1,13 @@
 <!-- Warns on every page of tokens that expire soon. -->
 <script lang="ts">
-	import { onMount } from 'svelte';
 	import { resolve } from '$app/paths';
-	import { page } from '$app/state';
 	import { plural } from '$lib/format/count';
 	import { clock } from '$lib/live/clock.svelte';
 	import { userData } from '$lib/state/user-data';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import { expiryWarning, idOf, type NamedToken } from './expiry';
-	import { tokens } from './token-list.svelte';
+	import { followTokens } from './token-list';
 
 	const RELOAD_MS = 3_600_000;
 	const DISMISSED = 'dismissed-tokens';
@@ -17,18 +15,15 @@
 	/** With the time, so that the successor of a dismissed token warns again. */
 	const markOf = (token: NamedToken) => `${idOf(token)}/${token.created}`;
 
+	const tokens = followTokens(RELOAD_MS);
 	let dismissed = $state.raw(userData.get('localStorage', DISMISSED)?.split(' ') ?? []);
 
-	const expiring = $derived(tokens.all.filter((token) => expiryWarning(token, clock.now) !== null));
+	const expiring = $derived(
+		(tokens.value ?? []).filter((token) => expiryWarning(token, clock.now) !== null)
+	);
 	const [first, ...others] = $derived(
 		expiring.filter((token) => !dismissed.includes(markOf(token)))
 	);
-
-	onMount(() => {
-		void tokens.load();
-		const timer = setInterval(() => void tokens.load(), RELOAD_MS);
-		return () => clearInterval(timer);
-	});
 
 	function dismiss() {
 		dismissed = expiring.map(markOf);
@@ -36,7 +31,7 @@
 	}
 </script>
 
-{#if first && page.route.id !== '/access'}
+{#if first}
 	<Banner
 		tone="warn"
 		title="The token {first.name} of {first.user} {expiryWarning(first, clock.now)}"

@@ -25,6 +25,6 @@ describe('a token', () => {
 		const rotated = token('ci', 80, 170);
 		const ofAnother = token('ci', 0, 90, 'grace');
 		const all = [rotated, token('ci', 0, 80.04), token(null, 80, 80.5), ofAnother];
-		expect(currentTokens(all)).toEqual([ofAnother, rotated]);
+		expect(currentTokens(all)).toEqual([ofAnother, { ...rotated, previousExpires: 80.04 * DAY }]);
 	});
 });

@@ -3,21 +3,30 @@
 import type { Token } from '$lib/api/access';
 import { plural } from '$lib/format/count';
 
-export type NamedToken = Token & { name: string };
+export type NamedToken = Token & {
+	name: string;
+	/** When the token that this one has replaced expires. */
+	previousExpires?: number | null | undefined;
+};
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 const WARNING_MS = 14 * DAY_MS;
 
-export const idOf = ({ user, name }: NamedToken) => `${user}/${name}`;
+export const idOf = ({ user, name }: Pick<NamedToken, 'user' | 'name'>) => `${user}/${name}`;
+
+const end = ({ expires }: Token) => expires ?? Number.MAX_SAFE_INTEGER;
 
 /** Returns the named tokens that no rotation has replaced. The next to expire is first. */
 export function currentTokens(tokens: readonly Token[]): NamedToken[] {
 	const named = tokens.filter((token): token is NamedToken => token.name !== null);
-	const oldestFirst = named.sort((a, b) => a.created - b.created);
-	const newest = new Map(oldestFirst.map((token) => [idOf(token), token]));
+	const oldestFirst = named.sort((a, b) => a.created - b.created || end(a) - end(b));
 
-	const end = ({ expires }: Token) => expires ?? Number.MAX_SAFE_INTEGER;
+	const newest = new Map<string, NamedToken>();
+	for (const token of oldestFirst) {
+		newest.set(idOf(token), { ...token, previousExpires: newest.get(idOf(token))?.expires });
+	}
+
 	return [...newest.values()].sort((a, b) => end(a) - end(b));
 }
 

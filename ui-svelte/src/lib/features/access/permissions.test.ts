@@ -21,3 +21,34 @@ it('does not edit ranges and binary keys', () => {
 	expect(isEditable({ allow: 'read', prefix: '/w==', key_encoding: 'base64' })).toBe(false);
 	expect(toLine({ allow: 'read', start: 'a', end: 'c' })).toBe('read a..c');
 });
+
+it.each(['read shop/, write shop/', ' read shop/ \r\nwrite  shop/ ', 'read shop/,\nwrite "shop/"'])(
+	'reads %j as it was meant',
+	(text) => {
+		expect(parseLines(text)).toEqual(
+			['read', 'write'].map((allow) => ({ allow, prefix: 'shop/' }))
+		);
+	}
+);
+
+it.each([
+	'read write',
+	'read a/ write a/',
+	'read a/, b/',
+	'read a/*',
+	"read 'a/'",
+	'read a\u200b',
+	'read ='
+])('refuses %j', (text) => expect(parseLines(text)).toBeTypeOf('string'));
+
+it('parses a list of any keys as it prints it', () => {
+	const parts = ['', ' ', ',', '"', '=', '\\', '*', '\n', 'a/', 'write'];
+	const keys = parts.flatMap((a) => parts.flatMap((b) => parts.map((c) => a + b + c)));
+	for (const key of keys.filter(Boolean)) {
+		const permissions = [
+			{ allow: 'read', prefix: key },
+			{ allow: 'write', key }
+		] as const;
+		expect(parseLines(permissions.map(toLine).join(', '))).toEqual(permissions);
+	}
+});

@@ -1,6 +1,7 @@
 <script lang="ts">
 	// The banners at the top of every page.
 	import RotateCw from '@lucide/svelte/icons/rotate-cw';
+	import { page } from '$app/state';
 	import { age } from '$lib/format/duration';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
@@ -42,6 +43,7 @@
 		hold until a new leader is elected.
 	</Banner>
 {/if}
-{#if session.me?.enforced}
+<!-- The Access page lists the tokens itself, and may change them. -->
+{#if session.me?.enforced && page.route.id !== '/access'}
 	<Lazy load={() => import('../access/ExpiringTokens.svelte')} />
 {/if}

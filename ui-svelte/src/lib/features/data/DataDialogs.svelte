@@ -1,14 +1,18 @@
 <script lang="ts">
-	import type { Consistency, Entry } from '$lib/api/kv';
+	// The dialog of a request. Each request gets a new one, so nothing is left of the one before.
+	import type { Consistency } from '$lib/api/kv';
 	import type { Bytes } from '$lib/keys/range';
 	import DeletePrefixDialog from './bulk/DeletePrefixDialog.svelte';
 	import DeleteSelectionDialog from './bulk/DeleteSelectionDialog.svelte';
 	import ExportDialog from './bulk/ExportDialog.svelte';
 	import ImportDialog from './bulk/ImportDialog.svelte';
 	import DeleteKeyDialog from './editor/DeleteKeyDialog.svelte';
+	import type { Draft } from './editor/draft.svelte';
 	import NewKeyDialog from './editor/NewKeyDialog.svelte';
+	import type { Saved } from './editor/saver.svelte';
 	import ChangesDialog from './history/ChangesDialog.svelte';
 	import TimeDialog from './history/TimeDialog.svelte';
+	import { spansOf } from './history/undo';
 	import UndoDialog from './history/UndoDialog.svelte';
 	import type { DialogRequest } from './list/dialog-request';
 	import GoToDialog from './list/GoToDialog.svelte';
@@ -19,7 +23,7 @@
 		read: Consistency;
 		/** Shows the keys as of a revision. */
 		onpast: (revision: number) => void;
-		onsaved: (key: Bytes, revision: number) => void;
+		onsaved: (draft: Draft, saved: Saved) => void;
 		onshow: (key: Bytes) => void;
 		ondeleted: (key: Bytes) => void;
 		onrestored: () => void;
@@ -30,55 +34,44 @@
 
 	let { request = $bindable(), prefix, read, ...on }: Props = $props();
 
-	const kind = $derived(request?.kind ?? null);
-	/** The content of a closed dialog stays until the next request, since the dialog fades out with it. */
-	let start = $state.raw<Bytes>(new Uint8Array());
-	let entry = $state.raw<Entry | null>(null);
-	let entries = $state.raw<readonly Entry[]>([]);
-	let since = $state(0);
-	$effect.pre(() => {
-		if (request?.kind === 'new') start = request.start;
-		if (request?.kind === 'delete') entry = request.entry;
-		if (request?.kind === 'delete_selection') entries = request.entries;
-		if (request?.kind === 'changes') since = request.since;
-	});
+	const onclose = () => (request = null);
 
-	const opened = (wanted: NonNullable<DialogRequest>['kind']) => ({
-		get: () => kind === wanted,
-		set: (open: boolean) => {
-			if (!open && kind === wanted) request = null;
-		}
-	});
-	const fresh = opened('new');
-	const remove = opened('delete');
-	const removeSelection = opened('delete_selection');
-	const removePrefix = opened('delete_prefix');
-	const importing = opened('import');
-	const exporting = opened('export');
-	const goTo = opened('go_to');
-	const time = opened('time');
-	const changes = opened('changes');
-	const undo = opened('undo');
+	/** Offers to undo a delete, which has made these revisions. */
+	const onundo = (revisions: readonly number[]) => (request = { kind: 'undo', revisions });
 </script>
 
-<NewKeyDialog bind:open={fresh.get, fresh.set} {start} onsaved={on.onsaved} onshow={on.onshow} />
-{#if entry !== null}
-	<DeleteKeyDialog
-		bind:open={remove.get, remove.set}
-		{entry}
-		ondeleted={on.ondeleted}
-		onrestored={on.onrestored}
-	/>
-{/if}
-<DeleteSelectionDialog
-	bind:open={removeSelection.get, removeSelection.set}
-	{entries}
-	ondone={on.onchanged}
-/>
-<DeletePrefixDialog bind:open={removePrefix.get, removePrefix.set} {prefix} ondone={on.onchanged} />
-<ImportDialog bind:open={importing.get, importing.set} ondone={on.onchanged} />
-<ExportDialog bind:open={exporting.get, exporting.set} {prefix} {read} />
-<GoToDialog bind:open={goTo.get, goTo.set} {prefix} ongo={on.ongo} />
-<TimeDialog bind:open={time.get, time.set} ongo={on.onpast} />
-<ChangesDialog bind:open={changes.get, changes.set} {prefix} {since} onchanged={on.onchanged} />
-<UndoDialog bind:open={undo.get, undo.set} keys={{ prefix }} ondone={on.onchanged} />
+{#each request === null ? [] : [request] as asked (asked)}
+	{#if asked.kind === 'new'}
+		<NewKeyDialog start={asked.start} onsaved={on.onsaved} onshow={on.onshow} {onclose} />
+	{:else if asked.kind === 'delete'}
+		<DeleteKeyDialog
+			entry={asked.entry}
+			ondeleted={on.ondeleted}
+			onrestored={on.onrestored}
+			{onclose}
+		/>
+	{:else if asked.kind === 'delete_selection'}
+		<DeleteSelectionDialog entries={asked.entries} ondone={on.onchanged} {onundo} {onclose} />
+	{:else if asked.kind === 'delete_prefix'}
+		<DeletePrefixDialog {prefix} ondone={on.onchanged} {onundo} {onclose} />
+	{:else if asked.kind === 'import'}
+		<ImportDialog ondone={on.onchanged} {onclose} />
+	{:else if asked.kind === 'export'}
+		<ExportDialog {prefix} {read} {onclose} />
+	{:else if asked.kind === 'go_to'}
+		<GoToDialog {prefix} ongo={on.ongo} {onclose} />
+	{:else if asked.kind === 'time'}
+		<TimeDialog ongo={on.onpast} {onclose} />
+	{:else if asked.kind === 'changes'}
+		<ChangesDialog {prefix} since={asked.since} onchanged={on.onchanged} {onclose} />
+	{:else if asked.kind === 'undo'}
+		{@const spans = asked.revisions && spansOf(asked.revisions)}
+		<UndoDialog
+			keys={{ prefix }}
+			{spans}
+			allowsPartial={spans !== undefined}
+			ondone={on.onchanged}
+			{onclose}
+		/>
+	{/if}
+{/each}

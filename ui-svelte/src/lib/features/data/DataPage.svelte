@@ -27,8 +27,9 @@
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import { OpenKey } from './editor/detail.svelte';
 	import { Draft } from './editor/draft.svelte';
-	import { drafts } from './editor/drafts';
+	import { drafts, NEW_KEY } from './editor/drafts';
 	import KeyTitle from './editor/KeyTitle.svelte';
+	import type { Saved } from './editor/saver.svelte';
 	import PastBanner from './history/PastBanner.svelte';
 	import type { DialogRequest } from './list/dialog-request';
 	import { Find } from './list/find.svelte';
@@ -63,6 +64,10 @@
 	let dialogs = $state.raw<Promise<typeof import('./DataDialogs.svelte')> | null>(null);
 	let openKey = $state.raw<OpenKey | null>(null);
 	let find = $state.raw<Find | null>(null);
+	/** Counts the refreshes, each of which repeats the search of key names. */
+	let refreshes = $state(0);
+	/** A response that arrives after the user has left the page must not bring them back. */
+	let isLeft = false;
 
 	// The page's state comes from the URL. Effects depend on ids, since each change of the URL parses the bytes
 	// again into new arrays.
@@ -73,7 +78,7 @@
 	const draft = $derived(openId === null ? null : (drafts.get(openId) ?? null));
 	const past = $derived(view.at);
 	const findText = $derived(view.find);
-	const writeReason = $derived(readOnlyReason(undefined, past));
+	const writeReason = $derived(readOnlyReason());
 	const showsTree = $derived(openKey === null ? treeFits.current : bothFit.current);
 	/** The columns of the panes and their splitters. The last pane takes the remaining width. */
 	const columns = $derived.by(() => {
@@ -115,7 +120,7 @@
 		});
 	});
 	$effect(() => {
-		void prefixId;
+		void [prefixId, refreshes];
 		const [text, now, revision, guess] = [findText, read, past, findText === null && missed];
 		const started = untrack(() => search(text, guess));
 		find = started;
@@ -142,6 +147,7 @@
 			if (document.visibilityState === 'visible') void list.checkRevision();
 		}, CHECK_EVERY_MS);
 		return () => {
+			isLeft = true;
 			clearInterval(timer);
 			list.close();
 		};
@@ -182,17 +188,19 @@
 	}
 
 	async function refresh() {
+		if (isLeft) return;
+		refreshes += 1;
 		await Promise.all([list.refresh(keys?.top() ?? null), tree.refresh(read)]);
 	}
 
 	async function edit() {
 		const target = openKey;
-		if (target === null || readOnlyReason({ key: target.key }, past) || draft !== null) return;
+		if (target === null || readOnlyReason({ key: target.key }) || draft !== null) return;
 		// The shortcut may be pressed while the key is still loading.
 		await target.loaded;
 		const value = await target.loadRest();
 		if (value === null || target.opened === null || openKey !== target) return;
-		drafts.set(keyId(target.key), new Draft(target.opened.entry.mod_revision, value));
+		drafts.set(keyId(target.key), Draft.of(target.key, target.opened.entry, value));
 	}
 
 	async function openAndEdit(entry: Entry) {
@@ -203,12 +211,25 @@
 		await edit();
 	}
 
-	async function saved(key: Bytes, revision: number) {
-		drafts.delete(keyId(key));
-		const title = `Saved ${keyLabel(key)}`;
-		toasts.add({ tone: 'ok', title, text: `Revision ${count(revision)}` });
-		if (openId === keyId(key)) void openKey?.load();
-		else void go({ key });
+	async function saved(written: Draft, { key, revision }: Saved) {
+		const id = keyId(key);
+		const isNew = drafts.get(id) !== written && written.wasNew;
+		if (drafts.get(NEW_KEY) === written) drafts.delete(NEW_KEY);
+
+		// What was typed during the save stays in the editor.
+		if (written.changed && isNew) drafts.set(id, written);
+		if (!written.changed && drafts.get(id) === written) drafts.delete(id);
+
+		const later = drafts.get(id) === written ? '. Your later changes are not saved yet.' : '';
+		toasts.add({
+			tone: 'ok',
+			title: `Saved ${keyLabel(key)}`,
+			text: `Revision ${count(revision)}${later}`
+		});
+		if (isLeft) return;
+
+		if (openId === id) void openKey?.load();
+		else if (isNew) void go({ key });
 		await refresh();
 		await backTo(key);
 	}
@@ -226,6 +247,7 @@
 
 	async function deleted(key: Bytes) {
 		drafts.delete(keyId(key));
+		if (isLeft) return;
 		if (openId === keyId(key)) await go({ key: null });
 		await refresh();
 		await keys?.focus(null);
@@ -238,9 +260,12 @@
 	}
 
 	function restored() {
+		if (isLeft) return;
 		void openKey?.load();
 		void refresh();
 	}
+
+	session.onRenewal(restored);
 
 	shortcut('j', 'Next key', () => void keys?.move(1));
 	shortcut('k', 'Previous key', () => void keys?.move(-1));
@@ -270,7 +295,7 @@
 			onhistory={(shown) => void go({ history: shown }, true)}
 			onclose={close}
 			onedit={edit}
-			onsaved={(revision) => saved(open.key, revision)}
+			onsaved={saved}
 			ondiscard={discard}
 			onchanged={restored}
 			ondelete={() => {
@@ -379,7 +404,7 @@
 				onrestored={restored}
 				onchanged={() => {
 					selection.clear();
-					void refresh();
+					restored();
 				}}
 				ongo={(key) => keys?.jump(key)}
 			/>

@@ -8,11 +8,13 @@
 	import { onDestroy, untrack } from 'svelte';
 	import { goto } from '$app/navigation';
 	import { page } from '$app/state';
+	import { messageOf } from '$lib/api/client';
 	import { listEvents } from '$lib/api/events';
 	import type { Event } from '$lib/api/types';
 	import { count, plural } from '$lib/format/count';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
+	import { session } from '$lib/state/session.svelte';
 	import { shortcut } from '$lib/state/shortcuts.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
@@ -32,7 +34,7 @@
 		NO_FILTER,
 		parseFilter,
 		sameFilter,
-		toApi,
+		toQuery,
 		type Filter
 	} from './filter';
 
@@ -51,7 +53,7 @@
 	let feed = $state.raw<Feed>();
 	$effect(() => {
 		const next = new Feed(
-			toApi(
+			toQuery(
 				filter,
 				untrack(() => clock.now)
 			)
@@ -59,6 +61,8 @@
 		feed = next;
 		return () => next.close();
 	});
+
+	session.onRenewal(() => void feed?.reload());
 
 	let scrolled = $state(false);
 	$effect(() => {
@@ -89,10 +93,11 @@
 
 	const wanted = $derived(Number(params.get('event')) || null);
 	let opened = $state.raw<Event | null>(null);
-	let missing = $state(false);
+	/** Why the event is not shown. */
+	let missing = $state<string | null>(null);
 	$effect(() => {
 		const id = wanted;
-		missing = false;
+		missing = null;
 		opened = null;
 		if (id === null) return;
 		const listed = untrack(() => feed?.events.find((event) => event.id === id));
@@ -104,9 +109,11 @@
 		listEvents({ before: id + 1, limit: 1 }, request.signal)
 			.then(({ events }) => {
 				opened = events.find((event) => event.id === id) ?? null;
-				missing = opened === null;
+				missing = `Event ${id} was not found. Only the most recent 4 MiB of events are kept.`;
 			})
-			.catch(() => (missing = !request.signal.aborted));
+			.catch((error: unknown) => {
+				if (!request.signal.aborted) missing = `The event could not be loaded. ${messageOf(error)}`;
+			});
 		return () => request.abort();
 	});
 
@@ -228,7 +235,6 @@
 			<span
 				>{plural(feed.events.length, 'event')}{feed.more ? ', scroll down to load more' : ''}</span
 			>
-			{#if live.paused}<span>Paused: new events are not shown</span>{/if}
 		{/if}
 	</div>
 </Card>
@@ -250,9 +256,7 @@
 	{#if opened}
 		<EventDetails event={opened} />
 	{:else if missing}
-		<p class="text-ink-2">
-			Event {wanted} was not found. Only the most recent 4 MiB of events are kept.
-		</p>
+		<p class="text-ink-2">{missing}</p>
 	{:else}
 		<Skeleton class="h-24 w-full" />
 	{/if}

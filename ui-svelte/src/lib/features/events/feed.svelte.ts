@@ -1,10 +1,12 @@
 // The events of a list: older ones are loaded page by page, new ones are added as they happen.
 import { ApiError } from '$lib/api/client';
-import { listEvents, type EventFilter } from '$lib/api/events';
+import { listEvents, type EventPage } from '$lib/api/events';
 import type { Event } from '$lib/api/types';
-import { accepts } from './filter';
+import { accepts, type Query } from './filter';
 
 const PAGE = 200;
+/** The most events that the server returns at a time. */
+const SEARCHED_PAGE = 1_000;
 
 export class Feed {
 	/** Newest first. */
@@ -16,14 +18,14 @@ export class Feed {
 	/** Whether there are older events. */
 	more = $state(false);
 
-	#filter: EventFilter;
+	#filter: Query;
 	#next: number | null = null;
 	#busy = false;
 	/** The id of the newest live event, whether or not it matches the filter. */
 	#newestLive = 0;
 	#closed = new AbortController();
 
-	constructor(filter: EventFilter) {
+	constructor(filter: Query) {
 		this.#filter = filter;
 		void this.reload();
 	}
@@ -53,8 +55,7 @@ export class Feed {
 		this.#busy = true;
 		const before = this.#next ?? undefined;
 		try {
-			const { signal } = this.#closed;
-			const page = await listEvents({ ...this.#filter, before, limit: PAGE }, signal);
+			const page = await this.#page(before);
 			this.events = before === undefined ? page.events : [...this.events, ...page.events];
 			if (before === undefined) this.waiting = [];
 			this.#next = page.next;
@@ -69,6 +70,25 @@ export class Feed {
 		} finally {
 			this.#busy = false;
 		}
+	}
+
+	/** Returns the next events. A search reads on until it has found a page of them. */
+	async #page(before: number | undefined): Promise<EventPage> {
+		const { q, ...filter } = this.#filter;
+		const { signal } = this.#closed;
+		if (!q) return listEvents({ ...filter, before, limit: PAGE }, signal);
+
+		const events: Event[] = [];
+		let next = before ?? null;
+		do {
+			const page = await listEvents(
+				{ ...filter, before: next ?? undefined, limit: SEARCHED_PAGE },
+				signal
+			);
+			events.push(...page.events.filter((event) => accepts({ q }, event)));
+			next = page.next;
+		} while (next !== null && events.length < PAGE);
+		return { events, next };
 	}
 
 	/** Adds live events, newest first. With `hold` they are held back until `release`. */

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { Event } from '$lib/api/types';
-import { accepts, conditions, filterParams, NO_FILTER, parseFilter, toApi } from './filter';
+import { accepts, conditions, filterParams, NO_FILTER, parseFilter, toQuery } from './filter';
 
 const parse = (query: string) => parseFilter(new URLSearchParams(query));
 
@@ -29,9 +29,9 @@ describe('the URL', () => {
 });
 
 it('converts a relative time for the API', () => {
-	expect(toApi(parse('last=15m'), 1_000_000)).toMatchObject({ since: 100_000, until: undefined });
-	expect(toApi(parse('since=7'), 1_000_000)).toMatchObject({ since: 7 });
-	expect(toApi(NO_FILTER, 1)).toEqual({ kinds: [] });
+	expect(toQuery(parse('last=15m'), 1_000_000)).toMatchObject({ since: 100_000, until: undefined });
+	expect(toQuery(parse('since=7'), 1_000_000)).toMatchObject({ since: 7 });
+	expect(toQuery(NO_FILTER, 1)).toEqual({ kinds: [] });
 });
 
 describe('accepts', () => {

@@ -2,6 +2,7 @@
 // give the same result.
 import type { EventFilter } from '$lib/api/events';
 import type { Event, Severity } from '$lib/api/types';
+import { mentions } from './kinds';
 
 export const MINUTE = 60_000;
 
@@ -73,8 +74,11 @@ export function filterParams(filter: Filter): URLSearchParams {
 	return params;
 }
 
-/** Converts a filter to the parameters of the API; `now` is the server's time. */
-export function toApi(filter: Filter, now: number): EventFilter {
+/** The parameters of the API, and the search. The page searches, since it words what is shown. */
+export type Query = EventFilter & { q?: string | undefined };
+
+/** Resolves a filter; `now` is the server's time. */
+export function toQuery(filter: Filter, now: number): Query {
 	const { kinds, severity, node, q, last, since, until } = filter;
 	const from = last ? now - SPANS[last].ms : since;
 	return {
@@ -89,14 +93,14 @@ export function toApi(filter: Filter, now: number): EventFilter {
 
 const rank = (severity: Severity) => SEVERITIES.indexOf(severity);
 
-/** Whether a live event matches the filter, by the same rules as the server. */
-export function accepts(filter: EventFilter, event: Event): boolean {
+/** Whether an event matches the filter, by the same rules as the server. */
+export function accepts(filter: Query, event: Event): boolean {
 	const { kinds = [], severity, node, q, since, until } = filter;
 	return (
 		(kinds.length === 0 || kinds.includes(event.kind)) &&
 		(!severity || rank(event.severity) >= rank(severity)) &&
 		(!node || event.node === node || event.actor === node) &&
-		(!q || event.text.toLowerCase().includes(q.toLowerCase())) &&
+		(!q || mentions(event, q)) &&
 		(since === undefined || event.t >= since) &&
 		(until === undefined || event.t <= until)
 	);

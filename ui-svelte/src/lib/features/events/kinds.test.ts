@@ -27,7 +27,7 @@ it('names the actor of a request', () => {
 	};
 	expect(eventText(requested)).toBe('The launcher asked to stop node2 (operation 3)');
 	expect(lacksActor(requested)).toBe(false);
-	expect(eventText({ ...requested, actor: 'api' })).toMatch(/^An API client asked to/);
+	expect(eventText({ ...requested, actor: 'api' })).toMatch(/^An operator asked to/);
 	expect(eventText({ ...requested, actor: 'ada' })).toMatch(/^ada asked to/);
 	const failed = { text: 'operation 3 (stop node2) failed: x', actor: 'api', node: 'node2' };
 	expect(eventText(failed)).toMatch(/^Operation 3/);

@@ -92,6 +92,8 @@ const KINDS: Record<string, Look> = {
 	replace: { label: 'Replacement requested', group: 'Requests', icon: RotateCw },
 	decommission: { label: 'Decommission requested', group: 'Requests', icon: Trash2 },
 	rolling_restart: { label: 'Rolling restart', group: 'Requests', icon: RotateCw },
+	settings_changed: { label: 'Settings changed', group: 'Requests', icon: ListChecks },
+	alert_failed: { label: 'Alert failed', group: 'Requests', icon: OctagonAlert },
 	incident: { label: 'Incident', group: 'Requests', icon: CircleCheck },
 	operation: { label: 'Operation', group: 'Requests', icon: ListChecks }
 };
@@ -125,7 +127,7 @@ export const severityLabel: Record<Severity, string> = {
 
 /** Names the actor of an event, for use within a sentence. */
 export function actorText({ actor }: Pick<Event, 'actor'>): string {
-	if (actor === 'api') return 'an API client';
+	if (actor === 'api') return 'an operator';
 	return actor === 'launcher' ? 'the launcher' : actor;
 }
 
@@ -134,6 +136,16 @@ export function eventText(event: Pick<Event, 'text' | 'actor' | 'is_request'>): 
 	const text = event.is_request ? `${actorText(event)} ${event.text}` : event.text;
 	// Names of nodes are not capitalized.
 	return /^(an|the|operation) /.test(text) ? sentence(text) : text;
+}
+
+/** Whether the row of an event shows `text`, ignoring case. */
+export function mentions(event: Event, text: string): boolean {
+	const { kind, severity, node } = event;
+	const shown = [eventText(event), severityLabel[severity], kindLabel(kind), kind, node];
+	return [...shown, `by ${actorText(event)}`]
+		.join(' · ')
+		.toLowerCase()
+		.includes(text.toLowerCase());
 }
 
 /** Whether the text does not name the actor. */

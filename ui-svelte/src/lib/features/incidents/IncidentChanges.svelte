@@ -25,5 +25,5 @@
 </script>
 
 {#if revisions}
-	<ChangesDialog bind:open={() => true, onclose} prefix={ALL} {...revisions} onchanged={() => {}} />
+	<ChangesDialog {onclose} prefix={ALL} {...revisions} onchanged={() => {}} />
 {/if}

@@ -1,15 +1,17 @@
 <script lang="ts">
 	// The webhook that is notified of incidents.
-	import { getAlerts, putAlerts, testAlerts } from '$lib/api/incidents';
-	import type { WebhookFormat } from '$lib/api/types';
+	import { putAlerts, testAlerts } from '$lib/api/incidents';
+	import type { Webhook, WebhookFormat } from '$lib/api/types';
+	import { Action } from '$lib/state/action.svelte';
+	import ActionOutcome from '$lib/ui/ActionOutcome.svelte';
 	import Button from '$lib/ui/Button.svelte';
-	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
 	import Select from '$lib/ui/Select.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
 
-	let { onsaved }: { onsaved: () => void } = $props();
+	/** `stored`: the webhook that the form starts with. */
+	let { stored, onsaved }: { stored: Webhook | null; onsaved: () => void } = $props();
 
 	const FORMATS: { value: WebhookFormat; label: string; example: string }[] = [
 		{ value: 'json', label: 'JSON', example: 'https://example.com/hook' },
@@ -19,51 +21,38 @@
 	const HEADER = /^\s*([^\s:]+):\s*(.*?)\s*$/;
 	const id = $props.id();
 
-	let hook = $state({ url: '', format: 'json' as WebhookFormat, headers: '' });
-	let loaded = $state(false);
-	let busy = $state(false);
-	let failure = $state.raw<{ error: unknown; what: string } | null>(null);
-
-	getAlerts().then(
-		({ webhook }) => {
-			if (webhook !== null) {
-				const lines = Object.entries(webhook.headers).map((header) => header.join(': '));
-				hook = { ...webhook, headers: lines.join('\n') };
-			}
-			loaded = true;
-		},
-		(error: unknown) => (failure = { error, what: 'The settings could not be loaded' })
-	);
+	const action = new Action();
+	// svelte-ignore state_referenced_locally
+	const hook = $state(toFields(stored ?? { url: '', format: 'json', headers: {} }));
 
 	const url = $derived(hook.url.trim());
 	const lines = $derived(hook.headers.split('\n').filter((line) => line.trim() !== ''));
-	const reason = $derived.by(() => {
-		if (!loaded) return 'The settings are still loading';
-		return lines.every((line) => HEADER.test(line)) ? null : 'Enter each header as “Name: value”';
-	});
+	const reason = $derived(
+		lines.every((line) => HEADER.test(line)) ? null : 'Enter each header as “Name: value”'
+	);
+
+	function toFields(webhook: Webhook) {
+		const lines = Object.entries(webhook.headers).map((header) => header.join(': '));
+		return { ...webhook, headers: lines.join('\n') };
+	}
 
 	async function save(test: boolean) {
-		[busy, failure] = [true, null];
 		const headers = Object.fromEntries(lines.map((line) => HEADER.exec(line)?.slice(1) ?? []));
-		const webhook = { url, format: hook.format, headers };
-		let what = 'The settings were not saved';
-		try {
-			await putAlerts({ webhook: url === '' ? null : webhook });
-			what = 'Saved, but the test message was not delivered';
-			if (test) await testAlerts();
-			toasts.add({ tone: 'ok', title: test ? 'Test message delivered' : 'Alert settings saved' });
-			onsaved();
-		} catch (error) {
-			failure = { error, what };
-		} finally {
-			busy = false;
-		}
+		const webhook = url === '' ? null : { url, format: hook.format, headers };
+
+		const saving = { subject: 'The webhook', verb: 'saved' };
+		if (!(await action.run(saving, () => putAlerts({ webhook })))) return;
+
+		const testing = { subject: 'Saved, but the test message', verb: 'delivered' };
+		if (test && !(await action.run(testing, testAlerts))) return;
+
+		toasts.add({ tone: 'ok', title: test ? 'Test message delivered' : 'Alert settings saved' });
+		onsaved();
 	}
 </script>
 
 <form
 	class="space-y-4"
-	inert={!loaded && failure === null}
 	onsubmit={(event) => {
 		event.preventDefault();
 		if (reason === null) void save(false);
@@ -73,7 +62,7 @@
 		Axon calls a webhook when an incident begins and when it is resolved. Leave the URL empty to
 		turn the webhook off.
 	</p>
-	<div class="grid gap-3 sm:grid-cols-3">
+	<fieldset disabled={action.busy} class="grid min-w-0 gap-3 sm:grid-cols-3">
 		<div class="sm:col-span-2">
 			<Field label="Webhook URL">
 				<Input
@@ -96,15 +85,15 @@
 				placeholder="Authorization: Bearer …"
 				bind:value={hook.headers}></textarea>
 		</div>
-	</div>
+	</fieldset>
 
-	{#if failure}<ErrorBanner {...failure} />{/if}
+	<ActionOutcome {action} />
 	<div class="flex justify-end gap-2">
 		<Button
-			{busy}
+			busy={action.busy}
 			disabledReason={reason ?? (url === '' ? 'Enter a URL first' : null)}
 			onclick={() => void save(true)}>Save and test</Button
 		>
-		<Button variant="primary" type="submit" {busy} disabledReason={reason}>Save</Button>
+		<Button variant="primary" type="submit" busy={action.busy} disabledReason={reason}>Save</Button>
 	</div>
 </form>

@@ -2,8 +2,8 @@
 <script lang="ts">
 	import type { Lease } from '$lib/api/leases';
 	import { duration } from '$lib/format/duration';
-	import { display } from '$lib/format/key';
 	import KeyName from '$lib/keys/KeyName.svelte';
+	import { keyId } from '$lib/keys/range';
 	import { dataHref } from '$lib/keys/url';
 	import { session } from '$lib/state/session.svelte';
 	import Button from '$lib/ui/Button.svelte';
@@ -41,7 +41,7 @@
 						>{duration(lease.ttl * 1000)}</td
 					>
 					<td class="order-last col-span-3 min-w-0 px-4 py-1.5 sm:max-w-80 sm:px-3">
-						{#each lease.keys.slice(0, KEYS_MAX) as key (display(key).text)}
+						{#each lease.keys.slice(0, KEYS_MAX) as key (keyId(key))}
 							<a href={dataHref({ key })} class="block hover:underline"
 								><KeyName bytes={key} lines={2} /></a
 							>

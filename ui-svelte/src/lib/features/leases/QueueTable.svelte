@@ -2,8 +2,8 @@
 <script lang="ts">
 	import type { Lease } from '$lib/api/leases';
 	import { count } from '$lib/format/count';
-	import { display } from '$lib/format/key';
 	import KeyName from '$lib/keys/KeyName.svelte';
+	import { keyId } from '$lib/keys/range';
 	import Candidate from './Candidate.svelte';
 	import type { Queue } from './queues';
 
@@ -28,7 +28,7 @@
 			</tr>
 		</thead>
 		<tbody class="max-sm:block">
-			{#each queues as { name, candidates } (display(name).text)}
+			{#each queues as { name, candidates } (keyId(name))}
 				{@const [holder, ...waiters] = candidates}
 				<tr class="border-t border-line max-sm:block max-sm:py-2 sm:h-10">
 					<th scope="row" class="pr-3 pl-4 text-left font-normal max-sm:block sm:max-w-60"

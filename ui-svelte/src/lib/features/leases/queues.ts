@@ -1,7 +1,7 @@
 // The locks and elections that leases hold or wait for.
 
 import type { Lease, Candidate } from '$lib/api/leases';
-import { display } from '$lib/format/key';
+import { keyId } from '$lib/keys/range';
 import { keyLabel } from '$lib/keys/shorten';
 
 export interface Queue {
@@ -14,7 +14,7 @@ export interface Queue {
 export function queueNames(leases: readonly Lease[]): Uint8Array[] {
 	const names = new Map<string, Uint8Array>();
 	for (const { queue } of leases.flatMap(({ lockKeys }) => lockKeys)) {
-		names.set(display(queue).text, queue);
+		names.set(keyId(queue), queue);
 	}
 	return [...names].sort(([one], [other]) => (one < other ? -1 : 1)).map(([, name]) => name);
 }

@@ -24,6 +24,13 @@
 			>{:else}{piece.text}{/if}{/each}
 {/snippet}
 
+{#snippet field(name: string, value: string)}
+	{#if search.includes('=')}<span class="text-ink-2">{@render marked(` ${name}=${value}`)}</span
+		>{:else}<span class="text-ink-3">{@render marked(` ${name}=`)}</span><span class="text-ink-2"
+			>{@render marked(value)}</span
+		>{/if}
+{/snippet}
+
 {#if line && parts}
 	<div class="flex gap-3 px-4 num text-xs leading-5 {level?.row ?? ''}">
 		{#if line.time !== null}
@@ -38,9 +45,10 @@
 					>{@render marked(`${parts.target} `)}</span
 				>{/if}{@render marked(
 				parts.message
-			)}{#each parts.fields as [name, value], index (index)}<span class="text-ink-3"
-					>{` ${name}=`}</span
-				><span class="text-ink-2">{@render marked(value)}</span>{/each}</span
+			)}{#each parts.fields as [name, value], index (index)}{@render field(
+					name,
+					value
+				)}{/each}</span
 		>
 	</div>
 {:else}

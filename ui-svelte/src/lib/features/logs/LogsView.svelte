@@ -2,13 +2,12 @@
 	// The live log of a node, starting with its last lines. The launcher filters and searches it.
 	import ArrowDown from '@lucide/svelte/icons/arrow-down';
 	import ArrowDownToLine from '@lucide/svelte/icons/arrow-down-to-line';
-	import Download from '@lucide/svelte/icons/download';
+	import DownloadIcon from '@lucide/svelte/icons/download';
 	import ScrollText from '@lucide/svelte/icons/scroll-text';
 	import Search from '@lucide/svelte/icons/search';
 	import WrapText from '@lucide/svelte/icons/wrap-text';
 	import { goto } from '$app/navigation';
 	import { page } from '$app/state';
-	import { ApiError } from '$lib/api/client';
 	import { logFile, type LogLevel, type LogQuery } from '$lib/api/logs';
 	import { count, plural } from '$lib/format/count';
 	import { dateTime } from '$lib/format/time';
@@ -16,12 +15,11 @@
 	import Button from '$lib/ui/Button.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Card from '$lib/ui/Card.svelte';
+	import { Download } from '$lib/ui/download';
 	import Empty from '$lib/ui/Empty.svelte';
 	import Input from '$lib/ui/Input.svelte';
-	import { save } from '$lib/ui/save';
 	import Select from '$lib/ui/Select.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
-	import { toasts } from '$lib/ui/toasts.svelte';
 	import { LINES_MAX } from './kept-lines';
 	import LogList from './LogList.svelte';
 	import LogRow from './LogRow.svelte';
@@ -82,19 +80,7 @@
 	}
 	$effect(() => () => clearTimeout(typed));
 
-	let saving = $state(false);
-	async function download() {
-		saving = true;
-		try {
-			save(await logFile(id, query), `${id}.log`);
-		} catch (error) {
-			if (!(error instanceof ApiError)) throw error;
-			toasts.add({ tone: 'crit', title: 'The log could not be downloaded', text: error.message });
-		} finally {
-			saving = false;
-		}
-	}
-
+	const download = new Download();
 	const node = $derived(live.node(id));
 	const on = 'border-accent-line! bg-accent-soft! text-accent!';
 </script>
@@ -153,7 +139,12 @@
 					class={wrap ? on : ''}
 					onclick={() => (wrap = !wrap)}>Wrap</Button
 				>
-				<Button icon={Download} busy={saving} onclick={download}>Download</Button>
+				<Button
+					icon={DownloadIcon}
+					busy={download.busy}
+					onclick={() => download.start('The log', `${id}.log`, () => logFile(id, query))}
+					>Download</Button
+				>
 			</div>
 		</div>
 		<div

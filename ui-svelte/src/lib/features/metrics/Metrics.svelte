@@ -1,4 +1,5 @@
 <script lang="ts">
+	import { onDestroy } from 'svelte';
 	import { replaceState } from '$app/navigation';
 	import { page } from '$app/state';
 	import Line from '$lib/charts/Line.svelte';
@@ -7,10 +8,13 @@
 	import { sync } from '$lib/charts/sync.svelte';
 	import { leadership } from '$lib/charts/timeline';
 	import { clusterMarks } from '$lib/features/overview/figures';
+	import { History } from '$lib/features/overview/history.svelte';
 	import { age } from '$lib/format/duration';
+	import { clock } from '$lib/live/clock.svelte';
 	import { isGone } from '$lib/live/cluster-model';
 	import { live } from '$lib/live/cluster.svelte';
 	import { series } from '$lib/live/series.svelte';
+	import { shortcut } from '$lib/state/shortcuts.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
 	import Segmented from '$lib/ui/Segmented.svelte';
@@ -26,20 +30,32 @@
 	] as const;
 
 	let by = $state<By>(page.url.searchParams.get('by') === 'all' ? 'all' : 'node');
+	/** When the charts were paused; null: they are not. Everything else stays live. */
+	let pausedAt = $state<number | null>(null);
 
+	const history = new History();
 	const nodes = $derived(live.nodes.filter((node) => node.state !== 'removed' && !isGone(node)));
-	const names = $derived(nodes.map((node) => node.id));
 	const seconds = $derived(series.seconds(sync.shown));
+	const names = $derived([...new Set([...nodes.map((node) => node.id), ...seconds.nodes()])]);
 	const gaps = $derived.by(() => {
 		const { cluster } = live;
 		if (cluster === null) return [];
 		const leader = cluster.leader;
 		const since = leader === null ? cluster.since : null;
 		const to = seconds.t[seconds.t.length - 1] ?? 0;
-		return leadership(live.events, { from: 0, to, leader, since }).gaps;
+		return leadership(history.events, { from: 0, to, leader, since }).gaps;
 	});
 	const shown = $derived(groups({ seconds, names, gaps, by }));
-	const marks = $derived(clusterMarks(live.events));
+	const marks = $derived(clusterMarks(history.events));
+
+	function togglePause() {
+		if (pausedAt === null) series.pause();
+		else series.resume();
+		pausedAt = pausedAt === null ? clock.now : null;
+	}
+
+	shortcut('p', 'Pause or resume', togglePause);
+	onDestroy(() => series.resume());
 
 	function saveChoice(value: By) {
 		const url = new URL(location.href);
@@ -52,9 +68,9 @@
 <div class="space-y-6">
 	<PageHeader title="Metrics">
 		{#snippet sub()}
-			{#if live.paused}
+			{#if pausedAt !== null}
 				<p class="font-medium text-warn">
-					Paused, <span class="num">{age(live.behindMs)}</span> behind
+					Paused, <span class="num">{age(Math.max(0, clock.now - pausedAt))}</span> behind
 				</p>
 			{:else}
 				<p>Metrics are kept for 24 hours. Drag across a chart to zoom.</p>
@@ -65,11 +81,11 @@
 			<RangeSwitch />
 			<PeriodButton />
 			<Button
-				icon={live.paused ? Play : Pause}
-				onclick={() => (live.paused = !live.paused)}
-				aria-pressed={live.paused}
+				icon={pausedAt !== null ? Play : Pause}
+				onclick={togglePause}
+				aria-pressed={pausedAt !== null}
 			>
-				{live.paused ? 'Resume' : 'Pause'}
+				{pausedAt !== null ? 'Resume' : 'Pause'}
 			</Button>
 		{/snippet}
 	</PageHeader>

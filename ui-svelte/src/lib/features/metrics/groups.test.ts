@@ -14,6 +14,7 @@ it('combines the known values of columns', () => {
 describe('the charts', () => {
 	const seconds: Seconds = {
 		t: Float64Array.of(1_000, 2_000),
+		nodes: () => [],
 		column: () => Float64Array.of(7, 8),
 		nodeColumn: (node) => (node === 'node1' ? Float64Array.of(1, 2) : Float64Array.of(10, NaN))
 	};

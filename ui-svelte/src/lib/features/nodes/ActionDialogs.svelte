@@ -1,7 +1,7 @@
 <!-- The dialogs for actions on nodes, loaded when one is opened. The layout mounts them once. -->
 <script lang="ts">
 	import { resolve } from '$app/paths';
-	import { operationTitle } from '$lib/features/operations/labels';
+	import { operationKey, operationTitle } from '$lib/features/operations/labels';
 	import { live } from '$lib/live/cluster.svelte';
 	import Lazy from '$lib/ui/Lazy.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
@@ -11,9 +11,9 @@
 	// Shows a toast when an operation ends, on whichever page the user is then.
 	$effect(() => {
 		for (const operation of live.operations) {
-			if (operation.state === 'running' || !dialogs.followed.has(operation.id)) continue;
+			if (operation.state === 'running' || !dialogs.followed.has(operationKey(operation))) continue;
 			untrack(() => {
-				dialogs.followed.delete(operation.id);
+				dialogs.followed.delete(operationKey(operation));
 				const title = operationTitle(operation);
 				const href = resolve(`/operations/${operation.id}`);
 				if (operation.state === 'done') {

@@ -1,44 +1,29 @@
-<!-- Adds a node: asks for its name and membership, then shows the steps. -->
+<!-- Adds a node, after asking for its name and membership. -->
 <script lang="ts">
 	import { addNode } from '$lib/api/nodes';
-	import { messageOf } from '$lib/api/client';
-	import type { Operation } from '$lib/api/types';
 	import { live } from '$lib/live/cluster.svelte';
-	import Button from '$lib/ui/Button.svelte';
-	import Dialog from '$lib/ui/Dialog.svelte';
+	import ActionDialog from '$lib/ui/ActionDialog.svelte';
+	import Banner from '$lib/ui/Banner.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
+	import { showProgress } from './actions.svelte';
 	import { nameError, nextName } from './availability';
-	import RunningOperation from './RunningOperation.svelte';
 
 	let { onclose }: { onclose: () => void } = $props();
 
 	const form = $props.id();
 	const taken = $derived(live.nodes.map((node) => node.id));
 
-	let open = $state(true);
 	let name = $state(nextName(live.nodes.map((node) => node.id)));
 	let membership = $state<'voter' | 'learner'>('voter');
-	let busy = $state(false);
-	/** The launcher's rejection of a name. */
-	let rejected = $state.raw<{ name: string; reason: string } | null>(null);
-	let started = $state.raw<Operation | null>(null);
+	/** The name that was sent. It is taken from then on, which is no error. */
+	let sent = $state<string | null>(null);
 
-	// Once the node is added its name is taken, which is no error.
-	const invalid = $derived(started ? null : nameError(name, taken));
-	const error = $derived(invalid ?? (rejected?.name === name ? rejected.reason : null));
+	const invalid = $derived(name === sent ? null : nameError(name, taken));
 
 	async function add() {
-		if (invalid !== null || busy) return;
-		busy = true;
-		rejected = null;
-		try {
-			started = await addNode({ id: name, learner: membership === 'learner' });
-		} catch (error) {
-			rejected = { name, reason: messageOf(error) };
-		} finally {
-			busy = false;
-		}
+		sent = name;
+		showProgress(await addNode({ id: name, learner: membership === 'learner' }), 'add');
 	}
 </script>
 
@@ -63,58 +48,38 @@
 	</label>
 {/snippet}
 
-{#snippet footer()}
-	<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
-	<Button variant="primary" type="submit" {form} {busy} disabledReason={invalid}>Add node</Button>
-{/snippet}
-
-<Dialog
-	bind:open
-	title={started ? `Add ${started.node ?? name}` : 'Add node'}
-	description={started
-		? undefined
-		: 'Starts another node on this machine. The launcher chooses its ports and data directory.'}
-	footer={started ? undefined : footer}
+<ActionDialog
+	title="Add node"
+	description="Starts another node on this machine. The launcher chooses its ports and data directory."
+	deed={{ subject: name, verb: 'added' }}
+	confirm="Add node"
+	disabledReason={invalid}
+	run={add}
 	{onclose}
 >
-	{#if started}
-		<RunningOperation {started} onclose={() => (open = false)} />
-	{:else}
-		<form
-			id={form}
-			class="space-y-4"
-			onsubmit={(event) => {
-				event.preventDefault();
-				void add();
-			}}
-		>
-			<Field
-				label="Name"
-				hint={error ? undefined : '1 to 32 lowercase letters, digits and hyphens'}
-				{error}
-			>
-				<Input
-					bind:value={name}
-					mono
-					maxlength={32}
-					autocomplete="off"
-					spellcheck="false"
-					autofocus
-				/>
-			</Field>
-			<fieldset class="space-y-2">
-				<legend class="mb-1 text-sm font-medium">Join as</legend>
-				{@render choice(
-					'voter',
-					'Voter',
-					'Joins as a learner and becomes a voter once it has caught up.'
-				)}
-				{@render choice(
-					'learner',
-					'Learner only',
-					'Replicates the data and serves reads, but does not vote.'
-				)}
-			</fieldset>
-		</form>
+	{#if live.nodes.length > 0 && live.cluster?.health === 'no_quorum'}
+		<Banner tone="warn" inline title="The cluster has no quorum">
+			The new node can’t join until the quorum is restored, and doesn’t help to restore it.
+		</Banner>
 	{/if}
-</Dialog>
+	<Field
+		label="Name"
+		hint={invalid ? undefined : '1 to 32 lowercase letters, digits and hyphens'}
+		error={invalid}
+	>
+		<Input bind:value={name} mono maxlength={32} autocomplete="off" spellcheck="false" autofocus />
+	</Field>
+	<fieldset class="space-y-2">
+		<legend class="mb-1 text-sm font-medium">Join as</legend>
+		{@render choice(
+			'voter',
+			'Voter',
+			'Joins as a learner and becomes a voter once it has caught up.'
+		)}
+		{@render choice(
+			'learner',
+			'Learner only',
+			'Replicates the data and serves reads, but does not vote.'
+		)}
+	</fieldset>
+</ActionDialog>

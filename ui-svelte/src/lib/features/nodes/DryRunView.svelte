@@ -52,7 +52,7 @@
 			</span>
 		</p>
 	{/if}
-	{#each dry.warnings as warning (warning)}
+	{#each dry.warnings as warning, at (at)}
 		<p
 			class="flex items-start gap-2.5 rounded-ctl border border-warn-line bg-warn-soft px-3 py-2.5 text-sm"
 		>

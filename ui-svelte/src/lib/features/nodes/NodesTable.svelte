@@ -51,7 +51,7 @@
 						>{label}</th
 					>
 				{/each}
-				<th scope="col"><span class="sr-only">Actions</span></th>
+				<th scope="col" class="sticky right-0"><span class="sr-only">Actions</span></th>
 			</tr>
 		</thead>
 		{#each nodes as node (node.id)}
@@ -91,7 +91,10 @@
 							<Figure {node} column={id} />
 						</td>
 					{/each}
-					<td class="pr-2 text-right"><NodeMenu {node} /></td>
+					<!-- Stays in view when the table scrolls sideways. -->
+					<td class="sticky right-0 pr-2 text-right">
+						<span class="inline-flex rounded-ctl bg-surface align-middle"><NodeMenu {node} /></span>
+					</td>
 				</tr>
 				{#if hasNotes(notes)}
 					<tr>

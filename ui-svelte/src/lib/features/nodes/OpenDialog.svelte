@@ -1,10 +1,11 @@
 <script lang="ts">
 	import { live } from '$lib/live/cluster.svelte';
-	import ActionDialog from './ActionDialog.svelte';
 	import AddNode from './AddNode.svelte';
 	import CommandDialog from './CommandDialog.svelte';
+	import NodeActionDialog from './NodeActionDialog.svelte';
 	import RollingRestart from './RollingRestart.svelte';
 	import { dialogs } from './actions.svelte';
+	import RunningOperation from './RunningOperation.svelte';
 
 	const open = $derived(dialogs.open);
 
@@ -15,8 +16,10 @@
 
 {#if open?.kind === 'action'}
 	{#key open}
-		<ActionDialog action={open.action} node={open.node} {onclose} />
+		<NodeActionDialog action={open.action} node={open.node} {onclose} />
 	{/key}
+{:else if open?.kind === 'operation'}
+	<RunningOperation started={open.started} {onclose} />
 {:else if open?.kind === 'command'}
 	<CommandDialog node={open.node} {onclose} />
 {:else if open?.kind === 'add' && live.hasLauncher}

@@ -1,58 +1,53 @@
-<!-- A running operation, in the dialog that started it. -->
+<!-- The progress of an operation, in place of the dialog that started it. -->
 <script lang="ts">
+	import { onDestroy } from 'svelte';
 	import { resolve } from '$app/paths';
-	import { cancelOperation } from '$lib/api/nodes';
 	import type { Operation } from '$lib/api/types';
+	import CancelOperation from '$lib/features/operations/CancelOperation.svelte';
+	import { FollowedOperation } from '$lib/features/operations/followed.svelte';
+	import { operationKey, operationTitle } from '$lib/features/operations/labels';
 	import OperationSteps from '$lib/features/operations/OperationSteps.svelte';
 	import ProgressMark from '$lib/features/operations/ProgressMark.svelte';
-	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
-	import { onDestroy } from 'svelte';
-	import { dialogs, failed } from './actions.svelte';
+	import Dialog from '$lib/ui/Dialog.svelte';
+	import { dialogs } from './actions.svelte';
 
-	type Props = {
-		/** The operation as it was started. The live state replaces it. */
-		started: Operation;
-		onclose: () => void;
-	};
+	let { started, onclose }: { started: Operation; onclose: () => void } = $props();
 
-	let { started, onclose }: Props = $props();
+	// svelte-ignore state_referenced_locally
+	const followed = new FollowedOperation(started);
 
-	const operation = $derived(live.operations.find(({ id }) => id === started.id) ?? started);
-	const running = $derived(operation.state === 'running');
-	const close = $derived(running ? 'Run in background' : 'Close');
+	let open = $state(true);
+
+	const { operation, isLost } = $derived(followed);
+	const running = $derived(operation.state === 'running' && !isLost);
 
 	// When the dialog closes before the end, a toast reports the end.
 	onDestroy(() => {
-		if (running) dialogs.followed.add(operation.id);
+		if (running) dialogs.followed.add(operationKey(operation));
 	});
-
-	async function cancel() {
-		try {
-			await cancelOperation(operation.id);
-		} catch (error) {
-			failed('Cancel', error);
-		}
-	}
 </script>
 
-<div class="space-y-4">
-	<div class="flex items-center gap-3">
-		<ProgressMark state={operation.state} label />
-		<a
-			class="ml-auto num text-xs text-accent hover:underline"
-			href={resolve(`/operations/${operation.id}`)}>Operation {operation.id}</a
-		>
-	</div>
-	<OperationSteps {operation} />
-	<div class="flex justify-end gap-2 pt-1">
-		{#if running}
-			<Button
-				variant="ghost"
-				disabledReason={operation.can_cancel ? null : 'This step cannot be cancelled'}
-				onclick={() => void cancel()}>Cancel operation</Button
+<Dialog bind:open title={operationTitle(operation)} {onclose}>
+	<div class="space-y-4">
+		<div class="flex items-center gap-3">
+			{#if isLost}
+				<span class="font-medium text-warn">Outcome unknown: the launcher was restarted</span>
+			{:else}
+				<ProgressMark state={operation.state} label />
+			{/if}
+			<a
+				class="ml-auto num text-xs text-accent hover:underline"
+				href={resolve(`/operations/${operation.id}`)}
+				onclick={() => (open = false)}>Operation {operation.id}</a
 			>
-		{/if}
-		<Button variant={running ? 'secondary' : 'primary'} onclick={onclose}>{close}</Button>
+		</div>
+		<OperationSteps {operation} />
 	</div>
-</div>
+	{#snippet footer()}
+		<Button variant={running ? 'secondary' : 'primary'} onclick={() => (open = false)}
+			>{running ? 'Run in background' : 'Close'}</Button
+		>
+		{#if !isLost}<CancelOperation {operation} />{/if}
+	{/snippet}
+</Dialog>

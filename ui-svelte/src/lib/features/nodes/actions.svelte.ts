@@ -4,13 +4,19 @@
 import { SvelteMap, SvelteSet } from 'svelte/reactivity';
 import { resolve } from '$app/paths';
 import { act, dryRun, type Action } from '$lib/api/nodes';
-import { messageOf } from '$lib/api/client';
 import type { DryRun, Node, Operation } from '$lib/api/types';
 import { sentence } from '$lib/format/sentence';
 import { live } from '$lib/live/cluster.svelte';
 import { session } from '$lib/state/session.svelte';
 import { toasts } from '$lib/ui/toasts.svelte';
-import { ACTION_LABEL, actionsOn, GUARDED, needsDialog, unavailableReason } from './availability';
+import {
+	ACTION_LABEL,
+	actionsOn,
+	deedOf,
+	GUARDED,
+	needsDialog,
+	unavailableReason
+} from './availability';
 import ArrowUpFromLine from '@lucide/svelte/icons/arrow-up-from-line';
 import Crown from '@lucide/svelte/icons/crown';
 import Play from '@lucide/svelte/icons/play';
@@ -19,7 +25,8 @@ import RotateCw from '@lucide/svelte/icons/rotate-cw';
 import Square from '@lucide/svelte/icons/square';
 import Trash from '@lucide/svelte/icons/trash-2';
 import Zap from '@lucide/svelte/icons/zap';
-import { operationTitle } from '$lib/features/operations/labels';
+import { operationKey, operationTitle } from '$lib/features/operations/labels';
+import { Action as Runner } from '$lib/state/action.svelte';
 import type { MenuItem } from '$lib/ui/types';
 
 export type { Action };
@@ -28,13 +35,16 @@ export type { Action };
 type Open =
 	| { kind: 'action'; action: Action; node: Node }
 	| { kind: 'command'; node: Node }
+	| { kind: 'operation'; started: Operation }
 	| { kind: 'add' }
 	| { kind: 'rolling_restart' };
 
 class Dialogs {
 	open = $state.raw<Open | null>(null);
-	/** Operations of this page whose end is reported by a toast. */
-	readonly followed = new SvelteSet<number>();
+	/** Operations of this page whose end is reported by a toast, by `operationKey`. */
+	readonly followed = new SvelteSet<string>();
+	/** Runs the actions that need no dialog, by node. */
+	readonly runners = new SvelteMap<string, Runner>();
 	/** Why the server would reject an action, by node, as of the last dry run. */
 	readonly rejections = new SvelteMap<string, Partial<Record<Action, string>>>();
 }
@@ -74,12 +84,15 @@ export async function openAction(action: Action, name: string): Promise<void> {
 		dialogs.open = { kind: 'command', node };
 		return;
 	}
-	try {
-		if (needsDialog(action, await dryRun(node, action))) return ask();
-		announce(await act(name, action));
-	} catch (error) {
-		failed(`${ACTION_LABEL[action]} ${name}`, error);
-	}
+
+	const runner = dialogs.runners.get(name) ?? new Runner();
+	dialogs.runners.set(name, runner);
+	await runner.run(deedOf(action, name), async () => {
+		// A dry run changes nothing, so its failure is for the dialog to show.
+		const dry = await dryRun(node, action).catch(() => null);
+		if (dry === null || needsDialog(action, dry)) ask();
+		else announce(await act(name, action));
+	});
 }
 
 /** Returns the items of a node's menu. Unavailable actions are disabled, with the reason. */
@@ -126,23 +139,19 @@ export function rejectionReason(dry: DryRun): string {
 	return dry.reason ? sentence(dry.reason, names) : 'Rejected by the server';
 }
 
+/** Shows the progress of an operation in place of the dialog `from`, or else as a toast. */
+export function showProgress(started: Operation, from: Open['kind']): void {
+	if (dialogs.open?.kind === from) dialogs.open = { kind: 'operation', started };
+	else announce(started);
+}
+
 /** Shows a toast for a started operation, with a link to it. Another toast will report its end. */
 export function announce(operation: Operation): void {
-	dialogs.followed.add(operation.id);
+	dialogs.followed.add(operationKey(operation));
 	toasts.add({
 		tone: 'info',
 		title: operationTitle(operation),
 		text: sentence(operation.steps.map((step) => step.name).join(', ')),
 		href: resolve(`/operations/${operation.id}`)
 	});
-}
-
-/** Shows a toast for an error; it stays until it is closed. */
-export function failed(what: string, error: unknown): void {
-	const message = messageOf(error);
-	const text = sentence(
-		message,
-		live.nodes.map((node) => node.id)
-	);
-	toasts.add({ tone: 'crit', title: `${what}: failed`, text, timeoutMs: null });
 }

@@ -1,5 +1,6 @@
 import type { Action } from '$lib/api/nodes';
 import type { DryRun, Node, Operation } from '$lib/api/types';
+import type { Deed } from '$lib/state/action.svelte';
 
 /** The actions on a node, in the order of menus. */
 export const ACTIONS: readonly Action[] = [
@@ -35,6 +36,22 @@ export const ACTION_LABEL: Record<Action, string> = {
 	replace: 'Replace node',
 	decommission: 'Decommission'
 };
+
+const PARTICIPLES: Record<Action, string> = {
+	start: 'started',
+	stop: 'stopped',
+	restart: 'restarted',
+	kill: 'killed',
+	promote: 'promoted',
+	transfer: 'made the leader',
+	replace: 'replaced',
+	decommission: 'decommissioned'
+};
+
+export const deedOf = (action: Action, name: string): Deed => ({
+	subject: name,
+	verb: PARTICIPLES[action]
+});
 
 /** Returns the running operation that conflicts with an action on `name`. */
 export function conflictingOperation(

@@ -6,7 +6,6 @@
 	import { resolve } from '$app/paths';
 	import { ApiError } from '$lib/api/client';
 	import { operation as fetchOperation } from '$lib/api/nodes';
-	import type { Operation } from '$lib/api/types';
 	import EventRow from '$lib/features/events/EventRow.svelte';
 	import { Feed } from '$lib/features/events/feed.svelte';
 	import { filterParams, NO_FILTER } from '$lib/features/events/filter';
@@ -14,6 +13,7 @@
 	import { dateTime } from '$lib/format/time';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
+	import { session } from '$lib/state/session.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Card from '$lib/ui/Card.svelte';
@@ -22,6 +22,7 @@
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import { untrack } from 'svelte';
 	import CancelOperation from './CancelOperation.svelte';
+	import { FollowedOperation } from './followed.svelte';
 	import OperationSteps from './OperationSteps.svelte';
 	import ProgressMark from './ProgressMark.svelte';
 	import { operationMs, operationTitle, stepsDone } from './labels';
@@ -35,22 +36,17 @@
 	const EVENTS_MAX = 50;
 
 	const current = $derived(live.operations.find((operation) => String(operation.id) === id));
-	let seen = $state.raw<Operation | null>(null);
+	let followed = $state.raw<FollowedOperation | null>(null);
+	const seen = $derived(followed?.operation ?? null);
 	/** Why the operation could not be loaded. */
 	let error = $state.raw<ApiError | null>(null);
 
 	$effect(() => {
-		if (
-			current &&
-			(untrack(() => seen) === null || untrack(() => seen)?.started === current.started)
-		) {
-			seen = current;
-			error = null;
-		}
+		if (current && followed === null) followed = new FollowedOperation(current);
 	});
 	$effect(() => {
 		// The stream has the running and the latest operations; older ones are loaded from the API.
-		if (current || live.cluster === null) return;
+		if (current || followed !== null || live.cluster === null) return;
 		const number = Number(id);
 		if (!Number.isSafeInteger(number) || number < 1) {
 			error = new ApiError({ status: 404, code: 'not_found', message: '' });
@@ -59,7 +55,7 @@
 		let gone = false;
 		fetchOperation(number)
 			.then((found) => {
-				if (!gone && untrack(() => seen) === null) seen = found;
+				if (!gone) followed ??= new FollowedOperation(found);
 			})
 			.catch((failure: unknown) => {
 				if (!(failure instanceof ApiError)) throw failure;
@@ -69,10 +65,7 @@
 	});
 
 	const unknown = $derived(error?.status === 404);
-	/** Whether the launcher was restarted while the operation ran, so that the outcome is unknown. */
-	const lost = $derived(
-		seen?.state === 'running' && (current ? current.started !== seen.started : unknown)
-	);
+	const lost = $derived(followed?.isLost ?? false);
 	const mentions = $derived(filterParams({ ...NO_FILTER, q: `operation ${id}` }));
 
 	let feed = $state.raw<Feed>();
@@ -120,7 +113,7 @@
 			</span>
 		{/snippet}
 		{#snippet actions()}
-			{#if !lost}<CancelOperation {operation} />{/if}
+			{#if !lost && session.may('operator')}<CancelOperation {operation} />{/if}
 			<Button href={resolve('/operations')}>All operations</Button>
 		{/snippet}
 	</PageHeader>

@@ -15,6 +15,9 @@ const TITLES: Record<string, (node: string) => string> = {
 	rolling_restart: () => 'Rolling restart of all nodes'
 };
 
+/** Identifies an operation. Its number alone does not: numbers restart at 1 with the launcher. */
+export const operationKey = ({ id, started }: Operation) => `${id}/${started}`;
+
 /** Returns a title such as `Restart node2`. An unknown kind is its own name with spaces. */
 export function operationTitle({ kind, node }: Pick<Operation, 'kind' | 'node'>): string {
 	const title = TITLES[kind];

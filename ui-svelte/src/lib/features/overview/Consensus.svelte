@@ -65,7 +65,7 @@
 						role="img"
 						aria-label="{cluster.online} of {cluster.voters.length} voters online"
 					>
-						{#each votes as { name, up } (name)}
+						{#each votes as { name, up }, at (at)}
 							<span
 								class="mark h-1.5 w-7 rounded-full {pip(up)}"
 								title="{name}: {up === null ? 'unknown' : up ? 'online' : 'not responding'}"

@@ -44,7 +44,7 @@
 					class="text-sm text-ink-3">{unit}</span
 				>{/if}
 		</div>
-		<div class="mt-0.5 truncate text-xs {TONES[subTone]}" title={sub}>{sub}</div>
+		<div class="mt-0.5 text-xs {TONES[subTone]}">{sub}</div>
 	</div>
 	<div class="mt-auto pt-1.5 {old ? 'opacity-60' : ''}"><Spark {values} {tone} /></div>
 </section>

@@ -15,7 +15,7 @@
 
 <Card title="Findings">
 	<ul class="space-y-3 text-sm wrap-anywhere" aria-label="Findings">
-		{#each findings as { kind, severity, member, text, remedy } (`${kind} ${member ?? ''}`)}
+		{#each findings as { kind, severity, text, remedy }, at (at)}
 			<li>
 				<p class="flex flex-wrap items-baseline justify-between gap-x-3">
 					{sentence(text, names)}. <span class="num text-xs {TONES[severity]}">{kind}</span>

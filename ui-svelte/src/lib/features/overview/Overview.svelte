@@ -4,7 +4,7 @@
 	import { sync } from '$lib/charts/sync.svelte';
 	import { leadership, leadingSince, outageMarks } from '$lib/charts/timeline';
 	import Timeline from '$lib/charts/Timeline.svelte';
-	import { IncidentList } from '$lib/features/incidents/list.svelte';
+	import { followIncidents } from '$lib/features/incidents/list.svelte';
 	import { openAddNode } from '$lib/features/nodes/actions.svelte';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
@@ -28,15 +28,15 @@
 	/** On a small screen, as below an incident, the charts would push the nodes out of sight. */
 	const small = new MediaQuery('(max-height: 50rem) and (min-width: 64rem), (max-width: 47.99rem)');
 	const history = new History();
-	const incidents = new IncidentList();
+	const incidents = followIncidents();
 	const keys = new Keys();
 
 	const cluster = $derived(live.cluster);
 	const seconds = $derived(series.seconds(sync.range));
-	// The time of the last tick, so that it stops while the page is paused or disconnected.
+	// The time of the last tick, so that it stops while the page is disconnected.
 	const now = $derived(seconds.t[seconds.t.length - 1] ?? clock.now);
 	const events = $derived(history.events);
-	const marks = $derived([...events, ...outageMarks(incidents.all ?? live.incidents)]);
+	const marks = $derived([...events, ...outageMarks(incidents.value ?? live.incidents)]);
 	const leader = $derived(cluster?.leader ?? null);
 	const past = $derived(
 		leadership(marks, {
@@ -59,8 +59,6 @@
 		)
 	);
 	const counts = $derived(live.nodes.length > 0 && session.may('read', ALL_KEYS));
-	$effect(() => history.follow());
-	$effect(() => incidents.follow());
 	$effect(() => (counts ? keys.start() : undefined));
 </script>
 

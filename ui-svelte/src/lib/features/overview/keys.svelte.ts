@@ -35,7 +35,7 @@ export class Keys {
 		const ended = new AbortController();
 		const run = async () => {
 			const began = performance.now();
-			if (!document.hidden && !live.paused) await this.#count(ended.signal);
+			if (!document.hidden) await this.#count(ended.signal);
 			if (ended.signal.aborted) return;
 			const took = performance.now() - began;
 			timer = setTimeout(() => void run(), Math.max(EVERY_MS, took * PAUSE_FACTOR));

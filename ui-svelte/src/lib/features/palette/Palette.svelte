@@ -1,9 +1,11 @@
 <script lang="ts">
-	import { onMount } from 'svelte';
+	import { onMount, untrack } from 'svelte';
 	import Search from '@lucide/svelte/icons/search';
+	import { messageOf } from '$lib/api/client';
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import { live } from '$lib/live/cluster.svelte';
 	import { palette } from '$lib/state/palette.svelte';
+	import { Resource } from '$lib/state/resource.svelte';
 	import Kbd from '$lib/ui/Kbd.svelte';
 	import { commands, keysOf, type Command } from './commands';
 
@@ -15,11 +17,18 @@
 	let list: HTMLElement | undefined = $state();
 	let query = $state('');
 	let at = $state(0);
-	let keys = $state.raw<Command[]>([]);
-	let keysError = $state(false);
+	/** Whether Enter was pressed before there was a result. */
+	let isEntered = $state(false);
 
-	const found = $derived([...commands(query, live.nodes), ...keys]);
-	const here = $derived(Math.min(at, found.length - 1));
+	const keys = new Resource(async (signal) => {
+		const text = query.trim();
+		if (text === '') return [];
+		await new Promise((resume) => setTimeout(resume, PAUSE_MS));
+		return keysOf(text, signal);
+	}).follow();
+
+	const found = $derived([...commands(query, live.nodes), ...(keys.value ?? [])]);
+	const here = $derived(Math.max(0, Math.min(at, found.length - 1)));
 
 	onMount(() => {
 		dialog.showModal();
@@ -27,26 +36,9 @@
 	});
 
 	$effect(() => {
-		const text = query.trim();
-		keysError = false;
-		if (text === '') {
-			keys = [];
-			return;
-		}
-		const request = new AbortController();
-		const timer = setTimeout(async () => {
-			try {
-				keys = await keysOf(text, request.signal);
-			} catch {
-				if (request.signal.aborted) return;
-				keys = [];
-				keysError = true;
-			}
-		}, PAUSE_MS);
-		return () => {
-			clearTimeout(timer);
-			request.abort();
-		};
+		if (!isEntered || keys.state === 'loading') return;
+		isEntered = false;
+		untrack(() => choose(found[0]));
 	});
 
 	$effect(() => {
@@ -67,8 +59,10 @@
 			ArrowDown: here >= last ? 0 : here + 1,
 			ArrowUp: here <= 0 ? last : here - 1
 		};
-		if (event.key === 'Enter' && !event.isComposing) choose(found[here]);
-		else if (to[event.key] === undefined) return;
+		if (event.key === 'Enter' && !event.isComposing) {
+			isEntered = found.length === 0;
+			choose(found[here]);
+		} else if (to[event.key] === undefined) return;
 		else at = to[event.key] ?? 0;
 		event.preventDefault();
 	}
@@ -98,7 +92,7 @@
 				placeholder="Go to node, key…"
 				class="min-h-12 w-full bg-transparent text-lg outline-none placeholder:text-ink-3 sm:text-base"
 				bind:value={query}
-				oninput={() => (at = 0)}
+				oninput={() => ([at, isEntered] = [0, false])}
 				{onkeydown}
 			/>
 			<Kbd keys="Escape" />
@@ -143,12 +137,14 @@
 				</button>
 			{/each}
 		</div>
-		{#if found.length === 0}
-			<p class="px-4 pb-4 text-sm text-ink-2" role="status">No results.</p>
+		{#if found.length === 0 && keys.state !== 'failed'}
+			<p class="px-4 pb-4 text-sm text-ink-2" role="status">
+				{keys.state === 'loading' ? 'Searching…' : 'No results.'}
+			</p>
 		{/if}
-		{#if keysError}
+		{#if keys.state === 'failed'}
 			<p class="border-t border-line px-4 py-2 text-xs text-warn" role="status">
-				Could not search keys because the cluster is not responding.
+				The keys could not be searched. {messageOf(keys.error)}
 			</p>
 		{/if}
 	</div>

@@ -1,7 +1,9 @@
 // The commands of the palette.
 
+import BookOpen from '@lucide/svelte/icons/book-open';
 import KeyRound from '@lucide/svelte/icons/key-round';
 import Plus from '@lucide/svelte/icons/plus';
+import Radio from '@lucide/svelte/icons/radio';
 import Server from '@lucide/svelte/icons/server';
 import { goto } from '$app/navigation';
 import { resolve } from '$app/paths';
@@ -9,10 +11,10 @@ import { getPage } from '$lib/api/kv';
 import type { Node } from '$lib/api/types';
 import { nodeActions, openAddNode } from '$lib/features/nodes/actions.svelte';
 import { allowedPages } from '$lib/features/shell/pages';
-import { display, toBytes } from '$lib/format/key';
-import { dataHref } from '$lib/keys/url';
+import { display, fromShown } from '$lib/format/key';
+import { dataHref, watchHref } from '$lib/keys/url';
 import { live } from '$lib/live/cluster.svelte';
-import { session } from '$lib/state/session.svelte';
+import { ALL_KEYS, session } from '$lib/state/session.svelte';
 import type { Icon } from '$lib/ui/types';
 import { matches } from './match';
 
@@ -34,14 +36,23 @@ export type Command = {
 const FIRST = 4;
 const KEYS_MAX = 6;
 
-const pages = (): Command[] =>
-	allowedPages().map(({ href, label, icon, keys }) => ({
+function pages(): Command[] {
+	const [watched] = session.may('read', ALL_KEYS) ? [ALL_KEYS] : session.readable;
+	const all = [
+		...allowedPages(),
+		...(watched
+			? [{ href: watchHref(watched), label: 'Watch', icon: Radio, keys: undefined }]
+			: []),
+		{ href: resolve('/reference'), label: 'API reference', icon: BookOpen, keys: undefined }
+	];
+	return all.map(({ href, label, icon, keys }) => ({
 		group: 'Pages',
 		label,
 		icon,
 		keys,
 		run: () => void goto(href)
 	}));
+}
 
 const nodes = (all: readonly Node[]): Command[] =>
 	all.map((node) => ({
@@ -80,7 +91,7 @@ export function commands(query: string, all: readonly Node[]): Command[] {
 
 /** Returns the first keys that start with the search text. */
 export async function keysOf(query: string, signal: AbortSignal): Promise<Command[]> {
-	const prefix = toBytes(query);
+	const prefix = fromShown(query);
 	if (!session.may('read', { prefix })) return [];
 	const { items } = await getPage(
 		{

@@ -2,6 +2,7 @@
 	// The API of the nodes, from the document that they serve.
 	import viewerUrl from 'rapidoc?url';
 	import { request } from '$lib/api/client';
+	import { HOST, ROOT } from '$lib/api/credentials';
 	import { endpoints } from '$lib/live/endpoints';
 	import Button from '$lib/ui/Button.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
@@ -9,6 +10,8 @@
 	import { save } from '$lib/ui/save';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import Viewer from './Viewer.svelte';
+
+	const [endpoint] = $derived(endpoints());
 
 	let document = $state.raw<object | null>(null);
 	let error = $state.raw<unknown>(null);
@@ -27,9 +30,12 @@
 
 <PageHeader title="API reference">
 	{#snippet sub()}
-		Every node serves this API, for example at <span class="num wrap-anywhere"
-			>{endpoints()[0]}</span
-		>
+		{#if endpoint === location.origin + ROOT && HOST === 'launcher'}
+			Every node serves this API. The launcher forwards the routes below
+			<span class="num wrap-anywhere">{endpoint}/v1</span>
+		{:else}
+			Every node serves this API, for example at <span class="num wrap-anywhere">{endpoint}</span>
+		{/if}
 	{/snippet}
 	{#snippet actions()}
 		<Button

@@ -1,8 +1,11 @@
 <script lang="ts">
 	// An OpenAPI document in RapiDoc, which must be loaded. It sends no requests: they would change
 	// the cluster without the confirmations of the other pages.
+	import { untrack } from 'svelte';
 	import type { RapiDocElement } from 'rapidoc';
+	import { session } from '$lib/state/session.svelte';
 	import { theme } from '$lib/state/theme.svelte';
+	import { operableByKeyboard } from './keyboard';
 
 	let { document }: { document: object } = $props();
 
@@ -10,7 +13,11 @@
 		// In the markup, Svelte would set the property, which the viewer resets.
 		viewer.setAttribute('layout', 'column');
 		// The viewer changes the document as it resolves references, so it gets a copy.
-		void viewer.loadSpec(JSON.parse(JSON.stringify(document), withNamedExample) as object);
+		const copy = JSON.parse(JSON.stringify(document), withNamedExample) as object;
+
+		// The document is the same for every cluster, so it calls the token optional.
+		const security = untrack(() => session.hasToken) ? { security: [{ token: [] }] } : {};
+		void viewer.loadSpec({ ...copy, ...security });
 	}
 
 	/** The viewer wraps a lone `example` of a body in another object, but shows `examples` as they are. */
@@ -18,8 +25,10 @@
 		const isBody = name.startsWith('application/') && typeof value === 'object';
 		if (!isBody || value === null || !('example' in value)) return value;
 
+		// The viewer would indent an object, which must be a single line here.
 		const { example, ...rest } = value;
-		return { ...rest, examples: { Example: { value: example } } };
+		const shown = name.endsWith('ndjson') ? `${JSON.stringify(example)}\n` : example;
+		return { ...rest, examples: { Example: { value: shown } } };
 	}
 </script>
 
@@ -27,6 +36,7 @@
 <div class="overflow-hidden card">
 	<rapi-doc
 		{@attach show}
+		{@attach operableByKeyboard}
 		render-style="view"
 		auto-height="true"
 		color-scheme={theme.dark ? 'dark' : 'light'}

@@ -1,84 +1,89 @@
 <!-- Shows the settings of the cluster, and lets an operator change them. -->
 <script lang="ts">
-	import { isUnknown } from '$lib/api/problem';
 	import { changeSettings, getSettings, type Settings } from '$lib/api/settings';
 	import { live } from '$lib/live/cluster.svelte';
+	import { Action } from '$lib/state/action.svelte';
 	import { session } from '$lib/state/session.svelte';
+	import ActionOutcome from '$lib/ui/ActionOutcome.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Card from '$lib/ui/Card.svelte';
 	import Checkbox from '$lib/ui/Checkbox.svelte';
-	import Dialog from '$lib/ui/Dialog.svelte';
-	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
+	import ConfirmChange from './ConfirmChange.svelte';
+	import { edits } from './edits.svelte';
 	import {
 		fieldErrorOf,
 		HISTORY_LIMITS,
-		historyCuts,
+		isRisky,
 		LIMITS,
 		OTHER_LIMITS,
 		readForm,
 		toForm,
 		type FieldErrors,
+		type Form,
 		type Limit
 	} from './form';
 
-	/** `settings`: those that the form starts with. */
-	let { settings }: { settings: Settings } = $props();
+	let { saved, reload }: { saved: Settings; reload: () => Promise<void> } = $props();
 
-	// svelte-ignore state_referenced_locally
-	let saved = $state.raw(settings);
-	// svelte-ignore state_referenced_locally
-	let form = $state(toForm(settings));
-	let busy = $state(false);
-	let errors = $state.raw<FieldErrors>({});
-	/** An error that belongs to no field. */
-	let failure = $state.raw<unknown>(null);
-	let confirming = $state(false);
-	/** The change to confirm, and how it shortens the history. */
-	let pending = $state.raw<{ change: Partial<Settings>; cuts: string[] } | null>(null);
+	const DEED = { subject: 'The settings', verb: 'saved', plural: true };
+
+	const action = new Action();
+
+	/** Whether the user has tried to save the fields as they are. */
+	let isSubmitted = $state(false);
+	/** The change that waits for a confirmation, its fields, and the settings that it replaces. */
+	let pending = $state.raw<{
+		change: Partial<Settings>;
+		fields: Partial<Form>;
+		current: Settings;
+	} | null>(null);
 
 	const readonly = $derived(!session.may('operator'));
+	const stored = $derived(toForm(saved));
+	const form: Form = $derived({ ...stored, ...(readonly ? {} : edits.fields) });
 	const typed = $derived(readForm(form, saved));
 	const isValid = $derived(Object.keys(typed.errors).length === 0);
 	const isUnchanged = $derived(isValid && Object.keys(typed.change).length === 0);
 	const reason = $derived(isUnchanged ? 'There are no changes to save' : live.canWrite.reason);
 
-	async function submit() {
-		errors = typed.errors;
-		failure = null;
-		if (!isValid) return;
+	const rejected = $derived(fieldErrorOf(action.failure?.error));
+	const errors: FieldErrors = $derived(isSubmitted ? { ...rejected, ...typed.errors } : {});
 
-		// Another operator may have raised a limit since this page was loaded.
-		const { change } = typed;
-		const cuts = historyCuts(change, await getSettings());
-		if (cuts.length === 0) return save(change);
-
-		pending = { change, cuts };
-		confirming = true;
+	function edit<Name extends keyof Form>(name: Name, value: Form[Name]) {
+		const fields = Object.entries({ ...edits.fields, [name]: value });
+		const changed = fields.filter(([name, value]) => value !== stored[name as keyof Form]);
+		edits.fields = Object.fromEntries(changed);
 	}
 
-	async function save(change: Partial<Settings>) {
-		confirming = false;
-		saved = await changeSettings(change);
-		form = toForm(saved);
+	async function submit(event: SubmitEvent) {
+		event.preventDefault();
+		isSubmitted = true;
+		if (reason !== null || !isValid) return;
+
+		const { change } = typed;
+		const fields = { ...edits.fields };
+		await action.run(DEED, async () => {
+			// Another operator may have raised a limit since the last poll.
+			const current = await getSettings();
+			if (isRisky(change, current)) pending = { change, fields, current };
+			else await save(change, fields);
+		});
+	}
+
+	/** Saves `change`, and drops the edits that it was made of. Later ones stay. */
+	async function save(change: Partial<Settings>, fields: Partial<Form>) {
+		await changeSettings(change);
+		await reload();
+
+		const all = Object.entries(edits.fields);
+		const later = all.filter(([name, value]) => value !== fields[name as keyof Form]);
+		edits.fields = Object.fromEntries(later);
+		isSubmitted = false;
 		session.refresh();
 		toasts.add({ tone: 'ok', title: 'Settings saved' });
-	}
-
-	/** Runs a step of saving, and shows its error. */
-	async function attempt(step: () => Promise<void>) {
-		busy = true;
-		try {
-			await step();
-		} catch (error) {
-			const rejected = fieldErrorOf(error);
-			if (rejected === null) failure = error;
-			else errors = rejected;
-		} finally {
-			busy = false;
-		}
 	}
 </script>
 
@@ -86,26 +91,32 @@
 	<div class="grid gap-3 sm:grid-cols-2">
 		{#each names as name (name)}
 			<Field label={LIMITS[name].label} hint={LIMITS[name].hint} error={errors[name]}>
-				<Input bind:value={form[name]} mono {readonly} autocomplete="off" spellcheck="false" />
+				<Input
+					bind:value={() => form[name], (text) => edit(name, text ?? '')}
+					mono
+					{readonly}
+					autocomplete="off"
+					spellcheck="false"
+				/>
 			</Field>
 		{/each}
 	</div>
 {/snippet}
 
-<form
-	class="max-w-3xl space-y-4"
-	onsubmit={(event) => {
-		event.preventDefault();
-		if (reason === null && !busy) void attempt(submit);
-	}}
->
+<form class="max-w-3xl space-y-4" onsubmit={submit}>
 	<Card title="Cluster">
 		<div class="space-y-3">
 			<Field label="Name" hint="Shown on every page and in alerts." error={errors.name}>
-				<Input bind:value={form.name} {readonly} autocomplete="off" />
+				<Input
+					bind:value={() => form.name, (text) => edit('name', text ?? '')}
+					{readonly}
+					autocomplete="off"
+				/>
 			</Field>
 			<Checkbox
-				bind:checked={form.archive_expected}
+				bind:checked={
+					() => form.archive_expected, (checked) => edit('archive_expected', checked ?? false)
+				}
 				label="Warn if a node has no archive"
 				disabled={readonly}
 			/>
@@ -115,28 +126,26 @@
 		{@render limits(HISTORY_LIMITS)}
 	</Card>
 	<Card title="Limits">{@render limits(OTHER_LIMITS)}</Card>
-	{#if failure !== null}
-		<ErrorBanner
-			error={failure}
-			what={isUnknown(failure) ? 'The settings may have been saved' : 'The settings were not saved'}
-		/>
-	{/if}
+	<ActionOutcome {action} explained={rejected !== null} />
 	{#if !readonly}
-		<Button variant="primary" type="submit" {busy} disabledReason={reason}>Save</Button>
+		<div class="flex items-center gap-2">
+			<Button variant="primary" type="submit" busy={action.busy} disabledReason={reason}
+				>Save</Button
+			>
+			{#if !isUnchanged}
+				<Button variant="ghost" onclick={() => (edits.fields = {})}>Discard changes</Button>
+			{/if}
+		</div>
 	{/if}
 </form>
 
 {#if pending !== null}
-	{@const { change, cuts } = pending}
-	<Dialog bind:open={confirming} title="Shorten the history?" size="sm">
-		{#each cuts as cut (cut)}<p class="font-medium">{cut}</p>{/each}
-		<p class="mt-2 text-ink-2">
-			Whatever exceeds the new limit will be deleted. This cannot be undone. Current values are not
-			affected.
-		</p>
-		{#snippet footer()}
-			<Button variant="ghost" onclick={() => (confirming = false)}>Cancel</Button>
-			<Button variant="danger" onclick={() => attempt(() => save(change))}>Shorten history</Button>
-		{/snippet}
-	</Dialog>
+	{@const { change, fields, current } = pending}
+	<ConfirmChange
+		{change}
+		{current}
+		deed={DEED}
+		run={() => save(change, fields)}
+		onclose={() => (pending = null)}
+	/>
 {/if}

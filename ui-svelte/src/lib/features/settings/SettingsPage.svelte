@@ -1,12 +1,14 @@
 <script lang="ts">
 	import { getSettings } from '$lib/api/settings';
+	import { Resource } from '$lib/state/resource.svelte';
 	import { session } from '$lib/state/session.svelte';
-	import Button from '$lib/ui/Button.svelte';
-	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
+	import Loaded from '$lib/ui/Loaded.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
 	import SettingsForm from './SettingsForm.svelte';
 
-	let loading = $state.raw(getSettings());
+	const POLL_EVERY_MS = 5_000;
+
+	const settings = new Resource(getSettings, { everyMs: POLL_EVERY_MS }).follow();
 </script>
 
 <PageHeader title="Settings">
@@ -17,14 +19,6 @@
 			: 'Only operators can change them.'}
 	{/snippet}
 </PageHeader>
-{#await loading}
-	<p class="text-sm text-ink-3" aria-busy="true">Loading…</p>
-{:then settings}
-	<SettingsForm {settings} />
-{:catch error}
-	<ErrorBanner {error} what="The settings could not be loaded">
-		{#snippet actions()}
-			<Button size="sm" onclick={() => (loading = getSettings())}>Retry</Button>
-		{/snippet}
-	</ErrorBanner>
-{/await}
+<Loaded resource={settings} what="The settings">
+	{#snippet children(saved)}<SettingsForm {saved} reload={settings.reload} />{/snippet}
+</Loaded>

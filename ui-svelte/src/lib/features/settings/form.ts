@@ -101,6 +101,14 @@ export function historyCuts(change: Partial<Settings>, current: Settings): strin
 	return cuts;
 }
 
+/** Whether `change` deletes history, or takes votes away. */
+export function isRisky(change: Partial<Settings>, current: Settings): boolean {
+	return historyCuts(change, current).length > 0 || (change.voters ?? Infinity) < current.voters;
+}
+
+/** How many of `voters` may fail without stopping writes. */
+export const failuresTolerated = (voters: number) => Math.floor((voters - 1) / 2);
+
 /** Assigns the rejection of one setting to its field; null for any other error. */
 export function fieldErrorOf(error: unknown): FieldErrors | null {
 	const { setting, rule } = error instanceof ApiError ? error.details : {};

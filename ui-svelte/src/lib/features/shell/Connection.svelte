@@ -1,5 +1,4 @@
 <script lang="ts">
-	import { age } from '$lib/format/duration';
 	import { live } from '$lib/live/cluster.svelte';
 
 	const LOOK = {
@@ -11,19 +10,17 @@
 	};
 
 	const look = $derived(LOOK[live.connection]);
-	const word = $derived.by(() => {
-		if (live.connection === 'reconnecting') return `Reconnecting (${live.attempt})`;
-		if (live.paused) return `Paused, ${age(live.behindMs)} behind`;
-		return look.word;
-	});
+	const word = $derived(
+		live.connection === 'reconnecting' ? `Reconnecting (${live.attempt})` : look.word
+	);
 </script>
 
 <span class="inline-flex items-center gap-2 text-xs whitespace-nowrap text-ink-2">
 	<span class="relative grid size-2 place-items-center" aria-hidden="true">
-		{#if look.ring && !live.paused}
+		{#if look.ring}
 			<span class="absolute size-3.5 rounded-full opacity-25 {look.ring}"></span>
 		{/if}
-		<span class="mark size-2 rounded-full {live.paused ? 'bg-warn' : look.dot}"></span>
+		<span class="mark size-2 rounded-full {look.dot}"></span>
 	</span>
 	<span class="sr-only">Connection:</span>
 	{word}

@@ -57,13 +57,13 @@
 
 	const scope = GLOBAL;
 	for (const { href, label, keys, allowed } of PAGES) {
-		if (allowed()) shortcut(keys, `Go to ${label}`, () => void goto(href), { scope });
+		const goTo = { keys, label: `Go to ${label}`, run: () => void goto(href), scope };
+		$effect(() => (allowed() ? untrack(() => shortcuts.add(goTo)) : undefined));
 	}
 	shortcut('Mod+k', 'Search pages, nodes, actions and keys', () => (palette.open = true), {
 		scope
 	});
 	shortcut('t', 'Switch theme', () => theme.next(), { scope });
-	shortcut('p', 'Pause or resume', () => (live.paused = !live.paused), { scope });
 	shortcut('?', 'Show shortcuts', () => (help.open = true), { scope });
 	shortcut('/', 'Search', search, { scope });
 

@@ -4,11 +4,13 @@ import ChartLine from '@lucide/svelte/icons/chart-line';
 import ChartPie from '@lucide/svelte/icons/chart-pie';
 import Database from '@lucide/svelte/icons/database';
 import LayoutDashboard from '@lucide/svelte/icons/layout-dashboard';
+import ListChecks from '@lucide/svelte/icons/list-checks';
 import ListTree from '@lucide/svelte/icons/list-tree';
 import LockKeyhole from '@lucide/svelte/icons/lock-keyhole';
 import Settings from '@lucide/svelte/icons/settings';
 import Users from '@lucide/svelte/icons/users';
 import { resolve } from '$app/paths';
+import { HOST } from '$lib/api/credentials';
 import { ALL_KEYS, session } from '$lib/state/session.svelte';
 import type { Icon } from '$lib/ui/types';
 
@@ -31,6 +33,7 @@ const TABLE = [
 	['/events', 'Events', ListTree, 'e', monitor],
 	['/metrics', 'Metrics', ChartLine, 'm', monitor],
 	['/usage', 'Usage', ChartPie, 'u', () => monitor() || reader()],
+	['/operations', 'Operations', ListChecks, 'p', () => monitor() && HOST === 'launcher'],
 	['/access', 'Access', Users, 'a', () => true],
 	['/settings', 'Settings', Settings, 's', () => true]
 ] as const;
@@ -49,9 +52,9 @@ export const TABS = 6;
 
 export const allowedPages = () => PAGES.filter(({ allowed }) => allowed());
 
-/** Whether the route `current` is `route` or one below it. Nodes and operations are below the Overview. */
+/** Whether the route `current` is `route` or one below it. Nodes are below the Overview. */
 export function isWithin(route: string, current: string | null): boolean {
-	if (route === '/' && /^\/(nodes|operations)\b/.test(current ?? '')) return true;
+	if (route === '/' && current?.startsWith('/nodes/')) return true;
 	return current === route || (current?.startsWith(`${route}/`) ?? false);
 }
 

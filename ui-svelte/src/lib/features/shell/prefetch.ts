@@ -19,9 +19,7 @@ export const LAZY = {
 
 const OTHERS = [
 	...(['', '/logs'] as const).map((tab) => resolve(`/nodes/any${tab}`)),
-	...(['/data/watch', '/reference', '/operations', '/operations/1'] as const).map((path) =>
-		resolve(path)
-	)
+	...(['/data/watch', '/reference', '/operations/1'] as const).map((path) => resolve(path))
 ];
 
 /** Starts the prefetch after a delay. Returns a function that cancels it until then. */

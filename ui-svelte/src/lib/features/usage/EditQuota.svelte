@@ -4,12 +4,10 @@
 	import { COUNT, SIZE, type Notation } from '$lib/format/exact';
 	import { toBytes } from '$lib/format/key';
 	import { live } from '$lib/live/cluster.svelte';
-	import Button from '$lib/ui/Button.svelte';
+	import ActionDialog from '$lib/ui/ActionDialog.svelte';
 	import Checkbox from '$lib/ui/Checkbox.svelte';
-	import Dialog from '$lib/ui/Dialog.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
-	import NotSaved from '$lib/ui/NotSaved.svelte';
 	import { scopeOf } from './quotas';
 
 	type Props = {
@@ -22,8 +20,6 @@
 
 	let { quota, onchange, onclose }: Props = $props();
 
-	const form = $props.id();
-	let open = $state(true);
 	let isWholeStore = $state(false);
 	let typedPrefix = $state('');
 	// The dialog is for one quota, for as long as it is open.
@@ -31,9 +27,7 @@
 	let typedSize = $state(limitText(quota?.bytes_max ?? null, SIZE));
 	// svelte-ignore state_referenced_locally
 	let typedKeys = $state(limitText(quota?.keys_max ?? null, COUNT));
-	let busy = $state(false);
 	let errors = $state.raw<{ size?: string | null; keys?: string | null }>({});
-	let failure = $state.raw<unknown>(null);
 
 	const prefix = $derived(quota?.prefix ?? toBytes(isWholeStore ? '' : typedPrefix));
 	const reason = $derived.by(() => {
@@ -51,74 +45,51 @@
 		return text.trim() !== '' && notation.parse(text) === null ? notation.expected : null;
 	}
 
-	async function save() {
+	function validate(): boolean {
 		errors = { size: limitError(typedSize, SIZE), keys: limitError(typedKeys, COUNT) };
-		failure = null;
-		if (errors.size || errors.keys) return;
-
-		const limits = { bytes_max: SIZE.parse(typedSize), keys_max: COUNT.parse(typedKeys) };
-		busy = true;
-		try {
-			await putQuota(quota, prefix, limits);
-			onchange();
-			open = false;
-		} catch (error) {
-			failure = error;
-			// Somebody else may have added, changed or removed it.
-			onchange();
-		} finally {
-			busy = false;
-		}
+		return !errors.size && !errors.keys;
 	}
 </script>
 
-<Dialog
-	bind:open
+<ActionDialog
 	title={quota ? `Edit the quota for ${scopeOf(quota.prefix)}` : 'Add quota'}
 	description="Writes that would exceed a limit are rejected. Existing keys are kept, and deletes always work."
+	deed={{ subject: 'The quota', verb: 'saved' }}
+	confirm="Save"
+	disabledReason={reason}
+	{validate}
+	run={() =>
+		putQuota(quota, prefix, { bytes_max: SIZE.parse(typedSize), keys_max: COUNT.parse(typedKeys) })}
+	onattempt={onchange}
 	{onclose}
 >
-	<form
-		id={form}
-		class="space-y-4"
-		onsubmit={(event) => {
-			event.preventDefault();
-			if (reason === null && !busy) void save();
-		}}
-	>
-		{#if quota === null}
-			<div class="space-y-2">
-				<Field label="Prefix">
-					<Input
-						bind:value={typedPrefix}
-						mono
-						disabled={isWholeStore}
-						autocomplete="off"
-						autocapitalize="off"
-						spellcheck="false"
-					/>
-				</Field>
-				<Checkbox bind:checked={isWholeStore} label="Limit the whole store" />
-			</div>
-		{/if}
-		<div class="grid gap-3 sm:grid-cols-2">
-			<Field label="Maximum size" hint="For example, 500 MB or 2 GiB" error={errors.size}>
-				<Input bind:value={typedSize} mono placeholder="No limit" autocomplete="off" />
-			</Field>
-			<Field label="Maximum number of keys" error={errors.keys}>
+	{#if quota === null}
+		<div class="space-y-2">
+			<Field label="Prefix">
 				<Input
-					bind:value={typedKeys}
+					bind:value={typedPrefix}
 					mono
-					placeholder="No limit"
-					inputmode="numeric"
+					disabled={isWholeStore}
 					autocomplete="off"
+					autocapitalize="off"
+					spellcheck="false"
 				/>
 			</Field>
+			<Checkbox bind:checked={isWholeStore} label="Limit the whole store" />
 		</div>
-		{#if failure !== null}<NotSaved error={failure} kind="quota" />{/if}
-	</form>
-	{#snippet footer()}
-		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
-		<Button variant="primary" type="submit" {form} {busy} disabledReason={reason}>Save</Button>
-	{/snippet}
-</Dialog>
+	{/if}
+	<div class="grid gap-3 sm:grid-cols-2">
+		<Field label="Maximum size" hint="For example, 500 MB or 2 GiB" error={errors.size}>
+			<Input bind:value={typedSize} mono placeholder="No limit" autocomplete="off" />
+		</Field>
+		<Field label="Maximum number of keys" error={errors.keys}>
+			<Input
+				bind:value={typedKeys}
+				mono
+				placeholder="No limit"
+				inputmode="numeric"
+				autocomplete="off"
+			/>
+		</Field>
+	</div>
+</ActionDialog>

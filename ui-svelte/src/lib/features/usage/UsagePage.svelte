@@ -1,7 +1,6 @@
 <script lang="ts">
-	import Download from '@lucide/svelte/icons/download';
+	import DownloadIcon from '@lucide/svelte/icons/download';
 	import { page } from '$app/state';
-	import { problemText } from '$lib/api/problem';
 	import { getBackup } from '$lib/api/usage';
 	import { toField } from '$lib/format/time';
 	import { keyId } from '$lib/keys/range';
@@ -9,27 +8,16 @@
 	import { clock } from '$lib/live/clock.svelte';
 	import { ALL_KEYS, session } from '$lib/state/session.svelte';
 	import Button from '$lib/ui/Button.svelte';
+	import { Download } from '$lib/ui/download';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
-	import { save } from '$lib/ui/save';
-	import { toasts } from '$lib/ui/toasts.svelte';
 	import LoadCards from './LoadCards.svelte';
 	import QuotasCard from './QuotasCard.svelte';
 	import SpaceCard from './SpaceCard.svelte';
 
 	const asked = $derived(parseViewState(page.url.search).prefix);
 
-	let busy = $state(false);
-
-	async function backup() {
-		busy = true;
-		try {
-			save(await getBackup(), `${toField(clock.now).replaceAll(':', '')}.axon`);
-		} catch (error) {
-			toasts.add({ tone: 'crit', ...problemText(error, 'The backup failed') });
-		} finally {
-			busy = false;
-		}
-	}
+	const download = new Download();
+	const backupName = () => `${toField(clock.now).replaceAll(':', '')}.axon`;
 </script>
 
 <PageHeader title="Usage">
@@ -38,7 +26,12 @@
 			: 'Quotas and storage'}{/snippet}
 	{#snippet actions()}
 		{#if session.may('operator') && session.may('read', ALL_KEYS)}
-			<Button icon={Download} {busy} onclick={backup}>Download backup</Button>
+			<Button
+				icon={DownloadIcon}
+				busy={download.busy}
+				onclick={() => download.start('The backup', backupName(), getBackup)}
+				>Download backup</Button
+			>
 		{/if}
 	{/snippet}
 </PageHeader>

@@ -1,6 +1,9 @@
 import type { Bytes } from '$lib/keys/range';
 import { keyLabel } from '$lib/keys/shorten';
 
+/** The same for all cards of the page, so that their figures agree. */
+export const POLL_EVERY_MS = 5_000;
+
 /** Names the keys of a quota, within a sentence. */
 export const scopeOf = (prefix: Bytes) =>
 	prefix.length === 0 ? 'the whole store' : keyLabel(prefix);

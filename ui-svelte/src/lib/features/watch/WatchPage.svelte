@@ -9,7 +9,8 @@
 	import { goto } from '$app/navigation';
 	import { page } from '$app/state';
 	import { count, plural, rate } from '$lib/format/count';
-	import { display, toBytes } from '$lib/format/key';
+	import { COUNT } from '$lib/format/exact';
+	import { display, fromShown, visibleName } from '$lib/format/key';
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import { dataHref, parseViewState, watchHref } from '$lib/keys/url';
 	import type { Keys } from '$lib/state/permissions';
@@ -58,25 +59,27 @@
 	});
 
 	const needle = $derived(filter.toLowerCase());
+	const shows = (key: Uint8Array) =>
+		[display(key).text, visibleName(key)].some((name) => name.toLowerCase().includes(needle));
 	const rows = $derived(
-		needle === ''
-			? feed.rows
-			: feed.rows.filter(
-					(row) => row.kind === 'gap' || display(row.key).text.toLowerCase().includes(needle)
-				)
+		needle === '' ? feed.rows : feed.rows.filter((row) => row.kind === 'gap' || shows(row.key))
+	);
+
+	const fromError = $derived(
+		typedFrom.trim() === '' || COUNT.parse(typedFrom) ? null : 'Enter a revision from 1, or nothing'
 	);
 
 	function typedKeys(): Keys {
-		// A binary name cannot be typed: keep the one from the URL.
+		// A backslash in the name from the URL is not an escape.
 		if (typedName === name) return keys;
 
-		const typed = toBytes(typedName);
+		const typed = fromShown(typedName);
 		return view.key === null ? { prefix: typed } : { key: typed };
 	}
 
 	function submit() {
 		const href = watchHref(typedKeys());
-		const begin = /^[1-9]\d*$/.test(typedFrom) ? typedFrom : null;
+		const begin = COUNT.parse(typedFrom);
 		const query = begin === null ? '' : `${href.includes('?') ? '&' : '?'}from=${begin}`;
 		void goto(`${href}${query}`, { keepFocus: true, noScroll: true });
 	}
@@ -116,7 +119,7 @@
 			class="flex flex-wrap items-end gap-2 border-b border-line p-2.5"
 			onsubmit={(event) => {
 				event.preventDefault();
-				submit();
+				if (fromError === null) submit();
 			}}
 		>
 			<label class="min-w-40 flex-1 text-xs text-ink-3"
@@ -137,10 +140,11 @@
 					mono
 					inputmode="numeric"
 					placeholder="Now"
+					aria-invalid={fromError !== null}
 					autocomplete="off"
 				/>
 			</label>
-			<Button type="submit">Watch</Button>
+			<Button type="submit" disabledReason={fromError}>Watch</Button>
 			<label class="min-w-40 flex-1 text-xs text-ink-3"
 				>Filter by key
 				<Input
@@ -153,6 +157,7 @@
 					spellcheck="false"
 				/>
 			</label>
+			{#if fromError}<p class="w-full text-xs text-crit" role="alert">{fromError}.</p>{/if}
 		</form>
 		{#if feed.state.phase === 'ended'}
 			<div class="border-b border-line p-3">

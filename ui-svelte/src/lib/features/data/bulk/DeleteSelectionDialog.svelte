@@ -4,29 +4,29 @@
 	import { count, plural } from '$lib/format/count';
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import { keyId, type Bytes } from '$lib/keys/range';
+	import { readOnlyReason } from '$lib/keys/read-only';
 	import { keyLabel } from '$lib/keys/shorten';
-	import { live } from '$lib/live/cluster.svelte';
 	import { session } from '$lib/state/session.svelte';
-	import Button from '$lib/ui/Button.svelte';
-	import Dialog from '$lib/ui/Dialog.svelte';
 	import { SelectionDelete, BATCH_KEYS } from './selection-delete.svelte';
 	import BatchProgress from './BatchProgress.svelte';
+	import BulkDialog from './BulkDialog.svelte';
 
-	type Props = { open: boolean; entries: readonly Entry[]; ondone: () => void };
+	type Props = {
+		entries: readonly Entry[];
+		ondone: () => void;
+		onundo: (revisions: readonly number[]) => void;
+		onclose: () => void;
+	};
 
-	let { open = $bindable(), entries, ondone }: Props = $props();
+	let { entries, ondone, onundo, onclose }: Props = $props();
 
 	const NAMED = 8;
 
-	let job = $state.raw<SelectionDelete | null>(null);
-	$effect(() => {
-		if (open) job ??= new SelectionDelete(entries);
-		else job = null;
-	});
+	// svelte-ignore state_referenced_locally
+	const job = new SelectionDelete(entries);
+	const chosen = job.entries;
 
-	const stage = $derived(job?.batches.stage ?? 'ready');
-	const finished = $derived(job?.batches.finished ?? false);
-	const chosen = $derived(job?.entries ?? []);
+	const { stage, finished } = $derived(job.batches);
 	const locks = $derived(entries.filter(({ queue }) => queue).length);
 	/** The server would reject only the batch of such a key, after it has applied those before. */
 	const forbidden = $derived.by(() => {
@@ -35,7 +35,7 @@
 	});
 
 	const reason = $derived(
-		chosen.length === 0 ? 'There are no keys to delete' : (forbidden ?? live.canWrite.reason)
+		chosen.length === 0 ? 'There are no keys to delete' : (forbidden ?? readOnlyReason())
 	);
 
 	/** Names the revisions that an undo needs. */
@@ -44,11 +44,6 @@
 
 		const list = new Intl.ListFormat('en').format(revisions.map((revision) => count(revision)));
 		return ` at ${revisions.length === 1 ? 'revision' : 'revisions'} ${list}`;
-	}
-
-	async function run() {
-		await job?.run();
-		ondone();
 	}
 </script>
 
@@ -61,12 +56,17 @@
 	</ul>
 {/snippet}
 
-<Dialog
-	bind:open
-	title={`Delete ${plural(chosen.length, 'key')}?`}
-	onclose={() => job?.batches.cancel()}
+<BulkDialog
+	title="Delete {plural(chosen.length, 'key')}?"
+	batches={job.batches}
+	confirm="Delete {plural(chosen.length, 'key')}"
+	danger
+	disabledReason={reason}
+	onconfirm={() => job.run().then(ondone)}
+	onundo={job.revisions.length > 0 ? () => onundo(job.revisions) : undefined}
+	{onclose}
 >
-	{#if job !== null}
+	<div>
 		{#if stage === 'ready'}
 			<p>
 				Keys that have changed since the list was loaded will be skipped.
@@ -98,17 +98,5 @@
 				{/if}
 			{/if}
 		{/if}
-	{/if}
-	{#snippet footer()}
-		{#if finished}
-			<Button variant="primary" onclick={() => (open = false)}>Close</Button>
-		{:else if stage === 'ready'}
-			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
-			<Button variant="danger" disabledReason={reason} onclick={run}
-				>Delete {plural(chosen.length, 'key')}</Button
-			>
-		{:else}
-			<Button onclick={() => job?.batches.cancel()}>Cancel</Button>
-		{/if}
-	{/snippet}
-</Dialog>
+	</div>
+</BulkDialog>

@@ -11,6 +11,7 @@ import {
 } from '$lib/api/kv';
 import { isUnknown } from '$lib/api/problem';
 import { prefixEnd, successor, type Bytes } from '$lib/keys/range';
+import { toasts } from '$lib/ui/toasts.svelte';
 
 /** Keys that one batch deletes: the most operations of a transaction. */
 const BATCH_KEYS = 512;
@@ -26,6 +27,7 @@ export class Batches {
 	error = $state.raw<unknown>(null);
 	done = $state(0);
 	#cancelled = false;
+	#hasWritten = false;
 	#decide: ((retry: boolean) => void) | null = null;
 
 	async run(work: () => Promise<void>): Promise<void> {
@@ -55,6 +57,16 @@ export class Batches {
 		this.#decide?.(false);
 	}
 
+	/** Cancels a run whose dialog is gone, and says that it may be half done. */
+	abandon(): void {
+		const isRunning = this.stage === 'running' || this.stage === 'stuck';
+		this.cancel();
+		if (!isRunning || !this.#hasWritten) return;
+
+		const text = 'Completed batches are not undone, and the last one may have been applied.';
+		toasts.add({ tone: 'warn', title: 'Stopped before the end', text, timeoutMs: null });
+	}
+
 	/** Retries the batch that had no response. */
 	retry(): void {
 		this.#decide?.(true);
@@ -63,11 +75,16 @@ export class Batches {
 	/** Sends a batch. Retries use the same idempotency key. Returns null if it was given up. */
 	async send<T>(send: (idempotencyKey: string) => Promise<T>): Promise<T | null> {
 		const idempotencyKey = newIdempotencyKey();
+		this.#hasWritten = true;
+
+		// After a lost response, a rejected retry says nothing about the first attempt.
+		let mayBeApplied = false;
 		for (let retries = 0; ;) {
 			try {
 				return await send(idempotencyKey);
 			} catch (error) {
-				if (isUnknown(error)) {
+				mayBeApplied ||= isUnknown(error);
+				if (mayBeApplied) {
 					if (!(await this.#waitForUser(error))) return null;
 				} else if (isTemporary(error) && retries < RETRIES_MAX && !this.#cancelled) {
 					retries += 1;
@@ -82,6 +99,8 @@ export class Batches {
 
 	async #waitForUser(error: unknown): Promise<boolean> {
 		this.error = error;
+		if (this.#cancelled) return false;
+
 		this.stage = 'stuck';
 		const retry = await new Promise<boolean>((resolve) => (this.#decide = resolve));
 		this.#decide = null;
@@ -110,8 +129,8 @@ export class PrefixDelete {
 	/** The number of keys that remain at the end; null: unknown. */
 	left = $state<number | null>(null);
 	deleted = $state(0);
-	/** The revision of an atomic delete. */
-	deletedAt = $state<number | null>(null);
+	/** The revisions of the batches. */
+	revisions = $state.raw<readonly number[]>([]);
 	#revision: number | null = null;
 
 	constructor(readonly prefix: Bytes) {}
@@ -136,7 +155,10 @@ export class PrefixDelete {
 				if (!needsBatches) throw error;
 				await this.#deleteInBatches();
 			}
-			this.left = (await countKeys({ prefix: this.prefix, skipLocks: true })).count;
+
+			// The keys are deleted, whether or not the rest can be counted.
+			const left = await countKeys({ prefix: this.prefix, skipLocks: true }).catch(() => null);
+			this.left = left?.count ?? null;
 		});
 	}
 
@@ -144,8 +166,12 @@ export class PrefixDelete {
 		const done = await this.batches.send((idempotencyKey) =>
 			deletePrefix(this.prefix, { idempotencyKey })
 		);
-		this.deleted = done?.deleted ?? 0;
-		this.deletedAt = done?.revision ?? null;
+		if (done !== null) this.#add(done.deleted, done.revision);
+	}
+
+	#add(deleted: number, revision: number): void {
+		this.deleted += deleted;
+		if (deleted > 0) this.revisions = [...this.revisions, revision];
 	}
 
 	/** Deletes the keys that were counted. Those that were created since stay. */
@@ -178,8 +204,11 @@ export class PrefixDelete {
 		const done = await this.batches.send((idempotencyKey) =>
 			txn({ compare: [], success }, { idempotencyKey })
 		);
-		for (const result of done?.results ?? []) {
-			if ('delete' in result) this.deleted += result.delete.deleted;
-		}
+		if (done === null) return;
+
+		const deleted = done.results.filter(
+			(result) => 'delete' in result && result.delete.deleted > 0
+		);
+		this.#add(deleted.length, done.revision);
 	}
 }

@@ -1,9 +1,11 @@
 /** Exports the keys with a prefix as JSON lines. The response is streamed: the browser stores it on disk. */
-import { countKeys, exportLines, type Consistency } from '$lib/api/kv';
-import type { Bytes } from '$lib/keys/range';
+import { received } from '$lib/api/client';
+import { countKeys, exportLines, type Range, type ReadOptions } from '$lib/api/kv';
 import { Batches } from './bulk.svelte';
 
 const LINE_BREAK = 0x0a;
+
+type ExportQuery = Range & ReadOptions;
 
 export class Export {
 	readonly batches = new Batches();
@@ -12,17 +14,16 @@ export class Export {
 	lines = $state(0);
 	bytes = $state(0);
 	revision = $state<number | null>(null);
+	readonly #query: ExportQuery & { skipLocks: true };
 	#stop = new AbortController();
 
-	constructor(
-		readonly prefix: Bytes,
-		readonly read: Consistency
-	) {}
+	constructor(query: ExportQuery) {
+		this.#query = { ...query, skipLocks: true };
+	}
 
 	async loadCount(): Promise<void> {
 		try {
-			const query = { prefix: this.prefix, consistency: this.read, skipLocks: true };
-			this.count = (await countKeys(query)).count;
+			this.count = (await countKeys(this.#query)).count;
 		} catch {
 			// The export works without it, only the progress is unknown.
 			this.count = null;
@@ -33,8 +34,7 @@ export class Export {
 	async run(): Promise<Blob | null> {
 		let file: Blob | null = null;
 		await this.batches.run(async () => {
-			const query = { prefix: this.prefix, consistency: this.read, skipLocks: true };
-			const { body, read } = await exportLines(query, this.#stop.signal);
+			const { body, read } = await exportLines(this.#query, this.#stop.signal);
 			this.revision = read.revision;
 			const counted = new TransformStream<Uint8Array<ArrayBuffer>, Uint8Array<ArrayBuffer>>({
 				transform: (part, controller) => {
@@ -44,7 +44,7 @@ export class Export {
 					controller.enqueue(part);
 				}
 			});
-			file = await new Response(body.pipeThrough(counted)).blob();
+			file = await received(new Response(body.pipeThrough(counted)).blob());
 		});
 		return this.batches.stage === 'done' ? file : null;
 	}

@@ -22,7 +22,7 @@
 
 	let { open, changed, draft = null }: Props = $props();
 
-	const mine = $derived(draft?.bytes() ?? null);
+	const mine = $derived(draft?.bytes ?? null);
 
 	const shown = $derived(open.opened);
 	const since = $derived(age(Math.max(0, clock.now - changed.at)));

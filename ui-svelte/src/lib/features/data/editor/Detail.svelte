@@ -28,6 +28,7 @@
 	import DetailHead from './DetailHead.svelte';
 	import type { Draft } from './draft.svelte';
 	import KeyTitle from './KeyTitle.svelte';
+	import type { Saved } from './saver.svelte';
 
 	type Props = {
 		open: OpenKey;
@@ -40,7 +41,7 @@
 		onhistory: (shown: boolean) => void;
 		onclose: () => void;
 		onedit: () => void;
-		onsaved: (revision: number) => void;
+		onsaved: (draft: Draft, saved: Saved) => void;
 		ondiscard: () => void;
 		ondelete: () => void;
 		oncreate: () => void;
@@ -56,7 +57,7 @@
 	const opened = $derived(open.opened);
 	const isAbsent = $derived(opened === null && !open.loading && open.error === null);
 	const name = $derived(display(open.key));
-	const writeReason = $derived(readOnlyReason({ key: open.key }, open.past));
+	const writeReason = $derived(readOnlyReason({ key: open.key }));
 	const text = $derived(opened === null ? null : asText(opened.value));
 	const forms = $derived(formsOf(opened?.value ?? new Uint8Array(), opened?.whole));
 	const tabs = $derived(
@@ -80,7 +81,8 @@
 	}
 
 	async function copyCurl() {
-		if (await copyText(curlOf(open.key))) toasts.add({ tone: 'ok', title: 'Copied as curl' });
+		if (await copyText(curlOf(open.key, open.past)))
+			toasts.add({ tone: 'ok', title: 'Copied as curl' });
 	}
 </script>
 
@@ -117,7 +119,12 @@
 			</ErrorBanner>
 		</div>
 	{/if}
-	{#if props.draft !== null}
+	{#if props.draft !== null && open.past !== null}
+		<p class="px-4 pt-2 text-xs text-ink-2">
+			Your unsaved edit is kept until you return to the latest revision.
+		</p>
+	{/if}
+	{#if props.draft !== null && open.past === null}
 		{@const { draft, onsaved, ondiscard } = props}
 		{#await import('./EditPane.svelte') then { default: EditPane }}
 			<EditPane {open} {draft} {onsaved} {ondiscard} />

@@ -1,42 +1,40 @@
 <script lang="ts">
 	// Why a value was not saved, with the options to resolve it. The edited text is kept.
-	import { problemText } from '$lib/api/problem';
+	import { isConflict } from '$lib/api/problem';
 	import { count } from '$lib/format/count';
+	import ActionOutcome from '$lib/ui/ActionOutcome.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
-	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import type { Draft } from './draft.svelte';
 	import ThreeWay from './ThreeWay.svelte';
 
 	type Props = {
 		draft: Draft;
-		/** Whether the key had a lease or a deadline when it was opened. */
-		expiring?: boolean;
 		disabledReason: string | null;
 		onreload: () => void;
 		onoverwrite: () => void;
-		oncheck: () => void;
 		onretry: () => void;
 	};
 
-	let {
-		draft,
-		expiring = false,
-		disabledReason,
-		onreload,
-		onoverwrite,
-		oncheck,
-		onretry
-	}: Props = $props();
+	let { draft, disabledReason, onreload, onoverwrite, onretry }: Props = $props();
 
 	let comparing = $state(false);
-	const saving = $derived(draft.saving);
-	const mine = $derived(draft.bytes());
+
+	const { action, conflict } = $derived(draft.saver);
+	const { base, expiring, ttl } = $derived(draft.fields);
+	const mine = $derived(draft.bytes);
 </script>
 
-{#if saving.state === 'conflict'}
-	{@const { current } = saving}
+<ActionOutcome {action} explained={isConflict(action.failure?.error)}>
+	{#snippet actions()}
+		{#if action.failure?.isUnknown}
+			<Button size="sm" {disabledReason} onclick={onretry}>Retry</Button>
+		{/if}
+	{/snippet}
+</ActionOutcome>
+{#if conflict !== null}
+	{@const { current } = conflict}
 	<Banner
 		tone="warn"
 		role="alert"
@@ -48,13 +46,13 @@
 			{#if current === null}
 				The key no longer exists.
 				{#if expiring}To recreate it, enter a new time to live, or 0 if it should never expire.{/if}
-			{:else if draft.base === null}
+			{:else if base === null}
 				The key already exists: version {count(current.version)}, revision
-				<span class="num">{count(current.modRevision)}</span>.
+				<span class="num">{count(current.mod_revision)}</span>.
 			{:else}
 				Version {count(current.version)} was written at revision
-				<span class="num">{count(current.modRevision)}</span>; you edited revision
-				<span class="num">{count(draft.base)}</span>.
+				<span class="num">{count(current.mod_revision)}</span>; you edited revision
+				<span class="num">{count(base)}</span>.
 			{/if}
 		</p>
 		<div class="mt-2 flex flex-wrap gap-2">
@@ -67,7 +65,7 @@
 			<Button
 				size="sm"
 				variant="danger"
-				disabledReason={current === null && expiring && draft.ttl === ''
+				disabledReason={current === null && expiring && ttl === ''
 					? 'Enter a time to live'
 					: disabledReason}
 				onclick={onoverwrite}
@@ -78,7 +76,7 @@
 	{#if current !== null && mine.ok}
 		<Dialog bind:open={comparing} title="Compare with the stored value" size="xl">
 			<ThreeWay
-				common={draft.base === null ? null : draft.original}
+				common={base === null ? null : draft.original}
 				theirs={current.value}
 				mine={mine.bytes}
 			/>
@@ -95,21 +93,4 @@
 			{/snippet}
 		</Dialog>
 	{/if}
-{:else if saving.state === 'unknown'}
-	<Banner tone="warn" role="alert" inline title="The value may have been saved">
-		<p>
-			{problemText(saving.error, '').text}
-			{#if saving.checked === 'not_written'}
-				The last check did not find the value, but the write may still be applied.
-			{:else}
-				Check the key before you retry.
-			{/if}
-		</p>
-		<div class="mt-2 flex flex-wrap gap-2">
-			<Button size="sm" busy={saving.checking} onclick={oncheck}>Check</Button>
-			<Button size="sm" {disabledReason} onclick={onretry}>Retry</Button>
-		</div>
-	</Banner>
-{:else if saving.state === 'failed'}
-	<ErrorBanner error={saving.error} what="Not saved" />
 {/if}

@@ -10,14 +10,13 @@
 	import type { Draft, DraftMode } from './draft.svelte';
 
 	type Props = {
-		key: Uint8Array;
 		draft: Draft;
 		topLine?: number;
 		focus?: boolean | undefined;
 		onsave: () => void;
 	};
 
-	let { key, draft, focus = false, topLine = $bindable(1), onsave }: Props = $props();
+	let { draft, focus = false, topLine = $bindable(1), onsave }: Props = $props();
 
 	const OPTIONS: { value: DraftMode; label: string }[] = [
 		{ value: 'text', label: 'Text' },
@@ -28,10 +27,10 @@
 	let input = $state<HTMLInputElement>();
 	let editor = $state<Editor>();
 	let formatError = $state<string | null>(null);
-	const now = $derived(draft.bytes());
-	const syntax = $derived(draft.syntax(key));
+	const now = $derived(draft.bytes);
+	const syntax = $derived(draft.syntax);
 	/** JSON is fast enough to check on every keystroke. YAML is checked when it is saved. */
-	const invalid = $derived(syntax === 'JSON' ? jsonError(draft.text) : null);
+	const invalid = $derived(syntax === 'JSON' ? jsonError(draft.fields.text) : null);
 	const saveError = $derived(draft.failedCheck?.error);
 
 	$effect(() => {
@@ -39,22 +38,18 @@
 	});
 
 	function setMode(mode: DraftMode) {
-		formatError = null;
-		if (mode === 'text' && !draft.isText()) {
-			formatError = 'The value is not valid UTF-8. Edit it as hex, or upload a file.';
-			return;
-		}
-		draft.setMode(mode);
+		const reason = 'The value is not valid UTF-8. Edit it as hex, or upload a file.';
+		formatError = draft.setMode(mode) ? null : reason;
 	}
 
-	function format() {
-		formatError = draft.format() ? null : 'The value is nested too deeply to format.';
+	function layOut(layout: 'indented' | 'minified') {
+		formatError = draft.layOut(layout) ? null : 'The value is nested too deeply to format.';
 	}
 
 	async function take(files: FileList | null) {
 		const file = files?.[0];
 		if (!file) return;
-		draft.file = { name: file.name, bytes: new Uint8Array(await file.arrayBuffer()) };
+		draft.chooseFile(file.name, new Uint8Array(await file.arrayBuffer()));
 	}
 </script>
 
@@ -66,11 +61,12 @@
 			bind:value={() => draft.mode, (mode) => setMode(mode)}
 		/>
 		{#if syntax === 'JSON'}
-			<Button
-				size="sm"
-				variant="ghost"
-				disabledReason={invalid ? 'Only valid JSON can be formatted' : null}
-				onclick={format}>Format</Button
+			{@const disabledReason = invalid ? 'Only valid JSON can be formatted' : null}
+			<Button size="sm" variant="ghost" {disabledReason} onclick={() => layOut('indented')}
+				>Format</Button
+			>
+			<Button size="sm" variant="ghost" {disabledReason} onclick={() => layOut('minified')}
+				>Minify</Button
 			>
 		{/if}
 		<p class="ml-auto text-2xs text-ink-3" aria-live="polite">
@@ -80,7 +76,7 @@
 				{#if invalid}
 					<span class="text-crit">Line {invalid.line}: {invalid.message}</span>
 				{:else if draft.mode === 'text'}
-					{syntax ?? 'Plain text'}{draft.crlf ? ', CRLF' : ''},
+					{syntax ?? 'Plain text'}{draft.fields.crlf ? ', CRLF' : ''},
 				{/if}
 				<span class="num" title={`${count(now.bytes.length)} bytes`}>{bytes(now.bytes.length)}</span
 				>
@@ -102,8 +98,8 @@
 						onchange={(event) => take(event.currentTarget.files)}
 					/>
 					<p class="mt-2 break-all">
-						{#if draft.file}
-							<span class="num">{draft.file.name}</span>, {bytes(draft.file.bytes.length)}
+						{#if draft.fields.file && now.ok}
+							<span class="num">{draft.fields.file.name}</span>, {bytes(now.bytes.length)}
 						{:else}
 							The file's contents will be stored as the value.
 						{/if}
@@ -114,7 +110,7 @@
 			{#key draft.mode}
 				<Editor
 					bind:this={editor}
-					bind:text={draft.text}
+					bind:text={draft.fields.text}
 					bind:topLine
 					label={draft.mode === 'hex' ? 'Value, hexadecimal' : 'Value'}
 					{syntax}

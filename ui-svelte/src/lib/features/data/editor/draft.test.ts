@@ -1,63 +1,69 @@
 // @vitest-environment jsdom
 import { describe, expect, it } from 'vitest';
 import { asText, toBytes } from '$lib/format/key';
-import { Draft } from './draft.svelte';
+import { Draft, type DraftFields } from './draft.svelte';
 
-const KEY = toBytes('config');
+function draftOf(value: string | Uint8Array, name = 'config', lease: string | null = null): Draft {
+	const key = toBytes(name);
+	const bytes = typeof value === 'string' ? toBytes(value) : value;
+	const revisions = { create_revision: 7, mod_revision: 7, version: 1 };
+	return Draft.of(key, { key, value: bytes, size: bytes.length, lease, ...revisions }, bytes);
+}
 
-const textOf = (draft: Draft) => {
-	const now = draft.bytes();
-	return now.ok ? asText(now.bytes) : null;
-};
+const textOf = ({ bytes }: Draft) => (bytes.ok ? asText(bytes.bytes) : null);
+const reloaded = ({ fields }: Draft) =>
+	new Draft(JSON.parse(JSON.stringify(fields)) as DraftFields);
 
 describe('a draft of JSON', () => {
-	it('is edited with indentation and saved without it, as it was', () => {
-		const draft = new Draft(7, toBytes('{"a":1,"big":12345678901234567890}'));
-		expect(draft.text).toBe('{\n  "a": 1,\n  "big": 12345678901234567890\n}');
-		expect([textOf(draft), draft.changed]).toEqual(['{"a":1,"big":12345678901234567890}', false]);
-		draft.text = draft.text.replace('1,', '2,');
-		expect([textOf(draft), draft.changed]).toEqual(['{"a":2,"big":12345678901234567890}', true]);
+	it('is saved as it was typed', () => {
+		const draft = draftOf('{}');
+		expect([draft.fields.text, draft.changed]).toEqual(['{}', false]);
+		draft.fields.text = '{\n  "a": 1\n}';
+		expect([textOf(draft), draft.changed]).toEqual(['{\n  "a": 1\n}', true]);
+	});
+
+	it('is indented and minified on request, without changing its tokens', () => {
+		const draft = draftOf('{"a":1,"big":12345678901234567890}\n');
+		draft.layOut('indented');
+		expect(textOf(draft)).toBe('{\n  "a": 1,\n  "big": 12345678901234567890\n}\n');
+		draft.layOut('minified');
+		expect(draft.changed).toBe(false);
 	});
 
 	it.each(['{"a": 1}', '{"a":1}\n', '{\n\t"a": 1\n}\n', '{\r\n    "a": [1]\r\n}', '[a]\nb = 1\n'])(
 		'keeps the layout of %j',
 		async (value) => {
-			const draft = new Draft(7, toBytes(value));
-			draft.text = draft.text.replace('1', '2');
-			expect([textOf(draft), await draft.checkSyntax(KEY)]).toEqual([
-				value.replace('1', '2'),
-				true
-			]);
+			const draft = draftOf(value);
+			draft.fields.text = draft.fields.text.replace('1', '2');
+			expect([textOf(draft), await draft.checkSyntax()]).toEqual([value.replace('1', '2'), true]);
 		}
 	);
 
 	it.each(['[section]', '[[table]]', '[2026-01-01] started', '{{name}}'])('is not %j', (text) => {
-		const draft = new Draft(null, new Uint8Array());
-		draft.text = text;
-		expect(draft.syntax(KEY)).toBeNull();
+		const draft = Draft.of(toBytes('config'));
+		draft.fields.text = text;
+		expect(draft.syntax).toBeNull();
+	});
+});
+
+describe('a binary draft', () => {
+	it('is edited as hex, also after a visit to the file chooser', () => {
+		const draft = draftOf(Uint8Array.of(0xff, 1, 0));
+		expect(draft.mode).toBe('hex');
+		draft.setMode('file');
+		expect(draft.setMode('text')).toBe(false);
+		expect([draft.mode, draft.changed]).toEqual(['hex', false]);
 	});
 
-	it('is edited as it is if it is nested too deeply to indent', () => {
-		const value = '['.repeat(12_000) + ']'.repeat(12_000);
-		const draft = new Draft(7, toBytes(value));
-		expect([draft.text.length, draft.changed]).toEqual([value.length, false]);
-	});
+	it('survives a reload with its file, its time to live and the expiry of its key', () => {
+		const draft = draftOf(Uint8Array.of(0xff), 'a\n', 'a1');
+		draft.setMode('file');
+		draft.chooseFile('logo.png', Uint8Array.of(0xfe, 0));
+		draft.fields.ttl = '60';
 
-	it('is edited as hex if it has control characters', () => {
-		expect(new Draft(7, Uint8Array.of(8, 1, 0)).mode).toBe('hex');
-	});
-
-	it('survives a reload', () => {
-		const draft = new Draft(7, toBytes('{"a":1}'));
-		draft.text = '{"a": 2}';
-		const again = Draft.restore(JSON.parse(JSON.stringify(draft.saved())));
-		expect([again.base, again.text, again.changed, again.restored]).toEqual([
-			7,
-			'{"a": 2}',
-			true,
-			true
-		]);
-		expect(again.original).toEqual(draft.original);
+		const again = reloaded(draft);
+		expect(again.content()).toEqual(draft.content());
+		expect([again.fields.base, again.fields.expiring]).toEqual([7, true]);
 	});
 });
 
@@ -72,18 +78,18 @@ it.each([
 	['a', 'a:\n  b: 1', 'a:\n\tb: 1', 2],
 	['a', 'to: a: b\ncc: c', 'to: a: b\ncc: d', undefined]
 ])('editing %s from %j to %j reports line %s', async (key, before, after, line) => {
-	const draft = new Draft(7, toBytes(before));
-	draft.text = after;
-	expect(await draft.checkSyntax(toBytes(key))).toBe(line === undefined);
+	const draft = draftOf(before, key);
+	draft.fields.text = after;
+	expect(await draft.checkSyntax()).toBe(line === undefined);
 	expect(draft.failedCheck?.error?.line).toBe(line);
 });
 
 it.each(['a\r\nb\r\n', 'a\r\nb\n', 'a\r\r\n', 'a\rb'])(
 	'the line endings of %j are kept',
 	(value) => {
-		const draft = new Draft(7, toBytes(value));
+		const draft = draftOf(value);
 		draft.setMode('hex');
 		draft.setMode('text');
-		expect(textOf(Draft.restore(draft.saved()))).toBe(value);
+		expect(textOf(reloaded(draft))).toBe(value);
 	}
 );

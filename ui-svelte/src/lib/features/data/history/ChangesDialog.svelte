@@ -6,9 +6,11 @@
 	import { moment } from '$lib/format/time';
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import { keyId, type Bytes } from '$lib/keys/range';
-	import { readOnlyReason } from '$lib/keys/read-only';
+	import { undoReason } from '$lib/keys/read-only';
 	import { keyLabel } from '$lib/keys/shorten';
 	import { clock } from '$lib/live/clock.svelte';
+	import type { Keys } from '$lib/state/permissions';
+	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
@@ -19,10 +21,10 @@
 		type ChangedKey,
 		type VersionRef
 	} from './changes-since.svelte';
+	import type { Span } from './undo';
 	import UndoDialog from './UndoDialog.svelte';
 
 	type Props = {
-		open: boolean;
 		prefix: Bytes;
 		/** The revision to compare with. */
 		since: number;
@@ -30,9 +32,12 @@
 		until?: number;
 		/** Called after an undo. */
 		onchanged: () => void;
+		onclose: () => void;
 	};
 
-	let { open = $bindable(), prefix, since, until = Infinity, onchanged }: Props = $props();
+	let { prefix, since, until = Infinity, onchanged, onclose }: Props = $props();
+
+	let open = $state(true);
 
 	const SHOWN = 200;
 	const EMPTY = new Uint8Array();
@@ -42,12 +47,11 @@
 	let from = $state<number | null>(null);
 	let compared = $state.raw<{ row: ChangedKey; before: Named; after: Named } | null>(null);
 	let error = $state.raw<unknown>(null);
-	/** The key whose undo is being planned. */
-	let undoing = $state.raw<ChangedKey | null>(null);
+	/** The changes whose undo is being planned. */
+	let undoing = $state.raw<{ keys: Keys; spans: Span[] } | null>(null);
 
 	$effect(() => {
 		void reads;
-		if (!open) return;
 		compared = null;
 		const fresh = new ChangesSince(prefix, since, until);
 		found = fresh;
@@ -92,6 +96,7 @@
 <Dialog
 	bind:open
 	size="xl"
+	{onclose}
 	title={prefix.length === 0 ? 'Changes to all keys' : `Changes under ${keyLabel(prefix)}`}
 	description={`Since ${from === null ? '' : `${moment(from, clock.now)}, `}revision ${count(since)}${Number.isFinite(until) ? `, up to revision ${count(until)}` : ''}`}
 >
@@ -107,12 +112,30 @@
 	{:else if found === null || found.stage === 'reading'}
 		<p role="status">Loading changes…</p>
 	{:else if found.stage === 'failed'}
-		<ErrorBanner error={found.error} what="The changes could not be read" />
-	{:else if rows.length === 0}
+		<ErrorBanner error={found.error} what="The changes could not be read">
+			{#snippet actions()}<Button size="sm" onclick={() => (reads += 1)}>Try again</Button
+				>{/snippet}
+		</ErrorBanner>
+	{:else if rows.length === 0 && found.gaps.length === 0}
 		<p role="status">Nothing has changed.</p>
 	{:else}
+		{#each found.gaps as gap (gap.first)}
+			<div class="mb-3">
+				<Banner tone="warn" role="alert" inline title="Some changes are not listed">
+					The changes of {gap.first === gap.last
+						? `revision ${count(gap.first)}`
+						: `revisions ${count(gap.first)} to ${count(gap.last)}`}
+					were compacted, or are too large to list here. The preview of an undo may still show them.
+					{#snippet actions()}
+						<Button size="sm" onclick={() => (undoing = { keys: { prefix }, spans: [gap] })}
+							>Undo…</Button
+						>
+					{/snippet}
+				</Banner>
+			</div>
+		{/each}
 		<p role="status" class="mb-2 text-ink-2">
-			{plural(rows.length, 'key')} changed.
+			{plural(rows.length, found.gaps.length === 0 ? 'key' : 'other key')} changed.
 			{#if found.stage === 'too_many'}
 				<span class="text-warn"
 					>Only the first {count(CHANGES_MAX)} changes were loaded. Choose a more specific prefix to see
@@ -141,8 +164,8 @@
 						<Button size="sm" variant="ghost" onclick={() => void compare(row)}>Compare</Button>
 						<Button
 							size="sm"
-							disabledReason={readOnlyReason({ key: row.key })}
-							onclick={() => (undoing = row)}>Undo…</Button
+							disabledReason={undoReason({ key: row.key })}
+							onclick={() => (undoing = { keys: { key: row.key }, spans: [row] })}>Undo…</Button
 						>
 					</span>
 				</li>
@@ -153,11 +176,6 @@
 		{/if}
 	{/if}
 </Dialog>
-{#if undoing !== null}
-	<UndoDialog
-		bind:open={() => true, () => (undoing = null)}
-		keys={{ key: undoing.key }}
-		revisions={undoing}
-		ondone={undone}
-	/>
-{/if}
+{#each undoing === null ? [] : [undoing] as asked (asked)}
+	<UndoDialog {...asked} ondone={undone} onclose={() => (undoing = null)} />
+{/each}

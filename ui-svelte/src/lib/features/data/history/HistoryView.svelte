@@ -8,6 +8,8 @@
 	import { moment } from '$lib/format/time';
 	import type { Bytes } from '$lib/keys/range';
 	import { clock } from '$lib/live/clock.svelte';
+	import { Action } from '$lib/state/action.svelte';
+	import ActionDialog from '$lib/ui/ActionDialog.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import IconButton from '$lib/ui/IconButton.svelte';
@@ -15,7 +17,7 @@
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Diff, { type Named } from '../value/Diff.svelte';
 	import ValueView, { formsOf } from '../value/ValueView.svelte';
-	import { describeExpiry, hasSameExpiry, restore } from './restore';
+	import { deedOf, describeExpiry, hasSameExpiry, restore } from './restore';
 
 	type Props = {
 		key: Bytes;
@@ -30,6 +32,8 @@
 
 	const VERSIONS = 50;
 	const EMPTY = new Uint8Array();
+
+	const restoring = new Action();
 
 	let versions = $state.raw<readonly Version[]>([]);
 	let next = $state.raw<number | null>(null);
@@ -135,14 +139,11 @@
 			const old = await entryAt(revision);
 			if (old === null) return;
 
-			if (hasSameExpiry(old, current)) await restore(old, current, onchanged);
-			else confirming = { old, now: current };
+			const now = current;
+			if (hasSameExpiry(old, now))
+				await restoring.run(deedOf(old), () => restore(old, now, onchanged));
+			else confirming = { old, now };
 		});
-	}
-
-	function confirm() {
-		if (confirming !== null) void restore(confirming.old, confirming.now, onchanged);
-		confirming = null;
 	}
 </script>
 
@@ -262,20 +263,20 @@
 	</Dialog>
 {/if}
 {#if confirming !== null}
-	{@const { version } = confirming.old}
-	<Dialog
-		open
-		title="Restore version {count(version)}?"
+	{@const { old, now } = confirming}
+	<ActionDialog
+		title="Restore version {count(old.version)}?"
 		size="sm"
+		deed={deedOf(old)}
+		confirm="Restore value and expiry"
+		danger
+		disabledReason={writeReason}
+		run={() => restore(old, now, onchanged)}
 		onclose={() => (confirming = null)}
 	>
 		<p class="text-ink-2">
-			{describeExpiry(confirming.old)}
-			To restore only the value, {confirming.now ? 'edit' : 'create'} the key instead.
+			{describeExpiry(old)}
+			To restore only the value, {now ? 'edit' : 'create'} the key instead.
 		</p>
-		{#snippet footer()}
-			<Button variant="ghost" onclick={() => (confirming = null)}>Cancel</Button>
-			<Button variant="danger" onclick={confirm}>Restore value and expiry</Button>
-		{/snippet}
-	</Dialog>
+	</ActionDialog>
 {/if}

@@ -1,6 +1,5 @@
 <script lang="ts">
 	// Chooses a moment in the past, and finds the revision that the store had then.
-	import { untrack } from 'svelte';
 	import { ApiError } from '$lib/api/client';
 	import { isAborted } from '$lib/api/problem';
 	import { getRevision, timeOf } from '$lib/api/revisions';
@@ -13,9 +12,11 @@
 	import Input from '$lib/ui/Input.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 
-	type Props = { open: boolean; ongo: (revision: number) => void };
+	type Props = { ongo: (revision: number) => void; onclose: () => void };
 
-	let { open = $bindable(), ongo }: Props = $props();
+	let { ongo, onclose }: Props = $props();
+
+	let open = $state(true);
 
 	const MINUTE = 60_000;
 	const AGO = [
@@ -24,21 +25,17 @@
 		{ label: '6 h ago', ms: 360 * MINUTE }
 	];
 
-	let typed = $state('');
+	let typed = $state(toField(clock.now - 5 * MINUTE));
 	let revision = $state<number | null>(null);
 	/** Why there is no revision for the chosen time. */
 	let missing = $state<string | null>(null);
 	let error = $state.raw<unknown>(null);
 
-	$effect(() => {
-		if (open) typed = toField(untrack(() => clock.now) - 5 * MINUTE);
-	});
-
 	const time = $derived(fromField(typed));
 
 	$effect(() => {
 		[revision, missing, error] = [null, null, null];
-		if (!open || time === null) return;
+		if (time === null) return;
 		const request = new AbortController();
 		void find(time, request.signal);
 		return () => request.abort();
@@ -70,6 +67,7 @@
 	title="Time travel"
 	description="Opens a read-only view of the keys at an earlier revision."
 	size="sm"
+	{onclose}
 >
 	<form
 		id="time"

@@ -1,55 +1,50 @@
 <script lang="ts">
 	// Undoes the changes of a revision or since a time, of a key or a prefix. Shows the plan first.
-	import { untrack } from 'svelte';
-	import { applyUndo, planUndo, type Selection, type Undo } from '$lib/api/undo';
+	import type { Selection } from '$lib/api/undo';
 	import { count, plural } from '$lib/format/count';
+	import { COUNT } from '$lib/format/exact';
 	import { fromField, toField, zoneName } from '$lib/format/time';
-	import { readOnlyReason } from '$lib/keys/read-only';
+	import { undoReason } from '$lib/keys/read-only';
 	import { keyLabel } from '$lib/keys/shorten';
 	import { clock } from '$lib/live/clock.svelte';
-	import Button from '$lib/ui/Button.svelte';
+	import { Resource } from '$lib/state/resource.svelte';
 	import Checkbox from '$lib/ui/Checkbox.svelte';
-	import Dialog from '$lib/ui/Dialog.svelte';
-	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
+	import Loaded from '$lib/ui/Loaded.svelte';
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import { actionText } from './undo';
+	import BatchProgress from '../bulk/BatchProgress.svelte';
+	import { Batches } from '../bulk/bulk.svelte';
+	import BulkDialog from '../bulk/BulkDialog.svelte';
+	import { actionText, type Span } from './undo';
+	import { UndoJob } from './undo-job.svelte';
 	import UndoPlan from './UndoPlan.svelte';
 
 	type Props = {
-		open: boolean;
 		keys: Selection['keys'];
-		/** The first and the last revision to undo. Default: the user selects the changes. */
-		revisions?: { first: number; last: number } | undefined;
+		/** The revisions to undo. Default: the user selects the changes. */
+		spans?: readonly Span[] | undefined;
+		allowsPartial?: boolean;
 		ondone: () => void;
+		onclose: () => void;
 	};
 
-	let { open = $bindable(), keys, revisions, ondone }: Props = $props();
+	let { keys, spans, allowsPartial = false, ondone, onclose }: Props = $props();
 
 	const BY = [
 		{ value: 'time', label: 'Since a time' },
 		{ value: 'revision', label: 'One revision' }
 	] as const;
-	const form = $props.id();
 
 	let by = $state<'time' | 'revision'>('time');
-	let typed = $state({ time: '', revision: '', user: '' });
-	let partial = $state(false);
-	let planned = $state.raw<{ selection: Selection; plan: Undo } | null>(null);
-	let failure = $state.raw<{ error: unknown; what: string } | null>(null);
-	let busy = $state(false);
-
-	$effect(() => {
-		if (!open) return;
-		typed = { time: toField(untrack(() => clock.now) - 300_000), revision: '', user: '' };
-		partial = false;
-		failure = null;
-	});
-	$effect(() => {
-		if (revisions && selection) untrack(preview);
-	});
+	const typed = $state({ time: toField(clock.now - 300_000), revision: '', user: '' });
+	// svelte-ignore state_referenced_locally
+	let partial = $state(allowsPartial);
+	/** The selections whose preview was requested. */
+	let requested = $state.raw<readonly Selection[] | null>(null);
+	/** The job, once it was started. */
+	let started = $state.raw<UndoJob | null>(null);
 
 	const title = $derived.by(() => {
 		if ('key' in keys) return `Undo changes to ${keyLabel(keys.key)}`;
@@ -57,60 +52,68 @@
 		return `Undo changes under ${keyLabel(keys.prefix)}`;
 	});
 
-	const selection = $derived.by((): Selection | null => {
-		if (revisions) return { keys, partial, revision: revisions.first, until: revisions.last };
+	const selections = $derived.by((): readonly Selection[] => {
+		if (spans)
+			return spans.map(({ first, last }) => ({ keys, partial, revision: first, until: last }));
 
-		const since = fromField(typed.time);
 		const common = { keys, user: typed.user.trim() || undefined, partial };
-		if (by === 'time') return since === null ? null : { ...common, since };
-		const digits = typed.revision.replace(/[\s,]/g, '');
-		return /^[1-9]\d{0,14}$/.test(digits) ? { ...common, revision: Number(digits) } : null;
+		const since = fromField(typed.time);
+		const revision = COUNT.parse(typed.revision);
+		if (by === 'time') return since === null ? [] : [{ ...common, since }];
+		return revision ? [{ ...common, revision }] : [];
 	});
+
 	/** A plan holds only for what is in the fields. */
-	const plan = $derived(planned?.selection === selection ? planned?.plan : undefined);
+	const isPreviewed = $derived(spans !== undefined || requested === selections);
+	const preview = new Resource(async () =>
+		isPreviewed ? UndoJob.plan(selections) : null
+	).follow();
+	const job = $derived(started ?? preview.value);
 
-	async function attempt(what: string, work: (selection: Selection) => Promise<void>) {
-		if (selection === null) return;
-		[busy, failure] = [true, null];
-		await work(selection).catch((error: unknown) => (failure = { error, what }));
-		busy = false;
+	const reason = $derived.by(() => {
+		if (!isPreviewed) return selections.length === 0 ? `Enter a ${by} first` : null;
+		if (job === null) return 'The preview has not loaded yet';
+		return job.plan.restore_count === 0 ? 'Nothing would change' : undoReason(keys);
+	});
+
+	const spanText = ({ first, last }: Span) =>
+		first === last ? count(first) : `${count(first)} to ${count(last)}`;
+
+	async function apply(applied: UndoJob) {
+		started = applied;
+		await applied.run();
+		ondone();
+		if (applied.batches.stage !== 'done') return;
+
+		const text = `${count(applied.skipped)} skipped. Revision ${count(applied.revision)}`;
+		toasts.add({ tone: 'ok', title: `Undid changes to ${plural(applied.restored, 'key')}`, text });
+		onclose();
 	}
-
-	function preview(event?: SubmitEvent) {
-		event?.preventDefault();
-		void attempt('The preview could not be loaded', async (selection) => {
-			planned = { selection, plan: await planUndo(selection) };
-		});
-	}
-
-	const apply = (until: number) =>
-		attempt('The undo did not finish and can safely be retried', async (selection) => {
-			const done = await applyUndo('since' in selection ? { ...selection, until } : selection);
-			open = false;
-			const text = `${count(done.skipped_count)} skipped. Revision ${count(done.revision)}`;
-			toasts.add({
-				tone: 'ok',
-				title: `Undid changes to ${plural(done.restore_count, 'key')}`,
-				text
-			});
-			ondone();
-		});
 </script>
 
-<Dialog
-	bind:open
+<BulkDialog
 	size="lg"
 	{title}
 	description="Restores the previous values, leases and expiry times. A revision is skipped if any of its keys has changed again since."
+	batches={job?.batches ?? new Batches()}
+	confirm={job ? actionText(job.plan) : 'Preview'}
+	danger={job !== null}
+	disabledReason={reason}
+	onconfirm={() => (job ? apply(job) : (requested = selections))}
+	{onclose}
 >
-	<form id={form} class="space-y-4" onsubmit={preview}>
-		{#if revisions}
-			{@const { first, last } = revisions}
-			<p>
-				{first === last
-					? `Revision ${count(first)}`
-					: `Revisions ${count(first)} to ${count(last)}`}
-			</p>
+	{#if started}
+		<BatchProgress
+			batches={started.batches}
+			label="Keys restored"
+			done={started.restored}
+			total={started.plan.restore_count}
+			failure="The undo did not finish. Undo the same changes again to restore the rest"
+		/>
+	{:else}
+		{#if spans}
+			{@const isOne = spans.length === 1 && spans[0]?.first === spans[0]?.last}
+			<p>{isOne ? 'Revision' : 'Revisions'} {spans.map(spanText).join(', ')}</p>
 		{:else}
 			<Segmented label="Changes to undo" options={BY} bind:value={by} />
 			<div class="grid gap-3 sm:grid-cols-2">
@@ -129,28 +132,12 @@
 			</div>
 		{/if}
 		<Checkbox label="Allow a revision to be partially undone" bind:checked={partial} />
-		{#if failure}<ErrorBanner {...failure} />{/if}
-		{#if plan}
-			{#key plan}<UndoPlan {plan} />{/key}
+		{#if isPreviewed}
+			<Loaded resource={preview} what="The preview">
+				{#snippet children(planned)}
+					{#if planned}{#key planned}<UndoPlan plan={planned.plan} />{/key}{/if}
+				{/snippet}
+			</Loaded>
 		{/if}
-	</form>
-	{#snippet footer()}
-		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
-		{#if plan}
-			<Button
-				variant="danger"
-				{busy}
-				disabledReason={plan.restore_count === 0 ? 'Nothing would change' : readOnlyReason(keys)}
-				onclick={() => void apply(plan.revision)}>{actionText(plan)}</Button
-			>
-		{:else}
-			<Button
-				variant="primary"
-				type="submit"
-				{form}
-				{busy}
-				disabledReason={selection === null ? `Enter a ${by} first` : null}>Preview</Button
-			>
-		{/if}
-	{/snippet}
-</Dialog>
+	{/if}
+</BulkDialog>

@@ -2,11 +2,11 @@
 	// What an undo would do: the keys that it skips, and those that it restores, with their values.
 	import { decodeText } from '$lib/api/base64';
 	import type { Undo } from '$lib/api/undo';
-	import { count, plural } from '$lib/format/count';
+	import { count } from '$lib/format/count';
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import type { Bytes } from '$lib/keys/range';
 	import Button from '$lib/ui/Button.svelte';
-	import { skipText } from './undo';
+	import { planText, skipText } from './undo';
 	import UndoValues from './UndoValues.svelte';
 
 	let { plan }: { plan: Undo } = $props();
@@ -32,8 +32,11 @@
 {/snippet}
 
 <p role="status">
-	{plural(plan.restore_count - plan.delete_count, 'key')} would be restored,
-	{count(plan.delete_count)} deleted, {count(plan.skipped_count)} skipped.
+	{planText(plan)}
+	{#if plan.skipped.some(({ reason }) => reason === 'too_large')}
+		To restore a large revision in several transactions, select “Allow a revision to be partially
+		undone”.
+	{/if}
 </p>
 <ul class="divide-y divide-line text-xs" aria-label="Plan">
 	{#each skipped as one (one)}

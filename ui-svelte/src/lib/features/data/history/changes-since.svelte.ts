@@ -2,6 +2,7 @@
 import { getPage, watch, type Change, type Closable, type Entry } from '$lib/api/kv';
 import { isAborted } from '$lib/api/problem';
 import { keyId, type Bytes } from '$lib/keys/range';
+import type { Span } from './undo';
 
 /** More changes than this are not read. */
 export const CHANGES_MAX = 20_000;
@@ -59,6 +60,8 @@ export function added(
 export class ChangesSince {
 	/** The changed keys, the latest change first. */
 	rows = $state.raw<readonly ChangedKey[]>([]);
+	/** The revisions whose changes the server could not send. */
+	gaps = $state.raw<readonly Span[]>([]);
 	stage = $state<'reading' | 'done' | 'too_many' | 'failed'>('reading');
 	error = $state.raw<unknown>(null);
 	#stream: Closable | null = null;
@@ -123,13 +126,18 @@ export class ChangesSince {
 			onprogress: (revision) => {
 				if (revision >= newest) finish('done');
 			},
-			onbreak: (error, retryAt) => {
-				if (retryAt === null) this.#fail(error);
+			onresync: (first, last) => {
+				if (first <= newest) this.gaps = [...this.gaps, { first, last: Math.min(last, newest) }];
+				if (last >= newest) finish('done');
+			},
+			onbreak: (error) => {
+				if (error !== null) this.#fail(error);
 			}
 		});
 	}
 
 	#fail(error: unknown): void {
+		this.#stream?.close();
 		this.error = error;
 		this.stage = 'failed';
 	}

@@ -1,12 +1,14 @@
 /** Restores a version of a key as `axon cp KEY KEY --at REV` does: with the expiry that it had. */
 import { ApiError } from '$lib/api/client';
 import { expires, newIdempotencyKey, putKey, type Entry, type PutOptions } from '$lib/api/kv';
-import { isConflict, isUnknown, problemText } from '$lib/api/problem';
+import { isConflict } from '$lib/api/problem';
 import { count } from '$lib/format/count';
 import { keyLabel } from '$lib/keys/shorten';
 import { clock } from '$lib/live/clock.svelte';
-import { toasts } from '$lib/ui/toasts.svelte';
+import type { Deed } from '$lib/state/action.svelte';
 import { offerUndo } from './undo';
+
+const COPY_INSTEAD = 'To restore the value, copy it and save it to the key.';
 
 export function hasSameExpiry(old: Entry, now: Entry | null): boolean {
 	return old.lease === (now?.lease ?? null) && old.expires_at === now?.expires_at;
@@ -31,26 +33,25 @@ function expiryOptions(old: Entry, now: Entry | null): PutOptions {
 	return old.lease === null ? { ttl: 0 } : { lease: old.lease };
 }
 
-function failure(error: unknown): string {
-	if (isConflict(error))
-		return 'The key was modified concurrently. Review the latest version and try again.';
-	if (isUnknown(error)) {
-		return 'Outcome unknown: the key may have been restored. Check the key before you retry.';
-	}
+export const deedOf = ({ key, version }: Entry): Deed => ({
+	subject: `Version ${count(version)} of ${keyLabel(key)}`,
+	verb: 'restored'
+});
+
+/** Words the rejections that are particular to a restore. */
+function explained(error: unknown): unknown {
+	if (isConflict(error)) return new Error('The key has changed. Review its latest version.');
 	if (error instanceof ApiError && error.code === 'lease_not_found') {
-		return 'The lease of that version has ended. To restore the value, copy it and save it to the key.';
+		return new Error(`The lease of that version has ended. ${COPY_INSTEAD}`);
 	}
-	return problemText(error, '').text;
+	return error;
 }
 
-/** Restores the version `old` if `now` (null: deleted) is still the latest, and shows the result. */
+/** Restores the version `old` if `now` (null: deleted) is still the latest, and offers an undo. */
 export async function restore(old: Entry, now: Entry | null, onchanged: () => void): Promise<void> {
 	const { key } = old;
-	const name = keyLabel(key);
 	if (old.expires_at !== undefined && old.expires_at <= clock.now) {
-		const text = 'That version has expired. To restore the value, copy it and save it to the key.';
-		toasts.add({ tone: 'crit', title: `${name} was not restored`, text });
-		return;
+		throw new Error(`That version has expired. ${COPY_INSTEAD}`);
 	}
 
 	const options: PutOptions = {
@@ -63,10 +64,10 @@ export async function restore(old: Entry, now: Entry | null, onchanged: () => vo
 		const { revision } = await putKey(key, old.value ?? new Uint8Array(), options);
 		const losesExpiry = !expires(old) && expires(now);
 		const text = `Reverted to version ${count(old.version)}${losesExpiry ? ', which does not expire' : ''}`;
-		offerUndo({ title: `Restored ${name}`, text }, { key, revision }, onchanged);
-		onchanged();
+		offerUndo({ title: `Restored ${keyLabel(key)}`, text }, { key, revision }, onchanged);
 	} catch (error) {
-		toasts.add({ tone: 'crit', title: `${name} was not restored`, text: failure(error) });
-		if (isConflict(error)) onchanged();
+		throw explained(error);
+	} finally {
+		onchanged();
 	}
 }

@@ -7,7 +7,7 @@
 	import Trash2 from '@lucide/svelte/icons/trash-2';
 	import type { Entry } from '$lib/api/kv';
 	import { plural } from '$lib/format/count';
-	import { display, toBytes } from '$lib/format/key';
+	import { display, fromShown } from '$lib/format/key';
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import { keyId, type Bytes } from '$lib/keys/range';
 	import { readOnlyReason } from '$lib/keys/read-only';
@@ -87,7 +87,7 @@
 			// The URL follows the field with a delay, and must not undo what was typed since.
 			if (typing !== undefined) return;
 			if (text !== null) [typed, inside] = [text, true];
-			else if (!inside && keyId(toBytes(typed)) !== prefixId) typed = display(prefix).text;
+			else if (!inside && keyId(fromShown(typed)) !== prefixId) typed = display(prefix).text;
 		});
 	});
 	$effect(() => () => clearTimeout(typing));
@@ -124,8 +124,8 @@
 		clearTimeout(typing);
 		typing = undefined;
 		if (inside) onfind(typed === '' ? null : typed);
-		else if (now) onsearchnow(toBytes(typed));
-		else onsearch(toBytes(typed));
+		else if (now) onsearchnow(fromShown(typed));
+		else onsearch(fromShown(typed));
 	}
 
 	/** Switches between prefix search and substring search. */
@@ -148,7 +148,7 @@
 		}
 	}
 
-	const prefixReason = $derived(readOnlyReason({ prefix }, list.past));
+	const prefixReason = $derived(readOnlyReason({ prefix }));
 	const readReason = $derived(
 		list.permitted ? null : 'You do not have permission to read all keys with this prefix'
 	);

@@ -6,8 +6,9 @@
  * * Keys are never collected: only the matches are kept.
  * * It works in short slices, so that typing is not delayed.
  */
+import { received } from '$lib/api/client';
 import { keyLines, parseKeyLine, type Consistency, type Entry } from '$lib/api/kv';
-import { display } from '$lib/format/key';
+import { display, visibleName } from '$lib/format/key';
 import type { Bytes } from '$lib/keys/range';
 import { Lines } from './lines';
 
@@ -22,12 +23,15 @@ const SHOW_EVERY_MS = 200;
 /** Returns a function that parses a line and returns its key if it contains `text`, ignoring case. */
 export function matcher(text: string): (line: string) => Entry | null {
 	const wanted = text.toLowerCase();
-	// Most lines do not match, and are not parsed.
-	const written = JSON.stringify(wanted).slice(1, -1);
+	// Most lines do not match, and are not parsed. A line has neither the escapes nor the marks of a
+	// name as it is shown.
+	const written = /[\\␣]/.test(wanted) ? '' : JSON.stringify(wanted).slice(1, -1);
 	return (line) => {
-		if (!line.toLowerCase().includes(written)) return null;
+		if (!line.toLowerCase().includes(written) && !line.includes('"key_encoding"')) return null;
+
 		const entry = parseKeyLine(line);
-		return display(entry.key).text.toLowerCase().includes(wanted) ? entry : null;
+		const names = [display(entry.key).text, visibleName(entry.key)];
+		return names.some((name) => name.toLowerCase().includes(wanted)) ? entry : null;
 	};
 }
 
@@ -66,7 +70,7 @@ export class Find {
 		let pausedAt = performance.now();
 		let shownAt = pausedAt;
 		for (let ended = false; !ended;) {
-			const { done, value } = await reader.read();
+			const { done, value } = await received(reader.read());
 			const read = done ? lines.end() : lines.add(value);
 			for (let at = 0; at < read.length && this.stage === 'running'; at += SLICE_LINES) {
 				this.#compare(read.slice(at, at + SLICE_LINES), match);

@@ -6,7 +6,7 @@
 <script lang="ts">
 	// The difference between two values, in one column or side by side.
 	import { onMount } from 'svelte';
-	import { difference } from './conflict';
+	import { difference } from './difference';
 	import { canHighlight, guessSyntax } from './syntax';
 
 	type Props = { before: Named; after: Named; columns?: boolean | undefined };

@@ -1,26 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { toBytes } from '$lib/format/key';
-import { difference, outcomeOf } from './conflict';
-
-describe('the outcome of a write without a response', () => {
-	const mine = toBytes('mine');
-	const found = (value: string, modRevision: number) => ({ value: toBytes(value), modRevision });
-
-	it('is "written" if the value is there with a new revision', () => {
-		expect(outcomeOf(7, mine, found('mine', 8))).toBe('written');
-		expect(outcomeOf(null, mine, found('mine', 8))).toBe('written');
-	});
-
-	it('is "not_written" so far if nothing has changed', () => {
-		expect(outcomeOf(7, mine, found('mine', 7))).toBe('not_written');
-		expect(outcomeOf(null, mine, null)).toBe('not_written');
-	});
-
-	it('is "changed" if others have written since', () => {
-		expect(outcomeOf(7, mine, found('theirs', 9))).toBe('changed');
-		expect(outcomeOf(7, mine, null)).toBe('changed');
-	});
-});
+import { difference } from './difference';
 
 describe('the difference of two values', () => {
 	it('compares text if both are text, or else bytes', () => {

@@ -3,13 +3,11 @@
 	import { act, changeMember, dryRun, type Action } from '$lib/api/nodes';
 	import type { DryRun, Node } from '$lib/api/types';
 	import { live } from '$lib/live/cluster.svelte';
-	import Button from '$lib/ui/Button.svelte';
-	import ConfirmType from '$lib/ui/ConfirmType.svelte';
-	import Dialog from '$lib/ui/Dialog.svelte';
+	import ActionDialog from '$lib/ui/ActionDialog.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import { announce, failed, rejectionReason } from './actions.svelte';
+	import { announce, rejectionReason } from './actions.svelte';
 	import LiveDryRun from './LiveDryRun.svelte';
-	import { ACTION_LABEL } from './availability';
+	import { deedOf } from './availability';
 
 	let { action, node, onclose }: { action: Action; node: Node; onclose: () => void } = $props();
 
@@ -58,11 +56,15 @@
 		}
 	});
 
-	const DANGEROUS: ReadonlySet<Action> = new Set<Action>(['stop', 'kill', 'replace']);
+	const DANGEROUS: ReadonlySet<Action> = new Set<Action>([
+		'stop',
+		'kill',
+		'replace',
+		'decommission'
+	]);
 
-	let open = $state(true);
 	let dry = $state.raw<DryRun | null>(null);
-	let busy = $state(false);
+	let isSent = $state(false);
 
 	const texts = $derived(TEXTS[action]);
 	const reason = $derived.by(() => {
@@ -78,61 +80,42 @@
 			: 'Leadership will be transferred to another voter first, so that writes continue.'
 	);
 
-	async function confirm() {
-		busy = true;
+	async function run() {
+		isSent = true;
 		try {
-			if (node.managed) announce(await act(name, action));
-			else {
-				await changeMember(node, action);
-				toasts.add({ tone: 'ok', title: `${texts.title.slice(0, -1)}: done` });
-			}
-			open = false;
+			if (node.managed) return announce(await act(name, action));
+
+			const done = `${texts.title.slice(0, -1)}: done`;
+			await changeMember(node, action);
+			toasts.add({ tone: 'ok', title: done });
 		} catch (error) {
-			failed(`${ACTION_LABEL[action]}: ${name}`, error);
-		} finally {
-			busy = false;
+			isSent = false;
+			throw error;
 		}
 	}
 </script>
 
-{#snippet effect()}
+<ActionDialog
+	title={texts.title}
+	description={texts.text}
+	word={action === 'decommission' ? name : undefined}
+	deed={deedOf(action, name)}
+	confirm={texts.confirm}
+	danger={DANGEROUS.has(action)}
+	disabledReason={reason}
+	{run}
+	{onclose}
+>
+	{#if action === 'decommission' && name === live.servedBy}
+		<p class="text-warn">
+			{name} serves this page. Afterwards, you will need to open the dashboard on another node.
+		</p>
+	{/if}
 	<LiveDryRun
 		bind:dry
 		ask={(signal) => dryRun(node, action, signal)}
 		{after}
 		{moves}
-		paused={busy || !open}
+		paused={isSent}
 	/>
-{/snippet}
-
-{#if action === 'decommission'}
-	<ConfirmType
-		bind:open
-		title={texts.title}
-		word={name}
-		action={texts.confirm}
-		disabledReason={reason}
-		{busy}
-		onconfirm={() => void confirm()}
-		{onclose}
-	>
-		<p class="text-ink-2">{texts.text}</p>
-		{#if name === live.servedBy}<p class="text-warn">
-				{name} serves this page. Afterwards, you will need to open the dashboard on another node.
-			</p>{/if}
-		{@render effect()}
-	</ConfirmType>
-{:else}
-	<Dialog bind:open title={texts.title} description={texts.text} {onclose}>
-		{@render effect()}
-		{#snippet footer()}
-			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
-			<Button
-				variant={DANGEROUS.has(action) ? 'danger' : 'primary'}
-				{busy}
-				disabledReason={reason}
-				onclick={() => void confirm()}>{texts.confirm}</Button
-			>
-		{/snippet}
-	</Dialog>
-{/if}
+</ActionDialog>

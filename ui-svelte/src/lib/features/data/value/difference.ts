@@ -1,21 +1,8 @@
-/** The outcome of writes that conflicted or had no response, and the difference of two values. */
+/** The difference of two values. */
 import { asText } from '$lib/format/key';
 import { hexText } from '$lib/keys/hex';
 import { equal } from '$lib/keys/range';
 import { prettyJson } from './json';
-
-/** A stored value with its revision; null: the key is absent. */
-export type StoredValue = { readonly value: Uint8Array; readonly modRevision: number } | null;
-
-/** Returns the outcome of a write of `mine` over revision `base`, given the value that is stored now. */
-export function outcomeOf(
-	base: number | null,
-	mine: Uint8Array,
-	found: StoredValue
-): 'written' | 'not_written' | 'changed' {
-	if ((found?.modRevision ?? null) === base) return 'not_written';
-	return found !== null && equal(found.value, mine) ? 'written' : 'changed';
-}
 
 /** The difference of two values: as text if both are text, or else as hexadecimal bytes. */
 export type Difference =
