@@ -220,7 +220,7 @@ tools:
 	@scripts/check-tools.sh
 
 browser:
-	@scripts/need.sh $(CHROMIUM)=chromium iptables || $(SKIP)
+	@scripts/need.sh $(CHROMIUM)=chromium iptables faketime openssl || $(SKIP)
 
 kubernetes-programs:
 	@scripts/need-conda.sh $(TARGET)/kubernetes kube-apiserver kubernetes-server kubernetes-client || $(SKIP)

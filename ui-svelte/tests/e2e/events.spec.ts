@@ -18,7 +18,7 @@ async function list(cluster: Cluster, query = ''): Promise<Event[]> {
 /** Restarts a node, and returns the text of the request's event. */
 async function restart(cluster: Cluster, node: string): Promise<string> {
 	const operation = await cluster.act(node, 'restart');
-	return `An API client asked to restart ${node} (operation ${operation.id})`;
+	return `An operator asked to restart ${node} (operation ${operation.id})`;
 }
 
 test('requests are listed with their actor, filtered, kept in the URL and exported @smoke', async ({

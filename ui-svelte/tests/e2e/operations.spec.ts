@@ -43,7 +43,7 @@ test('an operation is listed with its steps, actor and events @smoke', async ({
 		await expect(steps.nth(index)).toContainText(new RegExp(name, 'i'));
 		await expect(steps.nth(index)).toContainText('Done');
 	}
-	await expect(page.getByText('An API client asked to restart node3')).toBeVisible();
+	await expect(page.getByText('An operator asked to restart node3')).toBeVisible();
 	await expect(page.getByRole('button', { name: 'Cancel operation' })).toHaveCount(0);
 });
 
@@ -65,7 +65,7 @@ test('a waiting operation is cancelled after a confirmation', async ({ page, clu
 	await expect(page.getByRole('button', { name: 'Cancel operation' })).toHaveCount(0);
 	const after = await cluster.json<Operation>('GET', `/api/v1/operations/${operation.id}`);
 	expect(after.state).toBe('cancelled');
-	await expect(page.getByText('An API client asked to cancel operation')).toBeVisible();
+	await expect(page.getByText('An operator asked to cancel operation')).toBeVisible();
 	await thaw(cluster);
 });
 

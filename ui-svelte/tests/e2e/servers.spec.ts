@@ -11,6 +11,7 @@ import { Checks } from './checks';
 import { freePorts, SERVER, until } from './cluster';
 import { detail, enterValue, row } from './editor';
 import { NAMES, Servers, TOKEN } from './servers';
+import { button } from './setup';
 import { enterPassword, PASSWORD, signIn, signInPage, useToken } from './sign-in';
 
 const test = base.extend<{ checks: Checks }, { servers: Servers }>({
@@ -39,7 +40,6 @@ test.use({ ignoreHTTPSErrors: true });
 
 const pages = (page: Page) => page.getByRole('navigation', { name: 'Main' }).getByRole('link');
 const open = (page: Page, name: string) => pages(page).filter({ hasText: name }).click();
-const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true }).last();
 const node = (page: Page, name: string) => page.locator(`tbody[data-node="${name}"]`);
 
 async function act(page: Page, name: string, action: string): Promise<void> {
@@ -259,6 +259,26 @@ test.describe('on three servers', () => {
 		await page.getByLabel('To', { exact: true }).fill('2026-01-02T04:00');
 		await button(page, 'Show').click();
 		await expect(page).toHaveURL(new RegExp(`from=${Date.UTC(2026, 0, 2, 3)}`));
+	});
+
+	test('a client certificate signs its user in', async ({ browser, servers, checks }) => {
+		await addUser(servers, 'certified', [{ allow: 'read', prefix: 'certified/' }]);
+		await servers.json('n1', 'PUT', '/v1/kv/certified/a', 1);
+		const certificate = servers.clientCertificate('certified');
+		await servers.kill('n3');
+		servers.run('n3', ['--tls-client-ca', certificate.certPath]);
+		await servers.healthy('n1');
+
+		const origin = servers.url('n3');
+		const context = await browser.newContext({ clientCertificates: [{ origin, ...certificate }] });
+		checks.watch(context);
+		const page = await context.newPage();
+		await page.goto(origin);
+		await expect(row(page, 'certified/a')).toBeVisible();
+		await expect(page.getByRole('complementary')).toContainText('certified');
+		await expect(signInPage(page)).toBeHidden();
+		await expect(page.getByRole('button', { name: /^Sign out/ })).toHaveCount(0);
+		await context.close();
 	});
 });
 

@@ -51,6 +51,16 @@ export class Servers {
 		this.running.set(name, spawn(SERVER, args, { env: {}, stdio: 'ignore' }));
 	}
 
+	/** Creates a self-signed certificate for a user, which is its own CA. */
+	clientCertificate(user: string): { certPath: string; keyPath: string } {
+		const files = { certPath: this.file(`${user}.pem`), keyPath: this.file(`${user}.key`) };
+		const args = ['req', '-x509', '-newkey', 'rsa:2048', '-noenc', '-subj', `/CN=${user}`];
+		execFileSync('openssl', [...args, '-out', files.certPath, '-keyout', files.keyPath], {
+			stdio: 'ignore'
+		});
+		return files;
+	}
+
 	async kill(name: string): Promise<void> {
 		const process = this.running.get(name);
 		this.running.delete(name);
