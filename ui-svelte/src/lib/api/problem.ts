@@ -67,6 +67,11 @@ export function isConflict(error: unknown): boolean {
 	return error instanceof ApiError && error.code === 'precondition_failed';
 }
 
+/** Whether the requested revision is no longer in the history. */
+export function isCompacted(error: unknown): error is ApiError {
+	return error instanceof ApiError && error.code === 'compacted';
+}
+
 /** Whether this page itself aborted the request. */
 export function isAborted(error: unknown): boolean {
 	return error instanceof DOMException && error.name === 'AbortError';

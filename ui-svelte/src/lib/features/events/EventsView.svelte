@@ -162,7 +162,7 @@
 </div>
 
 {#if failed !== null}
-	<Banner tone="warn" title="The events could not be loaded" role="status" inline>
+	<Banner tone="warn" title="The events could not be loaded" role="alert" inline>
 		{failed}
 		{#snippet actions()}
 			<Button size="sm" onclick={() => feed?.retry()}>Try again</Button>

@@ -1,7 +1,6 @@
 <script lang="ts">
 	// Chooses a moment in the past, and finds the revision that the store had then.
-	import { ApiError } from '$lib/api/client';
-	import { isAborted } from '$lib/api/problem';
+	import { isAborted, isCompacted } from '$lib/api/problem';
 	import { getRevision, timeOf } from '$lib/api/revisions';
 	import { count } from '$lib/format/count';
 	import { fromField, moment, toField, zoneName } from '$lib/format/time';
@@ -45,7 +44,7 @@
 		try {
 			revision = (await getRevision({ time }, signal)).revision;
 		} catch (cause) {
-			if (cause instanceof ApiError && cause.code === 'compacted') {
+			if (isCompacted(cause)) {
 				const first = await timeOf(Number(cause.details['oldest']));
 				if (signal.aborted) return;
 				missing =

@@ -6,6 +6,7 @@
 	import TextSearch from '@lucide/svelte/icons/text-search';
 	import Trash2 from '@lucide/svelte/icons/trash-2';
 	import type { Entry } from '$lib/api/kv';
+	import { isCompacted } from '$lib/api/problem';
 	import { plural } from '$lib/format/count';
 	import { display, fromShown } from '$lib/format/key';
 	import KeyName from '$lib/keys/KeyName.svelte';
@@ -232,7 +233,7 @@
 				{#snippet actions()}<Button size="sm" onclick={() => list.refresh()}>Try again</Button
 					>{/snippet}
 			</ErrorBanner>
-			{#if list.read === 'linearizable'}
+			{#if list.read === 'linearizable' && !isCompacted(list.error)}
 				<p class="mt-2 text-xs text-ink-2">
 					Local reads work without a leader. Select Local above to read from a single node, whose
 					data may be out of date.

@@ -37,7 +37,7 @@
 <footer class="flex items-center gap-3 border-t border-line px-3 py-1.5 text-xs text-ink-3">
 	<p data-testid="where" class="min-w-0 flex-1 truncate">
 		{#if first === undefined}
-			No rows
+			{list.error === null ? 'No rows' : ''}
 		{:else if list.offset !== null}
 			Rows <b class="num font-medium text-ink"
 				>{count(list.offset + seen.from + 1)}–{count(
