@@ -8,10 +8,9 @@ import { SERVER, type Cluster } from './cluster';
 import { editor, enterValue } from './editor';
 import { expect, test, until } from './fixtures';
 import { enterPassword, PASSWORD, signIn, signInPage } from './sign-in';
+import { button } from './setup';
 
 const DAY_MS = 86_400_000;
-
-const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true }).last();
 
 /** Adds the administrator `ada`, and `grace`, who may only read and write. */
 async function addUsers(cluster: Cluster): Promise<void> {
@@ -121,7 +120,7 @@ test.describe('with a user', () => {
 		await cluster.json('POST', '/v1/tokens', { user: 'ada', name: 'ci' });
 		await page.getByLabel('Name of the new token').fill('ci');
 		await button(page, 'Create token').click();
-		await expect(page.getByRole('alert')).toContainText('The token was not created');
+		await expect(page.getByRole('alert')).toContainText('The token ada/ci was not created');
 	});
 
 	test('an edit does not bring back what was revoked meanwhile', async ({
@@ -219,7 +218,7 @@ test.describe('with a user', () => {
 
 		// A session that could not be revoked must not look ended.
 		checks.expectDown();
-		await page.route('**/v1/logout', (route) => route.abort(), { times: 1 });
+		await page.route('**/v1/logout', (route) => route.abort('connectionreset'), { times: 1 });
 		await page.getByRole('button', { name: /^Sign out/ }).click();
 		await expect(page.getByText('You are still signed in')).toBeVisible();
 		await page.getByRole('button', { name: /^Sign out/ }).click();

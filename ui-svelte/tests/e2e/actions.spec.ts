@@ -256,6 +256,7 @@ const ON_CLUSTER: Record<string, Case> = {
 	'a rolling restart': {
 		call: 'POST /api/v1/actions/rolling_restart',
 		async prepare(page, cluster) {
+			if ((await cluster.nodes()).length === 1) await cluster.addNodes('node2', 'node3');
 			await until('the last one has ended', async () => {
 				const operations = await cluster.json<{ state: string }[]>('GET', '/api/v1/operations');
 				return operations.every(({ state }) => state !== 'running');
@@ -290,7 +291,9 @@ test.describe('with an administrator', () => {
 			for (const status of [404, 504]) checks.expectStatus(status, /./);
 			const sent = await countRequests(page, call);
 			const unknown = page.getByText(/may have been/);
-			const notDone = page.getByText(/(was|were|could) not|Not saved|failed|Cancelled\./);
+			const notDone = page.getByText(
+				/(was|were|could) not (?!the leader)|Not saved|failed|Cancelled\./
+			);
 
 			// The second click comes when the first one has had its effect.
 			const doubled = await prepare(page, cluster, 'doubled');

@@ -1,8 +1,9 @@
-// A wall clock for a launcher and its nodes that a test can advance, with libfaketime.
+// A wall clock that a test can advance: for a launcher and its nodes with libfaketime, and for a page.
 
 import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import type { Page } from '@playwright/test';
 
 function library(): string {
 	const directories = ['', ...readdirSync('/usr/lib')].map((name) => join('/usr/lib', name));
@@ -17,7 +18,7 @@ export class FakeClock {
 	private aheadSeconds = 0;
 
 	constructor() {
-		this.advance({ hours: 0 });
+		writeFileSync(this.file, '+0\n');
 	}
 
 	/** The variables of the processes that use this clock. Their monotonic clock is unchanged. */
@@ -32,8 +33,9 @@ export class FakeClock {
 	}
 
 	/** The processes see the new time within two seconds. */
-	advance({ hours }: { hours: number }): void {
+	async advance(page: Page, { hours }: { hours: number }): Promise<void> {
 		this.aheadSeconds += hours * 3_600;
+		await page.clock.setSystemTime(Date.now() + this.aheadSeconds * 1_000);
 		writeFileSync(this.file, `+${this.aheadSeconds}\n`);
 	}
 

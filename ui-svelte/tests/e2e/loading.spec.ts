@@ -237,8 +237,8 @@ test.describe('on a cluster of one node', () => {
 		const compacted = page.getByRole('alert').filter({ hasText: 'the revision was compacted' });
 
 		await page.goto(`/data?key=a&at=${revision}`);
-		await expect(compacted).toHaveCount(3);
-		await expect(page.getByText(/No keys|did not exist/)).toHaveCount(0);
+		await expect(compacted).toHaveCount(2);
+		await expect(page.getByText(/No keys|No rows|did not exist|Local reads/)).toHaveCount(0);
 		await button(page, 'Changes since then').click();
 		await expect(page.getByRole('dialog').getByRole('alert')).toContainText('compacted');
 

@@ -53,7 +53,7 @@ test('a quorum that is lost twice within seconds is logged twice', async ({ clus
 
 test('the charts keep a node that was removed', async ({ page, cluster }) => {
 	await page.goto('/metrics');
-	const memory = page.getByRole('region', { name: 'Memory' });
+	const memory = page.getByRole('figure', { name: 'Memory' });
 	await expect(memory).toContainText('node3');
 	await cluster.act('node3', 'decommission');
 	await page.reload();
@@ -108,5 +108,5 @@ test('the charts of an earlier period have its marks', async ({ page, cluster })
 	// Each change of the alert settings is an event.
 	for (let n = 0; n < 110; n += 1) await cluster.json('PUT', '/api/v1/alerts', { webhook: null });
 	await page.goto(`/metrics?from=${from}&to=${to}`);
-	await expect(page.getByRole('region', { name: 'Throughput' })).toContainText(`term ${term}`);
+	await expect(page.getByRole('figure', { name: 'Throughput' })).toContainText(`term ${term}`);
 });

@@ -10,6 +10,7 @@ import type { Page } from '@playwright/test';
 import { detail, editor, enterValue } from './editor';
 import { Cluster, expect, test as base } from './fixtures';
 import { signInPage, useToken } from './sign-in';
+import { button } from './setup';
 
 const TOKEN = 'a-token-of-enough-letters';
 const OPTIONS = { nodes: 1, token: TOKEN };
@@ -51,8 +52,6 @@ const test = base.extend<{ reverseProxy: Proxy }>({
 });
 
 test.use({ clusterOptions: OPTIONS });
-
-const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true }).last();
 
 for (const host of ['launcher', 'node']) {
 	test(`a ${host} serves the dashboard below a path @smoke`, async ({

@@ -141,12 +141,14 @@ test.describe('on a cluster of one node', () => {
 			await head.click();
 			const request = head.locator('..').locator('api-request');
 			await expect(request).toBeAttached();
-			const tab = request.getByRole('tab', { name: 'Example' });
+			const tab = request
+				.locator('.request-body-container')
+				.getByRole('button', { name: 'Example' });
 			if ((await tab.count()) > 0) {
 				await tab.click();
 				const [method = '', path = ''] = (await head.innerText()).split(/\s+/);
 				examples.push({
-					method,
+					method: method.toUpperCase(),
 					path,
 					body: await request.locator('.request-body-param-user-input').inputValue()
 				});

@@ -3,8 +3,7 @@
 import type { Page } from '@playwright/test';
 import { expect, test, until, type Cluster } from './fixtures';
 import { PASSWORD, signIn } from './sign-in';
-
-const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true }).last();
+import { button } from './setup';
 
 async function revisionOf(cluster: Cluster): Promise<number> {
 	return (await cluster.json<{ revision: number }>('GET', '/v1/revision')).revision;

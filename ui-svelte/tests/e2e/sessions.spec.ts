@@ -45,7 +45,7 @@ test('an expired login asks for the password, and keeps the draft', async ({
 	await button(page, 'Edit').click();
 	await enterValue(page, 'typed');
 
-	clock.advance({ hours: 13 });
+	await clock.advance(page, { hours: 13 });
 	await expect(signInPage(page)).toBeVisible();
 	await signIn(page, 'ada');
 	await expect(editor(page)).toHaveText('typed');
@@ -63,7 +63,7 @@ test('a rotated token is listed for as long as it works', async ({ page, cluster
 	await expect(tokens(page)).toContainText('The previous token is valid until');
 	expect(await isValid(cluster, previous)).toBe(true);
 
-	clock.advance({ hours: 1.1 });
+	await clock.advance(page, { hours: 1.1 });
 	await expect(tokens(page)).not.toContainText('The previous token');
 	await expect.poll(() => isValid(cluster, previous)).toBe(false);
 	expect(await isValid(cluster, rotated)).toBe(true);
@@ -84,7 +84,7 @@ test('the warning of a token follows its time, and ends with a rotation', async 
 	await expect(page.getByLabel('Name')).toBeVisible();
 	await expect(warning).toHaveCount(0);
 
-	clock.advance({ hours: 80 * 24 });
+	await clock.advance(page, { hours: 80 * 24 });
 	await expect(warning).toContainText('expires in 9 days');
 	await page.getByRole('link', { name: 'Show tokens' }).click();
 	await expect(tokens(page)).toContainText('Expires in 9 days');
@@ -96,7 +96,7 @@ test('the warning of a token follows its time, and ends with a rotation', async 
 	await expect(page.getByLabel('Name')).toBeVisible();
 	await expect(warning).toHaveCount(0);
 
-	clock.advance({ hours: 91 * 24 });
+	await clock.advance(page, { hours: 91 * 24 });
 	await expect(warning).toContainText('has expired');
 });
 
@@ -109,6 +109,6 @@ test('a page that uses a token asks to sign in when that expires', async ({
 	await useToken(page, await createToken(cluster, 1));
 	await expect(page.getByTestId('health')).toBeVisible();
 
-	clock.advance({ hours: 25 });
+	await clock.advance(page, { hours: 25 });
 	await expect(signInPage(page)).toBeVisible();
 });

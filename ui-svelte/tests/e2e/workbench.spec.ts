@@ -4,21 +4,18 @@ import type { Locator, Page, Request } from '@playwright/test';
 import { detail, editor, enterValue, row } from './editor';
 import { expect, test, until, type Cluster } from './fixtures';
 import { prefetched } from './prefetch';
+import { chooseFromKeyMenu } from './setup';
 
 const isSearch = (request: Request) => request.headers().accept === 'application/x-ndjson';
-const menu = async (page: Page, name: string | RegExp) => {
-	await page.getByRole('button', { name: 'Key list actions' }).click();
-	await page.getByRole('menuitem', { name }).click();
-};
 
-test('JSON is edited with indentation, and invalid JSON is saved only after a confirmation', async ({
+test('JSON can be indented and minified, and invalid JSON is saved only after a confirmation', async ({
 	page,
 	cluster
 }) => {
 	await cluster.put('json/a', '{"max":5,"big":12345678901234567890}');
 	await page.goto('/data?key=json%2Fa');
 	await detail(page).getByRole('button', { name: 'Edit' }).click();
-	await expect(editor(page).locator('.cm-line')).toHaveCount(4);
+	await expect(editor(page).locator('.cm-line')).toHaveCount(1);
 	await enterValue(page, '{\n  "max": 6,\n}');
 	await expect(detail(page)).toContainText('Line 3: Expected a property name in double quotes.');
 	await detail(page).getByRole('button', { name: 'Save' }).click();
@@ -27,9 +24,9 @@ test('JSON is edited with indentation, and invalid JSON is saved only after a co
 	await enterValue(page, '{"max": 6, "big":12345678901234567890}');
 	await detail(page).getByRole('button', { name: 'Format' }).click();
 	await expect(editor(page).locator('.cm-line')).toHaveCount(4);
+	await detail(page).getByRole('button', { name: 'Minify' }).click();
 	await detail(page).getByRole('button', { name: 'Save' }).click();
 	await expect(detail(page).locator('dl')).toContainText(/Version\s*2/);
-	// As it was stored before: without whitespace.
 	expect(await cluster.get('json/a')).toBe('{"max":6,"big":12345678901234567890}');
 });
 
@@ -142,7 +139,7 @@ test('the preview of an undo shows the values, and only a part of large and many
 	const { revision } = await cluster.json<{ revision: number }>('POST', '/v1/txn', { success });
 
 	await page.goto('/data?prefix=preview%2F');
-	await menu(page, /Undo changes/);
+	await chooseFromKeyMenu(page, /Undo changes/);
 	await page.getByText('One revision').click();
 	await page.getByRole('textbox', { name: 'Revision' }).fill(String(revision));
 	await page.getByRole('button', { name: 'Preview' }).click();
@@ -180,7 +177,7 @@ test('key names are searched, and the view has a link', async ({ page, cluster }
 	expect(searches).toBe(1);
 
 	await page.goto('/data?prefix=find%2Fprod%2F');
-	await menu(page, 'Pin this prefix');
+	await chooseFromKeyMenu(page, 'Pin this prefix');
 	await page.goto('/data');
 	await page.getByRole('list', { name: 'Pinned prefixes' }).getByRole('button').click();
 	await expect(page).toHaveURL(/prefix=find%2Fprod%2F/);
