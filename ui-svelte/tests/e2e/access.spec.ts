@@ -2,7 +2,6 @@
 
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
-import type { Page } from '@playwright/test';
 import type { Role, User } from '../../src/lib/api/access';
 import { SERVER, type Cluster } from './cluster';
 import { editor, enterValue } from './editor';

@@ -6,7 +6,6 @@ import { readFileSync } from 'node:fs';
 import { createServer, request } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { promisify } from 'node:util';
-import type { Page } from '@playwright/test';
 import { detail, editor, enterValue } from './editor';
 import { Cluster, expect, test as base } from './fixtures';
 import { signInPage, useToken } from './sign-in';

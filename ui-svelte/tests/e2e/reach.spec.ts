@@ -167,17 +167,19 @@ test.describe('on a cluster of one node', () => {
 				/login/,
 				/./
 			].findIndex((kind) => kind.test(path));
+		const queries: Record<string, string> = {
+			'PUT /v1/quotas': '?prefix=shop/',
+			'PUT /v1/elections/{name}': '?token=1'
+		};
 		const { address } = await cluster.node('node1');
 		const headers: Record<string, string> = {};
 		for (const { method, path, body } of examples.sort((a, b) => rank(a) - rank(b))) {
 			const target = path.replace('roles/{name}', 'roles/admin').replace(/\{\w+\}/, 'ada');
-			const query = { 'PUT /v1/quotas': '?prefix=shop/', 'PUT /v1/elections/{name}': '?token=1' }[
-				`${method} ${path}`
-			];
+			const query = queries[`${method} ${path}`] ?? '';
 			headers['content-type'] = /import|batch/.test(path)
 				? 'application/x-ndjson'
 				: 'application/json';
-			const response = await fetch(`http://${address}${target}${query ?? ''}`, {
+			const response = await fetch(`http://${address}${target}${query}`, {
 				method,
 				headers,
 				body

@@ -1,7 +1,7 @@
 // @vitest-environment jsdom
-import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import type { Message } from '../api/sse';
-import { cluster, event, node, snapshot } from '../testing/shapes';
+import { cluster, node, snapshot } from '../testing/shapes';
 import type { ShareHandlers } from './share';
 import type { StreamHandlers, StreamStatus } from './stream';
 
