@@ -52,7 +52,8 @@ impl Availability {
 
     /// Returns `time` without the periods that contain its start and its end: the span from the
     /// first to the last moment at which no writes are known. If a period of at least `pause_max`
-    /// lies in between, only the part after it. `None` if nothing remains.
+    /// lies in between, it separates two outages, and only the later one is returned: whoever saw
+    /// that period has recorded the earlier one. `None` if nothing remains.
     pub(crate) fn uncovered(&self, time: Range<u64>, pause_max: u64) -> Option<Range<u64>> {
         let period_at = |moment: u64| {
             self.0.iter().find(|period| (period.start..=period.end).contains(&moment))

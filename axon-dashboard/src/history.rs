@@ -3,13 +3,12 @@
 use crate::files::{create_private_directory, replace_file};
 use crate::incidents::{Incidents, LastRun};
 use crate::metrics::history::{self, MetricsHistory, Saved};
-use crate::wire::millis;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::time::Instant;
 
 const INCIDENTS_FILE: &str = "incidents.json";
@@ -63,7 +62,7 @@ impl HistoryFiles {
         let path = |name| directory.as_ref().map(|directory| directory.join(name));
         let availability = read(path(AVAILABILITY_FILE));
         let last_run = read(path(LAST_RUN_FILE));
-        let incidents = Incidents::new(read(path(INCIDENTS_FILE)), availability, last_run, now);
+        let incidents = Incidents::new(read(path(INCIDENTS_FILE)), availability, &last_run, now);
         let metrics = MetricsHistory::load(path(METRICS_FILE).as_deref());
 
         let history = Self {
@@ -104,7 +103,7 @@ impl HistoryFiles {
             incidents: has_incidents.then(|| encode(incidents.shared())),
             metrics: has_metrics.then(|| metrics.lock().saved()),
             availability: encode(&incidents.availability),
-            last_run: LastRun { until: millis(SystemTime::now()), was_stopped: false },
+            last_run: incidents.last_run(false),
         })
     }
 
@@ -115,7 +114,7 @@ impl HistoryFiles {
             incidents: Some(encode(incidents.shared())),
             metrics: Some(metrics.lock().saved()),
             availability: encode(&incidents.availability),
-            last_run: LastRun { until: millis(SystemTime::now()), was_stopped: true },
+            last_run: incidents.last_run(true),
         }
     }
 

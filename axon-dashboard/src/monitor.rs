@@ -382,7 +382,7 @@ impl Monitor {
         let incidents = self.incidents.lock();
         let our_revision = incidents.revision();
         let is_sent = previous.is_some_and(|previous| previous.ours == our_revision);
-        let shared = if is_sent { None } else { Some(incidents.shared().clone()) };
+        let shared = if is_sent { None } else { Some(incidents.for_others()) };
         drop(incidents);
 
         let query = ReportQuery {
@@ -414,7 +414,7 @@ impl Monitor {
         if let Some(shared) = query.shared {
             incidents.merge(shared);
         }
-        let shared = if is_known { None } else { Some(incidents.shared().clone()) };
+        let shared = if is_known { None } else { Some(incidents.for_others()) };
 
         let availability = incidents.availability.clone();
         Ok(Report { replica, events, revision: incidents.revision(), shared, availability })

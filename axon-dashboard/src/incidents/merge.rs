@@ -19,8 +19,9 @@ pub(super) fn merge(ours: Vec<Incident>, theirs: &[Incident]) -> Vec<Incident> {
     for other in theirs.iter().filter(|other| !other.refuted) {
         // The other monitor may yet refute an ongoing incident, so that is neither copied nor
         // allowed to extend one that has ended. If it is ongoing here too, this monitor opens it.
-        let mut same = merged.iter().filter(|known| known.is_same(other)).peekable();
-        let is_only_ongoing_here = same.peek().is_some() && same.all(|known| known.ended.is_none());
+        let same: Vec<&Incident> = merged.iter().filter(|known| known.is_same(other)).collect();
+        let is_only_ongoing_here =
+            !same.is_empty() && same.iter().all(|known| known.ended.is_none());
         if other.ended.is_some() || is_only_ongoing_here {
             add(&mut merged, other.clone());
         }

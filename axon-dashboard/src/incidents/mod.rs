@@ -7,7 +7,8 @@
 //! * Each monitor decides by itself what is ongoing, and [merges](Incidents::merge) the lists of
 //!   the others. That is how it learns what happened while it was down, and which alerts were sent.
 //! * A monitor records only what it has seen. When it stops, its ongoing incidents end. They
-//!   continue if another monitor has seen them last.
+//!   continue if another monitor has seen them last. An outage that ends in this way is kept from
+//!   the others until it is known that the node was not merely cut off.
 //! * Every monitor is prepared to send every alert, but first waits one [`ALERT_STAGGER`] for each
 //!   reachable monitor with a lower node id. So normally one monitor sends an alert, the next one
 //!   takes over if that fails, and each side of a partition sends its own.
@@ -122,12 +123,12 @@ impl Incident {
 type ConditionKey = (String, Option<String>);
 
 /// How the previous run of a monitor ended.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct LastRun {
-    /// The last time at which it is known to have run.
-    pub(crate) until: u64,
+    /// When the condition of each ongoing or unconfirmed incident last held, by its id.
+    last_held: BTreeMap<u64, u64>,
     /// Whether it was stopped on purpose. The time until the next start is then no outage.
-    pub(crate) was_stopped: bool,
+    was_stopped: bool,
 }
 
 /// The incidents and the alert settings of a monitor. Times are milliseconds since 1970.
@@ -147,6 +148,10 @@ pub(crate) struct Incidents {
     last_held: BTreeMap<ConditionKey, u64>,
     /// The ids of the incidents that ended only because this monitor stopped.
     interrupted: BTreeSet<u64>,
+    /// The ids of the interrupted outages that have yet to be compared with the availability.
+    unconfirmed: BTreeSet<u64>,
+    /// When this monitor last saw an outage, or else started.
+    last_outage: u64,
     /// Since when each alert has been due, by the id of its incident.
     due_since: BTreeMap<(u64, Alert), u64>,
 }
@@ -165,14 +170,24 @@ impl Incidents {
     pub(crate) fn new(
         mut shared: MonitorsState,
         availability: Availability,
-        last_run: LastRun,
+        last_run: &LastRun,
         now: u64,
     ) -> Self {
         let mut interrupted = BTreeSet::new();
-        for incident in shared.incidents.iter_mut().filter(|incident| incident.ended.is_none()) {
-            incident.ended = Some(last_run.until.max(incident.started));
-            incident.next_step = None;
+        let mut unconfirmed = BTreeSet::new();
+        for incident in &mut shared.incidents {
+            let last_held = last_run.last_held.get(&incident.id).copied();
+            if incident.ended.is_none() {
+                incident.ended = last_held.max(Some(incident.started));
+                incident.next_step = None;
+            } else if last_held.is_none() {
+                continue;
+            }
+
             interrupted.insert(incident.id);
+            if incident.outage {
+                unconfirmed.insert(incident.id);
+            }
         }
 
         Self {
@@ -187,12 +202,34 @@ impl Incidents {
             is_start_unchecked: !last_run.was_stopped,
             last_held: BTreeMap::new(),
             interrupted,
+            unconfirmed,
+            last_outage: now,
             due_since: BTreeMap::new(),
         }
     }
 
     pub(crate) fn shared(&self) -> &MonitorsState {
         &self.shared
+    }
+
+    /// Returns what the other monitors may learn.
+    pub(crate) fn for_others(&self) -> MonitorsState {
+        let mut shared = self.shared.clone();
+        shared.incidents.retain(|incident| !self.unconfirmed.contains(&incident.id));
+        shared
+    }
+
+    /// Returns what the next run needs to know if this one ends now.
+    pub(crate) fn last_run(&self, was_stopped: bool) -> LastRun {
+        let last_held = |incident: &Incident| {
+            let time = match incident.ended {
+                None => self.last_held.get(&incident.condition()).copied(),
+                ended => ended.filter(|_| self.unconfirmed.contains(&incident.id)),
+            };
+            Some((incident.id, time?))
+        };
+        let last_held = self.shared.incidents.iter().filter_map(last_held).collect();
+        LastRun { last_held, was_stopped }
     }
 
     pub(crate) fn revision(&self) -> u64 {
@@ -221,9 +258,12 @@ impl Incidents {
             conditions.iter().any(|condition| condition.kind == *kind && condition.node == *node)
         });
 
-        if conditions.iter().all(|condition| !condition.is_outage) {
+        if conditions.iter().any(|condition| condition.is_outage) {
+            self.last_outage = now;
+        } else {
             self.availability.record(now);
         }
+        self.confirm_outages(now);
         self.add_unobserved_outage(now);
 
         // Usually there is nothing to do. Returning here avoids the copy that `change` makes. A
@@ -281,7 +321,10 @@ impl Incidents {
         for incident in incidents.iter_mut().filter(|incident| incident.ended.is_none()) {
             let key = incident.condition();
             let last_held = self.last_held.get(&key).copied().unwrap_or(incident.started);
-            if now.abs_diff(last_held).min(now.abs_diff(self.started)) >= QUIET {
+
+            // This monitor knows nothing of the time before it started.
+            let quiet_for = now.abs_diff(last_held).min(now.abs_diff(self.started));
+            if quiet_for >= QUIET {
                 incident.end(last_held, &self.availability);
                 self.last_held.remove(&key);
                 self.interrupted.remove(&incident.id);
@@ -290,6 +333,22 @@ impl Incidents {
 
         // A refuted outage whose alert is firing stays until its resolution has been sent.
         incidents.retain(|incident| !incident.refuted || incident.alerted == Some(Alert::Firing));
+    }
+
+    /// Narrows or refutes the interrupted outages, once the other monitors have had time to report
+    /// what they saw.
+    fn confirm_outages(&mut self, now: u64) {
+        if self.unconfirmed.is_empty() || now.abs_diff(self.last_outage) < QUIET {
+            return;
+        }
+
+        let unconfirmed = std::mem::take(&mut self.unconfirmed);
+        for incident in &mut self.shared.incidents {
+            if let Some(ended) = incident.ended.filter(|_| unconfirmed.contains(&incident.id)) {
+                incident.end(ended, &self.availability);
+            }
+        }
+        self.revision += 1;
     }
 
     /// Adds an outage if nobody saw the cluster take writes around this monitor's start.

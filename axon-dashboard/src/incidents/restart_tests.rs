@@ -27,12 +27,17 @@ struct Simulation {
 impl Simulation {
     fn new(seed: u64) -> Self {
         let monitor = |_| {
-            Incidents::new(MonitorsState::default(), Availability::default(), LastRun::default(), 0)
+            Incidents::new(
+                MonitorsState::default(),
+                Availability::default(),
+                &LastRun::default(),
+                0,
+            )
         };
         Self {
             random: StdRng::seed_from_u64(seed),
             monitors: (0..NODES).map(monitor).collect(),
-            down: [None; NODES],
+            down: Default::default(),
             connected: [0; NODES],
             truth: Vec::new(),
         }
@@ -46,12 +51,12 @@ impl Simulation {
     fn toggle(&mut self, node: usize) {
         let now = self.second() * SECOND;
         let Some(last_run) = self.down[node].take() else {
-            self.down[node] = Some(LastRun { until: now, was_stopped: self.random.random() });
+            self.down[node] = Some(self.monitors[node].last_run(self.random.random()));
             return;
         };
 
         let Incidents { shared, availability, .. } = &self.monitors[node];
-        self.monitors[node] = Incidents::new(shared.clone(), availability.clone(), last_run, now);
+        self.monitors[node] = Incidents::new(shared.clone(), availability.clone(), &last_run, now);
         self.connected[node] = self.second() + self.random.random_range(0..3);
     }
 
@@ -118,14 +123,14 @@ impl Simulation {
         self.run(30);
     }
 
-    /// Returns the longest time within `incident` in which its condition did not hold.
-    fn longest_pause(&self, incident: &Incident) -> u64 {
+    /// Returns the times within `incident` in which its condition did not hold, in order.
+    fn pauses(&self, incident: &Incident) -> Vec<u64> {
         let ended = incident.ended.expect("all incidents have ended");
         let seconds = &self.truth[(incident.started / SECOND) as usize..(ended / SECOND) as usize];
 
         let is_its = |held: &Condition| held.kind == incident.kind && held.node == incident.node;
         let pauses = seconds.split(|conditions| conditions.iter().any(is_its));
-        pauses.map(|pause| pause.len() as u64 * SECOND).max().unwrap_or_default()
+        pauses.map(|pause| pause.len() as u64 * SECOND).collect()
     }
 }
 
@@ -155,7 +160,9 @@ fn incidents_are_true_and_stay_as_they_are_in_any_order_of_stops_and_starts() {
             past.clone_from(incidents);
 
             for incident in incidents {
-                assert!(simulation.longest_pause(incident) <= QUIET, "seed {seed}: {incident:?}");
+                let pauses = simulation.pauses(incident);
+                assert!(pauses.iter().all(|pause| *pause <= QUIET), "seed {seed}: {incident:?}");
+                assert_eq!(pauses.last(), Some(&0), "seed {seed}: {incident:?} ends late");
                 checked += 1;
             }
         }

@@ -7,13 +7,13 @@ use crate::wire::{State, Webhook, WebhookFormat};
 use std::ops::Range;
 
 fn monitor() -> Incidents {
-    Incidents::new(MonitorsState::default(), Availability::default(), LastRun::default(), 0)
+    Incidents::new(MonitorsState::default(), Availability::default(), &LastRun::default(), 0)
 }
 
-/// Returns the next run of a monitor that was killed at the second `killed`.
-fn restarted(monitor: Incidents, killed: u64, started: u64) -> Incidents {
-    let last_run = LastRun { until: killed * SECOND, was_stopped: false };
-    Incidents::new(monitor.shared, monitor.availability, last_run, started * SECOND)
+/// Returns the next run of a monitor that was killed.
+fn restarted(monitor: Incidents, started: u64) -> Incidents {
+    let last_run = monitor.last_run(false);
+    Incidents::new(monitor.shared, monitor.availability, &last_run, started * SECOND)
 }
 
 /// Lets `monitor` see `nodes` in each of these `seconds`.
@@ -43,8 +43,8 @@ fn webhook(url: &str) -> AlertSettings {
 }
 
 pub(super) fn exchange(one: &mut Incidents, other: &mut Incidents) {
-    other.merge(one.shared.clone());
-    one.merge(other.shared.clone());
+    other.merge(one.for_others());
+    one.merge(other.for_others());
     other.availability.merge(one.availability.clone());
     one.availability.merge(other.availability.clone());
 }
@@ -120,7 +120,7 @@ fn an_outage_in_which_no_monitor_ran_is_added_afterwards() {
     let mut monitors = [10, 30].map(|killed| {
         let mut monitor = monitor();
         show(&mut monitor, 0..killed + 1, &up(3));
-        restarted(monitor, killed, 74)
+        restarted(monitor, 74)
     });
 
     for second in 75..90 {
@@ -140,7 +140,7 @@ fn an_outage_of_all_nodes_is_one_incident_if_they_return_one_by_one() {
     let mut before = monitor();
     show(&mut before, 0..31, &up(3));
 
-    let mut monitor = restarted(before, 30, 74);
+    let mut monitor = restarted(before, 74);
     show(&mut monitor, 75..95, &up(1));
     show(&mut monitor, 95..97, &up(2));
     show(&mut monitor, 97..110, &up(3));
@@ -164,7 +164,7 @@ fn monitors_agree_on_an_incident_whether_they_saw_all_of_it_a_part_or_nothing() 
     assert_eq!(periods(&nothing), [], "it is not ongoing there");
 
     show(&mut all, 40..50, &up(3));
-    let mut part = restarted(part, 14, 900);
+    let mut part = restarted(part, 900);
     exchange(&mut all, &mut part);
     exchange(&mut all, &mut nothing);
     for monitor in [&all, &part, &nothing] {
@@ -184,7 +184,7 @@ fn an_incident_continues_on_a_monitor_that_restarts_during_it() {
     let [firing] = restarts.due_alerts(20 * SECOND, 0).try_into().unwrap();
     restarts.mark_alerted(&firing);
 
-    let mut restarts = restarted(restarts, 19, 59);
+    let mut restarts = restarted(restarts, 59);
     assert_eq!(restarts.due_alerts(59 * SECOND, 0), []);
     exchange(&mut stays, &mut restarts);
     show(&mut restarts, 60..90, &up(2));
@@ -208,6 +208,31 @@ fn a_node_that_was_cut_off_does_not_join_the_outages_of_the_others() {
         show(&mut other, second..second + 1, &up(3));
     }
     assert_eq!(periods(&other), [("no_quorum", 20, Some(29)), ("no_quorum", 59, Some(70))]);
+}
+
+#[test]
+fn a_node_that_is_restarted_while_it_is_cut_off_withdraws_its_outage() {
+    for restarts in [&[40][..], &[40, 60], &[99]] {
+        let [mut alone, mut other] = [(); 2].map(|()| monitor());
+        show(&mut alone, 0..5, &up(3));
+        for second in 5..100 {
+            if restarts.contains(&second) {
+                alone = restarted(alone, second + 5);
+            }
+            if alone.started <= second * SECOND {
+                show(&mut alone, second..second + 1, &up(1));
+            }
+        }
+
+        show(&mut other, 0..104, &up(3));
+        for second in 104..130 {
+            exchange(&mut alone, &mut other);
+            show(&mut alone, second..second + 1, &up(3));
+            show(&mut other, second..second + 1, &up(3));
+            assert_eq!(periods(&other), [], "{restarts:?}");
+        }
+        assert_eq!(periods(&alone), [], "{restarts:?}");
+    }
 }
 
 #[test]
