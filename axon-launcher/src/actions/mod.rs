@@ -215,8 +215,13 @@ impl Actions {
         let added = operation.node.filter(|_| is_adding);
         let added = added.and_then(|name| self.supervisor.nodes.find(&name).ok());
 
-        // It may be a voter by now, and stopping that could cost the quorum.
-        if let Some(node) = added.as_ref().filter(|node| node.view().is_ready()) {
+        // Stopping a voter could cost the quorum, and a node that is ready may become one at once.
+        let shown = self.monitor.state().nodes;
+        let has_joined = |node: &&NodeHandle| {
+            let mut voters = shown.iter().filter(|shown| steps::is_voter(shown));
+            node.view().is_ready() || voters.any(|voter| voter.id == node.name().as_str())
+        };
+        if let Some(node) = added.as_ref().filter(has_joined) {
             let reason = format!("{} has already joined; decommission it instead", node.name());
             return Err(ControlError::Rejected(reason));
         }

@@ -256,7 +256,9 @@ pub async fn add(
     join_step(actions, node, run, is_member).await?;
     join_step(actions, node, run, is_ready).await?;
     if membership == NewMembership::Voter {
-        join_step(actions, node, run, is_voter).await?;
+        // It has joined, so `Actions::cancel` would refuse.
+        run.begin_step(Cancel::No)?;
+        run.unless_cancelled(until_shown(actions, node, run, JOIN_TIMEOUT, is_voter)).await??;
     }
     Ok(())
 }
@@ -436,7 +438,7 @@ fn is_ready(shown: &Node) -> bool {
     shown.ready && is_member(shown)
 }
 
-fn is_voter(shown: &Node) -> bool {
+pub fn is_voter(shown: &Node) -> bool {
     shown.is(Membership::Voter)
 }
 
