@@ -30,7 +30,7 @@ use axon_dashboard::Monitor;
 use axon_server::auth::audit::{Audit, AuditEntry};
 use axon_server::cli::args::{ArgsError, access};
 use axon_server::dashboard::request::Actor;
-use axon_server::net::{self, Budget, Connection};
+use axon_server::net::{self, Attempts, Budget, Connection};
 use axon_server::wire::access::{ClusterIdentity, Me};
 use axon_server::wire::problem::{Code, Problem};
 use axon_server::{BearerToken, Hosts, bearer, routes_at};
@@ -104,6 +104,7 @@ pub struct Guard {
     /// Knows the id and the name of the cluster.
     monitor: Arc<Monitor>,
     audit: Audit,
+    attempts: Attempts,
     /// Responses that clients have not read yet.
     responses: Budget,
 }
@@ -133,12 +134,15 @@ impl Guard {
             users: Arc::new(UserLookup::new(supervisor, allows_anonymous)),
             monitor,
             audit: Audit::default(),
+            attempts: Attempts::default(),
             responses: Budget::new("response_bytes", RESPONSE_BYTES_MAX),
         }
     }
 
     /// Authenticates and authorizes a request, and passes it on if it is allowed.
     async fn serve(&self, mut request: Request, next: Next) -> Result<Response, Problem> {
+        self.attempts.admit(request.headers())?;
+
         let client = self.identify(&request);
         let address = client_address(&request);
         request.extensions_mut().insert(client.clone());

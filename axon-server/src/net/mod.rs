@@ -18,6 +18,7 @@
 //! HTTP/2 connections have limits of their own ([`http2`]). Routing is out of scope.
 
 mod accept;
+mod attempts;
 mod body;
 mod budget;
 mod conn;
@@ -31,6 +32,7 @@ pub mod tls;
 mod unread;
 
 pub use accept::{Connection, ConnectionLimits, raise_open_files_limit};
+pub use attempts::Attempts;
 pub use body::{BodyHandle, map_data};
 pub(crate) use budget::network;
 #[cfg(test)]

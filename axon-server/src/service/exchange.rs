@@ -284,6 +284,9 @@ impl Exchange {
             check_cluster(&self.call, expected)?;
         }
 
+        // The first attempt may have revoked the credentials, so they are checked afterwards.
+        self.call.attempts.admit(request.headers())?;
+
         if route.access != RouteAccess::Public {
             if self.call.caller.is_unauthenticated() {
                 self.call = Box::pin(identify_again(&self.call, &request)).await?;

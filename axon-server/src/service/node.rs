@@ -8,7 +8,7 @@ use crate::auth::audit::Audit;
 use crate::auth::caller::Authenticator;
 use crate::auth::passwords::Passwords;
 use crate::net::stream_permits::StreamPermits;
-use crate::net::{Budget, ConnectionLimits};
+use crate::net::{Attempts, Budget, ConnectionLimits};
 use crate::wire::change_cache::ChangeCache;
 use axon_core::access::Authorization;
 use axon_core::serve::{LocalSnapshot, LogRateLimiter, ReadKeys};
@@ -62,6 +62,7 @@ pub(crate) struct Node {
     pub(super) memory: MemoryBudgets,
     pub(super) authenticator: Authenticator,
     pub(super) audit: Audit,
+    pub(super) attempts: Attempts,
     /// Throttles the log lines about slow requests, for each user.
     pub(super) slow_log: LogRateLimiter<Option<Arc<str>>>,
     /// Whether the replica has caught up with its cluster since this server started.
@@ -163,6 +164,7 @@ impl Node {
             draining: Sender::new(false),
             memory,
             audit: Audit::default(),
+            attempts: Attempts::default(),
             slow_log: LogRateLimiter::default(),
             was_current: AtomicBool::new(false),
             reported: AtomicU64::new(0),

@@ -108,6 +108,12 @@ export async function raw(
 		throw new ApiError({ status: 0, code: 'no_path', message, outcome });
 	}
 
+	// If the connection breaks, the browser sends the request again. The server must recognize that.
+	const headers = headersOf(options);
+	if (isWrite(method) && !headers.has('idempotency-key')) {
+		headers.set('x-axon-attempt', crypto.getRandomValues(new Uint32Array(4)).join('-'));
+	}
+
 	const deadline = new AbortController();
 	const timeoutMs = options.timeoutMs ?? TIMEOUT_MS;
 	const timer = Number.isFinite(timeoutMs)
@@ -117,7 +123,7 @@ export async function raw(
 	try {
 		const response = await fetch(url(path, options.query), {
 			method,
-			headers: headersOf(options),
+			headers,
 			body: options.json === undefined ? (options.body ?? null) : JSON.stringify(options.json),
 			signal: AbortSignal.any(signals),
 			cache: 'no-store'
