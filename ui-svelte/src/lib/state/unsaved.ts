@@ -8,7 +8,7 @@ interface Unsaved<T> {
 	restore: (snapshot: T) => void;
 }
 
-/** Stores a snapshot whenever the page is left. If that is not possible, the browser asks first. */
+/** Stores a snapshot whenever the page is left. The browser asks first: closing the tab discards it. */
 export async function keepUnsaved<T>(name: string, { snapshot, restore }: Unsaved<T>) {
 	await userData.opened;
 
@@ -18,7 +18,7 @@ export async function keepUnsaved<T>(name: string, { snapshot, restore }: Unsave
 
 	addEventListener('beforeunload', (event) => {
 		const unsaved = snapshot();
-		const isStored = userData.set('sessionStorage', name, JSON.stringify(unsaved));
-		if (unsaved !== null && !isStored && userData.isOpen()) event.preventDefault();
+		userData.set('sessionStorage', name, JSON.stringify(unsaved));
+		if (unsaved !== null && userData.isOpen()) event.preventDefault();
 	});
 }

@@ -1,5 +1,6 @@
 <!-- Shows the settings of the cluster, and lets an operator change them. -->
 <script lang="ts">
+	import { untrack } from 'svelte';
 	import { changeSettings, getSettings, type Settings } from '$lib/api/settings';
 	import { live } from '$lib/live/cluster.svelte';
 	import { Action } from '$lib/state/action.svelte';
@@ -34,12 +35,8 @@
 
 	/** Whether the user has tried to save the fields as they are. */
 	let isSubmitted = $state(false);
-	/** The change that waits for a confirmation, its fields, and the settings that it replaces. */
-	let pending = $state.raw<{
-		change: Partial<Settings>;
-		fields: Partial<Form>;
-		current: Settings;
-	} | null>(null);
+	/** The change that waits for a confirmation, and the settings that it replaces. */
+	let pending = $state.raw<{ change: Partial<Settings>; current: Settings } | null>(null);
 
 	const readonly = $derived(!session.may('operator'));
 	const stored = $derived(toForm(saved));
@@ -58,29 +55,35 @@
 		edits.fields = Object.fromEntries(changed);
 	}
 
+	// An edit ends once it is stored, even if the response to its save was lost. Otherwise it would
+	// later revert the change of another operator.
+	const storedText = $derived(JSON.stringify(stored));
+	$effect(() => {
+		void storedText;
+		untrack(() => {
+			const isUnsaved = ([name]: [string, unknown]) => name in typed.change || name in typed.errors;
+			edits.fields = Object.fromEntries(Object.entries(edits.fields).filter(isUnsaved));
+		});
+	});
+
 	async function submit(event: SubmitEvent) {
 		event.preventDefault();
 		isSubmitted = true;
 		if (reason !== null || !isValid) return;
 
 		const { change } = typed;
-		const fields = { ...edits.fields };
 		await action.run(DEED, async () => {
 			// Another operator may have raised a limit since the last poll.
 			const current = await getSettings();
-			if (isRisky(change, current)) pending = { change, fields, current };
-			else await save(change, fields);
+			if (isRisky(change, current)) pending = { change, current };
+			else await save(change);
 		});
 	}
 
-	/** Saves `change`, and drops the edits that it was made of. Later ones stay. */
-	async function save(change: Partial<Settings>, fields: Partial<Form>) {
+	async function save(change: Partial<Settings>) {
 		await changeSettings(change);
 		await reload();
 
-		const all = Object.entries(edits.fields);
-		const later = all.filter(([name, value]) => value !== fields[name as keyof Form]);
-		edits.fields = Object.fromEntries(later);
 		isSubmitted = false;
 		session.refresh();
 		toasts.add({ tone: 'ok', title: 'Settings saved' });
@@ -140,12 +143,12 @@
 </form>
 
 {#if pending !== null}
-	{@const { change, fields, current } = pending}
+	{@const { change, current } = pending}
 	<ConfirmChange
 		{change}
 		{current}
 		deed={DEED}
-		run={() => save(change, fields)}
+		run={() => save(change)}
 		onclose={() => (pending = null)}
 	/>
 {/if}

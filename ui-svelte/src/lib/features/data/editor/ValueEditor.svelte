@@ -38,8 +38,7 @@
 	});
 
 	function setMode(mode: DraftMode) {
-		const reason = 'The value is not valid UTF-8. Edit it as hex, or upload a file.';
-		formatError = draft.setMode(mode) ? null : reason;
+		formatError = draft.setMode(mode);
 	}
 
 	function layOut(layout: 'indented' | 'minified') {

@@ -108,7 +108,7 @@ export class Draft {
 	static of(key: Bytes, entry: Entry | null = null, value: Bytes = new Uint8Array()): Draft {
 		const name = display(key);
 		const text = readable(value);
-		return new Draft({
+		const fields: DraftFields = {
 			name: name.text,
 			nameForm: name.binary ? 'escapes' : 'text',
 			...(text === null ? hexFields(value) : textFields(text)),
@@ -118,7 +118,12 @@ export class Draft {
 			base: entry?.mod_revision ?? null,
 			original: encodeText(value),
 			expiring: expires(entry)
-		});
+		};
+
+		// Derived values stop following once the component that has created them is destroyed.
+		let draft!: Draft;
+		$effect.root(() => void (draft = new Draft(fields)));
+		return draft;
 	}
 
 	get mode(): DraftMode {
@@ -192,21 +197,28 @@ export class Draft {
 		return true;
 	}
 
-	/** Switches the format. Returns false if the bytes cannot be represented in it. */
-	setMode(mode: DraftMode): boolean {
-		// Without a chosen file, the text applies again.
-		if (this.fields.file === null) this.fields.usesFile = false;
+	/** Switches the format. Returns why the value cannot be shown in it; null: it has switched. */
+	setMode(mode: DraftMode): string | null {
+		const { fields } = this;
 
-		const now = this.bytes;
+		// Without a chosen file, the text applies again.
+		if (fields.file === null) fields.usesFile = false;
+
 		if (mode !== 'file' && mode !== this.mode) {
-			const text = now.ok ? asText(now.bytes) : this.fields.text;
-			if (now.ok && mode === 'hex') Object.assign(this.fields, hexFields(now.bytes));
-			else if (text === null) return false;
-			else Object.assign(this.fields, textFields(text));
+			const now = this.bytes;
+			if (!now.ok) return now.reason;
+
+			const text = asText(now.bytes);
+			if (mode === 'hex') Object.assign(fields, hexFields(now.bytes));
+			else if (text !== null) Object.assign(fields, textFields(text));
+			else return 'The value is not valid UTF-8. Edit it as hex, or upload a file.';
+
+			// From now on it would replace what is typed.
+			fields.file = null;
 		}
 
-		this.fields.usesFile = mode === 'file';
-		return true;
+		fields.usesFile = mode === 'file';
+		return null;
 	}
 
 	chooseFile(name: string, bytes: Bytes): void {
@@ -219,7 +231,8 @@ export class Draft {
 		if (key === null || !bytes.ok || this.invalid !== null) return null;
 
 		this.#failedCheck = null;
-		return { key, value: bytes.bytes, ttl: this.fields.ttl };
+		const { ttl, expiring } = this.fields;
+		return { key, value: bytes.bytes, ttl, keepsExpiry: expiring && ttl === '' };
 	}
 
 	/** Continues from `content`, which was saved as `revision`. What was entered since stays. */

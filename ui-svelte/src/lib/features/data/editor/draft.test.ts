@@ -51,8 +51,26 @@ describe('a binary draft', () => {
 		const draft = draftOf(Uint8Array.of(0xff, 1, 0));
 		expect(draft.mode).toBe('hex');
 		draft.setMode('file');
-		expect(draft.setMode('text')).toBe(false);
+		expect(draft.setMode('text')).toContain('not valid UTF-8');
 		expect([draft.mode, draft.changed]).toEqual(['hex', false]);
+	});
+
+	it('stays hex while its digits are incomplete', () => {
+		const draft = draftOf(Uint8Array.of(0xff));
+		draft.fields.text = '41 42 4';
+		expect(draft.setMode('text')).not.toBeNull();
+		expect([draft.mode, draft.fields.text]).toEqual(['hex', '41 42 4']);
+	});
+
+	it('keeps the edits of a file after another visit to the file chooser', () => {
+		const draft = draftOf(Uint8Array.of(0xff));
+		draft.setMode('file');
+		draft.chooseFile('a.txt', Uint8Array.of(0x61));
+		draft.setMode('text');
+		draft.fields.text = 'edited';
+		draft.setMode('file');
+		draft.setMode('text');
+		expect(textOf(draft)).toBe('edited');
 	});
 
 	it('survives a reload with its file, its time to live and the expiry of its key', () => {

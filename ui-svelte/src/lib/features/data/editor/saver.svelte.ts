@@ -3,8 +3,8 @@
  *
  * * A save succeeds only if the key has not changed since it was opened.
  * * A save that is requested during another one follows it.
- * * A write without a response is repeated, with its idempotency key, before the next one. So it is
- *   applied once, and the next one does not conflict with it.
+ * * A write without a response is repeated with its idempotency key, so it is applied once. If the
+ *   draft has changed since, it is repeated only to learn whether it has caused a conflict.
  */
 import { ApiError } from '$lib/api/client';
 import { getKey, newIdempotencyKey, putKey, type Entry, type PutOptions } from '$lib/api/kv';
@@ -17,7 +17,9 @@ import { Action } from '$lib/state/action.svelte';
 export interface Content {
 	readonly key: Bytes;
 	readonly value: Bytes;
+	/** In seconds. Empty: the key does not expire, unless it keeps its expiry. */
 	readonly ttl: string;
+	readonly keepsExpiry: boolean;
 }
 
 /** The part of a draft that a saver needs. */
@@ -46,14 +48,22 @@ interface Write {
 
 const isSame = (a: Content, b: Content) => equal(a.value, b.value) && a.ttl === b.ttl;
 
+function writeOf(content: Content, base: number | null): Write {
+	const condition: PutOptions = base === null ? { ifNoneMatch: '*' } : { ifMatch: base };
+
+	// A time to live of 0 makes the key permanent, even if the version that it replaces expires.
+	const ttl = content.keepsExpiry ? undefined : Number(content.ttl);
+	return { content, options: { ...condition, ttl, idempotencyKey: newIdempotencyKey() } };
+}
+
 export class Saver {
 	readonly action = new Action();
 	readonly #draft: Source;
 	#conflict = $state.raw<Conflict | null>(null);
 	/** What is to be written next. */
 	#wanted: Content | null = null;
-	/** The write whose outcome is not known yet. */
-	#unanswered: Write | null = null;
+	/** The writes whose outcomes are not known yet. All expect the same revision. */
+	#unanswered: Write[] = [];
 
 	constructor(draft: Source) {
 		this.#draft = draft;
@@ -83,7 +93,7 @@ export class Saver {
 		if (this.action.busy) return null;
 
 		const { key } = content;
-		if (this.#unanswered && !equal(this.#unanswered.content.key, key)) this.#unanswered = null;
+		this.#unanswered = this.#unanswered.filter(({ content }) => equal(content.key, key));
 		this.#conflict = null;
 
 		let revision = base;
@@ -93,39 +103,46 @@ export class Saver {
 		return isDone && revision !== null ? { key, revision } : null;
 	}
 
-	/** Writes `wanted` over the revision `base`, or else repeats the unanswered write. */
+	/** Writes `wanted` over the revision `base`, or finds the unanswered write that has replaced that. */
 	async #write(wanted: Content, base: number | null): Promise<number> {
-		const condition: PutOptions = base === null ? { ifNoneMatch: '*' } : { ifMatch: base };
-		const ttl = wanted.ttl === '' ? undefined : Number(wanted.ttl);
-		const fresh = {
-			content: wanted,
-			options: { ...condition, ttl, idempotencyKey: newIdempotencyKey() }
-		};
-		const write = this.#unanswered ?? fresh;
-		const { content, options } = write;
+		const repeated = this.#unanswered.find(({ content }) => isSame(content, wanted));
 
-		try {
-			const { revision } = await putKey(content.key, content.value, options);
-			this.#unanswered = null;
-			this.#draft.rebase(content, revision);
-			if (isSame(this.#wanted ?? wanted, content)) this.#wanted = null;
-			return revision;
-		} catch (error) {
-			await this.#rejected(write, error);
-			throw error;
+		for (let write = repeated ?? writeOf(wanted, base); ;) {
+			try {
+				return await this.#send(write);
+			} catch (error) {
+				this.#noteFailure(write, error);
+				if (!isConflict(error)) throw error;
+
+				const [earlier] = this.#unanswered;
+				if (earlier === undefined) {
+					const { key } = wanted;
+					this.#conflict = { key, current: (await getKey(key))?.entry ?? null };
+					throw error;
+				}
+				write = earlier;
+			}
 		}
 	}
 
-	async #rejected(write: Write, error: unknown): Promise<void> {
-		if (isUnknown(error)) this.#unanswered = write;
+	async #send({ content, options }: Write): Promise<number> {
+		const { revision } = await putKey(content.key, content.value, options);
+		this.#unanswered = [];
+		this.#draft.rebase(content, revision);
+		if (this.#wanted !== null && isSame(this.#wanted, content)) this.#wanted = null;
+		return revision;
+	}
+
+	#noteFailure(write: Write, error: unknown): void {
+		const others = this.#unanswered.filter((other) => other !== write);
 
 		// Only a request that was executed tells what has become of its earlier attempts.
 		const isExecuted = error instanceof ApiError && !error.retryable && error.status !== 401;
-		if (isUnknown(error) || !isExecuted) return;
-		this.#unanswered = null;
-		this.action.settle();
-
-		const { key } = write.content;
-		if (isConflict(error)) this.#conflict = { key, current: (await getKey(key))?.entry ?? null };
+		if (isUnknown(error)) {
+			this.#unanswered = [...others, write];
+		} else if (isExecuted) {
+			this.#unanswered = others;
+			if (others.length === 0) this.action.settle();
+		}
 	}
 }
