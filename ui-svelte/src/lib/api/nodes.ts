@@ -3,7 +3,7 @@
 import { request } from './client';
 import type { Cluster, DryRun, Node, Operation } from './types';
 
-export type Action =
+export type NodeAction =
 	'start' | 'stop' | 'restart' | 'kill' | 'promote' | 'transfer' | 'replace' | 'decommission';
 
 const nodePath = (id: string) => `/api/v1/nodes/${encodeURIComponent(id)}`;
@@ -19,11 +19,11 @@ export function addNode({ id, learner }: { id: string; learner: boolean }): Prom
 type Target = Pick<Node, 'id' | 'node_id' | 'managed'>;
 
 /** Starts an operation of the launcher. */
-export const act = (id: string, action: Action) =>
+export const act = (id: string, action: NodeAction) =>
 	request<Operation>('POST', `${nodePath(id)}/actions/${action}`);
 
 /** Promotes or removes a member that no launcher runs, or transfers leadership to it. */
-export function changeMember({ node_id: to }: Target, action: Action): Promise<unknown> {
+export function changeMember({ node_id: to }: Target, action: NodeAction): Promise<unknown> {
 	// By id: a new member may have the name by now. A learner may first have to catch up.
 	const [path, timeoutMs] = [`/v1/members/${to}`, 60_000];
 	if (action === 'promote') return request('POST', `${path}/promote`, { timeoutMs });
@@ -31,7 +31,7 @@ export function changeMember({ node_id: to }: Target, action: Action): Promise<u
 	return request('POST', '/v1/leader/transfer', { json: { to }, timeoutMs });
 }
 
-export const dryRun = ({ id, managed }: Target, action: Action, signal?: AbortSignal) =>
+export const dryRun = ({ id, managed }: Target, action: NodeAction, signal?: AbortSignal) =>
 	managed
 		? request<DryRun>('POST', `${nodePath(id)}/actions/${action}`, {
 				query: { dry_run: true },

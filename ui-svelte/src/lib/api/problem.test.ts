@@ -25,6 +25,8 @@ describe('problemText', () => {
 		);
 		const line = error('too_large', 'x', { what: 'key', limit: 4_096, line: 7 });
 		expect(problemText(line, 'Not imported').text).toContain('The key in line 7 is over the limit');
+		const name = error('too_large', 'x', { what: 'cluster_name', limit: 64, got: 200 });
+		expect(problemText(name, 'Not saved').text).toContain('The cluster name has 200 bytes');
 		const body = error('too_large', 'x', { what: 'body', limit: 1_048_576 });
 		expect(problemText(body, 'Not saved').text).toContain(
 			'The body is over the limit of 1,048,576 bytes'

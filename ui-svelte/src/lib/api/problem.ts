@@ -43,7 +43,7 @@ export function problemText(error: unknown, what: string): ProblemText {
 	const where = line === null ? '' : ` in line ${line}`;
 	return {
 		title,
-		text: `The ${thing}${where} ${size} the limit of ${count(limit)} bytes (${bytes(limit)}).`
+		text: `The ${thing.replaceAll('_', ' ')}${where} ${size} the limit of ${count(limit)} bytes (${bytes(limit)}).`
 	};
 }
 

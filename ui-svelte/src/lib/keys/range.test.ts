@@ -1,6 +1,15 @@
 import { describe, expect, it } from 'vitest';
 import { asText, toBytes } from '$lib/format/key';
-import { compare, concat, equal, keyId, prefixEnd, startsWith, successor } from './range';
+import {
+	commonPrefix,
+	compare,
+	concat,
+	equal,
+	keyId,
+	prefixEnd,
+	startsWith,
+	successor
+} from './range';
 
 const bytes = (...all: number[]) => Uint8Array.from(all);
 
@@ -51,4 +60,12 @@ describe('bytes and text', () => {
 		expect(keyId(bytes(0xff, 0x61))).not.toBe(keyId(toBytes('\u00ffa')));
 		expect(keyId(concat(toBytes('a'), toBytes('b')))).toBe(keyId(toBytes('ab')));
 	});
+});
+
+it('finds the prefix that keys have in common', () => {
+	const common = (...keys: string[]) => asText(commonPrefix(keys.map(toBytes)));
+	expect(common('shop/a', 'shop/b/c')).toBe('shop/');
+	expect(common('shop/a', 'shop')).toBe('shop');
+	expect(common('shop', 'shop/a')).toBe('shop');
+	expect(common('a', 'b')).toBe('');
 });

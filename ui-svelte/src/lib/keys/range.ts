@@ -20,6 +20,12 @@ export function startsWith(key: Uint8Array, prefix: Uint8Array): boolean {
 	return key.length >= prefix.length && equal(key.subarray(0, prefix.length), prefix);
 }
 
+/** Returns the longest prefix that all of `keys` have. */
+export function commonPrefix([first = new Uint8Array(), ...others]: readonly Bytes[]): Bytes {
+	const end = first.findIndex((byte, at) => others.some((key) => key[at] !== byte));
+	return end === -1 ? first : first.slice(0, end);
+}
+
 export function concat(a: Uint8Array, b: Uint8Array): Bytes {
 	const both = new Uint8Array(a.length + b.length);
 	both.set(a);

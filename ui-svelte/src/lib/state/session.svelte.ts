@@ -4,10 +4,9 @@ import { untrack } from 'svelte';
 import type { Me, Permission } from '$lib/api/access';
 import { ApiError, messageOf, onDenied } from '$lib/api/client';
 import { ROOT, token, TOKEN_ENTRY } from '$lib/api/credentials';
-import { problemText } from '$lib/api/problem';
 import { login, logout, me } from '$lib/api/session';
 import { startsWith, type Bytes } from '$lib/keys/range';
-import { toasts } from '$lib/ui/toasts.svelte';
+import { Action } from './action.svelte';
 import { covers, keysOf, type Keys } from './permissions';
 import { userData } from './user-data';
 
@@ -15,6 +14,10 @@ export const ALL_KEYS: Keys = { prefix: new Uint8Array() };
 
 /** How soon the page follows new permissions, or a new name of the cluster. */
 const REFRESH_MS = 3_000;
+/** Each request prolongs the login, so a page that nobody has touched for this long stops asking. */
+const UNATTENDED_MS = 600_000;
+const INPUT_EVENTS = ['pointermove', 'pointerdown', 'keydown'];
+const SIGN_OUT = { subject: 'You', verb: 'signed out', plural: true };
 /** Enough to distinguish clusters. */
 const SHORT_ID_LENGTH = 8;
 
@@ -33,7 +36,14 @@ class Session {
 	/** Loads the user, and keeps that up to date until the returned function is called. */
 	start(): () => void {
 		void this.#load();
-		const isIdle = () => document.hidden || this.signInNeeded || this.#loading !== null;
+
+		let lastInput = performance.now();
+		const oninput = () => (lastInput = performance.now());
+		for (const type of INPUT_EVENTS) addEventListener(type, oninput, { capture: true });
+
+		const isUnattended = () => this.me !== null && performance.now() - lastInput > UNATTENDED_MS;
+		const isIdle = () =>
+			document.hidden || isUnattended() || this.signInNeeded || this.#loading !== null;
 		const polling = setInterval(() => isIdle() || this.refresh(), REFRESH_MS);
 		const stop = onDenied(() => this.refresh());
 
@@ -47,6 +57,7 @@ class Session {
 		return () => {
 			clearInterval(polling);
 			stop();
+			for (const type of INPUT_EVENTS) removeEventListener(type, oninput, { capture: true });
 			removeEventListener('storage', onstorage);
 			document.removeEventListener('visibilitychange', onvisibility);
 		};
@@ -123,16 +134,17 @@ class Session {
 	}
 
 	async signOut(): Promise<void> {
-		try {
-			if (token.isLoginToken()) await logout();
-		} catch (error) {
-			// Without a quorum the session stays valid. The token is needed to revoke it later.
-			const hasEnded = error instanceof ApiError && error.status === 401;
-			if (!hasEnded) {
-				toasts.add({ tone: 'crit', ...problemText(error, 'You are still signed in') });
-				return;
+		const revoke = async () => {
+			try {
+				if (token.isLoginToken()) await logout();
+			} catch (error) {
+				const hasEnded = error instanceof ApiError && error.status === 401;
+				if (!hasEnded) throw error;
 			}
-		}
+		};
+
+		// Without a quorum the session stays valid. The token is needed to revoke it later.
+		if (!(await new Action().run(SIGN_OUT, revoke))) return;
 
 		token.clear();
 		userData.signOut();

@@ -16,7 +16,7 @@
 		cutOff?: ((value: T) => string | null) | undefined;
 		/** The margins of the notices, in a card without padding. */
 		class?: string;
-		children: Snippet<[T]>;
+		children?: Snippet<[T]>;
 	};
 
 	let { resource, what, cutOff, class: margins = 'mb-3', children }: Props = $props();
@@ -38,7 +38,7 @@
 {/if}
 {#if omitted !== null}<p class="text-xs text-warn {margins}" role="status">{omitted}</p>{/if}
 {#if value !== null && state !== 'failed'}
-	{@render children(value)}
+	{@render children?.(value)}
 {:else if state === 'loading'}
 	<div class={margins} aria-busy="true"><Skeleton class="h-5 w-full" /></div>
 {/if}

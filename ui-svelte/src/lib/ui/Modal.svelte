@@ -1,8 +1,9 @@
 <script lang="ts">
 	// The native dialog that Dialog and Sheet use. It traps the focus and restores it.
-	import { onMount, type Snippet } from 'svelte';
+	import { onMount, untrack, type Snippet } from 'svelte';
 	import X from '@lucide/svelte/icons/x';
 	import IconButton from './IconButton.svelte';
+	import { toasts } from './toasts.svelte';
 
 	type Props = {
 		open: boolean;
@@ -42,6 +43,13 @@
 			dialog.showModal();
 			firstControl()?.focus();
 		} else if (!open && dialog.open) dialog.close();
+	});
+
+	$effect(() => {
+		if (!open) return;
+		const modal = dialog;
+		untrack(() => (toasts.modals = [...toasts.modals, modal]));
+		return () => (toasts.modals = toasts.modals.filter((other) => other !== modal));
 	});
 
 	/**

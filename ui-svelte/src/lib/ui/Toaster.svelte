@@ -4,22 +4,25 @@
 
 	// Where they cover no buttons of a page: in the free space of the sidebar, or at the top where there is none.
 	let list: HTMLElement;
+	let page: HTMLElement;
 
-	// Shown again with each toast, so that it is above any dialog that was opened since.
+	// Everything outside the topmost modal dialog is inert, so they move into it.
 	$effect(() => {
-		if (toasts.list.length === 0) return;
-		list.hidePopover();
-		list.showPopover();
+		const parent = (toasts.list.length > 0 && toasts.modals.at(-1)) || page;
+		if (list.parentElement !== parent) parent.append(list);
+		list.togglePopover(toasts.list.length > 0);
 	});
 </script>
 
-<ol
-	bind:this={list}
-	popover="manual"
-	aria-label="Notifications"
-	class="pointer-events-none fixed inset-auto top-14 right-2 left-2 m-0 w-auto space-y-2 overflow-visible border-0 bg-transparent p-0 text-ink sm:left-auto sm:w-96 lg:top-auto lg:right-auto lg:bottom-36 lg:left-3 lg:w-50"
->
-	{#each toasts.list as toast (toast.id)}
-		<ToastCard {toast} />
-	{/each}
-</ol>
+<div bind:this={page} class="contents">
+	<ol
+		bind:this={list}
+		popover="manual"
+		aria-label="Notifications"
+		class="pointer-events-none fixed inset-auto top-14 right-2 left-2 m-0 w-auto space-y-2 overflow-visible border-0 bg-transparent p-0 text-ink sm:left-auto sm:w-96 lg:top-auto lg:right-auto lg:bottom-36 lg:left-3 lg:w-50"
+	>
+		{#each toasts.list as toast (toast.id)}
+			<ToastCard {toast} />
+		{/each}
+	</ol>
+</div>

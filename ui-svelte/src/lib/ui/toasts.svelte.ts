@@ -19,6 +19,8 @@ const SHOWN_MAX = 3;
 
 export class Toasts {
 	list = $state.raw<readonly ShownToast[]>([]);
+	/** The open modal dialogs, the topmost last. */
+	modals = $state.raw<readonly HTMLElement[]>([]);
 	#last = 0;
 
 	/** Shows a toast and returns its id for `remove`. */

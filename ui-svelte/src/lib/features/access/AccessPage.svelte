@@ -40,11 +40,14 @@
 	const self = $derived(session.me);
 	const administers = $derived(session.may('admin'));
 
-	const access = new Resource(async () => {
-		if (!administers) return { users: [], roles: [], enforced: true };
-		const [{ users, enforced = true }, roles] = await Promise.all([listUsers(), listRoles()]);
-		return { users, roles, enforced };
-	}).follow();
+	const access = new Resource(
+		async () => {
+			if (!administers) return { users: [], roles: [], enforced: true };
+			const [{ users, enforced = true }, roles] = await Promise.all([listUsers(), listRoles()]);
+			return { users, roles, enforced };
+		},
+		{ everyMs: 5_000 }
+	).follow();
 	const users = $derived(access.value?.users ?? []);
 	const roles = $derived(access.value?.roles ?? []);
 	const isLoaded = $derived(access.state !== 'loading');
@@ -190,11 +193,10 @@
 {/if}
 {#if removed}
 	{@const { kind, name } = removed}
-	{@const opensCluster = kind === 'user' && users.length === 1 && access.value?.enforced}
+	{@const isLastUser = kind === 'user' && users.length === 1 && access.value?.enforced}
 	<ActionDialog
-		title={opensCluster
-			? 'Remove the last user, and turn off sign-in?'
-			: `Remove the ${kind} ${name}?`}
+		title="Remove the {kind} {name}?"
+		disabledReason={isLastUser ? 'The last user cannot be removed' : null}
 		word={name}
 		deed={{ subject: `The ${kind} ${name}`, verb: 'removed' }}
 		confirm="Remove"
@@ -208,10 +210,10 @@
 				? 'The user’s tokens and sessions are revoked immediately.'
 				: 'Users with this role lose its permissions immediately.'}
 		</p>
-		{#if opensCluster}
-			<p class="font-medium text-crit">
-				Without users, the cluster checks no permissions. Anyone who can reach a node can read and
-				change everything, unless that node requires a token of its own.
+		{#if isLastUser}
+			<p class="font-medium">
+				The cluster needs an administrator while it checks permissions. Add another one first, or
+				turn the checks off with <code>axon auth disable</code>.
 			</p>
 		{/if}
 	</ActionDialog>

@@ -57,9 +57,9 @@
 			aria-describedby="{id}-hint"
 			bind:value={lines}></textarea>
 		<p id="{id}-hint" class="mt-1 text-xs text-ink-3">
-			Enter one permission per line. “read” and “write” apply to all keys, unless you add a prefix
-			(“read config/”) or a single key (“write =lock”). Use “monitor” to view the cluster’s status,
-			“operator” to manage nodes, and “admin” to manage users.
+			Separate permissions with line breaks or commas. “read” and “write” apply to all keys, unless
+			you add a prefix (“read config/”) or a single key (“write =lock”). Use “monitor” to view the
+			cluster’s status, “operator” to manage nodes, and “admin” to manage users.
 		</p>
 		<p class="mt-1 text-xs wrap-anywhere text-crit" aria-live="polite">{invalid ?? ''}</p>
 	</div>

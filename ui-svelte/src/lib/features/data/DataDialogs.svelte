@@ -1,7 +1,7 @@
 <script lang="ts">
 	// The dialog of a request. Each request gets a new one, so nothing is left of the one before.
 	import type { Consistency } from '$lib/api/kv';
-	import type { Bytes } from '$lib/keys/range';
+	import { commonPrefix, type Bytes } from '$lib/keys/range';
 	import DeletePrefixDialog from './bulk/DeletePrefixDialog.svelte';
 	import DeleteSelectionDialog from './bulk/DeleteSelectionDialog.svelte';
 	import ExportDialog from './bulk/ExportDialog.svelte';
@@ -51,7 +51,14 @@
 			{onclose}
 		/>
 	{:else if asked.kind === 'delete_selection'}
-		<DeleteSelectionDialog entries={asked.entries} ondone={on.onchanged} {onundo} {onclose} />
+		<!-- The user may not be allowed to write all keys of the view. -->
+		{@const within = commonPrefix(asked.entries.map(({ key }) => key))}
+		<DeleteSelectionDialog
+			entries={asked.entries}
+			ondone={on.onchanged}
+			onundo={(revisions) => (request = { kind: 'undo', revisions, prefix: within })}
+			{onclose}
+		/>
 	{:else if asked.kind === 'delete_prefix'}
 		<DeletePrefixDialog {prefix} ondone={on.onchanged} {onundo} {onclose} />
 	{:else if asked.kind === 'import'}
@@ -67,7 +74,7 @@
 	{:else if asked.kind === 'undo'}
 		{@const spans = asked.revisions && spansOf(asked.revisions)}
 		<UndoDialog
-			keys={{ prefix }}
+			keys={{ prefix: asked.prefix ?? prefix }}
 			{spans}
 			allowsPartial={spans !== undefined}
 			ondone={on.onchanged}

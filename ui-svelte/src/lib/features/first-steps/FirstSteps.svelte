@@ -5,34 +5,27 @@
 	import { goto } from '$app/navigation';
 	import { resolve } from '$app/paths';
 	import { txn } from '$lib/api/kv';
-	import { problemText } from '$lib/api/problem';
 	import { toBytes } from '$lib/format/key';
 	import { readOnlyReason } from '$lib/keys/read-only';
 	import { dataHref } from '$lib/keys/url';
 	import { endpoints } from '$lib/live/endpoints';
+	import { Action } from '$lib/state/action.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Command from '$lib/ui/Command.svelte';
 	import Segmented from '$lib/ui/Segmented.svelte';
-	import { toasts } from '$lib/ui/toasts.svelte';
 	import { LANGUAGES, SAMPLE, snippet, type Language } from './snippets';
 
+	const action = new Action();
+
 	let language = $state<Language>('curl');
-	let busy = $state(false);
 
 	const text = $derived(snippet(language, endpoints()));
 
 	async function addSample() {
-		busy = true;
-		try {
-			const success = SAMPLE.map(([key, value]) => ({
-				put: { key, value: JSON.stringify(value) }
-			}));
-			await txn({ compare: [], success });
+		const success = SAMPLE.map(([key, value]) => ({ put: { key, value: JSON.stringify(value) } }));
+		const deed = { subject: 'The sample data', verb: 'written' };
+		if (await action.run(deed, () => txn({ compare: [], success }))) {
 			await goto(dataHref({ prefix: toBytes('sample/') }));
-		} catch (error) {
-			toasts.add({ tone: 'crit', ...problemText(error, 'The sample data was not written') });
-		} finally {
-			busy = false;
 		}
 	}
 </script>
@@ -54,7 +47,7 @@
 	<div class="mt-3 flex flex-wrap gap-2">
 		<Button
 			icon={Database}
-			{busy}
+			busy={action.busy}
 			disabledReason={readOnlyReason({ prefix: toBytes('sample/') })}
 			onclick={() => void addSample()}>Add sample data</Button
 		>

@@ -21,12 +21,14 @@
 	</span>
 	<Button
 		size="sm"
+		data-repeats
 		aria-label="Previous {what}"
 		disabledReason={page === 0 ? 'This is the first page' : null}
 		onclick={() => (page -= 1)}>Previous</Button
 	>
 	<Button
 		size="sm"
+		data-repeats
 		aria-label="Next {what}"
 		disabledReason={page === last ? 'This is the last page' : null}
 		onclick={() => (page += 1)}>Next</Button

@@ -1,6 +1,6 @@
 <!-- Shows the effect of an action on a node and on the quorum, and carries it out when it is confirmed. -->
 <script lang="ts">
-	import { act, changeMember, dryRun, type Action } from '$lib/api/nodes';
+	import { act, changeMember, dryRun, type NodeAction } from '$lib/api/nodes';
 	import type { DryRun, Node } from '$lib/api/types';
 	import { live } from '$lib/live/cluster.svelte';
 	import ActionDialog from '$lib/ui/ActionDialog.svelte';
@@ -9,11 +9,11 @@
 	import LiveDryRun from './LiveDryRun.svelte';
 	import { deedOf } from './availability';
 
-	let { action, node, onclose }: { action: Action; node: Node; onclose: () => void } = $props();
+	let { action, node, onclose }: { action: NodeAction; node: Node; onclose: () => void } = $props();
 
 	const name = $derived(node.id);
 
-	const TEXTS: Record<Action, { title: string; text: string; confirm: string }> = $derived({
+	const TEXTS: Record<NodeAction, { title: string; text: string; confirm: string }> = $derived({
 		start: {
 			title: `Start ${name}?`,
 			text: 'Starts the process and keeps it running.',
@@ -56,7 +56,7 @@
 		}
 	});
 
-	const DANGEROUS: ReadonlySet<Action> = new Set<Action>([
+	const DANGEROUS: ReadonlySet<NodeAction> = new Set<NodeAction>([
 		'stop',
 		'kill',
 		'replace',

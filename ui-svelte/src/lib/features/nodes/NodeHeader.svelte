@@ -1,7 +1,7 @@
 <!-- The header of a node's pages: name, state and actions. -->
 <script lang="ts">
 	import { resolve } from '$app/paths';
-	import type { Action } from '$lib/api/nodes';
+	import type { NodeAction } from '$lib/api/nodes';
 	import type { Node } from '$lib/api/types';
 	import { age } from '$lib/format/duration';
 	import { clock } from '$lib/live/clock.svelte';
@@ -22,19 +22,19 @@
 
 	let { node }: { node: Node } = $props();
 
-	let opening = $state<Action | null>(null);
+	let opening = $state<NodeAction | null>(null);
 
 	const up = $derived(uptime(node, clock.now));
 	const notes = $derived(
 		notesOf(node, live.cluster, live.operations, (id) => live.nameOf(id), clock.now)
 	);
-	const mainActions = $derived.by((): readonly Action[] => {
+	const mainActions = $derived.by((): readonly NodeAction[] => {
 		if (!session.may('operator')) return [];
 		if (!node.managed) return actionsOn(node).slice(0, 1);
 		return node.state === 'stopped' ? ['start'] : ['restart', 'stop'];
 	});
 
-	async function ask(action: Action) {
+	async function ask(action: NodeAction) {
 		opening = action;
 		await openAction(action, node.id);
 		opening = null;

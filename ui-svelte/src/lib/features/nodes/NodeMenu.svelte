@@ -1,6 +1,6 @@
 <!-- The menu of actions on a node. Opening it loads the reasons why actions would be rejected. -->
 <script lang="ts">
-	import type { Action } from '$lib/api/nodes';
+	import type { NodeAction } from '$lib/api/nodes';
 	import type { Node } from '$lib/api/types';
 	import Menu from '$lib/ui/Menu.svelte';
 	import { loadRejections, nodeActions } from './actions.svelte';
@@ -8,7 +8,7 @@
 	type Props = {
 		node: Node;
 		/** Actions that have a button of their own. */
-		except?: readonly Action[] | undefined;
+		except?: readonly NodeAction[] | undefined;
 	};
 
 	let { node, except }: Props = $props();

@@ -1,7 +1,7 @@
 <!-- Notes on a node: a diagnosis, a different view of the leader, and its running operation. -->
 <script lang="ts">
 	import { resolve } from '$app/paths';
-	import type { Action } from '$lib/api/nodes';
+	import type { NodeAction } from '$lib/api/nodes';
 	import type { Node } from '$lib/api/types';
 	import { canOpenLog } from '$lib/features/logs/access';
 	import { currentStep, operationTitle } from '$lib/features/operations/labels';
@@ -20,7 +20,7 @@
 	type Props = {
 		node: Node;
 		/** Actions that have a button elsewhere. */
-		except?: readonly Action[] | undefined;
+		except?: readonly NodeAction[] | undefined;
 	};
 
 	let { node, except = [] }: Props = $props();

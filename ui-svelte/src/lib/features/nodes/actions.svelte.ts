@@ -3,7 +3,7 @@
 
 import { SvelteMap, SvelteSet } from 'svelte/reactivity';
 import { resolve } from '$app/paths';
-import { act, dryRun, type Action } from '$lib/api/nodes';
+import { act, dryRun, type NodeAction } from '$lib/api/nodes';
 import type { DryRun, Node, Operation } from '$lib/api/types';
 import { sentence } from '$lib/format/sentence';
 import { live } from '$lib/live/cluster.svelte';
@@ -26,14 +26,12 @@ import Square from '@lucide/svelte/icons/square';
 import Trash from '@lucide/svelte/icons/trash-2';
 import Zap from '@lucide/svelte/icons/zap';
 import { operationKey, operationTitle } from '$lib/features/operations/labels';
-import { Action as Runner } from '$lib/state/action.svelte';
+import { Action } from '$lib/state/action.svelte';
 import type { MenuItem } from '$lib/ui/types';
-
-export type { Action };
 
 /** The dialog that is open, if any. */
 type Open =
-	| { kind: 'action'; action: Action; node: Node }
+	| { kind: 'action'; action: NodeAction; node: Node }
 	| { kind: 'command'; node: Node }
 	| { kind: 'operation'; started: Operation }
 	| { kind: 'add' }
@@ -44,9 +42,9 @@ class Dialogs {
 	/** Operations of this page whose end is reported by a toast, by `operationKey`. */
 	readonly followed = new SvelteSet<string>();
 	/** Runs the actions that need no dialog, by node. */
-	readonly runners = new SvelteMap<string, Runner>();
+	readonly runners = new SvelteMap<string, Action>();
 	/** Why the server would reject an action, by node, as of the last dry run. */
-	readonly rejections = new SvelteMap<string, Partial<Record<Action, string>>>();
+	readonly rejections = new SvelteMap<string, Partial<Record<NodeAction, string>>>();
 }
 
 export const dialogs = new Dialogs();
@@ -73,7 +71,7 @@ export function openRollingRestart(): void {
 }
 
 /** Carries an action out immediately if it is harmless, or else opens a dialog that shows its effect. */
-export async function openAction(action: Action, name: string): Promise<void> {
+export async function openAction(action: NodeAction, name: string): Promise<void> {
 	const node = live.node(name);
 	if (node === undefined) return;
 	const ask = () => {
@@ -85,8 +83,11 @@ export async function openAction(action: Action, name: string): Promise<void> {
 		return;
 	}
 
-	const runner = dialogs.runners.get(name) ?? new Runner();
+	const runner = dialogs.runners.get(name) ?? new Action();
 	dialogs.runners.set(name, runner);
+
+	// This is a new request, not a retry of an earlier one.
+	runner.settle();
 	await runner.run(deedOf(action, name), async () => {
 		// A dry run changes nothing, so its failure is for the dialog to show.
 		const dry = await dryRun(node, action).catch(() => null);
@@ -96,7 +97,7 @@ export async function openAction(action: Action, name: string): Promise<void> {
 }
 
 /** Returns the items of a node's menu. Unavailable actions are disabled, with the reason. */
-export function nodeActions(node: Node, except: readonly Action[] = []): MenuItem[] {
+export function nodeActions(node: Node, except: readonly NodeAction[] = []): MenuItem[] {
 	if (!session.may('operator')) return [];
 
 	const actions = actionsOn(node).filter((action) => !except.includes(action));
@@ -111,7 +112,7 @@ export function nodeActions(node: Node, except: readonly Action[] = []): MenuIte
 }
 
 /** Returns why an action on a node is unavailable now; null if it is available. */
-export function disabledReason(action: Action, node: Node): string | null {
+export function disabledReason(action: NodeAction, node: Node): string | null {
 	if (live.connection === 'offline') return 'The server is not responding';
 	const reason = unavailableReason(action, node, live.operations);
 	return reason ?? dialogs.rejections.get(node.id)?.[action] ?? null;
@@ -123,7 +124,7 @@ export async function loadRejections(node: Node): Promise<void> {
 	dialogs.rejections.delete(node.id);
 	const guarded = actionsOn(node).filter((action) => GUARDED.includes(action));
 	const results = await Promise.allSettled(guarded.map((action) => dryRun(node, action)));
-	const rejections: Partial<Record<Action, string>> = {};
+	const rejections: Partial<Record<NodeAction, string>> = {};
 	results.forEach((result, at) => {
 		const action = guarded[at];
 		if (action && result.status === 'fulfilled' && !result.value.allowed) {

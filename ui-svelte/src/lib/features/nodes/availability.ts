@@ -1,9 +1,9 @@
-import type { Action } from '$lib/api/nodes';
+import type { NodeAction } from '$lib/api/nodes';
 import type { DryRun, Node, Operation } from '$lib/api/types';
 import type { Deed } from '$lib/state/action.svelte';
 
 /** The actions on a node, in the order of menus. */
-export const ACTIONS: readonly Action[] = [
+export const ACTIONS: readonly NodeAction[] = [
 	'start',
 	'restart',
 	'stop',
@@ -15,18 +15,18 @@ export const ACTIONS: readonly Action[] = [
 ];
 
 /** Returns the actions on a node. Without the launcher, `start` and `restart` only show what to run. */
-export function actionsOn({ managed, role }: Node): readonly Action[] {
+export function actionsOn({ managed, role }: Node): readonly NodeAction[] {
 	if (managed) return ACTIONS;
 	return [role === null ? 'start' : 'restart', 'transfer', 'promote', 'decommission'];
 }
 
 /** Actions that the server rejects if they would lose the quorum. It always carries out the others. */
-export const GUARDED: readonly Action[] = ['promote', 'transfer', 'replace', 'decommission'];
+export const GUARDED: readonly NodeAction[] = ['promote', 'transfer', 'replace', 'decommission'];
 
 /** Actions that are allowed while another operation runs on the node. */
-const ALWAYS_ALLOWED: readonly Action[] = ['stop', 'kill'];
+const ALWAYS_ALLOWED: readonly NodeAction[] = ['stop', 'kill'];
 
-export const ACTION_LABEL: Record<Action, string> = {
+export const ACTION_LABEL: Record<NodeAction, string> = {
 	start: 'Start',
 	stop: 'Stop',
 	restart: 'Restart',
@@ -37,7 +37,7 @@ export const ACTION_LABEL: Record<Action, string> = {
 	decommission: 'Decommission'
 };
 
-const PARTICIPLES: Record<Action, string> = {
+const PARTICIPLES: Record<NodeAction, string> = {
 	start: 'started',
 	stop: 'stopped',
 	restart: 'restarted',
@@ -48,7 +48,7 @@ const PARTICIPLES: Record<Action, string> = {
 	decommission: 'decommissioned'
 };
 
-export const deedOf = (action: Action, name: string): Deed => ({
+export const deedOf = (action: NodeAction, name: string): Deed => ({
 	subject: name,
 	verb: PARTICIPLES[action]
 });
@@ -69,7 +69,7 @@ export function conflictingOperation(
  * on the quorum is not considered: only the server computes it.
  */
 export function unavailableReason(
-	action: Action,
+	action: NodeAction,
 	node: Node,
 	operations: readonly Operation[]
 ): string | null {
@@ -85,7 +85,7 @@ export function unavailableReason(
 	return other ? `Operation ${other.id} (${other.kind.replace('_', ' ')}) is running` : null;
 }
 
-function stateReason(action: Action, node: Node): string | null {
+function stateReason(action: NodeAction, node: Node): string | null {
 	const runs = node.pid !== null;
 	if (!node.managed && action === 'start') return null;
 	switch (action) {
@@ -113,7 +113,7 @@ function stateReason(action: Action, node: Node): string | null {
  * Whether an action needs a confirmation. A start and a harmless restart do not; for all others a dialog
  * shows the effect first.
  */
-export function needsDialog(action: Action, dry: DryRun): boolean {
+export function needsDialog(action: NodeAction, dry: DryRun): boolean {
 	if (!dry.allowed) return true;
 	if (action === 'start') return false;
 	if (action !== 'restart') return true;

@@ -13,11 +13,13 @@
 	import { dateTime } from '$lib/format/time';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
+	import { Resource } from '$lib/state/resource.svelte';
 	import { session } from '$lib/state/session.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Card from '$lib/ui/Card.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
+	import Loaded from '$lib/ui/Loaded.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import { untrack } from 'svelte';
@@ -38,33 +40,25 @@
 	const current = $derived(live.operations.find((operation) => String(operation.id) === id));
 	let followed = $state.raw<FollowedOperation | null>(null);
 	const seen = $derived(followed?.operation ?? null);
-	/** Why the operation could not be loaded. */
-	let error = $state.raw<ApiError | null>(null);
 
-	$effect(() => {
-		if (current && followed === null) followed = new FollowedOperation(current);
-	});
-	$effect(() => {
-		// The stream has the running and the latest operations; older ones are loaded from the API.
-		if (current || followed !== null || live.cluster === null) return;
+	/** The stream has the running and the latest operations; older ones are loaded from the API. */
+	const isOlder = $derived(!current && followed === null && live.cluster !== null);
+	const older = new Resource(async () => {
 		const number = Number(id);
-		if (!Number.isSafeInteger(number) || number < 1) {
-			error = new ApiError({ status: 404, code: 'not_found', message: '' });
-			return;
-		}
-		let gone = false;
-		fetchOperation(number)
-			.then((found) => {
-				if (!gone) followed ??= new FollowedOperation(found);
-			})
-			.catch((failure: unknown) => {
-				if (!(failure instanceof ApiError)) throw failure;
-				if (!gone) error = failure;
-			});
-		return () => (gone = true);
+		if (!isOlder) return null;
+		if (!Number.isSafeInteger(number) || number < 1) return 'unknown';
+
+		return fetchOperation(number).catch((error: unknown) => {
+			if (error instanceof ApiError && error.status === 404) return 'unknown' as const;
+			throw error;
+		});
+	}).follow();
+
+	$effect(() => {
+		const found = current ?? older.value;
+		if (followed === null && found && found !== 'unknown') followed = new FollowedOperation(found);
 	});
 
-	const unknown = $derived(error?.status === 404);
 	const lost = $derived(followed?.isLost ?? false);
 	const mentions = $derived(filterParams({ ...NO_FILTER, q: `operation ${id}` }));
 
@@ -164,7 +158,7 @@
 			{/if}
 		</Card>
 	</div>
-{:else if unknown}
+{:else if older.value === 'unknown'}
 	<PageHeader title="Operation {id}" />
 	<Card>
 		<Empty
@@ -176,12 +170,11 @@
 			<Button href={resolve(`/events?${mentions}`)}>Related events</Button>
 		</Empty>
 	</Card>
-{:else if error}
-	<PageHeader title="Operation {id}" />
-	<Banner tone="warn" title="The operation could not be loaded" role="status" inline>
-		{error.message}
-	</Banner>
 {:else}
 	<PageHeader title="Operation {id}" />
-	<Card><Skeleton class="h-32 w-full" /></Card>
+	<Card>
+		{#if older.error === null}<Skeleton class="h-32 w-full" />{:else}
+			<Loaded resource={older} what="The operation" />
+		{/if}
+	</Card>
 {/if}

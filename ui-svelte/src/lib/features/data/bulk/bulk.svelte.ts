@@ -9,7 +9,7 @@ import {
 	txn,
 	type Entry
 } from '$lib/api/kv';
-import { isUnknown } from '$lib/api/problem';
+import { isAborted, isUnknown } from '$lib/api/problem';
 import { prefixEnd, successor, type Bytes } from '$lib/keys/range';
 import { toasts } from '$lib/ui/toasts.svelte';
 
@@ -26,20 +26,20 @@ export class Batches {
 	/** Why it failed or is stuck. If the user gives up on a batch, this stays. */
 	error = $state.raw<unknown>(null);
 	done = $state(0);
-	#cancelled = false;
+	#cancel = new AbortController();
 	#hasWritten = false;
 	#decide: ((retry: boolean) => void) | null = null;
 
 	async run(work: () => Promise<void>): Promise<void> {
 		this.stage = 'running';
 		this.error = null;
-		this.#cancelled = false;
+		this.#cancel = new AbortController();
 		try {
 			await work();
-			this.stage = this.#cancelled ? 'cancelled' : 'done';
+			this.stage = this.cancelled ? 'cancelled' : 'done';
 		} catch (error) {
-			this.error = error;
-			this.stage = 'failed';
+			this.error = isAborted(error) ? null : error;
+			this.stage = isAborted(error) ? 'cancelled' : 'failed';
 		}
 	}
 
@@ -49,11 +49,16 @@ export class Batches {
 	}
 
 	get cancelled(): boolean {
-		return this.#cancelled;
+		return this.signal.aborted;
+	}
+
+	/** Aborts a read when the run is cancelled. A write must get its response. */
+	get signal(): AbortSignal {
+		return this.#cancel.signal;
 	}
 
 	cancel(): void {
-		this.#cancelled = true;
+		this.#cancel.abort();
 		this.#decide?.(false);
 	}
 
@@ -86,7 +91,7 @@ export class Batches {
 				mayBeApplied ||= isUnknown(error);
 				if (mayBeApplied) {
 					if (!(await this.#waitForUser(error))) return null;
-				} else if (isTemporary(error) && retries < RETRIES_MAX && !this.#cancelled) {
+				} else if (isTemporary(error) && retries < RETRIES_MAX && !this.cancelled) {
 					retries += 1;
 					const wait = error.retryAfterMs ?? 1_000;
 					await new Promise((resolve) => setTimeout(resolve, wait));
@@ -99,7 +104,7 @@ export class Batches {
 
 	async #waitForUser(error: unknown): Promise<boolean> {
 		this.error = error;
-		if (this.#cancelled) return false;
+		if (this.cancelled) return false;
 
 		this.stage = 'stuck';
 		const retry = await new Promise<boolean>((resolve) => (this.#decide = resolve));
@@ -147,14 +152,7 @@ export class PrefixDelete {
 
 	run(): Promise<void> {
 		return this.batches.run(async () => {
-			try {
-				await this.#deleteAtomically();
-			} catch (error) {
-				const needsBatches =
-					error instanceof ApiError && ['too_large', 'disk_full'].includes(error.code);
-				if (!needsBatches) throw error;
-				await this.#deleteInBatches();
-			}
+			if (!(await this.#deleteAtomically())) await this.#deleteInBatches();
 
 			// The keys are deleted, whether or not the rest can be counted.
 			const left = await countKeys({ prefix: this.prefix, skipLocks: true }).catch(() => null);
@@ -162,11 +160,22 @@ export class PrefixDelete {
 		});
 	}
 
-	async #deleteAtomically(): Promise<void> {
-		const done = await this.batches.send((idempotencyKey) =>
-			deletePrefix(this.prefix, { idempotencyKey })
-		);
-		if (done !== null) this.#add(done.deleted, done.revision);
+	/** Returns false if there are more keys than the user has agreed to, or than one write can delete. */
+	async #deleteAtomically(): Promise<boolean> {
+		const now = await countKeys({ prefix: this.prefix, skipLocks: true });
+		if (now.count > (this.count ?? Infinity) || this.batches.cancelled) return false;
+
+		try {
+			const done = await this.batches.send((idempotencyKey) =>
+				deletePrefix(this.prefix, { idempotencyKey })
+			);
+			if (done !== null) this.#add(done.deleted, done.revision);
+			return true;
+		} catch (error) {
+			if (error instanceof ApiError && ['too_large', 'disk_full'].includes(error.code))
+				return false;
+			throw error;
+		}
 	}
 
 	#add(deleted: number, revision: number): void {

@@ -15,7 +15,6 @@ export class Export {
 	bytes = $state(0);
 	revision = $state<number | null>(null);
 	readonly #query: ExportQuery & { skipLocks: true };
-	#stop = new AbortController();
 
 	constructor(query: ExportQuery) {
 		this.#query = { ...query, skipLocks: true };
@@ -34,11 +33,10 @@ export class Export {
 	async run(): Promise<Blob | null> {
 		let file: Blob | null = null;
 		await this.batches.run(async () => {
-			const { body, read } = await exportLines(this.#query, this.#stop.signal);
+			const { body, read } = await exportLines(this.#query, this.batches.signal);
 			this.revision = read.revision;
 			const counted = new TransformStream<Uint8Array<ArrayBuffer>, Uint8Array<ArrayBuffer>>({
 				transform: (part, controller) => {
-					if (this.batches.cancelled) return controller.terminate();
 					for (const byte of part) if (byte === LINE_BREAK) this.lines += 1;
 					this.bytes += part.length;
 					controller.enqueue(part);

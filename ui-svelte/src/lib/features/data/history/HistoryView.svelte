@@ -9,6 +9,7 @@
 	import type { Bytes } from '$lib/keys/range';
 	import { clock } from '$lib/live/clock.svelte';
 	import { Action } from '$lib/state/action.svelte';
+	import { session } from '$lib/state/session.svelte';
 	import ActionDialog from '$lib/ui/ActionDialog.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
@@ -77,6 +78,7 @@
 	$effect(() => {
 		void load(null);
 	});
+	session.onRenewal(() => void load(null));
 
 	const entryAt = async (revision: number) =>
 		(await getKey(key, { revision, consistency: read }))?.entry ?? null;
@@ -134,14 +136,17 @@
 		return writeReason ?? (busy === null ? null : 'Please wait');
 	}
 
+	/** A toast shows a failure, because this view and its dialog are replaced if the key has changed. */
+	const runRestore = (old: Entry, now: Entry | null) =>
+		restoring.run(deedOf(old), () => restore(old, now, onchanged));
+
 	function restoreKey(revision: number) {
 		void attempt(revision, async () => {
 			const old = await entryAt(revision);
 			if (old === null) return;
 
 			const now = current;
-			if (hasSameExpiry(old, now))
-				await restoring.run(deedOf(old), () => restore(old, now, onchanged));
+			if (hasSameExpiry(old, now)) await runRestore(old, now);
 			else confirming = { old, now };
 		});
 	}
@@ -169,7 +174,12 @@
 			</div>
 		{/if}
 		{#if error !== null}
-			<div class="p-3"><ErrorBanner {error} what="The history could not be read" /></div>
+			<div class="p-3">
+				<ErrorBanner {error} what="The history could not be read">
+					{#snippet actions()}<Button size="sm" onclick={() => load(next)}>Try again</Button
+						>{/snippet}
+				</ErrorBanner>
+			</div>
 		{/if}
 		<ol class="text-xs" aria-label="Versions, newest first">
 			{#each versions as version, at (revisionOf(version))}
@@ -271,7 +281,7 @@
 		confirm="Restore value and expiry"
 		danger
 		disabledReason={writeReason}
-		run={() => restore(old, now, onchanged)}
+		run={() => runRestore(old, now)}
 		onclose={() => (confirming = null)}
 	>
 		<p class="text-ink-2">

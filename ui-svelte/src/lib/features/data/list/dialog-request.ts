@@ -6,7 +6,7 @@ export type DialogRequest =
 	| { kind: 'new'; start: Bytes }
 	| { kind: 'delete'; entry: Entry }
 	| { kind: 'delete_selection'; entries: readonly Entry[] }
-	| { kind: 'undo'; revisions?: readonly number[] }
+	| { kind: 'undo'; revisions?: readonly number[]; prefix?: Bytes }
 	| { kind: 'changes'; since: number }
 	| { kind: 'delete_prefix' | 'import' | 'export' | 'go_to' | 'time' }
 	| null;

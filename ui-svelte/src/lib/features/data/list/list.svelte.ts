@@ -67,6 +67,13 @@ export class KeyList {
 		past: number | null = this.past
 	): Promise<void> {
 		const signal = this.#begin();
+
+		// The rows of another time must not pass for those of this one while they load.
+		if (past !== this.past) {
+			this.#window = begin([], true, true);
+			this.total = { state: 'counting' };
+		}
+
 		this.prefix = prefix;
 		this.read = read;
 		this.past = past;
