@@ -219,7 +219,7 @@ test.describe('with a user', () => {
 		checks.expectDown();
 		await page.route('**/v1/logout', (route) => route.abort('connectionreset'), { times: 1 });
 		await page.getByRole('button', { name: /^Sign out/ }).click();
-		await expect(page.getByText('You are still signed in')).toBeVisible();
+		await expect(page.getByText('You may have been signed out')).toBeVisible();
 		await page.getByRole('button', { name: /^Sign out/ }).click();
 
 		await signIn(page, 'ada');

@@ -3,7 +3,15 @@
 import type { Locator, Page } from '@playwright/test';
 import { detail, enterValue } from './editor';
 import { expect, test, until, type Cluster } from './fixtures';
-import { countRequests, holdResponses, loseResponses, timeOutInProxy, type Call } from './network';
+import {
+	breakOnce,
+	countRequests,
+	holdResponses,
+	loseResponses,
+	resendRequests,
+	timeOutInProxy,
+	type Call
+} from './network';
 import { addAdministrator, addUser, button, chooseFromKeyMenu, grant, SECURED } from './setup';
 import { PASSWORD, signIn } from './sign-in';
 
@@ -316,6 +324,14 @@ test.describe('with an administrator', () => {
 				heal();
 			}
 
+			const resent = await prepare(page, cluster, 'resent');
+			const { answered, heal } = await resendRequests(page, call);
+			await resent.click();
+			await until('it is answered', () => answered.count > 0);
+			await page.waitForTimeout(300);
+			await expect(notDone).toHaveCount(0);
+			heal();
+
 			// Clicks during a slow response do nothing.
 			const slow = await prepare(page, cluster, 'slow');
 			const held = await holdResponses(page, call);
@@ -351,6 +367,35 @@ test.describe('with an administrator', () => {
 		await expect(page.getByRole('alert')).toContainText(/may have been removed\s+The retry failed/);
 	});
 
+	for (const host of ['launcher', 'node']) {
+		test(`a ${host} rotates a token once, although the browser resends the request`, async ({
+			page,
+			cluster,
+			checks
+		}) => {
+			checks.expectDown();
+			checks.expectStatus(504, /tokens/);
+			const { token: used } = (await token(cluster, 'ci')) as { token: string };
+			const { address } = await cluster.node('node1');
+			const isNode = host === 'node';
+			const relay = await breakOnce(isNode ? `http://${address}` : cluster.url, 'POST /v1/tokens');
+
+			try {
+				await page.goto(`${relay.url}${isNode ? '/ui' : ''}/access`);
+				await signIn(page, 'ada');
+				for (const name of ['Rotate ada/ci', 'Rotate']) await button(page, name).click();
+				await expect(page.getByText('may have been rotated')).toBeVisible();
+				expect(relay.sent.count).toBe(2);
+
+				const headers = { authorization: `Bearer ${used}` };
+				expect((await fetch(`${cluster.url}/v1/me`, { headers })).status).toBe(200);
+				await page.goto('about:blank');
+			} finally {
+				relay.close();
+			}
+		});
+	}
+
 	test('a failure is shown although its dialog was closed', async ({ page, checks }) => {
 		checks.expectStatus(409, /users/);
 		await open(page, '/access', 'Add user');
@@ -378,11 +423,11 @@ test.describe('with an administrator', () => {
 		await expect(page.getByText('The password may have been changed')).toBeAttached();
 	});
 
-	test('removing the last user asks what it means', async ({ page }) => {
+	test('the last user cannot be removed', async ({ page }) => {
 		await page.goto('/access');
 		await page.getByRole('button', { name: 'Remove ada' }).first().click();
-		await expect(dialog(page)).toContainText('Remove the last user, and turn off sign-in?');
-		await expect(dialog(page)).toContainText('Anyone who can reach a node');
+		await expect(dialog(page)).toContainText('Add another one first');
+		await expect(await typeWord(page, 'ada', 'Remove')).toBeDisabled();
 	});
 
 	test('the list of tokens shows what is still valid', async ({ page, cluster }) => {
@@ -463,4 +508,23 @@ test.describe('on a cluster that may break', () => {
 			/Stop.* ([2-9]|\d\d)(\.\d)? s/s
 		);
 	});
+});
+
+test('deleting a prefix spares the keys that came after its count', async ({ page, cluster }) => {
+	await cluster.put('counted/a', '');
+	await page.goto('/data?prefix=counted/');
+	await chooseFromKeyMenu(page, /^Delete/);
+	await expect(dialog(page)).toContainText('1 key');
+
+	await cluster.put('counted/b', 'later');
+	await (await typeWord(page, 'counted/', 'Delete keys')).click();
+	await expect(dialog(page)).toContainText('Deleted 1 key');
+	expect(await cluster.get('counted/b')).toBe('later');
+});
+
+test('the undo of a toast can be used above a sheet', async ({ page, cluster }) => {
+	for (const value of ['first', 'second']) await cluster.put('narrow', value);
+	await page.setViewportSize({ width: 900, height: 700 });
+	await open(page, '/data?key=narrow&view=history', 'Restore version 1', 'Undo');
+	await until('it is undone', async () => (await cluster.get('narrow')) === 'second');
 });

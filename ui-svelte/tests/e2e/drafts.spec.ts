@@ -2,9 +2,9 @@
 
 import { readFileSync } from 'node:fs';
 import type { Page } from '@playwright/test';
-import { detail, editor, enterValue } from './editor';
+import { detail, editor, enterValue, row } from './editor';
 import { expect, test, until, type Cluster } from './fixtures';
-import { holdResponses, loseResponses } from './network';
+import { dropRequests, holdResponses, loseResponses } from './network';
 import { button, chooseFromKeyMenu, revisionOf } from './setup';
 
 async function edit(page: Page, cluster: Cluster, key: string, value: string | Uint8Array) {
@@ -75,8 +75,75 @@ test('text that is typed while a key is created stays in its editor', async ({ p
 
 	held.release();
 	await expect(editor(detail(page))).toHaveText('one two');
+	await enterValue(page, 'one two three');
 	await button(page, 'Save').click();
-	await stored(cluster, 'slow-new', 'one two');
+	await stored(cluster, 'slow-new', 'one two three');
+});
+
+test('a new key that is opened again is saved as it is then @smoke', async ({ page, cluster }) => {
+	await page.goto('/data');
+	for (const name of ['reopened/first', 'reopened/second']) {
+		await page.keyboard.press('Escape');
+		await button(page, 'New key').click();
+		await page.getByLabel('Key', { exact: true }).fill(name);
+		await enterValue(page, name);
+	}
+	await button(page, 'Create key').click();
+	await stored(cluster, 'reopened/second', 'reopened/second');
+	expect(await cluster.get('reopened/first')).toBeNull();
+});
+
+for (const [fate, lose] of Object.entries({ dropped: dropRequests, lost: loseResponses })) {
+	test(`a time to live that is cleared after a ${fate} save does not apply`, async ({
+		page,
+		cluster,
+		checks
+	}) => {
+		checks.expectDown();
+		checks.expectStatus(412, /cleared/);
+		await edit(page, cluster, `cleared-${fate}`, 'old');
+		await enterValue(page, 'new');
+		await page.getByLabel('Time to live').fill('600');
+		const heal = await lose(page, 'PUT /v1/kv/');
+		await button(page, 'Save').click();
+		await expect(button(page, 'Retry')).toBeVisible();
+
+		heal();
+		await page.getByLabel('Time to live').fill('');
+		await button(page, 'Retry').click();
+		await expect(editor(page)).toHaveCount(0);
+		const { items } = await cluster.json<{ items: object[] }>(
+			'GET',
+			`/v1/kv?prefix=cleared-${fate}`
+		);
+		expect(items).toMatchObject([{ value: 'new' }]);
+		expect(items[0]).not.toHaveProperty('expires_at');
+	});
+}
+
+test('a new key without an expiry overwrites one that expires', async ({
+	page,
+	cluster,
+	checks
+}) => {
+	checks.expectStatus(412, /overwritten/);
+	await cluster.json('PUT', '/v1/kv/overwritten?ttl=600', 1);
+	await page.goto('/data?prefix=overwritten');
+	await button(page, 'New key').click();
+	await enterValue(page, 'permanent');
+	await button(page, 'Create key').click();
+	await button(page, /^Overwrite/).click();
+	await expect(detail(page)).toContainText('permanent');
+	await expect(page.getByTestId('deadline')).toHaveCount(0);
+});
+
+test('closing the tab asks first if a draft is unsaved', async ({ page, cluster }) => {
+	await edit(page, cluster, 'closed', '');
+	await enterValue(page, 'typed');
+	const asked = page.waitForEvent('dialog');
+	await page.close({ runBeforeUnload: true });
+	await (await asked).dismiss();
+	await expect(editor(page)).toHaveText('typed');
 });
 
 test('a retry saves the text as it is then', async ({ page, cluster, checks }) => {
@@ -167,6 +234,23 @@ test.describe('on a cluster of its own', () => {
 		});
 	});
 
+	test('an edit whose response was lost does not revert a later change', async ({
+		page,
+		cluster,
+		checks
+	}) => {
+		checks.expectDown();
+		await page.goto('/settings');
+		await page.getByLabel('Name').fill('ours');
+		await loseResponses(page, 'PATCH /v1/settings');
+		await button(page, 'Save').click();
+		await expect(page.getByText('may have been saved')).toBeVisible();
+		await expect(button(page, 'Discard changes')).toHaveCount(0);
+
+		await cluster.json('PATCH', '/v1/settings', { name: 'theirs' });
+		await expect(page.getByLabel('Name')).toHaveValue('theirs');
+	});
+
 	test('a name of spaces is refused', async ({ page, checks }) => {
 		checks.expectStatus(400, /settings/);
 		await page.goto('/settings');
@@ -202,6 +286,20 @@ test.describe('in the past', () => {
 			.trimEnd()
 			.split('\n');
 		expect(lines.map((line) => JSON.parse(line).key)).toEqual(['exported/gone']);
+	});
+
+	test('the present keys are not shown while those of the past load', async ({ page, cluster }) => {
+		await cluster.put('loading/then', '');
+		const revision = await revisionOf(cluster);
+		await cluster.put('loading/now', '');
+		await page.goto(`/data?prefix=loading/&at=${revision}`);
+		await button(page, 'Back to latest').click();
+		await expect(row(page, 'loading/now')).toBeVisible();
+
+		await holdResponses(page, 'GET /v1/kv?');
+		await page.goBack();
+		await expect(button(page, 'Back to latest')).toBeVisible();
+		await expect(row(page, 'loading/now')).toHaveCount(0);
 	});
 
 	test('an open editor is put aside, and nothing can be written', async ({ page, cluster }) => {

@@ -83,6 +83,20 @@ test('a restored version has the lease that it had', async ({ page, cluster }) =
 	await cluster.json('DELETE', `/v1/leases/${id}`);
 });
 
+test('a confirmed restore that is rejected says so', async ({ page, cluster, checks }) => {
+	checks.expectStatus(412, /^\/v1\/kv\//);
+	await cluster.put('contested', '1');
+	await cluster.json('PUT', '/v1/kv/contested?ttl=600', 2);
+	await page.goto('/data?key=contested&view=history');
+	await page.getByRole('button', { name: 'Restore version 1' }).click();
+	await expect(page.getByRole('dialog')).toBeVisible();
+
+	await cluster.put('contested', '3');
+	await page.getByRole('button', { name: 'Restore value and expiry' }).click();
+	await expect(page.getByRole('button', { name: 'Restore version 2' })).toBeVisible();
+	await expect(page.getByRole('alert').filter({ hasText: 'was not restored' })).toBeVisible();
+});
+
 test('a key keeps its lease through every kind of write @smoke', async ({
 	page,
 	cluster,

@@ -4,6 +4,7 @@ import type { Page } from '@playwright/test';
 import { FakeClock } from './clock';
 import { editor, enterValue } from './editor';
 import { test as base, expect, type Cluster } from './fixtures';
+import { countRequests } from './network';
 import { addAdministrator, button, SECURED } from './setup';
 import { signIn, signInPage, useToken } from './sign-in';
 
@@ -51,6 +52,22 @@ test('an expired login asks for the password, and keeps the draft', async ({
 	await expect(editor(page)).toHaveText('typed');
 	await button(page, 'Save').click();
 	await expect.poll(() => cluster.get('overnight')).toBe('typed');
+});
+
+test('an unattended page does not prolong its login', async ({ page }) => {
+	await page.clock.install();
+	await page.goto('/events');
+	await signIn(page, 'ada');
+	await expect(page.getByTestId('health')).toBeVisible();
+
+	await page.clock.fastForward('11:00');
+	await page.clock.runFor(5_000);
+	const asked = await countRequests(page, 'GET /v1/me');
+	await page.clock.runFor(10_000);
+	expect(asked.count).toBe(0);
+
+	await page.mouse.move(5, 5);
+	await expect.poll(() => asked.count).toBeGreaterThan(0);
 });
 
 test('a rotated token is listed for as long as it works', async ({ page, cluster, clock }) => {

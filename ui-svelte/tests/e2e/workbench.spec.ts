@@ -279,7 +279,7 @@ test('a restore does not overwrite a newer version, and its toast covers no butt
 	await cluster.put('versions/b', 'newer');
 	await restore.click();
 	const toast = page.getByRole('alert').filter({ hasText: 'was not restored' });
-	await expect(toast).toContainText('modified concurrently');
+	await expect(toast).toContainText('The key has changed');
 	expect(await cluster.get('versions/b')).toBe('newer');
 	for (const name of ['Edit', 'Delete']) {
 		await detail(page).getByRole('button', { name }).click({ trial: true });
