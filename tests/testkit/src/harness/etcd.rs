@@ -71,7 +71,8 @@ async fn spawn(scheme: &str, address: SocketAddr, directory: &Path, flags: &[&st
     let peer = format!("http://127.0.0.1:{}", address.port() + 1);
 
     let mut command = Command::new("etcd");
-    command.arg("--data-dir").arg(directory.join("data"));
+    let data = directory.join("data");
+    command.arg("--data-dir").arg(&data);
     command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
     command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
     command.args(["--initial-cluster", &format!("default={peer}"), "--log-level", "error"]);
@@ -79,5 +80,8 @@ async fn spawn(scheme: &str, address: SocketAddr, directory: &Path, flags: &[&st
 
     let process = Process::spawn("etcd", &mut command, &directory.join("etcd.log")).unwrap();
     until("etcd listens", async || TcpStream::connect(address).await.ok()).await;
+
+    // etcd listens before it creates its files.
+    until("etcd has its files", async || data.join("member/wal").exists().then_some(())).await;
     process
 }
