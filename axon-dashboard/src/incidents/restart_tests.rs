@@ -126,7 +126,7 @@ impl Simulation {
     /// Returns the times within `incident` in which its condition did not hold, in order.
     fn pauses(&self, incident: &Incident) -> Vec<u64> {
         let ended = incident.ended.expect("all incidents have ended");
-        let seconds = &self.truth[(incident.started / SECOND) as usize..(ended / SECOND) as usize];
+        let seconds = &self.truth[(incident.started / SECOND) as usize..=(ended / SECOND) as usize];
 
         let is_its = |held: &Condition| held.kind == incident.kind && held.node == incident.node;
         let pauses = seconds.split(|conditions| conditions.iter().any(is_its));
@@ -162,7 +162,10 @@ fn incidents_are_true_and_stay_as_they_are_in_any_order_of_stops_and_starts() {
             for incident in incidents {
                 let pauses = simulation.pauses(incident);
                 assert!(pauses.iter().all(|pause| *pause <= QUIET), "seed {seed}: {incident:?}");
-                assert_eq!(pauses.last(), Some(&0), "seed {seed}: {incident:?} ends late");
+
+                // An outage may end with the first second in which writes were taken again.
+                let late_max = if incident.outage { SECOND } else { 0 };
+                assert!(pauses.last() <= Some(&late_max), "seed {seed}: {incident:?} ends late");
                 checked += 1;
             }
         }

@@ -308,11 +308,11 @@ test.describe('invitations', () => {
 			return command
 				.replace('NAME', 'guest')
 				.replace('DIR', join(cluster.directory, 'guest'))
-				.split(' ')
-				.slice(1);
+				.replace('axon-server', SERVER)
+				.split(' ');
 		};
-		const run = (args: string[]) =>
-			spawn(SERVER, args, { env: {}, stdio: 'ignore', timeout: 60_000 });
+		const run = (words: string[]) =>
+			spawn('env', ['-i', ...words], { stdio: 'ignore', timeout: 60_000 });
 
 		const revoked = await invite();
 		// The server lists the invitation, but not its token.

@@ -148,6 +148,7 @@ test('closing the tab asks first if a draft is unsaved', async ({ page, cluster 
 
 test('a retry saves the text as it is then', async ({ page, cluster, checks }) => {
 	checks.expectDown();
+	checks.expectStatus(412, /retried/);
 	await edit(page, cluster, 'retried', '');
 	const heal = await loseResponses(page, 'PUT /v1/kv/');
 	await enterValue(page, 'one');
