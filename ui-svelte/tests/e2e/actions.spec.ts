@@ -295,6 +295,7 @@ test.describe('with an administrator', () => {
 			cluster,
 			checks
 		}) => {
+			test.slow(what === 'a rolling restart', 'It restarts three nodes five times');
 			checks.expectDown();
 			for (const status of [404, 504]) checks.expectStatus(status, /./);
 			const sent = await countRequests(page, call);

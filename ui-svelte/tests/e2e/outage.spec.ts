@@ -71,7 +71,7 @@ test('a lost quorum alerts a webhook and a background tab, and is one incident',
 	// A list that cannot be read must not look empty.
 	const access = await (await openContext()).newPage();
 	await access.goto('/access');
-	await expect(access.getByText('The users could not be loaded')).toBeVisible();
+	await expect(access.getByText('The users and roles could not be loaded')).toBeVisible();
 	await expect(access.getByText(/No (users|roles) yet/)).toHaveCount(0);
 	await access.close();
 

@@ -71,14 +71,15 @@ test('a finished operation stays finished when the launcher restarts', async ({
 	await button(page, 'Add node').click();
 	await page.getByLabel('Learner only').check();
 	await button(page, 'Add node').click();
-	await expect(button(page, 'Close')).toHaveText('Close', { timeout: 30_000 });
+	await expect(page.getByRole('list', { name: 'Steps' })).toBeVisible();
+	await expect(button(page, 'Run in background')).toHaveCount(0, { timeout: 30_000 });
 
 	const connection = page.getByRole('complementary', { includeHidden: true });
 	await cluster.stopLauncher('SIGKILL');
 	await expect(connection).toContainText('Reconnecting');
 	await cluster.startLauncher();
 	await expect(connection).toContainText('Live', { timeout: 20_000 });
-	await expect(page.getByRole('dialog')).not.toContainText('Running');
+	await expect(page.getByRole('dialog')).not.toContainText(/Running|Outcome unknown/);
 });
 
 test('the launcher shows that a node could not deliver an alert', async ({ page, cluster }) => {

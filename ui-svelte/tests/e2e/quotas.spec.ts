@@ -79,7 +79,7 @@ test.describe('a user with one prefix', () => {
 		await detail.getByRole('button', { name: 'Edit' }).click();
 		await enterValue(detail, '1234567890');
 		await detail.getByRole('button', { name: 'Save' }).click();
-		await expect(detail.getByRole('alert')).toContainText('Not saved: quota exceeded');
+		await expect(detail.getByRole('alert')).toContainText('was not saved: quota exceeded');
 		await expect(detail.getByRole('alert')).toContainText('The prefix shop/ is limited to 10 B.');
 	});
 });

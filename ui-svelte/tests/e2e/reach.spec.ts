@@ -160,6 +160,7 @@ test.describe('on a cluster of one node', () => {
 		// A role comes before its user, and a migration needs an empty store.
 		const rank = ({ path }: { path: string }) =>
 			[
+				/migration\/(?!finish)/,
 				/migration/,
 				/^(?!.*(roles|users|login|auth|tokens|password))/,
 				/roles/,

@@ -56,7 +56,7 @@ test('an expired login asks for the password, and keeps the draft', async ({
 
 test('an unattended page does not prolong its login', async ({ page }) => {
 	await page.clock.install();
-	await page.goto('/events');
+	await page.goto('/');
 	await signIn(page, 'ada');
 	await expect(page.getByTestId('health')).toBeVisible();
 

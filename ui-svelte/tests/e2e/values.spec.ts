@@ -70,7 +70,7 @@ test('invalid YAML is saved only after a confirmation', async ({ page, cluster, 
 	await cluster.put('syntax/long', 'theirs: 1');
 	await click(page, 'Save anyway');
 	await click(page, 'Overwrite version 2');
-	await expect(detail(page).getByRole('alert')).toHaveText([/not valid YAML/]);
+	await expect(detail(page).getByRole('alert')).toHaveText([/not valid YAML/, /Changed since/]);
 	expect(await cluster.get('syntax/long')).toBe('theirs: 1');
 
 	await click(page, 'Save anyway');

@@ -193,7 +193,8 @@
 {/if}
 {#if removed}
 	{@const { kind, name } = removed}
-	{@const isLastUser = kind === 'user' && users.length === 1 && access.value?.enforced}
+	{@const isLastUser =
+		kind === 'user' && users.every((user) => user.name === name) && access.value?.enforced}
 	<ActionDialog
 		title="Remove the {kind} {name}?"
 		disabledReason={isLastUser ? 'The last user cannot be removed' : null}

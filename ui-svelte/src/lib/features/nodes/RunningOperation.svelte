@@ -42,7 +42,7 @@
 				onclick={() => (open = false)}>Operation {operation.id}</a
 			>
 		</div>
-		<OperationSteps {operation} />
+		<OperationSteps {operation} {isLost} />
 	</div>
 	{#snippet footer()}
 		<Button variant={running ? 'secondary' : 'primary'} onclick={() => (open = false)}

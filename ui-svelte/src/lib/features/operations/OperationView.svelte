@@ -119,7 +119,7 @@
 	{/if}
 	<div class="grid items-start gap-4 lg:grid-cols-[minmax(0,7fr)_minmax(0,5fr)]">
 		<Card title="Steps" sub="{stepsDone(operation)} of {operation.steps.length} done">
-			<OperationSteps {operation} />
+			<OperationSteps {operation} isLost={lost} />
 			<dl
 				class="mt-4 grid grid-cols-3 gap-3 border-t border-line pt-3 text-xs [&_dd]:mt-0.5 [&_dd]:text-sm [&_dt]:text-ink-3"
 			>

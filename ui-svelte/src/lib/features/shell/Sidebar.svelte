@@ -76,6 +76,9 @@
 				<span class="shrink-0">Sign out</span>
 				<span class="ml-auto truncate text-xs text-ink-3">{session.me?.user}</span>
 			</button>
+		{:else if session.me?.user}
+			<!-- A client certificate has signed the user in. -->
+			<p class="truncate px-2.5 py-1 text-xs text-ink-3">Signed in as {session.me.user}</p>
 		{/if}
 		<div
 			class="mt-2 flex flex-wrap items-center justify-between gap-1 border-t border-line pt-3 pl-2.5"
