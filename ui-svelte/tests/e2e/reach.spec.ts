@@ -187,9 +187,13 @@ test.describe('on a cluster of one node', () => {
 			});
 			const text = await response.text();
 
-			// One node can neither transfer its leadership, nor admit others without a secret.
-			expect([200, 201, 409], `${method} ${path}: ${text}`).toContain(response.status);
-			if (path === '/v1/login') headers['authorization'] = `Bearer ${JSON.parse(text).token}`;
+			// No example can have a real invitation or certificate. One node cannot transfer its leadership.
+			if (/(join|renew)$/.test(path)) expect(text).toMatch(/(invitation|certificate) is malformed/);
+			else expect([200, 201, 409], `${method} ${path}: ${text}`).toContain(response.status);
+
+			if (/(login|password)$/.test(path)) {
+				headers['authorization'] = `Bearer ${JSON.parse(text).token}`;
+			}
 		}
 	});
 
