@@ -1,11 +1,12 @@
 //! Finds the watchers of a key, with one lookup among the watched keys, and one for each length of
 //! the watched prefixes.
 //!
-//! Other ranges are rare, and are compared one by one.
+//! Any other range is filed under the prefix that its bounds have in common. It then spans two
+//! values of the next byte, so at most 256 ranges that do not overlap share a prefix.
 
 use crate::types::KeyRange;
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WatcherId(pub(super) u64);
 
-type Watchers = BTreeSet<WatcherId>;
+type Watchers = BTreeMap<WatcherId, Arc<KeyRange>>;
 
 /// The watched ranges.
 #[derive(Default)]
@@ -21,14 +22,13 @@ pub(super) struct RangeIndex {
     keys: HashMap<Bytes, Watchers>,
     /// By length, then by the prefix itself.
     prefixes: BTreeMap<usize, HashMap<Bytes, Watchers>>,
-    ranges: BTreeMap<WatcherId, Arc<KeyRange>>,
 }
 
 /// The part of the index that a range belongs to.
 enum RangeKind {
     Key(Bytes),
-    Prefix(Bytes),
-    Other,
+    /// All keys of the range begin with this.
+    Within(Bytes),
 }
 
 impl RangeKind {
@@ -38,10 +38,16 @@ impl RangeKind {
                 Self::Key(start.clone())
             }
             (Bound::Included(start), _) if *range == KeyRange::prefix(start.clone()) => {
-                Self::Prefix(start.clone())
+                Self::Within(start.clone())
             }
-            (Bound::Unbounded, Bound::Unbounded) => Self::Prefix(Bytes::new()),
-            _ => Self::Other,
+            (
+                Bound::Included(start) | Bound::Excluded(start),
+                Bound::Included(end) | Bound::Excluded(end),
+            ) => {
+                let common = start.iter().zip(end).take_while(|(one, other)| one == other).count();
+                Self::Within(start.slice(..common))
+            }
+            _ => Self::Within(Bytes::new()),
         }
     }
 }
@@ -49,18 +55,13 @@ impl RangeKind {
 impl RangeIndex {
     /// Adds a watcher of `range`.
     pub(super) fn add(&mut self, id: WatcherId, range: &Arc<KeyRange>) {
-        match RangeKind::of(range) {
-            RangeKind::Key(key) => {
-                self.keys.entry(key).or_default().insert(id);
+        let watchers = match RangeKind::of(range) {
+            RangeKind::Key(key) => self.keys.entry(key),
+            RangeKind::Within(prefix) => {
+                self.prefixes.entry(prefix.len()).or_default().entry(prefix)
             }
-            RangeKind::Prefix(prefix) => {
-                let of_length = self.prefixes.entry(prefix.len()).or_default();
-                of_length.entry(prefix).or_default().insert(id);
-            }
-            RangeKind::Other => {
-                self.ranges.insert(id, range.clone());
-            }
-        }
+        };
+        watchers.or_default().insert(id, range.clone());
     }
 
     /// Removes a watcher of `range`.
@@ -76,32 +77,22 @@ impl RangeIndex {
 
         match RangeKind::of(range) {
             RangeKind::Key(key) => remove_from(&mut self.keys, &key),
-            RangeKind::Prefix(prefix) => {
+            RangeKind::Within(prefix) => {
                 let Some(of_length) = self.prefixes.get_mut(&prefix.len()) else { return };
                 remove_from(of_length, &prefix);
                 if of_length.is_empty() {
                     self.prefixes.remove(&prefix.len());
                 }
             }
-            RangeKind::Other => {
-                self.ranges.remove(&id);
-            }
         }
     }
 
     /// Calls `found` with each watcher of `key`.
     pub(super) fn each_watcher(&self, key: &[u8], mut found: impl FnMut(WatcherId)) {
-        if let Some(watchers) = self.keys.get(key) {
-            watchers.iter().copied().for_each(&mut found);
-        }
+        let of_prefixes = self.prefixes.range(..=key.len());
+        let of_prefixes = of_prefixes.filter_map(|(length, all)| all.get(&key[..*length]));
 
-        for (length, of_length) in self.prefixes.range(..=key.len()) {
-            if let Some(watchers) = of_length.get(&key[..*length]) {
-                watchers.iter().copied().for_each(&mut found);
-            }
-        }
-
-        for (id, range) in &self.ranges {
+        for (id, range) in self.keys.get(key).into_iter().chain(of_prefixes).flatten() {
             if range.contains(key) {
                 found(*id);
             }
@@ -117,28 +108,15 @@ impl RangeIndex {
         mut found: impl FnMut(WatcherId),
     ) {
         keys.sort_unstable();
-        let keys_from = |start: &[u8]| &keys[keys.partition_point(|key| *key < start)..];
 
-        for (watched, watchers) in &self.keys {
-            if keys_from(watched).first().is_some_and(|key| **key == watched[..]) {
-                watchers.iter().copied().for_each(&mut found);
-            }
-        }
-
-        for (prefix, watchers) in self.prefixes.values().flatten() {
-            if keys_from(prefix).first().is_some_and(|key| key.starts_with(prefix)) {
-                watchers.iter().copied().for_each(&mut found);
-            }
-        }
-
-        for (id, range) in &self.ranges {
-            let start = match &range.start {
-                Bound::Included(start) | Bound::Excluded(start) => &start[..],
-                Bound::Unbounded => &[],
-            };
-
-            // Try two keys, because the first one may be the excluded start.
-            if keys_from(start).iter().take(2).any(|key| range.contains(key)) {
+        let maps = self.prefixes.values().chain([&self.keys]);
+        for (id, range) in maps.flat_map(HashMap::values).flatten() {
+            let first = keys.partition_point(|key| match &range.start {
+                Bound::Included(start) => **key < start[..],
+                Bound::Excluded(start) => **key <= start[..],
+                Bound::Unbounded => false,
+            });
+            if keys.get(first).is_some_and(|key| range.contains(key)) {
                 found(*id);
             }
         }
@@ -148,6 +126,7 @@ impl RangeIndex {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
 
     fn bytes(bytes: &[u8]) -> Bytes {
         Bytes::copy_from_slice(bytes)
@@ -175,6 +154,11 @@ mod tests {
             ranges.push(KeyRange {
                 start: Bound::Excluded(string.clone()),
                 end: Bound::Included(other.clone()),
+            });
+            let next = strings[(at + 1) % strings.len()].clone();
+            ranges.push(KeyRange {
+                start: Bound::Included(string.clone()),
+                end: Bound::Excluded(next),
             });
             ranges.push(KeyRange { start: Bound::Unbounded, end: Bound::Excluded(other) });
         }
@@ -213,6 +197,20 @@ mod tests {
         for (id, range) in &left {
             index.remove(*id, range);
         }
-        assert!(index.keys.is_empty() && index.prefixes.is_empty() && index.ranges.is_empty());
+        assert!(index.keys.is_empty() && index.prefixes.is_empty());
+    }
+
+    #[test]
+    fn adjacent_ranges_are_spread_over_their_prefixes() {
+        let bound = |number: u64| Bytes::from(format!("shard/{number:06}"));
+        let mut index = RangeIndex::default();
+        for number in 0..10_000 {
+            let start = Bound::Included(bound(number * 7));
+            let end = Bound::Excluded(bound(number * 7 + 7));
+            index.add(WatcherId(number), &Arc::new(KeyRange { start, end }));
+        }
+
+        let mut compared = index.prefixes.values().flat_map(HashMap::values);
+        assert!(compared.all(|watchers| watchers.len() < 10));
     }
 }
