@@ -28,7 +28,7 @@ mod foreign;
 pub use foreign::ForeignStore;
 pub(crate) use foreign::restore_foreign;
 
-use crate::access::{PersistentMap, Token};
+use crate::access::{Token, TokenTable};
 use crate::config;
 use crate::error::{Error, StorageError};
 use crate::machine::access;
@@ -421,7 +421,7 @@ impl PendingRestore {
 
         let mut access = Summary::access(&*state.view()?)?;
         if drop_tokens {
-            access.tokens = PersistentMap::default();
+            access.tokens = TokenTable::default();
             Summary::replace_access(state, &access)?;
         }
 

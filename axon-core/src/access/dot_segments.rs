@@ -29,9 +29,7 @@ impl Edit {
                 ("role", name, current()?.roles.contains_key(name))
             }
             Self::AddToken(NewToken { user, name: Some(name), .. }) if is_dot_segment(name) => {
-                let access = current()?;
-                let mut own = access.tokens.values().filter(|token| token.user == *user);
-                ("token", name, own.any(|token| token.name.as_ref() == Some(name)))
+                ("token", name, current()?.tokens.of(user, Some(name)).next().is_some())
             }
             _ => return Ok(()),
         };

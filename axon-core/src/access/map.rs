@@ -49,6 +49,11 @@ impl<K: Ord, V> PersistentMap<K, V> {
         self.0.keys()
     }
 
+    /// Returns the keys in order, from `first` on.
+    pub(super) fn keys_from(&self, first: K) -> impl Iterator<Item = &K> {
+        self.0.range(first..).map(|(key, _)| key)
+    }
+
     /// Returns the values in the order of their keys.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.0.values()

@@ -24,6 +24,7 @@ mod needed;
 mod permission;
 mod precondition;
 mod role;
+mod token_table;
 mod tokens;
 
 pub use accounts::{Account, Accounts};
@@ -36,6 +37,7 @@ pub use map::PersistentMap;
 pub use permission::Permission;
 pub use precondition::{Fingerprint, Precondition};
 pub use role::Role;
+pub use token_table::TokenTable;
 pub use tokens::{NewToken, Token, TokenDigest};
 
 use crate::error::{Limit, Rejection};
@@ -103,7 +105,7 @@ pub struct Access {
     /// The roles by name.
     pub roles: PersistentMap<String, Role>,
     /// The tokens by their hash. Some may be expired.
-    pub tokens: PersistentMap<TokenDigest, Token>,
+    pub tokens: TokenTable,
     /// The invitations of the last day.
     pub invitations: PersistentMap<InvitationId, InvitationRecord>,
     /// Permissions are not enforced, even if there are users: see [`Amendment`].
@@ -301,8 +303,7 @@ impl Access {
                 precondition.check(current, Rejection::RoleExists, Rejection::RoleNotFound)
             }
             Edit::AddToken(NewToken { user, name: name @ Some(_), .. }) => {
-                let mut tokens = self.tokens.values();
-                let exists = tokens.any(|token| token.user == *user && token.name == *name);
+                let exists = self.tokens.of(user, name.as_deref()).next().is_some();
 
                 // Nobody reads a token to edit it, so its name stands for its content.
                 let current = exists.then(|| Fingerprint::of(name));
@@ -358,7 +359,7 @@ impl Access {
     ) -> Result<Vec<Item>, Rejection> {
         let mut items = Vec::new();
         if let PasswordChange::Replace(_) = &password {
-            items = self.remove_tokens(|token| token.user == name && token.is_login_token());
+            items = self.remove_tokens(self.tokens.of(&name, None).collect());
         }
         if let Some(unknown) = roles.iter().flatten().find(|role| !self.roles.contains_key(*role)) {
             // The rejection is stored, and nothing has checked the length of this name.
@@ -382,7 +383,8 @@ impl Access {
     }
 
     fn remove_user(&mut self, name: String) -> Result<Vec<Item>, Rejection> {
-        let mut items = self.remove_tokens(|token| token.user == name);
+        let named = self.tokens.named(&name).map(|(_, digest)| digest);
+        let mut items = self.remove_tokens(self.tokens.of(&name, None).chain(named).collect());
         self.users.remove(&name).ok_or(Rejection::UserNotFound)?;
         items.push(Item::User(name));
         Ok(items)

@@ -93,16 +93,14 @@ impl Access {
             return Err(Rejection::UserNotFound);
         }
 
-        let mut items = self.remove_tokens(|token| token.deadline_millis <= at.millis);
+        let mut items = self.remove_tokens(self.tokens.expired(at.millis).collect());
         items.extend(self.retire_predecessors(&new, at));
 
         let NewToken { digest, user, name, created, seconds } = new;
         if name.is_some() {
             // The predecessor of the same name does not count, so a rotation needs no spare token.
-            let has_other_name = |token: &&Token| {
-                token.user == user && !token.is_login_token() && token.name != name
-            };
-            let others = self.tokens.values().filter(has_other_name).count();
+            let named = self.tokens.named(&user);
+            let others = named.filter(|(other, _)| *other != name.as_deref()).count();
             Limit::TokensPerUser.check(others + 1, TOKENS_OF_USER_MAX)?;
         }
         if self.tokens.len() >= TOKENS_MAX {
@@ -129,24 +127,16 @@ impl Access {
     /// Makes room for `new` among the user's login tokens, or among the user's tokens of that name.
     /// Of those tokens only the latest stays, and only for a while.
     fn retire_predecessors(&mut self, new: &NewToken, at: AppliedEdit) -> Vec<Item> {
-        // Sorted by expiry, so that those which expire first are removed.
-        let before = self.tokens.clone();
-        let mut predecessors: Vec<_> = before.iter().collect();
-        predecessors.retain(|(_, token)| token.user == new.user && token.name == new.name);
-        predecessors.sort_by_key(|(_, token)| token.deadline_millis);
-
+        // Those that expire first are removed.
+        let predecessors: Vec<_> = self.tokens.of(&new.user, new.name.as_deref()).collect();
         let kept_max = if new.name.is_some() { 1 } else { LOGIN_TOKENS_OF_USER_MAX - 1 };
         let (removed, kept) = predecessors.split_at(predecessors.len().saturating_sub(kept_max));
 
-        let mut items = Vec::new();
-        for &(digest, _) in removed {
-            self.tokens.remove(digest);
-            items.push(Item::Token(*digest));
-        }
+        let mut items = self.remove_tokens(removed.to_vec());
         if new.name.is_some() {
-            for &(digest, _) in kept {
-                self.tokens.get_mut(digest).expect("it was just found").supersede(new.created, at);
-                items.push(Item::Token(*digest));
+            for &digest in kept {
+                self.tokens.update(digest, |token| token.supersede(new.created, at));
+                items.push(Item::Token(digest));
             }
         } else {
             items.extend(self.clear_last_uses(kept));
@@ -156,7 +146,7 @@ impl Access {
 
     /// Clears the last use of a few of one user's `login_tokens`, which are in the order of
     /// eviction.
-    fn clear_last_uses(&mut self, login_tokens: &[(&TokenDigest, &Token)]) -> Vec<Item> {
+    fn clear_last_uses(&mut self, login_tokens: &[TokenDigest]) -> Vec<Item> {
         let is_eviction_far = self.tokens.len() < LOGIN_TOKENS_OF_USER_MAX / 4;
         if is_eviction_far {
             return Vec::new();
@@ -164,14 +154,13 @@ impl Access {
 
         // The newest quarter is left alone, so that a short-lived client causes no further write.
         let older = &login_tokens[..login_tokens.len() * 3 / 4];
-        let recorded = older.iter().filter(|(_, token)| token.used.is_some());
+        let recorded = older.iter().copied().filter(|digest| self.tokens[digest].used.is_some());
+        let cleared: Vec<_> = recorded.take(CLEARED_PER_SIGN_IN).collect();
 
-        let mut items = Vec::new();
-        for &(digest, _) in recorded.take(CLEARED_PER_SIGN_IN) {
-            self.tokens.get_mut(digest).expect("it was just found").used = None;
-            items.push(Item::Token(*digest));
+        for &digest in &cleared {
+            self.tokens.update(digest, |token| token.used = None);
         }
-        items
+        cleared.into_iter().map(Item::Token).collect()
     }
 
     /// Records the use of a token, and extends it if it is a login token that has not expired.
@@ -182,16 +171,17 @@ impl Access {
         now: u64,
         at: AppliedEdit,
     ) -> Vec<Item> {
-        let Some(token) = self.tokens.get_mut(&digest) else { return Vec::new() };
         let now = now.max(at.wall_seconds);
-        token.used = token.used.max(Some(now));
+        let exists = self.tokens.update(digest, |token| {
+            token.used = token.used.max(Some(now));
 
-        if token.is_login_token() && now < token.expires {
-            token.expires = token.expires.max(now.saturating_add(LOGIN_TOKEN_SECONDS));
-            token.deadline_millis =
-                token.deadline_millis.max(at.millis + LOGIN_TOKEN_SECONDS * 1_000);
-        }
-        vec![Item::Token(digest)]
+            if token.is_login_token() && now < token.expires {
+                token.expires = token.expires.max(now.saturating_add(LOGIN_TOKEN_SECONDS));
+                token.deadline_millis =
+                    token.deadline_millis.max(at.millis + LOGIN_TOKEN_SECONDS * 1_000);
+            }
+        });
+        if exists { vec![Item::Token(digest)] } else { Vec::new() }
     }
 
     /// Removes the tokens of `user` that are called `name`. Fails if there is none.
@@ -200,8 +190,7 @@ impl Access {
         user: &str,
         name: &str,
     ) -> Result<Vec<Item>, Rejection> {
-        let removed =
-            self.remove_tokens(|token| token.user == user && token.name.as_deref() == Some(name));
+        let removed = self.remove_tokens(self.tokens.of(user, Some(name)).collect());
         if removed.is_empty() {
             return Err(Rejection::TokenNotFound);
         }
@@ -210,7 +199,7 @@ impl Access {
 
     /// Removes a token: its user signs out.
     pub(super) fn revoke(&mut self, digest: TokenDigest, at: AppliedEdit) -> Vec<Item> {
-        let Some(Token { user, .. }) = self.tokens.remove(&digest) else { return Vec::new() };
+        let Some(Token { user, .. }) = self.tokens.remove(digest) else { return Vec::new() };
         if let Some(user) = self.users.get_mut(&user) {
             user.signed_out = at.index;
         }
@@ -227,13 +216,16 @@ impl Access {
 
         let login_tokens = by_user.into_values().max_by_key(Vec::len)?;
         let (_, oldest) = login_tokens.into_iter().min()?;
-        self.tokens.remove(&oldest);
+        self.tokens.remove(oldest);
         Some(Item::Token(oldest))
     }
 
-    /// Removes the tokens for which `is_selected` holds, and returns them.
-    pub(super) fn remove_tokens(&mut self, is_selected: impl Fn(&Token) -> bool) -> Vec<Item> {
-        self.tokens.remove_where(is_selected).into_iter().map(Item::Token).collect()
+    /// Removes these tokens, and returns their items.
+    pub(super) fn remove_tokens(&mut self, digests: Vec<TokenDigest>) -> Vec<Item> {
+        for &digest in &digests {
+            self.tokens.remove(digest);
+        }
+        digests.into_iter().map(Item::Token).collect()
     }
 }
 

@@ -15,7 +15,7 @@ use crate::wire::access::{
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, Success, key};
 use axon_core::Rejection;
-use axon_core::access::{Access, Amendment, Edit, PasswordChange, Permission, Precondition, Token};
+use axon_core::access::{Access, Amendment, Edit, PasswordChange, Permission, Precondition};
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -226,10 +226,10 @@ pub(crate) async fn create_token(call: Arc<Call>, request: Request) -> Answer {
 /// Returns for how many days the latest token `name` of `user` was created.
 async fn days_of_token(call: &Call, user: &str, name: &str) -> Result<u64, Problem> {
     let access = latest_access(call).await?;
-    let is_meant = |token: &&Token| token.user == user && token.name.as_deref() == Some(name);
+    let tokens = access.tokens.of(user, Some(name)).map(|digest| &access.tokens[&digest]);
 
     // A token that was replaced expires early, so the latest one expires last.
-    let latest = access.tokens.values().filter(is_meant).max_by_key(|token| token.expires);
+    let latest = tokens.max_by_key(|token| token.expires);
     let token = latest.ok_or(Rejection::TokenNotFound)?;
     Ok(token.expires.saturating_sub(token.created).div_ceil(DAY_SECONDS))
 }
