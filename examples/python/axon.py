@@ -22,16 +22,16 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
-from http.client import HTTPException, HTTPResponse
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from types import MappingProxyType
-from typing import Any, TypeVar
-from urllib.error import HTTPError
+from typing import Any, NoReturn, TypeVar
 from urllib.parse import quote, urlsplit
-from urllib.request import HTTPRedirectHandler, HTTPSHandler, ProxyHandler, Request, build_opener
 
 # How long a node may stay silent before the client tries the next node.
 _SILENCE_MAX = 3.0
 _RETRY_INTERVAL = 0.1
+# A connection that was idle for longer is not used again: a firewall may have forgotten it.
+_IDLE_MAX = 2.0
 # The cluster stores an idempotency key with this prefix for ten minutes, apart from your own keys.
 _RETRY_KEY_PREFIX = "axon-retry-"
 _RETRY_KEY_USE_MAX = 300.0
@@ -476,11 +476,18 @@ def _watch(nodes: _Nodes, prefix: str, after: int | None) -> Iterator[WatchEvent
         time.sleep(_RETRY_INTERVAL)
 
 
-class _NoRedirects(HTTPRedirectHandler):
-    """Turns a redirect into an error. urllib would send the token to the new host."""
+@dataclass(frozen=True)
+class _Idle:
+    """A connection that waits for the next call."""
 
-    def redirect_request(self, *_args: object, **_kwargs: object) -> None:
-        return None
+    url: str
+    connection: HTTPConnection
+    since: float
+
+
+def _close_all(idle: list[_Idle]) -> None:
+    while idle:
+        idle.pop().connection.close()
 
 
 class _Nodes:
@@ -493,19 +500,24 @@ class _Nodes:
         self._urls = [_url(endpoint.strip(), has_ca=bool(ca)) for endpoint in endpoints]
         self._mutex = threading.Lock()
         self._credentials = {"Authorization": f"Bearer {token.strip()}"} if token else {}
+        self._tls = ssl.create_default_context(cafile=ca)
 
-        tls = HTTPSHandler(context=ssl.create_default_context(cafile=ca))
-        self._opener = build_opener(ProxyHandler({}), _NoRedirects(), tls)
+        self._idle: list[_Idle] = []
+        weakref.finalize(self, _close_all, self._idle)
         _fork_aware.add(self)
 
     def _after_fork(self) -> None:
         self._mutex = threading.Lock()
+
+        # The parent goes on using these connections.
+        _close_all(self._idle)
 
     def skip(self, url: str) -> None:
         # Concurrent calls that fail on the same node must move on by only one node.
         with self._mutex:
             if self._urls[0] == url:
                 self._urls = [*self._urls[1:], url]
+                _close_all(self._idle)
 
     def call(
         self,
@@ -533,16 +545,34 @@ class _Nodes:
         data = None if body is None else _to_bytes(body)
 
         def attempt(url: str, limit: float) -> Any:
-            request = Request(url + path, data, headers, method=method)
-            with self._open(request, limit) as response:
-                return json.load(response)
+            with self._connection(url, limit) as connection:
+                connection.request(method, urlsplit(url).path + path, data, headers)
+                response = connection.getresponse()
+                content = response.read()
+
+            if response.status >= 300:
+                _raise_failure(response, content)
+            return json.loads(content)
 
         return self._retry(attempt, timeout, silence)
 
     def stream(self, path: str) -> HTTPResponse:
         def attempt(url: str, limit: float) -> HTTPResponse:
             headers = {**self._credentials, "Accept": "application/x-ndjson"}
-            return self._open(Request(url + path, headers=headers), limit)
+            connection = self._connect(url, limit)
+            try:
+                connection.request("GET", urlsplit(url).path + path, headers=headers)
+                response = connection.getresponse()
+            finally:
+                # The socket stays open until the response is closed too.
+                if connection.sock:
+                    connection.sock.close()
+
+            if response.status >= 300:
+                with response:
+                    _raise_failure(response, response.read())
+            response.url = url + path
+            return response
 
         return self._retry(attempt, self.timeout, _SILENCE_MAX)
 
@@ -564,19 +594,45 @@ class _Nodes:
         reasons = "".join(failures.values())
         raise AxonError("unavailable", f"no node completed the request in time{reasons}")
 
-    def _open(self, request: Request, timeout: float) -> HTTPResponse:
-        try:
-            response: HTTPResponse = self._opener.open(request, timeout=timeout)
-            return response
-        except HTTPError as error:
-            with error:
-                if error.headers.get_content_type() != "application/problem+json":
-                    raise  # The response came from a proxy.
-                problem = json.load(error)
+    def _connect(self, url: str, timeout: float) -> HTTPConnection:
+        parts = urlsplit(url)
+        if parts.scheme == "http":
+            return HTTPConnection(parts.netloc, timeout=timeout)
+        return HTTPSConnection(parts.netloc, timeout=timeout, context=self._tls)
 
-            if error.code in _RETRYABLE_STATUSES:
-                raise ConnectionError(problem["error"]) from None
-            raise AxonError(problem["code"], problem["error"]) from None
+    @contextmanager
+    def _connection(self, url: str, timeout: float) -> Iterator[HTTPConnection]:
+        """Lends a connection, and keeps it for the next call unless this one fails."""
+        with self._mutex:
+            # The last one is the newest, so if it is of no use, neither are the others.
+            last = self._idle[-1] if self._idle else None
+            if last and last.url == url and time.monotonic() - last.since < _IDLE_MAX:
+                connection = self._idle.pop().connection
+                connection.sock.settimeout(timeout)
+            else:
+                _close_all(self._idle)
+                connection = self._connect(url, timeout)
+
+        try:
+            yield connection
+        except BaseException:
+            connection.close()
+            raise
+
+        with self._mutex:
+            if connection.sock:
+                self._idle.append(_Idle(url, connection, time.monotonic()))
+
+
+def _raise_failure(response: HTTPResponse, body: bytes) -> NoReturn:
+    # Such a response comes from a proxy. Following a redirect would send the token to another host.
+    if response.headers.get_content_type() != "application/problem+json":
+        raise HTTPException(f"HTTP Error {response.status}: {response.reason}")
+
+    problem = json.loads(body)
+    if response.status in _RETRYABLE_STATUSES:
+        raise ConnectionError(problem["error"])
+    raise AxonError(problem["code"], problem["error"])
 
 
 def _url(endpoint: str, *, has_ca: bool) -> str:

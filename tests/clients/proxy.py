@@ -19,6 +19,7 @@ class Proxy:
         self.prefix = prefix
         self.is_cut = False
         self.traffic = []
+        self.connections = 0
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}{prefix}"
 
@@ -29,6 +30,7 @@ class Proxy:
         with suppress(OSError):
             while True:
                 client, _ = self.listener.accept()
+                self.connections += 1
                 spawn(self.serve, client)
 
     def serve(self, client):

@@ -175,6 +175,11 @@ class Python(Examples, Faults, unittest.TestCase):
         )
         self.assertEqual(omitted, ["POST /v1/batch", "POST /v1/import"], report)
 
+    def test_calls_share_a_connection(self):
+        proxy = Proxy(self, self.leader)
+        self.assertEqual(self.start("hello", [proxy]).finish(), ["hello"])
+        self.assertEqual(proxy.connections, 1)
+
     def test_the_types_are_correct(self):
         self.shell("mypy --strict --python-version 3.10 --exclude 'generated|axon_client' .")
 
