@@ -224,7 +224,8 @@ impl Incidents {
         let last_held = |incident: &Incident| {
             let time = match incident.ended {
                 None => self.last_held.get(&incident.condition()).copied(),
-                ended => ended.filter(|_| self.unconfirmed.contains(&incident.id)),
+                Some(ended) if self.unconfirmed.contains(&incident.id) => Some(ended),
+                Some(_) => None,
             };
             Some((incident.id, time?))
         };
@@ -344,7 +345,9 @@ impl Incidents {
 
         let unconfirmed = std::mem::take(&mut self.unconfirmed);
         for incident in &mut self.shared.incidents {
-            if let Some(ended) = incident.ended.filter(|_| unconfirmed.contains(&incident.id)) {
+            if let Some(ended) = incident.ended
+                && unconfirmed.contains(&incident.id)
+            {
                 incident.end(ended, &self.availability);
             }
         }

@@ -212,7 +212,7 @@ impl Actions {
     pub async fn cancel(&self, id: u64, actor: &str) -> Result<Operation, ControlError> {
         let operation = self.operations.find(id).ok_or(ControlError::UnknownOperation(id))?;
         let is_adding = operation.kind == "add" && operation.state == Progress::Running;
-        let added = operation.node.filter(|_| is_adding);
+        let added = if is_adding { operation.node } else { None };
         let added = added.and_then(|name| self.supervisor.nodes.find(&name).ok());
 
         // Stopping a voter could cost the quorum, and a node that is ready may become one at once.

@@ -297,10 +297,13 @@ test.describe('in the past', () => {
 		await button(page, 'Back to latest').click();
 		await expect(row(page, 'loading/now')).toBeVisible();
 
-		await holdResponses(page, 'GET /v1/kv?');
+		const held = await holdResponses(page, 'GET /v1/kv?');
 		await page.goBack();
+		await until('they are requested', () => held.count > 0);
 		await expect(button(page, 'Back to latest')).toBeVisible();
-		await expect(row(page, 'loading/now')).toHaveCount(0);
+
+		// Waiting for this would also accept a request that has timed out.
+		expect(await row(page, 'loading/now').count()).toBe(0);
 	});
 
 	test('an open editor is put aside, and nothing can be written', async ({ page, cluster }) => {
