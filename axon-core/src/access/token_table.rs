@@ -9,16 +9,16 @@ type OwnerKey = (String, Option<String>, u64, TokenDigest);
 /// The tokens by their hash. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TokenTable {
-    by_digest: PersistentMap<TokenDigest, Token>,
-    by_owner: PersistentMap<OwnerKey, ()>,
-    by_deadline: PersistentMap<(u64, TokenDigest), ()>,
+    tokens: PersistentMap<TokenDigest, Token>,
+    owners: PersistentMap<OwnerKey, ()>,
+    deadlines: PersistentMap<(u64, TokenDigest), ()>,
 }
 
 impl Deref for TokenTable {
     type Target = PersistentMap<TokenDigest, Token>;
 
     fn deref(&self) -> &Self::Target {
-        &self.by_digest
+        &self.tokens
     }
 }
 
@@ -38,25 +38,25 @@ impl TokenTable {
     /// Returns the keys of the tokens of `user`, from those that are called `name` on.
     fn owned_from(&self, user: &str, name: Option<&str>) -> impl Iterator<Item = &OwnerKey> {
         let first = (user.to_owned(), name.map(str::to_owned), 0, TokenDigest([0; 32]));
-        self.by_owner.keys_from(first).take_while(move |key| key.0 == user)
+        self.owners.keys_from(first).take_while(move |key| key.0 == user)
     }
 
     /// Returns the tokens that have expired at the cluster time `millis`.
     pub(super) fn expired(&self, millis: u64) -> impl Iterator<Item = TokenDigest> {
-        self.by_deadline.keys().take_while(move |key| key.0 <= millis).map(|key| key.1)
+        self.deadlines.keys().take_while(move |key| key.0 <= millis).map(|key| key.1)
     }
 
     pub(crate) fn insert(&mut self, digest: TokenDigest, token: Token) {
         self.remove(digest);
-        self.by_owner.insert(owner_key(digest, &token), ());
-        self.by_deadline.insert((token.deadline_millis, digest), ());
-        self.by_digest.insert(digest, token);
+        self.owners.insert(owner_key(digest, &token), ());
+        self.deadlines.insert((token.deadline_millis, digest), ());
+        self.tokens.insert(digest, token);
     }
 
     pub(super) fn remove(&mut self, digest: TokenDigest) -> Option<Token> {
-        let token = self.by_digest.remove(&digest)?;
-        self.by_owner.remove(&owner_key(digest, &token));
-        self.by_deadline.remove(&(token.deadline_millis, digest));
+        let token = self.tokens.remove(&digest)?;
+        self.owners.remove(&owner_key(digest, &token));
+        self.deadlines.remove(&(token.deadline_millis, digest));
         Some(token)
     }
 
