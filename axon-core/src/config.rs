@@ -15,6 +15,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The default of [`Config::election_timeout_min`].
+pub(crate) const ELECTION_TIMEOUT_MIN_DEFAULT: Duration = Duration::from_millis(750);
+
 /// How a replica gets into a cluster if its data directory is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -155,6 +158,9 @@ pub struct Config {
     pub heartbeat_interval: Duration,
     /// The shortest time without a heartbeat after which a follower starts an election. Three round
     /// trips to the most distant voter are added. Default 750 ms.
+    ///
+    /// While a call waits, followers probe the leader, and replace it after a silence of about
+    /// 125 ms. Whatever you add to the default is added to that time too.
     pub election_timeout_min: Duration,
     /// The longest such time. Five round trips are added. Default 1 s.
     pub election_timeout_max: Duration,
@@ -248,7 +254,7 @@ impl Default for Config {
             request_timeout: Duration::from_secs(5),
             slow_request: Duration::from_secs(1),
             heartbeat_interval: Duration::from_millis(125),
-            election_timeout_min: Duration::from_millis(750),
+            election_timeout_min: ELECTION_TIMEOUT_MIN_DEFAULT,
             election_timeout_max: Duration::from_secs(1),
             log_cache_bytes: 4 << 20,
             log_retention_bytes: 1 << 30,

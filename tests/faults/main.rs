@@ -7,6 +7,7 @@
 //! the order of faults and requests, not their timing.
 
 mod archive;
+mod calm;
 mod cli;
 mod clients;
 mod clocks;
@@ -62,15 +63,16 @@ struct FaultsArgs {
     /// Run the tests that belong to this part of `make test-deep`
     #[arg(long, value_enum, conflicts_with = "tests")]
     part: Option<DeepPart>,
-    /// How long `processes`, `network`, `leases`, `client`, `distance`, `overload`, `costly`,
-    /// `scaling`, `tenants`, `steady`, `hanging-bucket` and `archive-cost` take, each
+    /// How long `processes`, `network`, `leases`, `client`, `distance`, `calm`, `overload`,
+    /// `costly`, `scaling`, `tenants`, `steady`, `hanging-bucket` and `archive-cost` take, each
     #[arg(long, default_value_t = 60)]
     seconds: u64,
     /// How much a test does: leaders killed, bits flipped, keys, pairs, passes of `hostile`, megabytes of
     /// `slow-join`, `kubernetes`, `migrate` and `migrate-large`; the one round trip of `distance`, in milliseconds
     #[arg(long)]
     count: Option<usize>,
-    /// Run only the requests of `hostile`, or the faults of `findings`, whose names contain this
+    /// Run only the requests of `hostile`, the faults of `findings` or the conditions of `calm` whose
+    /// names contain this
     #[arg(long)]
     only: Option<String>,
     /// The seed of faults and requests; printed with every run
@@ -149,6 +151,8 @@ enum Test {
     Clocks,
     /// Nodes that are 20, 80 and 300 ms apart keep their leader, and a put takes one round trip
     Distance,
+    /// Overloaded cores, a CPU quota, slow syncs and a long distance cause no election
+    Calm,
     /// A node that joins over a slow link needs one snapshot, and does not pause writes
     SlowJoin,
     /// Members find each other while the name server is down, also after a restart
@@ -221,6 +225,7 @@ impl Test {
             | Self::FailedSync
             | Self::BlockedSync
             | Self::Distance
+            | Self::Calm
             | Self::SlowJoin
             | Self::Names
             | Self::Scaling
@@ -323,6 +328,7 @@ impl TestRun {
             Test::Pages => pages::run(self).await,
             Test::Clocks => clocks::run(self).await,
             Test::Distance => distance::run(self).await,
+            Test::Calm => calm::run(self).await,
             Test::SlowJoin => distance::slow_join(self).await,
             Test::Names => names::run(self).await,
             Test::Scaling => scaling::run(self).await,

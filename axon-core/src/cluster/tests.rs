@@ -363,6 +363,7 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<PeerRequest> {
         PeerRequest::Replace(join),
         PeerRequest::Leases(Vec::new()),
         PeerRequest::Host(bytes::Bytes::new()),
+        PeerRequest::ProbeLeader,
     ]
 }
 
@@ -387,6 +388,7 @@ fn senders(request: &PeerRequest) -> &'static [&'static str] {
         | PeerRequest::Release(_)
         | PeerRequest::ConfiguredVoters
         | PeerRequest::Term
+        | PeerRequest::ProbeLeader
         | PeerRequest::ReadIndexInTerm(_)
         | PeerRequest::FinishUpgrade
         | PeerRequest::Transfer(_)

@@ -16,9 +16,8 @@
 //!   resumes as soon as a quorum answers. A follower that answers but receives no entries does not
 //!   count towards the quorum (`followers.rs`), and a leader that has lost its quorum this
 //!   way waits longer than the others before it campaigns.
-//! * **Crashed leaders**: the kernel closes the connections of a process that has died. A follower
-//!   that then cannot open a new one forgets its leader, and starts a pre-vote at once. A majority
-//!   must have seen the same, so one broken link deposes nobody.
+//! * **Lost leaders**: a follower that has found its leader gone (`probe.rs`) starts a pre-vote at
+//!   once, and grants those of others.
 //! * **Slow disks**: a vote is synced before it counts, which may take seconds. Meanwhile, and for
 //!   as long again, its voter neither campaigns nor grants a pre-vote. So an election has the time
 //!   to collect the votes of slower disks, too.
@@ -35,9 +34,9 @@ use super::peers::message::{PeerReply, PeerRequest};
 use super::peers::network::transfer_time;
 use super::peers::votes::RequestVote;
 use super::peers::{Peers, is_majority};
+use super::probe;
 use crate::error::Error;
 use crate::runtime;
-use crate::transport::Lane;
 use crate::types::NodeId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -55,11 +54,6 @@ const BACK_OFF_MAX: usize = 4;
 const PRE_VOTE_DEADLINE: Duration = Duration::from_millis(500);
 /// How long a leader that made no progress campaigns later than the others.
 const STALL_REMEMBERED: Duration = Duration::from_secs(30);
-/// The number of dials in a row that must fail before the leader counts as gone. Whatever has reset
-/// the old connection may also hit a new one.
-const PROBE_DIALS: usize = 3;
-/// The pause after such a dial.
-const PROBE_PAUSE: Duration = Duration::from_millis(5);
 /// The longest wait for a pre-vote after the leader was found gone, on a fast network.
 const FAILOVER_SPREAD: Duration = Duration::from_millis(20);
 
@@ -117,12 +111,18 @@ async fn run_timer(leader_client: &LeaderClient, role: &RoleMetrics, heartbeat_i
         if has_peers {
             send_heartbeats(leader_client, heartbeat_interval).await;
         }
-    } else if is_voter_in(&role.membership_config) || is_voter_in(&role.committed_membership_config)
-    {
+    } else {
         // A voter campaigns until its removal is committed: it may be the only replica whose log
         // can commit that removal.
+        let membership = &role.membership_config;
+        let is_voter = is_voter_in(membership) || is_voter_in(&role.committed_membership_config);
         let vote = Vote::new(role.vote.leader_id.term + 1, role.id);
-        campaign(leader_client, &role.membership_config, vote).await;
+
+        tokio::select! {
+            biased;
+            () = campaign(leader_client, membership, vote), if is_voter => {}
+            () = probe::detect_silence(leader_client, membership) => {}
+        }
     }
 
     std::future::pending::<()>().await;
@@ -232,30 +232,6 @@ async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, v
     }
 }
 
-/// Checks whether `peer`, which has closed a connection, was the leader and is gone.
-pub(crate) async fn probe_leader(leader_client: &LeaderClient, peer: NodeId) {
-    let peers = &leader_client.peers;
-    let leader = leader_client.leader();
-    let address = match &leader {
-        Some(LeaderLocation::At(id, address)) if *id == peer => address,
-        _ => return,
-    };
-
-    for _ in 0..PROBE_DIALS {
-        // A dial that gets no answer is left to the election timeout.
-        let dial = peers.dial(peer, address, Lane::Control);
-        let dialed = tokio::time::timeout(peers.timing().leader_stickiness(), dial).await;
-        if !matches!(dialed, Ok(Err(_))) {
-            return;
-        }
-        tokio::time::sleep(PROBE_PAUSE).await;
-    }
-
-    if leader_client.leader() == leader {
-        peers.contact().record_loss();
-    }
-}
-
 /// Waits until the leader has been silent for a random election timeout, or is gone.
 ///
 /// The timeout has two parts: the leader stickiness, in which nobody would grant a vote, and a
@@ -294,8 +270,8 @@ async fn wait_for_election_timeout(peers: &Peers) {
         // The stickiness is the first part of the timeout, and has passed by `started`.
         let mut due = started + handicap + back_off * timeout.saturating_sub(stickiness);
 
-        // The other voters may notice a crash a little later, so pre-votes are repeated quickly for
-        // a while. The usual timeouts apply again as soon as there is a candidate.
+        // The other voters may notice the loss a little later, so pre-votes are repeated quickly
+        // for a while. The usual timeouts apply again as soon as there is a candidate.
         if let Some(lost_at) = *losses.borrow_and_update() {
             let has_candidate = failed_elections > 0 || pre_voted_at >= Some(lost_at);
             if !has_candidate && lost_at.elapsed() < stickiness {
@@ -334,8 +310,16 @@ async fn wins_pre_vote(
         counts.then_some(id)
     };
 
+    // A leader that was just lost is not asked. Its silence would keep this replica from asking
+    // again, after a voter that had not noticed the loss yet has refused.
+    let lost_leader = match leader_client.leader() {
+        Some(LeaderLocation::At(id, _)) if peers.has_just_lost_leader() => Some(id),
+        _ => None,
+    };
+
     let mut granted = BTreeSet::from([peers.myself().id]);
-    let others = membership.voter_ids().map(NodeId).filter(|id| !granted.contains(id));
+    let is_asked = |id: &NodeId| !granted.contains(id) && Some(*id) != lost_leader;
+    let others = membership.voter_ids().map(NodeId).filter(is_asked);
     let mut answers: FuturesUnordered<_> = others.map(ask).collect();
     while !is_majority(membership.get_joint_config(), |id| granted.contains(&id)) {
         let Some(answer) = answers.next().await else { return false };

@@ -42,8 +42,8 @@ use tokio::time::Instant;
 const HOUSEKEEPING_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a new leader may take to apply what its predecessors wrote, before it tries again.
 const CATCH_UP_DEADLINE: Duration = Duration::from_secs(5);
-/// How often a request to the leader checks that it is still the leader.
-const LEADER_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a request to the leader checks that it is still the leader, and has it probed.
+pub(super) const LEADER_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Access to the leader, whether it is this replica or another one.
 pub(crate) struct LeaderClient {
@@ -104,13 +104,15 @@ impl LeaderClient {
         self.leader() == Some(LeaderLocation::Here)
     }
 
-    /// Waits until a replica other than `leader` is known to lead.
+    /// Waits until a replica other than `leader` is known to lead, for a call that `leader` has yet
+    /// to answer. Meanwhile, the leader is [probed](super::probe).
     pub(crate) async fn wait_until_replaced(&self, leader: &LeaderLocation) {
         loop {
             tokio::time::sleep(LEADER_INTERVAL).await;
             if self.leader().is_some_and(|current| current != *leader) {
                 return;
             }
+            self.peers.contact().suspect();
         }
     }
 

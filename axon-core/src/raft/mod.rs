@@ -15,7 +15,8 @@
 //! * [`lag`], [`followers`] and [`disk_guard`] track who keeps up, and what fits on the disks.
 //! * [`leader`] and [`proposer`] are the path of writes, [`read_index`] and [`confirm`] that of
 //!   linearizable reads, and [`lease`] that of keepalives.
-//! * [`election`] has Raft's timers, and [`ticker`] the timer of all other periodic work.
+//! * [`election`] has Raft's timers, which [`probe`] cuts short when the leader is gone. [`ticker`]
+//!   is the timer of all other periodic work.
 //! * The parts that other layers use, each with the least that it needs: [`reader`] reads what Raft
 //!   knows, [`health`] judges this replica, [`client`] writes and reads, [`changes`] requests and
 //!   [`admin`] makes changes of membership, [`exporter`] serves backups, and [`unarchived`] the
@@ -42,6 +43,7 @@ mod lag;
 pub(crate) mod leader;
 pub(crate) mod lease;
 pub(crate) mod peers;
+mod probe;
 pub(crate) mod proposer;
 mod purge;
 pub(crate) mod read_index;

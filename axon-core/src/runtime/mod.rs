@@ -19,6 +19,7 @@ mod log_limiter;
 pub(crate) mod memory;
 mod pacing;
 mod scan_pool;
+pub(crate) mod silence;
 #[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "only tests control a simulation"))]
 pub mod simulation;
 mod stagger;

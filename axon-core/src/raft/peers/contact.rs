@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 /// The number of elections that are remembered.
@@ -17,7 +17,8 @@ const ELECTIONS_MAX: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct LeaderContact {
     last: Mutex<Option<Instant>>,
-    /// When the leader's process was found gone, unless a leader was heard from since.
+    suspicion: Notify,
+    /// When the leader was found gone, unless a leader was heard from since.
     lost_at: watch::Sender<Option<Instant>>,
     leads_alone: AtomicBool,
     /// The last pre-vote that this replica has granted.
@@ -52,12 +53,22 @@ impl LeaderContact {
         self.lost_at.send_if_modified(|lost_at| lost_at.take().is_some());
     }
 
-    /// Records that the leader's process is gone, so that nobody waits for its next heartbeat.
+    /// Has the leader probed, because a call waits for it here or on another replica.
+    pub(crate) fn suspect(&self) {
+        self.suspicion.notify_one();
+    }
+
+    /// Waits until the leader is [suspected](Self::suspect).
+    pub(crate) async fn suspected(&self) {
+        self.suspicion.notified().await;
+    }
+
+    /// Records that the leader is gone, so that nobody waits for its next heartbeat.
     pub(crate) fn record_loss(&self) {
         self.lost_at.send_modify(|lost_at| *lost_at = lost_at.or(Some(runtime::now())));
     }
 
-    pub(super) fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         self.lost_at.borrow().is_some() && !self.leads_alone()
     }
 
@@ -84,7 +95,7 @@ impl LeaderContact {
         self.leads_alone.store(leads_alone, Ordering::Release);
     }
 
-    pub(super) fn is_within(&self, time: Duration) -> bool {
+    pub(crate) fn is_within(&self, time: Duration) -> bool {
         self.last().is_some_and(|last| last.elapsed() < time)
     }
 

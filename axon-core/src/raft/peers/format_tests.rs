@@ -102,6 +102,7 @@ fn requests() -> Vec<PeerRequest> {
             digest: None,
             as_leader: true,
         }),
+        PeerRequest::ProbeLeader,
     ]
 }
 

@@ -109,6 +109,8 @@ pub(crate) enum PeerRequest {
         first: LogIndex,
         payloads: Vec<Bytes>,
     },
+    /// From a follower whose leader is late to answer: asks the peer to probe its leader too.
+    ProbeLeader,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

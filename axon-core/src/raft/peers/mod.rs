@@ -170,6 +170,12 @@ impl Peers {
         self.contact.is_within(self.timing.leader_stickiness()) && !self.contact.is_lost()
     }
 
+    /// Reports whether the leader was found gone within the leader stickiness.
+    pub(crate) fn has_just_lost_leader(&self) -> bool {
+        let lost_at = *self.contact.losses().borrow();
+        lost_at.is_some_and(|at| at.elapsed() < self.timing.leader_stickiness())
+    }
+
     /// Reports whether a quorum has acknowledged this leader within an election timeout.
     pub(crate) fn is_acknowledged(&self) -> bool {
         self.contact.is_within(self.timing.election_timeout().end)

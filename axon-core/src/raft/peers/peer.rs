@@ -51,6 +51,7 @@ impl PeerReport {
 pub(super) struct Peer {
     pub(super) address: String,
     pub(super) client: Arc<RpcClient>,
+    pub(super) is_voter: bool,
     pub(super) report: Option<PeerReport>,
     pub(super) round_trips: RoundTrips,
     /// The size of the oldest append that it has not acknowledged.
@@ -79,6 +80,7 @@ impl Peer {
         Self {
             address,
             client,
+            is_voter: false,
             report: None,
             round_trips: RoundTrips::default(),
             append_bytes: 0,

@@ -75,7 +75,10 @@ impl Peers {
         lock(&self.addresses).set_members(addresses);
 
         let is_member = |id| members.iter().any(|entry| entry.id == id);
-        lock(&self.table).retain(|id, _| is_member(*id));
+        lock(&self.table).retain(|id, peer| {
+            peer.is_voter = members.iter().any(|entry| entry.id == *id && entry.is_voter);
+            is_member(*id)
+        });
         self.rollbacks.retain(is_member);
     }
 
@@ -187,6 +190,7 @@ impl Peers {
 
         // A ping that waits for a dial takes several round trips, so it does not measure one.
         let was_connected = self.client(id, &address).is_connected();
+        let last_reply = self.report(id).map(|report| report.received);
         let reply = self.ask(id, &address, &PeerRequest::Ping, alive_within).await;
 
         // The peer may have moved or left meanwhile.
@@ -207,6 +211,13 @@ impl Peers {
                 peer.set_report(PeerReport { received, alive_until, clock_offset_millis, pong });
                 if was_connected {
                     peer.round_trips.record(received - begun);
+                }
+
+                // A peer that was silent for an election timeout was down, not slow.
+                let down_after = self.timing.election_timeout().start + interval;
+                let was_up = last_reply.is_some_and(|last| received - last < down_after);
+                if was_connected && was_up && peer.is_voter {
+                    self.timing.silence().record(received - begun);
                 }
             }
             Err(TransportError::Refused { code, .. }) => {

@@ -34,6 +34,7 @@ use super::peers::host::HostHooks;
 use super::peers::join_requests::JoinRequests;
 use super::peers::message::{self, BatchReply, Control, PeerReply, PeerRequest};
 use super::peers::votes::{RequestVote, TimeoutNow};
+use super::probe;
 use super::reader::RaftReader;
 use super::unarchived::Unarchived;
 use crate::config::Config;
@@ -118,7 +119,7 @@ async fn accept_peer(server: Arc<PeerServer>, channel: Channel) {
                     tracing::debug!("peer channel closed: {error}");
                 }
                 if let Some(id) = member {
-                    election::probe_leader(&server.leader_client, id).await;
+                    probe::detect_crash(&server.leader_client, id).await;
                 }
             });
         }
@@ -422,6 +423,7 @@ impl PeerServer {
                 PeerReply::Term(self.leader_client.log.promised_term())
             }
             PeerRequest::Term => PeerReply::Unavailable("it is not this replica's leader".into()),
+            PeerRequest::ProbeLeader => self.answer_probe_leader(),
             PeerRequest::HasEntry(question) => self.answer_has_entry(question),
             PeerRequest::Leases(queries) => match self.lease_client.answer(queries).await {
                 Some(answers) => PeerReply::Leases(answers),
@@ -467,6 +469,11 @@ impl PeerServer {
             Ok(response) => PeerReply::Vote(response.into()),
             Err(error) => halted(error),
         }
+    }
+
+    fn answer_probe_leader(&self) -> PeerReply {
+        self.peers.contact().suspect();
+        PeerReply::Done
     }
 
     async fn answer_transfer(&self, request: TimeoutNow) -> PeerReply {

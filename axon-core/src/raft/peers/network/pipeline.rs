@@ -4,6 +4,10 @@
 //! While writes follow each other closely, the next append brings the same news. So the empty one
 //! is held back for up to [`COMMIT_DELAY_MAX`], unless the follower serves calls that may wait for
 //! it.
+//!
+//! Heartbeats take another channel, so this one carries nothing without writes. A firewall would
+//! forget it, and drop the next entries. So an idle channel repeats its last append, without the
+//! entries.
 
 use super::{Answer, PIPELINE_APPENDS_MAX, PeerConnection, Result, rpc_error};
 use crate::deadlines::TICK;
@@ -19,7 +23,7 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, Sleep};
+use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 
 /// The most bytes of unacknowledged appends to one follower.
 const PIPELINE_BYTES_MAX: usize = 8 << 20;
@@ -28,6 +32,8 @@ const PIPELINE_BYTES_MAX: usize = 8 << 20;
 pub(super) const PIPELINE_APPENDS_MIN: usize = 16;
 /// How long a commit index may wait for the next entries, counted from the previous ones.
 const COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
+/// How often an idle channel is used.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A stream of appends on one channel.
 pub(super) struct Pipeline<'n, S> {
@@ -50,6 +56,11 @@ pub(super) struct Pipeline<'n, S> {
     held: Option<AppendEntriesRequest<TypeConfig>>,
     /// Ends when more entries are no longer expected. Moving one timer is cheaper than creating one.
     hold_timer: Pin<Box<Sleep>>,
+    /// An append without entries that follows the last one that was sent.
+    keepalive: Option<AppendEntriesRequest<TypeConfig>>,
+    keepalive_timer: Interval,
+    /// Whether the oldest unacknowledged append is a keepalive, whose answer openraft doesn't expect.
+    awaits_keepalive: bool,
 }
 
 impl<'n, S> Pipeline<'n, S>
@@ -61,6 +72,10 @@ where
         channel: Option<Channel>,
         input: S,
     ) -> Self {
+        let first_keepalive = runtime::now() + KEEPALIVE_INTERVAL;
+        let mut keepalive_timer = tokio::time::interval_at(first_keepalive, KEEPALIVE_INTERVAL);
+        keepalive_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         Self {
             connection,
             channel,
@@ -73,6 +88,9 @@ where
             entries_sent: None,
             held: None,
             hold_timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
+            keepalive: None,
+            keepalive_timer,
+            awaits_keepalive: false,
         }
     }
 
@@ -126,7 +144,13 @@ where
 
             tokio::select! {
                 biased;
-                frame = answer => return self.acknowledge(frame).map(Some),
+                frame = answer => {
+                    let result = self.acknowledge(frame)?;
+                    if !std::mem::take(&mut self.awaits_keepalive) {
+                        return Ok(Some(result));
+                    }
+                    result.map_err(|_| NetworkError::from_string("a keepalive was rejected"))?;
+                }
                 request = self.input.next(), if may_send => {
                     if let Some(request) = request {
                         self.send_or_hold(request).await?;
@@ -136,6 +160,9 @@ where
                     }
                 }
                 () = &mut self.hold_timer, if self.held.is_some() => self.send_held().await?,
+                _ = self.keepalive_timer.tick(), if oldest_bytes.is_none() => {
+                    self.send_keepalive().await?;
+                }
             }
         }
     }
@@ -164,6 +191,19 @@ where
     async fn send_held(&mut self) -> Result<()> {
         let Some(held) = self.held.take() else { return Ok(()) };
         self.send(&held).await
+    }
+
+    /// Sends a keepalive if the channel is idle. All appends must be acknowledged.
+    async fn send_keepalive(&mut self) -> Result<()> {
+        // An append restarts the follower's election timer, which needs a leader with a quorum.
+        let is_idle = self.oldest_since.elapsed() >= KEEPALIVE_INTERVAL / 2;
+        if !is_idle || !self.connection.peers.is_acknowledged() {
+            return Ok(());
+        }
+
+        let Some(keepalive) = self.keepalive.take() else { return Ok(()) };
+        self.awaits_keepalive = true;
+        self.send(&keepalive).await
     }
 
     /// Reports whether the window has room for another append.
@@ -201,8 +241,11 @@ where
         } else {
             self.channel.insert(self.connection.open(request).await?)
         };
-        let last = request.entries.last().map_or(previous, |entry| entry.log_id.index);
-        self.connection.compared = self.connection.compared.max(Some(last));
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let last_index = last.map_or(0, |id| id.index);
+        self.connection.compared = self.connection.compared.max(Some(last_index));
+        self.keepalive =
+            Some(AppendEntriesRequest { prev_log_id: last, entries: Vec::new(), ..*request });
 
         self.connection.peers.announce_commit(request.leader_commit);
         let frame = message::encode_append(request);
