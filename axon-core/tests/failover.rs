@@ -100,8 +100,9 @@ fn a_needless_election_is_not_repeated() {
 
         for _ in 0..20 {
             sleep(Duration::from_secs(2)).await;
-            let leader = cluster[0].status().unwrap().leader.unwrap().name;
-            let follower = cluster.iter().find(|replica| replica.config().name != leader).unwrap();
+            let leader = cluster[0].status().unwrap().leader.unwrap().id.0;
+            let follower = &cluster[leader as usize % cluster.len()];
+            let leader = format!("n{leader}");
             write_during_stall(&network, &leader, follower, Duration::from_millis(300)).await;
         }
         assert_eq!(cluster[0].status().unwrap().term, first_term + 1);

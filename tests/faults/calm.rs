@@ -108,8 +108,10 @@ async fn impose(cluster: &Cluster, condition: Condition, end: Instant) -> Check 
             try_join_all((0..NODES).map(|node| throttle(cluster, node, end))).await?;
         }
         Condition::SlowSyncs => {
+            // The leader comes last. It would rightly hand over to a follower with a fast disk.
+            let leader = cluster.until_leader().await?;
             let mut straces = Vec::new();
-            for node in 0..NODES {
+            for node in (1..=NODES).map(|offset| (leader + offset) % NODES) {
                 let trace = cluster.nodes[node].directory.with_extension("syncs");
                 straces.push(tamper(cluster, node, SLOW_SYNC, &trace).await?);
             }

@@ -71,8 +71,8 @@ struct FaultsArgs {
     /// `slow-join`, `kubernetes`, `migrate` and `migrate-large`; the one round trip of `distance`, in milliseconds
     #[arg(long)]
     count: Option<usize>,
-    /// Run only the requests of `hostile`, the faults of `findings` or the conditions of `calm` whose
-    /// names contain this
+    /// Run only the requests of `hostile`, the faults of `findings` or the conditions of `calm`
+    /// whose names contain this
     #[arg(long)]
     only: Option<String>,
     /// The seed of faults and requests; printed with every run

@@ -116,6 +116,6 @@ mod tests {
         let silence = detector.is_silent(pending::<()>(), || ());
         let (is_silent, ()) = tokio::join!(biased; silence, advance(pause));
         assert!(is_silent);
-        assert!(begun.elapsed() >= pause + SILENCE_MIN - STEP);
+        assert!(begun.elapsed() + STEP >= pause + SILENCE_MIN);
     }
 }

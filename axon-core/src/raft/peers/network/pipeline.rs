@@ -59,7 +59,7 @@ pub(super) struct Pipeline<'n, S> {
     /// An append without entries that follows the last one that was sent.
     keepalive: Option<AppendEntriesRequest<TypeConfig>>,
     keepalive_timer: Interval,
-    /// Whether the oldest unacknowledged append is a keepalive, whose answer openraft doesn't expect.
+    /// Whether the next answer is that to a keepalive, which openraft doesn't expect.
     awaits_keepalive: bool,
 }
 
