@@ -4,7 +4,7 @@ use super::Client;
 use super::ca_bundle::{CaBundle, CertificatePurpose};
 use super::endpoint::{Endpoint, invalid};
 use super::failover::{NodePool, Routing};
-use super::http::Connectors;
+use super::http::TlsSettings;
 use super::link::{Credentials, Link, Login};
 use super::remote::Remote;
 use crate::error::Error;
@@ -181,9 +181,8 @@ impl Connect {
             return Err(invalid("endpoints", "at least one is required"));
         }
 
-        let connectors = Connectors::new(self.tls()?);
-        let link =
-            Link::new(connectors, &self.credentials, self.cluster_id, self.follows_restores)?;
+        let tls = TlsSettings::new(self.tls()?, self.ca.is_some());
+        let link = Link::new(tls, &self.credentials, self.cluster_id, self.follows_restores)?;
         let link = Arc::new(link);
 
         let begun = runtime::now();
@@ -212,9 +211,7 @@ impl Connect {
                 .map_err(|reason| invalid("ca", reason))?;
             builder.dangerous().with_custom_certificate_verifier(Arc::new(bundle))
         } else {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            builder.with_root_certificates(roots)
+            builder.with_root_certificates(RootCertStore::empty())
         };
 
         let Some(identity) = &self.identity else { return Ok(builder.with_no_client_auth()) };

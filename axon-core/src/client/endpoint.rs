@@ -85,7 +85,7 @@ impl Endpoint {
         uri.path_and_query(target).build().expect("its parts are valid")
     }
 
-    fn is_https(&self) -> bool {
+    pub(super) fn is_https(&self) -> bool {
         self.scheme == Scheme::HTTPS
     }
 

@@ -4,22 +4,29 @@
 //!   leader, once it has answered this client at its advertised address.
 //! * A node that fails moves to the end of the list, and the call is sent to the next one. Its
 //!   connections are not used again: behind a load balancer, new ones may lead to another node.
-//! * A call that transfers nothing for a while is hedged: it is sent to the next node as well.
-//!   The first attempt continues, because a slow node cannot be told from a dead one.
+//! * A call is hedged if its node is silent (`probe.rs`), or if it transfers nothing for much
+//!   longer: it is sent to the next node as well. The first attempt continues, because the node may
+//!   have been merely paused.
 //! * An advertised address may mean nothing on this network, as behind a port-forward. So a node
 //!   that has never answered is hedged sooner, and another cluster at its address is no error.
 //! * An error has the outcome `NotApplied` only if that is known of every attempt.
 
+use super::attempts::{
+    FailedAttempts, Idempotence, Retried, Schedule, more_informative, outlasts_a_call,
+};
 use super::batch::CallBatcher;
 use super::endpoint::Endpoint;
 use super::http::{Body, ConnectionPool, HttpRequest, TransferActivity};
 use super::link::Link;
-use crate::error::{Error, ErrorKind, ErrorOutcome, Rejection, Stage};
+use super::probe::Prober;
+use crate::error::{Error, ErrorKind, ErrorOutcome, Stage};
 use crate::runtime::{self, Backoff, STAGGER, lock};
 use crate::wire::Endpoints;
+use crate::wire::batch::{BatchAction, BatchCall};
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::future::Fuse;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use hyper::Method;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,8 +37,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// How long an attempt may be silent before it is hedged, unless half of the timeout is less. The
 /// delay doubles with each attempt that is still running.
 const HEDGE_DELAY: Duration = Duration::from_secs(2);
-/// How often a call checks whether its transfer still counts as activity.
-const ACTIVITY_INTERVAL: Duration = Duration::from_millis(250);
 /// The delay after a round in which all nodes have failed.
 const BACKOFF: Backoff =
     Backoff { min: Duration::from_millis(50), max: Duration::from_millis(500) };
@@ -45,17 +50,6 @@ const REFRESH_AFTER_FAILURE: Duration = Duration::from_secs(1);
 /// How long a node has to answer that.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a request does if it is sent twice.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Idempotence {
-    /// Nothing that matters, such as a read.
-    None,
-    /// It is applied once: a write in a session, or with an idempotency key.
-    Once,
-    /// It is applied twice. So it is sent again only after an attempt that is known to have failed.
-    Each,
-}
-
 /// An endpoint with its connections and the queue of its calls. Replaced when a call to it fails.
 #[derive(Debug)]
 pub(super) struct RemoteNode {
@@ -64,14 +58,16 @@ pub(super) struct RemoteNode {
     connections: Arc<ConnectionPool>,
     /// Whether its endpoint has ever answered this client.
     has_answered: AtomicBool,
+    prober: Prober,
 }
 
 impl RemoteNode {
     fn new(link: &Arc<Link>, endpoint: Endpoint) -> Arc<Self> {
         let endpoint = Arc::new(endpoint);
-        let connections = Arc::new(ConnectionPool::new(&link.connectors, endpoint.clone()));
+        let connections = Arc::new(ConnectionPool::new(&link.tls, endpoint.clone()));
         let batcher = CallBatcher::start(link.clone(), connections.clone());
-        Arc::new(Self { endpoint, batcher, connections, has_answered: AtomicBool::new(false) })
+        let has_answered = AtomicBool::new(false);
+        Arc::new(Self { endpoint, batcher, connections, has_answered, prober: Prober::default() })
     }
 }
 
@@ -228,7 +224,7 @@ impl NodePool {
         let start = |node: Arc<RemoteNode>, now: Instant| {
             let timeout = schedule.attempt_timeout(now);
             let call = CallAttempt { node: node.clone(), timeout, activity: activity.clone() };
-            await_attempt(node, attempt(call))
+            await_attempt(node, now, attempt(call))
         };
 
         // One timer starts all later attempts: after the pause that follows a failure, or after
@@ -237,6 +233,7 @@ impl NodePool {
         let mut hedge_delay = self.hedge_delay(&latest_node, effect, schedule.limit, 0);
         let mut running = FuturesUnordered::from_iter([start(latest_node.clone(), begun)]);
         let mut timer = std::pin::pin!(sleep_until(begun + hedge_delay));
+        let mut silence = std::pin::pin!(self.until_silent(latest_node.clone(), effect).fuse());
         let mut failures = FailedAttempts::default();
 
         loop {
@@ -244,6 +241,10 @@ impl NodePool {
                 biased;
                 Some(finished) = running.next() => finished,
                 () = &mut timer => CallEvent::Timer,
+                () = &mut silence => {
+                    hedge_delay = hedge_delay.min(self.link.silence.limit());
+                    CallEvent::Timer
+                }
             };
 
             let timer_delay = match event {
@@ -254,6 +255,7 @@ impl NodePool {
                     // Otherwise the failed attempt's transfer would still count as progress, and
                     // postpone the next attempt.
                     activity.clear();
+                    silence.set(Fuse::terminated());
                     match self.after_failure(&node, error, effect, &mut failures) {
                         Some(pause) if schedule.may_start_at(runtime::now() + pause) => pause,
                         // It is too late for another attempt, but a running one may still succeed.
@@ -281,6 +283,10 @@ impl NodePool {
                         hedge_delay =
                             self.hedge_delay(&latest_node, effect, schedule.limit, running.len());
                         running.push(start(latest_node.clone(), now));
+
+                        // If all nodes seem silent, the cause is rather this client's network.
+                        let probing = self.until_silent(latest_node.clone(), effect).fuse();
+                        silence.set(if running.len() == 1 { probing } else { Fuse::terminated() });
                     } else if now >= schedule.deadline || running.is_empty() {
                         break;
                     }
@@ -294,6 +300,31 @@ impl NodePool {
         failures.finish(Err(error), effect, running.len())
     }
 
+    fn may_hedge(&self, effect: Idempotence) -> bool {
+        self.mode != Routing::SingleMember && effect != Idempotence::Each
+    }
+
+    /// Completes when `node` is silent, unless the call must stay with it anyway.
+    async fn until_silent(&self, node: Arc<RemoteNode>, effect: Idempotence) {
+        if !self.may_hedge(effect) {
+            return std::future::pending().await;
+        }
+        node.prober.until_silent(&self.link, &node.connections, || self.alert(&node)).await;
+    }
+
+    /// Sends a linearizable read to another node than `late`. If `late` is the leader and has
+    /// failed, that read makes the cluster replace it while this client is still probing.
+    fn alert(&self, late: &Arc<RemoteNode>) {
+        let state = lock(&self.state);
+        let other = state.list.iter().find(|node| node.endpoint != late.endpoint);
+        let Some(other) = other.cloned() else { return };
+
+        runtime::spawn(async move {
+            let read = BatchCall::new(BatchAction::Snapshot);
+            timeout(HEDGE_DELAY, other.batcher.call(&read, TransferActivity::default())).await.ok();
+        });
+    }
+
     /// Returns how long an attempt at `node` may be silent, while `running` others are unanswered.
     fn hedge_delay(
         &self,
@@ -302,7 +333,7 @@ impl NodePool {
         limit: Duration,
         running: usize,
     ) -> Duration {
-        if self.mode == Routing::SingleMember || effect == Idempotence::Each {
+        if !self.may_hedge(effect) {
             return limit;
         }
 
@@ -435,12 +466,17 @@ impl NodePool {
         let request = HttpRequest::to(Method::GET, "/v1/endpoints", Bytes::new());
         let asking = async { self.link.send(&node.connections, &request).await?.json().await };
 
+        let sent = runtime::now();
         let Ok(found) = timeout(limit, asking).await else {
             let reason = format!("no response within {} ms", limit.as_millis());
             return Err(node.endpoint.failed(Stage::Http, reason));
         };
         let found = found?;
-        node.has_answered.store(true, Ordering::Relaxed);
+
+        // A probe may need a new connection too, so this is a fair first estimate of its time.
+        if !node.has_answered.swap(true, Ordering::Relaxed) {
+            self.link.silence.record(sent.elapsed());
+        }
         Ok((node, found))
     }
 
@@ -534,120 +570,18 @@ enum CallEvent<T> {
     Timer,
 }
 
-/// Waits for an `attempt` that was sent to `node`.
+/// Waits for an `attempt` that was sent to `node` at `begun`.
 async fn await_attempt<T>(
     node: Arc<RemoteNode>,
+    begun: Instant,
     attempt: impl Future<Output = Result<T, Error>>,
 ) -> CallEvent<T> {
     match attempt.await {
         Ok(value) => {
             node.has_answered.store(true, Ordering::Relaxed);
+            node.prober.record_call(begun.elapsed());
             CallEvent::Success(value)
         }
         Err(error) => CallEvent::Failure { node, error },
     }
-}
-
-/// The time limits of a call.
-struct Schedule {
-    limit: Duration,
-    deadline: Instant,
-    /// No attempt starts from this time on. The deadline would probably cut it off, and leave its
-    /// outcome unknown.
-    last_start: Instant,
-}
-
-impl Schedule {
-    fn new(begun: Instant, limit: Duration) -> Self {
-        let limit = limit.min(runtime::TIMEOUT_MAX);
-        let deadline = begun + limit;
-        Self { limit, deadline, last_start: deadline - limit / 8 }
-    }
-
-    fn may_start_at(&self, time: Instant) -> bool {
-        time < self.last_start
-    }
-
-    /// Returns how long a node may take for an attempt that starts `now`. The node gives up before
-    /// the client does, because it can tell why, and whether a write was applied.
-    fn attempt_timeout(&self, now: Instant) -> Duration {
-        (self.deadline - now).mul_f32(0.9)
-    }
-
-    /// Returns when to check again if the call has transferred data within the last `hedge_delay`.
-    /// Returns `None` if it is silent, or has reached its deadline.
-    fn postpone_hedge(
-        &self,
-        activity: &TransferActivity,
-        hedge_delay: Duration,
-        now: Instant,
-    ) -> Option<Instant> {
-        let silent_at = activity.last()? + hedge_delay;
-        let due = silent_at.min(self.deadline);
-        if now < due { Some(due.min(now + ACTIVITY_INTERVAL)) } else { None }
-    }
-
-    fn timeout_error(&self) -> Error {
-        Error::Timeout { waited: self.limit, outcome: ErrorOutcome::NotApplied }
-    }
-}
-
-/// The end of a call.
-pub(super) struct Retried<T> {
-    pub(super) result: Result<T, Error>,
-    /// Whether another attempt than the one with this result may have been applied.
-    pub(super) was_repeated: bool,
-}
-
-/// The failed attempts of a call.
-#[derive(Default)]
-struct FailedAttempts {
-    /// The error to report if no later attempt succeeds.
-    error: Option<Error>,
-    /// The number of failures that made the client avoid a node.
-    count: u32,
-    /// Whether any of the attempts may have been applied.
-    may_have_applied: bool,
-}
-
-impl FailedAttempts {
-    /// Ends the call with `result`, while `unanswered` attempts are still on their way.
-    fn finish<T>(
-        self,
-        result: Result<T, Error>,
-        effect: Idempotence,
-        unanswered: usize,
-    ) -> Retried<T> {
-        let was_repeated = self.may_have_applied || unanswered > 0;
-        let result = match result {
-            Err(error) if was_repeated && effect != Idempotence::None => Err(error.after_attempt()),
-            result => result,
-        };
-        Retried { result, was_repeated }
-    }
-}
-
-/// Reports whether the cause of `error` usually lasts longer than a call should wait.
-fn outlasts_a_call(error: &Error) -> bool {
-    matches!(
-        error,
-        Error::NoQuorum { .. }
-            | Error::DiskFull
-            | Error::Rejected(Rejection::Migrating)
-            | Error::UpgradeNeeded { .. }
-            | Error::OtherCluster { .. }
-    )
-}
-
-/// Returns the error to report: the latest answer of a node of this cluster, or else the first
-/// answer of another cluster, or else the first failure to reach a node.
-fn more_informative(earlier: Option<Error>, later: Error) -> Error {
-    let Some(earlier) = earlier else { return later };
-
-    let keeps_earlier = match later {
-        Error::Unreachable { .. } => true,
-        Error::OtherCluster { .. } => !matches!(earlier, Error::Unreachable { .. }),
-        _ => false,
-    };
-    if keeps_earlier { earlier } else { later }
 }

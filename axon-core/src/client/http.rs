@@ -14,9 +14,11 @@ use hyper::{HeaderMap, Method, Response, StatusCode};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rustls::client::WebPkiServerVerifier;
+use rustls::{ClientConfig, RootCertStore};
 use serde::de::DeserializeOwned;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -109,20 +111,38 @@ impl TransferActivity {
     }
 }
 
-/// Opens the connections of a client.
-#[derive(Clone)]
-pub(super) struct Connectors {
-    http1: Connector,
-    http2: Connector,
+/// The TLS settings of a client.
+pub(super) struct TlsSettings {
+    config: ClientConfig,
+    /// `config` with the roots of the system, if it has no CA of its own. Reading them takes longer
+    /// than a whole command of `axon`, so it waits until an endpoint has TLS.
+    with_system_roots: Option<OnceLock<ClientConfig>>,
 }
 
-impl Connectors {
-    pub(super) fn new(tls: rustls::ClientConfig) -> Self {
-        let builder = |tls| HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
-        Self {
-            http1: builder(tls.clone()).enable_http1().wrap_connector(TcpConnector),
-            http2: builder(tls).enable_http2().wrap_connector(TcpConnector),
+impl TlsSettings {
+    pub(super) fn new(config: ClientConfig, has_ca: bool) -> Self {
+        Self { config, with_system_roots: (!has_ca).then(OnceLock::new) }
+    }
+
+    fn for_endpoint(&self, endpoint: &Endpoint) -> &ClientConfig {
+        match &self.with_system_roots {
+            Some(config) if endpoint.is_https() => config.get_or_init(|| self.add_system_roots()),
+            _ => &self.config,
         }
+    }
+
+    fn add_system_roots(&self) -> ClientConfig {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+
+        // This fails if the system has no roots. `config` has none either, and trusts no server.
+        let mut config = self.config.clone();
+        let provider = config.crypto_provider().clone();
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build();
+        if let Ok(verifier) = verifier {
+            config.dangerous().set_certificate_verifier(verifier);
+        }
+        config
     }
 }
 
@@ -140,12 +160,16 @@ pub(super) struct ConnectionPool {
 opaque_debug!(ConnectionPool);
 
 impl ConnectionPool {
-    pub(super) fn new(connectors: &Connectors, endpoint: Arc<Endpoint>) -> Self {
+    pub(super) fn new(tls: &TlsSettings, endpoint: Arc<Endpoint>) -> Self {
+        let tls = tls.for_endpoint(&endpoint);
+        let connector =
+            || HttpsConnectorBuilder::new().with_tls_config(tls.clone()).https_or_http();
+
         let requests = legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
-            .build(connectors.http1.clone());
+            .build(connector().enable_http1().wrap_connector(TcpConnector));
 
         // No idle timeout: to the pool a connection is idle while no new watch begins on it, even
         // if others are running.
@@ -154,7 +178,7 @@ impl ConnectionPool {
             .http2_only(true)
             .http2_initial_stream_window_size(STREAM_WINDOW_BYTES)
             .http2_initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .build(connectors.http2.clone());
+            .build(connector().enable_http2().wrap_connector(TcpConnector));
 
         Self { endpoint, requests, watches, lacks_http2: AtomicBool::new(false) }
     }

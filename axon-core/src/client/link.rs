@@ -1,9 +1,10 @@
 //! What all requests of a client have in common: its credentials, and the cluster that it expects.
 
 use super::endpoint::invalid;
-use super::http::{Body, ConnectionPool, Connectors, HttpRequest};
+use super::http::{Body, ConnectionPool, HttpRequest, TlsSettings};
 use crate::error::{Error, Stage};
 use crate::runtime::lock;
+use crate::runtime::silence::{SILENCE_MIN, SilenceDetector};
 use crate::types::{ClusterId, Revision};
 use crate::wire::problem::ProblemDocument;
 use crate::wire::{CLUSTER_ID, Endpoints};
@@ -31,7 +32,7 @@ pub(super) struct Login {
 
 /// The link of a client to its cluster, through any node.
 pub(super) struct Link {
-    pub(super) connectors: Connectors,
+    pub(super) tls: TlsSettings,
     /// The header with the current token.
     authorization: Mutex<Option<HeaderValue>>,
     /// The request that signs in. Locked while it is sent.
@@ -45,13 +46,15 @@ pub(super) struct Link {
     pub(super) restore_followed: Notify,
     /// The highest revision that this client has read or written.
     highest_seen: AtomicU64,
+    /// Knows the round trips to all nodes.
+    pub(super) silence: SilenceDetector,
 }
 
 opaque_debug!(Link);
 
 impl Link {
     pub(super) fn new(
-        connectors: Connectors,
+        tls: TlsSettings,
         credentials: &Credentials,
         cluster_id: Option<ClusterId>,
         follows_restores: bool,
@@ -62,7 +65,7 @@ impl Link {
         });
 
         Ok(Self {
-            connectors,
+            tls,
             authorization: Mutex::new(credentials.token.as_deref().map(bearer).transpose()?),
             login,
             cluster_id: Mutex::new(cluster_id),
@@ -70,6 +73,7 @@ impl Link {
             follows_restores,
             restore_followed: Notify::new(),
             highest_seen: AtomicU64::new(0),
+            silence: SilenceDetector::new(SILENCE_MIN),
         })
     }
 

@@ -7,8 +7,9 @@
 //!   and the gets of a batch share one read index.
 //! * **Watches** share one HTTP/2 connection (`http.rs`). Behind a proxy without HTTP/2, each takes
 //!   its own.
-//! * **Failover.** A call that fails, or gets no answer, is sent to another node until its timeout
-//!   (`failover.rs`). The client learns the members, and sends writes to the leader.
+//! * **Failover.** A call that fails, or whose node is silent (`probe.rs`), is sent to another node
+//!   until its timeout (`failover.rs`). The client learns the members, and sends writes to the
+//!   leader.
 //! * **Exactly once.** Writes are numbered in a replicated session that is bound to the client's
 //!   user, so sending them again is safe. If the outcome of a write stays unknown, the error
 //!   [says so](Error::outcome).
@@ -25,6 +26,7 @@
 //! * The client is a feature of this crate instead of a crate below it, because [`Store`] and its
 //!   errors would otherwise need public constructors for the replica.
 
+mod attempts;
 mod batch;
 pub(crate) mod ca_bundle;
 mod connect;
@@ -32,6 +34,7 @@ mod endpoint;
 mod failover;
 mod http;
 mod link;
+mod probe;
 mod remote;
 mod signatures;
 mod target;
@@ -43,9 +46,10 @@ pub use connect::Connect;
 use crate::error::Error;
 use crate::store::Store;
 use crate::types::ClusterId;
+use attempts::Idempotence;
 use bytes::Bytes;
 use endpoint::invalid;
-use failover::{Idempotence, NodePool};
+use failover::NodePool;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use http::HttpRequest;

@@ -6,7 +6,8 @@
 //! Each read passes a function that converts the response. It runs within the attempt, so a
 //! malformed response counts as a failure of that node, and the next one is tried.
 
-use super::failover::{CallAttempt, Idempotence, NodePool, Retried};
+use super::attempts::{Idempotence, Retried};
+use super::failover::{CallAttempt, NodePool};
 use super::http::HttpRequest;
 use super::target::{RequestTarget, encoded, time_parameter};
 use super::watch::Subscription;

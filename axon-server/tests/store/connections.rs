@@ -6,9 +6,9 @@ use axon_core::{Error, Op, Store, WatchEvent, block_on};
 use axon_server::Options;
 use axon_testkit::harness::relay::Relay;
 use axon_testkit::server::Server;
-use axon_testkit::until;
-use futures_util::StreamExt;
+use axon_testkit::{assert_latency, until};
 use futures_util::future::try_join_all;
+use futures_util::{FutureExt, StreamExt};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -156,4 +156,40 @@ async fn a_large_put_leaves_a_node_that_is_silent() {
 
     relay.set_round_trip(Duration::from_mins(1));
     store.with_timeout(Duration::from_secs(12)).put("k", vec![b'v'; 1 << 20]).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_put_leaves_a_silent_node_at_once() {
+    let server = Server::start().await;
+    let relay = Relay::to(server.address);
+    let endpoints = [relay.address(), server.address].map(|address| address.to_string());
+    let store = Store::connect(endpoints).without_discovery().await.unwrap();
+    store.add("count", 1).await.unwrap();
+
+    relay.set_round_trip(Duration::from_mins(1));
+    let begun = std::time::Instant::now();
+    store.add("count", 1).await.unwrap();
+    assert_latency(begun.elapsed(), Duration::from_secs(1));
+    assert_eq!(store.get("count").await.unwrap().unwrap().value, "2");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiter_does_not_read_the_whole_queue() {
+    let server = Server::start().await;
+    let local = server.cluster.store();
+    let lease = local.lease(Duration::from_mins(5)).await.unwrap();
+    for _ in 0..300 {
+        tokio::spawn(local.lock("job").lease(&lease).into_future().then(hold_forever));
+    }
+    let is_full = async || (local.lock_queue("job").await.unwrap().len() == 300).then_some(());
+    until("all have entered", is_full).await;
+
+    let relay = Relay::to(server.address);
+    let error = request_through(&relay).await.unwrap().try_lock("job").await.unwrap_err();
+    assert!(matches!(error, Error::Held { .. }), "{error}");
+    assert!(relay.bytes() < 20_000, "{} bytes", relay.bytes());
+}
+
+async fn hold_forever<T>(_guard: T) {
+    std::future::pending::<()>().await;
 }
