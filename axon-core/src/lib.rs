@@ -196,7 +196,9 @@ pub mod limits {
 pub mod serve {
     pub use crate::runtime::trace::Trace;
     pub use crate::runtime::{Backoff, KeyedGuard, KeyedMutex, LogRateLimiter};
-    pub use crate::store::{IdempotencyKey, StoredCommit, Write, WriteRequest, WriteResult};
+    pub use crate::store::{
+        IdempotencyKey, QueuePart, StoredCommit, Write, WriteRequest, WriteResult,
+    };
     pub use crate::txn::{AdvisoryLock, Commit, RawCompare, RawExpiry, RawOp, Read, Target, Txn};
     pub use crate::types::{RequestId, SessionId};
     pub use crate::watch::{ProgressPrompt, ProgressRequester, Reservation, WatchBudget};

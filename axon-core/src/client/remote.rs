@@ -17,8 +17,8 @@ use crate::session::Session;
 use crate::store::undo::Start;
 use crate::store::{
     Backend, Contention, Counted, Deadline, IdempotencyKey, KeyValueStream, KeyVersion, LeaseOp,
-    LeaseStatus, Listing, Page, PlannedUndo, RangeRead, ReadConsistency, ReadOptions, StoredCommit,
-    Undo, WatchStart, Watcher, Write, WriteRequest, WriteResult,
+    LeaseStatus, Listing, Page, PlannedUndo, QueuePart, RangeRead, ReadConsistency, ReadOptions,
+    StoredCommit, Undo, WatchStart, Watcher, Write, WriteRequest, WriteResult,
 };
 use crate::types::{KeyValue, LeaseId, Revision, SessionId, key_bytes};
 use crate::watch::{Interest, WatchEvent};
@@ -351,7 +351,7 @@ impl Backend for Remote {
         self.fetch(target.request("GET")?, options.timeout, convert).await
     }
 
-    async fn lock_keys(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
+    async fn lock_keys(&self, options: ReadOptions, name: Bytes, part: QueuePart) -> Result<Page> {
         let convert = |reply| {
             let Reply::LockKeys { items, revision } = reply else {
                 return Err("not a queue".into());
@@ -359,7 +359,7 @@ impl Backend for Remote {
             let items = convert_all(items, Envelope::into_key_value)?;
             Ok(Page { items, next: None, revision: self.observe(Revision(revision)) })
         };
-        let call = self.read_call(options, BatchAction::LockKeys(name));
+        let call = self.read_call(options, BatchAction::LockKeys(name, part));
         self.call(&call, options.timeout, convert).await.result
     }
 

@@ -46,8 +46,8 @@ use crate::status::calls::CallKind;
 use crate::storage::Table;
 use crate::store::{
     Backend, Contention, Counted, Deadline, HeldLeases, KeyValueStream, KeyVersion, LeaseOp,
-    LeaseStatus, Listing, Page, PlannedUndo, RangeRead, ReadConsistency, ReadOptions, StoredCommit,
-    Undo, WatchStart, Watcher, WriteRequest, WriteResult, unexpected,
+    LeaseStatus, Listing, Page, PlannedUndo, QueuePart, RangeRead, ReadConsistency, ReadOptions,
+    StoredCommit, Undo, WatchStart, Watcher, WriteRequest, WriteResult, unexpected,
 };
 use crate::types::{KeyRange, KeyValue, LeaseId, NodeId, Revision, key_bytes};
 use crate::watch::{Interest, ProgressPrompt, ProgressRequester};
@@ -455,9 +455,9 @@ impl Backend for Local {
         self.with_metrics(CallKind::Read, || self.read_listing(options, read, delimiter)).await
     }
 
-    async fn lock_keys(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
+    async fn lock_keys(&self, options: ReadOptions, name: Bytes, part: QueuePart) -> Result<Page> {
         let snapshot = self.snapshot(options, ReadKeys::None).await?;
-        self.handle.short_scans.run(move || snapshot.lock_keys(&name)).await
+        self.handle.short_scans.run(move || snapshot.lock_keys(&name, part)).await
     }
 
     async fn count(&self, options: ReadOptions, read: &RangeRead) -> Result<Counted> {

@@ -5,7 +5,7 @@
 //! snapshot is held for so long that it loses its view ([`HeldView`]).
 
 use super::scan::{Flow, PageEnd, SCAN_PAGE_ROWS, Scan, ScanOptions};
-use crate::error::{Error, Limit, Rejection, check_len};
+use crate::error::{Error, Rejection};
 use crate::machine::rows::RevisionHeader;
 use crate::machine::{deadlines, leases, lock_keys};
 use crate::migration::MigrationState;
@@ -13,7 +13,7 @@ use crate::mvcc::watch::{Feed, Hub, InitialState};
 use crate::mvcc::{HeldView, KeyCounter, KeyValueRef, NONE_EXPIRED, View};
 use crate::storage::{self, Table};
 use crate::store::cursor::CursorPosition;
-use crate::store::{KeyVersion, PAGE_BYTES_MAX, Page, history_end};
+use crate::store::{KeyVersion, Page, QueuePart, history_end};
 use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision, key_bytes};
 use crate::watch::Interest;
 use bytes::Bytes;
@@ -231,30 +231,14 @@ impl LocalSnapshot {
         Ok(self.view()?.metadata().migration)
     }
 
-    /// Reads the keys in the queue of the lock or the election `name`, oldest first and without
-    /// their values. The index of lock keys has no history: this reads the newest state of the
-    /// snapshot.
+    /// Reads `part` of the queue of the lock or the election `name`, oldest first and without
+    /// values. The index of lock keys has no history: this reads the newest state of the snapshot,
+    /// or a later one.
     ///
     /// # Errors
-    /// [`Rejection::TooLarge`] if they take more than [`PAGE_BYTES_MAX`]; [`Error::Storage`].
-    pub fn lock_keys(&self, name: &[u8]) -> Result<Page, Error> {
-        let view = self.view()?;
-        let newest = Self::of(view.clone(), view.revision())?;
-        let options = PageOptions { keys_only: true, ..PageOptions::default() };
-        let mut items = Vec::new();
-        let mut bytes = 0;
-
-        for key in indexed_lock_keys(&view, &lock_keys::rows_of(name))? {
-            let key = key?;
-            bytes += size_of::<KeyValue>() + key.len();
-            check_len(Limit::Queue, bytes, PAGE_BYTES_MAX)?;
-
-            // Unlike a get, a page can leave the value unread.
-            items.extend(newest.page(&KeyRange::key(key), options)?.items);
-        }
-
-        items.sort_by_key(|lock_key| lock_key.create_revision);
-        Ok(Page { items, next: None, revision: view.revision() })
+    /// [`Rejection::TooLarge`] if the queue is larger than a page; [`Error::Storage`].
+    pub fn lock_keys(&self, name: &[u8], part: QueuePart) -> Result<Page, Error> {
+        self.view()?.queue(name, part)
     }
 
     /// Reads `key`. May block on the disk.
@@ -478,7 +462,7 @@ impl LocalSnapshot {
 
         // The index has no history, but a lock key of this revision is either still in the index
         // or has changed since.
-        let indexed = indexed_lock_keys(&view, &[lock_keys::PREFIX])?;
+        let indexed = view.indexed_lock_keys(&[lock_keys::PREFIX])?;
         let mut candidates = indexed.collect::<storage::Result<Vec<_>>>()?;
         for found in view.changes(self.at.next())? {
             let (_, changes) = found?;
@@ -505,19 +489,6 @@ impl LocalSnapshot {
         let Self { at, expired_upto, .. } = *self;
         Ok(Scan { view: self.view()?, at, expired_upto, rest: range, options })
     }
-}
-
-/// Reads the lock keys whose index rows begin with `prefix`.
-fn indexed_lock_keys<'view>(
-    view: &'view View,
-    prefix: &[u8],
-) -> storage::Result<impl Iterator<Item = storage::Result<Bytes>> + use<'view>> {
-    let range = KeyRange::prefix(prefix);
-    let start = range.start.as_ref().map(AsRef::as_ref);
-    let end = range.end.as_ref().map(AsRef::as_ref);
-
-    let rows = view.rows(Table::System, start, end)?;
-    Ok(rows.map(|row| lock_keys::lock_key(&row?.0)))
 }
 
 #[cfg(feature = "testing")]

@@ -84,6 +84,7 @@ impl ApplyState {
             checkpoint: Arc::new(checkpoint),
             hash_records: Arc::default(),
             counts: Arc::default(),
+            queues: Arc::default(),
         };
 
         Ok(Self {

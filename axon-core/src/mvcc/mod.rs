@@ -36,6 +36,8 @@ mod memtable;
 mod merge;
 mod pins;
 mod prefetch;
+mod queue_cache;
+mod queues;
 mod reader;
 mod renumber;
 mod row_cache;

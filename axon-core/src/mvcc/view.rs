@@ -16,6 +16,7 @@ use super::count_cache::CountCaches;
 use super::footprint::Footprint;
 use super::memtable::{Memtable, as_slice};
 use super::merge::Layers;
+use super::queue_cache::QueueCache;
 use super::row_checksums::Totals;
 use crate::machine::deadlines::{self, ExpiringKey};
 use crate::machine::quotas::QuotaTracker;
@@ -71,6 +72,8 @@ pub(crate) struct StateVersion {
     pub hash_records: Arc<VecDeque<HashRecord>>,
     /// The cached counts of keys, which all versions share.
     pub counts: Arc<Mutex<CountCaches>>,
+    /// The cached queues of locks, which all versions share too.
+    pub queues: Arc<Mutex<QueueCache>>,
 }
 
 impl StateVersion {

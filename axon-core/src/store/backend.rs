@@ -73,9 +73,9 @@ pub(crate) trait Backend: Debug + Send + Sync {
         delimiter: Bytes,
     ) -> Result<Listing>;
 
-    /// Reads the keys in the queue of the lock or the election `name`, oldest first and without
-    /// their values.
-    async fn lock_keys(&self, options: ReadOptions, name: Bytes) -> Result<Page>;
+    /// Reads `part` of the queue of the lock or the election `name`, oldest first and without
+    /// values.
+    async fn lock_keys(&self, options: ReadOptions, name: Bytes, part: QueuePart) -> Result<Page>;
 
     /// Counts the keys of a range. Ignores the limits in `read`.
     async fn count(&self, options: ReadOptions, read: &RangeRead) -> Result<Counted>;
@@ -146,6 +146,20 @@ pub(crate) trait Backend: Debug + Send + Sync {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Bytes>>;
+}
+
+/// Which lock keys of a queue are read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum QueuePart {
+    /// All of them.
+    All,
+    /// The first one, the one with this token if there is one, and the last one before that token.
+    Around(Revision),
+}
+
+impl QueuePart {
+    /// Only the first lock key: none has this token.
+    pub(crate) const HEAD: Self = Self::Around(Revision(0));
 }
 
 /// A request about a lease, which the leader answers from memory.

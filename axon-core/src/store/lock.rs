@@ -1,7 +1,7 @@
 //! Locks with a fencing token. The holder of a lock is the first in its queue (`queue.rs`).
 
 use super::queue::{self, LockKey, LockKeyEdit, QueueRequest};
-use super::{Lease, Store, Transaction, TxnRequest};
+use super::{Lease, QueuePart, Store, Transaction, TxnRequest};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
@@ -104,7 +104,22 @@ impl Store {
     /// [`Rejection::TooLarge`](crate::Rejection::TooLarge) if the keys of the queue exceed 4 MiB;
     /// and as [`get`](Self::get).
     pub async fn lock_queue(&self, name: impl AsRef<[u8]>) -> Result<Vec<KeyValue>, Error> {
-        Ok(queue::lock_keys(self, &key_bytes(name)).await?.items)
+        Ok(queue::lock_keys(self, &key_bytes(name), QueuePart::All).await?.items)
+    }
+
+    /// Like [`lock_queue`](Self::lock_queue), but returns only `part` of the queue.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`lock_queue`](Self::lock_queue).
+    #[cfg(feature = "serve")]
+    pub async fn lock_queue_part(
+        &self,
+        name: impl AsRef<[u8]>,
+        part: QueuePart,
+    ) -> Result<Vec<KeyValue>, Error> {
+        Ok(queue::lock_keys(self, &key_bytes(name), part).await?.items)
     }
 }
 

@@ -49,6 +49,7 @@ pub(crate) mod undo;
 mod watch;
 mod write;
 
+pub use backend::QueuePart;
 pub(crate) use backend::{Backend, Deadline, LeaseOp, RangeRead, ReadOptions};
 pub use conditional::{Expect, Swap};
 pub use cursor::Cursor;

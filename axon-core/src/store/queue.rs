@@ -16,12 +16,12 @@
 //!   through it the same lock key and token.
 //! * Somebody else may keep a lease alive: a client of this process, or another attempt. Its handle
 //!   may then be lost while the lease still exists.
-//! * A waiter watches only the key before its own, so a release wakes one waiter.
+//! * A waiter reads and watches only the key before its own, so a release wakes one waiter.
 //! * A queue is read from an index (`machine/lock_keys.rs`), so data below its name costs nothing.
 //! * Values are read only for those who ask for them, so large ones do not slow the queue down.
 
 use super::{
-    Compare, Expiry, Lease, Op, OpResult, PAGE_BYTES_MAX, Page, RETRY_KEY_PREFIX, Store,
+    Compare, Expiry, Lease, Op, OpResult, PAGE_BYTES_MAX, Page, QueuePart, RETRY_KEY_PREFIX, Store,
     Transaction, TxnRequest, TxnResult,
 };
 use crate::error::{Error, ErrorOutcome, Limit, Rejection, check_len};
@@ -44,11 +44,12 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after a write that was rejected, for example for lack of a permission.
 const DENIED_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Returns the lock keys of the queue `name` without their values, oldest first.
+/// Returns `part` of the lock keys of the queue `name` without their values, oldest first.
 ///
 /// The token of a lock key is its `create_revision`.
-pub(super) async fn lock_keys(store: &Store, name: &Bytes) -> Result<Page, Error> {
-    store.runtime().run(store.backend.lock_keys(store.read_options(None), name.clone())).await
+pub(super) async fn lock_keys(store: &Store, name: &Bytes, part: QueuePart) -> Result<Page, Error> {
+    let reading = store.backend.lock_keys(store.read_options(None), name.clone(), part);
+    store.runtime().run(reading).await
 }
 
 /// Like [`lock_keys`], with their values. They must fit into the bytes of one page.
@@ -56,7 +57,7 @@ pub(super) async fn lock_keys_with_values(
     store: &Store,
     name: &Bytes,
 ) -> Result<Vec<KeyValue>, Error> {
-    let lock_keys = stream::iter(lock_keys(store, name).await?.items);
+    let lock_keys = stream::iter(lock_keys(store, name, QueuePart::All).await?.items);
     let mut reads = lock_keys.map(|key| with_value(store, key)).buffered(CONCURRENT_VALUES);
 
     let mut found = Vec::new();
@@ -80,7 +81,7 @@ pub(super) struct QueueHead {
 /// Reads the head of the queue `name`.
 pub(super) async fn head(store: &Store, name: &Bytes) -> Result<QueueHead, Error> {
     loop {
-        let Page { items, revision, .. } = lock_keys(store, name).await?;
+        let Page { items, revision, .. } = lock_keys(store, name, QueuePart::HEAD).await?;
         let Some(first) = items.into_iter().next() else {
             return Ok(QueueHead { lock_key: None, revision });
         };
@@ -307,7 +308,8 @@ impl LockKey {
         let may_wait = || !time_left().is_zero() && !self.lease.is_lost();
 
         loop {
-            let Page { items, revision, .. } = match lock_keys(&self.store, &self.name).await {
+            let reading = lock_keys(&self.store, &self.name, QueuePart::Around(self.token));
+            let Page { items, revision, .. } = match reading.await {
                 Err(error) if error.is_retryable() && may_wait() => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                     continue;
@@ -325,16 +327,13 @@ impl LockKey {
                 return Err(Error::Held { lease, token: holder.create_revision });
             }
 
-            // Free the queue, or each waiter would keep a copy of it in memory.
-            let predecessor = items[before].key.clone();
-            drop(items);
-
             // Whatever ends this wait, the next read of the queue decides.
+            let predecessor = &items[before].key;
             tokio::select! {
                 biased;
                 () = self.lease.lost() => {}
                 () = tokio::time::sleep(time_left()) => {}
-                watched = watch_for_end(&self.store, &predecessor, revision.next()) => {
+                watched = watch_for_end(&self.store, predecessor, revision.next()) => {
                     if watched.is_err() {
                         tokio::time::sleep(RETRY_INTERVAL).await;
                     }
@@ -532,7 +531,7 @@ pub(super) async fn edit_lock_key(
     token: Revision,
     edit: LockKeyEdit,
 ) -> Result<Revision, Error> {
-    let lock_keys = lock_keys(store, name).await?.items;
+    let lock_keys = lock_keys(store, name, QueuePart::Around(token)).await?.items;
     let lock_key = lock_keys.into_iter().find(|lock_key| lock_key.create_revision == token);
     let key = lock_key.ok_or(Error::NotHeld { token })?.key;
 

@@ -6,8 +6,8 @@ use crate::error::{Error, ErrorKind, ErrorOutcome};
 use crate::runtime::TaskRuntime;
 use crate::store::{
     Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
-    Listing, Page, PlannedUndo, RangeRead, ReadOptions, StoredCommit, Undo, WatchStart, Watcher,
-    WriteRequest, WriteResult,
+    Listing, Page, PlannedUndo, QueuePart, RangeRead, ReadOptions, StoredCommit, Undo, WatchStart,
+    Watcher, WriteRequest, WriteResult,
 };
 use crate::types::{KeyValue, LeaseId, Revision};
 use crate::watch::Interest;
@@ -130,8 +130,9 @@ impl Backend for ReconnectingStore {
             .await
     }
 
-    async fn lock_keys(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
-        self.read(options, async |backend, options| backend.lock_keys(options, name).await).await
+    async fn lock_keys(&self, options: ReadOptions, name: Bytes, part: QueuePart) -> Result<Page> {
+        self.read(options, async |backend, options| backend.lock_keys(options, name, part).await)
+            .await
     }
 
     async fn count(&self, options: ReadOptions, read: &RangeRead) -> Result<Counted> {

@@ -10,7 +10,7 @@ use super::text::{Encoding, Text, decode, encode};
 use super::txn::{KeyRequest, OpRequest, PutOp, PutOpRequest, TxnAnswer, TxnRequest};
 use crate::error::Error;
 use crate::store::{
-    Deleted, DeletedRange, IdempotencyKey, ReadConsistency, Write, WriteResult, Written,
+    Deleted, DeletedRange, IdempotencyKey, QueuePart, ReadConsistency, Write, WriteResult, Written,
 };
 use crate::txn::{AdvisoryLock, Commit, RawOp, Read};
 use crate::types::{LeaseId, RequestId, Revision, SessionId};
@@ -52,7 +52,7 @@ pub enum BatchAction {
     /// Returns the revision that a read would see.
     Snapshot,
     /// Reads the keys in the queue of a lock or an election.
-    LockKeys(Bytes),
+    LockKeys(Bytes, QueuePart),
     /// Returns what the commit under the call's idempotency key has stored.
     Committed,
     /// Returns the times of a lease.
@@ -171,6 +171,13 @@ enum ActionRequest {
     /// their values, first come first.
     #[schema(value_type = KeyRequest)]
     LockKeys(Strict<KeyRequest>),
+    /// Like `lock_keys`, but reads only the first key of the queue, the key with `token`, and the
+    /// last key before that token.
+    LockKeysAround {
+        #[schema(value_type = KeyRequest)]
+        queue: Strict<KeyRequest>,
+        token: u64,
+    },
     /// Stores a value.
     #[schema(value_type = PutOpRequest)]
     Put(Strict<PutOpRequest>),
@@ -224,7 +231,7 @@ impl Convert for CallRequest {
         let is_write = matches!(action, BatchAction::Write(_));
         let takes_revision =
             matches!(action, BatchAction::Get(_) | BatchAction::Snapshot | BatchAction::Committed);
-        let is_read = takes_revision || matches!(action, BatchAction::LockKeys(_));
+        let is_read = takes_revision || matches!(action, BatchAction::LockKeys(..));
         let takes_min_revision = is_read && self.revision.is_none();
         let takes_idempotency = is_write || action == BatchAction::Committed;
 
@@ -288,7 +295,10 @@ impl TryFrom<ActionRequest> for BatchAction {
         Ok(match request {
             ActionRequest::Get(Strict(key)) => Self::Get(key),
             ActionRequest::Snapshot {} => Self::Snapshot,
-            ActionRequest::LockKeys(Strict(name)) => Self::LockKeys(name),
+            ActionRequest::LockKeys(Strict(name)) => Self::LockKeys(name, QueuePart::All),
+            ActionRequest::LockKeysAround { queue: Strict(name), token } => {
+                Self::LockKeys(name, QueuePart::Around(Revision(token)))
+            }
             ActionRequest::Committed {} => Self::Committed,
             ActionRequest::KeepAlive { id } => Self::KeepAlive(id.parse()?),
             ActionRequest::Lease { id } => Self::Lease(id.parse()?),
@@ -318,7 +328,10 @@ impl From<BatchAction> for ActionRequest {
         match action {
             BatchAction::Get(key) => Self::Get(Strict(key)),
             BatchAction::Snapshot => Self::Snapshot {},
-            BatchAction::LockKeys(name) => Self::LockKeys(Strict(name)),
+            BatchAction::LockKeys(name, QueuePart::All) => Self::LockKeys(Strict(name)),
+            BatchAction::LockKeys(name, QueuePart::Around(token)) => {
+                Self::LockKeysAround { queue: Strict(name), token: token.0 }
+            }
             BatchAction::Committed => Self::Committed {},
             BatchAction::KeepAlive(id) => Self::KeepAlive { id: id.to_string() },
             BatchAction::Lease(id) => Self::Lease { id: id.to_string() },

@@ -6,6 +6,7 @@ use axon_core::{
 };
 use axon_testkit::until;
 use futures_util::StreamExt;
+use std::collections::VecDeque;
 use std::time::Duration;
 use std::time::SystemTime;
 
@@ -24,6 +25,7 @@ on_both_backends! {
     a_count_skips_the_lock_keys_of_its_revision,
     the_lease_of_a_lock_ends_with_its_lock_key,
     a_provided_lease_outlives_its_locks,
+    a_long_queue_keeps_its_order_while_waiters_come_and_go,
     observers_get_each_leader,
     the_longest_duration_is_a_valid_timeout,
 }
@@ -249,4 +251,41 @@ async fn the_longest_duration_is_a_valid_timeout(store: Store) {
     let _guard = store.lock_within("job", Duration::MAX).await.unwrap();
     let election = store.election("leader");
     let _leadership = election.campaign_within("me", Duration::MAX).await.unwrap();
+}
+
+async fn a_long_queue_keeps_its_order_while_waiters_come_and_go(store: Store) {
+    let lease = store.lease(5 * MINUTE).await.unwrap();
+    let mut holder = store.lock("job").lease(&lease).await.unwrap();
+    let tokens = async || -> Vec<Revision> {
+        store.lock_queue("job").await.unwrap().iter().map(|key| key.create_revision).collect()
+    };
+
+    let mut waiters = VecDeque::new();
+    for round in 0..60_usize {
+        let waiter = tokio::spawn(store.lock("job").lease(&lease).into_future());
+        let has_entered = async || tokens().await.get(waiters.len() + 1).copied();
+        let token = until("it has entered", has_entered).await;
+        waiters.push_back((token, waiter));
+
+        // Changes that are no part of the queue: few, or more than it has keys.
+        let others = if round % 10 == 0 { 100 } else { 2 };
+        let puts = (0..others).map(|number| Op::put(format!("job/{number}"), ""));
+        store.txn().then(puts).commit().await.unwrap();
+        store.lock("job/inner").lease(&lease).await.unwrap().release().await.unwrap();
+
+        if round % 4 == 3 {
+            let (token, waiter) = waiters.remove(round * 7 % waiters.len()).unwrap();
+            waiter.abort();
+            until("it has left", async || (!tokens().await.contains(&token)).then_some(())).await;
+        }
+        let expected = [holder.token()].into_iter().chain(waiters.iter().map(|(token, _)| *token));
+        assert_eq!(tokens().await, expected.collect::<Vec<_>>());
+    }
+
+    while let Some((token, waiter)) = waiters.pop_front() {
+        assert!(!waiter.is_finished() && waiters.iter().all(|(_, later)| !later.is_finished()));
+        holder.release().await.unwrap();
+        holder = waiter.await.unwrap().unwrap();
+        assert_eq!(holder.token(), token);
+    }
 }

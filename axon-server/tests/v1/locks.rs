@@ -154,3 +154,27 @@ async fn only_a_lease_that_was_granted_for_a_lock_ends_with_it() {
         assert_eq!(renewed.status, status);
     }
 }
+
+#[tokio::test]
+async fn a_waiter_can_read_only_its_part_of_the_queue() {
+    let server = Server::start().await;
+    let lease = server.call("POST", "/v1/leases", r#"{"ttl":600,"for_lock":true}"#).await.json();
+    let lease = lease["id"].as_str().unwrap();
+    let mut tokens = Vec::new();
+    for number in 0..5 {
+        let path = format!("/v1/kv/job/{lease}-{number:016x}?lease={lease}");
+        tokens.push(server.call("PUT", &path, "").await.json()["revision"].as_u64().unwrap());
+    }
+
+    for (around, waiters) in [
+        (tokens[0], &[][..]),
+        (tokens[1], &tokens[1..2]),
+        (tokens[3], &tokens[2..4]),
+        (999, &tokens[4..]),
+    ] {
+        let shown = server.call("GET", &format!("/v1/locks/job?around={around}"), "").await.json();
+        let queue = shown["queue"].as_array().unwrap().iter().map(|entry| &entry["token"]);
+        assert!(queue.eq(waiters), "around {around}: {shown}");
+        assert_eq!(shown["holder"]["token"], tokens[0]);
+    }
+}

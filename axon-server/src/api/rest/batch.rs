@@ -23,7 +23,8 @@ use crate::wire::text::Text;
 use axon_core::access::Permission;
 use axon_core::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_BYTES_MAX};
 use axon_core::serve::{
-    IdempotencyKey, LocalSnapshot, ReadKeys, RequestId, SessionId, Write, WriteRequest, WriteResult,
+    IdempotencyKey, LocalSnapshot, QueuePart, ReadKeys, RequestId, SessionId, Write, WriteRequest,
+    WriteResult,
 };
 use axon_core::{
     Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, LeaseStatus, Limit, ReadConsistency,
@@ -342,9 +343,9 @@ impl BatchContext {
                 let snapshot = self.snapshot(consistency, at, ReadKeys::One(&key), timeout).await?;
                 self.get(index, snapshot, key).await?
             }
-            BatchAction::LockKeys(name) => {
+            BatchAction::LockKeys(name, part) => {
                 let snapshot = self.snapshot(consistency, None, ReadKeys::None, timeout).await?;
-                Box::pin(self.lock_keys(index, snapshot, name)).await?
+                Box::pin(self.lock_keys(index, snapshot, name, part)).await?
             }
             BatchAction::Snapshot => {
                 let revision =
@@ -466,17 +467,18 @@ impl BatchContext {
         ))
     }
 
-    /// Reads the queue of the lock or the election `name`.
+    /// Reads `part` of the queue of the lock or the election `name`.
     async fn lock_keys(
         &self,
         index: usize,
         snapshot: LocalSnapshot,
         name: Bytes,
+        part: QueuePart,
     ) -> Result<ResultLine, Problem> {
         let memory = self.call.reserve_part(PAGE_BYTES_MAX).await?;
 
         let read = move || {
-            let page = snapshot.lock_keys(&name)?;
+            let page = snapshot.lock_keys(&name, part)?;
             let items = page.items.iter().map(Envelope::new).collect();
             Ok::<_, Error>(ResultLine::new(
                 index,
@@ -568,7 +570,7 @@ fn class_of(action: &BatchAction) -> Class {
 fn needed(action: &BatchAction) -> Vec<Permission> {
     match action {
         BatchAction::Get(key) => vec![Permission::Read(KeyRange::key(key))],
-        BatchAction::LockKeys(name) => vec![Permission::read_queue(name)],
+        BatchAction::LockKeys(name, _) => vec![Permission::read_queue(name)],
         BatchAction::Write(write) => write.needed_permissions(),
         BatchAction::Snapshot
         | BatchAction::Committed

@@ -10,6 +10,7 @@ use crate::wire::key;
 use crate::wire::lease;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::Permission;
+use axon_core::serve::QueuePart;
 use axon_core::{LockGuard, Revision};
 use std::sync::Arc;
 
@@ -22,16 +23,21 @@ problems! {
 /// Returns the holder of a lock, and its waiters.
 #[utoipa::path(
     get, path = "/v1/locks/{*name}", tag = "coordination", operation_id = "get_lock",
-    params(("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes.")),
+    params(
+        ("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
+        ("around" = Option<u64>, Query, minimum = 1, description = "A token. `queue` then has only the waiter with this token, and the last waiter ahead of it."),
+    ),
     responses((status = 200, description = "The lock, free or held.", body = lease::Lock<'_>), GetProblems),
 )]
 pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     let name = queue_name(&call, &request)?;
-    Params::parse(request.uri().query())?.finish()?;
+    let mut params = Params::parse(request.uri().query())?;
+    let part = params.revision("around")?.map_or(QueuePart::All, QueuePart::Around);
+    params.finish()?;
     call.authorize(&[Permission::read_queue(&name)]).await?;
 
     call.reserve_page().await?;
-    let entries = call.store.lock_queue(name).await?;
+    let entries = call.store.lock_queue_part(name, part).await?;
 
     let mut entries = entries.iter().map(lease::QueueEntry::of_lock);
     let holder = entries.next();
