@@ -9,7 +9,7 @@ use crate::values::{
     self, Moment, Raw, counted, escaped, escaped_except, key_text, size, timestamp,
 };
 use axon_core::wire::{self, kv};
-use axon_core::{Error, KeyRange, KeyValue, KeyVersion, Revision, SkipReason, Undo, UndoPlan};
+use axon_core::{Error, KeyValue, KeyVersion, Revision, SkipReason, Snapshot, Undo, UndoPlan};
 use clap::Args;
 use console::style;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -19,7 +19,7 @@ use std::time::{Duration, SystemTime};
 /// How many keys of a plan are shown, unless it is a dry run.
 const PLAN_KEYS: usize = 20;
 /// How many of a plan's values are read at the same time.
-const CONCURRENT_READS: usize = 16;
+const CONCURRENT_READS: usize = 64;
 
 /// Show a key's versions, with who changed it and when
 ///
@@ -369,14 +369,16 @@ fn check_complete(plan: &UndoPlan) -> Result {
 
 /// Shows at most `limit` keys to restore, and as many to skip.
 async fn print_plan(axon: &Axon, plan: &UndoPlan, limit: usize) -> Result {
+    let now = &axon.store.snapshot_at(plan.revision).await?;
     let reads = stream::iter(plan.restore.iter().take(limit)).map(|restore| async move {
         let action = if restore.deletes {
             "delete".to_owned()
         } else {
             format!("restore as of revision {}", restore.to)
         };
-        let current = value_cell(axon, &restore.key, plan.revision).await?;
-        let restored = value_cell(axon, &restore.key, restore.to).await?;
+        let then = axon.store.snapshot_at(restore.to).await?;
+        let current = value_cell(now, &restore.key).await?;
+        let restored = value_cell(&then, &restore.key).await?;
         Ok::<_, Error>([key_text(&restore.key), action, current, restored])
     });
     let mut rows: Vec<[String; 4]> = reads.buffered(CONCURRENT_READS).try_collect().await?;
@@ -398,10 +400,9 @@ async fn print_plan(axon: &Axon, plan: &UndoPlan, limit: usize) -> Result {
     Ok(())
 }
 
-/// Returns the beginning of the value that `key` had at `revision`.
-async fn value_cell(axon: &Axon, key: &[u8], revision: Revision) -> Result<String, Error> {
-    let page = axon.store.range(KeyRange::key(key)).at(revision).page().await?;
-    Ok(match page.items.first() {
+/// Returns the beginning of the value that `key` has in `snapshot`.
+async fn value_cell(snapshot: &Snapshot, key: &[u8]) -> Result<String, Error> {
+    Ok(match snapshot.get(key).await? {
         Some(found) => terminal::preview(&found.value),
         None => "(none)".into(),
     })

@@ -8,6 +8,8 @@
 //! to them in the same way. A group is restored in one transaction or not at all, so no revision is
 //! undone in part.
 
+mod untouched;
+
 use super::optimistic::Committed;
 use super::{Expiry, Store, Transacted, Transaction};
 use crate::error::{Error, Rejection};
@@ -15,9 +17,10 @@ use crate::txn::OPERATIONS_MAX;
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, Revision};
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
+use untouched::Untouched;
 
 /// The most memory for the keys of one undo, in bytes. Each key counts as 100 bytes more than its
 /// length.
@@ -243,16 +246,32 @@ impl UndoPlan {
         let Self { store, revision: planned, restore, skipped } = self;
         let mut done = Self { store, revision: planned, restore: Vec::new(), skipped };
 
-        for batch in batches(restore) {
-            let body = async |tx: &Transaction| restore_all(tx, &batch, planned).await;
+        let batches = batches(restore);
+        let mut untouched = Untouched::default();
+        if batches.len() > 1 {
+            let keys = batches.iter().flatten().map(|restore| restore.key.clone()).collect();
+            untouched = Untouched::watch(&done.store, keys, planned).await;
+        }
+
+        for batch in batches {
+            let Untouched { keys, upto, .. } = &untouched;
+            let body = async |tx: &Transaction| {
+                let untouched = (*upto == Some(tx.revision())).then_some(keys);
+                restore_all(tx, &batch, planned, untouched).await
+            };
             // Without an idempotency key, the name and the encoder of the result are not used.
-            let committed = done.store.run_transaction(b"", body, |_| Ok(Vec::new())).await;
+            let committed =
+                done.store.run_transaction_from(*upto, b"", body, |_| Ok(Vec::new())).await;
             let Transacted { result: reasons, revision } = match committed {
                 Ok(Committed::Now(transacted)) => transacted,
                 Ok(Committed::Earlier(_)) => unreachable!("an undo cannot have an idempotency key"),
                 Err(error) if done.restore.is_empty() => return Err(error),
                 Err(error) => return Err(error.after_batch(done.revision)),
             };
+
+            let mut results = batch.iter().zip(&reasons);
+            let has_put = results.any(|(restore, reason)| !restore.deletes && reason.is_none());
+            untouched.catch_up(&done.store, has_put.then_some(revision)).await;
 
             done.revision = revision;
             for (restore, reason) in batch.into_iter().zip(reasons) {
@@ -331,8 +350,10 @@ async fn restore_all(
     tx: &Transaction,
     keys: &[Restore],
     planned: Revision,
+    untouched: Option<&BTreeSet<Bytes>>,
 ) -> Result<Vec<Option<SkipReason>>, Error> {
-    let deciding: Vec<_> = keys.iter().map(|key| decide(tx, key, planned).boxed()).collect();
+    let deciding: Vec<_> =
+        keys.iter().map(|key| decide(tx, key, planned, untouched).boxed()).collect();
     let decided: Vec<_> = stream::iter(deciding).buffered(CONCURRENT_KEYS).try_collect().await?;
 
     // One changed key keeps its whole group from being restored.
@@ -367,6 +388,7 @@ async fn decide(
     tx: &Transaction,
     restore: &Restore,
     planned: Revision,
+    untouched: Option<&BTreeSet<Bytes>>,
 ) -> Result<Restoration, Error> {
     let Restore { key, to, .. } = restore;
     let snapshot = tx.snapshot();
@@ -378,8 +400,11 @@ async fn decide(
 
     // An absent key may have been deleted at any revision. Only the history tells when, and who
     // made the last change.
-    let latest_possible_change =
-        current.as_ref().map_or(snapshot.revision(), |current| current.mod_revision);
+    let latest_possible_change = match &current {
+        Some(current) => current.mod_revision,
+        None if untouched.is_some_and(|keys| keys.contains(key)) => planned,
+        None => snapshot.revision(),
+    };
     if latest_possible_change > planned
         && let Some(last) = snapshot.history(key, None, 1).await?.pop()
         && last.revision > planned

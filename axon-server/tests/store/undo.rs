@@ -2,11 +2,12 @@
 
 use super::connect;
 use axon_core::testing::TestCluster;
-use axon_core::{Error, Op, Revision, SkipReason, Store, Undo, UndoPlan, WatchEvent};
+use axon_core::{Error, Op, Revision, SkipReason, Store, Transaction, Undo, UndoPlan, WatchEvent};
 use axon_testkit::server::Server;
 use axon_testkit::until;
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -16,6 +17,8 @@ on_both_backends! {
     an_undo_keeps_leases_and_leaves_locks_alone,
     an_undo_takes_back_no_half_of_a_transfer,
     a_large_undo_takes_several_transactions,
+    a_transaction_does_not_take_back_a_delete_that_it_has_not_seen,
+    a_large_undo_skips_keys_that_came_and_went_since_its_plan,
 }
 
 async fn content(store: &Store) -> String {
@@ -116,6 +119,49 @@ async fn a_large_undo_takes_several_transactions(store: Store) {
 
     let done = store.undo(Undo::since(since).partial()).await.unwrap().apply().await.unwrap();
     assert_eq!((done.restore.len(), store.prefix("").count().await.unwrap().count), (1_218, 1_218));
+}
+
+async fn a_large_undo_skips_keys_that_came_and_went_since_its_plan(store: Store) {
+    let key = |number| format!("{number:04}");
+    for first in [0, 400, 800] {
+        let puts = (first..first + 400).map(|number| Op::put(key(number), "v"));
+        store.txn().then(puts).commit().await.unwrap();
+    }
+    let since = moment().await;
+    store.prefix("").delete().await.unwrap();
+    let plan = store.undo(Undo::since(since).partial()).await.unwrap();
+
+    // One key of each batch.
+    let touched = [7, 700, 1_199].map(key);
+    for key in &touched {
+        store.put(key, "other").await.unwrap();
+        store.delete(key).await.unwrap();
+    }
+
+    let done = plan.apply().await.unwrap();
+    assert!(done.skipped.iter().map(|skipped| &skipped.key).eq(&touched));
+    assert_eq!(store.prefix("").count().await.unwrap().count, 1_197);
+}
+
+/// An undo relies on this while a batch runs.
+async fn a_transaction_does_not_take_back_a_delete_that_it_has_not_seen(store: Store) {
+    let attempts = AtomicUsize::new(0);
+    let create = async |tx: &Transaction| {
+        assert_eq!(tx.get("k").await?, None);
+        if attempts.fetch_add(1, Ordering::Relaxed) == 0 {
+            store.put("k", "other").await?;
+            store.delete("k").await?;
+        } else {
+            // The deletes of other keys are no conflict.
+            store.put("k2", "other").await?;
+            store.delete("k2").await?;
+        }
+        tx.put("k", "v");
+        Ok::<_, Error>(())
+    };
+
+    store.transact(create).await.unwrap();
+    assert_eq!(attempts.into_inner(), 2);
 }
 
 /// Returns a time after all revisions so far, and not after any later one.

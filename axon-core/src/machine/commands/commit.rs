@@ -6,17 +6,25 @@
 //!
 //! A range is unchanged if none of its keys is newer than the snapshot, and it has as many keys as
 //! before. That detects inserts, updates and deletes, and needs no history.
+//!
+//! From cluster version 3 on, a put of a key that was read as absent also conflicts if the key was
+//! stored and deleted meanwhile. The put would otherwise take back that delete.
 
 use super::txn::{self, check_arguments};
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_range};
 use crate::error::{Limit, Rejection, check_len};
 use crate::machine::Context;
 use crate::machine::abort::Result;
-use crate::machine::kv;
+use crate::machine::metadata::VERSION_3;
 use crate::machine::meter::SEARCH_COST;
+use crate::machine::{kv, rows};
 use crate::sizes::COST_MAX;
-use crate::txn::{Commit, OPERATIONS_MAX, Read, Txn, at_most};
-use crate::types::{Limits, Revision};
+use crate::storage::Table;
+use crate::txn::{Commit, OPERATIONS_MAX, RawOp, Read, Txn, at_most};
+use crate::types::{KeyRange, Limits, Revision};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::ops::Bound;
 
 /// The longest [`Commit::stored_result`].
 pub const STORED_RESULT_BYTES_MAX: usize = 8 << 10;
@@ -51,6 +59,27 @@ impl Read {
             }
         }
     }
+}
+
+fn put_keys(writes: &[RawOp]) -> BTreeSet<&Bytes> {
+    let keys = writes.iter().filter_map(|op| match op {
+        RawOp::Put { key, .. } | RawOp::PutExpiring { key, .. } => Some(key),
+        _ => None,
+    });
+    keys.collect()
+}
+
+/// Reports whether the history shows that `key`, which was absent at `since`, has existed later.
+fn was_deleted(context: &Context<'_>, key: &Bytes, since: Revision) -> Result<bool> {
+    let metadata = &context.metadata;
+    let is_checked = metadata.cluster_version >= VERSION_3 && since < metadata.revision;
+    if !is_checked || !metadata.deletions.any_since(&KeyRange::key(key), since.next()) {
+        return Ok(false);
+    }
+
+    let start = Bound::Excluded(rows::encode_history_key(key, since));
+    let end = Bound::Included(rows::encode_history_key(key, metadata.revision));
+    Ok(context.rows.scan(Table::History, &start, &end)?.next().transpose()?.is_some())
 }
 
 impl Commit {
@@ -105,8 +134,15 @@ impl ReplicatedCommand for Commit {
             return Ok(Outcome::Conflict(0).into());
         }
 
+        let put_keys = put_keys(&writes);
         for (position, read) in (0..).zip(&reads) {
-            if !read.is_unchanged(context, revision)? {
+            let overwrites_delete = match read {
+                Read::Key { key, existed: false } if put_keys.contains(key) => {
+                    was_deleted(context, key, revision)?
+                }
+                _ => false,
+            };
+            if overwrites_delete || !read.is_unchanged(context, revision)? {
                 return Ok(Outcome::Conflict(position).into());
             }
         }

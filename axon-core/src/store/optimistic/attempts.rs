@@ -69,6 +69,8 @@ pub(super) struct Attempts<'a> {
     deadline: Deadline,
     /// When the current attempt began.
     begun: Instant,
+    /// What the first attempt reads instead of the newest revision, unless it is compacted.
+    first_revision: Option<Revision>,
     conflicts: Option<Conflicts>,
     /// A transaction enters at most one queue. So it never blocks one queue while it waits in
     /// another, and queues cannot deadlock.
@@ -96,11 +98,12 @@ pub(super) enum CommitResult {
 }
 
 impl<'a> Attempts<'a> {
-    pub(super) fn new(store: &'a Store) -> Self {
+    pub(super) fn new(store: &'a Store, first_revision: Option<Revision>) -> Self {
         Self {
             store,
             deadline: Deadline::after(store.timeout),
             begun: runtime::now(),
+            first_revision,
             conflicts: None,
             has_queued: false,
             queue_guard: None,
@@ -112,6 +115,11 @@ impl<'a> Attempts<'a> {
     /// Begins an attempt, and returns its snapshot.
     pub(super) async fn begin(&mut self) -> Result<Snapshot, Error> {
         self.begun = runtime::now();
+        if let Some(revision) = self.first_revision.take()
+            && let Ok(snapshot) = self.store_until_deadline()?.snapshot_at(revision).await
+        {
+            return Ok(snapshot);
+        }
         self.store_until_deadline()?.snapshot().await.map_err(|error| self.explain(error))
     }
 

@@ -161,9 +161,21 @@ impl Store {
         body: impl AsyncFnOnce(&Transaction) -> Result<T, E> + Clone,
         encode: impl Fn(&T) -> Result<Vec<u8>, Error>,
     ) -> Result<Committed<T>, E> {
+        self.run_transaction_from(None, name, body, encode).await
+    }
+
+    /// Like [`run_transaction`](Self::run_transaction). If there is a `first_revision`, the first
+    /// attempt reads that one. So the result may be stale if `body` writes nothing.
+    pub(super) async fn run_transaction_from<T, E: From<Error>>(
+        &self,
+        first_revision: Option<Revision>,
+        name: &[u8],
+        body: impl AsyncFnOnce(&Transaction) -> Result<T, E> + Clone,
+        encode: impl Fn(&T) -> Result<Vec<u8>, Error>,
+    ) -> Result<Committed<T>, E> {
         let name_hash = xxh3_64_with_seed(name, self.fingerprint).to_be_bytes();
         let runtime = self.runtime();
-        let mut attempts = runtime.poll(|| Attempts::new(self));
+        let mut attempts = runtime.poll(|| Attempts::new(self, first_revision));
 
         loop {
             let snapshot = runtime.run(attempts.begin()).await?;

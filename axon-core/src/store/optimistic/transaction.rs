@@ -103,6 +103,7 @@ impl Transaction {
     }
 
     /// Reads `key`. The transaction commits only if the key is still the same, or still absent.
+    /// If the transaction puts an absent key, nobody may have stored and deleted it meanwhile.
     ///
     /// Cancel safe.
     ///
