@@ -407,6 +407,15 @@ where
     *value.downcast().expect("the value has the type that `work` returns")
 }
 
+/// Starts `work` like [`blocking`], without a task that waits for it. It must not panic.
+fn spawn_blocking(work: impl FnOnce() + Send + 'static) {
+    if simulation::active() {
+        spawn(blocking(work));
+    } else {
+        tokio::task::spawn_blocking(work);
+    }
+}
+
 /// Runs each of `jobs` on a thread of its own, and waits for all of them. A job is skipped under
 /// simulation, or if no thread can be started, so this is only for work that is optional.
 pub(crate) fn try_in_parallel(jobs: impl Iterator<Item = impl FnOnce() + Send>) {

@@ -1,6 +1,6 @@
 //! Bounds the threads that scan the state for callers.
 
-use super::{blocking, lock, spawn};
+use super::{lock, spawn_blocking};
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, Weak};
@@ -28,7 +28,7 @@ impl ScanPool {
         Self(Arc::new(Mutex::new(ScanQueue { waiting: VecDeque::new(), spare_threads: threads })))
     }
 
-    /// Runs `work` like [`blocking`], once a thread is free.
+    /// Runs `work` like [`blocking`](super::blocking), once a thread is free.
     ///
     /// Cancel safe: work that has begun runs to its end.
     pub(crate) async fn run<T: Send + 'static>(
@@ -69,11 +69,11 @@ impl ScanPool {
         drop(queue);
 
         let pool = self.clone();
-        spawn(blocking(move || {
+        spawn_blocking(move || {
             while let Some(job) = pool.pop() {
                 job();
             }
-        }));
+        });
     }
 
     /// Returns the next job. If there is none, the calling thread counts as spare and must end.

@@ -250,6 +250,13 @@ impl Call {
         bytes <= SMALL_RESPONSE_BYTES || reserved.try_resize(bytes)
     }
 
+    /// Reports whether a response may take `bytes` more only to save work. Such memory must never
+    /// keep another request waiting, not even one of the same client.
+    pub(crate) fn has_spare_memory(&self, bytes: usize) -> bool {
+        let budget = &self.memory.responses;
+        budget.used() + bytes <= budget.capacity() / 4
+    }
+
     /// Waits for a permit to send a download: a response that is read from a snapshot while it is
     /// sent.
     ///

@@ -112,6 +112,49 @@ async fn ranges_are_larger_than_the_memory_for_responses() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_small_items_are_complete_however_many_fit_into_memory() {
+    const COUNT: usize = 20_000;
+
+    // These have spare memory for none of the 10 MB, for a part, and for all.
+    for client_memory_bytes in [64 << 20, 256 << 20, 2 << 30] {
+        let server = Server::with(Options { client_memory_bytes, ..Options::default() }).await;
+        fill(&server.cluster.store(), COUNT, 500).await;
+
+        let limits = [0, 7_000, COUNT - 1];
+        join_all(limits.map(async |limit| {
+            let request = RangeRequest { limit: limit.try_into().unwrap(), ..all() };
+            let response: RangeResponse = call(&server, "Range", request).await.unwrap();
+            assert!(numbers(&response).into_iter().eq(0..if limit == 0 { COUNT } else { limit }));
+            assert_eq!((response.count, response.more), (20_000, limit > 0));
+        }))
+        .await;
+
+        let txn = TxnRequest { success: vec![read(all()), read(all())], ..TxnRequest::default() };
+        let done: TxnResponse = call(&server, "Txn", txn).await.unwrap();
+        for op in done.responses {
+            assert!(numbers(&op.response_range.unwrap()).into_iter().eq(0..COUNT));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unread_lists_of_small_items_leave_their_client_room_for_a_page() {
+    let server =
+        Server::with(Options { client_memory_bytes: 256 << 20, ..Options::default() }).await;
+    fill(&server.cluster.store(), 30_000, 500).await;
+
+    let mut paused = Vec::new();
+    for _ in 0..3 {
+        let call = request("etcdserverpb.KV/Range", Full::new(framed(&all().encode_to_vec())));
+        paused.push(connect(server.address).await.send_request(call).await.unwrap());
+    }
+
+    let metrics = server.call("GET", "/metrics", "").await;
+    let of_responses = |name| metrics.metric(&format!("{name}{{budget=\"responses\"}}")).unwrap();
+    assert!(of_responses("axon_budget_used") < of_responses("axon_budget_capacity") / 3.0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_readers_hold_up_nobody() {
     let options = Options { client_memory_bytes: 256 << 20, ..Options::default() };
     let server = Server::with(options).await;

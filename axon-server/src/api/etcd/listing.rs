@@ -169,6 +169,11 @@ impl RangeListing {
         !self.is_done && self.sorter.as_ref().is_some_and(|sorter| !sorter.is_complete())
     }
 
+    /// Reports whether the listing may return more key-values.
+    pub(super) const fn has_items_left(&self) -> bool {
+        !self.is_done && !self.more
+    }
+
     /// Reports whether the order is other than that of keys.
     pub(super) const fn is_sorted(&self) -> bool {
         self.sorter.is_some()

@@ -22,6 +22,7 @@ pub(super) mod health;
 mod items;
 pub(super) mod kv;
 pub(super) mod lease;
+mod lister;
 mod listing;
 pub(super) mod lock;
 pub(super) mod maintenance;

@@ -2,9 +2,10 @@
 
 use super::convert::{self, header};
 use super::format::Format;
+use super::lister::Lister;
 use super::listing::{RangeListing, ReadSource};
 use super::messages::{RangeRequest, RangeResponse, ResponseHeader, SortOrder, SortTarget};
-use super::reply::{GrpcReply, Lister, MessageField};
+use super::reply::{GrpcReply, MessageField};
 use super::status::GrpcStatus;
 use crate::service::Call;
 use axon_core::serve::{LocalSnapshot, ReadKeys};

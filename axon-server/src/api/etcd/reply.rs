@@ -1,25 +1,19 @@
 //! Responses with ranges, which may be larger than memory.
 //!
-//! gRPC announces the length of a message, and so does each message inside it. So a large range is
-//! read twice from its snapshot: first to count its bytes, without its large values, and again
-//! while it is sent.
+//! A [`GrpcReply`] is an encoded message in parts. A part of a large range may be read only while it
+//! is sent (`lister.rs`).
 //!
-//! * A response holds at most [`INLINE_BYTES_MAX`] of ranges in memory, and one chunk. The next
-//!   chunk is built when the client has accepted the previous one.
-//! * A larger response is a [download](Call::start_download), and waits for a permit.
+//! * The next chunk is built when the client has accepted the previous one.
 //! * After an error the stream is reset, so the client notices that the response is incomplete.
 
 use super::convert;
 use super::format::{Format, Respond};
-use super::listing::{RangeListing, ReadSource};
-use super::messages::RangeRequest;
+use super::listing::RangeListing;
 use super::proto::Record;
-use super::status::{GrpcCode, GrpcStatus};
 use crate::net::Permit;
 use crate::service::Call;
 use crate::wire;
 use axon_core::Error;
-use axon_core::limits::PAGE_BYTES_MAX;
 use axon_core::serve::KeyValueRef;
 use axon_core::storage::StorageError;
 use axum::body::Body;
@@ -32,13 +26,12 @@ use prost::{Message, encode_length_delimiter, length_delimiter_len};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// The most memory for the ranges of a response that is built at once. The rest of the page that
-/// the call has reserved is for the chunk that exceeds this.
-const INLINE_BYTES_MAX: usize = PAGE_BYTES_MAX / 4 * 3;
 /// The size after which a chunk is sent.
-const CHUNK_BYTES: usize = 256 << 10;
-/// The largest message of gRPC.
-const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
+pub(super) const CHUNK_BYTES: usize = 256 << 10;
+/// The capacity with which a chunk rarely has to grow.
+pub(super) const CHUNK_CAPACITY: usize = CHUNK_BYTES + CHUNK_BYTES / 4;
+/// How many chunks a listing reads in one turn on a thread. Each turn wakes several threads.
+const READS_PER_TURN: usize = 2;
 
 /// A field that holds messages or bytes, and that a [`GrpcReply`] encodes by hand.
 #[derive(Clone, Copy)]
@@ -77,7 +70,7 @@ impl MessageField {
 
 /// Encodes the key-values of a repeated field, a few at a time.
 #[derive(Clone, Copy)]
-struct ItemEncoder {
+pub(super) struct ItemEncoder {
     format: Format,
     field: MessageField,
     /// Whether an item was encoded, so that the next one needs a comma in JSON.
@@ -85,7 +78,15 @@ struct ItemEncoder {
 }
 
 impl ItemEncoder {
-    fn append(&mut self, found: &KeyValueRef<'_>, out: &mut Vec<u8>) -> Result<(), StorageError> {
+    pub(super) const fn new(format: Format, field: MessageField) -> Self {
+        Self { format, field, has_begun: false }
+    }
+
+    pub(super) fn append(
+        &mut self,
+        found: &KeyValueRef<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), StorageError> {
         let is_first = !std::mem::replace(&mut self.has_begun, true);
         if self.format == Format::Json {
             if !is_first {
@@ -108,6 +109,11 @@ impl ItemEncoder {
     }
 }
 
+/// Returns the length of `found` as an item of a repeated field in protocol buffers.
+pub(super) fn item_bytes(found: &KeyValueRef<'_>) -> usize {
+    field_bytes(message_bytes(found))
+}
+
 /// Returns the length of `found` as a `KeyValue` in protocol buffers, which omit an empty value.
 fn message_bytes(found: &KeyValueRef<'_>) -> usize {
     let value_bytes = if found.value.size() > 0 { field_bytes(found.value.size()) } else { 0 };
@@ -127,8 +133,10 @@ pub(crate) struct GrpcReply {
     bytes: usize,
 }
 
-enum ReplyPart {
+pub(super) enum ReplyPart {
     Encoded(Vec<u8>),
+    /// Encoded items of a large range, which are sent without another copy.
+    Chunk(Vec<u8>),
     /// The items of a repeated field, which are read while they are sent.
     KeyValues {
         encoder: ItemEncoder,
@@ -180,19 +188,24 @@ impl GrpcReply {
         self
     }
 
-    /// Like [`with_repeated`](Self::with_repeated), for the items in `part`, which take `bytes` in
+    /// Like [`with_repeated`](Self::with_repeated), for the items in `parts`, which take `bytes` in
     /// protocol buffers.
-    fn with_items(mut self, field: MessageField, part: ReplyPart, bytes: usize) -> Self {
+    pub(super) fn with_items(
+        mut self,
+        field: MessageField,
+        parts: Vec<ReplyPart>,
+        bytes: usize,
+    ) -> Self {
         if bytes == 0 {
             return self;
         }
         self.bytes += bytes;
 
         if self.format == Format::Grpc {
-            self.parts.push_back(part);
+            self.parts.extend(parts);
         } else {
             self.open_list(field);
-            self.parts.push_back(part);
+            self.parts.extend(parts);
             self.push("]}");
         }
         self
@@ -231,7 +244,13 @@ impl GrpcReply {
     /// follow the range if those were its last. Blocks on the disk.
     fn fill_chunk(&mut self, chunk: &mut Vec<u8>) -> Result<(), Error> {
         if let Some(ReplyPart::KeyValues { encoder, listing }) = self.parts.front_mut() {
-            listing.next_chunk(&mut |found| encoder.append(found, chunk))?;
+            chunk.reserve((READS_PER_TURN * CHUNK_CAPACITY).saturating_sub(chunk.len()));
+            for _ in 0..READS_PER_TURN {
+                if chunk.len() < READS_PER_TURN * CHUNK_BYTES {
+                    listing.next_chunk(&mut |found| encoder.append(found, chunk))?;
+                }
+            }
+
             if listing.is_done {
                 self.parts.pop_front();
             }
@@ -245,14 +264,25 @@ impl GrpcReply {
     fn encoded_bytes(&self) -> usize {
         let sizes = self.parts.iter().map(|part| match part {
             ReplyPart::Encoded(encoded) => encoded.len(),
+            ReplyPart::Chunk(chunk) => chunk.capacity(),
             ReplyPart::KeyValues { .. } => 0,
         });
         sizes.sum()
     }
 
-    /// Continues `chunk` until it is full, or the message is complete.
-    async fn fill(mut self, call: &Call, mut chunk: Vec<u8>) -> Result<(Self, Vec<u8>), Error> {
-        while chunk.len() < CHUNK_BYTES && !self.parts.is_empty() {
+    /// Returns the next bytes to send, which are empty at the end of the message.
+    async fn next_chunk(mut self, call: &Call) -> Result<(Self, Vec<u8>), Error> {
+        if let Some(ReplyPart::Chunk(chunk)) = self.parts.front_mut() {
+            let chunk = std::mem::take(chunk);
+            self.parts.pop_front();
+            return Ok((self, chunk));
+        }
+
+        let mut chunk = Vec::new();
+        self.take_encoded(&mut chunk);
+        while chunk.len() < CHUNK_BYTES
+            && matches!(self.parts.front(), Some(ReplyPart::KeyValues { .. }))
+        {
             let read = move || self.fill_chunk(&mut chunk).map(|()| (self, chunk));
             (self, chunk) = call.cluster.bulk_scan(read).await?;
         }
@@ -263,19 +293,17 @@ impl GrpcReply {
 impl Respond for GrpcReply {
     fn respond(mut self, call: Arc<Call>) -> Response<Body> {
         let format = self.format;
-        let encoded_bytes = self.encoded_bytes();
-
-        let mut first = format.begin(self.bytes, encoded_bytes);
-        self.take_encoded(&mut first);
-        if self.parts.is_empty() {
-            return format.complete(first);
+        if self.parts.iter().all(|part| matches!(part, ReplyPart::Encoded(_))) {
+            let mut message = format.begin(self.bytes, self.encoded_bytes());
+            self.take_encoded(&mut message);
+            return format.complete(message);
         }
 
-        // The encoded parts after a range stay in memory while it is sent.
+        self.parts.push_front(ReplyPart::Encoded(format.begin(self.bytes, 0)));
         let mut memory = call.response_permit();
-        memory.force(encoded_bytes);
+        memory.force(self.encoded_bytes());
 
-        let download = ChunkedReply { reply: self, chunk: first, call, _memory: memory };
+        let download = ChunkedReply { reply: self, call, memory };
         let chunks = stream::try_unfold(download, ChunkedReply::next_frame);
         let frames = chunks.chain(stream::iter(format.last_frame(None).map(Ok)));
         format.response(Body::new(StreamBody::new(frames)))
@@ -284,166 +312,21 @@ impl Respond for GrpcReply {
 
 /// A reply that is being sent in chunks.
 struct ChunkedReply {
-    /// What is not in a chunk yet.
+    /// What is not sent yet.
     reply: GrpcReply,
-    /// The start of the next chunk. Empty after the first one.
-    chunk: Vec<u8>,
     call: Arc<Call>,
-    _memory: Permit,
+    /// Covers the parts of the reply that are in memory.
+    memory: Permit,
 }
 
 impl ChunkedReply {
-    async fn next_frame(self) -> Result<Option<(Frame<Bytes>, Self)>, Error> {
-        let (reply, chunk) = self.reply.fill(&self.call, self.chunk).await?;
+    async fn next_frame(mut self) -> Result<Option<(Frame<Bytes>, Self)>, Error> {
+        let (reply, chunk) = self.reply.next_chunk(&self.call).await?;
         if chunk.is_empty() {
             return Ok(None);
         }
 
-        let rest = Self { reply, chunk: Vec::new(), ..self };
-        Ok(Some((Frame::data(Bytes::from(chunk)), rest)))
-    }
-}
-
-/// Reads the ranges of one response. The call must have [reserved a page](Call::reserve_page).
-pub(super) struct Lister<'a> {
-    call: &'a Call,
-    /// The memory that the response takes so far.
-    held_bytes: usize,
-    /// The length of its large ranges so far.
-    streamed_bytes: usize,
-    /// Whether it has read its first chunk.
-    has_begun: bool,
-}
-
-impl<'a> Lister<'a> {
-    /// Creates a lister for a response that takes `held_bytes` of memory besides its ranges.
-    pub(super) const fn new(call: &'a Call, held_bytes: usize) -> Self {
-        Self { call, held_bytes, streamed_bytes: 0, has_begun: false }
-    }
-
-    /// Returns a reply that has the result of `request` in `field`. `message` builds the rest of
-    /// the message from the finished listing.
-    pub(super) async fn list<M: Record>(
-        &mut self,
-        source: ReadSource,
-        request: RangeRequest,
-        field: MessageField,
-        message: impl FnOnce(&RangeListing) -> M,
-    ) -> Result<GrpcReply, GrpcStatus> {
-        let format = Format::of(self.call);
-        let encoder = ItemEncoder { format, field, has_begun: false };
-
-        let start = RangeListing::new(source, request);
-        let items = Some(Vec::new());
-        let mut reading = Reading { listing: start.clone(), bytes: 0, encoder, items };
-
-        // A result that fits into memory is read only once.
-        let room = INLINE_BYTES_MAX.saturating_sub(self.held_bytes);
-        let fits =
-            |reading: &Reading| reading.items_bytes() <= room && !reading.listing.has_overflowed();
-        while !reading.listing.is_done && fits(&reading) {
-            reading = self.read_chunk(reading).await?;
-        }
-
-        if fits(&reading)
-            && let Some(items) = reading.items.take()
-        {
-            self.held_bytes += items.len();
-            let reply = GrpcReply::of(format, &message(&reading.listing));
-            return Ok(reply.with_items(field, ReplyPart::Encoded(items), reading.bytes));
-        }
-
-        // No budget covers the items and the sorted keys while the download waits for its permit.
-        reading.items = None;
-        if start.is_sorted() {
-            reading = Reading { listing: start.clone(), bytes: 0, encoder, items: None };
-        }
-        self.call.start_download(self.held_bytes).await?;
-
-        let mut listing = start;
-        if listing.is_sorted() {
-            listing = listing.with_extra_memory(self.call.response_permit());
-            reading.listing = self.sort(listing.clone()).await?;
-
-            // The second reading need not sort again. But a response keeps only one range's keys.
-            if self.streamed_bytes == 0 {
-                listing = reading.listing.clone();
-            }
-        }
-        reading = self.measure(reading).await?;
-
-        // The second reading need not count again.
-        listing.count = reading.listing.count;
-        let part = ReplyPart::KeyValues { encoder, listing: Box::new(listing) };
-        let reply = GrpcReply::of(format, &message(&reading.listing));
-        Ok(reply.with_items(field, part, reading.bytes))
-    }
-
-    /// Runs `listing` until it can return key-values.
-    async fn sort(&mut self, mut listing: RangeListing) -> Result<RangeListing, GrpcStatus> {
-        while listing.is_sorting() {
-            let read = move || listing.next_chunk(&mut |_| Ok(())).map(|()| listing);
-            listing = self.scan(read).await?;
-            self.call.record_download(CHUNK_BYTES)?;
-        }
-        Ok(listing)
-    }
-
-    /// Continues `reading` to its end.
-    async fn measure(&mut self, mut reading: Reading) -> Result<Reading, GrpcStatus> {
-        loop {
-            if self.held_bytes + self.streamed_bytes + reading.bytes > MESSAGE_BYTES_MAX {
-                let error = "etcdserver: the response is larger than 2 GiB: set a limit";
-                return Err(GrpcStatus::new(GrpcCode::ResourceExhausted, error));
-            }
-            if reading.listing.is_done {
-                self.streamed_bytes += reading.bytes;
-                return Ok(reading);
-            }
-
-            let bytes_before = reading.bytes;
-            reading = self.read_chunk(reading).await?;
-            self.call.record_download(reading.bytes - bytes_before)?;
-        }
-    }
-
-    async fn read_chunk(&mut self, mut reading: Reading) -> Result<Reading, Error> {
-        self.scan(move || reading.next_chunk().map(|()| reading)).await
-    }
-
-    /// Runs `read` on a thread that may block. The first chunk of a response does not queue behind
-    /// long ranges.
-    async fn scan<T: Send + 'static>(&mut self, read: impl FnOnce() -> T + Send + 'static) -> T {
-        if self.has_begun {
-            return self.call.cluster.bulk_scan(read).await;
-        }
-
-        self.has_begun = true;
-        self.call.cluster.scan(read).await
-    }
-}
-
-/// The first reading of a range, which finds its length.
-struct Reading {
-    listing: RangeListing,
-    /// The length of the key-values so far in protocol buffers.
-    bytes: usize,
-    encoder: ItemEncoder,
-    /// The encoded key-values so far; `None` once they are too large to keep.
-    items: Option<Vec<u8>>,
-}
-
-impl Reading {
-    fn items_bytes(&self) -> usize {
-        self.items.as_ref().map_or(0, Vec::len)
-    }
-
-    /// Blocks on the disk.
-    fn next_chunk(&mut self) -> Result<(), Error> {
-        let Self { listing, bytes, encoder, items } = self;
-        listing.next_chunk(&mut |found| {
-            *bytes += field_bytes(message_bytes(found));
-            items.as_mut().map_or(Ok(()), |items| encoder.append(found, items))
-        })
+        self.memory.force(reply.encoded_bytes());
+        Ok(Some((Frame::data(Bytes::from(chunk)), Self { reply, ..self })))
     }
 }

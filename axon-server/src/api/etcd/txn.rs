@@ -12,12 +12,13 @@
 
 use super::convert::{self, header};
 use super::format::Format;
+use super::lister::Lister;
 use super::listing::{ReadSource, TxnChanges};
 use super::messages::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
 };
-use super::reply::{GrpcReply, Lister, MessageField};
+use super::reply::{GrpcReply, MessageField};
 use super::status::{GrpcCode, GrpcStatus, mismatched};
 use crate::net::{ClientId, Permit};
 use crate::service::Call;

@@ -2,20 +2,24 @@
 //!
 //! The `h2` crate writes and flushes after each data frame of 256 bytes or more. So most gRPC
 //! responses would take two system calls and two packets, one for the message and one for the
-//! trailers. Here everything that the connection writes in one poll is sent together.
+//! trailers, and a large one would take one for each 16 KiB. Here everything that the connection
+//! writes in one poll is sent together.
 //!
 //! The crate also decodes everything that it can read before it returns the first request. So each
 //! poll may only read about [`READ_BYTES_MAX`].
 
+use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll};
-use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The size of the write buffer, which is that of a TLS record. Larger writes bypass it.
-const BUFFER_BYTES: usize = 16 << 10;
+/// The size at which the write buffer is sent before the end of a poll.
+const BUFFER_BYTES: usize = 64 << 10;
+/// A larger buffer is freed once it is sent, so that an idle connection stays small.
+const IDLE_BUFFER_BYTES: usize = 16 << 10;
 /// The bytes after which a poll of the connection reads no more.
 const READ_BYTES_MAX: usize = 64 << 10;
 
@@ -23,7 +27,10 @@ const READ_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Corked<S>(Mutex<CorkState<S>>);
 
 struct CorkState<S> {
-    socket: BufWriter<S>,
+    socket: S,
+    unsent: BytesMut,
+    /// The most that was unsent since the buffer was last freed.
+    unsent_peak: usize,
     /// The bytes that were read in this poll.
     read_in_poll: usize,
     /// The bytes that were read since [`Corked::until_received`] last completed.
@@ -40,23 +47,44 @@ impl<S> CorkState<S> {
 }
 
 impl<S: AsyncWrite + Unpin> CorkState<S> {
-    fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let was_empty = self.socket.buffer().is_empty();
-        let outcome = Pin::new(&mut self.socket).poll_flush(context);
-
-        // Flushing an empty buffer does not show that the socket accepts bytes: a large write,
-        // which bypasses the buffer, may be blocked.
-        if !was_empty {
+    /// Writes the whole buffer to the socket.
+    fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.unsent_peak = self.unsent_peak.max(self.unsent.len());
+        while !self.unsent.is_empty() {
+            let outcome = Pin::new(&mut self.socket).poll_write(context, &self.unsent);
             self.on_write(&outcome);
+            match ready!(outcome)? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.unsent.advance(written),
+            }
         }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_drain(context))?;
+        if self.unsent_peak > IDLE_BUFFER_BYTES {
+            self.unsent = BytesMut::new();
+            self.unsent_peak = 0;
+        }
+
+        // TLS has a buffer of its own, so a stalled client may only show here.
+        let outcome = Pin::new(&mut self.socket).poll_flush(context);
+        self.on_write(&outcome);
         outcome
     }
 }
 
 impl<S: AsyncWrite + Unpin> Corked<S> {
     pub(super) fn new(socket: S) -> Self {
-        let socket = BufWriter::with_capacity(BUFFER_BYTES, socket);
-        Self(Mutex::new(CorkState { socket, read_in_poll: 0, received: 0, backlog: None }))
+        Self(Mutex::new(CorkState {
+            socket,
+            unsent: BytesMut::new(),
+            unsent_peak: 0,
+            read_in_poll: 0,
+            received: 0,
+            backlog: None,
+        }))
     }
 
     /// Counts a new request. Returns how many have arrived since writes began to block, or 0 if
@@ -104,7 +132,7 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
             // Yield at most once before each flush. A task that wakes itself goes to the end of the
             // runtime's queue, so the ready handlers run first. With `yield_now`, the first
             // response would wake this task ahead of the other handlers.
-            let may_yield = !has_yielded && !state.socket.buffer().is_empty();
+            let may_yield = !has_yielded && !state.unsent.is_empty();
             has_yielded = may_yield && expects_more();
             if has_yielded {
                 context.waker().wake_by_ref();
@@ -157,9 +185,21 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut state = self.0.lock();
-        let outcome = Pin::new(&mut state.socket).poll_write_vectored(context, slices);
-        state.on_write(&outcome);
-        outcome
+        if state.unsent.len() >= BUFFER_BYTES {
+            ready!(state.poll_drain(context))?;
+        }
+
+        // Growing in steps would copy a large response several times.
+        let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
+        if bytes >= IDLE_BUFFER_BYTES {
+            let wanted = (BUFFER_BYTES + bytes).saturating_sub(state.unsent.len());
+            state.unsent.reserve(wanted);
+        }
+
+        for slice in slices {
+            state.unsent.extend_from_slice(slice);
+        }
+        Poll::Ready(Ok(bytes))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -171,7 +211,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0.lock().socket).poll_shutdown(context)
+        let mut state = self.0.lock();
+        ready!(state.poll_drain(context))?;
+        Pin::new(&mut state.socket).poll_shutdown(context)
     }
 }
 
