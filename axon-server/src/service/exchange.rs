@@ -104,14 +104,15 @@ impl Service {
 
         // From here on the request is recorded, even if it is refused.
         self.node.metrics.running.inc();
+        let begun = Instant::now();
         let exchange = Exchange {
-            grpc: GrpcCall::start(&call),
+            grpc: if call.is_grpc { GrpcCall::start(&self.node, call.route, begun) } else { None },
             is_event_source: call.route.waits && event_source::is_sender_of(&request),
             ignores_idempotency_key: call.route.ignores_idempotency_key
                 && request.headers().contains_key(IDEMPOTENCY_KEY),
             call: Arc::new(call),
             method: request.method().clone(),
-            begun: Instant::now(),
+            begun,
             id,
             served_by: may_be_browser.then(|| self.served_by.clone()),
             hosts: may_be_browser.then(|| self.hosts.clone()),

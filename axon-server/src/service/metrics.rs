@@ -11,7 +11,7 @@ mod etcd;
 
 pub(super) use etcd::GrpcCall;
 
-use super::{Call, Class, Node, Route, RouteAccess};
+use super::{Class, Node, Route, RouteAccess, Router};
 use crate::net::Budget;
 use crate::wire::counters::{Counters, Latencies, WriteTimes};
 use axon_core::status::{self, MeasuredValue, Measurement};
@@ -26,6 +26,7 @@ use prometheus::proto::{
 use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntGauge, Registry, TextEncoder};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -43,10 +44,26 @@ pub(crate) static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 pub(crate) struct ServerMetrics {
     registry: Registry,
     durations: HistogramVec,
+    /// The series of `durations` with the status 200.
+    ok_durations: ByRoute<prometheus::Histogram>,
     key_requests: KeyRequests,
     grpc: etcd::Grpc,
     pub(super) running: IntGauge,
     pub(super) connections_refused: IntCounter,
+}
+
+/// A series for each route, from its first use on. Finding it by its labels would cost each
+/// request more than counting it.
+struct ByRoute<T>(Box<[OnceLock<T>]>);
+
+impl<T> ByRoute<T> {
+    fn new(router: &Router) -> Self {
+        Self(std::iter::repeat_with(OnceLock::new).take(router.numbers_end()).collect())
+    }
+
+    fn get_or_init(&self, route: &Route, find: impl FnOnce() -> T) -> &T {
+        self.0[route.number].get_or_init(find)
+    }
 }
 
 /// The latencies of the requests for keys in microseconds, as [`Counters`] groups them.
@@ -68,7 +85,7 @@ fn register<M: Collector + Clone + 'static>(
 }
 
 impl ServerMetrics {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(router: &Router) -> Self {
         let registry = Registry::new();
         let counter = |name: &str, help: &str| register(&registry, IntCounter::new(name, help));
         let gauge = |name: &str, help: &str| register(&registry, IntGauge::new(name, help));
@@ -83,7 +100,8 @@ impl ServerMetrics {
                 &registry,
                 HistogramVec::new(latency, &["method", "route", "status"]),
             ),
-            grpc: etcd::Grpc::new(&registry),
+            ok_durations: ByRoute::new(router),
+            grpc: etcd::Grpc::new(&registry, router),
             running: gauge("axon_http_requests_running", "Requests in flight."),
             connections_refused: counter(
                 "axon_http_connections_refused_total",
@@ -103,9 +121,15 @@ impl ServerMetrics {
     ) {
         // A client can make up any number of methods, and each label would be a new series.
         let is_known = *method == route.method || method == Method::HEAD;
-        let method = if is_known { method.as_str() } else { "other" };
-        let labels = [method, &route.label, status.as_str()];
-        self.durations.with_label_values(&labels).observe(elapsed.as_secs_f64());
+        let method_label = if is_known { method.as_str() } else { "other" };
+        let find =
+            || self.durations.with_label_values(&[method_label, &route.label, status.as_str()]);
+
+        if status == StatusCode::OK && *method == route.method {
+            self.ok_durations.get_or_init(route, find).observe(elapsed.as_secs_f64());
+        } else {
+            find().observe(elapsed.as_secs_f64());
+        }
 
         // A client that cannot open a session or get a lease does not send its write, so these
         // failures count as well.

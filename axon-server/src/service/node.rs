@@ -28,7 +28,7 @@ const UNAUTHENTICATED_SHARE_BYTES: usize = UNAUTHENTICATED_BYTES / 4 * 3;
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 /// The most backups and hashes of the whole store at once.
 const BACKUPS_MAX: usize = 8;
-/// The most memory that a download takes. As many downloads may run at once as would fit into the
+/// The most memory that a download needs. As many downloads may run at once as would fit into the
 /// budget of responses.
 const DOWNLOAD_BYTES: usize = 8 << 20;
 /// How long a local read waits for the replica to apply a revision that a response has reported.
@@ -158,7 +158,7 @@ impl Node {
             change_cache: ChangeCache::default(),
             open_watches: OpenWatches::default(),
             passwords: Passwords::default(),
-            metrics: ServerMetrics::new(),
+            metrics: ServerMetrics::new(router),
             usage: UsageTracker::default(),
             connections: ConnectionLimits::new(options.connections_max.get(), descriptors_each),
             draining: Sender::new(false),

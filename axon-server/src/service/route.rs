@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use utoipa::openapi::OpenApi;
 
 /// Who may send a request.
@@ -122,6 +123,8 @@ pub struct Route {
     pub(crate) label: String,
     /// The method and the label, for logs.
     pub(crate) name: String,
+    /// Differs for each route, and is small enough to be an index.
+    pub(super) number: usize,
     pub(crate) api: &'static Api,
     pub(crate) handler: Handler,
     /// Its part of the `OpenAPI` document.
@@ -154,6 +157,8 @@ impl Route {
         Rules { access, class, waits, needs_certificate, audit }: Rules,
         handler: Handler,
     ) -> Self {
+        static ROUTES: AtomicUsize = AtomicUsize::new(0);
+
         // `{*name}` is written as `{name}`.
         let label = paths[0].replace('*', "");
         let name = format!("{method} {label}");
@@ -168,6 +173,7 @@ impl Route {
             ignores_idempotency_key: class != Class::Read && class != Class::Backup,
             label,
             name,
+            number: ROUTES.fetch_add(1, Ordering::Relaxed),
             api,
             handler,
             description: None,
@@ -232,6 +238,12 @@ impl Router {
             paths.insert(path, routes).expect("no two paths of the table match the same request");
         }
         Self { routes, paths, fallback }
+    }
+
+    /// Returns a number above the [number](Route::number) of each route.
+    pub(super) fn numbers_end(&self) -> usize {
+        let numbers = self.routes.iter().map(|route| route.number);
+        numbers.fold(self.fallback.number, usize::max) + 1
     }
 
     /// Returns the routes of `path`, one for each method.

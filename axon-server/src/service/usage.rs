@@ -5,10 +5,11 @@
 
 use super::Call;
 use crate::wire::usage::{self, Consumer, Load};
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use std::borrow::Borrow;
 use std::cmp::Reverse;
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::hash::Hash;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -54,7 +55,7 @@ struct Table<K> {
 
 impl<K> Default for Table<K> {
     fn default() -> Self {
-        Self { loads: HashMap::new() }
+        Self { loads: HashMap::default() }
     }
 }
 
@@ -121,7 +122,7 @@ impl UsageTracker {
         &self,
         table: fn(&Slice) -> &Table<K>,
     ) -> impl Iterator<Item = (K, Load)> + use<K> {
-        let mut sums: HashMap<K, Load> = HashMap::new();
+        let mut sums: HashMap<K, Load> = HashMap::default();
         for slice in self.slices.lock().iter().filter(|slice| slice.begun.elapsed() < WINDOW) {
             for (key, load) in &table(slice).loads {
                 *sums.entry(key.clone()).or_default() += *load;

@@ -1,8 +1,9 @@
 //! Records who holds how much of a budget, and on which connection.
 
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;

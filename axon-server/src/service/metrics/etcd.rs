@@ -1,12 +1,14 @@
 //! The metrics that dashboards and alerts for etcd read, where Axon has the same quantity.
 
-use super::{BOUNDS, Call, Node, ScrapeOutput, register};
+use super::{BOUNDS, ByRoute, Node, Route, Router, ScrapeOutput, register};
 use crate::wire::ETCD_VERSION;
 use axon_core::status::{MeasuredValue, Measurement};
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use hyper::body::Frame;
-use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry};
+use prometheus::{
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry,
+};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -50,6 +52,7 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
+const OK: &str = CODES[0];
 /// The code of a call that ends without a status.
 const CANCELED: &str = CODES[1];
 
@@ -95,12 +98,23 @@ pub(super) struct Grpc {
     started: IntCounterVec,
     handled: IntCounterVec,
     durations: HistogramVec,
+    /// `None` for a route that is no method of gRPC.
+    methods: ByRoute<Option<MethodSeries>>,
     pub(super) received_bytes: IntCounter,
     sent_bytes: IntCounter,
 }
 
+/// The series that most calls of one method update.
+struct MethodSeries {
+    /// Whether it is unary or a stream, its service, and its name.
+    labels: [&'static str; 3],
+    started: IntCounter,
+    succeeded: IntCounter,
+    durations: Histogram,
+}
+
 impl Grpc {
-    pub(super) fn new(registry: &Registry) -> Self {
+    pub(super) fn new(registry: &Registry, router: &Router) -> Self {
         let all_labels = &["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
         let without_code = &all_labels[..3];
 
@@ -117,6 +131,7 @@ impl Grpc {
             started: counters("grpc_server_started_total", "gRPC calls started.", without_code),
             handled: counters("grpc_server_handled_total", "gRPC calls completed.", all_labels),
             durations: register(registry, HistogramVec::new(latency, without_code)),
+            methods: ByRoute::new(router),
             received_bytes: counter(
                 "etcd_network_client_grpc_received_bytes_total",
                 "Bytes received from gRPC clients.",
@@ -127,40 +142,43 @@ impl Grpc {
             ),
         }
     }
-}
 
-/// A running gRPC call. It is counted as completed when this is dropped.
-pub(crate) struct GrpcCall {
-    node: Arc<Node>,
-    /// Whether the call is unary or a stream.
-    kind: &'static str,
-    service: &'static str,
-    method: &'static str,
-    /// The name of the status code; [`CANCELED`] until the response has had one.
-    code: &'static str,
-    begun: Instant,
-}
-
-impl GrpcCall {
-    /// Counts `call` as started, if it is a gRPC call of a known method.
-    pub(crate) fn start(call: &Call) -> Option<Self> {
-        if !call.is_grpc {
-            return None;
-        }
-
-        let (service, method) = call.route.label.strip_prefix('/')?.split_once('/')?;
-        Some(Self::new(call.node.clone(), service, method))
+    fn series_of(&self, route: &'static Route) -> Option<&MethodSeries> {
+        self.methods.get_or_init(route, || self.find_series(route)).as_ref()
     }
 
-    pub(super) fn new(node: Arc<Node>, service: &'static str, method: &'static str) -> Self {
+    fn find_series(&self, route: &'static Route) -> Option<MethodSeries> {
+        let (service, method) = route.label.strip_prefix('/')?.split_once('/')?;
         let kind = match (service, method) {
             ("etcdserverpb.Watch", _) | (_, "LeaseKeepAlive") => "bidi_stream",
             (_, "RangeStream" | "Snapshot" | "Observe" | "Watch") => "server_stream",
             _ => "unary",
         };
 
-        node.metrics.grpc.started.with_label_values(&[kind, service, method]).inc();
-        Self { node, kind, service, method, code: CANCELED, begun: Instant::now() }
+        let labels = [kind, service, method];
+        Some(MethodSeries {
+            labels,
+            started: self.started.with_label_values(&labels),
+            succeeded: self.handled.with_label_values(&[kind, service, method, OK]),
+            durations: self.durations.with_label_values(&labels),
+        })
+    }
+}
+
+/// A running gRPC call. It is counted as completed when this is dropped.
+pub(crate) struct GrpcCall {
+    node: Arc<Node>,
+    route: &'static Route,
+    /// The name of the status code; [`CANCELED`] until the response has had one.
+    code: &'static str,
+    begun: Instant,
+}
+
+impl GrpcCall {
+    /// Counts a call of `route` as started, if that is a method of gRPC.
+    pub(crate) fn start(node: &Arc<Node>, route: &'static Route, begun: Instant) -> Option<Self> {
+        node.metrics.grpc.series_of(route)?.started.inc();
+        Some(Self { node: node.clone(), route, code: CANCELED, begun })
     }
 
     /// Takes the status from the headers or the trailers of the response, if they have it.
@@ -184,11 +202,15 @@ impl GrpcCall {
 
 impl Drop for GrpcCall {
     fn drop(&mut self) {
-        let Self { kind, service, method, code, .. } = *self;
         let grpc = &self.node.metrics.grpc;
-        grpc.handled.with_label_values(&[kind, service, method, code]).inc();
+        let series = grpc.series_of(self.route).expect("the call has started");
+        series.durations.observe(self.begun.elapsed().as_secs_f64());
 
-        let seconds = self.begun.elapsed().as_secs_f64();
-        grpc.durations.with_label_values(&[kind, service, method]).observe(seconds);
+        if self.code == OK {
+            series.succeeded.inc();
+        } else {
+            let [kind, service, method] = series.labels;
+            grpc.handled.with_label_values(&[kind, service, method, self.code]).inc();
+        }
     }
 }

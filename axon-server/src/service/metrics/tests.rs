@@ -103,7 +103,8 @@ async fn the_reference_of_metrics_is_current() {
     let options = Options { tls: Some(tls()), ..Options::default() };
     let node = Node::new(leader.clone(), options, crate::api::router());
     node.metrics.observe(&crate::routes()[0], &Method::GET, StatusCode::OK, Duration::ZERO);
-    drop(GrpcCall::new(node.clone(), "etcdserverpb.KV", "Put"));
+    let put = node.router.find(&Method::POST, "/etcdserverpb.KV/Put");
+    drop(GrpcCall::start(&node, put, std::time::Instant::now()));
 
     let mut rows: Vec<_> = families(&node).iter().map(row).collect();
     rows.sort();
