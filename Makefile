@@ -38,7 +38,7 @@ SUBMAKE    = $(MAKE) --no-print-directory $(MFLAGS)
 
 # These tests check their latencies only when they run alone.
 LATENCY_TESTS := restart_under_load decommissioned_under_load without_quorum_fails_until \
-	a_stopping_leader_transfers waits_for_no_other_lock do_not_block_their_client
+	a_stopping_leader_transfers waits_for_no_other_lock do_not_block_their_client leaves_a_silent_node
 
 # `torture` runs these, so `large-tests` leaves them out.
 TORTURE_TESTS := log::corruption:: log::power_cuts:: state::
@@ -231,11 +231,12 @@ go:
 etcd-clients:
 	tests/etcd/clients/build.sh $(TARGET)/etcd-clients || $(SKIP)
 
-# The programs of etcd 3.7. The server comes last, so an interrupted build is resumed.
-$(TARGET)/etcd/etcd: benches/etcd/go.mod benches/etcd/go.sum
+# The programs of etcd 3.7, and a load that uses its client. The server comes last, so an interrupted build is resumed.
+$(TARGET)/etcd/etcd: benches/etcd/go.mod benches/etcd/go.sum $(wildcard benches/etcd/recipes/*.go)
 	+@$(SUBMAKE) go
-	go build -C benches/etcd -o $(@D)/ go.etcd.io/etcd/etcdctl/v3 go.etcd.io/etcd/etcdutl/v3
+	go build -C benches/etcd -o $(@D)/ go.etcd.io/etcd/etcdctl/v3 go.etcd.io/etcd/etcdutl/v3 ./recipes
 	go build -C benches/etcd -o $@ go.etcd.io/etcd/server/v3
+	@touch $@
 
 # With a test among the targets, cargo enables the features that tests need, so `make test` reuses this build.
 debug:

@@ -45,6 +45,10 @@ pub enum CompareTarget {
     /// The limit of the machine: the exchange of one put or get between three threads, without a
     /// store.
     Bare,
+    /// The limit of gRPC: three processes that answer each call at once, without a store.
+    BareGrpc,
+    /// Three processes of `--baseline`, over gRPC.
+    BaselineGrpc,
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -97,7 +101,7 @@ pub struct CompareArgs {
     /// An argument for each etcd; may be repeated
     #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
     etcd_arg: Vec<String>,
-    /// Another build of axon-server, for the target `baseline`
+    /// Another build of axon-server, for the targets `baseline` and `baseline-grpc`
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
     #[command(flatten)]
@@ -132,38 +136,11 @@ async fn series(
     target: CompareTarget,
     results: &mut Results,
 ) -> Check {
-    let connections = args.etcd_connections;
-    let system = match target {
-        CompareTarget::Bare => return measure_bare(args, directory, op, results),
-        CompareTarget::Axon if !args.axon_endpoints.is_empty() => {
-            let authorization = args.token.as_ref().map(|token| format!("Bearer {token}"));
-            System::new(ClientApi::Axon { nodes: args.axon_endpoints.clone(), authorization })
-        }
-        CompareTarget::Axon => System::axon(None, directory, &args.axon_arg).await?,
-        CompareTarget::AxonHttps => System::axon_https(directory, &args.axon_arg).await?,
-        CompareTarget::AxonGrpc if !args.axon_endpoints.is_empty() => {
-            System::new(ClientApi::Etcd { nodes: args.axon_endpoints.clone(), connections })
-        }
-        CompareTarget::AxonGrpc => {
-            System::axon(None, directory, &args.axon_arg).await?.over_grpc(connections)
-        }
-        CompareTarget::AxonClient => {
-            System::axon(None, directory, &args.axon_arg).await?.over_client().await?
-        }
-        CompareTarget::Baseline => {
-            let server = args.baseline.as_deref().ok_or("`--baseline` is missing")?;
-            System::axon(Some(server), directory, &[]).await?
-        }
-        CompareTarget::Etcd if !args.etcd_endpoints.is_empty() => {
-            System::new(ClientApi::Etcd { nodes: args.etcd_endpoints.clone(), connections })
-        }
-        CompareTarget::Etcd | CompareTarget::EtcdClient => {
-            System::etcd(directory, &args.etcd_arg, connections).await?
-        }
-        CompareTarget::Embedded => {
-            System::new(ClientApi::Embedded(Replicas::start(NODES, directory).await))
-        }
-    };
+    if target == CompareTarget::Bare {
+        return measure_bare(args, directory, op, results);
+    }
+
+    let system = start(args, directory, target).await?;
     if op == args.op[0] {
         results.add(
             "idle",
@@ -195,6 +172,48 @@ async fn series(
     }
     system.stop().await;
     Ok(())
+}
+
+/// Starts the nodes of `target`, unless they run elsewhere.
+async fn start(args: &CompareArgs, directory: &Path, target: CompareTarget) -> Check<System> {
+    let connections = args.etcd_connections;
+    Ok(match target {
+        CompareTarget::Bare => return Err("the bare exchange has no cluster".into()),
+        CompareTarget::Axon if !args.axon_endpoints.is_empty() => {
+            let authorization = args.token.as_ref().map(|token| format!("Bearer {token}"));
+            System::new(ClientApi::Axon { nodes: args.axon_endpoints.clone(), authorization })
+        }
+        CompareTarget::Axon => System::axon(None, directory, &args.axon_arg).await?,
+        CompareTarget::AxonHttps => System::axon_https(directory, &args.axon_arg).await?,
+        CompareTarget::AxonGrpc if !args.axon_endpoints.is_empty() => {
+            System::new(ClientApi::Etcd { nodes: args.axon_endpoints.clone(), connections })
+        }
+        CompareTarget::AxonGrpc => {
+            System::axon(None, directory, &args.axon_arg).await?.over_grpc(connections)
+        }
+        CompareTarget::AxonClient => {
+            System::axon(None, directory, &args.axon_arg).await?.over_client().await?
+        }
+        CompareTarget::Baseline => baseline(args, directory).await?,
+        CompareTarget::BaselineGrpc => baseline(args, directory).await?.over_grpc(connections),
+        CompareTarget::BareGrpc => {
+            System::bare_grpc(directory, args.value_bytes, connections).await?
+        }
+        CompareTarget::Etcd if !args.etcd_endpoints.is_empty() => {
+            System::new(ClientApi::Etcd { nodes: args.etcd_endpoints.clone(), connections })
+        }
+        CompareTarget::Etcd | CompareTarget::EtcdClient => {
+            System::etcd(directory, &args.etcd_arg, connections).await?
+        }
+        CompareTarget::Embedded => {
+            System::new(ClientApi::Embedded(Replicas::start(NODES, directory).await))
+        }
+    })
+}
+
+async fn baseline(args: &CompareArgs, directory: &Path) -> Check<System> {
+    let server = args.baseline.as_deref().ok_or("`--baseline` is missing")?;
+    System::axon(Some(server), directory, &[]).await
 }
 
 /// The clients of one row of the results.

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 /// A quota that no measurement reaches. Beyond its default of 2 GiB, etcd rejects all puts.
 pub const LARGE_QUOTA: &str = "--quota-backend-bytes=64000000000";
 
-/// Returns the path of `etcd`, `etcdctl` or `etcdutl` in the target directory.
+/// Returns the path of `etcd`, `etcdctl`, `etcdutl` or `recipes` in the target directory.
 pub fn program(name: &str) -> Check<String> {
     let path = profile_directory().with_file_name("etcd").join(name);
     ensure!(path.exists(), "{} is missing; `make bench-etcd` builds it", path.display());

@@ -168,7 +168,8 @@ impl ResponseReceiver {
     }
 }
 
-fn encode(messages: impl IntoIterator<Item: Message>) -> Bytes {
+/// Frames `messages` for gRPC.
+pub fn encode(messages: impl IntoIterator<Item: Message>) -> Bytes {
     let mut out = Vec::new();
     for message in messages {
         let bytes = message.encoded_len();

@@ -1,13 +1,14 @@
 //! A load generator that compares Axon with etcd; `docs/performance.md` describes its use.
 //!
 //! `load` alone compares both under several [`workloads`]. `load clients` compares kinds and
-//! numbers of clients ([`compare`]), `load requests` expensive reads, `load resume` lagging
-//! watches, `load lists` large lists, and `load size` large stores. `load scale` measures Axon with
-//! more keys, clients or replicas, and `load large` with more data than memory; `load tail`
-//! measures puts during checkpoints, snapshots and restarts. They share the loop of requests
-//! ([`drive`]) and the tables ([`report`]).
+//! numbers of clients ([`compare`]), `load requests` expensive reads, `load recipes` the uses of
+//! etcd's Go client, `load resume` lagging watches, `load lists` large lists, and `load size` large
+//! stores. `load scale` measures Axon with more keys, clients or replicas, and `load large` with
+//! more data than memory; `load tail` measures puts during checkpoints, snapshots and restarts.
+//! They share the loop of requests ([`drive`]) and the tables ([`report`]).
 
 mod bare;
+mod bare_grpc;
 mod client;
 mod compare;
 mod drive;
@@ -19,6 +20,7 @@ mod http;
 mod large;
 mod lists;
 mod plot;
+mod recipes;
 mod report;
 mod requests;
 mod resume;
@@ -57,6 +59,8 @@ enum BenchCommand {
     Tail(tail::TailArgs),
     /// Compare the CPU time that Axon and etcd take for single expensive reads
     Requests(requests::RequestsArgs),
+    /// Compare lists, locks, transactions and watchers through etcd's Go client
+    Recipes(recipes::RecipesArgs),
     /// Compare how long watches of Axon and etcd take to catch up from an old revision
     Resume(resume::ResumeArgs),
     /// Measure one Axon node with a very large store: requests, lists, backup, join and scrub
@@ -65,11 +69,14 @@ enum BenchCommand {
     Lists(lists::ListsArgs),
     /// Compare Axon and etcd with a large store: latency, memory, restart, join, backup and restore
     Size(size::SizeArgs),
-    /// Compare how long writes pause in Axon and etcd when the leader is killed
+    /// Compare how long writes pause in Axon and etcd when the leader is killed or frozen
     Failover(failover::FailoverArgs),
     /// Run a replica until it is killed, for `scale`
     #[command(hide = true)]
     Worker(scale::keys::Worker),
+    /// Run a server that has only HTTP/2, for `clients`
+    #[command(hide = true)]
+    BareServer(bare_grpc::BareServer),
 }
 
 #[tokio::main]
@@ -81,6 +88,8 @@ async fn main() -> ExitCode {
         Some(BenchCommand::Scale(args)) => scale::run(args).await,
         Some(BenchCommand::Tail(args)) => tail::run(args).await,
         Some(BenchCommand::Requests(args)) => requests::run(args).await,
+        Some(BenchCommand::Recipes(args)) => recipes::run(args).await,
+        Some(BenchCommand::BareServer(server)) => server.run().await,
         Some(BenchCommand::Resume(args)) => resume::run(args).await,
         Some(BenchCommand::Large(args)) => large::run(args).await,
         Some(BenchCommand::Lists(args)) => lists::run(args).await,

@@ -1,11 +1,11 @@
 //! The cluster under load: its start with the default durability, clients for it, and its resources.
 
-use crate::Check;
 use crate::client::{BenchClient, Embedded};
 use crate::etcd::EtcdClient;
 use crate::etcd_cluster::{EtcdCluster, LARGE_QUOTA};
 use crate::grpc::GrpcChannel;
 use crate::http::HttpClient;
+use crate::{Check, bare_grpc};
 use axon_benches::Replicas;
 use axon_core::Store;
 use axon_core::config::Secret;
@@ -70,6 +70,7 @@ pub struct System {
     pids: Vec<u32>,
     /// Ends the processes and removes their data when it is dropped.
     _processes: Option<Box<dyn Any>>,
+    has_metrics: bool,
     http: http::HttpPool,
     /// For clients that use HTTPS.
     tls: Option<TlsConnector>,
@@ -80,7 +81,14 @@ impl System {
     pub fn new(api: ClientApi) -> Self {
         let embedded = matches!(api, ClientApi::Embedded(_));
         let pids = embedded.then(std::process::id).into_iter().collect();
-        Self { api, pids, _processes: None, http: http::HttpPool::default(), tls: None }
+        Self {
+            api,
+            pids,
+            _processes: None,
+            has_metrics: true,
+            http: http::HttpPool::default(),
+            tls: None,
+        }
     }
 
     /// Starts three `axon-server` processes with their data under `parent`.
@@ -125,6 +133,18 @@ impl System {
         let pids = cluster.processes.iter().filter_map(Process::id).collect();
         let api = ClientApi::Etcd { nodes: cluster.addresses.clone(), connections };
         Ok(Self { pids, _processes: Some(Box::new(cluster)), ..Self::new(api) })
+    }
+
+    /// Starts three servers that answer each gRPC call with a value of `value_bytes`.
+    pub async fn bare_grpc(
+        directory: &Path,
+        value_bytes: usize,
+        connections: Option<usize>,
+    ) -> Check<Self> {
+        let (nodes, processes) = bare_grpc::start(directory, value_bytes).await?;
+        let pids = processes.iter().filter_map(Process::id).collect();
+        let system = Self::new(ClientApi::Etcd { nodes, connections });
+        Ok(Self { pids, _processes: Some(Box::new(processes)), has_metrics: false, ..system })
     }
 
     /// Uses etcd's API of a node whose process the caller owns.
@@ -185,6 +205,11 @@ impl System {
         EtcdClient(GrpcChannel::new(self.addresses()[node]))
     }
 
+    /// Returns the nodes that have metrics.
+    fn monitored(&self) -> &[SocketAddr] {
+        if self.has_metrics { self.addresses() } else { &[] }
+    }
+
     async fn metrics(&self, node: SocketAddr) -> Check<Answer> {
         let mut call = Call::new(Method::GET, "/metrics");
         if let ClientApi::Axon { authorization: Some(authorization), .. } = &self.api {
@@ -198,7 +223,7 @@ impl System {
     /// Returns the sum of a metric over the nodes that have it.
     pub async fn metric_sum(&self, name: &str) -> Check<f64> {
         let mut sum = 0.0;
-        for node in self.addresses() {
+        for node in self.monitored() {
             sum += self.metrics(*node).await?.metric(name).unwrap_or_default();
         }
         Ok(sum)
@@ -209,7 +234,7 @@ impl System {
         if let ClientApi::Embedded(replicas) = &self.api {
             return Ok(replicas.leader());
         }
-        for (at, node) in self.addresses().iter().enumerate() {
+        for (at, node) in self.monitored().iter().enumerate() {
             let metrics = self.metrics(*node).await?;
             let is_leader = metrics.metric("axon_raft_is_leader");
             if is_leader.or(metrics.metric("etcd_server_is_leader")) > Some(0.0) {
@@ -230,7 +255,7 @@ impl System {
             return Ok(replicas.logged().0 as f64);
         }
         let mut sum = 0.0;
-        for node in self.addresses() {
+        for node in self.monitored() {
             let metrics = self.metrics(*node).await?;
             let syncs = metrics.metric("axon_log_syncs_total");
             let syncs = syncs.or(metrics.metric("etcd_disk_wal_fsync_duration_seconds_count"));
