@@ -111,7 +111,7 @@ export async function raw(
 	// If the connection breaks, the browser sends the request again. The server must recognize that.
 	const headers = headersOf(options);
 	if (isWrite(method) && !headers.has('idempotency-key')) {
-		headers.set('x-axon-attempt', crypto.getRandomValues(new Uint32Array(4)).join('-'));
+		headers.set('x-axon-attempt', randomId());
 	}
 
 	const deadline = new AbortController();
@@ -233,4 +233,11 @@ async function readProblem(response: Response): Promise<Partial<Problem>> {
 	} catch {
 		return {};
 	}
+}
+
+/** Returns 128 random bits in hexadecimal. */
+export function randomId(): string {
+	// `randomUUID` exists only on secure origins, and the server may be served over plain HTTP.
+	const random = crypto.getRandomValues(new Uint8Array(16));
+	return Array.from(random, (byte) => byte.toString(16).padStart(2, '0')).join('');
 }

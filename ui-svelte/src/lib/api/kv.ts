@@ -2,7 +2,7 @@
 
 import { backOff } from './backoff';
 import { decodeText, encodeText } from './base64';
-import { ApiError, parse, percentEncode, raw, request } from './client';
+import { ApiError, parse, percentEncode, randomId, raw, request } from './client';
 import { sse, type Closable } from './sse';
 import type {
 	Delete,
@@ -550,7 +550,5 @@ export type { Closable };
 
 /** Returns a new idempotency key. */
 export function newIdempotencyKey(): string {
-	// `randomUUID` exists only on secure origins, and the server may be served over plain HTTP.
-	const random = crypto.getRandomValues(new Uint8Array(16));
-	return `ui-${Array.from(random, (byte) => byte.toString(16).padStart(2, '0')).join('')}`;
+	return `ui-${randomId()}`;
 }

@@ -14,7 +14,7 @@
 <ol aria-label="Steps">
 	{#each operation.steps as step, index (index)}
 		{@const isCutOff = isLost && step.state === 'running'}
-		{@const state = isCutOff ? 'cancelled' : step.state}
+		{@const state = isCutOff ? 'unknown' : step.state}
 		<li
 			class="relative flex gap-3 pb-3 last:pb-0"
 			aria-current={state === 'running' ? 'step' : undefined}
