@@ -13,6 +13,7 @@ import logging
 import math
 import os
 import re
+import selectors
 import ssl
 import threading
 import time
@@ -27,8 +28,15 @@ from types import MappingProxyType
 from typing import Any, NoReturn, TypeVar
 from urllib.parse import quote, urlsplit
 
-# How long a node may stay silent before the client tries the next node.
+# How long a node may keep a call waiting before the client tries the next node.
 _SILENCE_MAX = 3.0
+# A call that waits for this long probes its node, to leave a dead one much sooner.
+_PROBE_AFTER = 0.025
+# A probe or a handshake may take this long, plus three times as long as the slowest recent one.
+_PROBE_TIMEOUT = 0.125
+_PROBE_HALF_LIFE = 60.0
+# The slowest upload in bytes a second.
+_UPLOAD_RATE_MIN = 65_536
 _RETRY_INTERVAL = 0.1
 # A connection that was idle for longer is not used again: a firewall may have forgotten it.
 _IDLE_MAX = 2.0
@@ -38,6 +46,8 @@ _RETRY_KEY_USE_MAX = 300.0
 # No cluster stores a larger value. A node ends such an upload, which would look like a failure.
 _VALUE_BYTES_MAX = 16 << 20
 _RETRYABLE_STATUSES = (408, 429, 502, 503, 504)
+# After one of these, a write may still be applied.
+_STATUSES_IN_DOUBT = (502, 503, 504)
 # A connection that breaks in the middle of a line leaves incomplete JSON or UTF-8.
 _CONNECTION_ERRORS = (OSError, HTTPException, json.JSONDecodeError, UnicodeDecodeError)
 
@@ -302,7 +312,7 @@ class Lock:
 
     def _read_queue(self) -> str:
         """Records the holder. Returns the lease ahead of this client's, or its own if first."""
-        lock = self._call("GET", f"/v1/locks/{_quote(self._name)}")
+        lock = self._call("GET", f"/v1/locks/{_quote(self._name)}?around={self.token}")
         queue = [lock["holder"], *lock["queue"]] if lock["holder"] else []
         tokens = [entry["token"] for entry in queue]
         if self.token not in tokens:
@@ -502,6 +512,9 @@ class _Nodes:
         self._credentials = {"Authorization": f"Bearer {token.strip()}"} if token else {}
         self._tls = ssl.create_default_context(cafile=ca)
 
+        # How long the slowest recent probe or handshake took, and when it ended.
+        self._slowest = (0.0, time.monotonic())
+
         self._idle: list[_Idle] = []
         weakref.finalize(self, _close_all, self._idle)
         _fork_aware.add(self)
@@ -544,17 +557,33 @@ class _Nodes:
             body = json.dumps(body)
         data = None if body is None else _to_bytes(body)
 
+        # A probe would wait behind an upload.
+        probe_after = _PROBE_AFTER + len(data or b"") / _UPLOAD_RATE_MIN
+        attempts_in_doubt = 0
+
         def attempt(url: str, limit: float) -> Any:
+            nonlocal attempts_in_doubt
             with self._connection(url, limit) as connection:
+                attempts_in_doubt += 1
                 connection.request(method, urlsplit(url).path + path, data, headers)
+                if probe_after < limit and not _becomes_readable(connection, probe_after):
+                    self._probe(url, limit, connection)
                 response = connection.getresponse()
                 content = response.read()
 
+            if response.status not in _STATUSES_IN_DOUBT:
+                attempts_in_doubt -= 1
             if response.status >= 300:
                 _raise_failure(response, content)
             return json.loads(content)
 
-        return self._retry(attempt, timeout, silence)
+        try:
+            return self._retry(attempt, timeout, silence)
+        except AxonError as error:
+            # The cluster doesn't remember a rejection, so an earlier attempt may still be applied.
+            if method == "GET" or attempts_in_doubt == 0 or error.code == "unavailable":
+                raise
+            raise AxonError("unavailable", f"the write may have been applied: {error}") from error
 
     def stream(self, path: str) -> HTTPResponse:
         def attempt(url: str, limit: float) -> HTTPResponse:
@@ -589,20 +618,52 @@ class _Nodes:
                 failures[url] = f"; {url}: {error}"
 
             self.skip(url)
-            time.sleep(_RETRY_INTERVAL)
+            if self._urls[0] in failures:
+                time.sleep(_RETRY_INTERVAL)
 
         reasons = "".join(failures.values())
         raise AxonError("unavailable", f"no node completed the request in time{reasons}")
 
     def _connect(self, url: str, timeout: float) -> HTTPConnection:
         parts = urlsplit(url)
-        if parts.scheme == "http":
-            return HTTPConnection(parts.netloc, timeout=timeout)
-        return HTTPSConnection(parts.netloc, timeout=timeout, context=self._tls)
+        with self._patience(timeout) as patience:
+            if parts.scheme == "http":
+                connection = HTTPConnection(parts.netloc, timeout=patience)
+            else:
+                connection = HTTPSConnection(parts.netloc, timeout=patience, context=self._tls)
+            connection.connect()
+
+        connection.sock.settimeout(timeout)
+        return connection
+
+    def _probe(self, url: str, timeout: float, waiting: HTTPConnection) -> None:
+        """Fails if the node answers neither a probe nor the call that is `waiting`."""
+        try:
+            with self._patience(timeout) as patience, self._connection(url, patience) as probe:
+                probe.request("GET", urlsplit(url).path + "/livez")
+                probe.getresponse().read()
+        except TimeoutError:
+            if not _becomes_readable(waiting, 0):
+                raise
+        except _CONNECTION_ERRORS:
+            pass  # A node that shuts down still completes its calls.
+
+    @contextmanager
+    def _patience(self, limit: float) -> Iterator[float]:
+        """Yields how long a healthy node may take to answer at once, and learns from this time."""
+        started = time.monotonic()
+        took, ended = self._slowest
+        slowest = took * 0.5 ** ((started - ended) / _PROBE_HALF_LIFE)
+        try:
+            yield min(_PROBE_TIMEOUT + 3 * slowest, limit)
+        finally:
+            if (elapsed := time.monotonic() - started) > slowest:
+                self._slowest = (elapsed, started + elapsed)
 
     @contextmanager
     def _connection(self, url: str, timeout: float) -> Iterator[HTTPConnection]:
         """Lends a connection, and keeps it for the next call unless this one fails."""
+        connection = None
         with self._mutex:
             # The last one is the newest, so if it is of no use, neither are the others.
             last = self._idle[-1] if self._idle else None
@@ -611,8 +672,8 @@ class _Nodes:
                 connection.sock.settimeout(timeout)
             else:
                 _close_all(self._idle)
-                connection = self._connect(url, timeout)
 
+        connection = connection or self._connect(url, timeout)
         try:
             yield connection
         except BaseException:
@@ -622,6 +683,12 @@ class _Nodes:
         with self._mutex:
             if connection.sock:
                 self._idle.append(_Idle(url, connection, time.monotonic()))
+
+
+def _becomes_readable(connection: HTTPConnection, timeout: float) -> bool:
+    with selectors.DefaultSelector() as selector:
+        selector.register(connection.sock, selectors.EVENT_READ)
+        return bool(selector.select(timeout))
 
 
 def _raise_failure(response: HTTPResponse, body: bytes) -> NoReturn:

@@ -14,8 +14,15 @@ import { json } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 
-/** How long a node may stay silent before the client tries the next node. */
+/** How long a node may keep a call waiting before the client tries the next node. */
 const SILENCE_MAX = 3;
+/** A call that waits for this long probes its node, to leave a dead one much sooner. */
+const PROBE_AFTER = 0.025;
+/** A probe may take this long, plus three times as long as the slowest recent one. */
+const PROBE_TIMEOUT = 0.125;
+const PROBE_HALF_LIFE = 60;
+/** The slowest upload in bytes a second. */
+const UPLOAD_RATE_MIN = 65_536;
 const RETRY_INTERVAL = 0.1;
 const RETRYABLE_STATUSES = [408, 429, 502, 503, 504];
 /** The cluster stores an idempotency key with this prefix for ten minutes, apart from your own. */
@@ -322,7 +329,7 @@ class Lock {
 
 	/** Records the holder. Returns the lease ahead of this client's, or its own if first. */
 	async #readQueue(): Promise<string> {
-		const path = `/v1/locks/${quote(this.#name)}`;
+		const path = `/v1/locks/${quote(this.#name)}?around=${this.#token}`;
 		const lock = await this.#call<WireLock>('GET', path, '', { signal: this.signal });
 		const queue = lock.holder ? [lock.holder, ...lock.queue] : [];
 		const position = queue.findIndex(({ token }) => token === this.#token);
@@ -502,6 +509,9 @@ class Nodes {
 	#urls: string[];
 	#ca?: Buffer;
 	#credentials: Record<string, string>;
+	#slowestProbe = { took: 0, ended: now() };
+	/** The running probe of each node, which all its calls share. */
+	#probes = new Map<string, Promise<boolean>>();
 
 	constructor(endpoints: readonly string[], options: AxonOptions) {
 		const token = options.token ?? process.env.AXON_TOKEN;
@@ -533,8 +543,19 @@ class Nodes {
 		if (!isRaw) headers['content-type'] = 'application/json';
 
 		const outgoing = { method, path, headers, body, signal: options.signal };
+		let isInDoubt = false;
 		return this.#retry({ ...options, timeout }, async (url, limit) => {
-			return (await json(await this.#open(url, outgoing, limit))) as T;
+			try {
+				return (await json(await this.#open(url, outgoing, limit))) as T;
+			} catch (cause) {
+				// The cluster doesn't remember a rejection, so an earlier attempt may still be applied.
+				if (cause instanceof AxonError && isInDoubt) {
+					const message = `the write may have been applied: ${cause.message}`;
+					throw new AxonError('unavailable', message, { cause });
+				}
+				isInDoubt ||= method !== 'GET' && !wasNotDelivered(cause);
+				throw cause;
+			}
 		});
 	}
 
@@ -563,7 +584,7 @@ class Nodes {
 			}
 
 			this.skip(url);
-			await sleep(RETRY_INTERVAL);
+			if (failures.has(this.#urls[0]!)) await sleep(RETRY_INTERVAL);
 		}
 
 		const reasons = [...failures.values()].join('');
@@ -571,14 +592,42 @@ class Nodes {
 	}
 
 	// This doesn't use `fetch`, which has no options for a CA or an idle timeout.
-	async #open(url: string, { signal, body, ...rest }: Outgoing, limit: number) {
-		signal?.throwIfAborted();
-
+	#request(url: string, target: Omit<Outgoing, 'signal' | 'body'>, limit: number) {
 		// The path is appended after parsing, because `URL` would resolve a key such as `..`.
 		const { protocol, pathname } = new URL(url);
-		const path = pathname.replace(/\/$/, '') + rest.path;
-		const options = { ...rest, path, ca: this.#ca, timeout: Math.ceil(limit * 1000) };
-		const request = (protocol === 'https:' ? https : http).request(url, options);
+		const path = pathname.replace(/\/$/, '') + target.path;
+		const options = { ...target, path, ca: this.#ca, timeout: Math.ceil(limit * 1000) };
+		return (protocol === 'https:' ? https : http).request(url, options);
+	}
+
+	/** Reports whether a node leaves the cheapest request unanswered for much longer than usual. */
+	async #isSilent(url: string): Promise<boolean> {
+		const started = now();
+		const { took, ended } = this.#slowestProbe;
+		const slowest = took * 0.5 ** ((started - ended) / PROBE_HALF_LIFE);
+
+		const limit = PROBE_TIMEOUT + 3 * slowest;
+		const request = this.#request(url, { path: '/livez', headers: {} }, limit);
+		const isSilent = await new Promise<boolean>((resolve) => {
+			request.on('response', (response) => {
+				response.resume();
+				resolve(false);
+			});
+			// If this process was busy, the response is read before the next immediate.
+			request.on('timeout', () => setImmediate(resolve, true));
+			// A node that shuts down still completes its calls.
+			request.on('error', () => resolve(false)).end();
+		});
+		if (isSilent) request.destroy();
+
+		if (now() - started > slowest) this.#slowestProbe = { took: now() - started, ended: now() };
+		this.#probes.delete(url);
+		return isSilent;
+	}
+
+	async #open(url: string, { signal, body, ...target }: Outgoing, limit: number) {
+		signal?.throwIfAborted();
+		const request = this.#request(url, target, limit);
 
 		// The listener must not outlive the request, because another call may reuse the socket.
 		const cancel = () => request.destroy();
@@ -586,8 +635,19 @@ class Nodes {
 		request.on('close', () => signal?.removeEventListener('abort', cancel));
 		request.on('timeout', () => request.destroy(new Error('timed out')));
 
+		// A probe would wait behind an upload.
+		const probeAfter = PROBE_AFTER + (body?.length ?? 0) / UPLOAD_RATE_MIN;
+		let isWaiting = true;
+		const probing = setTimeout(async () => {
+			if (!this.#probes.has(url)) this.#probes.set(url, this.#isSilent(url));
+			if ((await this.#probes.get(url)) && isWaiting) request.destroy(new Error('timed out'));
+		}, probeAfter * 1000);
+
 		const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
 			request.on('response', resolve).on('error', reject).end(body);
+		}).finally(() => {
+			isWaiting = false;
+			clearTimeout(probing);
 		});
 		const status = response.statusCode ?? 0;
 		if (status < 300) return response;
@@ -597,9 +657,17 @@ class Nodes {
 			throw new Error(`HTTP status ${status}`); // The response came from a proxy.
 		}
 		const problem = (await json(response)) as { code: string; error: string };
-		if (RETRYABLE_STATUSES.includes(status)) throw new Error(problem.error);
+		if (RETRYABLE_STATUSES.includes(status)) throw new Error(problem.error, { cause: status });
 		throw new AxonError(problem.code, problem.error);
 	}
+}
+
+/** Reports whether an attempt has failed before a node could act on it. */
+function wasNotDelivered(error: unknown): boolean {
+	const { cause, syscall, code } = error as NodeJS.ErrnoException;
+	const isNotConnected =
+		syscall === 'connect' || syscall === 'getaddrinfo' || code === 'ECONNREFUSED';
+	return isNotConnected || cause === 408 || cause === 429;
 }
 
 /** Yields complete lines until the connection ends, breaks or times out. */

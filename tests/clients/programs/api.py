@@ -2,6 +2,7 @@
 
 import os
 import signal
+import socket
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -121,6 +122,15 @@ for endpoint, url in [
 ]:
     with fails_with("unavailable", f"; {url}: "):
         Axon([endpoint], timeout=0.1).get("count")
+
+# A silent node is left long before a call would time out there.
+with socket.create_server(("127.0.0.1", 0)) as silent:
+    endpoints = [f"127.0.0.1:{silent.getsockname()[1]}", *os.environ["AXON_ENDPOINTS"].split(",")]
+    assert Axon(endpoints, timeout=2.9).get("count") == "12"
+
+    # The attempt that went there may still be applied, so a rejection is not the last word.
+    with fails_with("unavailable", "may have been applied"):
+        Axon(endpoints).call("POST", "/v1/leases/1/keepalive")
 
 # A wrong path prefix must not look like a missing key.
 with fails_with("not_found"):

@@ -1,6 +1,8 @@
 // Checks the client's methods against a healthy cluster.
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { type AddressInfo, createServer } from 'node:net';
 import { mock } from 'node:test';
 import { Axon } from './axon.ts';
 
@@ -100,6 +102,16 @@ for (const [endpoint, url] of [
 	const read = new Axon([endpoint], { timeout: 0.1 }).get('count');
 	await assert.rejects(read, (error) => String(error).includes(`; ${url}: `));
 }
+
+// A silent node is left long before a call would time out there.
+const silent = createServer((socket) => socket.unref()).listen(0, '127.0.0.1');
+await once(silent.unref(), 'listening');
+const silentFirst = `127.0.0.1:${(silent.address() as AddressInfo).port},${process.env.AXON_ENDPOINTS}`;
+assert.equal(await new Axon(silentFirst.split(','), { timeout: 2.9 }).get('absent'), undefined);
+
+// The attempt that went there may still be applied, so a rejection is not the last word.
+const rejected = new Axon(silentFirst.split(',')).call('POST', '/v1/leases/1/keepalive');
+await assert.rejects(rejected, { code: 'unavailable', message: /may have been applied/ });
 
 // A wrong path prefix must not look like a missing key.
 const misdirected = new Axon([`${process.env.AXON_ENDPOINTS?.split(',')[0]}/v1`]);
