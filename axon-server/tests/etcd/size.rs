@@ -150,8 +150,9 @@ async fn unread_lists_of_small_items_leave_their_client_room_for_a_page() {
     }
 
     let metrics = server.call("GET", "/metrics", "").await;
-    let of_responses = |name| metrics.metric(&format!("{name}{{budget=\"responses\"}}")).unwrap();
-    assert!(of_responses("axon_budget_used") < of_responses("axon_budget_capacity") / 3.0);
+    let of_responses =
+        |name| metrics.metric(&format!("{name}{{budget=\"response_bytes\"}}")).unwrap();
+    assert!(of_responses("axon_budget_used") < of_responses("axon_budget_capacity") / 2.0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -21,7 +21,7 @@ use crate::machine::{kv, rows};
 use crate::sizes::COST_MAX;
 use crate::storage::Table;
 use crate::txn::{Commit, OPERATIONS_MAX, RawOp, Read, Txn, at_most};
-use crate::types::{KeyRange, Limits, Revision};
+use crate::types::{Limits, Revision};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -72,8 +72,7 @@ fn put_keys(writes: &[RawOp]) -> BTreeSet<&Bytes> {
 /// Reports whether the history shows that `key`, which was absent at `since`, has existed later.
 fn was_deleted(context: &Context<'_>, key: &Bytes, since: Revision) -> Result<bool> {
     let metadata = &context.metadata;
-    let is_checked = metadata.cluster_version >= VERSION_3 && since < metadata.revision;
-    if !is_checked || !metadata.deletions.any_since(&KeyRange::key(key), since.next()) {
+    if metadata.cluster_version < VERSION_3 || since >= metadata.revision {
         return Ok(false);
     }
 
