@@ -54,6 +54,24 @@ fn calls_resume_soon_after_the_leader_has_fallen_silent() {
     }
 }
 
+#[test]
+fn an_earlier_stall_of_a_follower_does_not_delay_a_failover() {
+    simulate(1, async {
+        let (network, cluster) = start(3).await;
+        sleep(Duration::from_secs(1)).await;
+        network.cut("n2", "n3", Some(Cut::Stall));
+        sleep(Duration::from_millis(600)).await;
+        network.heal();
+        sleep(Duration::from_secs(3)).await;
+
+        network.isolate("n1", Some(Cut::Stall));
+        let silent_since = runtime::now();
+        cluster[1].store().put("k", "v").await.unwrap();
+        let pause = silent_since.elapsed();
+        assert!(pause < Duration::from_millis(220), "{pause:?}");
+    });
+}
+
 /// Stalls the links of `leader` for `time`, while `follower` writes.
 async fn write_during_stall(
     network: &MemNetwork,

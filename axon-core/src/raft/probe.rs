@@ -15,6 +15,7 @@ use super::leader::{LEADER_INTERVAL, LeaderClient, LeaderLocation};
 use super::peers::Peers;
 use super::peers::message::PeerRequest;
 use crate::runtime;
+use crate::runtime::silence::SilenceDetector;
 use crate::transport::Lane;
 use crate::types::NodeId;
 use std::sync::Arc;
@@ -59,6 +60,7 @@ pub(super) async fn detect_silence(leader_client: &LeaderClient, membership: &St
     loop {
         contact.suspected().await;
         let Some(LeaderLocation::At(leader, address)) = leader_client.leader() else { continue };
+        let Some(silence) = peers.silence(leader) else { continue };
 
         // A leader that is merely busy keeps sending entries.
         if contact.is_within(LEADER_INTERVAL) || contact.is_lost() {
@@ -66,9 +68,9 @@ pub(super) async fn detect_silence(leader_client: &LeaderClient, membership: &St
         }
 
         let last_contact = contact.last();
-        let answer = runtime::spawn(probe(peers.clone(), leader, address));
+        let answer = runtime::spawn(probe(peers.clone(), leader, address, silence.clone()));
         let alert = || alert_voters(peers, membership, leader);
-        let is_silent = peers.timing().silence().is_silent(answer, alert).await;
+        let is_silent = silence.is_silent(answer, alert).await;
 
         // A probe may wait behind a large batch, while heartbeats still arrive.
         if is_silent && contact.last() == last_contact {
@@ -78,13 +80,13 @@ pub(super) async fn detect_silence(leader_client: &LeaderClient, membership: &St
 }
 
 /// Sends the leader its cheapest request, and records how long the reply takes, even if it is late.
-async fn probe(peers: Arc<Peers>, leader: NodeId, address: String) {
+async fn probe(peers: Arc<Peers>, leader: NodeId, address: String, silence: Arc<SilenceDetector>) {
     let timing = peers.timing();
     let sent = runtime::now();
     let reply = peers.ask(leader, &address, &PeerRequest::Term, timing.election_timeout().start);
 
     if reply.await.is_ok() {
-        timing.silence().record(sent.elapsed());
+        silence.record(sent.elapsed());
     }
 }
 

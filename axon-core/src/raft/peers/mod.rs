@@ -32,6 +32,7 @@ pub(crate) use rollbacks::Proof;
 use super::engine::types::LogId;
 use crate::config::Config;
 use crate::error::{RefusalCode, TransportError};
+use crate::runtime::silence::SilenceDetector;
 use crate::runtime::{self, lock};
 use crate::status::Quorum;
 use crate::transport::rpc::{self, Hello, RpcClient};
@@ -239,8 +240,13 @@ impl Peers {
         }
 
         let client = self.new_client(&address, Some(id));
-        table.insert(id, Peer::new(address, client.clone()));
+        table.insert(id, Peer::new(address, client.clone(), self.timing.silence_min()));
         client
+    }
+
+    /// Returns what decides whether `id` is silent; `None` before the first request to it.
+    pub(crate) fn silence(&self, id: NodeId) -> Option<Arc<SilenceDetector>> {
+        lock(&self.table).get(&id).map(|peer| peer.silence.clone())
     }
 
     /// Returns a control client for `address`: that of the member that answers there, or else one

@@ -4,6 +4,7 @@ use super::message::Pong;
 use super::timing::RoundTrips;
 use crate::error::TransportError;
 use crate::runtime;
+use crate::runtime::silence::SilenceDetector;
 use crate::transport::Lane;
 use crate::transport::rpc::RpcClient;
 use crate::types::NodeId;
@@ -51,9 +52,10 @@ impl PeerReport {
 pub(super) struct Peer {
     pub(super) address: String,
     pub(super) client: Arc<RpcClient>,
-    pub(super) is_voter: bool,
     pub(super) report: Option<PeerReport>,
     pub(super) round_trips: RoundTrips,
+    /// Knows only this peer's round trips, so that a slow follower does not delay a failover.
+    pub(super) silence: Arc<SilenceDetector>,
     /// The size of the oldest append that it has not acknowledged.
     pub(super) append_bytes: usize,
     /// When the connection was lost with the last writes that were forwarded to it.
@@ -76,13 +78,13 @@ struct PeerFailure {
 }
 
 impl Peer {
-    pub(super) fn new(address: String, client: Arc<RpcClient>) -> Self {
+    pub(super) fn new(address: String, client: Arc<RpcClient>, silence_min: Duration) -> Self {
         Self {
             address,
             client,
-            is_voter: false,
             report: None,
             round_trips: RoundTrips::default(),
+            silence: Arc::new(SilenceDetector::new(silence_min)),
             append_bytes: 0,
             forward_failed: None,
             last_call: None,

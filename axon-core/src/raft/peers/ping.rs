@@ -75,10 +75,7 @@ impl Peers {
         lock(&self.addresses).set_members(addresses);
 
         let is_member = |id| members.iter().any(|entry| entry.id == id);
-        lock(&self.table).retain(|id, peer| {
-            peer.is_voter = members.iter().any(|entry| entry.id == *id && entry.is_voter);
-            is_member(*id)
-        });
+        lock(&self.table).retain(|id, _| is_member(*id));
         self.rollbacks.retain(is_member);
     }
 
@@ -216,8 +213,8 @@ impl Peers {
                 // A peer that was silent for an election timeout was down, not slow.
                 let down_after = self.timing.election_timeout().start + interval;
                 let was_up = last_reply.is_some_and(|last| received - last < down_after);
-                if was_connected && was_up && peer.is_voter {
-                    self.timing.silence().record(received - begun);
+                if was_connected && was_up {
+                    peer.silence.record(received - begun);
                 }
             }
             Err(TransportError::Refused { code, .. }) => {

@@ -9,7 +9,7 @@
 
 use crate::config::{Config, ELECTION_TIMEOUT_MIN_DEFAULT};
 use crate::runtime;
-use crate::runtime::silence::{SILENCE_MIN, SilenceDetector};
+use crate::runtime::silence::SILENCE_MIN;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -60,22 +60,18 @@ impl RoundTrips {
 pub(crate) struct Timing {
     election_timeout: Range<Duration>,
     round_trip_micros: AtomicU64,
-    silence: SilenceDetector,
 }
 
 impl Timing {
     pub(super) fn new(config: &Config) -> Self {
         let election_timeout = config.election_timeout_min..config.election_timeout_max;
-
-        // Whoever lengthens the election timeout expects long pauses, and wants no election in them.
-        let added = election_timeout.start.saturating_sub(ELECTION_TIMEOUT_MIN_DEFAULT);
-        let silence = SilenceDetector::new(SILENCE_MIN + added);
-        Self { election_timeout, round_trip_micros: AtomicU64::new(0), silence }
+        Self { election_timeout, round_trip_micros: AtomicU64::new(0) }
     }
 
-    /// Returns what decides whether the leader is silent. It knows the round trips to all voters.
-    pub(crate) fn silence(&self) -> &SilenceDetector {
-        &self.silence
+    /// Returns the shortest silence after which a leader is replaced. Whoever lengthens the election
+    /// timeout expects long pauses, and wants no election in them.
+    pub(super) fn silence_min(&self) -> Duration {
+        SILENCE_MIN + self.election_timeout.start.saturating_sub(ELECTION_TIMEOUT_MIN_DEFAULT)
     }
 
     /// Returns the round trip to the most distant voter that is alive.
