@@ -5,12 +5,15 @@
 use crate::TestRun;
 use crate::disks::tamper;
 use axon_testkit::ensure;
+use axon_testkit::gateway::encoded;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::http::Call;
 use axon_testkit::harness::{Check, v1};
 use futures_util::future::{join_all, try_join_all};
+use http_body_util::BodyExt;
 use hyper::Method;
 use rustix::process::Signal;
+use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -24,6 +27,11 @@ const THROTTLED: Duration = Duration::from_millis(90);
 /// Delays each sync, in microseconds.
 const SLOW_SYNC: &str = "delay_exit=2000000";
 const ROUND_TRIP: Duration = Duration::from_millis(400);
+/// The watches on the leader, which all get each transaction.
+const WATCH_STREAMS: usize = 50;
+const WATCHES_PER_STREAM: usize = 200;
+const PUTS_PER_TXN: usize = 128;
+const TXN_PAUSE: Duration = Duration::from_secs(5);
 
 /// The callers on each follower. Half of them write.
 const CALLERS: usize = 8;
@@ -35,6 +43,7 @@ enum Condition {
     Quota,
     SlowSyncs,
     Distance,
+    FanOut,
 }
 
 pub async fn run(run: &TestRun) -> Check<String> {
@@ -43,6 +52,7 @@ pub async fn run(run: &TestRun) -> Check<String> {
         ("quota", Condition::Quota),
         ("slow syncs", Condition::SlowSyncs),
         ("distance", Condition::Distance),
+        ("fan-out", Condition::FanOut),
     ];
 
     let mut figures = String::new();
@@ -118,6 +128,32 @@ async fn impose(cluster: &Cluster, condition: Condition, end: Instant) -> Check 
             tokio::time::sleep_until(end).await;
         }
         Condition::Distance => {}
+        Condition::FanOut => fan_out(cluster, end).await?,
+    }
+    Ok(())
+}
+
+/// Makes the leader send large revisions to thousands of watches.
+async fn fan_out(cluster: &Cluster, end: Instant) -> Check {
+    let leader = cluster.nodes[cluster.until_leader().await?].address();
+    let create = json!({"create_request": {"key": encoded("w/"), "range_end": encoded("w0")}});
+    let creates = format!("{create}\n").repeat(WATCHES_PER_STREAM);
+    for _ in 0..WATCH_STREAMS {
+        let call = Call::json(Method::POST, "/v3/watch", &creates);
+        let mut events = cluster.http.open(leader, call).await?.into_body();
+        tokio::spawn(async move { while let Some(Ok(_)) = events.frame().await {} });
+    }
+
+    let value = encoded([0; 256]);
+    let keys = (0..PUTS_PER_TXN).map(|number| encoded(format!("w/{number:014}")));
+    let puts: Vec<_> =
+        keys.map(|key| json!({"request_put": {"key": key, "value": value}})).collect();
+    let txn = json!({"success": puts});
+    while Instant::now() < end {
+        sleep(TXN_PAUSE).await;
+        let answer =
+            cluster.http.send(leader, Call::json(Method::POST, "/v3/kv/txn", &txn)).await?;
+        ensure!(answer.is_success(), "a transaction failed: {}", answer.brief());
     }
     Ok(())
 }

@@ -151,7 +151,7 @@ enum Test {
     Clocks,
     /// Nodes that are 20, 80 and 300 ms apart keep their leader, and a put takes one round trip
     Distance,
-    /// Overloaded cores, a CPU quota, slow syncs and a long distance cause no election
+    /// Overloaded cores, a CPU quota, slow syncs, a long distance and many watches cause no election
     Calm,
     /// A node that joins over a slow link needs one snapshot, and does not pause writes
     SlowJoin,

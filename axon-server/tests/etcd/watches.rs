@@ -152,6 +152,42 @@ async fn a_body_creates_several_watches() {
     assert_eq!(next(&mut stream).await["watch_id"], "1");
 }
 
+/// The server runs on this test's thread.
+#[tokio::test]
+async fn a_revision_for_many_watches_lets_other_tasks_run() {
+    const WATCHES: u64 = 100;
+    const PUTS: u64 = 128;
+    let mut etcd = Gateway::start().await;
+    let create = json!({"create_request": {"key": encoded("a"), "range_end": encoded("b")}});
+    let body = format!("{create}\n").repeat(WATCHES as usize);
+    let client = etcd.server.client();
+    let (_, mut stream) = client.open_with("POST", "/v3/watch", &[], &body).await;
+    for _ in 0..WATCHES {
+        assert_eq!(next(&mut stream).await["created"], true);
+    }
+
+    let cluster = etcd.server.cluster.clone();
+    let most_in_a_turn = async {
+        let (mut sent, mut most) = (0, 0);
+        while sent < WATCHES * PUTS {
+            tokio::task::yield_now().await;
+            let before = std::mem::replace(&mut sent, cluster.metrics().watch_events);
+            most = most.max(sent - before);
+        }
+        most
+    };
+    let write_and_read = async {
+        let put = |number| json!({"request_put": {"key": encoded(format!("a{number}"))}});
+        etcd.call("kv/txn", json!({"success": (0..PUTS).map(put).collect::<Vec<_>>()})).await;
+        for _ in 0..WATCHES {
+            assert_eq!(next(&mut stream).await["events"].as_array().unwrap().len() as u64, PUTS);
+        }
+    };
+
+    let (most, ()) = tokio::join!(most_in_a_turn, write_and_read);
+    assert!(most <= 10 * PUTS, "{most} changes were sent while no other task ran");
+}
+
 #[tokio::test]
 async fn the_gateway_reads_names_of_filters_unknown_fields_and_any_base64() {
     let mut etcd = Gateway::start().await;

@@ -6,6 +6,7 @@
 use super::hub::{Hub, NextAction, read_error};
 use super::index::WatcherId;
 use super::read::{self, PageRequest, ScanResult};
+use super::recent::DecodedRevision;
 use crate::error::{Error, StorageError};
 use crate::mvcc::{HeldView, View};
 use crate::runtime;
@@ -172,6 +173,10 @@ impl FeedState {
         // The reader is done with the previous event.
         self.release_budget();
 
+        // A feed that always has an event must yield to other tasks now and then. It does so before
+        // it copies the event, or the thousands of feeds of one task would all hold a copy at once.
+        coop::consume_budget().await;
+
         // Reads are boxed to keep this future small, because most feeds only wait.
         let event = loop {
             if let Some(event) = self.ready.pop_front() {
@@ -182,13 +187,12 @@ impl FeedState {
             }
 
             match self.next_action().await {
-                NextAction::Event(event) if self.budget.is_some() && event.size() > SMALL_BYTES => {
-                    // There is nothing to read, but the event must wait for its reservation.
-                    let bytes = event.size();
-                    let read = move || ready(event.clone());
-                    break Box::pin(self.within_budget(bytes, read, WatchEvent::size)).await;
+                NextAction::Deliver(decoded) => {
+                    self.reserve_for(&decoded).await;
+                    if let Some(event) = decoded.event(&self.range, self.with_previous) {
+                        break event;
+                    }
                 }
-                NextAction::Event(event) => break event,
                 NextAction::Closed(cause) => return Err(cause),
                 NextAction::Read { from, upto } => Box::pin(self.read_changes(from, upto)).await?,
                 // The reader has requested progress. `take` clears that request.
@@ -206,8 +210,6 @@ impl FeedState {
             }
         };
 
-        // A feed that always has an event must yield to other tasks now and then.
-        coop::consume_budget().await;
         self.record_delivery(&event);
         Ok(event)
     }
@@ -237,7 +239,7 @@ impl FeedState {
     async fn next_action(&mut self) -> NextAction {
         poll_fn(|context| {
             let waker = context.waker();
-            let action = self.hub.next_action(self.id, &self.range, self.with_previous, waker);
+            let action = self.hub.next_action(self.id, &self.range, waker);
 
             // An idle feed stays pending until the hub, a request or the timer wakes it.
             let has_nothing = matches!(action, NextAction::Wait(_));
@@ -269,6 +271,19 @@ impl FeedState {
     /// Reports whether no event was delivered for the interval.
     fn is_overdue(&self) -> bool {
         runtime::now() >= self.delivered_at + self.interval
+    }
+
+    /// Waits until the budget has room for this feed's event of `decoded`, if that is large. The
+    /// event is made afterwards, because thousands of feeds may wait for the same revision.
+    async fn reserve_for(&mut self, decoded: &DecodedRevision) {
+        if self.budget.is_none() || decoded.bytes <= SMALL_BYTES {
+            return;
+        }
+
+        let bytes = decoded.event_size(&self.range, self.with_previous);
+        if bytes > SMALL_BYTES {
+            Box::pin(self.within_budget(bytes, || ready(()), move |()| bytes)).await;
+        }
     }
 
     /// Runs `read`, which blocks on the disk, within the budget.

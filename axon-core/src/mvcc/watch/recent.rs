@@ -6,8 +6,9 @@
 
 use super::{WatchChange, WatchEvent};
 use crate::machine::rows::RevisionHeader;
-use crate::types::{KeyRange, Revision};
+use crate::types::{KeyRange, KeyValue, Revision};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Bytes of changes in the ring; feeds read older ones from the state.
 pub(super) const RECENT_BYTES_MAX: usize = 8 << 20;
@@ -24,9 +25,23 @@ pub(super) struct DecodedRevision {
 }
 
 impl DecodedRevision {
+    /// Returns the changes that a watcher of `range` gets.
+    pub(super) fn changes_in(&self, range: &KeyRange) -> impl Iterator<Item = &WatchChange> {
+        self.changes.iter().filter(|change| range.contains(change.key()))
+    }
+
+    /// Returns the size of [`event`](Self::event), without making it.
+    pub(super) fn event_size(&self, range: &KeyRange, with_previous: bool) -> usize {
+        let size = |change: &WatchChange| {
+            let omitted = change.previous().filter(|_| !with_previous);
+            change.size() - omitted.map_or(0, KeyValue::size)
+        };
+        self.changes_in(range).map(size).sum()
+    }
+
     /// Returns the event for a watcher of `range`; `None` when nothing in it changed.
     pub(super) fn event(&self, range: &KeyRange, with_previous: bool) -> Option<WatchEvent> {
-        let inside = self.changes.iter().filter(|change| range.contains(change.key()));
+        let inside = self.changes_in(range);
         let changes: Vec<_> = if with_previous {
             inside.cloned().collect()
         } else {
@@ -44,20 +59,21 @@ impl DecodedRevision {
 
 /// The ring buffer, oldest revision first.
 #[derive(Default)]
-pub(super) struct Recentervisions {
-    revisions: VecDeque<DecodedRevision>,
+pub(super) struct RecentRevisions {
+    revisions: VecDeque<Arc<DecodedRevision>>,
     bytes: usize,
     covered_from: Revision,
 }
 
-impl Recentervisions {
+impl RecentRevisions {
     /// Creates an empty ring that covers the revisions from `covered_from` on.
     pub(super) fn starting_at(covered_from: Revision) -> Self {
         Self { covered_from, ..Self::default() }
     }
 
     /// Adds the next revision, and drops the oldest ones beyond the limits.
-    pub(super) fn push(&mut self, decoded: DecodedRevision) {
+    pub(super) fn push(&mut self, decoded: impl Into<Arc<DecodedRevision>>) {
+        let decoded = decoded.into();
         self.bytes += decoded.bytes;
         self.revisions.push_back(decoded);
 
@@ -87,7 +103,7 @@ impl Recentervisions {
     }
 
     /// Returns the watched changes from `revision` on.
-    pub(super) fn since(&self, revision: Revision) -> impl Iterator<Item = &DecodedRevision> {
+    pub(super) fn since(&self, revision: Revision) -> impl Iterator<Item = &Arc<DecodedRevision>> {
         let first = self.revisions.partition_point(|decoded| decoded.revision < revision);
         self.revisions.range(first..)
     }
@@ -105,13 +121,13 @@ mod tests {
         DecodedRevision { revision, changes, header: RevisionHeader::default(), bytes }
     }
 
-    fn held(recent: &Recentervisions) -> Vec<u64> {
+    fn held(recent: &RecentRevisions) -> Vec<u64> {
         recent.since(Revision(0)).map(|decoded| decoded.revision.0).collect()
     }
 
     #[test]
     fn drops_the_oldest_and_reports_what_it_covers() {
-        let mut recent = Recentervisions::starting_at(Revision(5));
+        let mut recent = RecentRevisions::starting_at(Revision(5));
         for revision in [6, 8, 9] {
             recent.push(decoded(revision, RECENT_BYTES_MAX / 2));
         }
@@ -131,14 +147,14 @@ mod tests {
 
     #[test]
     fn append_leaves_no_gap() {
-        let mut recent = Recentervisions::starting_at(Revision(1));
+        let mut recent = RecentRevisions::starting_at(Revision(1));
         recent.push(decoded(2, 1));
-        let mut following = Recentervisions::starting_at(Revision(4));
+        let mut following = RecentRevisions::starting_at(Revision(4));
         following.push(decoded(7, 1));
         recent.append(following, Revision(4));
         assert_eq!(held(&recent), [2, 7]);
 
-        let mut following = Recentervisions::starting_at(Revision(8));
+        let mut following = RecentRevisions::starting_at(Revision(8));
         following.push(decoded(8, RECENT_BYTES_MAX));
         following.push(decoded(9, 1));
         recent.append(following, Revision(8));

@@ -10,10 +10,9 @@
 //!
 //! Feeds may come and go between these steps: see `late` and `epoch` in [`HubState`].
 
-use super::WatchEvent;
 use super::index::{RangeIndex, WatcherId};
 use super::read::{self, RevisionChunk};
-use super::recent::{RECENT_BYTES_MAX, Recentervisions};
+use super::recent::{DecodedRevision, RECENT_BYTES_MAX, RecentRevisions};
 use super::slot::Slot;
 use crate::error::{Error, StorageError};
 use crate::machine::rows::KeyChange;
@@ -68,7 +67,7 @@ struct HubState {
     last_id: u64,
     /// The number of watchers that want previous versions.
     with_previous: usize,
-    recent: Recentervisions,
+    recent: RecentRevisions,
     /// All revisions up to here are matched. Does not advance without watchers.
     position: Revision,
     /// The end of the chunk that is being matched; `position` when none is.
@@ -82,8 +81,8 @@ struct HubState {
 
 /// What a feed does next.
 pub(super) enum NextAction {
-    /// Deliver this event.
-    Event(WatchEvent),
+    /// Deliver the feed's changes in this revision.
+    Deliver(Arc<DecodedRevision>),
     /// Read the changes between these revisions from the state, both included.
     Read { from: Revision, upto: Revision },
     /// Ask again: there was no event up to here, but there may be one after it.
@@ -118,7 +117,7 @@ impl Hub {
             index: RangeIndex::default(),
             last_id: 0,
             with_previous: 0,
-            recent: Recentervisions::default(),
+            recent: RecentRevisions::default(),
             position: Revision(0),
             matching: Revision(0),
             late: Vec::new(),
@@ -174,7 +173,7 @@ impl Hub {
         let mut shared = self.shared();
         shared.closed.get_or_insert_with(|| cause.clone());
         shared.reader = None;
-        shared.recent = Recentervisions::default();
+        shared.recent = RecentRevisions::default();
 
         let wakers = shared.take_wakers();
         drop(shared);
@@ -250,7 +249,7 @@ impl Hub {
         shared.index.remove(id, range);
         shared.with_previous -= usize::from(with_previous);
         if shared.slots.is_empty() {
-            shared.recent = Recentervisions::starting_at(shared.position.next());
+            shared.recent = RecentRevisions::starting_at(shared.position.next());
         }
         drop(shared);
 
@@ -260,13 +259,7 @@ impl Hub {
 
     /// Decides what feed `id` does next, and advances its slot past what it returns or skips. If
     /// the feed must wait, `waker` wakes it.
-    pub(super) fn next_action(
-        &self,
-        id: WatcherId,
-        range: &KeyRange,
-        with_previous: bool,
-        waker: &Waker,
-    ) -> NextAction {
+    pub(super) fn next_action(&self, id: WatcherId, range: &KeyRange, waker: &Waker) -> NextAction {
         let mut shared = self.shared();
         let HubState { slots, recent, position, closed, stale, .. } = &mut *shared;
         if let Some(cause) = closed {
@@ -306,9 +299,9 @@ impl Hub {
                 through = Revision(decoded.revision.0 - 1);
                 break;
             }
-            if let Some(event) = decoded.event(range, with_previous) {
+            if decoded.changes_in(range).next().is_some() {
                 slot.advance(decoded.revision);
-                return NextAction::Event(event);
+                return NextAction::Deliver(decoded.clone());
             }
         }
 
@@ -341,13 +334,13 @@ impl Hub {
         // If all feeds have left meanwhile, new ones may have come. So the caller must try again.
         let Some(matched) = self.look_up(chunk, epoch) else { return Ok(true) };
 
-        let mut recent = Recentervisions::starting_at(from);
+        let mut recent = RecentRevisions::starting_at(from);
         for (revision, changes) in &matched.watched {
             let with_previous = matched.with_previous;
             match read::decode(&view, *revision, changes, with_previous, RECENT_BYTES_MAX)? {
                 Some(decoded) => recent.push(decoded),
                 // It is too large to keep, so the feeds read everything up to here from the state.
-                None => recent = Recentervisions::starting_at(revision.next()),
+                None => recent = RecentRevisions::starting_at(revision.next()),
             }
         }
 
@@ -398,7 +391,7 @@ impl Hub {
     }
 
     /// Makes the matched revisions available to the feeds, and wakes them.
-    fn publish(&self, recent: Recentervisions, from: Revision, matched: &Matched) {
+    fn publish(&self, recent: RecentRevisions, from: Revision, matched: &Matched) {
         let mut shared = self.shared();
         if shared.epoch != matched.epoch {
             return;
@@ -464,7 +457,7 @@ impl HubState {
     fn move_to(&mut self, position: Revision) {
         self.position = position;
         self.matching = position;
-        self.recent = Recentervisions::starting_at(position.next());
+        self.recent = RecentRevisions::starting_at(position.next());
     }
 
     /// Takes the wakers of all feeds that wait.

@@ -5,10 +5,9 @@ use crate::config::Config;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::packed;
 use crate::machine::commands::{LoggedCommand, Put};
-use crate::mvcc::watch::WatchEvent;
 use crate::mvcc::watch::index::WatcherId;
 use crate::mvcc::watch::read::{self, RevisionChunk};
-use crate::mvcc::watch::recent::Recentervisions;
+use crate::mvcc::watch::recent::RecentRevisions;
 use crate::mvcc::{Position, State, StateEntry, View};
 use crate::runtime::simulation;
 use crate::storage::memory::MemState;
@@ -58,7 +57,7 @@ impl TestHub {
     /// The second half: makes the changes available to them.
     fn publish(&self, underway: Underway) {
         let Underway { view, from, matched } = underway;
-        let mut recent = Recentervisions::starting_at(from);
+        let mut recent = RecentRevisions::starting_at(from);
         for (revision, changes) in &matched.watched {
             recent
                 .push(read::decode(&view, *revision, changes, false, usize::MAX).unwrap().unwrap());
@@ -97,7 +96,7 @@ impl TestWatcher {
     }
 
     fn next(&self, hub: &Hub) -> NextAction {
-        hub.next_action(self.id, &self.range, false, &Waker::from(self.wakes.clone()))
+        hub.next_action(self.id, &self.range, &Waker::from(self.wakes.clone()))
     }
 
     fn waits(&self, hub: &Hub) -> bool {
@@ -107,7 +106,7 @@ impl TestWatcher {
     /// The revision of its next event, which must come from memory.
     fn delivered(&self, hub: &Hub) -> u64 {
         match self.next(hub) {
-            NextAction::Event(WatchEvent::Batch { revision, .. }) => revision.0,
+            NextAction::Deliver(decoded) => decoded.revision.0,
             _ => panic!("no event"),
         }
     }

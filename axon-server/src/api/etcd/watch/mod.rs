@@ -79,6 +79,7 @@ pub(crate) fn watch(
         responses: VecDeque::new(),
         error: None,
         hold_until: Instant::now(),
+        bytes_since_yield: 0,
     };
     stream::try_unfold(state, async |mut state| {
         let response = state.next().await?;
@@ -101,6 +102,8 @@ struct WatchStream {
     error: Option<GrpcStatus>,
     /// When the barrier of an unanswered request for progress moves on to a later revision.
     hold_until: Instant,
+    /// The size of the changes that were delivered since other tasks last got a turn.
+    bytes_since_yield: usize,
 }
 
 /// One watch of a stream. Its events are in [`WatchStream::feeds`].
@@ -146,6 +149,13 @@ impl WatchStream {
                 return Err(error);
             }
 
+            // One revision may be ready for thousands of watches. Raft runs on the same threads,
+            // and followers replace a leader that does not answer.
+            if self.bytes_since_yield >= MERGED_BYTES_MAX {
+                self.bytes_since_yield = 0;
+                tokio::task::yield_now().await;
+            }
+
             let request = next_request(self.requests.as_mut());
             let hold_until = self.hold_until;
             let is_holding = self.feeds.has_barrier();
@@ -187,7 +197,10 @@ impl WatchStream {
                     return self.cancel(id, to, revision(to.max(from.next())));
                 }
                 FeedUpdate::Event(id, Ok(WatchEvent::Batch { revision, changes, .. })) => {
-                    bytes += changes.iter().map(WatchChange::size).sum::<usize>();
+                    let size = changes.iter().map(WatchChange::size).sum::<usize>();
+                    bytes += size;
+                    self.bytes_since_yield += size;
+
                     let may_merge = bytes <= MERGED_BYTES_MAX;
                     self.deliver(id, revision, changes, may_merge);
                 }
