@@ -30,7 +30,17 @@ async fn slow_down(cause: WritePhase, cluster: &[Cluster], writer: usize, networ
     match cause {
         WritePhase::Sync => slow_syncs(&[1, 2, 3], delay),
         WritePhase::Quorum => slow_syncs(&[2, 3], delay),
-        WritePhase::Leader => network.isolate(&address(LEADER), Some(Cut::Stall)),
+        WritePhase::Leader => {
+            network.isolate(&address(LEADER), Some(Cut::Stall));
+
+            // Followers that reach each other would replace the leader before the put is slow.
+            let (network, one, other) = (network.clone(), address(FOLLOWER), address(2));
+            network.cut(&one, &other, Some(Cut::Stall));
+            tokio::spawn(async move {
+                sleep(delay).await;
+                network.cut(&one, &other, None);
+            });
+        }
         WritePhase::Forward => {
             let faults = Faults { delay_min: delay, delay_max: delay, ..Faults::default() };
             network.set_faults(&address(FOLLOWER), &address(LEADER), faults);
