@@ -34,7 +34,9 @@ async fn slow_down(cause: WritePhase, cluster: &[Cluster], writer: usize, networ
             network.isolate(&address(LEADER), Some(Cut::Stall));
 
             // Followers that reach each other would replace the leader before the put is slow.
-            let (network, one, other) = (network.clone(), address(FOLLOWER), address(2));
+            let network = network.clone();
+            let one = address(FOLLOWER);
+            let other = address(2);
             network.cut(&one, &other, Some(Cut::Stall));
             tokio::spawn(async move {
                 sleep(delay).await;
