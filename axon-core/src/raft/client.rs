@@ -2,6 +2,7 @@
 
 use super::health::Health;
 use super::leader::LeaderClient;
+use super::leader_writer::LeaderWriter;
 use super::proposer::{Admitted, Proposer};
 use super::read_index::ReadIndex;
 use crate::deadlines::{COMMANDS_DEADLINE, PAUSED_READ_DEADLINE};
@@ -20,6 +21,7 @@ use std::time::Duration;
 /// Proposes commands, and waits for read indexes.
 pub(crate) struct RaftClient {
     leader_client: Arc<LeaderClient>,
+    writer: Arc<LeaderWriter>,
     proposer: Proposer,
     read_index: ReadIndex,
     health: Arc<Health>,
@@ -30,13 +32,14 @@ pub(crate) struct RaftClient {
 impl RaftClient {
     /// Starts the tasks that batch commands and reads.
     pub(super) fn start(
-        leader_client: Arc<LeaderClient>,
+        writer: Arc<LeaderWriter>,
         health: Arc<Health>,
         initial_settings: Arc<Settings>,
     ) -> Self {
-        let proposer = Proposer::start(leader_client.clone());
-        let read_index = ReadIndex::start(leader_client.clone(), leader_client.reader.applied());
-        Self { leader_client, proposer, read_index, health, initial_settings }
+        let leader_client = writer.leader.clone();
+        let proposer = Proposer::start(writer.clone());
+        let read_index = ReadIndex::start(leader_client.clone(), writer.counters.clone());
+        Self { leader_client, writer, proposer, read_index, health, initial_settings }
     }
 
     /// Proposes a command to the leader, whichever replica that is, and returns its outcome.
@@ -91,7 +94,7 @@ impl RaftClient {
         &self,
         command: impl Into<Command>,
     ) -> Result<(), Error> {
-        self.leader_client.write_housekeeping(command.into()).await
+        self.writer.write_housekeeping(command.into()).await
     }
 
     /// Returns once this replica has applied every write that was acknowledged before the call.

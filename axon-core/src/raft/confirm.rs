@@ -43,7 +43,7 @@ pub(crate) struct TermReport {
 
 /// Returns the read index, or `None` if no quorum confirms that this replica leads.
 pub(crate) async fn read_index(leader_client: &LeaderClient) -> Result<Option<LogIndex>, Error> {
-    if leader_client.expiry_clock.has_backlog() {
+    if leader_client.is_resuming() {
         return Ok(None);
     }
     if let Some(round) = Round::start(leader_client) {
@@ -59,7 +59,7 @@ pub(crate) fn read_index_with(
     leader_client: &LeaderClient,
     report: TermReport,
 ) -> Option<LogIndex> {
-    if leader_client.expiry_clock.has_backlog() {
+    if leader_client.is_resuming() {
         return None;
     }
 
@@ -81,7 +81,7 @@ struct Round<'a> {
 impl<'a> Round<'a> {
     /// Takes this leader's commit index. Returns `None` in the cases that are left to openraft.
     fn start(leader_client: &'a LeaderClient) -> Option<Self> {
-        let LeaderClient { raft, log, peers, reader, .. } = leader_client;
+        let LeaderClient { raft, log, peers, reader, marks, .. } = leader_client;
         if reader.cluster_version() < VERSION_2 {
             return None;
         }
@@ -93,7 +93,7 @@ impl<'a> Round<'a> {
 
         // A follower may have applied an entry that this replica's log doesn't show as committed
         // yet.
-        let index = LogIndex(committed.index.max(peers.announced_commit()));
+        let index = LogIndex(committed.index.max(marks.announced_commit()));
 
         // Until a leader has committed an entry of its own, its commit index may be outdated. So
         // may the one that a restarted leader has stored, which is why it leads only in a new term

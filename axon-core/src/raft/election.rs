@@ -24,6 +24,7 @@
 //! * A peer that was rolled back gets no vote, and its own does not count (`peers/rollbacks.rs`).
 //!   A vote is granted once, so that a copy of a candidate cannot collect it again.
 
+use super::disk_guard::DiskGuard;
 use super::engine::apply::Raft;
 use super::engine::role::{RoleMetrics, RoleWatch};
 use super::engine::types::{LogId, StoredMembership, TypeConfig, Vote, without_log};
@@ -70,6 +71,7 @@ async fn start_election(raft: &Raft) -> Result<(), Error> {
 /// A replica that starts as the only voter has no leader to wait for, and elects itself at once.
 pub(crate) async fn run(
     leader_client: Arc<LeaderClient>,
+    disk_guard: Arc<DiskGuard>,
     heartbeat_interval: Duration,
     starts_alone: bool,
 ) {
@@ -94,14 +96,19 @@ pub(crate) async fn run(
         tokio::select! {
             biased;
             changed = role.changed() => if changed.is_err() { break },
-            () = run_timer(&leader_client, &current, heartbeat_interval) => {}
+            () = run_timer(&leader_client, &disk_guard, &current, heartbeat_interval) => {}
         }
     }
     leader_client.peers.contact().set_leads_alone(false);
 }
 
 /// Runs the timer that `role` needs, if any. Never returns.
-async fn run_timer(leader_client: &LeaderClient, role: &RoleMetrics, heartbeat_interval: Duration) {
+async fn run_timer(
+    leader_client: &LeaderClient,
+    disk_guard: &DiskGuard,
+    role: &RoleMetrics,
+    heartbeat_interval: Duration,
+) {
     let is_voter_in = |membership: &StoredMembership| {
         membership.membership().voter_ids().any(|voter| voter == role.id)
     };
@@ -120,7 +127,7 @@ async fn run_timer(leader_client: &LeaderClient, role: &RoleMetrics, heartbeat_i
 
         tokio::select! {
             biased;
-            () = campaign(leader_client, membership, vote), if is_voter => {}
+            () = campaign(leader_client, disk_guard, membership, vote), if is_voter => {}
             () = probe::detect_silence(leader_client, membership) => {}
         }
     }
@@ -199,7 +206,12 @@ fn update_followers(leader_client: &LeaderClient, metrics: &RaftMetrics<TypeConf
 }
 
 /// Starts an election with `vote` whenever the leader is silent and a majority agrees.
-async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, vote: Vote) {
+async fn campaign(
+    leader_client: &LeaderClient,
+    disk_guard: &DiskGuard,
+    membership: &StoredMembership,
+    vote: Vote,
+) {
     let peers = &leader_client.peers;
 
     loop {
@@ -208,7 +220,7 @@ async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, v
         let asking_since = runtime::now();
 
         // A replica whose disk is stalled could not even store its own vote.
-        if leader_client.disk_guard.is_stalled() || leader_client.log.has_fresh_vote() {
+        if disk_guard.is_stalled() || leader_client.log.has_fresh_vote() {
             continue;
         }
         let may_lead = peers.reaches_archive(leader_client.log.history().last);

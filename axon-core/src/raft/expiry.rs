@@ -9,9 +9,9 @@
 //! * The state has a bound for the next deadline, so keys that are not due cost no memory, no reads
 //!   and no log entries.
 
+use super::clocks::Clocks;
 use super::disk_guard::DiskGuard;
-use super::expiry_clock::ExpiryClock;
-use super::leader::LeaderClient;
+use super::leader_writer::LeaderWriter;
 use super::peers::{PeerReport, Peers};
 use super::reader::RaftReader;
 use super::ticker::Ticks;
@@ -39,13 +39,13 @@ pub(super) struct ExpiryTask {
     pub(super) reader: StateReader,
     pub(super) peers: Arc<Peers>,
     pub(super) disk_guard: Arc<DiskGuard>,
-    pub(super) expiry_clock: Arc<ExpiryClock>,
+    pub(super) clocks: Arc<Clocks>,
     pub(super) ticks: Ticks,
-    pub(super) leader_client: Arc<LeaderClient>,
+    pub(super) writer: Arc<LeaderWriter>,
 }
 
 pub(super) async fn run(task: ExpiryTask) {
-    let clock = &task.expiry_clock;
+    let clock = &task.clocks.expiry;
     let mut ticks = task.ticks.clone();
 
     loop {
@@ -53,19 +53,19 @@ pub(super) async fn run(task: ExpiryTask) {
 
         let has_leader = task.peers.is_acknowledged();
         if !has_leader && task.peers.quorum().lost && next_due_millis(&task).is_some() {
-            clock.set_backlog(true);
+            task.writer.leader.set_resuming(true);
         }
 
         if !task.raft.is_leader() {
             // The backlog is up to the leader.
             if has_leader && clock.is_synchronized() {
-                clock.set_backlog(false);
+                task.writer.leader.set_resuming(false);
             }
             ticks.next().await;
-        } else if !clock.has_backlog() {
+        } else if !task.raft.is_resuming() {
             expire_or_wait(&task, &mut ticks).await;
         } else if has_leader && delete_backlog(&task).await.is_ok() {
-            clock.set_backlog(false);
+            task.writer.leader.set_resuming(false);
         } else {
             sleep(RETRY_INTERVAL).await;
         }
@@ -75,7 +75,7 @@ pub(super) async fn run(task: ExpiryTask) {
 /// Deletes some expired keys, or else waits for the next deadline or tick.
 async fn expire_or_wait(task: &ExpiryTask, ticks: &mut Ticks) {
     // The previous leader's clock may have been ahead of this one.
-    let clock = &task.expiry_clock;
+    let clock = &task.clocks.expiry;
     clock.advance_to(task.reader.view().metadata().expiry_millis);
     let Some(idle) = time_until_due(task) else { return wait_for_change(task, ticks).await };
 
@@ -101,7 +101,7 @@ async fn wait_for_change(task: &ExpiryTask, ticks: &mut Ticks) {
 
 /// Sets the clock to the leader's. Until it is synchronized, that of any member will do.
 fn follow_peers(task: &ExpiryTask) {
-    let clock = &task.expiry_clock;
+    let clock = &task.clocks.expiry;
     let mut sources = Vec::from_iter(task.raft.leader().map(|leader| leader.id));
     if !clock.is_synchronized() {
         sources.extend(task.raft.member_ids());
@@ -119,7 +119,7 @@ fn follow_peers(task: &ExpiryTask) {
 
 /// Returns the time of the last entry, plus the time that the wall clocks show since.
 fn by_wall_clock(task: &ExpiryTask) -> u64 {
-    task.reader.view().metadata().expiry_millis_at(task.peers.wall_clock_millis())
+    task.reader.view().metadata().expiry_millis_at(task.clocks.wall_millis())
 }
 
 /// Sets the clock of a leader that has not heard the time from anybody.
@@ -130,18 +130,18 @@ async fn synchronize(task: &ExpiryTask) {
         follow_peers(task);
     }
 
-    if !task.expiry_clock.is_synchronized() {
-        task.expiry_clock.set(by_wall_clock(task), runtime::now());
+    if !task.clocks.expiry.is_synchronized() {
+        task.clocks.expiry.set(by_wall_clock(task), runtime::now());
     }
 }
 
 /// Deletes all keys that are due at this moment.
 async fn delete_backlog(task: &ExpiryTask) -> Result<(), Error> {
-    task.leader_client.catch_up().await?;
-    if !task.expiry_clock.is_synchronized() {
+    task.writer.leader.catch_up().await?;
+    if !task.clocks.expiry.is_synchronized() {
         synchronize(task).await;
     }
-    let resumed_millis = task.expiry_clock.now_millis();
+    let resumed_millis = task.clocks.expiry.now_millis();
 
     // On full disks, expiry may have to wait for the very writes that are held up here.
     let has_space = || task.disk_guard.policy().majority.level < DiskPressure::Moderate;
@@ -152,7 +152,7 @@ async fn delete_backlog(task: &ExpiryTask) -> Result<(), Error> {
 }
 
 async fn expire_some(task: &ExpiryTask) -> Result<(), Error> {
-    task.leader_client.write_housekeeping(ExpireKeys.into()).await
+    task.writer.write_housekeeping(ExpireKeys.into()).await
 }
 
 fn next_due_millis(task: &ExpiryTask) -> Option<u64> {
@@ -160,7 +160,7 @@ fn next_due_millis(task: &ExpiryTask) -> Option<u64> {
 }
 
 fn time_until_due(task: &ExpiryTask) -> Option<Duration> {
-    let now_millis = task.expiry_clock.now_millis();
+    let now_millis = task.clocks.expiry.now_millis();
     Some(Duration::from_millis(next_due_millis(task)?.saturating_sub(now_millis)))
 }
 

@@ -1,45 +1,26 @@
-//! Finds the leader, and writes commands to the log when this replica is the leader.
-//!
-//! Local and forwarded commands enter the log the same way. But forwarded ones are decoded and
-//! checked first: every replica would halt at a command that it cannot decode, and again at each
-//! restart.
+//! Finds the leader, and confirms with a quorum that it is this replica.
 
-use super::disk_guard::{DiskGuard, Verdict};
 use super::engine::apply::Raft;
-use super::engine::clock::ClusterClock;
 use super::engine::log::Log;
-use super::engine::types::{Proposal, TypeConfig, without_log};
-use super::expiry_clock::ExpiryClock;
+use super::engine::types::{TypeConfig, without_log};
 use super::followers::Followers;
 use super::lag::Lag;
 use super::peers::Peers;
-use super::peers::message::{BatchReply, BatchTraces, Proposed};
-use super::peers::network::SYNC_DEADLINE;
+use super::peers::network::ReplicationMarks;
 use crate::deadlines::CONFIRM_DEADLINE;
 use crate::error::{Error, ErrorOutcome};
-use crate::machine::clock::Stamp;
-use crate::machine::commands::{self, Command, LoggedCommand, Outcome, packed};
 use crate::mvcc::StateReader;
-use crate::runtime::trace::Trace;
-use crate::runtime::{self, codec};
-use crate::sizes::Sizes;
-use crate::status::write_timer::SlowLog;
-use crate::status::{Quorum, ReplicaCounters, WritePhase};
+use crate::runtime;
+use crate::status::{Quorum, WritePhase};
 use crate::types::{LogIndex, NodeId};
-use bytes::Bytes;
-use futures_util::StreamExt;
-use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
-use openraft::impls::OneshotResponder;
-use openraft::raft::WriteOption;
+use openraft::errors::{Fatal, LinearizableReadError, RaftError};
 use openraft::rt::WatchReceiver;
 use openraft::{RaftMetrics, ReadPolicy};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest time for a housekeeping command.
-const HOUSEKEEPING_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a new leader may take to apply what its predecessors wrote, before it tries again.
 const CATCH_UP_DEADLINE: Duration = Duration::from_secs(5);
 /// How often a request to the leader checks that it is still the leader, and has it probed.
@@ -47,17 +28,14 @@ pub(super) const LEADER_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Access to the leader, whether it is this replica or another one.
 pub(crate) struct LeaderClient {
-    pub(crate) raft: Raft,
-    pub(crate) log: Log,
+    pub(super) raft: Raft,
+    pub(super) log: Log,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) clock: Arc<ClusterClock>,
-    pub(crate) expiry_clock: Arc<ExpiryClock>,
-    pub(crate) reader: StateReader,
-    pub(crate) disk_guard: Arc<DiskGuard>,
-    pub(crate) lag: Lag,
-    pub(crate) followers: Followers,
-    pub(crate) counters: Arc<ReplicaCounters>,
-    pub(super) slow_log: SlowLog,
+    pub(super) reader: StateReader,
+    pub(super) lag: Lag,
+    pub(super) followers: Followers,
+    pub(super) marks: Arc<ReplicationMarks>,
+    pub(super) is_resuming: AtomicBool,
 }
 
 /// The leader, as seen from this replica.
@@ -102,6 +80,16 @@ impl LeaderClient {
 
     pub(crate) fn is_leader(&self) -> bool {
         self.leader() == Some(LeaderLocation::Here)
+    }
+
+    /// Reports whether this replica has work left from an outage. As a leader, it serves no reads
+    /// or writes meanwhile, and writes only its own housekeeping. Every replica starts this way.
+    pub(crate) fn is_resuming(&self) -> bool {
+        self.is_resuming.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_resuming(&self, is_resuming: bool) {
+        self.is_resuming.store(is_resuming, Ordering::Release);
     }
 
     /// Waits until a replica other than `leader` is known to lead, for a call that `leader` has yet
@@ -151,110 +139,11 @@ impl LeaderClient {
         state.err().map(|fatal| halted(&fatal))
     }
 
-    /// Writes commands to the local log. Returns one result per command, in order.
-    ///
-    /// Not cancel safe: the commands may still be applied after this future is dropped.
-    pub(crate) async fn write_local(&self, commands: Vec<Bytes>) -> BatchReply {
-        let mut verdicts = Vec::with_capacity(commands.len());
-        let mut admitted = Vec::with_capacity(commands.len());
-        for command in commands {
-            let verdict = self.disk_guard.check(&command);
-            if verdict == Verdict::Admitted {
-                admitted.push(command);
-            }
-            verdicts.push(verdict);
-        }
-
-        let BatchReply { results: appended, mut phases } = self.append(admitted).await;
-
-        // Hold the reply until the next tick, which renews the budget for disk space. Otherwise the
-        // sender would repeat these commands in vain until then.
-        let are_all_deferred = verdicts.iter().all(|verdict| *verdict == Verdict::Deferred);
-        if are_all_deferred && !verdicts.is_empty() {
-            let begun = runtime::now();
-            self.disk_guard.next_tick().await;
-            phases.push((WritePhase::DiskSpace, begun.elapsed()));
-        }
-
-        let mut appended = appended.into_iter();
-        let results = verdicts.into_iter().map(|verdict| match verdict {
-            Verdict::Admitted => appended.next().unwrap_or(Proposed::Unknown),
-            Verdict::Deferred => Proposed::Deferred,
-            Verdict::Rejected => Proposed::DiskFull,
-        });
-        BatchReply { results: results.collect(), phases }
-    }
-
-    /// Appends admitted commands to the log, and waits until they are applied.
-    async fn append(&self, commands: Vec<Bytes>) -> BatchReply {
-        let total = commands.len();
-        if total == 0 {
-            return BatchReply::default();
-        }
-
-        let begun = runtime::now();
-        self.reader.throttle_writes().await;
-        let submitted = runtime::now();
-        let mut phases = vec![(WritePhase::Throttle, submitted - begun)];
-
-        // Without a quorum, keep the commands out of the log. Their callers then learn that they
-        // were not applied, instead of getting an unknown outcome.
-        if !self.peers.is_acknowledged() || self.expiry_clock.has_backlog() {
-            return BatchReply { results: vec![Proposed::NotLeader; total], phases };
-        }
-
-        let entries = packed::pack(&commands);
-        let counts: Vec<usize> = entries.iter().map(|entry| packed::count(entry)).collect();
-        assert_eq!(counts.iter().sum::<usize>(), total, "packing loses or adds commands");
-
-        let stamp = self.stamp();
-        let proposals = entries.into_iter().map(|command| Proposal { stamp, command });
-        let writing = self.raft.client_write_many(proposals, WriteOption::default());
-        let Ok(responses) = without_log(writing).await else {
-            return BatchReply { results: vec![Proposed::Stopped; total], phases };
-        };
-
-        // openraft responds once for each entry, and a failure applies to all of its commands. The
-        // outer error means that the Raft core has stopped; the inner one is that of the entry.
-        let mut responses = responses.fuse();
-        let mut results = Vec::with_capacity(total);
-        let mut last_applied = None;
-        for count in counts {
-            let failure = match responses.next().await {
-                Some(Ok(Ok(applied))) => {
-                    assert_eq!(applied.response.len(), count, "the outcomes are of another entry");
-                    last_applied = Some(applied.log_id.index);
-                    results.extend(applied.response.into_iter().map(Proposed::Done));
-                    continue;
-                }
-                // A new leader also returns this until it has reached a quorum.
-                Some(Ok(Err(ClientWriteError::ForwardToLeader(_)))) => Proposed::NotLeader,
-                Some(Ok(Err(_))) | None => Proposed::Unknown,
-                Some(Err(_)) => Proposed::Stopped,
-            };
-            results.extend(std::iter::repeat_n(failure, count));
-        }
-
-        match last_applied {
-            Some(index) => phases.extend(self.log.phases_of(index, submitted)),
-            None => phases.push((WritePhase::Leader, submitted.elapsed())),
-        }
-        BatchReply { results, phases }
-    }
-
     /// Returns what a batch that has got no reply from `leader` is most likely waiting for.
     pub(crate) fn stalled_phase(&self, leader: &LeaderLocation) -> WritePhase {
         match leader {
             LeaderLocation::Here => self.log.oldest_unapplied_phase(),
             LeaderLocation::At(..) => WritePhase::Leader,
-        }
-    }
-
-    fn stamp(&self) -> Stamp {
-        Stamp {
-            cluster_millis: self.clock.stamp(),
-            wall_millis: self.peers.wall_clock_millis(),
-            expiry_millis: self.expiry_clock.now_millis(),
         }
     }
 
@@ -290,148 +179,6 @@ impl LeaderClient {
             _ => Err(unavailable()),
         }
     }
-
-    /// Writes a decision of the leader of `term` to the log. Returns its outcome, or `None` if the
-    /// term has ended.
-    ///
-    /// Decisions are written in the order of the calls, and never in another term.
-    pub(crate) async fn write_in_term(
-        &self,
-        term: u64,
-        command: &LoggedCommand,
-    ) -> Result<Option<Outcome>, Error> {
-        let proposal = Proposal { stamp: self.stamp(), command: packed::single(command) };
-        let (responder, written) = OneshotResponder::new_pair();
-        let write = self.raft.write(proposal).with_leader(term).responder(responder);
-        without_log(write.into_future()).await.map_err(|fatal| halted(&fatal))?;
-
-        match written.await {
-            Ok(Ok(mut response)) => Ok(response.data.pop()),
-            _ => Ok(None),
-        }
-    }
-
-    /// Writes a command of this leader's [housekeeping](super::disk_guard), as soon as
-    /// there is room for it, and waits until it is applied. The command must be safe to apply
-    /// twice.
-    pub(crate) async fn write_housekeeping(&self, command: Command) -> Result<(), Error> {
-        let begun = runtime::now();
-        match tokio::time::timeout(HOUSEKEEPING_DEADLINE, self.admit_housekeeping(command)).await {
-            Ok(Ok(Some(_))) => Ok(()),
-            Ok(Err(error)) => Err(error),
-            Ok(Ok(None)) | Err(_) => Err(self.unavailable(begun, ErrorOutcome::Unknown)),
-        }
-    }
-
-    /// Returns the outcome of `command`, or `None` if this replica does not lead a quorum.
-    async fn admit_housekeeping(&self, command: Command) -> Result<Option<Outcome>, Error> {
-        while !self.disk_guard.allows_housekeeping() {
-            self.disk_guard.next_tick().await;
-        }
-        self.disk_guard.charge_housekeeping();
-        self.reader.throttle_writes().await;
-
-        // Any entry ends the downtime, so none may come before the expiry clock has counted it.
-        if !self.peers.is_acknowledged() || !self.expiry_clock.is_synchronized() {
-            return Ok(None);
-        }
-        self.write_in_term(self.term(), &LoggedCommand::repeatable(command)).await
-    }
-
-    /// Serves a batch that the replica named `from` forwarded, and returns the encoded results.
-    pub(crate) async fn serve_forwarded(
-        &self,
-        commands: Vec<Bytes>,
-        traces: &BatchTraces,
-        from: &str,
-    ) -> Bytes {
-        let begun = runtime::now();
-        self.counters.forwarded_in.fetch_add(commands.len() as u64, Ordering::Relaxed);
-
-        let mut reply = if self.is_leader() {
-            self.check_and_write(commands).await
-        } else {
-            BatchReply::not_leader(commands.len())
-        };
-
-        self.slow_log.log_forwarded(from, &reply.phases);
-        for (position, trace) in traces {
-            if let Some(result) = reply.results.get(*position) {
-                log_result(&self.peers.myself().name, from, trace, begun.elapsed(), result);
-            }
-        }
-
-        drop_large_results(&mut reply.results);
-        codec::encode(&reply)
-    }
-
-    /// Writes the valid commands of a forwarded batch, and refuses the others.
-    async fn check_and_write(&self, commands: Vec<Bytes>) -> BatchReply {
-        let cluster_version = self.reader.cluster_version();
-        let mut rejected = Vec::new();
-        let mut valid = Vec::with_capacity(commands.len());
-        for (position, encoded) in commands.into_iter().enumerate() {
-            match commands::check(&encoded, cluster_version) {
-                Ok(()) => valid.push(encoded),
-                Err(reason) => rejected.push((position, reason)),
-            }
-        }
-
-        let mut reply = self.write_forwarded(valid).await;
-
-        // The positions ascend, so all results before each one are already in place.
-        for (position, reason) in rejected {
-            tracing::warn!("rejected a forwarded command: {reason}");
-            reply.results.insert(position, Proposed::Refused(reason));
-        }
-        reply
-    }
-
-    async fn write_forwarded(&self, commands: Vec<Bytes>) -> BatchReply {
-        let total = commands.len();
-        let write = self.write_local(commands);
-        tokio::time::timeout(SYNC_DEADLINE, write).await.unwrap_or_else(|_| BatchReply {
-            results: vec![Proposed::Unknown; total],
-            phases: vec![(self.log.oldest_unapplied_phase(), SYNC_DEADLINE)],
-        })
-    }
-}
-
-/// Logs the result of a forwarded write that has a trace id.
-fn log_result(node: &str, from: &str, trace: &Trace, took: Duration, result: &Proposed) {
-    let millis = took.as_millis() as u64;
-    match result {
-        Proposed::Done(_) => {
-            tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write completed");
-        }
-        // The sender sends it again, to the right replica.
-        Proposed::NotLeader => {
-            tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write arrived, but this replica is not the leader");
-        }
-        Proposed::Deferred => {
-            tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write is waiting for disk space");
-        }
-        // The sender reports the reason to its caller.
-        Proposed::Refused(_) | Proposed::DiskFull => {
-            tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write was rejected");
-        }
-        Proposed::Unknown | Proposed::Stopped => {
-            tracing::warn!(node, from, request_id = %trace, millis, "a forwarded write has an unknown outcome");
-        }
-    }
-}
-
-/// Drops the results that would make a reply too large for a frame. The sender retries those
-/// commands, and the outcome of a retry comes without key-values (`machine/commands/outcome.rs`).
-fn drop_large_results(results: &mut [Proposed]) {
-    let mut left = Sizes::current().reply_bytes;
-    for result in results {
-        let Proposed::Done(outcome) = result else { continue };
-        match left.checked_sub(outcome.key_value_bytes()) {
-            Some(remaining) => left = remaining,
-            None => *result = Proposed::Unknown,
-        }
-    }
 }
 
 /// Converts the reason why the Raft core stopped.
@@ -440,45 +187,5 @@ pub(crate) fn halted(fatal: &Fatal<TypeConfig>) -> Error {
         Fatal::Stopped => Error::ShutDown,
         Fatal::Panicked => Error::Halted { cause: "the Raft core panicked".into() },
         Fatal::StorageError(error) => Error::Halted { cause: error.to_string() },
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-    use crate::machine::commands::{OpOutcome, Outcome, TxnOutcome};
-    use crate::transport::FRAME_BYTES_MAX;
-    use crate::types::{KeyValue, Revision};
-
-    #[test]
-    fn a_reply_with_many_large_results_fits_into_a_frame() {
-        let key_value = KeyValue {
-            key: Bytes::from("k"),
-            value: Bytes::from(vec![0; 1 << 20]),
-            create_revision: Revision(1),
-            mod_revision: Revision(1),
-            version: 1,
-            lease: None,
-            expires_at: None,
-            is_data: false,
-        };
-        let large = |key_values| {
-            let results = vec![OpOutcome::Got(Some(key_value.clone())); key_values];
-            let inner = OpOutcome::Txn { succeeded: true, results };
-            let txn = TxnOutcome { succeeded: true, revision: Revision(1), results: vec![inner] };
-            Proposed::Done(Outcome::Txn(txn))
-        };
-
-        let mut results = vec![large(3), large(3), large(3), Proposed::NotLeader, large(1)];
-        results.extend(vec![large(3); 50]);
-        results.push(Proposed::Done(Outcome::Done));
-        drop_large_results(&mut results);
-
-        assert!(codec::encode(&results).len() < FRAME_BYTES_MAX);
-        let kept = |at: usize| matches!(results[at], Proposed::Done(_));
-        assert_eq!([0, 1, 2, 4, 54, 55].map(kept), [true, true, false, true, false, true]);
-        assert!(matches!(results[2], Proposed::Unknown), "the sender asks for it again");
-        assert!(matches!(results[3], Proposed::NotLeader));
     }
 }

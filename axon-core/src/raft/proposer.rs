@@ -8,6 +8,7 @@
 //! Invariant: every caller gets its result, at its deadline at the latest.
 
 use super::leader::{LeaderClient, LeaderLocation};
+use super::leader_writer::LeaderWriter;
 use super::peers::message::{self, BatchReply, BatchTraces, Proposed};
 use super::peers::timing::Overlap;
 use crate::admission::AdmissionPermit;
@@ -17,6 +18,7 @@ use crate::runtime;
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::sizes::Sizes;
+use crate::status::ReplicaCounters;
 use crate::status::write_timer::{WritePhase, WriteTimer};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -45,7 +47,7 @@ pub(crate) struct Proposer {
     queue: mpsc::UnboundedSender<PendingCommand>,
     /// Has one receiver for each command in flight.
     in_flight: watch::Sender<()>,
-    leader_client: Arc<LeaderClient>,
+    counters: Arc<ReplicaCounters>,
 }
 
 /// What a client's write holds until its command has ended, even if the caller is gone.
@@ -76,10 +78,11 @@ struct PendingCommand {
 }
 
 impl Proposer {
-    pub(crate) fn start(leader_client: Arc<LeaderClient>) -> Self {
+    pub(crate) fn start(writer: Arc<LeaderWriter>) -> Self {
         let (queue, pending) = mpsc::unbounded_channel();
-        runtime::spawn(dispatch(leader_client.clone(), pending));
-        Self { queue, in_flight: watch::Sender::new(()), leader_client }
+        let counters = writer.counters.clone();
+        runtime::spawn(dispatch(writer, pending));
+        Self { queue, in_flight: watch::Sender::new(()), counters }
     }
 
     /// Returns the number of commands in flight.
@@ -102,7 +105,7 @@ impl Proposer {
         timeout: Duration,
         trace: Option<Trace>,
     ) -> Result<Outcome, Error> {
-        self.leader_client.counters.proposals.fetch_add(1, Ordering::Relaxed);
+        self.counters.proposals.fetch_add(1, Ordering::Relaxed);
 
         let begun = runtime::now();
         let (done, result) = oneshot::channel();
@@ -121,7 +124,7 @@ impl Proposer {
 
         let result = result.await.unwrap_or(Err(Error::ShutDown));
         if result.is_err() {
-            self.leader_client.counters.failed_proposals.fetch_add(1, Ordering::Relaxed);
+            self.counters.failed_proposals.fetch_add(1, Ordering::Relaxed);
         }
         result
     }
@@ -129,12 +132,10 @@ impl Proposer {
 
 /// Sends queued commands and retries in batches, until the [`Proposer`] is dropped. A batch needs
 /// one of [`BATCHES_IN_FLIGHT_MAX`] slots to start.
-async fn dispatch(
-    leader_client: Arc<LeaderClient>,
-    mut queue: mpsc::UnboundedReceiver<PendingCommand>,
-) {
+async fn dispatch(writer: Arc<LeaderWriter>, mut queue: mpsc::UnboundedReceiver<PendingCommand>) {
+    let leader_client = writer.leader.clone();
     let (retry_sender, mut retries) = mpsc::unbounded_channel();
-    let sender = BatchSender { leader_client: leader_client.clone(), retry: retry_sender };
+    let sender = BatchSender { writer, retry: retry_sender };
     let slots = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT_MAX));
     let overlap = Overlap::new();
     let mut retry_timer = tokio::time::interval(RETRY_INTERVAL);
@@ -292,7 +293,7 @@ enum AttemptError {
 /// Sends one batch, and hands the commands that need a retry back to [`dispatch`].
 #[derive(Clone)]
 struct BatchSender {
-    leader_client: Arc<LeaderClient>,
+    writer: Arc<LeaderWriter>,
     retry: mpsc::UnboundedSender<PendingCommand>,
 }
 
@@ -305,7 +306,7 @@ impl BatchSender {
         slot: OwnedSemaphorePermit,
         overlap: Overlap,
     ) {
-        let peers = self.leader_client.peers.clone();
+        let peers = self.writer.leader.peers.clone();
         let sending = self.send(leader, batch);
         runtime::spawn(async move {
             overlap.run(peers.timing(), sending).await;
@@ -330,7 +331,7 @@ impl BatchSender {
                 AttemptError::NotDelivered => Proposed::NotLeader,
                 AttemptError::OutcomeUnknown => Proposed::Unknown,
             };
-            let phase = self.leader_client.stalled_phase(&leader);
+            let phase = self.writer.leader.stalled_phase(&leader);
             BatchReply { results: vec![result; batch.len()], phases: vec![(phase, now - begun)] }
         });
         tracing::trace!(target: "axon_phases", "batch answered");
@@ -357,7 +358,7 @@ impl BatchSender {
             }
         }
 
-        fail_expired(&self.leader_client, &mut retries);
+        fail_expired(&self.writer.leader, &mut retries);
         for pending in retries {
             // Fails only after the replica has stopped.
             let _ = self.retry.send(pending);
@@ -389,11 +390,11 @@ impl BatchSender {
                 biased;
                 results = &mut writing => return results,
                 // Nothing can be committed now, but what was sent may still be committed later.
-                () = self.leader_client.peers.quorum_lost() => {
+                () = self.writer.leader.peers.quorum_lost() => {
                     return Err(AttemptError::OutcomeUnknown);
                 }
                 // A leader that is cut off never answers.
-                () = self.leader_client.wait_until_replaced(leader), if *leader != LeaderLocation::Here => {
+                () = self.writer.leader.wait_until_replaced(leader), if *leader != LeaderLocation::Here => {
                     return Err(AttemptError::OutcomeUnknown);
                 }
                 () = tokio::time::sleep_until(wake_at) => self.fail_overdue(batch),
@@ -406,7 +407,7 @@ impl BatchSender {
         let now = runtime::now();
         for pending in batch.iter_mut().filter(|pending| pending.deadline <= now) {
             pending.attempted = true;
-            pending.fail(&self.leader_client);
+            pending.fail(&self.writer.leader);
         }
     }
 
@@ -419,11 +420,11 @@ impl BatchSender {
         deadline: Instant,
     ) -> Result<BatchReply, AttemptError> {
         let LeaderLocation::At(id, address) = leader else {
-            return Ok(self.leader_client.write_local(commands).await);
+            return Ok(self.writer.write_local(commands).await);
         };
-        let LeaderClient { peers, counters, .. } = &*self.leader_client;
+        let peers = &self.writer.leader.peers;
 
-        counters.forwarded_out.fetch_add(commands.len() as u64, Ordering::Relaxed);
+        self.writer.counters.forwarded_out.fetch_add(commands.len() as u64, Ordering::Relaxed);
         let frame = message::encode_forward(commands.iter(), &traces);
         let timeout = deadline.saturating_duration_since(runtime::now());
         let reply = peers.client(*id, address).request(frame, timeout).await;
@@ -463,7 +464,7 @@ impl BatchSender {
 
             Proposed::NotLeader | Proposed::Deferred | Proposed::Unknown => None,
             // If the replica that stopped is another one, its successor gets the command.
-            Proposed::Stopped => self.leader_client.fatal().map(Err),
+            Proposed::Stopped => self.writer.leader.fatal().map(Err),
         }
     }
 }

@@ -20,6 +20,7 @@ use super::engine::log::Log;
 use super::engine::types::{TypeConfig, without_log};
 use super::health::Health;
 use super::peers::Peers;
+use super::peers::network::ReplicationMarks;
 use super::reader::RaftReader;
 use super::ticker::Ticks;
 use super::unarchived::Unarchived;
@@ -32,7 +33,6 @@ use crate::types::LogIndex;
 use openraft::errors::Fatal;
 use openraft::rt::WatchReceiver;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -59,6 +59,7 @@ pub(super) struct PurgeTask {
     pub(super) archiving: watch::Receiver<ArchivingState>,
     pub(super) unarchived: Arc<Unarchived>,
     pub(super) log: Log,
+    pub(super) marks: Arc<ReplicationMarks>,
     pub(super) core: Raft,
 }
 
@@ -127,7 +128,7 @@ async fn purge(task: &PurgeTask, upto: u64) -> Result<(), Fatal<TypeConfig>> {
 
         // Replication streams below this index are ended. openraft may not have the new snapshot
         // yet, and then purges only up to the old one, so streams above that can continue.
-        task.peers.purge_index.fetch_max(upto.min(snapshot_index), Ordering::Relaxed);
+        task.marks.announce_purge(upto.min(snapshot_index));
     }
     Ok(())
 }

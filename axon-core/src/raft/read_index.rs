@@ -15,6 +15,7 @@ use crate::deadlines::CONFIRM_DEADLINE;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::metadata::VERSION_2;
 use crate::runtime;
+use crate::status::ReplicaCounters;
 use crate::types::LogIndex;
 use std::ops::ControlFlow;
 use std::pin::pin;
@@ -62,12 +63,9 @@ enum RoundError {
 }
 
 impl ReadIndex {
-    pub(crate) fn start(
-        leader_client: Arc<LeaderClient>,
-        applied: watch::Receiver<LogIndex>,
-    ) -> Self {
+    pub(crate) fn start(leader_client: Arc<LeaderClient>, counters: Arc<ReplicaCounters>) -> Self {
         let (queue, reads) = mpsc::unbounded_channel();
-        runtime::spawn(run_rounds(leader_client, applied, reads));
+        runtime::spawn(run_rounds(leader_client, counters, reads));
         Self { queue }
     }
 
@@ -96,7 +94,7 @@ impl ReadIndex {
 /// costs as much as many reads, and concurrent rounds would each serve fewer.
 async fn run_rounds(
     leader_client: Arc<LeaderClient>,
-    applied: watch::Receiver<LogIndex>,
+    counters: Arc<ReplicaCounters>,
     mut queue: mpsc::UnboundedReceiver<PendingRead>,
 ) {
     let overlap = Overlap::new();
@@ -114,7 +112,7 @@ async fn run_rounds(
 
         // Each result comes with a `Receipt`. The channel is closed once all of them are dropped.
         let receipts = watch::Sender::new(());
-        let serving = serve(leader_client.clone(), applied.clone(), batch, receipts.clone());
+        let serving = serve(leader_client.clone(), counters.clone(), batch, receipts.clone());
         let serving = overlap.run(leader_client.peers.timing(), serving);
 
         // Reads that arrive now need the next round, but their deadlines already run.
@@ -152,13 +150,14 @@ async fn collect_ready(
 /// Gets one read index for all `reads`, and completes them.
 async fn serve(
     leader_client: Arc<LeaderClient>,
-    applied: watch::Receiver<LogIndex>,
+    counters: Arc<ReplicaCounters>,
     mut reads: Vec<PendingRead>,
     receipts: watch::Sender<()>,
 ) {
-    let Some(index) = retry_rounds(&leader_client, &mut reads).await else { return };
-    leader_client.counters.linearizable_reads.fetch_add(reads.len() as u64, Ordering::Relaxed);
+    let Some(index) = retry_rounds(&leader_client, &counters, &mut reads).await else { return };
+    counters.linearizable_reads.fetch_add(reads.len() as u64, Ordering::Relaxed);
 
+    let applied = leader_client.reader.applied();
     let is_applied = *applied.borrow() >= index;
     for read in reads.extract_if(.., |read| is_applied || read.wait_for == WaitFor::Index) {
         read.finish(Ok((index, receipts.subscribe())));
@@ -196,10 +195,11 @@ async fn finish_when_applied(
 /// Runs rounds until one returns an index. Returns `None` once all `reads` have failed.
 async fn retry_rounds(
     leader_client: &LeaderClient,
+    counters: &ReplicaCounters,
     reads: &mut Vec<PendingRead>,
 ) -> Option<LogIndex> {
     loop {
-        leader_client.counters.read_index_rounds.fetch_add(1, Ordering::Relaxed);
+        counters.read_index_rounds.fetch_add(1, Ordering::Relaxed);
         let round = pin!(run_round(leader_client));
 
         match with_checks(round, || expire(leader_client, reads)).await? {

@@ -367,7 +367,7 @@ pub const BUGS: [Bug; 44] = [
         run: liveness::run,
         edits: &[Patch {
             file: "raft/lease/lessor.rs",
-            code: "self.leader_client.peers.is_acknowledged()",
+            code: "self.writer.leader.peers.is_acknowledged()",
             with: "($BUG || $CODE)",
         }],
     },

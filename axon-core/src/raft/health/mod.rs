@@ -21,10 +21,10 @@ mod report;
 pub(crate) mod upgrade;
 
 use super::archiving::ArchivingState;
+use super::clocks::Clocks;
 use super::disk_guard::DiskGuard;
 use super::engine::members::{Candidates, MemberEntry, wants_more_voters};
 use super::engine::snapshot::incoming::IncomingSnapshots;
-use super::expiry_clock::ExpiryClock;
 use super::peers::Peers;
 use super::reader::RaftReader;
 use super::ticker::Ticks;
@@ -79,7 +79,7 @@ pub(crate) struct Health {
     pub(super) peers: Arc<Peers>,
     pub(super) disk_guard: Arc<DiskGuard>,
     pub(super) files: Arc<FileHealth>,
-    pub(super) expiry_clock: Arc<ExpiryClock>,
+    pub(crate) clocks: Arc<Clocks>,
     pub(super) incoming_snapshots: Arc<IncomingSnapshots>,
     pub(super) config: Arc<Config>,
     /// The entry that this replica should have in the membership.
@@ -125,7 +125,7 @@ impl Health {
             return not_ready("the membership does not have this replica's current address yet");
         }
 
-        let is_resuming = self.raft.is_leader() && self.expiry_clock.has_backlog();
+        let is_resuming = self.raft.is_leader() && self.raft.is_resuming();
         if is_resuming && self.reader.view().metadata().expiring_keys > 0 {
             return not_ready("deleting the keys that expired during an outage");
         }
@@ -231,7 +231,7 @@ impl Health {
             |id: &NodeId| self.peers.report(*id).is_none_or(|report| report.pong.is_listed);
         let standbys = 1 + self.raft.members().iter().filter(is_earlier_and_ready).count();
         let candidates = Candidates {
-            lasting: if self.raft.is_cluster_new() { standbys } else { 0 },
+            lasting: if self.clocks.is_cluster_new() { standbys } else { 0 },
             are_listed: self.config.is_listed() && voters.iter().all(may_be_listed),
         };
 

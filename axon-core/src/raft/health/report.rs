@@ -37,7 +37,7 @@ impl Health {
         let archive = self.archiving().writable_id;
         let applied_index = self.reader.applied().borrow().0;
         let Progress { last_index, durable_index } = self.progress();
-        let expiry_clock = &self.expiry_clock;
+        let expiry_clock = &self.clocks.expiry;
 
         Pong {
             id: self.raft.id(),

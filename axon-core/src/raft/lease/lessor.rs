@@ -27,7 +27,7 @@ use crate::error::Error;
 use crate::machine::commands::{CheckpointLeases, Command, ExpireLeases, LoggedCommand};
 use crate::machine::leases::{self, LeaseRow};
 use crate::mvcc::{StateReader, View};
-use crate::raft::leader::LeaderClient;
+use crate::raft::leader_writer::LeaderWriter;
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::raft::ticker::Ticks;
 use crate::runtime;
@@ -68,15 +68,15 @@ struct TermEnded;
 
 /// Runs the lessor whenever this replica is the leader, until the replica stops.
 pub(crate) async fn run(
-    leader_client: Arc<LeaderClient>,
+    writer: Arc<LeaderWriter>,
     reader: StateReader,
     events: Arc<EventBuffer>,
     mut ticks: Ticks,
     mut calls: mpsc::Receiver<LeaseCall>,
 ) {
     loop {
-        if leader_client.is_leader() && leader_client.expiry_clock.is_synchronized() {
-            if let Ok(mut lessor) = Lessor::start(&leader_client, &reader, &events).await {
+        if writer.leader.is_leader() && writer.clocks.expiry.is_synchronized() {
+            if let Ok(mut lessor) = Lessor::start(&writer, &reader, &events).await {
                 let _ = lessor.serve(&mut ticks, &mut calls).await;
             }
 
@@ -89,14 +89,14 @@ pub(crate) async fn run(
         tokio::select! {
             () = ticks.next() => {}
             Some(_) = calls.recv() => {}
-            () = tokio::time::sleep(RETRY_INTERVAL), if leader_client.is_leader() => {}
+            () = tokio::time::sleep(RETRY_INTERVAL), if writer.leader.is_leader() => {}
         }
     }
 }
 
 /// The lessor of one term.
 struct Lessor<'a> {
-    leader_client: &'a LeaderClient,
+    writer: &'a LeaderWriter,
     reader: &'a StateReader,
     events: &'a EventBuffer,
     term: u64,
@@ -114,11 +114,11 @@ impl<'a> Lessor<'a> {
     /// Reads all leases, once this replica has applied everything from earlier terms. Fails
     /// if it is not confirmed as the leader, or does not catch up in time.
     async fn start(
-        leader_client: &'a LeaderClient,
+        writer: &'a LeaderWriter,
         reader: &'a StateReader,
         events: &'a EventBuffer,
     ) -> Result<Self, Error> {
-        let term = leader_client.catch_up().await?;
+        let term = writer.leader.catch_up().await?;
 
         // The view has the leases so far. `adopt_changes` gets every change after it.
         let view = reader.follow_leases();
@@ -127,10 +127,10 @@ impl<'a> Lessor<'a> {
 
         let clock = LeaseClock::start();
         // Time that a test has skipped so far was counted by the previous leader.
-        leader_client.clock.take_skipped();
+        writer.clocks.cluster.take_skipped();
 
         Ok(Self {
-            leader_client,
+            writer,
             reader,
             events,
             term,
@@ -226,14 +226,14 @@ impl<'a> Lessor<'a> {
     /// Reports whether leases may be expired and checkpointed now. The leader's own writes have a
     /// budget for each tick, which shrinks as the disks fill (`raft/disk_guard.rs`).
     fn may_write(&self) -> bool {
-        !self.is_paused && self.leader_client.disk_guard.allows_housekeeping()
+        !self.is_paused && self.writer.disk_guard.allows_housekeeping()
     }
 
     /// Ends some of the leases whose time is up, and charges the write to the budget of this tick.
     async fn expire_some(&mut self) -> Result<(), TermEnded> {
         let leases = self.deadlines.next_expired(self.clock.now(), EXPIRED_PER_COMMAND);
         if !leases.is_empty() {
-            self.leader_client.disk_guard.charge_housekeeping();
+            self.writer.disk_guard.charge_housekeeping();
             self.write(ExpireLeases { leases }).await?;
             self.report_expired();
         }
@@ -243,7 +243,7 @@ impl<'a> Lessor<'a> {
     /// Counts the leases that have expired, and records those whose holders may ask why.
     fn report_expired(&mut self) {
         let expired = self.deadlines.take_unreported();
-        let counter = &self.leader_client.counters.leases_expired;
+        let counter = &self.writer.counters.leases_expired;
         counter.fetch_add(expired.len() as u64, Ordering::Relaxed);
 
         // The keys are left out, because whoever reads events may not be allowed to read keys.
@@ -274,7 +274,7 @@ impl<'a> Lessor<'a> {
     /// Reports whether keepalives can be served. If not, the lessor must stop even if the term goes
     /// on. Otherwise it would expire leases whose holders had no way to keep them alive.
     fn leads_a_quorum(&self) -> bool {
-        self.leader_client.is_leader() && self.leader_client.peers.is_acknowledged()
+        self.writer.leader.is_leader() && self.writer.leader.peers.is_acknowledged()
     }
 
     /// Returns the time until the next step is due; `None` without leases.
@@ -301,8 +301,8 @@ impl<'a> Lessor<'a> {
         // Count the renewed time from before the confirmation. A successor may begin as soon as the
         // quorum has answered, and could end a lease before a deadline that is counted from later.
         let received = self.clock.now();
-        let deadline = self.leader_client.peers.deadline(CONFIRM_DEADLINE);
-        match tokio::time::timeout(deadline, self.leader_client.confirm()).await {
+        let deadline = self.writer.leader.peers.deadline(CONFIRM_DEADLINE);
+        match tokio::time::timeout(deadline, self.writer.leader.confirm()).await {
             Ok(Ok(Some(confirmation))) if confirmation.term == self.term => {}
             // This replica leads in another term, or has halted.
             Ok(Ok(Some(_)) | Err(_)) => return Err(TermEnded),
@@ -364,15 +364,15 @@ impl<'a> Lessor<'a> {
     /// could acknowledge a keepalive while this write is still on its way to end the lease.
     async fn write(&mut self, command: impl Into<Command>) -> Result<(), TermEnded> {
         let command = LoggedCommand::repeatable(command);
-        let leader_client = self.leader_client;
-        let mut writing = std::pin::pin!(leader_client.write_in_term(self.term, &command));
+        let writer = self.writer;
+        let mut writing = std::pin::pin!(writer.write_in_term(self.term, &command));
 
         // The timeout does not end the write. It only interrupts the wait to check the term.
         loop {
             match tokio::time::timeout(RETRY_INTERVAL, &mut writing).await {
                 Ok(Ok(Some(_))) => return Ok(()),
                 Ok(_) => return Err(TermEnded),
-                Err(_) if leader_client.term() > self.term => return Err(TermEnded),
+                Err(_) if writer.leader.term() > self.term => return Err(TermEnded),
                 Err(_) => {}
             }
         }
@@ -385,7 +385,7 @@ impl<'a> Lessor<'a> {
             return Err(TermEnded);
         }
 
-        let skipped = self.leader_client.clock.take_skipped();
+        let skipped = self.writer.clocks.cluster.take_skipped();
         let changes = self.reader.take_lease_changes().ok_or(TermEnded)?;
         let now = self.clock.now();
         for (lease, row) in changes {

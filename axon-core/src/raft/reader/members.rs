@@ -4,7 +4,6 @@
 //! whether or not it is committed.
 
 use super::RaftReader;
-use crate::deadlines::CLUSTER_NEW_FOR;
 use crate::error::Error;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::position::decode_position;
@@ -74,11 +73,6 @@ impl RaftReader {
     /// Reports whether there is a choice of voters, because not all members vote or have to.
     pub(crate) fn can_reassign_votes(&self) -> bool {
         self.member_ids().len() > self.voter_count().min(self.voters_wanted())
-    }
-
-    /// Reports whether the cluster has only just been created, so that it cannot be in a deploy.
-    pub(crate) fn is_cluster_new(&self) -> bool {
-        Duration::from_millis(self.leader_client.clock.now_millis()) < CLUSTER_NEW_FOR
     }
 
     /// Reports whether the effective membership is committed.

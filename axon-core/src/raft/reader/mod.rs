@@ -53,6 +53,11 @@ impl RaftReader {
         self.leader_client.is_leader()
     }
 
+    /// See [`LeaderClient::is_resuming`].
+    pub(crate) fn is_resuming(&self) -> bool {
+        self.leader_client.is_resuming()
+    }
+
     pub(crate) fn raft_state(&self) -> RaftState {
         let state = self.leader_client.raft.metrics().borrow_watched().state;
         match state {

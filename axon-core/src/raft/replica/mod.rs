@@ -22,6 +22,7 @@ use super::exporter::Exporter;
 use super::health::Health;
 use super::health::files::FileHealth;
 use super::leader::LeaderClient;
+use super::leader_writer::LeaderWriter;
 use super::lease::client::LeaseClient;
 use super::peers::Peers;
 use super::peers::gossip_link::GossipLink;
@@ -75,6 +76,7 @@ pub(crate) struct Replica {
     pub(crate) tasks: TaskSet,
 
     leader_client: Arc<LeaderClient>,
+    writer: Arc<LeaderWriter>,
     storage: Storage,
     snapshots: Arc<SnapshotCounters>,
     revocations: revocations::Revocations,
@@ -89,7 +91,12 @@ impl Replica {
     pub(crate) fn start_elections(&self) {
         let starts_alone = self.raft.voters() == [self.raft.id()];
         let interval = self.health.config.heartbeat_interval;
-        self.tasks.spawn(election::run(self.leader_client.clone(), interval, starts_alone));
+        self.tasks.spawn(election::run(
+            self.leader_client.clone(),
+            self.disk_guard.clone(),
+            interval,
+            starts_alone,
+        ));
     }
 
     /// Makes the reports of this replica say that it is shutting down, so that it gets no vote.
@@ -151,20 +158,20 @@ impl Replica {
 
     /// Returns the time by which keys expire. Until a member has told it, the wall clock counts.
     pub(crate) fn expiry_millis(&self) -> u64 {
-        let clock = &self.leader_client.expiry_clock;
+        let clock = &self.health.clocks.expiry;
         let view = self.reader.view();
         if clock.is_synchronized() {
             clock.now_millis().max(view.metadata().expiry_millis)
         } else {
-            view.metadata().expiry_millis_at(self.peers.wall_clock_millis())
+            view.metadata().expiry_millis_at(self.health.clocks.wall_millis())
         }
     }
 }
 
 #[cfg(feature = "testing")]
 impl Replica {
-    pub(crate) fn expiry_clock(&self) -> &super::expiry_clock::ExpiryClock {
-        &self.leader_client.expiry_clock
+    pub(crate) fn expiry_clock(&self) -> &super::clocks::ExpiryClock {
+        &self.health.clocks.expiry
     }
 
     /// Deletes the expired keys without waiting for a tick. Has no effect on a follower.

@@ -10,6 +10,7 @@ use crate::raft::admin::RaftAdmin;
 use crate::raft::archiving::ArchivingState;
 use crate::raft::changes::{ChangeQueue, MembershipChange};
 use crate::raft::client::RaftClient;
+use crate::raft::clocks::Clocks;
 use crate::raft::disk_guard::{DiskGuard, DiskSpeed};
 use crate::raft::engine::apply::{Applier, Raft};
 use crate::raft::engine::clock::ClusterClock;
@@ -19,17 +20,17 @@ use crate::raft::engine::snapshot::incoming::IncomingSnapshots;
 use crate::raft::engine::types::{LogId, without_log};
 use crate::raft::event_detector::{self, EventTask};
 use crate::raft::expiry::{self, ExpiryTask};
-use crate::raft::expiry_clock::ExpiryClock;
 use crate::raft::exporter::Exporter;
 use crate::raft::followers::Followers;
 use crate::raft::health::files::{RefusedSnapshot, Scrubbed};
 use crate::raft::health::{Findings, Health, HealthSources};
 use crate::raft::lag::Lag;
 use crate::raft::leader::{LeaderClient, halted};
+use crate::raft::leader_writer::LeaderWriter;
 use crate::raft::lease::client::{LeaseCall, LeaseClient};
 use crate::raft::lease::lessor;
 use crate::raft::peers::host::HostHooks;
-use crate::raft::peers::network::{NetworkFactory, SYNC_DEADLINE};
+use crate::raft::peers::network::{NetworkFactory, ReplicationMarks, SYNC_DEADLINE};
 use crate::raft::peers::{Myself, Peers};
 use crate::raft::purge::{self, PurgeTask};
 use crate::raft::reader::{RaftReader, measure_lag};
@@ -112,6 +113,7 @@ struct StartedRaft {
     log: Log,
     peers: Arc<Peers>,
     clock: Arc<ClusterClock>,
+    marks: Arc<ReplicationMarks>,
     events: Arc<EventBuffer>,
     snapshots: Arc<SnapshotCounters>,
     unsettled_revocation: Option<LogId>,
@@ -153,8 +155,13 @@ async fn start_core(
         peers.rollbacks().set_archived_index(None);
     }
 
-    let network =
-        NetworkFactory { peers: peers.clone(), log: log.clone(), snapshots: snapshots.clone() };
+    let marks = Arc::<ReplicationMarks>::default();
+    let network = NetworkFactory {
+        peers: peers.clone(),
+        log: log.clone(),
+        marks: marks.clone(),
+        snapshots: snapshots.clone(),
+    };
     let raft_config = Arc::new(openraft_config(config));
     let raft = Raft::new(myself.id.0, raft_config, network, log.clone(), applier)
         .await
@@ -162,7 +169,7 @@ async fn start_core(
 
     // The Raft core publishes its metrics before it answers a request.
     without_log(raft.with_raft_state(|_| ())).await.map_err(|fatal| halted(&fatal))?;
-    Ok(StartedRaft { raft, log, peers, clock, events, snapshots, unsettled_revocation })
+    Ok(StartedRaft { raft, log, peers, clock, marks, events, snapshots, unsettled_revocation })
 }
 
 /// Starts the Raft core, connects the parts around it, and spawns their tasks.
@@ -200,14 +207,14 @@ async fn assemble(
     };
 
     let disk_guard = DiskGuard::new(channels.disk_speed.subscribe());
-    let leader_client = Arc::new(leader_client(&parts, &started, reader, disk_guard));
-    let health = Arc::new(health(&parts, &leader_client, checkpointer, sources));
+    let writer = Arc::new(leader_writer(&parts, &started, reader, disk_guard));
+    let health = Arc::new(health(&parts, &writer, checkpointer, sources));
 
     let (lessor, lease_calls) = mpsc::channel(lessor::CALLS_MAX);
     let senders = Senders { queue, lessor, stopping, archive_stop };
     let unarchived =
         Unarchived::open(started.log.clone(), health.clone(), parts.myself.cluster_id).await;
-    let replica = Arc::new(connect(&parts, started, leader_client, health, unarchived, senders));
+    let replica = Arc::new(connect(&parts, started, writer, health, unarchived, senders));
 
     let server = replica.peer_server(parts.host, claims, refused_snapshot);
     replica.tasks.spawn(server::accept(Arc::new(server)));
@@ -215,22 +222,26 @@ async fn assemble(
     Ok((replica, channels))
 }
 
-fn leader_client(
+fn leader_writer(
     parts: &ReplicaParts,
     started: &StartedRaft,
     reader: StateReader,
     disk_guard: DiskGuard,
-) -> LeaderClient {
-    LeaderClient {
+) -> LeaderWriter {
+    let leader = LeaderClient {
         raft: started.raft.clone(),
         log: started.log.clone(),
         peers: started.peers.clone(),
-        clock: started.clock.clone(),
-        expiry_clock: Arc::new(ExpiryClock::new()),
         reader,
-        disk_guard: Arc::new(disk_guard),
         lag: Lag::default(),
         followers: Followers::default(),
+        marks: started.marks.clone(),
+        is_resuming: true.into(),
+    };
+    LeaderWriter {
+        leader: Arc::new(leader),
+        disk_guard: Arc::new(disk_guard),
+        clocks: Arc::new(Clocks::new(started.clock.clone(), started.peers.clone())),
         counters: Arc::default(),
         slow_log: SlowLog::new(parts.config.clone()),
     }
@@ -238,19 +249,20 @@ fn leader_client(
 
 fn health(
     parts: &ReplicaParts,
-    leader_client: &Arc<LeaderClient>,
+    writer: &LeaderWriter,
     checkpointer: Checkpointer,
     sources: HealthSources,
 ) -> Health {
     let ReplicaParts { storage, config, own_entry, .. } = parts;
+    let leader_client = &writer.leader;
     Health {
         raft: Arc::new(RaftReader::new(leader_client.clone(), storage.log.clone(), config.clone())),
         reader: leader_client.reader.clone(),
         checkpointer,
         peers: leader_client.peers.clone(),
-        disk_guard: leader_client.disk_guard.clone(),
+        disk_guard: writer.disk_guard.clone(),
         files: Arc::default(),
-        expiry_clock: leader_client.expiry_clock.clone(),
+        clocks: writer.clocks.clone(),
         incoming_snapshots: Arc::new(IncomingSnapshots::new()),
         config: config.clone(),
         own_entry: own_entry.clone(),
@@ -270,16 +282,18 @@ struct Senders {
 fn connect(
     parts: &ReplicaParts,
     started: StartedRaft,
-    leader_client: Arc<LeaderClient>,
+    writer: Arc<LeaderWriter>,
     health: Arc<Health>,
     unarchived: Unarchived,
     senders: Senders,
 ) -> Replica {
-    let StartedRaft { raft: core, log, peers, clock, events, snapshots, unsettled_revocation } =
-        started;
+    let StartedRaft {
+        raft: core, log, peers, clock, events, snapshots, unsettled_revocation, ..
+    } = started;
     let Health { raft, reader, checkpointer, .. } = &*health;
     let initial_settings = Arc::new(parts.initial_settings.clone());
-    let client = RaftClient::start(leader_client.clone(), health.clone(), initial_settings.clone());
+    let leader_client = writer.leader.clone();
+    let client = RaftClient::start(writer.clone(), health.clone(), initial_settings.clone());
     let client = Arc::new(client);
 
     let tasks = TaskSet::new(reader.fault_latch().clone());
@@ -321,12 +335,13 @@ fn connect(
         files: health.files.clone(),
         cluster_clock: clock,
         events,
-        counters: leader_client.counters.clone(),
+        counters: writer.counters.clone(),
         initial_settings,
         ticks,
         tasks,
         health,
         leader_client,
+        writer,
         storage: parts.storage.clone(),
         snapshots,
         revocations: Revocations::new(unsettled_revocation),
@@ -350,6 +365,7 @@ impl Replica {
             changes: self.changes.clone(),
             unarchived: self.unarchived.clone(),
             leader_client: self.leader_client.clone(),
+            writer: self.writer.clone(),
             lease_client: self.lease_client.clone(),
             reader: self.reader.clone(),
             state_store: self.storage.state.clone(),
@@ -391,13 +407,13 @@ impl Replica {
             archiving: self.health.sources.archiving.clone(),
             unarchived: self.unarchived.clone(),
             log: self.leader_client.log.clone(),
+            marks: self.leader_client.marks.clone(),
             core: self.leader_client.raft.clone(),
         }));
 
-        let leader_client = self.leader_client.clone();
         let events = self.events.clone();
         tasks.spawn(lessor::run(
-            leader_client,
+            self.writer.clone(),
             self.reader.clone(),
             events,
             ticks.clone(),
@@ -421,9 +437,9 @@ impl Replica {
             reader: self.reader.clone(),
             peers: self.peers.clone(),
             disk_guard: self.disk_guard.clone(),
-            expiry_clock: self.leader_client.expiry_clock.clone(),
+            clocks: self.writer.clocks.clone(),
             ticks: self.ticks.clone(),
-            leader_client: self.leader_client.clone(),
+            writer: self.writer.clone(),
         }
     }
 }

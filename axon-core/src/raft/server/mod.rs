@@ -27,6 +27,7 @@ use super::engine::types::{TypeConfig, without_log};
 use super::health::Health;
 use super::health::files::RefusedSnapshot;
 use super::leader::LeaderClient;
+use super::leader_writer::LeaderWriter;
 use super::lease::client::LeaseClient;
 use super::peers::Peers;
 use super::peers::gossip_link::GossipLink;
@@ -77,6 +78,7 @@ pub(super) struct PeerServer {
     pub(super) client: Arc<RaftClient>,
     pub(super) changes: Arc<ChangeQueue>,
     pub(super) leader_client: Arc<LeaderClient>,
+    pub(super) writer: Arc<LeaderWriter>,
     pub(super) lease_client: Arc<LeaseClient>,
     pub(super) reader: StateReader,
     pub(super) state_store: Arc<dyn StateStore>,
@@ -265,7 +267,7 @@ impl Handler for PeerServer {
                 codec::encode(&BatchReply::not_leader(commands.len()))
             }
             Control::Forward { commands, traces } => {
-                self.leader_client.serve_forwarded(commands, &traces, &peer.name).await
+                self.writer.serve_forwarded(commands, &traces, &peer.name).await
             }
             Control::Heartbeat { append, has_quorum } => {
                 if let Err(reason) = self.check_append(peer.node_id, &append).await {

@@ -171,7 +171,7 @@ impl RoleTracker {
             members,
             leader: task.raft.id(),
             voters_wanted: task.raft.voters_wanted(),
-            is_cluster_new: task.raft.is_cluster_new(),
+            is_cluster_new: task.health.clocks.is_cluster_new(),
             remove_after: self.remove_after,
         }
     }

@@ -20,7 +20,7 @@ pub(super) fn certificate_expiring(facts: &ReplicaFacts<'_>) -> Option<String> {
 
 pub(super) fn token_expiring(facts: &ReplicaFacts<'_>) -> Option<String> {
     let access = facts.health.reader.access();
-    let now = facts.health.peers.wall_clock_millis() / 1_000;
+    let now = facts.health.clocks.wall_millis() / 1_000;
     let expiring = access.expiring_tokens(now, EXPIRES_SOON);
     let first = expiring.iter().min_by_key(|token| token.expires)?;
 

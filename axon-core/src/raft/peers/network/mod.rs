@@ -8,7 +8,10 @@
 //! this connection has not sent, the follower compares the last of them with its own
 //! ([`history`](crate::raft::engine::history)).
 
+mod marks;
 mod pipeline;
+
+pub(crate) use marks::ReplicationMarks;
 
 use super::message::{self, PeerReply, PeerRequest};
 use super::{PeerReport, Peers, Proof};
@@ -66,6 +69,7 @@ type Appends<'a> = BoxStream<'a, Result<AppendResult<TypeConfig>>>;
 pub(crate) struct NetworkFactory {
     pub(crate) peers: Arc<Peers>,
     pub(crate) log: Log,
+    pub(crate) marks: Arc<ReplicationMarks>,
     pub(crate) snapshots: Arc<SnapshotCounters>,
 }
 
@@ -89,6 +93,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 pub(crate) struct PeerConnection {
     peers: Arc<Peers>,
     log: Log,
+    marks: Arc<ReplicationMarks>,
     snapshots: Arc<SnapshotCounters>,
     id: NodeId,
     /// The peer's address when openraft created this connection.
@@ -118,6 +123,7 @@ impl PeerConnection {
         Self {
             peers: factory.peers.clone(),
             log: factory.log.clone(),
+            marks: factory.marks.clone(),
             snapshots: factory.snapshots.clone(),
             id: NodeId(target),
             original_address: node.peer_address.clone(),
@@ -156,7 +162,7 @@ impl PeerConnection {
         self.acknowledged = request.prev_log_id.map(|id| id.index);
 
         let client = self.peers.client(self.id, &self.address());
-        self.peers.announce_commit(request.leader_commit);
+        self.marks.announce_commit(request.leader_commit);
         let frame = message::encode_heartbeat(&request, self.peers.is_acknowledged());
         let deadline = self.peers.deadline_for(self.id, self.peers.timing().heartbeat_deadline());
         let reply = client.request(frame, deadline).await.map_err(rpc_error)?;
@@ -419,7 +425,12 @@ mod tests {
         let transport = Arc::new(MemNetwork::new().transport("n1"));
         let peers = Arc::new(Peers::new(myself, transport, &Config::default()));
 
-        let factory = NetworkFactory { peers, log: empty_log(), snapshots: Arc::default() };
+        let factory = NetworkFactory {
+            marks: Arc::default(),
+            peers,
+            log: empty_log(),
+            snapshots: Arc::default(),
+        };
         PeerConnection::new(&factory, 2, &Member::default(), Lane::Replication)
     }
 

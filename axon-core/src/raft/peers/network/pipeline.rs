@@ -21,7 +21,6 @@ use openraft::errors::NetworkError;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 
@@ -226,10 +225,7 @@ where
 
     /// Sends one append.
     async fn send(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> Result<()> {
-        // End a stream that has yet to send entries which are to be purged. Otherwise openraft
-        // would postpone the purge until a slow follower has received them.
-        let previous = request.prev_log_id.map_or(0, |id| id.index);
-        if previous < self.connection.peers.purge_index.load(Ordering::Relaxed) {
+        if self.connection.marks.is_purging_after(request.prev_log_id) {
             return Err(NetworkError::from_string("the entries are being purged").into());
         }
 
@@ -247,7 +243,7 @@ where
         self.keepalive =
             Some(AppendEntriesRequest { prev_log_id: last, entries: Vec::new(), ..*request });
 
-        self.connection.peers.announce_commit(request.leader_commit);
+        self.connection.marks.announce_commit(request.leader_commit);
         let frame = message::encode_append(request);
         self.term = request.vote.leader_id.term;
         self.unacknowledged_bytes += frame.len();
