@@ -36,7 +36,7 @@ use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::Summary;
 use crate::mvcc::transfer::{CHUNK_FRAME_BYTES_MAX, SnapshotSink, SnapshotSource};
 use crate::raft::engine::offline::{self, NewCluster};
-use crate::raft::replica::Replica;
+use crate::replica::Replica;
 use crate::runtime::{self, TaskRuntime};
 use crate::storage::identity::{self, DataDir, Identity};
 use crate::storage::memory::MemState;
@@ -93,7 +93,7 @@ impl Backup {
     /// Starts a backup of `source`, a snapshot of `replica`.
     pub(crate) fn new(replica: &Replica, source: SnapshotSource, runtime: TaskRuntime) -> Self {
         let source = source.without_history();
-        let cluster_id = replica.peers.myself().cluster_id;
+        let cluster_id = replica.context.peers.myself().cluster_id;
         let revision = source.revision();
         let head = MAGIC.iter().chain(&FORMAT.to_le_bytes()).collect();
         Self { cluster_id, head, source: Some(source), revision, runtime }

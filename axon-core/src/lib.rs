@@ -275,7 +275,7 @@ cfg_if! {
         #[allow(missing_debug_implementations, reason = "public only through `internals`")]
         mod mvcc;
         mod raft;
-        mod tasks;
+        mod replica;
     }
 }
 

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 const INTRODUCTION: &str = "\
 # Findings
 
-<!-- Generated from axon-core/src/status/health/verdict.rs and axon-core/src/raft/health/findings/. Do not edit. -->
+<!-- Generated from axon-core/src/status/health/verdict.rs and axon-core/src/replica/health/findings/. Do not edit. -->
 
 `axon doctor`, `/v1/status`, the dashboard and the `axon_finding` metric all show the same findings. A finding clears when its cause
 is gone. A **critical** finding means that writes are failing or data is at risk. A **warning** needs attention soon. An **info**

@@ -15,7 +15,7 @@ const LAYERS: [(&str, &str); 5] = [
     (
         "axon-core",
         "types key error input runtime sizes deadlines txn watch session store admission wire client access migration transport storage settings config status \
-         fencing machine mvcc raft backup archive discovery tasks lifecycle local cluster testing",
+         fencing machine mvcc raft replica backup archive discovery lifecycle local cluster testing",
     ),
     (
         "axon-dashboard",

@@ -4,9 +4,9 @@ use super::Cluster;
 use crate::access::{Access, Amendment, Author, Authorization, Edit};
 use crate::admission::Tenant;
 use crate::error::Error;
-use crate::lifecycle::end::WITHOUT_SECRET;
 use crate::local::Execution;
 use crate::machine::commands::{EditAccess, Outcome};
+use crate::replica::end::WITHOUT_SECRET;
 use crate::store::Store;
 use std::sync::Arc;
 
@@ -21,12 +21,14 @@ impl Cluster {
     /// are no users. Also after a crash, until a leader settles a revocation at the end of the log.
     pub fn access(&self) -> Result<Arc<Access>, Error> {
         match self.inner.running() {
-            Ok(running) if running.replica.knows_access() => Ok(running.replica.reader.access()),
+            Ok(running) if running.replica.context.raft.knows_access() => {
+                Ok(running.replica.context.state.access())
+            }
             // A cluster without a secret has no users.
             Ok(_) | Err(Error::NotReady { .. }) if self.inner.config.admits_any_peer() => {
                 Ok(Arc::default())
             }
-            Ok(running) if running.replica.raft.has_joined() => {
+            Ok(running) if running.replica.context.raft.has_joined() => {
                 let reason = "the last change to users is unconfirmed: start the other voters, or \
                               use the node's own token";
                 Err(Error::NotReady { reason: reason.into() })
@@ -41,7 +43,7 @@ impl Cluster {
     #[must_use]
     pub fn is_access_current(&self) -> bool {
         self.inner.config.admits_any_peer()
-            || self.inner.running().is_ok_and(|running| running.replica.raft.is_caught_up())
+            || self.inner.running().is_ok_and(|running| running.replica.context.raft.is_caught_up())
     }
 
     /// Waits until the users, roles and tokens differ from `known`, and returns them. Cancel safe.
@@ -52,7 +54,8 @@ impl Cluster {
         &self,
         known: &Arc<Access>,
     ) -> impl Future<Output = Result<Arc<Access>, Error>> + use<> {
-        let updates = self.inner.running().map(|running| running.replica.reader.access_updates());
+        let updates =
+            self.inner.running().map(|running| running.replica.context.state.access_updates());
 
         // A weak reference, so that a long wait does not keep an old version in memory.
         let known = Arc::downgrade(known);

@@ -6,10 +6,10 @@ use crate::backup::Backup;
 use crate::config::Origin;
 use crate::error::{ConfigError, Error, ErrorOutcome};
 use crate::lifecycle::create::{self, Creation};
-use crate::lifecycle::wiring::leader_finder;
-use crate::raft::health::upgrade::upgrade_status;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
-use crate::raft::replica::Replica;
+use crate::replica::Replica;
+use crate::replica::backups::export;
+use crate::replica::health::upgrade::upgrade_status;
 use crate::runtime;
 use crate::status::UpgradeStatus;
 use crate::store::ReadConsistency;
@@ -56,7 +56,7 @@ impl Cluster {
         };
 
         let creation = match self.inner.running() {
-            Ok(running) => Creation::Existed(running.replica.peers.myself().cluster_id),
+            Ok(running) => Creation::Existed(running.replica.context.peers.myself().cluster_id),
             Err(Error::NotReady { .. }) => {
                 let transport = self.inner.transport.get().expect("the replica has started");
                 let requesting = create::request(transport.clone(), members, timeout);
@@ -153,8 +153,12 @@ impl Cluster {
             // On a lagging replica, the name may still belong to a member that was replaced.
             catch_up(&replica).await;
 
-            let named =
-                replica.raft.members().into_iter().filter(|entry| entry.member.name == name);
+            let named = replica
+                .context
+                .raft
+                .members()
+                .into_iter()
+                .filter(|entry| entry.member.name == name);
             let ids: Vec<NodeId> = named.map(|entry| entry.id).collect();
             match ids[..] {
                 [] => Err(Error::UnknownMember { member: name }),
@@ -236,12 +240,14 @@ impl Cluster {
     /// ```
     pub async fn checkpoint(&self) -> Result<LogIndex, Error> {
         let replica = self.inner.joined_replica().await?;
-        if !replica.checkpointer.has_disk_space() {
+        if !replica.context.checkpointer.has_disk_space() {
             return Err(Error::DiskFull);
         }
 
-        let position =
-            self.inner.run(async move { replica.checkpointer.checkpoint_now().await }).await?;
+        let position = self
+            .inner
+            .run(async move { replica.context.checkpointer.checkpoint_now().await })
+            .await?;
         Ok(position.index)
     }
 
@@ -290,8 +296,8 @@ impl Cluster {
 
         let beginning = async move {
             let source = match consistency {
-                ReadConsistency::Local => replica.exporter.local_snapshot(timeout).await?,
-                _ => replica.exporter.snapshot(timeout).await?,
+                ReadConsistency::Local => export::local_snapshot(&replica.context, timeout).await?,
+                _ => export::snapshot(&replica.context, &replica.client, timeout).await?,
             };
             Ok::<_, Error>(Backup::new(&replica, source, runtime))
         };
@@ -303,7 +309,7 @@ impl Cluster {
     /// # Errors
     /// If the replica is joining or has stopped.
     pub fn upgrade_status(&self) -> Result<UpgradeStatus, Error> {
-        Ok(upgrade_status(&self.inner.replica()?.health))
+        Ok(upgrade_status(&self.inner.replica()?.context))
     }
 
     /// Raises the cluster version to the newest one that the members support, and returns it. Until
@@ -324,7 +330,9 @@ impl Cluster {
     async fn check_member(&self, id: NodeId) -> Result<(), Error> {
         let replica = self.inner.joined_replica().await?;
         let checking = async move {
-            let is_known = || replica.raft.member(id).is_some() || replica.reader.is_joining(id);
+            let is_known = || {
+                replica.context.raft.member(id).is_some() || replica.context.state.is_joining(id)
+            };
             if is_known() || (catch_up(&replica).await && is_known()) {
                 return Ok(());
             }
@@ -350,7 +358,7 @@ async fn ask_until_decided(
     let begun = runtime::now();
     loop {
         let seeds = &[];
-        let reply = leader_finder(replica).ask_leader(request, seeds).await;
+        let reply = replica.finder.ask_leader(request, seeds).await;
         let timed_out = begun.elapsed() >= timeout;
 
         match reply {
@@ -360,8 +368,8 @@ async fn ask_until_decided(
             PeerReply::Refused { reason } => return Err(Error::Conflict { reason }),
             PeerReply::Unavailable(reason) if timed_out => return Err(Error::Conflict { reason }),
             PeerReply::Unavailable(_) | PeerReply::NotLeader(_) => {
-                if timed_out || replica.peers.quorum().lost {
-                    return Err(replica.raft.unavailable(begun, ErrorOutcome::NotApplied));
+                if timed_out || replica.context.peers.quorum().lost {
+                    return Err(replica.context.raft.unavailable(begun, ErrorOutcome::NotApplied));
                 }
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
@@ -369,7 +377,7 @@ async fn ask_until_decided(
                 // The next caller must see the change on this replica, too. But a removed replica
                 // receives no more entries.
                 let removes_itself =
-                    matches!(request, PeerRequest::Remove(id) if *id == replica.raft.id());
+                    matches!(request, PeerRequest::Remove(id) if *id == replica.context.raft.id());
                 if !removes_itself {
                     catch_up(replica).await;
                 }
@@ -383,12 +391,12 @@ async fn ask_until_decided(
 /// Waits briefly until this replica has applied everything that was committed before the call.
 /// Reports whether it has.
 async fn catch_up(replica: &Replica) -> bool {
-    let deadline = replica.peers.deadline(CATCH_UP_DEADLINE);
+    let deadline = replica.context.peers.deadline(CATCH_UP_DEADLINE);
     let applying = async {
         let Ok(index) = replica.client.linearize(deadline).await else { return false };
 
         // The state has the index now, but the metrics of the Raft core may not show it yet.
-        replica.raft.wait_until_applied(index).await;
+        replica.context.raft.wait_until_applied(index).await;
         true
     };
     tokio::time::timeout(deadline, applying).await.unwrap_or(false)

@@ -4,7 +4,7 @@ use super::Cluster;
 use crate::config::Config;
 use crate::error::{Error, ErrorOutcome};
 use crate::lifecycle::life::ReplicaPhase;
-use crate::raft::replica::StopMode;
+use crate::replica::StopMode;
 use crate::store::Store;
 use std::path::Path;
 use std::time::Duration;

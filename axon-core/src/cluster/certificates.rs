@@ -3,7 +3,7 @@
 use super::{Cluster, RETRY_INTERVAL};
 use crate::error::{Error, Rejection};
 use crate::machine::commands::{AllocateNode, LoggedCommand, Outcome};
-use crate::raft::replica::Replica;
+use crate::replica::Replica;
 use crate::runtime;
 use crate::transport::Lane;
 use crate::transport::certificate::{Certificate, Subject};
@@ -65,7 +65,7 @@ impl Cluster {
         let host = host.to_owned();
 
         let allocating = async move {
-            let cluster_id = replica.peers.myself().cluster_id;
+            let cluster_id = replica.context.peers.myself().cluster_id;
             let nonce = runtime::random_u128();
             let allocated = allocate_node_id(&replica, nonce, timeout).await;
             allocated.map(|node_id| Subject { cluster_id, node_id, nonce, public_key, host })
@@ -96,7 +96,7 @@ impl Cluster {
         // signed the old certificate, and the first one signs the new one.
         let authorities = secret.authorities();
         let signer = signer(old).filter(|signer| authorities.contains(signer));
-        if signer.is_none() || !old.is_for(replica.peers.myself().cluster_id, id) {
+        if signer.is_none() || !old.is_for(replica.context.peers.myself().cluster_id, id) {
             return Err(conflict(
                 "the certificate was not issued by this cluster, or the cluster secret was rotated",
             ));
@@ -107,14 +107,14 @@ impl Cluster {
         let checking = async move {
             replica.client.linearize(timeout).await?;
             let unknown = || Error::UnknownMember { member: id.to_string() };
-            let member = replica.raft.member(id).ok_or_else(unknown)?.member;
+            let member = replica.context.raft.member(id).ok_or_else(unknown)?.member;
             if keeps_signer {
                 return Ok(());
             }
 
             // The old secret may have leaked, and a certificate that was forged with it must not
             // outlive it. So the member has to prove that the key is its own.
-            let channel = replica.peers.dial(id, &member.peer_address, Lane::Control).await;
+            let channel = replica.context.peers.dial(id, &member.peer_address, Lane::Control).await;
             match channel.ok().and_then(|channel| channel.certificate) {
                 Some(shown) if shown.subject == subject => Ok(()),
                 _ => Err(conflict("the member at the registered address did not present this key")),

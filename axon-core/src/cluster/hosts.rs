@@ -46,13 +46,14 @@ impl Cluster {
     pub async fn ask_host(&self, id: NodeId, request: Bytes) -> Result<Option<Bytes>, Error> {
         let replica = self.inner.running()?.replica.clone();
         let unknown = || Error::UnknownMember { member: id.to_string() };
-        let member = replica.raft.member(id).ok_or_else(unknown)?.member;
+        let member = replica.context.raft.member(id).ok_or_else(unknown)?.member;
 
-        let reply = if id == replica.raft.id() {
+        let reply = if id == replica.context.raft.id() {
             Ok(self.inner.host.reply(&request))
         } else {
             let request = PeerRequest::Host(request);
-            let asking = replica.peers.ask(id, &member.peer_address, &request, RESPONSE_TIMEOUT);
+            let asking =
+                replica.context.peers.ask(id, &member.peer_address, &request, RESPONSE_TIMEOUT);
             self.inner.runtime.run(asking).await
         };
 

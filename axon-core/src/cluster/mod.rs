@@ -130,9 +130,9 @@ impl Cluster {
     /// this replica is the leader.
     pub(crate) fn skip_time(&self, time: Duration) {
         if let Ok(running) = self.inner.running() {
-            running.replica.cluster_clock.skip(time);
+            running.replica.context.clocks.cluster.skip(time);
 
-            let clock = running.replica.expiry_clock();
+            let clock = &running.replica.context.clocks.expiry;
             clock.advance_to(clock.now_millis() + time.as_millis() as u64);
         }
     }
@@ -148,7 +148,7 @@ impl Cluster {
     #[doc(hidden)]
     pub fn evict(&self, key: &[u8]) {
         if let Ok(running) = self.inner.running() {
-            let view = running.replica.reader.view();
+            let view = running.replica.context.state.view();
             view.state_version.checkpoint.cache.remove(crate::storage::Table::Kv, key);
         }
     }
@@ -157,7 +157,7 @@ impl Cluster {
     /// checkpoint has replaced it, and nothing pins its memory and its pages.
     #[doc(hidden)]
     pub fn weak_checkpoint(&self) -> Option<std::sync::Weak<dyn Send + Sync>> {
-        let view = self.inner.running().ok()?.replica.reader.view();
+        let view = self.inner.running().ok()?.replica.context.state.view();
         Some(Arc::downgrade(&view.state_version.checkpoint) as _)
     }
 
@@ -166,7 +166,7 @@ impl Cluster {
     /// Cancel safe.
     #[doc(hidden)]
     pub async fn kill(&self) {
-        self.inner.request_stop(crate::raft::replica::StopMode::Immediate);
+        self.inner.request_stop(crate::replica::StopMode::Immediate);
         // Only the first request to stop counts, so this merely waits.
         let _ = self.shutdown().await;
     }

@@ -3,12 +3,12 @@
 use super::seen_nodes::seen_nodes;
 use super::{Cluster, RETRY_INTERVAL};
 use crate::error::Error;
-use crate::raft::health::findings;
+use crate::replica::health;
+use crate::replica::health::findings;
 use crate::runtime;
 use crate::status::events::RecentEvents;
-use crate::status::{
-    ClusterView, FindingKind, Health, MemberStatus, Metrics, SeenNode, Status, health,
-};
+use crate::status::health::cluster_kinds;
+use crate::status::{ClusterView, FindingKind, Health, MemberStatus, Metrics, SeenNode, Status};
 use crate::types::{ClusterId, NodeId};
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub fn status(&self) -> Result<Status, Error> {
-        Ok(self.inner.running()?.replica.status())
+        Ok(health::status(&self.inner.running()?.replica.context))
     }
 
     /// Returns the metrics. [`Metrics::measurements`] lists them for a monitoring system.
@@ -50,12 +50,13 @@ impl Cluster {
             ..Metrics::default()
         };
         if let Ok(running) = self.inner.running() {
-            metrics.status = Some(running.replica.status());
-            metrics.health = Some(running.replica.health.view().health());
-            metrics.alerts = running.replica.health.alerts();
-            running.replica.add_metrics(&mut metrics);
+            metrics.status = Some(health::status(&running.replica.context));
+            metrics.health = Some(health::view(&running.replica.context).health());
+            metrics.alerts = running.replica.context.findings.borrow().alerts.clone();
+            health::add_metrics(&running.replica.context, &mut metrics);
+            metrics.pending_proposals = running.replica.client.pending();
 
-            let watches = running.hub.metrics();
+            let watches = running.replica.hub.metrics();
             metrics.watchers = watches.watchers;
             metrics.watch_events = watches.events;
             metrics.watch_resyncs = watches.resyncs;
@@ -68,7 +69,7 @@ impl Cluster {
     /// # Errors
     /// As [`status`](Self::status).
     pub fn members(&self) -> Result<Vec<MemberStatus>, Error> {
-        Ok(self.inner.running()?.replica.member_statuses())
+        Ok(health::member_statuses(&self.inner.running()?.replica.context))
     }
 
     /// Returns the ids that were handed out to nodes which are not members yet. Such a node can
@@ -79,8 +80,8 @@ impl Cluster {
     #[cfg(feature = "serve")]
     pub fn joining(&self) -> Result<Vec<NodeId>, Error> {
         let replica = &self.inner.running()?.replica;
-        let mut ids = replica.reader.joining();
-        ids.retain(|id| replica.raft.member(*id).is_none());
+        let mut ids = replica.context.state.joining();
+        ids.retain(|id| replica.context.raft.member(*id).is_none());
         Ok(ids)
     }
 
@@ -102,7 +103,7 @@ impl Cluster {
     /// As [`status`](Self::status).
     pub fn events(&self, after: u64) -> Result<RecentEvents, Error> {
         let running = self.inner.running()?;
-        let events = &running.replica.events;
+        let events = &running.replica.context.events;
         Ok(RecentEvents { events: events.after(after), boot: events.boot() })
     }
 
@@ -112,7 +113,7 @@ impl Cluster {
     /// As [`status`](Self::status).
     #[cfg(feature = "serve")]
     pub fn record_event(&self, kind: crate::status::EventKind, text: &str) -> Result<(), Error> {
-        self.inner.running()?.replica.events.record(kind, text);
+        self.inner.running()?.replica.context.events.record(kind, text);
         Ok(())
     }
 
@@ -172,7 +173,7 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub fn readiness(&self) -> Result<(), Error> {
-        self.inner.running()?.replica.health.readiness()
+        health::readiness(&self.inner.running()?.replica.context)
     }
 
     /// Returns the id of the first cluster that this one descends from, through any number of
@@ -182,7 +183,7 @@ impl Cluster {
     /// As [`status`](Self::status).
     #[cfg(feature = "serve")]
     pub fn ancestor(&self) -> Result<Option<ClusterId>, Error> {
-        Ok(self.inner.running()?.replica.reader.view().metadata().ancestor)
+        Ok(self.inner.running()?.replica.context.state.view().metadata().ancestor)
     }
 
     /// Returns the health of the cluster: whether it takes writes, how many failures it tolerates,
@@ -206,7 +207,7 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub fn health(&self) -> Result<Health, Error> {
-        Ok(self.inner.running()?.replica.health.view().health())
+        Ok(health::view(&self.inner.running()?.replica.context).health())
     }
 
     /// Returns the reports from which [`health`](Self::health) is derived, to ask what it would be
@@ -228,13 +229,13 @@ impl Cluster {
     /// ```
     #[cfg(feature = "serve")]
     pub fn view(&self) -> Result<ClusterView, Error> {
-        Ok(self.inner.running()?.replica.health.view())
+        Ok(health::view(&self.inner.running()?.replica.context))
     }
 
     /// Returns all kinds of findings that this release makes.
     #[must_use]
     #[cfg(feature = "serve")]
     pub fn finding_kinds() -> Vec<FindingKind> {
-        health::cluster_kinds().chain(findings::kinds()).collect()
+        cluster_kinds().chain(findings::kinds()).collect()
     }
 }

@@ -16,15 +16,17 @@ impl Cluster {
     /// [`Error::NotReady`] while the replica is joining.
     pub fn settings(&self) -> Result<Settings, Error> {
         let replica = self.inner.replica()?;
-        match replica.reader.settings() {
+        match replica.context.state.settings() {
             Some(stored) if stored.retention_source.is_some() => Ok(stored.current.clone()),
             // Until the cluster has recorded a retention, each replica goes by its own.
             Some(stored) => {
-                let archive_retention = replica.initial_settings.archive_retention;
+                let archive_retention = replica.context.initial_settings.archive_retention;
                 Ok(Settings { archive_retention, ..stored.current.clone() })
             }
             // This replica has created the cluster, and is about to record these.
-            None if replica.raft.has_joined() => Ok(Settings::clone(&replica.initial_settings)),
+            None if replica.context.raft.has_joined() => {
+                Ok(Settings::clone(&replica.context.initial_settings))
+            }
             None => Err(Error::catching_up()),
         }
     }
@@ -37,7 +39,7 @@ impl Cluster {
     pub fn quotas(&self) -> Result<Vec<QuotaStatus>, Error> {
         // Fail as `settings` does, because a replica that is still joining would list no quotas.
         self.settings()?;
-        Ok(self.inner.replica()?.reader.quotas().statuses().collect())
+        Ok(self.inner.replica()?.context.state.quotas().statuses().collect())
     }
 
     /// Changes settings and quotas, all or none. Returns once this replica has applied it.

@@ -10,7 +10,6 @@ use crate::config::Config;
 use crate::config::{Origin, Promotion};
 use crate::error::{RefusalCode, TransportError};
 use crate::fencing::Claim;
-use crate::lifecycle::wiring::leader_finder;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::{BanNode, LoggedCommand};
 use crate::raft::engine::entry::log_id;
@@ -20,10 +19,10 @@ use crate::raft::peers::ask_address;
 use crate::raft::peers::message::{
     self, Announcement, CreateCluster, HasEntry, PeerJoinRequest, PeerReply, PeerRequest,
 };
-use crate::raft::replica::Replica;
+use crate::replica::Replica;
 use crate::runtime::{self, simulation};
 use crate::transport::memory::{Cut, MemNetwork};
-use crate::transport::rpc::Hello;
+use crate::transport::rpc::{Handler, Hello};
 use crate::transport::{Lane, rpc};
 use crate::types::{LogIndex, Member, NodeId};
 use futures_util::{SinkExt, StreamExt};
@@ -109,19 +108,19 @@ impl TestReplicas {
     async fn until_voters(&self, on: u64, voters: &[u64]) {
         let wanted = set(voters);
         self.until(&format!("voters {voters:?} on {on}"), |cluster| {
-            cluster.replica(on).raft.configs() == [wanted.clone()]
+            cluster.replica(on).context.raft.configs() == [wanted.clone()]
         })
         .await;
     }
 
     async fn until_dead(&self, on: u64, number: u64) {
-        let dead = |cluster: &Self| !cluster.replica(on).peers.is_alive(NodeId(number));
+        let dead = |cluster: &Self| !cluster.replica(on).context.peers.is_alive(NodeId(number));
         self.until(&format!("{number} is dead"), dead).await;
     }
 
     /// Returns the ids of all members, as seen by replica `on`.
     fn members(&self, on: u64) -> Vec<u64> {
-        self.replica(on).raft.member_ids().into_iter().map(|id| id.0).collect()
+        self.replica(on).context.raft.member_ids().into_iter().map(|id| id.0).collect()
     }
 
     /// Returns the events of replica `on` of the given kinds.
@@ -179,16 +178,16 @@ fn the_next_leader_finishes_a_replacement_and_keeps_learners() {
         cluster.replica(1).enter_joint_config(set(&[1, 3, 4, 5, 7])).await;
         cluster.kill(1);
         for survivor in [3, 4, 5, 6, 7] {
-            assert!(!cluster.replica(survivor).raft.is_leader());
+            assert!(!cluster.replica(survivor).context.raft.is_leader());
         }
-        assert_eq!(cluster.replica(3).raft.configs().len(), 2, "the change is half done");
+        assert_eq!(cluster.replica(3).context.raft.configs().len(), 2, "the change is half done");
 
         cluster.until_voters(3, &[1, 3, 4, 5, 7]).await;
         assert_eq!(cluster.members(3), [1, 3, 4, 5, 6, 7], "id 2 is gone, the reader is not");
         let configs = cluster.replica(3).configs_in_log().await;
         assert!(configs.iter().flatten().all(|voters| voters.len() <= 5), "{configs:?}");
 
-        let is_leader = |number: &u64| cluster.replica(*number).raft.is_leader();
+        let is_leader = |number: &u64| cluster.replica(*number).context.raft.is_leader();
         let leader = (3..=7).find(is_leader).unwrap();
         let recorded = |cluster: &TestReplicas| cluster.events(leader, &["promoted", "removed"]);
         cluster.until("it is recorded", |cluster| !recorded(cluster).is_empty()).await;
@@ -221,7 +220,7 @@ fn a_leader_finishes_what_it_left_half_done_itself() {
         cluster.replica(1).enter_joint_config(set(&[1, 2, 4])).await;
         cluster.until_voters(2, &[1, 2, 4]).await;
         assert_eq!(cluster.members(2), [1, 2, 3, 4], "the former voter is a standby");
-        assert!(cluster.replica(1).raft.is_leader());
+        assert!(cluster.replica(1).context.raft.is_leader());
     });
 }
 
@@ -232,7 +231,7 @@ fn a_member_that_moves_during_its_removal_does_not_undo_it() {
         cluster.start_voters(4).await;
         let replica = cluster.replica(1);
         let id = NodeId(3);
-        let mut moved = replica.raft.member(id).unwrap().member;
+        let mut moved = replica.context.raft.member(id).unwrap().member;
         moved.address = "elsewhere:9000".into();
 
         cluster.ban(4).await;
@@ -275,7 +274,7 @@ fn a_member_whose_removal_was_never_committed_is_accepted_as_leader() {
             deposed.admin.change_membership(ChangeMembers::ReplaceAllVoters(set(&[1, 3])));
         assert!(tokio::time::timeout(Duration::from_secs(3), removal).await.is_err());
         assert_eq!(cluster.members(1), [1, 3]);
-        assert!(cluster.replica(2).raft.is_leader());
+        assert!(cluster.replica(2).context.raft.is_leader());
 
         cluster.network.heal();
         cluster.until_voters(1, &[1, 2, 3]).await;
@@ -287,19 +286,21 @@ fn a_removed_member_can_only_learn_that_it_is_removed() {
     simulated(async |mut cluster| {
         cluster.start_voters(4).await;
         let removed = cluster.replica(4);
-        let myself = removed.peers.myself().clone();
+        let myself = removed.context.peers.myself().clone();
         let transport = cluster.replicas[&4].inner.transport.get().unwrap().clone();
-        let member = removed.raft.member(NodeId(4)).unwrap().member;
+        let member = removed.context.raft.member(NodeId(4)).unwrap().member;
         let hello = myself.hello(Lane::Snapshot);
         let (_, mut open) = rpc::dial(&*transport, "n2", &hello, None, DEADLINE).await.unwrap();
         simulation::on_node(1, cluster.replicas[&1].remove(NodeId(4))).await.unwrap();
-        cluster.until("2 knows it", |cluster| cluster.replica(2).raft.is_removed(NodeId(4))).await;
+        cluster
+            .until("2 knows it", |cluster| cluster.replica(2).context.raft.is_removed(NodeId(4)))
+            .await;
 
         open.sink.send("a part of a snapshot".into()).await.unwrap();
         let reply = open.stream.next().await.unwrap().unwrap();
         assert!(String::from_utf8_lossy(&reply).contains("was removed"), "{reply:?}");
 
-        let answer = leader_finder(&cluster.replica(2)).ask(None, "n4", &PeerRequest::Ping).await;
+        let answer = cluster.replica(2).finder.ask(None, "n4", &PeerRequest::Ping).await;
         assert!(answer.is_none(), "its answers do not count: {answer:?}");
 
         let announcement = Announcement { id: NodeId(4), nonce: 0, member };
@@ -322,11 +323,11 @@ fn a_removed_member_can_only_learn_that_it_is_removed() {
 
 /// Returns one request of each kind, from the node `id`. None of them changes the membership.
 fn all_requests(id: NodeId, replica: &Replica) -> Vec<PeerRequest> {
-    let member = replica.raft.member(id).map(|entry| entry.member).unwrap_or_default();
+    let member = replica.context.raft.member(id).map(|entry| entry.member).unwrap_or_default();
     let vote = Vote::new(0, id.0);
     let nobody = NodeId(99);
     let join = PeerJoinRequest { nonce: 7, member: Member::default(), former_id: None };
-    let cluster_id = replica.peers.myself().cluster_id;
+    let cluster_id = replica.context.peers.myself().cluster_id;
     let proposal = Proposal { stamp: Stamp::default(), command: "".into() };
     let entry = Entry { log_id: log_id(0, 1), payload: EntryPayload::Normal(proposal) };
     vec![
@@ -411,6 +412,7 @@ fn every_peer_message_is_served_to_exactly_those_who_may_send_it() {
         cluster.start_voters(4).await;
         simulation::on_node(1, cluster.replicas[&1].remove(NodeId(4))).await.unwrap();
         let leader = cluster.replica(1);
+        leader.context.host.set_responder(Arc::new(|_| Ok(bytes::Bytes::new())));
 
         for (sender, claimed, certified) in [
             ("member", Some(2), None),
@@ -423,7 +425,8 @@ fn every_peer_message_is_served_to_exactly_those_who_may_send_it() {
         ] {
             let node_id = claimed.map(NodeId);
             let certified = certified.map(NodeId);
-            let peer = Hello { node_id, certified, ..leader.peers.myself().hello(Lane::Control) };
+            let peer =
+                Hello { node_id, certified, ..leader.context.peers.myself().hello(Lane::Control) };
             let id = node_id.unwrap_or(NodeId(2));
 
             let vote = Vote::new_committed(0, id.0);
@@ -457,14 +460,14 @@ fn waiting_handles_do_not_pin_the_state() {
         cluster.start_voters(1).await;
         let replica = cluster.replica(1);
         let store = cluster.replicas[&1].store();
-        let checkpoint = Arc::downgrade(&replica.reader.view().state_version.checkpoint);
+        let checkpoint = Arc::downgrade(&replica.context.state.view().state_version.checkpoint);
 
         let lock = store.lock("job").await.unwrap();
         let watcher = store.prefix("").watch().with_initial_state().start().await.unwrap();
         let _view = store.typed::<u32>("n/").live().await.unwrap();
         let replaced = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            replica.checkpointer.checkpoint_now().await.unwrap();
+            replica.context.checkpointer.checkpoint_now().await.unwrap();
             cluster
                 .until("the old checkpoint is dropped", |_| checkpoint.strong_count() == 0)
                 .await;

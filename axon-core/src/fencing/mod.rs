@@ -1,5 +1,5 @@
 //! Decides whether a data directory may create a cluster, may serve, or must halt. There is no I/O
-//! here: `lifecycle/bootstrap.rs` and `tasks/fencing.rs` gather the [`Evidence`].
+//! here: `lifecycle/bootstrap.rs` and `replica/membership/fence.rs` gather the [`Evidence`].
 //!
 //! Raft keeps one cluster from splitting. These rules keep a second cluster from appearing beside
 //! it, and a copy of a directory from taking the place of its original. They rest on three facts:

@@ -16,9 +16,10 @@
 //! * Different lists create nothing. An answer names the creator according to the sender's own
 //!   list, and only that node may count the answer.
 //!
-//! Unlisted members cannot be asked, so they introduce themselves (`tasks/fencing.rs`). A node that
-//! has heard from one never answers `NoCluster`, and neither does a node that knows its cluster. It
-//! joins that member's cluster only if it knows its id: the address may have been another's before.
+//! Unlisted members cannot be asked, so they introduce themselves (`replica/membership/fence.rs`).
+//! A node that has heard from one never answers `NoCluster`, and neither does a node that knows its
+//! cluster. It joins that member's cluster only if it knows its id: the address may have been
+//! another's before.
 
 use crate::config::{Config, Origin};
 use crate::error::RefusalCode;

@@ -10,12 +10,10 @@ use crate::config::Config;
 use crate::discovery::{
     Discovery, DiscoveryHost, Gossip, LocalNode, LocalState, MESSAGE_BYTES_MAX, NodeInfo,
 };
-use crate::mvcc::StateReader;
-use crate::raft::peers::Peers;
-use crate::raft::peers::gossip_link::GossipLink;
 use crate::raft::peers::message::PeerRequest;
-use crate::raft::reader::RaftReader;
-use crate::raft::replica::Replica;
+use crate::replica::Replica;
+use crate::replica::context::ReplicaContext;
+use crate::replica::membership::gossip_link::GossipLink;
 use crate::runtime::{self, simulation};
 use crate::status::SeenNode;
 use crate::types::{LogIndex, Member};
@@ -46,7 +44,7 @@ impl GossipHandle {
 
 /// Starts the gossip with the members and the seeds. It ends with the replica.
 pub(crate) fn start(replica: &Replica, config: &Config, member: &Member) -> GossipHandle {
-    let myself = replica.peers.myself();
+    let myself = replica.context.peers.myself();
     let (discovery, queue) = Discovery::new(LocalNode {
         cluster_id: myself.cluster_id,
         id: myself.id,
@@ -72,9 +70,7 @@ pub(crate) fn start(replica: &Replica, config: &Config, member: &Member) -> Goss
     }));
 
     let host = ReplicaHost {
-        raft: replica.raft.clone(),
-        reader: replica.reader.clone(),
-        peers: replica.peers.clone(),
+        context: replica.context.clone(),
         gossip: replica.gossip.clone(),
         from: member.peer_address.clone(),
         in_flight: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
@@ -85,9 +81,7 @@ pub(crate) fn start(replica: &Replica, config: &Config, member: &Member) -> Goss
 
 /// The replica, as discovery sees it.
 struct ReplicaHost {
-    raft: Arc<RaftReader>,
-    reader: StateReader,
-    peers: Arc<Peers>,
+    context: Arc<ReplicaContext>,
     gossip: Arc<GossipLink>,
     /// The peer address of this replica.
     from: String,
@@ -97,7 +91,7 @@ struct ReplicaHost {
 impl DiscoveryHost for ReplicaHost {
     fn send(&self, address: &str, message: Bytes) {
         let Ok(permit) = self.in_flight.clone().try_acquire_owned() else { return };
-        let client = self.peers.client_at(address);
+        let client = self.context.peers.client_at(address);
         let request = PeerRequest::Gossip { from: self.from.clone(), message };
         runtime::spawn(async move {
             // The response is empty; waiting for it limits the messages in flight.
@@ -108,21 +102,21 @@ impl DiscoveryHost for ReplicaHost {
 
     fn state(&self) -> LocalState {
         LocalState {
-            raft_state: self.raft.raft_state().as_str(),
-            applied_index: LogIndex(self.reader.applied().borrow().0),
+            raft_state: self.context.raft.raft_state().as_str(),
+            applied_index: LogIndex(self.context.state.applied().borrow().0),
         }
     }
 
     fn addresses(&self) -> Vec<String> {
-        let members = self.raft.members().into_iter();
-        let members = members.map(|entry| self.peers.address_of(entry.id, &entry.member));
-        self.peers.seeds().into_iter().chain(members).collect()
+        let members = self.context.raft.members().into_iter();
+        let members = members.map(|entry| self.context.peers.address_of(entry.id, &entry.member));
+        self.context.seeds.borrow().clone().into_iter().chain(members).collect()
     }
 
     fn update(&self, nodes: &[NodeInfo]) {
         for info in nodes.iter().filter(|info| info.alive) {
             let NodeInfo { id, generation, peer_address, .. } = info;
-            self.peers.update_address(*id, *generation, peer_address);
+            self.context.peers.update_address(*id, *generation, peer_address);
         }
 
         let alive = nodes.iter().filter(|info| info.alive);

@@ -8,8 +8,8 @@ use crate::admission::Admission;
 use crate::config::{Config, Origin, RuntimeChoice};
 use crate::error::{ConfigError, Error, StorageError};
 use crate::mvcc::watch::Hub;
-use crate::raft::peers::host::HostHooks;
-use crate::raft::replica::{Replica, StopMode};
+use crate::replica::context::host::HostHooks;
+use crate::replica::{Replica, StopMode};
 use crate::runtime::{self, ScanPool, TaskRuntime, simulation};
 use crate::session::Session;
 use crate::status::calls::CallCounters;
@@ -170,7 +170,7 @@ impl Handle {
     /// Returns the running replica, or why there is none or its state is suspected corrupt.
     pub(crate) fn replica(&self) -> Result<Arc<Replica>, Error> {
         let replica = self.running()?.replica.clone();
-        match replica.files.corrupt_error() {
+        match replica.context.files.corrupt_error() {
             Some(error) => Err(error),
             None => Ok(replica),
         }
@@ -203,7 +203,7 @@ impl Handle {
 
     /// Returns the hub of the watchers, or why there is none.
     pub(crate) fn hub(&self) -> Result<Arc<Hub>, Error> {
-        Ok(self.running()?.hub.clone())
+        Ok(self.running()?.replica.hub.clone())
     }
 
     pub(crate) fn running(&self) -> Result<Arc<RunningReplica>, Error> {

@@ -8,7 +8,7 @@
 //! * If it knows its cluster, it names that in each handshake, so no other cluster admits it.
 //! * It gives up quarantined files only after a leader of their cluster has accepted it.
 //! * It stores its identity before it takes part in the cluster. Then it announces itself and
-//!   becomes a learner (`tasks/announce.rs`).
+//!   becomes a learner (`replica/membership/announce.rs`).
 
 use super::bootstrap::{self, CreationRequest, JoiningNode, PollRounds};
 use super::startup::{self, Environment, OpenedReplica};

@@ -8,39 +8,33 @@
 //!   that is fenced stops at once, so that it no longer answers at its address.
 //! * When it reports [`ReplicaPhase::Stopped`], the data directory and the address are free.
 
-use super::end::{self, StopReason};
 use super::gossip::{self, GossipHandle};
 use super::join::Joiner;
 use super::plugins::Plugins;
 use super::repair;
 use super::resources::Resources;
 use super::startup::{self, Environment, OpenedReplica};
-use super::wiring::Wiring;
 use crate::config::{Config, Origin};
 use crate::deadlines::{REVOKE_DEADLINE, SHUTDOWN_GRACE};
 use crate::error::{ConfigError, Error};
-use crate::fencing::{self, Fence};
+use crate::fencing;
 use crate::machine::commands::CLUSTER_VERSION;
-use crate::mvcc::watch::Hub;
 use crate::raft::engine::members::MemberEntry;
-use crate::raft::peers::Myself;
-use crate::raft::peers::host::HostHooks;
-use crate::raft::replica::{Replica, StopMode};
-use crate::raft::{self, ReplicaParts};
+use crate::replica::context::host::HostHooks;
+use crate::replica::end::StopReason;
+use crate::replica::membership::fence::FencingTask;
+use crate::replica::membership::handover;
+use crate::replica::start::{ReplicaParts, start};
+use crate::replica::{Replica, StopMode};
 use crate::runtime;
-use crate::settings::Settings;
 use crate::status::events::EventKind;
-use crate::storage::Storage;
+use crate::storage::identity::DataDir;
 use crate::storage::identity::quarantine::{Cause, Quarantine};
-use crate::storage::identity::{DataDir, Identity};
 use crate::store::{Deadline, HeldLeases};
-use crate::tasks::fencing::{FencingParts, FencingTask, stored_fence};
-use crate::tasks::handover;
 use crate::transport::Transport;
 use crate::types::Member;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rand::RngExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -68,14 +62,13 @@ pub(crate) enum ReplicaPhase {
 
 pub(crate) struct RunningReplica {
     pub(crate) replica: Arc<Replica>,
-    pub(crate) hub: Arc<Hub>,
     pub(crate) gossip: GossipHandle,
 }
 
 impl RunningReplica {
     /// Ends its watches with `cause`, and its gossip.
     fn retire(&self, cause: &Error) {
-        self.hub.close(cause);
+        self.replica.hub.close(cause);
         self.gossip.retire();
     }
 }
@@ -224,10 +217,10 @@ impl Lifecycle {
                 format!("rejoining: {}", quarantine.reason)
             } else {
                 let reason = format!("repairing: {}", quarantine.reason);
-                running.replica.files.mark_corrupt(&reason);
+                running.replica.context.files.mark_corrupt(&reason);
                 reason
             };
-            running.replica.files.mark_replaced();
+            running.replica.context.files.mark_replaced();
             running.retire(&Error::NotReady { reason: reason.clone() });
             let _ = self.phase.send_replace(ReplicaPhase::Joining(reason));
             running.replica.stop(StopMode::Immediate).await?;
@@ -256,13 +249,12 @@ impl Lifecycle {
 
         if mode == StopMode::Orderly {
             let begun = runtime::now();
-            replica.mark_stopping();
-            self.held_leases.release_all(replica.peers.deadline(REVOKE_DEADLINE)).await;
-            let wiring = Wiring { replica, config: &self.config };
-            handed_over = handover::run(&wiring.handover(), begun).await;
+            replica.context.stopping.send_replace(true);
+            self.held_leases.release_all(replica.context.peers.deadline(REVOKE_DEADLINE)).await;
+            handed_over = handover::run(&replica.context, &replica.finder, begun).await;
             replica.changes.step_down("shutting down").await;
             replica.client.finish_commands().await;
-            replica.finish_archiving(begun).await;
+            replica.unarchived.finish(begun).await;
         }
         ReplicaPhase::Stopped { cause, result: replica.stop(mode).await.and(handed_over) }
     }
@@ -360,12 +352,12 @@ impl Lifecycle {
 
         if let Some(former) = quarantine {
             let replica = &started.running.replica;
-            let text = former.repaired_text(&config.name, replica.raft.id());
+            let text = former.repaired_text(&config.name, replica.context.raft.id());
             let kind = match former.cause {
                 Cause::Damaged | Cause::Duplicate | Cause::Diverged => EventKind::Quarantined,
                 Cause::Forgotten => EventKind::MembershipAdjusted,
             };
-            replica.events.record(kind, text);
+            replica.context.events.record(kind, text);
         }
         Ok(started)
     }
@@ -377,76 +369,36 @@ impl Lifecycle {
         opened: OpenedReplica,
         caller: &mut Starter,
     ) -> Result<StartedReplica, Error> {
-        let config = self.config.clone();
-        let Environment { member, directory, .. } = environment;
+        let Environment { plugins, member, .. } = environment;
         let OpenedReplica { identity, storage, reserve, addresses } = opened;
-
-        let fence = watch::Sender::new(stored_fence(&config, directory.as_deref()));
-        let parts = self.replica_parts(environment, &identity, storage, fence.subscribe());
-        let (replica, channels) = raft::start(parts).await?;
-        let wiring = Wiring { replica: &replica, config: &config };
+        let parts = ReplicaParts {
+            config: self.config.clone(),
+            identity,
+            own_entry: member.clone(),
+            has_archive: plugins.has_archive(),
+            host: self.host.clone(),
+            transport: environment.transport.clone(),
+            seeds: [&addresses, self.config.origin.addresses()].concat(),
+            engine: environment.engine.clone(),
+            storage,
+            directory: environment.directory.clone(),
+            reserve,
+        };
+        let mut follower = start(parts).await?;
+        let replica = follower.replica.clone();
 
         // A copy or a second cluster must find out before it campaigns, serves or archives.
-        let mut fencing = FencingTask::start(FencingParts {
-            raft: replica.raft.clone(),
-            health: replica.health.clone(),
-            peers: replica.peers.clone(),
-            config: config.clone(),
-            identity: identity.clone(),
-            directory: directory.clone(),
-            claims: channels.claims,
-            ticks: replica.ticks.clone(),
-            fence,
-        });
-        self.wait_until_cleared(environment, &replica, &mut fencing, caller).await?;
-
-        replica.start_elections();
-        if identity.created_cluster() && replica.raft.is_pristine() {
-            replica.admin.initialize(member.clone()).await?;
-        }
+        self.wait_until_cleared(environment, &replica, &mut follower.fencing, caller).await?;
+        let ended = follower.activate().await?;
 
         #[cfg(feature = "archive")]
-        if let Some(archive) = environment.plugins.archive.clone() {
-            let plugged = environment.plugins.storage.clone();
-            let engine = |config: &Config| startup::storage_engine(config, plugged);
-            let parts = wiring.archiver(channels.archiving);
-            let stop = channels.archive_stop;
-            crate::archive::archiver::start(
-                &replica.tasks,
-                parts,
-                stop,
-                archive,
-                config.clone(),
-                engine,
-            );
+        if let Some(archive) = plugins.archive.clone() {
+            let engine = |config: &Config| startup::storage_engine(config, plugins.storage.clone());
+            crate::archive::archiver::start(&replica, archive, engine);
         }
 
-        wiring.spawn_membership(channels.changes, member.clone());
-        wiring.spawn_leader_tasks();
-        wiring.spawn_scrubs(channels.last_scrub);
-        wiring.spawn_disk_tasks(reserve, channels.disk_speed);
-        wiring.spawn_findings(self.host.clone(), channels.findings);
-        if let Some(directory) = directory {
-            wiring.spawn_directory_task(directory.clone(), identity.clone());
-        }
-
-        let addresses = [&addresses, config.origin.addresses()].concat();
-        replica.tasks.spawn(replica.peers.clone().resolve_seeds(addresses, replica.ticks.clone()));
-        let gossip = gossip::start(&replica, &config, member);
-        let hub = wiring.spawn_watches();
-
-        // These run while `serve` waits for the end of the replica.
-        let conditions = end::Conditions {
-            repair: wiring.repair(),
-            integrity: wiring.integrity(),
-            departure: wiring.announce(identity.nonce(), member.clone()),
-            fencing,
-        };
-        let task = wiring.end(environment.engine.clone());
-        let ended = end::wait(task, conditions, directory.clone(), identity);
-
-        let running = Arc::new(RunningReplica { replica, hub, gossip });
-        Ok(StartedReplica { running, ended: Box::pin(ended) })
+        let gossip = gossip::start(&replica, &self.config, member);
+        Ok(StartedReplica { running: Arc::new(RunningReplica { replica, gossip }), ended })
     }
 
     /// Waits for the first verdict of `fencing`. Stops `replica` if it must halt, or is asked to.
@@ -478,44 +430,13 @@ impl Lifecycle {
             Err(quarantine) => Err(self.fence(environment, replica, quarantine).await),
         }
     }
-
-    fn replica_parts(
-        &self,
-        environment: &Environment,
-        identity: &Identity,
-        storage: Storage,
-        fence: watch::Receiver<Fence>,
-    ) -> ReplicaParts {
-        let Environment { plugins, transport, member, .. } = environment;
-        let myself = Myself {
-            cluster_id: identity.cluster_id,
-            id: identity.node_id,
-            name: identity.name.clone(),
-            peer_address: member.peer_address.clone(),
-            boot: runtime::rng().random(),
-        };
-
-        ReplicaParts {
-            myself,
-            own_entry: member.clone(),
-            storage,
-            transport: transport.clone(),
-            config: self.config.clone(),
-            initial_settings: Settings {
-                archive_expected: plugins.has_archive(),
-                ..self.config.initial_settings()
-            },
-            host: self.host.clone(),
-            fence,
-        }
-    }
 }
 
 /// Waits a moment until a leader has accepted `replica` as a member, if the cluster may have
 /// forgotten it while it was down. It would then rejoin, and calls that had begun on the old
 /// replica would fail.
 async fn wait_until_recognized(replica: &Replica) {
-    if !replica.raft.members().iter().any(MemberEntry::is_standby) {
+    if !replica.context.raft.members().iter().any(MemberEntry::is_standby) {
         return;
     }
 

@@ -3,13 +3,11 @@
 //! [`life`] is the task that starts and stops a replica, and [`handle`] is what callers hold
 //! meanwhile. [`startup`] resumes a replica or creates a cluster, [`join`] joins one, and
 //! [`bootstrap`] polls the listed nodes before one of them creates theirs, which [`create`] asks
-//! for. [`end`] notices that a replica cannot go on, and [`repair`] replaces its damaged files.
-//! [`recovery`] makes a new cluster from a survivor. What a directory may do is up to
-//! [`fencing`](crate::fencing).
+//! for. [`repair`] replaces damaged files, and [`recovery`] makes a new cluster from a survivor.
+//! What a directory may do is up to [`fencing`](crate::fencing).
 
 mod bootstrap;
 pub(crate) mod create;
-pub(crate) mod end;
 #[cfg_attr(not(feature = "discovery"), path = "no_gossip.rs")]
 pub(crate) mod gossip;
 pub(crate) mod handle;
@@ -20,4 +18,3 @@ pub mod recovery;
 mod repair;
 pub(crate) mod resources;
 pub(crate) mod startup;
-pub(crate) mod wiring;

@@ -2,7 +2,7 @@
 //! addresses in the membership.
 
 use crate::config::Config;
-use crate::raft::replica::Replica;
+use crate::replica::Replica;
 use crate::status::SeenNode;
 use crate::types::Member;
 

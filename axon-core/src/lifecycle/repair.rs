@@ -13,33 +13,13 @@ use crate::config::Config;
 use crate::error::{Error, StorageError};
 use crate::fencing::Evidence;
 use crate::mvcc::salvage;
-use crate::raft::disk_guard::DiskGuard;
 use crate::raft::engine::offline;
-use crate::raft::health::Health;
-use crate::raft::reader::RaftReader;
-use crate::raft::ticker::Ticks;
+use crate::replica::integrity::repair::plan;
 use crate::runtime;
 use crate::storage::Storage;
+use crate::storage::identity::DataDir;
 use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
-use crate::storage::identity::{DataDir, Identity};
-use crate::storage::space::DiskPressure;
 use std::sync::Arc;
-
-/// Returns the quarantine of a replica whose other members are at the addresses `peers`.
-pub(super) fn plan(identity: &Identity, peers: Vec<String>, reason: String) -> Quarantine {
-    let resolution = if peers.is_empty() {
-        Resolution::DropHistory
-    } else {
-        Resolution::Rejoin { addresses: peers, cleared: false }
-    };
-    Quarantine {
-        cluster_id: identity.cluster_id,
-        node_id: identity.node_id,
-        cause: Cause::Damaged,
-        reason,
-        resolution,
-    }
-}
 
 /// Like [`plan`], for a replica that `damage` keeps from starting.
 pub(super) async fn plan_offline(
@@ -142,50 +122,4 @@ fn replace_state(
 
     directory.write_quarantine(quarantine)?;
     Ok(salvage::copy_current(&*storage.state.view()?, &*storage.state)?)
-}
-
-/// What the task reads that maintains the data directory.
-pub(super) struct DirectoryTask {
-    pub(super) raft: Arc<RaftReader>,
-    pub(super) health: Arc<Health>,
-    pub(super) disk_guard: Arc<DiskGuard>,
-    pub(super) ticks: Ticks,
-}
-
-/// Keeps the directory ready for a repair while the replica runs, and clears up after the last one.
-pub(super) async fn maintain(task: DirectoryTask, directory: Arc<DataDir>, identity: Identity) {
-    let mut ticks = task.ticks.clone();
-    let mut recorded = None;
-    let mut may_have_old_files = true;
-
-    loop {
-        // A joining replica does not know the members yet.
-        let peers = task.raft.rejoin_addresses();
-        if task.raft.member(task.raft.id()).is_some() && recorded.as_ref() != Some(&peers) {
-            let identity = identity.clone();
-            let addresses = peers.clone();
-            let record = move |directory: &DataDir| directory.record_member(&identity, &addresses);
-            if attempt(&directory, record).await {
-                recorded = Some(peers);
-            }
-        }
-
-        let is_under_pressure = task.disk_guard.policy().own.level >= DiskPressure::Moderate;
-        if may_have_old_files
-            && (is_under_pressure || task.health.refused_snapshot_bytes().is_some())
-        {
-            may_have_old_files = !attempt(&directory, DataDir::remove_quarantined_files).await;
-        }
-        ticks.next().await;
-    }
-}
-
-/// Runs `step` on a thread that may block, and reports whether it has succeeded.
-async fn attempt(
-    directory: &Arc<DataDir>,
-    step: impl FnOnce(&DataDir) -> Result<(), StorageError> + Send + 'static,
-) -> bool {
-    let directory = directory.clone();
-    let result = runtime::blocking(move || step(&directory)).await;
-    result.inspect_err(|error| tracing::debug!("{error}")).is_ok()
 }

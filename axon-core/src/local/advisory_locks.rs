@@ -23,7 +23,7 @@ impl Local {
         timeout: Duration,
     ) -> Duration {
         let Ok(replica) = self.handle.replica() else { return timeout };
-        let locks = replica.reader.advisory_locks();
+        let locks = replica.context.state.advisory_locks();
         if locks.is_empty() {
             return timeout;
         }
@@ -52,7 +52,7 @@ impl Local {
         let replica = self.handle.replica()?;
         replica.client.linearize(deadline.left()).await?;
 
-        let waiting = replica.reader.advisory_locks().wait_for_own(lock.id);
+        let waiting = replica.context.state.advisory_locks().wait_for_own(lock.id);
         let _ = tokio::time::timeout(deadline.left() / 2, waiting).await;
         Ok(())
     }

@@ -14,7 +14,8 @@ use super::{Local, LocalSnapshot, Result, newest_view};
 use crate::deadlines::TICK;
 use crate::machine::{Metadata, deadlines};
 use crate::mvcc::View;
-use crate::raft::replica::Replica;
+use crate::replica::Replica;
+use crate::replica::expiry::keys;
 use crate::store::{Deadline, ReadConsistency};
 use crate::types::{KeyRange, Revision, key_bytes};
 use std::time::Duration;
@@ -50,7 +51,7 @@ impl Local {
     ) -> Result<LocalSnapshot> {
         let Some(next_due) = newest.next_due_millis else { return Ok(newest) };
         let replica = self.handle.replica()?;
-        let now = replica.expiry_millis();
+        let now = keys::now_millis(&replica.context);
         if next_due > now {
             return Ok(newest);
         }
@@ -112,7 +113,7 @@ impl Local {
         let Some(next_due) = deadlines::next_due_millis(view.metadata()) else {
             return Ok(snapshot);
         };
-        let now = self.handle.replica()?.expiry_millis();
+        let now = keys::now_millis(&self.handle.replica()?.context);
         if next_due.saturating_add(BACKLOG_MILLIS) >= now {
             return Ok(snapshot);
         }
@@ -133,7 +134,7 @@ async fn wait_for_deletes(
     now: u64,
     deadline: Deadline,
 ) -> Result<LocalSnapshot> {
-    let mut applied = replica.reader.applied();
+    let mut applied = replica.context.state.applied();
     loop {
         let snapshot = LocalSnapshot::new(newest_view(replica)?);
         let Some(next_due) = snapshot.next_due_millis.filter(|due| *due <= now) else {
@@ -142,7 +143,7 @@ async fn wait_for_deletes(
 
         let logged = snapshot.view()?.metadata().expiry_millis;
         let has_backlog = next_due.saturating_add(BACKLOG_MILLIS) < logged;
-        let is_stuck = replica.disk_guard.policy().rejects_writes;
+        let is_stuck = replica.context.disk_guard.policy().rejects_writes;
         if is_stuck || (has_backlog && logged >= now) {
             return Ok(snapshot.hiding(now));
         }

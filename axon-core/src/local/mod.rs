@@ -37,9 +37,10 @@ use crate::machine::commands::{Compact, Outcome};
 use crate::machine::leases;
 use crate::mvcc::watch::Feed;
 use crate::mvcc::{HeldView, NONE_EXPIRED, Pinned, View};
-use crate::raft::lease::client::CALL_QUERIES_MAX;
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
-use crate::raft::replica::Replica;
+use crate::replica::Replica;
+use crate::replica::expiry::lease_client::CALL_QUERIES_MAX;
+use crate::replica::health;
 use crate::runtime::{self, ScanPool, TaskRuntime};
 use crate::status::EventKind;
 use crate::status::calls::CallKind;
@@ -164,15 +165,18 @@ impl Local {
         match options.consistency {
             ReadConsistency::Linearizable => {
                 replica.client.linearize(left).await?;
-                if replica.reader.is_migrating() {
+                if replica.context.state.is_migrating() {
                     return Err(Rejection::Migrating.into());
                 }
             }
             ReadConsistency::AtLeast(revision) => await_revision(&replica, revision, left).await?,
             ReadConsistency::Local
-                if replica.raft.has_joined() || replica.raft.id() == NodeId::FIRST => {}
+                if replica.context.raft.has_joined()
+                    || replica.context.raft.id() == NodeId::FIRST => {}
             // While a replica copies the state, existing keys would look absent.
-            ReadConsistency::Local => Box::pin(replica.raft.wait_until_joined(left)).await?,
+            ReadConsistency::Local => {
+                Box::pin(replica.context.raft.wait_until_joined(left)).await?
+            }
         }
 
         let newest = LocalSnapshot::new(newest_view(&replica)?);
@@ -311,8 +315,8 @@ impl Local {
 
 /// Returns the newest view, unless the replica has stopped.
 fn newest_view(replica: &Replica) -> Result<HeldView> {
-    replica.health.check_running()?;
-    Ok(replica.reader.held_view())
+    health::check_running(&replica.context)?;
+    Ok(replica.context.state.held_view())
 }
 
 /// Runs `read` on a thread of `pool`, and stops waiting for it at `deadline`.
@@ -330,7 +334,7 @@ async fn view_with(replica: &Replica, revision: Revision, timeout: Duration) -> 
     // Either this replica is behind, or the revision is in the future. Waiting for a future
     // revision would only time out. So also catch up as for a linearizable read: if the view then
     // still lacks the revision, it does not exist.
-    if replica.reader.view().revision() < revision {
+    if replica.context.state.view().revision() < revision {
         tokio::select! {
             reached = await_revision(replica, revision, timeout) => reached?,
             linearized = replica.client.linearize(timeout) => linearized.map(drop)?,
@@ -341,9 +345,9 @@ async fn view_with(replica: &Replica, revision: Revision, timeout: Duration) -> 
 
 /// Waits until the replica has applied `revision`.
 async fn await_revision(replica: &Replica, revision: Revision, timeout: Duration) -> Result<()> {
-    let mut applied = replica.reader.applied();
+    let mut applied = replica.context.state.applied();
     let reached = async {
-        while replica.reader.view().revision() < revision {
+        while replica.context.state.view().revision() < revision {
             if applied.changed().await.is_err() {
                 return Err(Error::ShutDown);
             }
@@ -367,8 +371,9 @@ impl Backend for Local {
 
     fn record_lease_loss(&self, text: String) {
         if let Ok(replica) = self.handle.replica() {
-            replica.counters.leases_lost.fetch_add(1, Ordering::Relaxed);
-            self.runtime().poll(|| replica.events.record_frequent(EventKind::LeaseLost, text));
+            replica.context.counters.leases_lost.fetch_add(1, Ordering::Relaxed);
+            self.runtime()
+                .poll(|| replica.context.events.record_frequent(EventKind::LeaseLost, text));
         }
     }
 
@@ -427,7 +432,7 @@ impl Backend for Local {
         let view = snapshot.view()?;
         let pinned = Some(PinnedSnapshot {
             revision: view.revision(),
-            view: self.handle.replica()?.reader.pin(view),
+            view: self.handle.replica()?.context.state.pin(view),
             expired_upto: snapshot.expired_upto,
         });
         let backend =
@@ -556,15 +561,16 @@ impl Backend for Local {
         op: LeaseOp,
     ) -> Result<Vec<Option<LeaseStatus>>> {
         let (replica, left) = self.wait_for_replica(timeout).await?;
-        replica.health.check_not_fenced()?;
+        health::check_not_fenced(&replica.context)?;
 
         let renew = op == LeaseOp::KeepAlive;
         let calls = ids.chunks(CALL_QUERIES_MAX).map(|ids| {
             let queries = ids.iter().map(|&lease| LeaseQuery { lease, renew });
-            replica.lease_client.ask(queries.collect(), left)
+            replica.leases.ask(queries.collect(), left)
         });
         let answers = try_join_all(calls).await;
-        let times = answers.map_err(|error| replica.health.unless_repairing(error))?.concat();
+        let times =
+            answers.map_err(|error| health::unless_repairing(&replica.context, error))?.concat();
 
         // During a migration, the source decides when a lease ends. A holder whose keepalive
         // succeeded here would keep a lock that the source gives to another client.

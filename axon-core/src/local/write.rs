@@ -28,7 +28,7 @@ use crate::machine::commands::{
 };
 use crate::mvcc::View;
 use crate::raft::proposer::Admitted;
-use crate::raft::replica::Replica;
+use crate::replica::Replica;
 use crate::runtime::{self, codec};
 use crate::sizes::RETURNED_BYTES_MAX;
 use crate::status::write_timer::{WritePhase, WriteTimer};
@@ -165,7 +165,7 @@ impl Local {
         if let Outcome::Conflict(_) = outcome
             && let Ok(replica) = self.handle.replica()
         {
-            replica.counters.transaction_conflicts.fetch_add(1, Ordering::Relaxed);
+            replica.context.counters.transaction_conflicts.fetch_add(1, Ordering::Relaxed);
         }
 
         match (outcome, follow_up) {
@@ -193,11 +193,11 @@ impl Local {
         replica.client.linearize(timeout).await?;
 
         // A caller that has lost its permission must not learn the outcome either.
-        if replica.reader.access().check_authorization(&authorization).is_err() {
+        if replica.context.state.access().check_authorization(&authorization).is_err() {
             return Ok(None);
         }
 
-        let view = replica.reader.view();
+        let view = replica.context.state.view();
         let find = move || {
             let row = |row: &Bytes| view.row(Table::System, row);
             idempotency::earlier_outcome(&key, fingerprint, view.metadata(), row)
@@ -331,7 +331,7 @@ impl Local {
         let current = self.without_expired(newest, consistency, ReadKeys::All, deadline.left());
         let expired_upto = current.await?.expired_upto;
 
-        let reader = replica.reader.clone();
+        let reader = replica.context.state.clone();
         let evaluate = move || {
             let _admitted = admitted;
             Ok(reader.evaluate(command, expired_upto)?)
@@ -384,7 +384,8 @@ impl Local {
 
     /// Returns the highest limits that the cluster has ever had, as far as this replica knows.
     pub(crate) fn highest_limits(&self) -> Limits {
-        let stored = self.handle.replica().ok().and_then(|replica| replica.reader.settings());
+        let stored =
+            self.handle.replica().ok().and_then(|replica| replica.context.state.settings());
         stored.map_or(self.handle.config().limits, |stored| stored.highest_limits)
     }
 
@@ -444,7 +445,7 @@ impl Local {
         let reading = async {
             let replica = self.handle.replica()?;
             super::await_revision(&replica, latest, timeout).await?;
-            let view = replica.reader.view();
+            let view = replica.context.state.view();
             self.scan(move || op_results(&ops, results, &mut bounded_reads(view))).await
         };
 
@@ -488,7 +489,7 @@ async fn open_session(
 ) -> Result<SessionId, Error> {
     // Seed the cluster's settings if nobody has yet. Every write needs a session, so no write
     // comes before them.
-    if replica.reader.settings().is_none() {
+    if replica.context.state.settings().is_none() {
         replica.client.bootstrap(deadline.left()).await?;
     }
 

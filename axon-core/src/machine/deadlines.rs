@@ -3,7 +3,7 @@
 //! * A deadline is part of a key's version. Only the current version is in the index, so an
 //!   overwrite or a delete leaves nothing behind.
 //! * Deadlines are measured by the expiry clock, whose time leaders write into the log. It keeps
-//!   running while the cluster is down, and ignores jumps of a wall clock (`raft/expiry_clock.rs`).
+//!   running while the cluster is down, and ignores jumps of a wall clock (`raft/clocks.rs`).
 //! * A key exists until it is deleted, which the leader does with
 //!   [`ExpireKeys`](super::commands::ExpireKeys). Until then, reads wait or hide the key
 //!   (`local/expiry.rs`).

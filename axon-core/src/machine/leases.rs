@@ -1,7 +1,7 @@
 //! Leases: when a lease ends, the keys that are attached to it are removed.
 //!
 //! * The state has the time to live of each lease, and its keys. The leader decides when a lease
-//!   expires (`raft/lease/lessor.rs`), and proposes that as a command.
+//!   expires (`replica/expiry/lessor.rs`), and proposes that as a command.
 //! * A key has at most one lease, and that lease exists.
 //! * A lease belongs to the user who has created it. Each user has a limit. As in etcd, removing a
 //!   user does not end its leases.

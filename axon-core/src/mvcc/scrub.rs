@@ -4,7 +4,8 @@
 //! checksum of a row detect that another row is missing or outdated. A scrub computes the totals of
 //! all rows, and compares them with those that apply has maintained.
 //!
-//! * A small checkpoint is verified when it is opened. `tasks/scrub.rs` schedules all other scrubs.
+//! * A small checkpoint is verified when it is opened. `replica/integrity/scrub.rs` schedules all
+//!   other scrubs.
 //! * Each chunk is the next range of the current state. A scrub holds no view between its chunks,
 //!   so the engine can reuse its pages. Apply [corrects](super::scrub_progress) the totals of the
 //!   ranges that were read before.

@@ -1,4 +1,4 @@
-//! Changes the membership and the leader through openraft, and starts and stops the Raft core.
+//! Changes the membership and the leader through openraft, purges the log, and stops the Raft core.
 //! Whether a change is wise is up to the caller.
 
 use super::engine::apply::Raft;
@@ -6,6 +6,7 @@ use super::engine::types::{ChangeMembers, TypeConfig, without_log};
 use super::leader::halted;
 use super::peers::Peers;
 use super::peers::message::PeerReply;
+use super::peers::network::ReplicationMarks;
 use super::reader::RaftReader;
 use crate::deadlines::{CORE_STOP_DEADLINE, TRANSFER_DEADLINE};
 use crate::error::{Error, ErrorOutcome, TransportError};
@@ -27,6 +28,7 @@ pub(crate) struct RaftAdmin {
     pub(super) core: Raft,
     pub(super) raft: Arc<RaftReader>,
     pub(super) peers: Arc<Peers>,
+    pub(super) marks: Arc<ReplicationMarks>,
     pub(super) events: Arc<EventBuffer>,
 }
 
@@ -51,6 +53,26 @@ impl RaftAdmin {
     /// Stops only the Raft core: this replica takes no further part in its cluster.
     pub(crate) async fn stop_core(&self) {
         let _ = tokio::time::timeout(CORE_STOP_DEADLINE, self.core.shutdown()).await;
+    }
+
+    /// Purges the log up to `upto`, which a checkpoint must cover.
+    pub(crate) async fn purge_log(&self, upto: u64) -> Result<(), Error> {
+        // openraft purges only what its last snapshot covers. Triggering a snapshot merely tells it
+        // about the last checkpoint.
+        let snapshot = self.core.metrics().borrow_watched().snapshot;
+        let snapshot_index = snapshot.map_or(0, |log_id| log_id.index);
+        let trigger = self.core.trigger();
+        if upto > snapshot_index {
+            without_log(trigger.snapshot()).await.map_err(|fatal| halted(&fatal))?;
+        }
+
+        if upto > self.raft.log().purged_index().unwrap_or(0) {
+            without_log(trigger.purge_log(upto)).await.map_err(|fatal| halted(&fatal))?;
+
+            // openraft may not have the new snapshot yet, and then purges only up to the old one.
+            self.marks.announce_purge(upto.min(snapshot_index));
+        }
+        Ok(())
     }
 
     /// Changes the membership, and waits until the change is committed and

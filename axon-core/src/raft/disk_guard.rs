@@ -1,7 +1,7 @@
 //! Defers or rejects commands while disk space is short.
 //!
-//! `tasks/disk_space.rs` sets the policy at each tick, from the room that each replica reports: its
-//! free space less the footprint of its memtables. Invariants:
+//! `replica/space/disk.rs` sets the policy at each tick, from the room that each replica reports:
+//! its free space less the footprint of its memtables. Invariants:
 //!
 //! * A leader admits only commands whose checkpoint fits on a majority. Their cost limits bound
 //!   what they write, and each tick may spend a quarter of the room on cost limits. So writes slow
@@ -63,7 +63,7 @@ pub(crate) struct WritePolicy {
     pub(crate) rejects_writes: bool,
 }
 
-/// How well this replica's disk keeps up. `health/disk_speed.rs` publishes it at each tick.
+/// How well this replica's disk keeps up. `replica/health/` publishes it at each tick.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct DiskSpeed {
     /// Whether a write to the log, or the next entry to apply, is long overdue.
@@ -98,12 +98,13 @@ impl Default for AppendBudget {
 }
 
 /// Applies the current [`WritePolicy`].
+#[derive(Default)]
 pub(crate) struct DiskGuard {
     policy: watch::Sender<WritePolicy>,
     budget: Mutex<AppendBudget>,
     /// The highest commit index that a leader has reported, even if this replica lacks the entry.
     committed: AtomicU64,
-    speed: watch::Receiver<DiskSpeed>,
+    speed: watch::Sender<DiskSpeed>,
 }
 
 /// Lets one stream of appends pass for a while, regardless of the policy.
@@ -113,14 +114,14 @@ pub(crate) struct HoldBypass {
 }
 
 impl DiskGuard {
-    pub(crate) fn new(speed: watch::Receiver<DiskSpeed>) -> Self {
-        let policy = watch::Sender::default();
-        Self { policy, budget: Mutex::default(), committed: AtomicU64::new(0), speed }
-    }
-
     /// Returns a receiver of the disk's speed.
     pub(crate) fn speed(&self) -> watch::Receiver<DiskSpeed> {
-        self.speed.clone()
+        self.speed.subscribe()
+    }
+
+    /// Publishes the disk's speed, and returns the previous one.
+    pub(crate) fn set_speed(&self, speed: DiskSpeed) -> DiskSpeed {
+        self.speed.send_replace(speed)
     }
 
     /// Returns the free space of the disk at the last tick, or the maximum if it is not monitored.
@@ -267,7 +268,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_paused_follower_holds_back_only_commands() {
-        let disk_guard = DiskGuard::new(watch::Sender::default().subscribe());
+        let disk_guard = DiskGuard::default();
         let mut bypass = HoldBypass::default();
         assert!(disk_guard.wait_to_append(&command(), &mut bypass).await);
 
@@ -294,7 +295,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn entries_that_the_others_cannot_commit_pass() {
-        let disk_guard = DiskGuard::new(watch::Sender::default().subscribe());
+        let disk_guard = DiskGuard::default();
         let mut bypass = HoldBypass::default();
         disk_guard.set_policy(WritePolicy { pauses_replication: true, ..WritePolicy::default() });
         disk_guard.record_heartbeat(&heartbeat(6));
@@ -341,7 +342,7 @@ mod tests {
             let policy = WritePolicy { majority, rejects_writes, ..WritePolicy::default() };
 
             let verdicts = [&put, &delete_once, &delete, &settle].map(|command| {
-                let disk_guard = DiskGuard::new(watch::Sender::default().subscribe());
+                let disk_guard = DiskGuard::default();
                 disk_guard.set_policy(policy);
                 disk_guard.check(&encoded(cost_limit, command.clone()))
             });
@@ -351,7 +352,7 @@ mod tests {
 
     #[test]
     fn each_tick_has_a_budget_for_clients_and_one_for_housekeeping() {
-        let disk_guard = DiskGuard::new(watch::Sender::default().subscribe());
+        let disk_guard = DiskGuard::default();
         let majority = Headroom { room: 400, ..Headroom::default() };
         let delete = encoded(60, Delete { key: "k".into() });
 

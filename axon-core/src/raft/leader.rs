@@ -28,7 +28,7 @@ pub(super) const LEADER_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Access to the leader, whether it is this replica or another one.
 pub(crate) struct LeaderClient {
-    pub(super) raft: Raft,
+    pub(crate) raft: Raft,
     pub(super) log: Log,
     pub(crate) peers: Arc<Peers>,
     pub(super) reader: StateReader,

@@ -32,9 +32,9 @@ const HOUSEKEEPING_DEADLINE: Duration = Duration::from_secs(5);
 /// Admits commands, stamps them, and appends them to this leader's log.
 pub(crate) struct LeaderWriter {
     pub(crate) leader: Arc<LeaderClient>,
-    pub(super) disk_guard: Arc<DiskGuard>,
-    pub(super) clocks: Arc<Clocks>,
-    pub(super) counters: Arc<ReplicaCounters>,
+    pub(crate) disk_guard: Arc<DiskGuard>,
+    pub(crate) clocks: Arc<Clocks>,
+    pub(crate) counters: Arc<ReplicaCounters>,
     pub(super) slow_log: SlowLog,
 }
 

@@ -78,11 +78,11 @@ struct PendingCommand {
 }
 
 impl Proposer {
-    pub(crate) fn start(writer: Arc<LeaderWriter>) -> Self {
+    /// Returns the proposer, and the task that sends its commands.
+    pub(crate) fn new(writer: Arc<LeaderWriter>) -> (Self, impl Future<Output = ()>) {
         let (queue, pending) = mpsc::unbounded_channel();
         let counters = writer.counters.clone();
-        runtime::spawn(dispatch(writer, pending));
-        Self { queue, in_flight: watch::Sender::new(()), counters }
+        (Self { queue, in_flight: watch::Sender::new(()), counters }, dispatch(writer, pending))
     }
 
     /// Returns the number of commands in flight.

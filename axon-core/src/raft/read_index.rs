@@ -33,6 +33,7 @@ const CALLERS_WAIT_MAX: Duration = Duration::from_millis(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Serves the linearizable reads of one replica.
+#[derive(Clone)]
 pub(crate) struct ReadIndex {
     queue: mpsc::UnboundedSender<PendingRead>,
 }
@@ -63,10 +64,13 @@ enum RoundError {
 }
 
 impl ReadIndex {
-    pub(crate) fn start(leader_client: Arc<LeaderClient>, counters: Arc<ReplicaCounters>) -> Self {
+    /// Returns the handle, and the task that serves its reads.
+    pub(crate) fn new(
+        leader_client: Arc<LeaderClient>,
+        counters: Arc<ReplicaCounters>,
+    ) -> (Self, impl Future<Output = ()>) {
         let (queue, reads) = mpsc::unbounded_channel();
-        runtime::spawn(run_rounds(leader_client, counters, reads));
-        Self { queue }
+        (Self { queue }, run_rounds(leader_client, counters, reads))
     }
 
     /// Returns once this replica has applied every write that was acknowledged before the call.
@@ -75,7 +79,7 @@ impl ReadIndex {
     }
 
     /// Returns the index that a linearizable read on any replica must wait for. For the leader.
-    pub(crate) async fn index(&self, timeout: Duration) -> Result<LogIndex, Error> {
+    pub(super) async fn index(&self, timeout: Duration) -> Result<LogIndex, Error> {
         self.wait(timeout, WaitFor::Index).await
     }
 

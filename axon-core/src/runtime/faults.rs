@@ -49,8 +49,8 @@ impl FaultLatch {
         });
     }
 
-    /// Records the error of a read that has changed nothing. `tasks/repair.rs` decides what follows
-    /// from damage; any other error is a fault.
+    /// Records the error of a read that has changed nothing. `replica/integrity/repair.rs` decides
+    /// what follows from damage; any other error is a fault.
     pub(crate) fn report_failed_read(&self, error: &StorageError) {
         if error.is_corrupt() {
             self.0.damage.get_or_init(|| error.clone());

@@ -34,7 +34,7 @@ pub const BUGS: [Bug; 44] = [
         name: "EndlessSwaps",
         run: scaling::run,
         edits: &[Patch {
-            file: "tasks/membership/planner.rs",
+            file: "replica/membership/planner.rs",
             code: "placement >= current",
             with: "$CODE && !($BUG && placement == current)",
         }],
@@ -44,7 +44,7 @@ pub const BUGS: [Bug; 44] = [
         name: "KeepVoteOnStop",
         run: scaling::run,
         edits: &[Patch {
-            file: "tasks/membership/planner.rs",
+            file: "replica/membership/planner.rs",
             code: "_ if hands_over",
             with: "$CODE && !$BUG",
         }],
@@ -64,11 +64,11 @@ pub const BUGS: [Bug; 44] = [
         name: "AckBeforeCommit",
         run,
         edits: &[Patch {
-            file: "raft/client.rs",
+            file: "replica/client.rs",
             code: "let trace = Trace::current()",
             with: "use crate::machine::commands::{Command, PutOutcome};
-                if $BUG && self.health.raft.is_leader() && let Command::Put(put) = &command.command {
-                    let view = self.leader_client.reader.view();
+                if $BUG && self.context.raft.is_leader() && let Command::Put(put) = &command.command {
+                    let view = self.context.state.view();
                     let previous = view.get(&put.key)?.map(|pair| pair.mod_revision);
                     let guess = Outcome::Put(PutOutcome { revision: view.revision().next(), previous });
                     let proposed = Box::pin(self.proposer.propose(encoded, None, timeout, None));
@@ -101,9 +101,9 @@ pub const BUGS: [Bug; 44] = [
         name: "LocalReads",
         run,
         edits: &[Patch {
-            file: "raft/client.rs",
-            code: "let Some(paused) = self.health.paused()",
-            with: "if $BUG { return Ok(self.leader_client.reader.view().position().index); } $CODE",
+            file: "replica/client.rs",
+            code: "let Some(paused) = health::paused(&self.context)",
+            with: "if $BUG { return Ok(self.context.state.view().position().index); } $CODE",
         }],
     },
     // The sync marker after the last group is in the same block as that group.
@@ -259,7 +259,7 @@ pub const BUGS: [Bug; 44] = [
         name: "ForgottenLeases",
         run: run_with_lessees,
         edits: &[Patch {
-            file: "raft/lease/lessor.rs",
+            file: "replica/expiry/lessor.rs",
             code: "leases::lease_of(&key)",
             with: "$CODE.filter(|_| !$BUG)",
         }],
@@ -269,7 +269,7 @@ pub const BUGS: [Bug; 44] = [
         name: "EarlyExpiry",
         run: run_with_lessees,
         edits: &[Patch {
-            file: "raft/lease/deadlines.rs",
+            file: "replica/expiry/lease_deadlines.rs",
             code: "at.saturating_add(known.ttl)",
             with: "if $BUG { at + known.ttl / 2 } else { $CODE }",
         }],
@@ -279,7 +279,7 @@ pub const BUGS: [Bug; 44] = [
         name: "LateExpiry",
         run: run_with_lessees,
         edits: &[Patch {
-            file: "raft/lease/deadlines.rs",
+            file: "replica/expiry/lease_deadlines.rs",
             code: "at.saturating_add(known.ttl)",
             with: "$CODE + if $BUG { 60_000 } else { 0 }",
         }],
@@ -346,7 +346,7 @@ pub const BUGS: [Bug; 44] = [
         name: "UnreachableStays",
         run: liveness::run,
         edits: &[Patch {
-            file: "tasks/leadership.rs",
+            file: "replica/membership/leadership.rs",
             code: "} else if is_unreachable {",
             with: "} else if $BUG { None $CODE",
         }],
@@ -366,8 +366,8 @@ pub const BUGS: [Bug; 44] = [
         name: "ExpireInOutage",
         run: liveness::run,
         edits: &[Patch {
-            file: "raft/lease/lessor.rs",
-            code: "self.writer.leader.peers.is_acknowledged()",
+            file: "replica/expiry/lessor.rs",
+            code: "self.context.peers.is_acknowledged()",
             with: "($BUG || $CODE)",
         }],
     },
@@ -456,7 +456,7 @@ pub const BUGS: [Bug; 44] = [
  name: "NoFirstCheck",
  run: identity::run,
  edits: &[Patch {
- file: "tasks/fencing.rs",
+ file: "replica/membership/fence.rs",
  code: "Verdict::Pending(_) =>",
  with: "Verdict::Pending(_) if !$BUG =>",
 },],
@@ -466,7 +466,7 @@ pub const BUGS: [Bug; 44] = [
  name: "OwnTwin",
  run: identity::run,
  edits: &[Patch {
- file: "tasks/fencing.rs",
+ file: "replica/membership/fence.rs",
  code: "(true, true) => Occupant::ThisProcess",
  with: "(true, true) if $BUG => Occupant::OtherCluster, $CODE",
 },],
@@ -476,7 +476,7 @@ pub const BUGS: [Bug; 44] = [
  name: "IgnoreOriginal",
  run: identity::run,
  edits: &[Patch {
- file: "tasks/fencing.rs",
+ file: "replica/membership/fence.rs",
  code: "pong.boot == myself.boot",
  with: "$CODE || $BUG",
 },],

@@ -6,6 +6,7 @@ use super::{ArchiveJob, Archiver};
 use crate::archive::error::{ArchiveError, Result};
 use crate::archive::objects::{BaseBackup, OBJECT_BYTES, Point};
 use crate::mvcc::transfer::SnapshotSource;
+use crate::replica::backups::export;
 use crate::runtime;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ const PART_ATTEMPTS: usize = 5;
 
 /// Runs until the replica stops.
 pub(super) async fn run(archiver: Arc<Archiver>) {
-    let mut ticks = archiver.parts.ticks.clone();
+    let mut ticks = archiver.context.ticks.clone();
     let mut listed_at: Option<Instant> = None;
 
     loop {
@@ -51,12 +52,12 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
 fn listing_interval(archiver: &Archiver) -> Duration {
     let is_verified =
         archiver.known().catalog.current_backup().and_then(BaseBackup::success).is_some();
-    if is_verified { archiver.slow_interval() } else { archiver.config.archive_interval }
+    if is_verified { archiver.slow_interval() } else { archiver.context.config.archive_interval }
 }
 
 fn must_upload(archiver: &Archiver) -> bool {
-    let is_due =
-        archiver.known().catalog.is_backup_due(archiver.config.archive_base_backup_interval);
+    let interval = archiver.context.config.archive_base_backup_interval;
+    let is_due = archiver.known().catalog.is_backup_due(interval);
     is_due && archiver.is_maintainer()
 }
 
@@ -72,15 +73,16 @@ async fn list_and_upload(archiver: &Archiver) -> Result<()> {
 /// Uploads a snapshot of the state: its parts, and then the manifest that completes the base
 /// backup.
 async fn upload(archiver: &Archiver) -> Result<()> {
-    let Archiver { parts, folder, config, .. } = archiver;
-    let source = parts.exporter.snapshot(config.request_timeout).await?;
+    let Archiver { context, folder, .. } = archiver;
+    let config = &context.config;
+    let source = export::snapshot(context, &archiver.client, config.request_timeout).await?;
     let summary = source.summary();
     let point = Point::of_checkpoint(summary);
 
     // Wait until the archived log has reached this state, and was compared with this replica's log.
     // Otherwise a copy of the cluster could add a base backup that does not belong to the archived
     // log.
-    let mut ticks = parts.ticks.clone();
+    let mut ticks = context.ticks.clone();
     let log_reaches_it = async {
         while archiver.known().catalog.head.index < point.index {
             ticks.next().await;
@@ -134,7 +136,7 @@ async fn upload_parts(
             if failures == PART_ATTEMPTS {
                 return Err(error);
             }
-            sleep(archiver.config.archive_interval).await;
+            sleep(archiver.context.config.archive_interval).await;
         }
     }
 }

@@ -5,6 +5,7 @@ use super::Archiver;
 use crate::archive::error::Result;
 use crate::archive::folder::separate_damage;
 use crate::archive::heads::HeadObject;
+use crate::replica::health;
 use crate::runtime;
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs until the archive is read.
 pub(super) async fn run(archiver: Arc<Archiver>) {
-    let peers = &archiver.parts.peers;
+    let peers = &archiver.context.peers;
     let publish = |index| peers.rollbacks().set_archived_index(Some(index));
 
     let mut reading = pin!(keep_reading(&archiver));
@@ -31,7 +32,7 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
     publish(index);
 
     // Once there is a leader, only a copy can be ahead, which must not stop the cluster.
-    let mut ticks = archiver.parts.ticks.clone();
+    let mut ticks = archiver.context.ticks.clone();
     while peers.contact().last().is_none() {
         ticks.next().await;
     }
@@ -47,7 +48,8 @@ async fn keep_reading(archiver: &Archiver) -> u64 {
         }
 
         let is_urgent = begun.elapsed() < READ_DEADLINE;
-        let pause = if is_urgent { RETRY_INTERVAL } else { archiver.config.archive_interval };
+        let pause =
+            if is_urgent { RETRY_INTERVAL } else { archiver.context.config.archive_interval };
         tokio::time::sleep(pause).await;
     }
 }
@@ -59,7 +61,7 @@ async fn archived_index(archiver: &Archiver, begun: Instant) -> Result<u64> {
 
     // After the deadline, this cluster may have started, and marked the fork itself.
     let is_in_time = begun.elapsed() < READ_DEADLINE;
-    let is_ahead = head.index.0 > archiver.parts.health.progress().last_index;
+    let is_ahead = head.index.0 > health::progress(&archiver.context).last_index;
     let is_forked = is_in_time && is_ahead && folder.fork().await?.is_some();
     Ok(if is_forked { 0 } else { head.index.0 })
 }

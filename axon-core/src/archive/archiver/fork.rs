@@ -18,8 +18,8 @@ pub(super) async fn mark(archiver: &Archiver) -> Result<()> {
 
 /// Goes back through the segments until one ends with entries that this replica has, too.
 async fn last_shared_point(archiver: &Archiver) -> Result<Option<Point>> {
-    let Archiver { parts, folder, .. } = archiver;
-    let applied = *parts.reader.applied().borrow();
+    let Archiver { context, folder, .. } = archiver;
+    let applied = *context.state.applied().borrow();
 
     let firsts = folder.segments().await?.into_iter().rev();
     for first in firsts.filter(|first| *first <= applied) {
@@ -30,7 +30,7 @@ async fn last_shared_point(archiver: &Archiver) -> Result<Option<Point>> {
         {
             return Ok(Some(head.point));
         }
-        if !parts.unarchived.has_entry(first) {
+        if !archiver.unarchived.has_entry(first) {
             break;
         }
     }
@@ -42,7 +42,7 @@ async fn last_shared_point(archiver: &Archiver) -> Result<Option<Point>> {
 pub(super) async fn has_same_log(archiver: &Archiver, head: &Head) -> Result<Option<bool>> {
     let Some(theirs) = head.fingerprint else { return Ok(None) };
 
-    let entries = archiver.parts.unarchived.clone();
+    let entries = archiver.unarchived.clone();
     let range = theirs.first..head.index.next();
     let bytes_max = usize::MAX;
     let records = runtime::blocking(move || entries.read(range, bytes_max)).await?;

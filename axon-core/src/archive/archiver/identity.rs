@@ -21,7 +21,8 @@ use xxhash_rust::xxh3::xxh3_128;
 /// Returns the id of the archive, which it begins if the location is new. Returns `None` if that
 /// has to wait for a quorum.
 pub(super) async fn establish(archiver: &Archiver) -> Result<Option<u128>> {
-    let Archiver { parts, folder, config, .. } = archiver;
+    let Archiver { context, folder, .. } = archiver;
+    let config = &context.config;
     let is_unmounted = is_unmounted(archiver).await;
     archiver.known().is_unmounted = is_unmounted;
     if let Some(id) = recorded(archiver).await? {
@@ -29,7 +30,7 @@ pub(super) async fn establish(archiver: &Archiver) -> Result<Option<u128>> {
     }
 
     // A replica that lags may not have applied the record yet.
-    if parts.client.bootstrap(config.request_timeout).await.is_err() {
+    if archiver.client.bootstrap(config.request_timeout).await.is_err() {
         return Ok(None);
     }
     if let Some(id) = recorded(archiver).await? {
@@ -46,8 +47,8 @@ pub(super) async fn establish(archiver: &Archiver) -> Result<Option<u128>> {
     // Another replica may be faster, so only the state tells which id counts.
     let record = RecordArchive { location: location(archiver), id };
     let recording = async {
-        parts.client.propose(&LoggedCommand::repeatable(record), config.request_timeout).await?;
-        parts.client.linearize(config.request_timeout).await
+        archiver.client.propose(&LoggedCommand::repeatable(record), config.request_timeout).await?;
+        archiver.client.linearize(config.request_timeout).await
     };
     if let Err(error) = recording.await {
         tracing::debug!("postponed recording the archive: {error}");
@@ -67,11 +68,11 @@ pub(super) async fn check(archiver: &Archiver, id: u128) -> Result<()> {
 /// Reports whether the archive is a directory on a local disk, which nobody has asked for.
 async fn is_unmounted(archiver: &Archiver) -> bool {
     let Some(directory) = archiver.folder.archive.directory.clone() else { return false };
-    if archiver.config.archive_local {
+    if archiver.context.config.archive_local {
         return false;
     }
 
-    let data_dir = archiver.config.data_dir.clone();
+    let data_dir = archiver.context.config.data_dir.clone();
     runtime::blocking(move || {
         let mut local = data_dir.as_deref().into_iter().chain([Path::new("/")]);
         let archive = file_system(&directory);
@@ -87,7 +88,7 @@ fn file_system(path: &Path) -> Option<u64> {
 
 /// Reads the id of the archive from this replica's state.
 async fn recorded(archiver: &Archiver) -> Result<Option<u128>> {
-    let view = archiver.parts.reader.view();
+    let view = archiver.context.state.view();
     let key = RecordArchive::row_key(location(archiver));
     let row = runtime::blocking(move || view.row(Table::System, &key)).await?;
 

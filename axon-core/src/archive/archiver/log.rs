@@ -10,10 +10,11 @@
 //! * A replica compares each new head with its own log. If they differ, it marks the [`fork`] and
 //!   stops archiving.
 //! * A replica keeps its log until it has seen it in the archive, within the limits that
-//!   `raft/purge.rs` sets, and passes it on if it stops (`raft/unarchived/`). When no replica has
-//!   the next entry any more, the chain continues after a gap, which is a segment without entries.
+//!   `replica/space/purge.rs` sets, and passes it on if it stops (`replica/backups/unarchived.rs`).
+//!   When no replica has the next entry any more, the chain continues after a gap, which is a
+//!   segment without entries.
 
-use super::{ArchiveJob, Archiver, ArchiverParts, ArchiverRole, fork, identity};
+use super::{ArchiveJob, Archiver, ArchiverRole, fork, identity};
 use crate::archive::error::{ArchiveError, Result};
 use crate::archive::folder::separate_damage;
 use crate::archive::heads::HeadObject;
@@ -21,7 +22,9 @@ use crate::archive::objects::{ArchiveSegment, BLOCK_BYTES, EntryBlock, Head, OBJ
 use crate::archive::users;
 use crate::machine::metadata::VERSION_3;
 use crate::raft::ticker::Ticks;
-use crate::raft::unarchived::Unarchived;
+use crate::replica::backups::unarchived::Unarchived;
+use crate::replica::context::ReplicaContext;
+use crate::replica::health;
 use crate::runtime;
 use crate::storage::space::DiskPressure;
 use crate::types::LogIndex;
@@ -48,15 +51,15 @@ const ENTRY_BYTES_MAX: u64 = 64 << 20;
 
 /// Runs until the replica stops, or the archive turns out to be another's.
 pub(super) async fn run(archiver: Arc<Archiver>, mut stopping: watch::Receiver<bool>) {
-    let parts = &archiver.parts;
-    let mut ticks = parts.ticks.clone();
-    while !(parts.raft.has_joined() || *stopping.borrow()) {
+    let context = &archiver.context;
+    let mut ticks = context.ticks.clone();
+    while !(context.raft.has_joined() || *stopping.borrow()) {
         ticks.next().await;
     }
 
     let mut writer = SegmentWriter::new(&archiver);
-    while parts.health.fault().is_none() && parts.files.corrupt.get().is_none() {
-        let due = runtime::now() + archiver.config.archive_interval;
+    while health::fault(context).is_none() && context.files.corrupt.get().is_none() {
+        let due = runtime::now() + archiver.context.config.archive_interval;
         writer.is_last_round = *stopping.borrow();
         let mut result = writer.round().await;
 
@@ -74,7 +77,7 @@ pub(super) async fn run(archiver: Arc<Archiver>, mut stopping: watch::Receiver<b
 
         // Pings report this id, so that peers leave a role only to a replica that can write.
         let writable_id = if round == Some(UploadOutcome::Unable) { None } else { writer.id };
-        parts.state.send_modify(|state| state.writable_id = writable_id);
+        context.archiving.send_modify(|state| state.writable_id = writable_id);
 
         // A backlog is uploaded without a pause, even in the last round.
         if round == Some(UploadOutcome::More) {
@@ -86,7 +89,7 @@ pub(super) async fn run(archiver: Arc<Archiver>, mut stopping: watch::Receiver<b
 
         tokio::select! {
             () = sleep_until(due) => {}
-            () = space_is_needed(parts, &mut ticks), if round == Some(UploadOutcome::Done) => {
+            () = space_is_needed(context, &mut ticks), if round == Some(UploadOutcome::Done) => {
                 // Otherwise early rounds would shorten the wait before a takeover or a gap.
                 writer.unchanged = writer.unchanged.saturating_sub(1);
             }
@@ -94,18 +97,18 @@ pub(super) async fn run(archiver: Arc<Archiver>, mut stopping: watch::Receiver<b
         }
     }
 
-    parts.state.send_modify(|state| state.writable_id = None);
+    context.archiving.send_modify(|state| state.writable_id = None);
 }
 
 /// Waits until there is disk pressure and more entries are applied. They can be purged only once
 /// they are archived.
-async fn space_is_needed(parts: &ArchiverParts, ticks: &mut Ticks) {
-    let applied = || *parts.reader.applied().borrow();
+async fn space_is_needed(context: &ReplicaContext, ticks: &mut Ticks) {
+    let applied = || *context.state.applied().borrow();
     let applied_before = applied();
 
     loop {
         ticks.after(HURRIED_INTERVAL).await;
-        let is_under_pressure = parts.disk_guard.policy().own.level >= DiskPressure::Mild;
+        let is_under_pressure = context.disk_guard.policy().own.level >= DiskPressure::Mild;
         if is_under_pressure && applied() > applied_before {
             return;
         }
@@ -170,8 +173,8 @@ impl<'a> SegmentWriter<'a> {
 
     /// Reads the head, and uploads at most one segment.
     async fn round(&mut self) -> Result<UploadOutcome> {
-        let parts = &self.archiver.parts;
-        if !parts.raft.has_joined() {
+        let context = &self.archiver.context;
+        if !context.raft.has_joined() {
             return Ok(UploadOutcome::Unable);
         }
         let Some(archive_id) = self.identify().await? else { return Ok(UploadOutcome::Unable) };
@@ -182,10 +185,10 @@ impl<'a> SegmentWriter<'a> {
             return Ok(UploadOutcome::Unable);
         }
 
-        let has_new_entries = self.head.index < *parts.reader.applied().borrow();
+        let has_new_entries = self.head.index < *context.state.applied().borrow();
         let is_new_archive = self.head.is_empty();
         let continues_chain = has_new_entries && !is_new_archive;
-        if continues_chain && !parts.unarchived.has_entry(self.head.index.next()) {
+        if continues_chain && !self.archiver.unarchived.has_entry(self.head.index.next()) {
             if self.is_next_entry_lost(archive_id) {
                 return self.write(NextSegment::Gap).await;
             }
@@ -208,15 +211,15 @@ impl<'a> SegmentWriter<'a> {
 
     /// Reports whether no replica is going to upload the next entry, which this one has purged.
     fn is_next_entry_lost(&self, archive_id: u128) -> bool {
-        let waited = self.archiver.config.archive_interval * self.unchanged;
+        let waited = self.archiver.context.config.archive_interval * self.unchanged;
         let has_waited_enough = self.unchanged >= GAP_INTERVALS && waited >= GAP_AFTER_MIN;
-        let is_alone = self.archiver.parts.raft.member_ids().len() == 1;
+        let is_alone = self.archiver.context.raft.member_ids().len() == 1;
         (has_waited_enough || is_alone) && self.archiver.peers_with(archive_id).next().is_none()
     }
 
     /// Reports whether it is up to this replica to write.
     fn should_write(&self, archive_id: u128) -> bool {
-        let takeover_lag = self.archiver.config.archive_interval * TAKEOVER_INTERVALS;
+        let takeover_lag = self.archiver.context.config.archive_interval * TAKEOVER_INTERVALS;
         let is_abandoned =
             self.unchanged >= TAKEOVER_INTERVALS && self.archiver.known().lag >= takeover_lag;
         self.archiver.is_chosen(archive_id, ArchiverRole::LogWriter)
@@ -285,19 +288,19 @@ impl<'a> SegmentWriter<'a> {
 
     /// Tries to apply everything that was committed before the call, and reports whether it has.
     async fn catch_up(&self) -> bool {
-        let parts = &self.archiver.parts;
+        let context = &self.archiver.context;
         if self.is_last_round {
             return false;
         }
 
         // This waits as a linearizable read does. In a new cluster, it also records the settings.
-        parts.client.bootstrap(parts.peers.deadline(QUORUM_DEADLINE)).await.is_ok()
+        self.archiver.client.bootstrap(context.peers.deadline(QUORUM_DEADLINE)).await.is_ok()
     }
 
     /// Compares the head with this replica's log, and publishes it if they agree. Returns `false`
     /// if the replica is too far behind to tell.
     async fn check_and_publish_head(&self) -> Result<bool> {
-        let parts = &self.archiver.parts;
+        let context = &self.archiver.context;
         let head = &self.head;
         if self.archiver.known().catalog.head == *head {
             return Ok(true);
@@ -305,7 +308,7 @@ impl<'a> SegmentWriter<'a> {
 
         // Only committed entries are archived. So a head that is ahead of a replica which has
         // caught up is from another log.
-        let is_behind = || *parts.reader.applied().borrow() < head.index;
+        let is_behind = || *context.state.applied().borrow() < head.index;
         let has_caught_up = is_behind() && self.catch_up().await;
         if is_behind() {
             return if has_caught_up { Err(ArchiveError::Diverged(head.index)) } else { Ok(false) };
@@ -316,15 +319,15 @@ impl<'a> SegmentWriter<'a> {
 
         // The log keeps the entries of the fingerprint as well, for the next comparison.
         let needed = head.fingerprint.map_or(head.index.next(), |fingerprint| fingerprint.first);
-        parts.state.send_modify(|state| state.needed = Some(needed));
-        parts.unarchived.forget_before(needed).await;
+        context.archiving.send_modify(|state| state.needed = Some(needed));
+        self.archiver.unarchived.forget_before(needed).await;
         self.archiver.known().catalog.head = head.clone();
         Ok(true)
     }
 
     /// Returns the current state of this replica.
     async fn observe(&self) -> UploadTarget {
-        let reader = &self.archiver.parts.reader;
+        let reader = &self.archiver.context.state;
         let now = runtime::wall_clock_millis();
         let has_caught_up = self.catch_up().await;
 
@@ -371,7 +374,7 @@ impl<'a> SegmentWriter<'a> {
         // Without a new segment only the time differs, and the known head may have a later one.
         self.head = std::cmp::max_by_key(head, self.head.clone(), Head::order);
         if !has_backlog || self.written.elapsed() >= HEAD_PAUSE {
-            let may_move = self.archiver.parts.reader.cluster_version() >= VERSION_3;
+            let may_move = self.archiver.context.state.cluster_version() >= VERSION_3;
             self.stored.write(folder, self.head.clone(), may_move).await?;
             self.written = runtime::now();
         }
@@ -390,7 +393,7 @@ impl<'a> SegmentWriter<'a> {
         match link {
             NextSegment::Gap => segment.head.skip(target.point),
             NextSegment::Entries => {
-                let entries = self.archiver.parts.unarchived.clone();
+                let entries = self.archiver.unarchived.clone();
                 segment =
                     runtime::paced(move || fill(segment, &entries, target.point.index)).await?;
             }

@@ -25,73 +25,49 @@ use super::catalog::Catalog;
 use super::error::{ArchiveError, Result};
 use super::folder::ArchiveFolder;
 use crate::config::Config;
-use crate::mvcc::StateReader;
-use crate::raft::archiving::ArchivingState;
-use crate::raft::client::RaftClient;
-use crate::raft::disk_guard::DiskGuard;
-use crate::raft::exporter::Exporter;
-use crate::raft::health::Health;
-use crate::raft::health::files::FileHealth;
-use crate::raft::peers::Peers;
-use crate::raft::reader::RaftReader;
-use crate::raft::ticker::Ticks;
-use crate::raft::unarchived::Unarchived;
-use crate::runtime::{self, TaskSet, lock};
+use crate::replica::Replica;
+use crate::replica::backups::unarchived::Unarchived;
+use crate::replica::client::RaftClient;
+use crate::replica::context::ReplicaContext;
+use crate::runtime::{self, lock};
 use crate::storage::StorageEngine;
 use crate::types::NodeId;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// What the archiver reads of its replica, and where it reports.
-pub(crate) struct ArchiverParts {
-    pub(crate) raft: Arc<RaftReader>,
-    pub(crate) health: Arc<Health>,
-    pub(crate) client: Arc<RaftClient>,
-    pub(crate) exporter: Arc<Exporter>,
-    pub(crate) unarchived: Arc<Unarchived>,
-    pub(crate) reader: StateReader,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) disk_guard: Arc<DiskGuard>,
-    pub(crate) files: Arc<FileHealth>,
-    pub(crate) ticks: Ticks,
-    pub(crate) state: watch::Sender<ArchivingState>,
-}
-
-/// Starts the archiver's `tasks`. It uploads the last entries once `stopping` turns `true`.
-/// `scratch_engine` creates the engine for a temporary state, into which the archive is restored to
-/// verify it.
+/// Starts the archiver's tasks. `scratch_engine` creates the engine for a temporary state, into
+/// which the archive is restored to verify it.
 pub(crate) fn start(
-    tasks: &TaskSet,
-    parts: ArchiverParts,
-    stopping: watch::Receiver<bool>,
+    replica: &Replica,
     archive: Archive,
-    config: Arc<Config>,
     scratch_engine: impl FnOnce(&Config) -> Arc<dyn StorageEngine>,
 ) {
+    let Replica { context, tasks, .. } = replica;
     let archiver = Arc::new(Archiver {
-        folder: ArchiveFolder { archive, cluster_id: parts.peers.myself().cluster_id },
-        parts,
-        config,
+        context: context.clone(),
+        client: replica.client.clone(),
+        unarchived: replica.unarchived.clone(),
+        folder: ArchiveFolder { archive, cluster_id: context.identity.cluster_id },
         known: Mutex::default(),
         listing: tokio::sync::Mutex::default(),
     });
     tasks.spawn(floor::run(archiver.clone()));
     tasks.spawn(report::run(archiver.clone()));
-    tasks.spawn(log::run(archiver.clone(), stopping));
+    tasks.spawn(log::run(archiver.clone(), context.archive_stop.subscribe()));
     tasks.spawn(retention::propose(archiver.clone()));
     tasks.spawn(base_backups::run(archiver.clone()));
 
-    let engine = scratch_engine(&verification::config(&archiver.config));
+    let engine = scratch_engine(&verification::config(&archiver.context.config));
     tasks.spawn(verification::run(archiver, engine));
 }
 
 /// What the tasks share.
 struct Archiver {
-    parts: ArchiverParts,
+    context: Arc<ReplicaContext>,
+    client: Arc<RaftClient>,
+    unarchived: Arc<Unarchived>,
     folder: ArchiveFolder,
-    config: Arc<Config>,
     known: Mutex<Known>,
     /// Keeps an older listing of the base backups from replacing a newer one.
     listing: tokio::sync::Mutex<()>,
@@ -144,13 +120,13 @@ impl Archiver {
 
     /// The interval of all that is less urgent than the log: by default a minute.
     fn slow_interval(&self) -> Duration {
-        12 * self.config.archive_interval
+        12 * self.context.config.archive_interval
     }
 
     /// Returns the reachable peers that can write the archive `id`.
     fn peers_with(&self, id: u128) -> impl Iterator<Item = NodeId> {
-        self.parts.raft.member_ids().into_iter().filter(move |member| {
-            let report = self.parts.peers.report(*member);
+        self.context.raft.member_ids().into_iter().filter(move |member| {
+            let report = self.context.peers.report(*member);
             report.is_some_and(|report| report.is_alive() && report.pong.archive == Some(id))
         })
     }
@@ -158,7 +134,7 @@ impl Archiver {
     /// Reports whether this replica is the first choice for `role`, among those that can write the
     /// archive `id`. Of equally suited replicas, that is the one with the highest node id.
     fn is_chosen(&self, id: u128, role: ArchiverRole) -> bool {
-        let leader = self.parts.raft.leader().map(|leader| leader.id);
+        let leader = self.context.raft.leader().map(|leader| leader.id);
         let rank = |member| {
             let is_preferred = match role {
                 ArchiverRole::LogWriter => Some(member) == leader,
@@ -166,13 +142,13 @@ impl Archiver {
             };
             (is_preferred, member)
         };
-        self.peers_with(id).all(|peer| rank(peer) <= rank(self.parts.raft.id()))
+        self.peers_with(id).all(|peer| rank(peer) <= rank(self.context.raft.id()))
     }
 
     /// Reports whether this replica is the chosen maintainer, and does not lag behind its leader.
     fn is_maintainer(&self) -> bool {
-        let Some(id) = self.parts.state.borrow().writable_id else { return false };
-        self.is_chosen(id, ArchiverRole::Maintainer) && self.parts.raft.is_caught_up()
+        let Some(id) = self.context.archiving.borrow().writable_id else { return false };
+        self.is_chosen(id, ArchiverRole::Maintainer) && self.context.raft.is_caught_up()
     }
 
     /// Brings the base backups in the catalog up to date, and looks for the mark of a fork.

@@ -5,7 +5,7 @@ use super::{ArchiveJob, Archiver, JobFailure, Known};
 use crate::archive::encryption::Encryption;
 use crate::archive::error::ArchiveError;
 use crate::archive::objects::{BaseBackup, time};
-use crate::raft::archiving::ArchiveProblems;
+use crate::replica::context::archiving::ArchiveProblems;
 use crate::runtime;
 use crate::status::{ArchivePoint, ArchiveStatus};
 use crate::types::LogIndex;
@@ -23,7 +23,7 @@ const SAMPLES_MAX: usize = 4096;
 
 /// Runs until the replica stops.
 pub(super) async fn run(archiver: Arc<Archiver>) {
-    let mut ticks = archiver.parts.ticks.clone();
+    let mut ticks = archiver.context.ticks.clone();
     let mut backlog = Backlog::default();
     let mut successes = Successes { digest: 0, changed_at: runtime::now() };
 
@@ -35,8 +35,9 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
 
 /// Hands the current status and problems to the replica.
 fn publish(archiver: &Archiver, backlog: &mut Backlog, successes: &mut Successes) {
-    let Archiver { parts, folder, config, .. } = archiver;
-    let applied = *parts.reader.applied().borrow();
+    let Archiver { context, folder, .. } = archiver;
+    let config = &context.config;
+    let applied = *context.state.applied().borrow();
     let mut known = archiver.known();
     known.lag = backlog.update_lag(applied, known.catalog.head.index);
     successes.update(&known.catalog.backups);
@@ -59,7 +60,7 @@ fn publish(archiver: &Archiver, backlog: &mut Backlog, successes: &mut Successes
         unverified: unverified(&known, interval, successes.changed_at.elapsed()),
     };
 
-    parts.state.send_modify(|state| {
+    context.archiving.send_modify(|state| {
         state.status = Some(status);
         state.problems = problems;
     });

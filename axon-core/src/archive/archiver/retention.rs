@@ -16,16 +16,17 @@ use std::sync::Arc;
 
 /// Has the cluster record this replica's retention, if that is the longest so far.
 pub(super) async fn propose(archiver: Arc<Archiver>) {
-    let Archiver { parts, config, .. } = &*archiver;
+    let context = &archiver.context;
+    let config = &context.config;
     let configured = config.archive_retention;
-    let mut ticks = parts.ticks.clone();
+    let mut ticks = context.ticks.clone();
 
     loop {
-        match parts.reader.settings() {
+        match context.state.settings() {
             Some(stored) if !stored.lacks_retention(configured) => return,
-            Some(_) if parts.reader.cluster_version() >= VERSION_3 => {
+            Some(_) if context.state.cluster_version() >= VERSION_3 => {
                 let command = LoggedCommand::repeatable(ExtendRetention { configured });
-                match parts.client.propose(&command, config.request_timeout).await {
+                match archiver.client.propose(&command, config.request_timeout).await {
                     Ok(_) => return,
                     Err(error) => tracing::debug!("postponed recording the retention: {error}"),
                 }
@@ -67,8 +68,8 @@ pub(super) async fn run(archiver: &Archiver, deleted_before: &mut LogIndex) -> R
 /// Returns the index of the oldest base backup to keep, if there may be something to delete before
 /// it.
 fn due(archiver: &Archiver, deleted_before: LogIndex) -> Option<LogIndex> {
-    let settings = archiver.parts.reader.settings()?;
-    let retention = settings.archive_retention(archiver.config.archive_retention);
+    let settings = archiver.context.state.settings()?;
+    let retention = settings.archive_retention(archiver.context.config.archive_retention);
 
     let catalog = &archiver.known().catalog;
     let kept = catalog.oldest_needed(retention)?.point.index;

@@ -11,6 +11,7 @@ use crate::archive::objects::{BaseBackup, Point, Verification};
 use crate::archive::replay::{Reached, Replay, RestorePoint, Scratch, TempDir};
 use crate::config::Config;
 use crate::error::StorageError;
+use crate::replica::health;
 use crate::runtime;
 use crate::storage::StorageEngine;
 use crate::storage::identity::SCRATCH;
@@ -33,10 +34,10 @@ pub(super) fn config(replica: &Config) -> Config {
 /// Runs until the replica stops.
 pub(super) async fn run(archiver: Arc<Archiver>, engine: Arc<dyn StorageEngine>) {
     // Remove the temporary state that a crash may have left.
-    let leftover = TempDir(config(&archiver.config).data_dir);
+    let leftover = TempDir(config(&archiver.context.config).data_dir);
     runtime::blocking(move || drop(leftover)).await;
 
-    let mut ticks = archiver.parts.ticks.clone();
+    let mut ticks = archiver.context.ticks.clone();
     let mut deleted_before = LogIndex(0);
     let mut doublings = 0;
     loop {
@@ -56,7 +57,7 @@ pub(super) async fn run(archiver: Arc<Archiver>, engine: Arc<dyn StorageEngine>)
         } else {
             // Back off, since each attempt may download a whole base backup.
             doublings = DOUBLINGS_MAX.min(doublings + 1);
-            tokio::time::sleep(archiver.config.archive_interval * (1 << doublings)).await;
+            tokio::time::sleep(archiver.context.config.archive_interval * (1 << doublings)).await;
         }
     }
 }
@@ -64,7 +65,7 @@ pub(super) async fn run(archiver: Arc<Archiver>, engine: Arc<dyn StorageEngine>)
 /// Verifies the base backup that is due, if any, and records the result in a new version of its
 /// manifest.
 async fn verify_next(archiver: &Archiver, engine: &Arc<dyn StorageEngine>) -> Result<()> {
-    let interval = archiver.config.archive_base_backup_interval;
+    let interval = archiver.context.config.archive_base_backup_interval;
     let due = || archiver.known().catalog.due_verification(interval, runtime::wall_clock_millis());
     if due().is_some() {
         // Another replica may have verified the base backup since the last listing.
@@ -73,7 +74,7 @@ async fn verify_next(archiver: &Archiver, engine: &Arc<dyn StorageEngine>) -> Re
     let Some((mut backup, end)) = due() else { return Ok(()) };
 
     let folder = &archiver.folder;
-    let config = config(&archiver.config);
+    let config = config(&archiver.context.config);
     let path = config.data_dir.clone();
     let scratch = Scratch::create(engine.clone(), path.clone()).await?;
     let ignore_progress = |_| {};
@@ -140,12 +141,12 @@ async fn verify(replay: &Replay<'_>, backup: &BaseBackup, end: &Point) -> Result
 /// Returns an error at once unless twice `bytes` are free, and otherwise as soon as the replica
 /// needs the space. Until then it stays pending, so that it can race a verification.
 async fn out_of_space(archiver: &Archiver, path: PathBuf, bytes: u64) -> ArchiveError {
-    let parts = &archiver.parts;
-    let mut ticks = parts.ticks.clone();
+    let context = &archiver.context;
+    let mut ticks = context.ticks.clone();
 
     // `bytes` is an estimate. If it is too low, the disk pressure rises before the copy is done.
-    let free_bytes = parts.health.disk_status().map_or(u64::MAX, |disk| disk.free);
-    while free_bytes > bytes && parts.disk_guard.policy().own.level == DiskPressure::Normal {
+    let free_bytes = health::disk_status(context).map_or(u64::MAX, |disk| disk.free);
+    while free_bytes > bytes && context.disk_guard.policy().own.level == DiskPressure::Normal {
         ticks.next().await;
     }
 

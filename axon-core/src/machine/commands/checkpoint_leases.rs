@@ -1,6 +1,6 @@
 //! Records how much time leases have left.
 //!
-//! As in etcd, the leader's lessor proposes these lease checkpoints (`raft/lease/lessor.rs`).
+//! As in etcd, the leader's lessor proposes these lease checkpoints (`replica/expiry/lessor.rs`).
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, invalid_request};
 use crate::machine::abort::Result;

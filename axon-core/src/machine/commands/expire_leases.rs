@@ -1,7 +1,7 @@
 //! Removes expired leases.
 //!
-//! The leader proposes this command (`raft/lease/lessor.rs`). It removes one batch, which ends once
-//! its reads have cost [`Sizes::batch_cost`].
+//! The leader proposes this command (`replica/expiry/lessor.rs`). It removes one batch, which ends
+//! once its reads have cost [`Sizes::batch_cost`].
 
 use super::revoke_lease::Revocation;
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, invalid_request};

@@ -1,6 +1,7 @@
 //! The members of a membership, in Axon's types.
 
 use super::types::Membership;
+use crate::status;
 use crate::types::{Member, NodeId, Promotion};
 use std::collections::BTreeSet;
 
@@ -20,6 +21,16 @@ impl MemberEntry {
     /// Reports whether it has no vote, but the cluster may give it one.
     pub(crate) fn is_standby(&self) -> bool {
         !self.is_voter && self.member.promotion == Promotion::Auto
+    }
+
+    pub(crate) fn role(&self) -> status::Membership {
+        if self.is_voter {
+            status::Membership::Voter
+        } else if self.is_standby() {
+            status::Membership::Standby
+        } else {
+            status::Membership::Learner
+        }
     }
 
     /// Returns the member `id` of `membership`.

@@ -83,14 +83,6 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::raft::engine::entry::log_id;
-    use crate::raft::peers::message::{PeerReply, PeerRequest, encode_heartbeat};
-    use crate::raft::replica::StopMode;
-    use crate::raft::replica::tests::start_alone;
-    use crate::runtime::codec;
-    use crate::transport::Lane;
-    use crate::transport::rpc::Hello;
-    use crate::types::ClusterId;
-    use openraft::raft::{TransferLeaderRequest, VoteRequest};
 
     #[test]
     fn rejects_what_no_cluster_reaches() {
@@ -107,34 +99,5 @@ mod tests {
         assert!(!check(2, 7, (7, u64::MAX)));
         assert!(!check(2, 7, (8, 100)), "an entry of a later term");
         assert!(known.check(None, &Vote::new(7, 2), []).is_err(), "a joining node has no vote");
-    }
-
-    #[tokio::test]
-    async fn one_message_with_the_highest_term_changes_nothing() {
-        let replica = start_alone().await;
-        let term = replica.raft.plausibility().term;
-        let peer = Hello::new(Some(ClusterId(1)), Some(NodeId(2)), "two", Lane::Control);
-        let vote = Vote::new(u64::MAX, 2);
-        let append = AppendEntriesRequest {
-            vote: Vote::new_committed(u64::MAX, 2),
-            prev_log_id: None,
-            entries: Vec::new(),
-            leader_commit: None,
-        };
-
-        for message in [
-            PeerRequest::Vote(VoteRequest::new(vote, Some(log_id(u64::MAX, u64::MAX))).into())
-                .encode(),
-            PeerRequest::PreVote(VoteRequest::new(vote, None).into()).encode(),
-            PeerRequest::TransferLeader(TransferLeaderRequest::new(vote, 1, None).into()).encode(),
-            encode_heartbeat(&append, true),
-        ] {
-            let reply: PeerReply = codec::decode(&replica.handle(&peer, message).await).unwrap();
-            assert!(matches!(reply, PeerReply::Refused { .. }), "{reply:?}");
-        }
-
-        assert!(replica.raft.is_leader());
-        assert_eq!(replica.raft.plausibility().term, term);
-        replica.stop(StopMode::Orderly).await.unwrap();
     }
 }

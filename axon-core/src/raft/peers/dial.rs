@@ -7,7 +7,7 @@ use super::timing::REQUEST_ROUND_TRIPS;
 use crate::error::TransportError;
 use crate::runtime::lock;
 use crate::transport::rpc::{self, Hello, RpcClient};
-use crate::transport::{Channel, Lane, Transport};
+use crate::transport::{self, Channel, Lane, Transport};
 use crate::types::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +57,11 @@ impl Peers {
     pub(crate) fn new_client(&self, address: &str, expected: Option<NodeId>) -> Arc<RpcClient> {
         let hello = self.myself.hello(Lane::Control);
         Arc::new(RpcClient::new(self.transport.clone(), address, hello, expected))
+    }
+
+    /// Returns what `addresses` resolve to, without the address of this replica.
+    pub(crate) async fn resolve_others(&self, addresses: &[String]) -> Vec<String> {
+        transport::resolve_others(&*self.transport, addresses, &self.myself.peer_address).await
     }
 
     /// Opens a channel on `lane` to `id` at `address`, or at its newer address from gossip.

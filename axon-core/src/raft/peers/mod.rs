@@ -1,21 +1,18 @@
 //! The other members: where they are, how far away, and what they have last reported.
 //!
 //! Traffic is divided into lanes: control for requests and heartbeats, replication for appends,
-//! and one for snapshots. Each peer has one multiplexed client on the control lane ([`dial`]), which
-//! is created on first use and replaced when the peer's address changes. The other lanes have
+//! and one for snapshots. Each peer has one multiplexed client on the control lane ([`dial`]),
+//! which is created on first use and replaced when the peer's address changes. The other lanes have
 //! dedicated channels ([`network`]).
 //!
 //! Pings ([`ping`]) tell whether a peer is alive ([`liveness`]) and how far away it is
 //! ([`timing`]). Each reply also reports on the peer's log, disk and health.
 
 mod addresses;
-pub(super) mod contact;
+pub(crate) mod contact;
 mod dial;
 #[cfg(test)]
 mod format_tests;
-pub(crate) mod gossip_link;
-pub(crate) mod host;
-pub(crate) mod join_requests;
 mod liveness;
 pub(crate) mod message;
 pub(crate) mod network;
@@ -23,7 +20,6 @@ mod peer;
 mod ping;
 mod probes;
 mod rollbacks;
-mod seeds;
 pub(crate) mod timing;
 pub(crate) mod votes;
 
@@ -82,11 +78,9 @@ impl Myself {
 /// The peers of one replica.
 pub(crate) struct Peers {
     myself: Myself,
-    pub(super) transport: Arc<dyn Transport>,
+    pub(crate) transport: Arc<dyn Transport>,
     table: Mutex<BTreeMap<NodeId, Peer>>,
     addresses: Mutex<PeerAddresses>,
-    /// Where else members may be found: what the configured addresses have last resolved to.
-    seeds: Mutex<Vec<String>>,
     /// Clients by address, for addresses at which no member is known to answer.
     other_clients: Mutex<BTreeMap<String, Arc<RpcClient>>>,
     /// The highest id of a member when this replica started.
@@ -104,7 +98,6 @@ impl Peers {
             transport,
             table: Mutex::default(),
             addresses: Mutex::default(),
-            seeds: Mutex::default(),
             other_clients: Mutex::default(),
             newest_at_start: OnceLock::new(),
             quorum: watch::Sender::new(SINGLE_VOTER),

@@ -3,12 +3,14 @@
 
 mod members;
 mod progress;
+pub(super) mod revocations;
+mod status;
 
-pub(super) use progress::{committed_index, matched_index, measure_lag};
+pub(crate) use progress::measure_lag;
 
 use super::engine::members::MemberEntry;
-use super::engine::types::TypeConfig;
-use super::leader::LeaderClient;
+use super::engine::types::{LogId, TypeConfig};
+use super::leader::{LeaderClient, LeaderTerm};
 use super::peers::Peers;
 use super::peers::message::PeerReply;
 use crate::config::Config;
@@ -32,6 +34,10 @@ pub(crate) struct RaftReader {
     config: Arc<Config>,
     /// Caches [`has_joined`](Self::has_joined).
     joined: AtomicBool,
+    /// The last entry that may revoke access, and was not known to be committed at the start.
+    unsettled_revocation: Option<LogId>,
+    /// Caches [`knows_access`](Self::knows_access).
+    is_access_known: AtomicBool,
 }
 
 impl RaftReader {
@@ -39,10 +45,18 @@ impl RaftReader {
         leader_client: Arc<LeaderClient>,
         log_store: Arc<dyn LogStore>,
         config: Arc<Config>,
+        unsettled_revocation: Option<LogId>,
     ) -> Self {
-        let peers = leader_client.peers.clone();
-        let reader = leader_client.reader.clone();
-        Self { leader_client, peers, reader, log_store, config, joined: AtomicBool::new(false) }
+        Self {
+            peers: leader_client.peers.clone(),
+            reader: leader_client.reader.clone(),
+            leader_client,
+            log_store,
+            config,
+            joined: AtomicBool::new(false),
+            unsettled_revocation,
+            is_access_known: AtomicBool::new(false),
+        }
     }
 
     pub(crate) fn id(&self) -> NodeId {
@@ -74,6 +88,11 @@ impl RaftReader {
         self.leader_client.raft.metrics().borrow_watched().clone()
     }
 
+    /// Returns the leader and its term according to `metrics`, or to a later heartbeat.
+    pub(crate) fn leadership(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<LeaderTerm> {
+        self.leader_client.leadership(metrics)
+    }
+
     pub(crate) fn term(&self) -> u64 {
         self.leader_client.term()
     }
@@ -102,7 +121,7 @@ impl RaftReader {
     }
 
     /// Returns why the Raft core or its log has stopped, if it has.
-    pub(super) fn failure(&self) -> Option<Error> {
+    pub(crate) fn failure(&self) -> Option<Error> {
         // The Raft core notices a failed log only with its next write, so ask the log, too. Ask it
         // first: it is closed after the core has stopped, so in this order a closed log is never
         // taken for a failed one.
@@ -111,7 +130,7 @@ impl RaftReader {
         self.leader_client.fatal().or(log_failure)
     }
 
-    pub(super) fn log_failure(&self) -> Option<StorageError> {
+    pub(crate) fn log_failure(&self) -> Option<StorageError> {
         self.log_store.failure()
     }
 }

@@ -1,7 +1,7 @@
 //! How far the logs of this replica and of its followers have got.
 
 use super::RaftReader;
-use crate::raft::engine::history::History;
+use crate::raft::engine::log::Log;
 use crate::raft::engine::plausible::Plausibility;
 use crate::raft::engine::types::TypeConfig;
 use crate::raft::ticker::Ticks;
@@ -29,21 +29,12 @@ pub(crate) async fn measure_lag(raft: Arc<RaftReader>, mut ticks: Ticks) {
 }
 
 impl RaftReader {
-    /// Reports whether this replica was never initialized.
-    pub(crate) fn is_pristine(&self) -> bool {
-        self.leader_client.log.is_pristine()
+    pub(crate) fn log(&self) -> &Log {
+        &self.leader_client.log
     }
 
     pub(crate) fn last_log_index(&self) -> LogIndex {
         LogIndex(self.leader_client.log.last_index())
-    }
-
-    pub(crate) fn history(&self) -> History {
-        self.leader_client.log.history()
-    }
-
-    pub(crate) fn durable_log_index(&self) -> u64 {
-        self.leader_client.log.durable_index()
     }
 
     pub(crate) fn log_metrics(&self) -> LogMetrics {
@@ -146,12 +137,12 @@ impl RaftReader {
 }
 
 /// Returns the last index at which the log of `id` matches the leader's, according to `metrics`.
-pub(crate) fn matched_index(metrics: &RaftMetrics<TypeConfig>, id: NodeId) -> Option<u64> {
+pub(super) fn matched_index(metrics: &RaftMetrics<TypeConfig>, id: NodeId) -> Option<u64> {
     let matched = metrics.replication.as_ref()?.get(&id.0)?;
     matched.map(|log_id| log_id.index)
 }
 
 /// Returns the last entry of the log that is committed, according to `metrics`.
-pub(crate) fn committed_index(metrics: &RaftMetrics<TypeConfig>) -> LogIndex {
+pub(super) fn committed_index(metrics: &RaftMetrics<TypeConfig>) -> LogIndex {
     LogIndex(metrics.local_committed.map_or(0, |id| id.index))
 }

@@ -3,9 +3,9 @@
 //! * Such a message is always rejected. The replica stops only if its sender leads with a quorum,
 //!   so a leader that was left behind cannot stop those who have gone on.
 //! * A longer log in a later term may be of another history, too. So a replica votes for a peer, or
-//!   acknowledges it, only once it is [vetted](PeerServer::vet) for that term.
+//!   acknowledges it, only once it is [vetted](RaftServer::vet) for that term.
 
-use super::PeerServer;
+use super::RaftServer;
 use crate::raft::engine::history::EntryDigest;
 use crate::raft::engine::types::{LogId, TypeConfig, Vote};
 use crate::raft::peers::message::{HasEntry, PeerReply, PeerRequest};
@@ -18,12 +18,12 @@ use std::time::Duration;
 /// How long a peer may take to say whether it has an entry, on a fast network.
 const VET_DEADLINE: Duration = Duration::from_secs(1);
 
-impl PeerServer {
+impl RaftServer {
     /// Runs [`check_has_committed`](Self::check_has_committed) once for a peer and its term.
     pub(super) async fn vet(&self, vote: &Vote, log_ids: [Option<LogId>; 2]) -> Result<(), String> {
         let term = vote.leader_id.term;
         let peer = Some((term, NodeId(vote.leader_id.voted_for)));
-        if *lock(&self.vetted) == peer || term < self.leader_client.log.promised_term() {
+        if *lock(&self.vetted) == peer || term < self.leader.log.promised_term() {
             return Ok(());
         }
 
@@ -34,7 +34,7 @@ impl PeerServer {
 
     /// Reports whether `peer` is vetted for this replica's term.
     pub(super) fn is_vetted(&self, peer: Option<NodeId>) -> bool {
-        let term = self.leader_client.log.promised_term();
+        let term = self.leader.log.promised_term();
         peer.is_some_and(|id| *lock(&self.vetted) == Some((term, id)))
     }
 
@@ -50,20 +50,21 @@ impl PeerServer {
     ) -> Result<(), String> {
         let trusts_ids = lock(&self.vetted).is_some();
         let evidence = if trusts_ids { log_ids } else { [None; 2] };
-        let Some(entry) = self.raft.history().unproven_entry(evidence.iter().flatten()) else {
+        let Some(entry) = self.leader.log.history().unproven_entry(evidence.iter().flatten())
+        else {
             return Ok(());
         };
 
         let id = NodeId(vote.leader_id.voted_for);
-        let Some(address) = self.peers.address(id) else { return Ok(()) };
+        let Some(address) = self.leader.peers.address(id) else { return Ok(()) };
 
         let request = PeerRequest::HasEntry(HasEntry {
             entry: entry.into(),
-            digest: self.leader_client.log.digest_up_to(entry.index),
+            digest: self.leader.log.digest_up_to(entry.index),
             as_leader: vote.committed,
         });
-        let asking = self.peers.ask_at(id, &address, &request);
-        match tokio::time::timeout(self.peers.deadline(VET_DEADLINE), asking).await {
+        let asking = self.leader.peers.ask_at(id, &address, &request);
+        match tokio::time::timeout(self.leader.peers.deadline(VET_DEADLINE), asking).await {
             Ok(Some(PeerReply::Refused { reason })) => Err(self.reject_history(vote, reason)),
             _ => Ok(()),
         }
@@ -71,13 +72,13 @@ impl PeerServer {
 
     /// Answers whether this replica has an entry. If it is asked as a leader, it must still be one:
     /// a leader that has crashed may have lost entries which its followers have committed.
-    pub(super) fn answer_has_entry(&self, question: HasEntry) -> PeerReply {
+    pub(crate) fn has_entry(&self, question: HasEntry) -> PeerReply {
         let HasEntry { entry, digest, as_leader } = question;
         if as_leader && !self.raft.is_leader() {
             return PeerReply::Done;
         }
 
-        let log = &self.leader_client.log;
+        let log = &self.leader.log;
         let differs = digest.is_some_and(|digest| log.check_digest(digest).is_err());
         if differs || log.lacks(entry.into()) {
             let reason = format!("it lacks the committed entry {}", entry.index);
@@ -92,7 +93,7 @@ impl PeerServer {
         append: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), String> {
         let AppendEntriesRequest { vote, prev_log_id, leader_commit, entries } = append;
-        let history = self.leader_client.log.history();
+        let history = self.leader.log.history();
 
         let log_ids =
             entries.iter().map(|entry| &entry.log_id).chain(prev_log_id).chain(leader_commit);
@@ -107,7 +108,7 @@ impl PeerServer {
 
     /// Checks the entry of the leader with `vote` against this replica's.
     pub(super) fn compare_entry(&self, vote: &Vote, digest: EntryDigest) -> Result<(), String> {
-        let checked = self.leader_client.log.check_digest(digest);
+        let checked = self.leader.log.check_digest(digest);
         checked.map_err(|difference| self.reject_history(vote, difference))
     }
 
@@ -115,19 +116,19 @@ impl PeerServer {
     pub(super) fn reject_history(&self, vote: &Vote, difference: String) -> String {
         let leader = NodeId(vote.leader_id.voted_for);
         let reason = format!("id {leader} has another history: {difference}");
-        let since = self.peers.rollbacks().record_other_history(leader);
+        let since = self.leader.peers.rollbacks().record_other_history(leader);
         lock(&self.vetted).take_if(|(_, vetted)| *vetted == leader);
 
         // A leader that wakes up still believes in its quorum for an election timeout.
-        let settled = since + 2 * self.peers.timing().election_timeout().end;
+        let settled = since + 2 * self.leader.peers.timing().election_timeout().end;
         let has_quorum = |report: PeerReport| {
             let health = &report.pong.health;
             let leads = health.leader == Some(leader) && health.term == vote.leader_id.term;
             leads && report.is_alive() && report.received >= settled
         };
-        let is_current = vote.leader_id.term >= self.leader_client.log.promised_term();
-        if is_current && self.peers.report(leader).is_some_and(has_quorum) {
-            self.peers.rollbacks().record_proof(Proof::Diverged(leader, difference));
+        let is_current = vote.leader_id.term >= self.leader.log.promised_term();
+        if is_current && self.leader.peers.report(leader).is_some_and(has_quorum) {
+            self.leader.peers.rollbacks().record_proof(Proof::Diverged(leader, difference));
         }
         reason
     }

@@ -1,14 +1,15 @@
 //! Receives a snapshot from a leader and installs it.
 
-use super::PeerServer;
+use super::RaftServer;
 use crate::deadlines::SNAPSHOT_REFUSED_FOR;
 use crate::error::TransportError;
 use crate::mvcc::transfer::SnapshotSink;
-use crate::raft::engine::snapshot::incoming::{Permitted, ReceivePermit, TransferId};
+use crate::raft::engine::snapshot::incoming::{
+    Permitted, ReceivePermit, RefusedSnapshot, TransferId,
+};
 use crate::raft::engine::snapshot::{SnapshotData, SnapshotHeader, SnapshotReply, failed, meta};
 use crate::raft::engine::types::{LogId, TypeConfig, Vote};
-use crate::raft::health::files::RefusedSnapshot;
-use crate::runtime::{self, Pace, Pacer, codec};
+use crate::runtime::{self, Pace, Pacer, codec, lock};
 use crate::transport::{Channel, with_io_deadline};
 use crate::types::NodeId;
 use bytes::Bytes;
@@ -25,8 +26,8 @@ use tokio::time::Instant;
 const FREE_BYTES_MIN: u64 = 2 << 20;
 
 /// Receives a snapshot, installs it, and sends the result back.
-pub(super) async fn receive(
-    server: &Arc<PeerServer>,
+pub(crate) async fn receive_snapshot(
+    server: &Arc<RaftServer>,
     leader: Option<NodeId>,
     mut channel: Channel,
 ) -> Result<(), TransportError> {
@@ -49,7 +50,7 @@ pub(super) async fn receive(
 }
 
 async fn receive_and_install(
-    server: &PeerServer,
+    server: &RaftServer,
     id: &TransferId,
     channel: &mut Channel,
 ) -> Result<SnapshotResponse<TypeConfig>, TransportError> {
@@ -65,7 +66,7 @@ async fn receive_and_install(
     let last = meta.last_log_id;
     let install = async |snapshot| {
         let snapshot = SnapshotOf::<TypeConfig, _> { meta, snapshot };
-        server.core.install_full_snapshot(vote, snapshot).await.map_err(failed)
+        server.leader.raft.install_full_snapshot(vote, snapshot).await.map_err(failed)
     };
 
     // The leader repeats a snapshot until it is acknowledged, for instance after a lost reply.
@@ -94,7 +95,7 @@ async fn receive_and_install(
 /// Loads the chunks of a snapshot beside the state, and verifies them. Returns the snapshot and the
 /// number of bytes received.
 async fn load(
-    server: &PeerServer,
+    server: &RaftServer,
     id: &TransferId,
     channel: &mut Channel,
     header: &SnapshotHeader,
@@ -104,8 +105,8 @@ async fn load(
     // The permit moves to each blocking thread along with the sink. So it stays taken while that
     // thread works, even if this future is dropped.
     let store = server.state_store.clone();
-    let cluster_id = server.peers.myself().cluster_id;
-    let reader = server.reader.clone();
+    let cluster_id = server.leader.peers.myself().cluster_id;
+    let reader = server.leader.reader.clone();
     let open = move || {
         let sink = SnapshotSink::begin(&*store, Some(cluster_id));
         sink.map(|sink| Permitted { data: sink.following(reader.view().last_changes()), permit })
@@ -128,7 +129,7 @@ async fn load(
         }
 
         // Chunks lower the free space as they are written, so only the minimum is needed.
-        if !attempt.has_space(server, server.disk_guard.free_bytes()) {
+        if !attempt.has_space(server, server.writer.disk_guard.free_bytes()) {
             drop(sink.data);
             return Err(attempt.abort(server));
         }
@@ -168,15 +169,17 @@ struct FitAttempt {
 
 impl FitAttempt {
     /// Fails unless the disk may have space for a snapshot of `bytes`.
-    fn begin(server: &PeerServer, bytes: u64) -> Result<Self, TransportError> {
+    fn begin(server: &RaftServer, bytes: u64) -> Result<Self, TransportError> {
         // The last measurement may still include the files of an interrupted transfer.
-        let free =
-            server.state_store.free_bytes().unwrap_or_else(|| server.disk_guard.free_bytes());
+        let free = server
+            .state_store
+            .free_bytes()
+            .unwrap_or_else(|| server.writer.disk_guard.free_bytes());
         let attempt = Self { bytes, spare_bytes: free.saturating_sub(bytes) };
 
-        // Filling the disk again and again would hide from `tasks/repair.rs` how much space there
-        // is for a fresh start.
-        if let Some(last) = *server.refused_snapshot.borrow()
+        // Filling the disk again and again would hide from `replica/integrity/repair.rs` how much
+        // space there is for a fresh start.
+        if let Some(last) = *lock(&server.incoming_snapshots.refused)
             && last.aborted_at.is_some_and(|at| at.elapsed() < SNAPSHOT_REFUSED_FOR)
             && attempt.spare_bytes <= last.spare_bytes.saturating_add(FREE_BYTES_MIN)
         {
@@ -188,25 +191,23 @@ impl FitAttempt {
         }
 
         // An earlier refusal no longer holds, and must not make this replica give up its files.
-        server.refused_snapshot.send_modify(|last| {
-            last.take_if(|refused| refused.aborted_at.is_none());
-        });
+        lock(&server.incoming_snapshots.refused).take_if(|refused| refused.aborted_at.is_none());
         Ok(attempt)
     }
 
     /// Reports whether the snapshot may continue, if it leaves `spare_bytes` free.
-    fn has_space(self, server: &PeerServer, spare_bytes: u64) -> bool {
+    fn has_space(self, server: &RaftServer, spare_bytes: u64) -> bool {
         let fits = spare_bytes > FREE_BYTES_MIN;
 
         // A disk that is low keeps its last space for deletes. A snapshot that is smaller than the
         // state may use that space, since it frees more once it is installed.
-        let is_smaller = self.bytes < server.reader.view().totals().all_bytes();
-        fits && (is_smaller || !server.disk_guard.policy().own.is_low())
+        let is_smaller = self.bytes < server.leader.reader.view().totals().all_bytes();
+        fits && (is_smaller || !server.writer.disk_guard.policy().own.is_low())
     }
 
     /// Refuses a snapshot that has run out of space during its transfer. Its sink must have been
     /// dropped, so that its files are gone.
-    fn abort(mut self, server: &PeerServer) -> TransportError {
+    fn abort(mut self, server: &RaftServer) -> TransportError {
         // Space that is still missing was taken by something else. The snapshot never had it, and
         // may fit as soon as it is free again.
         if let Some(free) = server.state_store.free_bytes() {
@@ -215,28 +216,28 @@ impl FitAttempt {
         self.refuse(server, Some(runtime::now()))
     }
 
-    /// Publishes the refusal, which `health/findings/` reports to operators.
-    fn refuse(self, server: &PeerServer, aborted_at: Option<Instant>) -> TransportError {
-        let applied = *server.reader.applied().borrow();
+    /// Publishes the refusal, which `replica/health/findings/` reports to operators.
+    fn refuse(self, server: &RaftServer, aborted_at: Option<Instant>) -> TransportError {
+        let applied = *server.leader.reader.applied().borrow();
         let Self { bytes, spare_bytes } = self;
         let refused = RefusedSnapshot { bytes, spare_bytes, aborted_at, applied };
-        server.refused_snapshot.send_replace(Some(refused));
+        *lock(&server.incoming_snapshots.refused) = Some(refused);
         failed("low on disk space")
     }
 }
 
-fn committed(server: &PeerServer) -> Option<LogId> {
-    server.core.metrics().borrow_watched().local_committed
+fn committed(server: &RaftServer) -> Option<LogId> {
+    server.leader.raft.metrics().borrow_watched().local_committed
 }
 
 /// Fails if the snapshot of the leader with `vote`, which ends at `last`, is of another history.
 fn check_consistent(
-    server: &PeerServer,
+    server: &RaftServer,
     vote: &Vote,
     last: Option<LogId>,
 ) -> Result<(), TransportError> {
     // A snapshot has only committed entries, even that of a deposed leader.
-    let history = server.leader_client.log.history();
+    let history = server.leader.log.history();
     let checked = last.map_or(Ok(()), |last| history.check_entry(&last));
     let checked = checked.and_then(|()| history.check_leader(vote, []));
     checked.map_err(|difference| failed(server.reject_history(vote, difference)))

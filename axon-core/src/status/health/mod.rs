@@ -12,7 +12,7 @@
 //!
 //! * `view.rs` derives which members are online, and which of them can commit a write.
 //! * `verdict.rs` has the findings that follow from several reports.
-//! * `raft/health/findings/` has those that a replica makes by itself, and puts into its report.
+//! * `replica/health/findings/` has those that a replica makes by itself, and puts into its report.
 
 mod finding;
 #[cfg(test)]

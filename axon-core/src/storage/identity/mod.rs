@@ -7,12 +7,12 @@
 //! identity   cluster id, node id, name, log id, origin
 //! peers      a copy of the identity, and the other members' addresses, for a repair
 //! addresses  the last addresses of the peers' names, as a hint (see `transport/resolver.rs`)
-//! clusters   the addresses of the other clusters that block this replica (see `tasks/fencing.rs`)
-//! reserve    bytes reserved on the disk, without meaning (see `storage/space.rs`)
-//! recovery   exists while a recovery swaps the files of the old replica for the new ones
-//! unarchived log entries of other replicas that the archive lacks (see `raft/unarchived/`)
-//! quarantine says that the other files must not be used (see `quarantine.rs`)
-//! ```
+//! clusters   the addresses of the other clusters that block this replica (see
+//! `replica/membership/fence.rs`) reserve    bytes reserved on the disk, without meaning (see
+//! `storage/space.rs`) recovery   exists while a recovery swaps the files of the old replica for
+//! the new ones unarchived log entries of other replicas that the archive lacks (see
+//! `replica/backups/unarchived.rs`) quarantine says that the other files must not be used (see
+//! `quarantine.rs`) ```
 //!
 //! The storage engine stores the log and the state next to them. The log contains the log id.
 //!

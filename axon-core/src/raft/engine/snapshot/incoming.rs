@@ -9,11 +9,12 @@
 use crate::raft::engine::types::Vote;
 use crate::runtime;
 use crate::transport::Channel;
-use crate::types::NodeId;
+use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc, watch};
+use tokio::time::Instant;
 
 /// A transfer that has asked for the permit.
 #[derive(Clone, Copy)]
@@ -40,6 +41,20 @@ pub(crate) struct IncomingSnapshots {
     loading: std::sync::Mutex<Option<(TransferId, mpsc::Sender<Channel>)>>,
     /// The bytes of all chunks so far, by which the leader sees that a transfer makes progress.
     pub(crate) received_bytes: AtomicU64,
+    pub(crate) refused: std::sync::Mutex<Option<RefusedSnapshot>>,
+}
+
+/// The last snapshot for which the disk had no space.
+#[derive(Clone, Copy)]
+pub(crate) struct RefusedSnapshot {
+    /// The bytes of the snapshot's rows.
+    pub(crate) bytes: u64,
+    /// The free space beyond those bytes.
+    pub(crate) spare_bytes: u64,
+    /// When its transfer was aborted; `None` if it was refused beforehand.
+    pub(crate) aborted_at: Option<Instant>,
+    /// The last entry that the replica had applied then.
+    pub(crate) applied: LogIndex,
 }
 
 /// The permit to receive a snapshot.
@@ -77,6 +92,7 @@ impl IncomingSnapshots {
             newest: watch::Sender::new(None),
             loading: None.into(),
             received_bytes: 0.into(),
+            refused: std::sync::Mutex::default(),
         }
     }
 

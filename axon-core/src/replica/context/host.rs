@@ -1,0 +1,47 @@
+//! What the process that hosts a replica contributes: responses to other hosts, and facts for the
+//! replica's findings. Requests between hosts share the control lane, and are opaque to Axon.
+
+use crate::raft::peers::message::PeerReply;
+use crate::runtime::lock;
+use bytes::Bytes;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+type Respond = dyn Fn(&[u8]) -> Result<Bytes, String> + Send + Sync;
+
+/// What the host has set. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct HostHooks(Arc<Mutex<HostState>>);
+
+#[derive(Default)]
+struct HostState {
+    respond: Option<Arc<Respond>>,
+    /// When the certificate of its API expires, as a time since 1970.
+    certificate_expiry: Option<Duration>,
+}
+
+impl HostHooks {
+    pub(crate) fn set_responder(&self, respond: Arc<Respond>) {
+        lock(&self.0).respond = Some(respond);
+    }
+
+    pub(crate) fn reply(&self, request: &[u8]) -> PeerReply {
+        let Some(respond) = lock(&self.0).respond.clone() else {
+            return PeerReply::Unsupported(
+                "its process does not serve requests from other members".into(),
+            );
+        };
+        match respond(request) {
+            Ok(response) => PeerReply::Host(response),
+            Err(reason) => PeerReply::Unavailable(reason),
+        }
+    }
+
+    pub(crate) fn set_certificate_expiry(&self, since_epoch: Option<Duration>) {
+        lock(&self.0).certificate_expiry = since_epoch;
+    }
+
+    pub(crate) fn certificate_expiry(&self) -> Option<Duration> {
+        lock(&self.0).certificate_expiry
+    }
+}

@@ -1,0 +1,168 @@
+//! Keeps the expiry clock in step with the cluster, and deletes expired keys on the leader.
+//!
+//! * A replica takes the time from the leader's replies to its pings. After its start, it takes the
+//!   time from any member that knows it.
+//! * If nobody knows it, all replicas were down. Only then are wall clocks used: the first leader
+//!   adds the downtime that they show.
+//! * After a downtime or a loss of the quorum, the leader deletes the keys that expired meanwhile
+//!   before it serves.
+//! * The state has a bound for the next deadline, so keys that are not due cost no memory, no reads
+//!   and no log entries.
+
+use crate::error::Error;
+use crate::machine::commands::ExpireKeys;
+use crate::machine::deadlines;
+use crate::machine::wall_clock::JUMP_MILLIS_MIN;
+use crate::raft::leader_writer::LeaderWriter;
+use crate::raft::peers::PeerReport;
+use crate::raft::ticker::Ticks;
+use crate::replica::context::ReplicaContext;
+use crate::runtime;
+use crate::storage::space::DiskPressure;
+use futures_util::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// How long an expired key waits for others, to be deleted by the same command. A linearizable read
+/// of the key waits, too.
+const EXPIRY_DELAY: Duration = Duration::from_millis(2);
+/// The pause before a leader that could not delete the backlog tries again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Returns the time by which keys expire. Until a member has told it, the wall clock counts.
+pub(crate) fn now_millis(context: &ReplicaContext) -> u64 {
+    let clock = &context.clocks.expiry;
+    if !clock.is_synchronized() {
+        return by_wall_clock(context);
+    }
+    clock.now_millis().max(context.state.view().metadata().expiry_millis)
+}
+
+/// Runs until the replica stops.
+pub(crate) async fn run(context: Arc<ReplicaContext>, writer: Arc<LeaderWriter>) {
+    let clock = &context.clocks.expiry;
+    let mut ticks = context.ticks.clone();
+
+    loop {
+        follow_peers(&context);
+
+        let has_leader = context.peers.is_acknowledged();
+        if !has_leader && context.peers.quorum().lost && next_due_millis(&context).is_some() {
+            writer.leader.set_resuming(true);
+        }
+
+        if !context.raft.is_leader() {
+            // The backlog is up to the leader.
+            if has_leader && clock.is_synchronized() {
+                writer.leader.set_resuming(false);
+            }
+            ticks.next().await;
+        } else if !context.raft.is_resuming() {
+            expire_or_wait(&context, &writer, &mut ticks).await;
+        } else if has_leader && delete_backlog(&context, &writer).await.is_ok() {
+            writer.leader.set_resuming(false);
+        } else {
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+/// Deletes some expired keys, or else waits for the next deadline or tick.
+async fn expire_or_wait(context: &ReplicaContext, writer: &LeaderWriter, ticks: &mut Ticks) {
+    // The previous leader's clock may have been ahead of this one.
+    let clock = &context.clocks.expiry;
+    clock.advance_to(context.state.view().metadata().expiry_millis);
+    let Some(idle) = time_until_due(context) else { return wait_for_change(context, ticks).await };
+
+    // Unless an entry records a jump of the wall clock, the next start takes it for a downtime.
+    let has_jumped = by_wall_clock(context) > clock.now_millis() + JUMP_MILLIS_MIN;
+
+    if !idle.is_zero() && !has_jumped {
+        let pause = idle.min(runtime::TIMEOUT_MAX) + EXPIRY_DELAY;
+        let _ = timeout(pause, wait_for_change(context, ticks)).await;
+    } else if writer.write_housekeeping(ExpireKeys.into()).await.is_err() {
+        ticks.next().await;
+    }
+}
+
+/// Waits for a tick, or for a new deadline, which may come before it.
+async fn wait_for_change(context: &ReplicaContext, ticks: &mut Ticks) {
+    tokio::select! {
+        biased;
+        () = ticks.next() => {}
+        () = context.state.deadline_advanced() => {}
+    }
+}
+
+/// Sets the clock to the leader's. Until it is synchronized, that of any member will do.
+fn follow_peers(context: &ReplicaContext) {
+    let clock = &context.clocks.expiry;
+    let mut sources = Vec::from_iter(context.raft.leader().map(|leader| leader.id));
+    if !clock.is_synchronized() {
+        sources.extend(context.raft.member_ids());
+    }
+
+    for id in sources {
+        if let Some(report) = context.peers.report(id).filter(PeerReport::is_alive)
+            && let Some(millis) = report.pong.expiry_millis
+        {
+            clock.set(millis, report.received);
+            return;
+        }
+    }
+}
+
+/// Returns the time of the last entry, plus the time that the wall clocks show since.
+fn by_wall_clock(context: &ReplicaContext) -> u64 {
+    context.state.view().metadata().expiry_millis_at(context.clocks.wall_millis())
+}
+
+/// Sets the clock of a leader that has not heard the time from anybody.
+async fn synchronize(context: &ReplicaContext) {
+    // A voter may know the time after all. If not, its wall clock can outvote a wrong one here.
+    if next_due_millis(context).is_some() {
+        join_all(context.raft.other_voters().iter().map(|voter| context.peers.ping_member(voter)))
+            .await;
+        follow_peers(context);
+    }
+
+    if !context.clocks.expiry.is_synchronized() {
+        context.clocks.expiry.set(by_wall_clock(context), runtime::now());
+    }
+}
+
+/// Deletes all keys that are due at this moment.
+async fn delete_backlog(context: &ReplicaContext, writer: &LeaderWriter) -> Result<(), Error> {
+    writer.leader.catch_up().await?;
+    if !context.clocks.expiry.is_synchronized() {
+        synchronize(context).await;
+    }
+    let resumed_millis = context.clocks.expiry.now_millis();
+
+    // On full disks, expiry may have to wait for the very writes that are held up here.
+    let has_space = || context.disk_guard.policy().majority.level < DiskPressure::Moderate;
+    while next_due_millis(context).is_some_and(|due| due <= resumed_millis) && has_space() {
+        writer.write_housekeeping(ExpireKeys.into()).await?;
+    }
+    Ok(())
+}
+
+fn next_due_millis(context: &ReplicaContext) -> Option<u64> {
+    deadlines::next_due_millis(context.state.view().metadata())
+}
+
+fn time_until_due(context: &ReplicaContext) -> Option<Duration> {
+    let now_millis = context.clocks.expiry.now_millis();
+    Some(Duration::from_millis(next_due_millis(context)?.saturating_sub(now_millis)))
+}
+
+/// Deletes the expired keys without waiting for a tick. Has no effect on a follower.
+#[cfg(feature = "testing")]
+pub(crate) async fn delete_expired_keys(context: &ReplicaContext, writer: &LeaderWriter) {
+    while context.raft.is_leader() && time_until_due(context) == Some(Duration::ZERO) {
+        if writer.write_housekeeping(ExpireKeys.into()).await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Builds a replica, and lists its background tasks.
+//!
+//! A replica starts in two steps. After [`start`], it follows a leader and answers its peers. Once
+//! the caller knows that it is neither a copy nor a second cluster, [`Follower::activate`] lets it
+//! campaign and change its cluster.
+//!
+//! The caller adds the tasks of the archive (`archive/archiver/`), which is in a higher layer.
+
+use super::backups::unarchived::Unarchived;
+use super::client::RaftClient;
+use super::context::ReplicaContext;
+use super::context::archiving::ArchivingState;
+use super::context::files::FileHealth;
+use super::context::host::HostHooks;
+use super::end::{self, Conditions, StopReason};
+use super::expiry::lease_client::{LESSOR_CALLS_MAX, LeaseClient};
+use super::expiry::{idempotency_keys, keys, lessor};
+use super::health::{disk_speed, events, findings, stale_watches};
+use super::integrity::{compare, directory, quarantine, repair, scrub};
+use super::membership::fence::{FencingTask, stored_fence};
+use super::membership::gossip_link::GossipLink;
+use super::membership::leader_finder::LeaderFinder;
+use super::membership::queue::{ChangeQueue, MembershipChange};
+use super::membership::{announce, coordinator, leadership, seeds};
+use super::space::{compaction, disk, purge};
+use super::{Replica, server, settings};
+use crate::config::Config;
+use crate::error::Error;
+use crate::mvcc::watch::Hub;
+use crate::raft::peers::{Myself, Peers};
+use crate::raft::proposer::Proposer;
+use crate::raft::read_index::ReadIndex;
+use crate::raft::reader::measure_lag;
+use crate::raft::server::RaftServer;
+use crate::raft::start::Consensus;
+use crate::raft::ticker::{Ticks, ticker};
+use crate::raft::{self, election};
+use crate::runtime::{self, TaskSet};
+use crate::settings::Settings;
+use crate::storage::identity::{DataDir, Identity};
+use crate::storage::space::Reserve;
+use crate::storage::{Storage, StorageEngine};
+use crate::transport::Transport;
+use crate::types::Member;
+use futures_util::future::BoxFuture;
+use rand::RngExt;
+use std::sync::Arc;
+use tokio::sync::{mpsc, watch};
+
+/// The inputs of a starting replica.
+pub(crate) struct ReplicaParts {
+    pub(crate) config: Arc<Config>,
+    pub(crate) identity: Identity,
+    /// The entry that the replica should have in the membership.
+    pub(crate) own_entry: Member,
+    pub(crate) has_archive: bool,
+    pub(crate) host: HostHooks,
+    pub(crate) transport: Arc<dyn Transport>,
+    /// Addresses at which members may be found.
+    pub(crate) seeds: Vec<String>,
+    pub(crate) engine: Arc<dyn StorageEngine>,
+    pub(crate) storage: Storage,
+    /// `None` in memory.
+    pub(crate) directory: Option<Arc<DataDir>>,
+    /// `None` if the disk is not monitored.
+    pub(crate) reserve: Option<Reserve>,
+}
+
+/// A replica that only follows so far.
+pub(crate) struct Follower {
+    pub(crate) replica: Arc<Replica>,
+    /// Finds out whether it may be activated.
+    pub(crate) fencing: FencingTask,
+    queued_changes: mpsc::Receiver<MembershipChange>,
+    parts: ReplicaParts,
+}
+
+/// Starts a replica from its storage.
+pub(crate) async fn start(parts: ReplicaParts) -> Result<Follower, Error> {
+    let consensus = raft::start::start(&parts.storage, peers(&parts), parts.config.clone()).await?;
+    let Consensus { writer, admin, .. } = &consensus;
+    let (ticks, ticking) = ticker(&writer.leader.raft, consensus.reader.log().clone());
+    let context = Arc::new(context(&parts, &consensus, ticks));
+
+    // Writes, linearizable reads and keepalives.
+    let (proposer, proposing) = Proposer::new(writer.clone());
+    let (read_index, reading) = ReadIndex::new(writer.leader.clone(), context.counters.clone());
+    let raft_server = RaftServer::new(&consensus, read_index.clone(), parts.storage.state.clone());
+    let client =
+        RaftClient { context: context.clone(), writer: writer.clone(), proposer, read_index };
+    let client = Arc::new(client);
+    let (lease_sender, lease_calls) = mpsc::channel(LESSOR_CALLS_MAX);
+    let (leases, querying) = LeaseClient::new(writer.leader.clone(), lease_sender);
+
+    // Changes of membership.
+    let (changes, queued_changes) = ChangeQueue::new(context.clone(), client.clone());
+    let changes = Arc::new(changes);
+    let gossip = Arc::new(GossipLink::default());
+    let finder =
+        LeaderFinder { context: context.clone(), changes: changes.clone(), gossip: gossip.clone() };
+
+    let replica = Arc::new(Replica {
+        context: context.clone(),
+        client,
+        leases,
+        finder: Arc::new(finder),
+        changes,
+        admin: admin.clone(),
+        unarchived: Arc::new(Unarchived::open(context.clone()).await),
+        gossip,
+        hub: Hub::new(context.state.clone()),
+        tasks: TaskSet::new(context.state.fault_latch().clone()),
+        raft_server: Arc::new(raft_server),
+        storage: parts.storage.clone(),
+    });
+    let fencing = FencingTask::start(context.clone(), parts.directory.clone());
+
+    let Replica { tasks, unarchived, .. } = &*replica;
+    let raft = context.raft.clone();
+    let membership = move || (raft.members(), raft.configs());
+    tasks.spawn(ticking);
+    tasks.spawn(proposing);
+    tasks.spawn(reading);
+    tasks.spawn(querying);
+    tasks.spawn(server::accept(replica.clone()));
+    tasks.spawn(context.peers.clone().monitor(context.ticks.clone(), membership));
+    tasks.spawn(measure_lag(context.raft.clone(), context.ticks.clone()));
+    tasks.spawn(purge::run(context.clone(), admin.clone(), unarchived.clone()));
+    tasks.spawn(lessor::run(context.clone(), writer.clone(), lease_calls));
+    tasks.spawn(keys::run(context.clone(), writer.clone()));
+    tasks.spawn(events::run(context.clone()));
+
+    Ok(Follower { replica, fencing, queued_changes, parts })
+}
+
+impl Follower {
+    /// Starts the other tasks. Returns the future that waits until the replica cannot go on.
+    pub(crate) async fn activate(self) -> Result<BoxFuture<'static, StopReason>, Error> {
+        let Self { replica, fencing, queued_changes, parts } = self;
+        let Replica { context, client, admin, changes, finder, hub, tasks, .. } = &*replica;
+
+        let starts_alone = context.raft.voters() == [context.raft.id()];
+        let interval = context.config.heartbeat_interval;
+        let leader = client.writer.leader.clone();
+        tasks.spawn(election::run(leader, context.disk_guard.clone(), interval, starts_alone));
+        if context.identity.created_cluster() && context.raft.log().is_pristine() {
+            admin.initialize(context.own_entry.clone()).await?;
+        }
+
+        // These act only while this replica leads.
+        let coordinating =
+            coordinator::run(context.clone(), client.clone(), admin.clone(), queued_changes);
+        tasks.spawn(coordinating);
+        tasks.spawn(leadership::run(context.clone(), admin.clone()));
+        tasks.spawn(compaction::run(context.clone(), client.clone()));
+        tasks.spawn(idempotency_keys::run(context.clone(), client.clone()));
+        tasks.spawn(settings::run(context.clone(), client.clone()));
+        tasks.spawn(compare::run(context.clone(), client.clone()));
+
+        // These look after this replica.
+        tasks.spawn(scrub::run(context.clone()));
+        tasks.spawn(repair::check_current_data(context.clone()));
+        tasks.spawn(disk::run(context.clone(), parts.reserve));
+        tasks.spawn(disk_speed::run(context.clone()));
+        tasks.spawn(findings::run(context.clone()));
+        tasks.spawn(seeds::run(context.clone(), parts.seeds));
+        tasks.spawn(hub.clone().run());
+        tasks.spawn(stale_watches::run(context.clone(), hub.clone()));
+        if let Some(directory) = parts.directory.clone() {
+            tasks.spawn(directory::run(context.clone(), directory));
+        }
+
+        // These run in the caller's task, until the first of them ends the replica.
+        let repair = repair::wait_until_due(context.clone(), client.clone(), changes.clone());
+        let conditions = Conditions {
+            repair: Box::pin(repair),
+            halt_order: Box::pin(quarantine::must_halt(context.clone())),
+            departure: Box::pin(announce::run(context.clone(), finder.clone())),
+            fenced: Box::pin(fencing.run()),
+        };
+        Ok(Box::pin(end::wait(replica, conditions, parts.directory, parts.engine)))
+    }
+}
+
+fn peers(parts: &ReplicaParts) -> Arc<Peers> {
+    let myself = Myself {
+        cluster_id: parts.identity.cluster_id,
+        id: parts.identity.node_id,
+        name: parts.identity.name.clone(),
+        peer_address: parts.own_entry.peer_address.clone(),
+        boot: runtime::rng().random(),
+    };
+
+    let peers = Peers::new(myself, parts.transport.clone(), &parts.config);
+    if parts.has_archive {
+        peers.rollbacks().set_archived_index(None);
+    }
+    Arc::new(peers)
+}
+
+fn context(parts: &ReplicaParts, consensus: &Consensus, ticks: Ticks) -> ReplicaContext {
+    let ReplicaParts { config, has_archive, .. } = parts;
+    let writer = &consensus.writer;
+
+    ReplicaContext {
+        config: config.clone(),
+        identity: parts.identity.clone(),
+        own_entry: parts.own_entry.clone(),
+        initial_settings: Settings { archive_expected: *has_archive, ..config.initial_settings() },
+        host: parts.host.clone(),
+
+        raft: consensus.reader.clone(),
+        state: consensus.state.clone(),
+        checkpointer: consensus.checkpointer.clone(),
+        peers: writer.leader.peers.clone(),
+        clocks: writer.clocks.clone(),
+        disk_guard: writer.disk_guard.clone(),
+        incoming_snapshots: consensus.incoming_snapshots.clone(),
+        ticks,
+
+        events: consensus.events.clone(),
+        counters: writer.counters.clone(),
+        snapshots: consensus.snapshots.clone(),
+
+        files: FileHealth::default(),
+        fence: watch::Sender::new(stored_fence(config, parts.directory.as_deref())),
+        claims: watch::Sender::default(),
+        seeds: watch::Sender::default(),
+        findings: watch::Sender::default(),
+        last_scrub: watch::Sender::default(),
+        archiving: watch::Sender::new(ArchivingState::new(*has_archive)),
+        stopping: watch::Sender::default(),
+        archive_stop: watch::Sender::default(),
+    }
+}
