@@ -75,7 +75,10 @@ pub(crate) fn start(replica: &Replica, config: &Config, member: &Member) -> Goss
         from: member.peer_address.clone(),
         in_flight: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
     };
-    replica.tasks.spawn(discovery.clone().run(runtime::wall_clock_millis(), queue, Arc::new(host)));
+    replica.tasks.spawn(
+        "gossip",
+        discovery.clone().run(runtime::wall_clock_millis(), queue, Arc::new(host)),
+    );
     GossipHandle(discovery)
 }
 

@@ -384,7 +384,8 @@ impl State {
         });
         shared.measure_free_space();
 
-        let timer = shared.faults.spawn(Box::pin(checkpoint_timer::run(Arc::downgrade(&shared))));
+        let supervisor = runtime::Supervisor::new("checkpoint timer", shared.faults.clone());
+        let timer = supervisor.spawn(Box::pin(checkpoint_timer::run(Arc::downgrade(&shared))));
         Ok(Self { shared, _checkpoint_timer: AbortOnDrop::new(timer) })
     }
 

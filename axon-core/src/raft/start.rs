@@ -18,7 +18,7 @@ use super::reader::{RaftReader, revocations};
 use crate::config::Config;
 use crate::error::{Error, StorageError};
 use crate::mvcc::{Checkpointer, State, StateReader};
-use crate::runtime;
+use crate::runtime::{self, Supervisor};
 use crate::status::events::EventBuffer;
 use crate::status::write_timer::SlowLog;
 use crate::storage::Storage;
@@ -62,7 +62,7 @@ pub(crate) async fn start(
     let faults = state.reader().fault_latch().clone();
     let checkpointer = state.checkpointer();
     let starting = start_core(state, durable, storage, peers, config);
-    let started = faults.clone().supervise(Box::pin(starting)).await;
+    let started = Supervisor::new("raft core", faults.clone()).run(Box::pin(starting)).await;
 
     // openraft applies the committed entries while it starts, and keeps only the text of an error.
     if started.is_err() {

@@ -46,7 +46,7 @@ pub(super) async fn accept(replica: Arc<Replica>) {
 async fn accept_peer(replica: Arc<Replica>, channel: Channel) {
     match rpc::accept(channel, HELLO_DEADLINE, |hello| answer_hello(&replica, hello)).await {
         Ok((peer, channel)) => {
-            replica.tasks.clone().spawn(async move {
+            replica.tasks.clone().spawn("peer channel", async move {
                 let member = peer.node_id;
                 if let Err(error) = serve(&replica, peer, channel).await {
                     tracing::debug!("peer channel closed: {error}");

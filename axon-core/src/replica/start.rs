@@ -1,4 +1,4 @@
-//! Builds a replica, and lists its background tasks.
+//! Builds a replica, and lists its background tasks. A task's name appears in its logs and panics.
 //!
 //! A replica starts in two steps. After [`start`], it follows a leader and answers its peers. Once
 //! the caller knows that it is neither a copy nor a second cluster, [`Follower::activate`] lets it
@@ -118,17 +118,17 @@ pub(crate) async fn start(parts: ReplicaParts) -> Result<Follower, Error> {
     let Replica { tasks, unarchived, .. } = &*replica;
     let raft = context.raft.clone();
     let membership = move || (raft.members(), raft.configs());
-    tasks.spawn(ticking);
-    tasks.spawn(proposing);
-    tasks.spawn(reading);
-    tasks.spawn(querying);
-    tasks.spawn(server::accept(replica.clone()));
-    tasks.spawn(context.peers.clone().monitor(context.ticks.clone(), membership));
-    tasks.spawn(measure_lag(context.raft.clone(), context.ticks.clone()));
-    tasks.spawn(purge::run(context.clone(), admin.clone(), unarchived.clone()));
-    tasks.spawn(lessor::run(context.clone(), writer.clone(), lease_calls));
-    tasks.spawn(keys::run(context.clone(), writer.clone()));
-    tasks.spawn(events::run(context.clone()));
+    tasks.spawn("ticker", ticking);
+    tasks.spawn("proposer", proposing);
+    tasks.spawn("read index", reading);
+    tasks.spawn("lease client", querying);
+    tasks.spawn("peer server", server::accept(replica.clone()));
+    tasks.spawn("pings", context.peers.clone().monitor(context.ticks.clone(), membership));
+    tasks.spawn("lag", measure_lag(context.raft.clone(), context.ticks.clone()));
+    tasks.spawn("log purge", purge::run(context.clone(), admin.clone(), unarchived.clone()));
+    tasks.spawn("lessor", lessor::run(context.clone(), writer.clone(), lease_calls));
+    tasks.spawn("key expiry", keys::run(context.clone(), writer.clone()));
+    tasks.spawn("events", events::run(context.clone()));
 
     Ok(Follower { replica, fencing, queued_changes, parts })
 }
@@ -142,7 +142,8 @@ impl Follower {
         let starts_alone = context.raft.voters() == [context.raft.id()];
         let interval = context.config.heartbeat_interval;
         let leader = client.writer.leader.clone();
-        tasks.spawn(election::run(leader, context.disk_guard.clone(), interval, starts_alone));
+        let timer = election::run(leader, context.disk_guard.clone(), interval, starts_alone);
+        tasks.spawn("election timer", timer);
         if context.identity.created_cluster() && context.raft.log().is_pristine() {
             admin.initialize(context.own_entry.clone()).await?;
         }
@@ -150,33 +151,36 @@ impl Follower {
         // These act only while this replica leads.
         let coordinating =
             coordinator::run(context.clone(), client.clone(), admin.clone(), queued_changes);
-        tasks.spawn(coordinating);
-        tasks.spawn(leadership::run(context.clone(), admin.clone()));
-        tasks.spawn(compaction::run(context.clone(), client.clone()));
-        tasks.spawn(idempotency_keys::run(context.clone(), client.clone()));
-        tasks.spawn(settings::run(context.clone(), client.clone()));
-        tasks.spawn(compare::run(context.clone(), client.clone()));
+        tasks.spawn("membership", coordinating);
+        tasks.spawn("leadership", leadership::run(context.clone(), admin.clone()));
+        tasks.spawn("compaction", compaction::run(context.clone(), client.clone()));
+        tasks.spawn(
+            "idempotency key expiry",
+            idempotency_keys::run(context.clone(), client.clone()),
+        );
+        tasks.spawn("settings", settings::run(context.clone(), client.clone()));
+        tasks.spawn("state comparison", compare::run(context.clone(), client.clone()));
 
         // These look after this replica.
-        tasks.spawn(scrub::run(context.clone()));
-        tasks.spawn(repair::check_current_data(context.clone()));
-        tasks.spawn(disk::run(context.clone(), parts.reserve));
-        tasks.spawn(disk_speed::run(context.clone()));
-        tasks.spawn(findings::run(context.clone()));
-        tasks.spawn(seeds::run(context.clone(), parts.seeds));
-        tasks.spawn(hub.clone().run());
-        tasks.spawn(stale_watches::run(context.clone(), hub.clone()));
+        tasks.spawn("scrub", scrub::run(context.clone()));
+        tasks.spawn("damage check", repair::check_current_data(context.clone()));
+        tasks.spawn("disk space", disk::run(context.clone(), parts.reserve));
+        tasks.spawn("disk speed", disk_speed::run(context.clone()));
+        tasks.spawn("findings", findings::run(context.clone()));
+        tasks.spawn("seeds", seeds::run(context.clone(), parts.seeds));
+        tasks.spawn("watches", hub.clone().run());
+        tasks.spawn("stale watches", stale_watches::run(context.clone(), hub.clone()));
         if let Some(directory) = parts.directory.clone() {
-            tasks.spawn(directory::run(context.clone(), directory));
+            tasks.spawn("data directory", directory::run(context.clone(), directory));
         }
 
         // These run in the caller's task, until the first of them ends the replica.
         let repair = repair::wait_until_due(context.clone(), client.clone(), changes.clone());
         let conditions = Conditions {
-            repair: Box::pin(repair),
-            halt_order: Box::pin(quarantine::must_halt(context.clone())),
-            departure: Box::pin(announce::run(context.clone(), finder.clone())),
-            fenced: Box::pin(fencing.run()),
+            repair: tasks.named("repair", repair),
+            halt_order: tasks.named("quarantine", quarantine::must_halt(context.clone())),
+            departure: tasks.named("announce", announce::run(context.clone(), finder.clone())),
+            fenced: tasks.named("fencing", fencing.run()),
         };
         Ok(Box::pin(end::wait(replica, conditions, parts.directory, parts.engine)))
     }

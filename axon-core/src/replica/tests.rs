@@ -96,11 +96,11 @@ async fn a_change_of_membership_is_visible_when_the_call_returns() {
     replica.stop(StopMode::Orderly).await.unwrap();
 }
 
-async fn assert_halts(replica: &Replica) {
+async fn assert_halts(replica: &Replica, task: &str) {
     let fault = tokio::time::timeout(Duration::from_mins(1), health::faulted(&replica.context))
         .await
         .unwrap();
-    assert!(fault.to_string().contains("panicked: broken invariant"), "{fault}");
+    assert!(fault.to_string().contains(&format!("{task} panicked: broken invariant")), "{fault}");
     replica.stop(StopMode::Orderly).await.unwrap();
 }
 
@@ -115,14 +115,16 @@ async fn a_panic_in_the_raft_core_halts_the_replica_with_its_message() {
         .external_request(|_| panic!("broken invariant"))
         .await
         .unwrap();
-    assert_halts(&replica).await;
+    assert_halts(&replica, "raft core").await;
 }
 
 #[tokio::test]
 async fn a_panic_in_the_child_of_a_task_halts_the_replica_with_its_message() {
     let replica = start_alone().await;
-    replica.tasks.spawn(async { drop(runtime::spawn(async { panic!("broken invariant") })) });
-    assert_halts(&replica).await;
+    replica
+        .tasks
+        .spawn("parent", async { drop(runtime::spawn(async { panic!("broken invariant") })) });
+    assert_halts(&replica, "parent").await;
 }
 
 #[tokio::test]

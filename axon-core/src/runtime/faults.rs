@@ -3,8 +3,8 @@
 //! Otherwise a panic would end only its own task or thread, and the rest of the replica would wait
 //! for that forever.
 //!
-//! * A task is supervised by a [`FaultLatch`], and so is every task that it spawns, including
-//!   those of openraft.
+//! * A task has a [`Supervisor`] with its name. So has every task that it spawns, including those
+//!   of openraft.
 //! * A worker runs its work in [`catch_panic`], and treats the error like a failed write.
 
 use super::simulation;
@@ -16,9 +16,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tracing::{Instrument, Span};
 
 tokio::task_local! {
-    static SUPERVISOR: FaultLatch;
+    static SUPERVISOR: Supervisor;
 }
 
 /// The first fault of a replica. Everyone who shares it sees the same one.
@@ -33,11 +34,6 @@ struct Latched {
 }
 
 impl FaultLatch {
-    /// Returns the latch that supervises the current task, if any.
-    pub(super) fn current() -> Option<Self> {
-        SUPERVISOR.try_with(Self::clone).ok()
-    }
-
     /// Stores `error`, if it is the first.
     pub(crate) fn latch(&self, error: &StorageError) {
         self.0.fault.send_if_modified(|first| {
@@ -71,19 +67,40 @@ impl FaultLatch {
     pub(crate) fn check(&self) -> Result<(), StorageError> {
         self.0.fault.borrow().clone().map_or(Ok(()), Err)
     }
+}
+
+/// Puts the name of a task into its log lines, and latches its panic under that name.
+#[derive(Clone)]
+pub(crate) struct Supervisor {
+    faults: FaultLatch,
+    name: &'static str,
+    span: Span,
+}
+
+impl Supervisor {
+    pub(crate) fn new(name: &'static str, faults: FaultLatch) -> Self {
+        // A span of a lower level would be missing from a log that has only warnings.
+        let span = tracing::error_span!(parent: None, "task", name = %name);
+        Self { faults, name, span }
+    }
+
+    /// Returns the supervisor of the current task, if any.
+    pub(super) fn current() -> Option<Self> {
+        SUPERVISOR.try_with(Self::clone).ok()
+    }
 
     /// Runs `future`. A panic in it, or in a task that it spawns, is latched and keeps unwinding.
-    pub(crate) async fn supervise<T>(self, future: BoxFuture<'_, T>) -> T {
+    pub(crate) async fn run<T>(self, future: BoxFuture<'_, T>) -> T {
         let caught = SUPERVISOR.scope(self.clone(), AssertUnwindSafe(future).catch_unwind());
-        caught.await.unwrap_or_else(|panic| {
-            self.latch(&panicked("a task", &*panic));
+        caught.instrument(self.span).await.unwrap_or_else(|panic| {
+            self.faults.latch(&panicked(self.name, &*panic));
             resume_unwind(panic)
         })
     }
 
-    /// Spawns a [supervised](Self::supervise) task.
-    pub(crate) fn spawn<T: Send + 'static>(&self, task: BoxFuture<'static, T>) -> JoinHandle<T> {
-        simulation::spawn(self.clone().supervise(task).boxed())
+    /// [Runs](Self::run) `task` in a task of its own.
+    pub(crate) fn spawn<T: Send + 'static>(self, task: BoxFuture<'static, T>) -> JoinHandle<T> {
+        simulation::spawn(self.run(task).boxed())
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) mod trace;
 
 pub use backoff::Backoff;
 pub(crate) use condition_timer::ConditionTimer;
-pub(crate) use faults::{FaultLatch, catch_panic};
+pub(crate) use faults::{FaultLatch, Supervisor, catch_panic};
 pub use keyed_mutex::{KeyedGuard, KeyedMutex};
 pub use log_limiter::LogRateLimiter;
 pub use pacing::pause_if_paced;
@@ -68,8 +68,8 @@ where
 {
     // Without the box, tokio's task code is compiled for each type of future: over a megabyte.
     let future = future.boxed();
-    match FaultLatch::current() {
-        Some(faults) => faults.spawn(future),
+    match Supervisor::current() {
+        Some(supervisor) => supervisor.spawn(future),
         None => simulation::spawn(future),
     }
 }

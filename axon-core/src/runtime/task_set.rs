@@ -1,6 +1,7 @@
 //! The tasks that end with a replica.
 
-use super::{FaultLatch, lock};
+use super::{FaultLatch, Supervisor, lock};
+use futures_util::future::BoxFuture;
 use std::sync::{Arc, Mutex};
 use tokio::task::JoinHandle;
 
@@ -18,12 +19,25 @@ impl TaskSet {
         Self { faults, running: Arc::new(Mutex::new(Some(Vec::new()))) }
     }
 
-    /// Spawns `task`, or drops it if the set is stopped.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+    /// Spawns `task`, or drops it if the set is stopped. `name` appears in its logs and panics.
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
         if let Some(running) = &mut *lock(&self.running) {
             running.retain(|task| !task.is_finished());
-            running.push(self.faults.spawn(Box::pin(task)));
+            running.push(Supervisor::new(name, self.faults.clone()).spawn(Box::pin(task)));
         }
+    }
+
+    /// Gives `future` a name like that of a spawned task, for a caller that runs it itself.
+    pub(crate) fn named<T: 'static>(
+        &self,
+        name: &'static str,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> BoxFuture<'static, T> {
+        Box::pin(Supervisor::new(name, self.faults.clone()).run(Box::pin(future)))
     }
 
     /// Aborts all tasks, and waits until they have ended.

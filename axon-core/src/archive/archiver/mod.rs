@@ -52,14 +52,14 @@ pub(crate) fn start(
         known: Mutex::default(),
         listing: tokio::sync::Mutex::default(),
     });
-    tasks.spawn(floor::run(archiver.clone()));
-    tasks.spawn(report::run(archiver.clone()));
-    tasks.spawn(log::run(archiver.clone(), context.archive_stop.subscribe()));
-    tasks.spawn(retention::propose(archiver.clone()));
-    tasks.spawn(base_backups::run(archiver.clone()));
+    tasks.spawn("archive floor", floor::run(archiver.clone()));
+    tasks.spawn("archive report", report::run(archiver.clone()));
+    tasks.spawn("log upload", log::run(archiver.clone(), context.archive_stop.subscribe()));
+    tasks.spawn("archive retention", retention::propose(archiver.clone()));
+    tasks.spawn("base backups", base_backups::run(archiver.clone()));
 
     let engine = scratch_engine(&verification::config(&archiver.context.config));
-    tasks.spawn(verification::run(archiver, engine));
+    tasks.spawn("archive verification", verification::run(archiver, engine));
 }
 
 /// What the tasks share.
