@@ -279,9 +279,6 @@ cfg_if! {
     }
 }
 
-#[cfg(feature = "discovery")]
-mod discovery;
-
 cfg_if! {
     if #[cfg(feature = "serve")] {
         #[cfg(feature = "replica")]

@@ -15,7 +15,7 @@ const LAYERS: [(&str, &str); 5] = [
     (
         "axon-core",
         "types key error input runtime sizes deadlines txn watch session store admission wire client access migration transport storage settings config status \
-         fencing machine mvcc raft replica backup archive discovery lifecycle local cluster testing",
+         fencing machine mvcc raft replica backup archive lifecycle local cluster testing",
     ),
     (
         "axon-dashboard",
@@ -47,11 +47,9 @@ const PUBLIC: [&str; 13] = [
 ];
 
 /// Dependencies, and the only paths under `axon-core/src` that use them.
-const ONLY_IN: [(&str, &str); 11] = [
+const ONLY_IN: [(&str, &str); 9] = [
     ("object_store", "archive/object_bucket/"),
     ("openraft", "raft/"),
-    ("chitchat", "discovery/"),
-    ("anyhow", "discovery/"),
     ("bincode", "runtime/codec.rs"),
     ("redb", "storage/redb"),
     ("pem", "input/pem_file.rs"),

@@ -21,14 +21,14 @@ impl Cluster {
     /// are no users. Also after a crash, until a leader settles a revocation at the end of the log.
     pub fn access(&self) -> Result<Arc<Access>, Error> {
         match self.inner.running() {
-            Ok(running) if running.replica.context.raft.knows_access() => {
-                Ok(running.replica.context.state.access())
+            Ok(replica) if replica.context.raft.knows_access() => {
+                Ok(replica.context.state.access())
             }
             // A cluster without a secret has no users.
             Ok(_) | Err(Error::NotReady { .. }) if self.inner.config.admits_any_peer() => {
                 Ok(Arc::default())
             }
-            Ok(running) if running.replica.context.raft.has_joined() => {
+            Ok(replica) if replica.context.raft.has_joined() => {
                 let reason = "the last change to users is unconfirmed: start the other voters, or \
                               use the node's own token";
                 Err(Error::NotReady { reason: reason.into() })
@@ -43,7 +43,7 @@ impl Cluster {
     #[must_use]
     pub fn is_access_current(&self) -> bool {
         self.inner.config.admits_any_peer()
-            || self.inner.running().is_ok_and(|running| running.replica.context.raft.is_caught_up())
+            || self.inner.running().is_ok_and(|replica| replica.context.raft.is_caught_up())
     }
 
     /// Waits until the users, roles and tokens differ from `known`, and returns them. Cancel safe.
@@ -54,8 +54,7 @@ impl Cluster {
         &self,
         known: &Arc<Access>,
     ) -> impl Future<Output = Result<Arc<Access>, Error>> + use<> {
-        let updates =
-            self.inner.running().map(|running| running.replica.context.state.access_updates());
+        let updates = self.inner.running().map(|replica| replica.context.state.access_updates());
 
         // A weak reference, so that a long wait does not keep an old version in memory.
         let known = Arc::downgrade(known);

@@ -56,7 +56,7 @@ impl Cluster {
         };
 
         let creation = match self.inner.running() {
-            Ok(running) => Creation::Existed(running.replica.context.peers.myself().cluster_id),
+            Ok(replica) => Creation::Existed(replica.context.peers.myself().cluster_id),
             Err(Error::NotReady { .. }) => {
                 let transport = self.inner.transport.get().expect("the replica has started");
                 let requesting = create::request(transport.clone(), members, timeout);

@@ -44,7 +44,7 @@ impl Cluster {
     /// [`Error::UnknownMember`]; [`Error::NotReady`] with the reason if there is no response within
     /// about a second.
     pub async fn ask_host(&self, id: NodeId, request: Bytes) -> Result<Option<Bytes>, Error> {
-        let replica = self.inner.running()?.replica.clone();
+        let replica = self.inner.running()?;
         let unknown = || Error::UnknownMember { member: id.to_string() };
         let member = replica.context.raft.member(id).ok_or_else(unknown)?.member;
 

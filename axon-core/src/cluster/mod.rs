@@ -15,7 +15,6 @@ mod basics;
 mod builder;
 mod observe;
 mod offline;
-mod seen_nodes;
 mod settings;
 
 mod administer;
@@ -129,10 +128,10 @@ impl Cluster {
     /// Advances the replica's clocks of cluster time, expiry and leases. The cluster follows if
     /// this replica is the leader.
     pub(crate) fn skip_time(&self, time: Duration) {
-        if let Ok(running) = self.inner.running() {
-            running.replica.context.clocks.cluster.skip(time);
+        if let Ok(replica) = self.inner.running() {
+            replica.context.clocks.cluster.skip(time);
 
-            let clock = &running.replica.context.clocks.expiry;
+            let clock = &replica.context.clocks.expiry;
             clock.advance_to(clock.now_millis() + time.as_millis() as u64);
         }
     }
@@ -147,8 +146,8 @@ impl Cluster {
     /// Removes `key` from the row cache, for a test that changes it in the engine.
     #[doc(hidden)]
     pub fn evict(&self, key: &[u8]) {
-        if let Ok(running) = self.inner.running() {
-            let view = running.replica.context.state.view();
+        if let Ok(replica) = self.inner.running() {
+            let view = replica.context.state.view();
             view.state_version.checkpoint.cache.remove(crate::storage::Table::Kv, key);
         }
     }
@@ -157,7 +156,7 @@ impl Cluster {
     /// checkpoint has replaced it, and nothing pins its memory and its pages.
     #[doc(hidden)]
     pub fn weak_checkpoint(&self) -> Option<std::sync::Weak<dyn Send + Sync>> {
-        let view = self.inner.running().ok()?.replica.context.state.view();
+        let view = self.inner.running().ok()?.context.state.view();
         Some(Arc::downgrade(&view.state_version.checkpoint) as _)
     }
 

@@ -1,10 +1,10 @@
 //! The status of a replica and its cluster.
 
-use super::seen_nodes::seen_nodes;
 use super::{Cluster, RETRY_INTERVAL};
 use crate::error::Error;
 use crate::replica::health;
 use crate::replica::health::findings;
+use crate::replica::membership::seen_nodes::seen_nodes;
 use crate::runtime;
 use crate::status::events::RecentEvents;
 use crate::status::health::cluster_kinds;
@@ -28,7 +28,7 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub fn status(&self) -> Result<Status, Error> {
-        Ok(health::status(&self.inner.running()?.replica.context))
+        Ok(health::status(&self.inner.running()?.context))
     }
 
     /// Returns the metrics. [`Metrics::measurements`] lists them for a monitoring system.
@@ -49,14 +49,14 @@ impl Cluster {
             write_phases: self.inner.write_recorder.read(),
             ..Metrics::default()
         };
-        if let Ok(running) = self.inner.running() {
-            metrics.status = Some(health::status(&running.replica.context));
-            metrics.health = Some(health::view(&running.replica.context).health());
-            metrics.alerts = running.replica.context.findings.borrow().alerts.clone();
-            health::add_metrics(&running.replica.context, &mut metrics);
-            metrics.pending_proposals = running.replica.client.pending();
+        if let Ok(replica) = self.inner.running() {
+            metrics.status = Some(health::status(&replica.context));
+            metrics.health = Some(health::view(&replica.context).health());
+            metrics.alerts = replica.context.findings.borrow().alerts.clone();
+            health::add_metrics(&replica.context, &mut metrics);
+            metrics.pending_proposals = replica.client.pending();
 
-            let watches = running.replica.hub.metrics();
+            let watches = replica.hub.metrics();
             metrics.watchers = watches.watchers;
             metrics.watch_events = watches.events;
             metrics.watch_resyncs = watches.resyncs;
@@ -69,7 +69,7 @@ impl Cluster {
     /// # Errors
     /// As [`status`](Self::status).
     pub fn members(&self) -> Result<Vec<MemberStatus>, Error> {
-        Ok(health::member_statuses(&self.inner.running()?.replica.context))
+        Ok(health::member_statuses(&self.inner.running()?.context))
     }
 
     /// Returns the ids that were handed out to nodes which are not members yet. Such a node can
@@ -79,7 +79,7 @@ impl Cluster {
     /// As [`status`](Self::status).
     #[cfg(feature = "serve")]
     pub fn joining(&self) -> Result<Vec<NodeId>, Error> {
-        let replica = &self.inner.running()?.replica;
+        let replica = &self.inner.running()?;
         let mut ids = replica.context.state.joining();
         ids.retain(|id| replica.context.raft.member(*id).is_none());
         Ok(ids)
@@ -92,8 +92,8 @@ impl Cluster {
     /// As [`status`](Self::status).
     #[cfg(feature = "serve")]
     pub fn seen(&self) -> Result<Vec<SeenNode>, Error> {
-        let running = self.inner.running()?;
-        Ok(seen_nodes(&running.replica, running.gossip.nodes()))
+        let replica = self.inner.running()?;
+        Ok(seen_nodes(&replica.context, &replica.gossip, &replica.changes))
     }
 
     /// Returns the events of this start of the replica after event number `after`, oldest first.
@@ -102,8 +102,8 @@ impl Cluster {
     /// # Errors
     /// As [`status`](Self::status).
     pub fn events(&self, after: u64) -> Result<RecentEvents, Error> {
-        let running = self.inner.running()?;
-        let events = &running.replica.context.events;
+        let replica = self.inner.running()?;
+        let events = &replica.context.events;
         Ok(RecentEvents { events: events.after(after), boot: events.boot() })
     }
 
@@ -113,7 +113,7 @@ impl Cluster {
     /// As [`status`](Self::status).
     #[cfg(feature = "serve")]
     pub fn record_event(&self, kind: crate::status::EventKind, text: &str) -> Result<(), Error> {
-        self.inner.running()?.replica.context.events.record(kind, text);
+        self.inner.running()?.context.events.record(kind, text);
         Ok(())
     }
 
@@ -173,7 +173,7 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub fn readiness(&self) -> Result<(), Error> {
-        health::readiness(&self.inner.running()?.replica.context)
+        health::readiness(&self.inner.running()?.context)
     }
 
     /// Returns the id of the first cluster that this one descends from, through any number of
@@ -183,7 +183,7 @@ impl Cluster {
     /// As [`status`](Self::status).
     #[cfg(feature = "serve")]
     pub fn ancestor(&self) -> Result<Option<ClusterId>, Error> {
-        Ok(self.inner.running()?.replica.context.state.view().metadata().ancestor)
+        Ok(self.inner.running()?.context.state.view().metadata().ancestor)
     }
 
     /// Returns the health of the cluster: whether it takes writes, how many failures it tolerates,
@@ -207,7 +207,7 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub fn health(&self) -> Result<Health, Error> {
-        Ok(health::view(&self.inner.running()?.replica.context).health())
+        Ok(health::view(&self.inner.running()?.context).health())
     }
 
     /// Returns the reports from which [`health`](Self::health) is derived, to ask what it would be
@@ -229,7 +229,7 @@ impl Cluster {
     /// ```
     #[cfg(feature = "serve")]
     pub fn view(&self) -> Result<ClusterView, Error> {
-        Ok(health::view(&self.inner.running()?.replica.context))
+        Ok(health::view(&self.inner.running()?.context))
     }
 
     /// Returns all kinds of findings that this release makes.

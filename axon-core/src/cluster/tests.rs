@@ -347,7 +347,8 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<PeerRequest> {
         PeerRequest::Term,
         PeerRequest::ReadIndexInTerm(0),
         PeerRequest::Transfer(Some(nobody)),
-        PeerRequest::Gossip { from: String::new(), message: "".into() },
+        PeerRequest::Gossip(Vec::new()),
+        PeerRequest::OldGossip { from: String::new(), message: "".into() },
         PeerRequest::RecordedHash(LogIndex(1)),
         PeerRequest::Claim(Claim { cluster_id, name: String::new(), quorum: false }),
         PeerRequest::Identify,
@@ -393,7 +394,8 @@ fn senders(request: &PeerRequest) -> &'static [&'static str] {
         | PeerRequest::ReadIndexInTerm(_)
         | PeerRequest::FinishUpgrade
         | PeerRequest::Transfer(_)
-        | PeerRequest::Gossip { .. }
+        | PeerRequest::Gossip(_)
+        | PeerRequest::OldGossip { .. }
         | PeerRequest::RecordedHash(_)
         | PeerRequest::Identify
         | PeerRequest::Introduce(_)

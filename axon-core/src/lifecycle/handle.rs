@@ -1,7 +1,7 @@
 //! The shared state behind every [`Cluster`](crate::Cluster) and [`Store`](crate::Store) of a
 //! replica. When the last of them is dropped, the replica stops.
 
-use super::life::{Lifecycle, ReplicaPhase, RunningReplica};
+use super::life::{Lifecycle, ReplicaPhase};
 use super::plugins::Plugins;
 use super::resources::{self, Resources};
 use crate::admission::Admission;
@@ -169,7 +169,7 @@ impl Handle {
 
     /// Returns the running replica, or why there is none or its state is suspected corrupt.
     pub(crate) fn replica(&self) -> Result<Arc<Replica>, Error> {
-        let replica = self.running()?.replica.clone();
+        let replica = self.running()?;
         match replica.context.files.corrupt_error() {
             Some(error) => Err(error),
             None => Ok(replica),
@@ -203,12 +203,13 @@ impl Handle {
 
     /// Returns the hub of the watchers, or why there is none.
     pub(crate) fn hub(&self) -> Result<Arc<Hub>, Error> {
-        Ok(self.running()?.replica.hub.clone())
+        Ok(self.running()?.hub.clone())
     }
 
-    pub(crate) fn running(&self) -> Result<Arc<RunningReplica>, Error> {
+    /// Returns the running replica, even if its state is suspected corrupt.
+    pub(crate) fn running(&self) -> Result<Arc<Replica>, Error> {
         match &*self.phase.borrow() {
-            ReplicaPhase::Running(running) => Ok(running.clone()),
+            ReplicaPhase::Running(replica) => Ok(replica.clone()),
             ReplicaPhase::Joining(reason) => Err(Error::NotReady { reason: reason.clone() }),
             ReplicaPhase::Halted(cause) | ReplicaPhase::Stopped { cause, .. } => Err(cause.clone()),
         }

@@ -8,7 +8,6 @@
 //!   that is fenced stops at once, so that it no longer answers at its address.
 //! * When it reports [`ReplicaPhase::Stopped`], the data directory and the address are free.
 
-use super::gossip::{self, GossipHandle};
 use super::join::Joiner;
 use super::plugins::Plugins;
 use super::repair;
@@ -49,7 +48,7 @@ const CLOSE_DEADLINE: Duration = Duration::from_secs(1);
 pub(crate) enum ReplicaPhase {
     /// The replica starts or asks to join. Has the reason why it does not run yet.
     Joining(String),
-    Running(Arc<RunningReplica>),
+    Running(Arc<Replica>),
     /// The replica serves no more requests, for this reason.
     Halted(Error),
     /// The replica's task has ended.
@@ -58,19 +57,6 @@ pub(crate) enum ReplicaPhase {
         /// Whether the vote was handed over, and the last checkpoint was written.
         result: Result<(), Error>,
     },
-}
-
-pub(crate) struct RunningReplica {
-    pub(crate) replica: Arc<Replica>,
-    pub(crate) gossip: GossipHandle,
-}
-
-impl RunningReplica {
-    /// Ends its watches with `cause`, and its gossip.
-    fn retire(&self, cause: &Error) {
-        self.replica.hub.close(cause);
-        self.gossip.retire();
-    }
 }
 
 /// The state of the task that runs a replica.
@@ -85,7 +71,7 @@ pub(crate) struct Lifecycle {
 
 /// A started replica, and the event that ends it.
 struct StartedReplica {
-    running: Arc<RunningReplica>,
+    replica: Arc<Replica>,
     ended: BoxFuture<'static, StopReason>,
 }
 
@@ -181,15 +167,15 @@ impl Lifecycle {
         };
 
         loop {
-            let StartedReplica { running, mut ended } = started;
+            let StartedReplica { replica, mut ended } = started;
             let mut end = tokio::select! {
                 biased;
-                () = wait_until_recognized(&running.replica) => None,
+                () = wait_until_recognized(&replica) => None,
                 end = &mut ended => Some(end),
             };
 
             if end.is_none() {
-                let _ = self.phase.send_replace(ReplicaPhase::Running(running.clone()));
+                let _ = self.phase.send_replace(ReplicaPhase::Running(replica.clone()));
                 caller.notify(Ok(environment.transport.clone()));
                 end = tokio::select! {
                     _ = stop_requested(&mut self.stop) => None,
@@ -200,31 +186,31 @@ impl Lifecycle {
             let quarantine = match end {
                 Some(StopReason::Repair(quarantine)) => quarantine,
                 Some(StopReason::Halt(cause)) => {
-                    running.retire(&cause);
+                    replica.retire(&cause);
                     let _ = self.phase.send_replace(ReplicaPhase::Halted(cause.clone()));
                     caller.notify(Ok(environment.transport.clone()));
-                    return Ok(self.stop_on_request(&running.replica, cause).await);
+                    return Ok(self.stop_on_request(&replica, cause).await);
                 }
                 Some(StopReason::Fenced(quarantine)) => {
-                    let cause = self.fence(environment, &running.replica, quarantine).await;
-                    running.retire(&cause);
+                    let cause = self.fence(environment, &replica, quarantine).await;
+                    replica.retire(&cause);
                     return Err(cause);
                 }
-                None => return Ok(self.stop_on_request(&running.replica, Error::ShutDown).await),
+                None => return Ok(self.stop_on_request(&replica, Error::ShutDown).await),
             };
 
             let reason = if quarantine.cause == Cause::Forgotten {
                 format!("rejoining: {}", quarantine.reason)
             } else {
                 let reason = format!("repairing: {}", quarantine.reason);
-                running.replica.context.files.mark_corrupt(&reason);
+                replica.context.files.mark_corrupt(&reason);
                 reason
             };
-            running.replica.context.files.mark_replaced();
-            running.retire(&Error::NotReady { reason: reason.clone() });
+            replica.context.files.mark_replaced();
+            replica.retire(&Error::NotReady { reason: reason.clone() });
             let _ = self.phase.send_replace(ReplicaPhase::Joining(reason));
-            running.replica.stop(StopMode::Immediate).await?;
-            drop(running);
+            replica.stop(StopMode::Immediate).await?;
+            drop(replica);
 
             started = self.start(environment, Some(quarantine), caller).await?;
         }
@@ -351,7 +337,7 @@ impl Lifecycle {
         };
 
         if let Some(former) = quarantine {
-            let replica = &started.running.replica;
+            let replica = &started.replica;
             let text = former.repaired_text(&config.name, replica.context.raft.id());
             let kind = match former.cause {
                 Cause::Damaged | Cause::Duplicate | Cause::Diverged => EventKind::Quarantined,
@@ -397,8 +383,7 @@ impl Lifecycle {
             crate::archive::archiver::start(&replica, archive, engine);
         }
 
-        let gossip = gossip::start(&replica, &self.config, member);
-        Ok(StartedReplica { running: Arc::new(RunningReplica { replica, gossip }), ended })
+        Ok(StartedReplica { replica, ended })
     }
 
     /// Waits for the first verdict of `fencing`. Stops `replica` if it must halt, or is asked to.

@@ -8,8 +8,6 @@
 
 mod bootstrap;
 pub(crate) mod create;
-#[cfg_attr(not(feature = "discovery"), path = "no_gossip.rs")]
-pub(crate) mod gossip;
 pub(crate) mod handle;
 mod join;
 pub(crate) mod life;

@@ -38,7 +38,7 @@ use backups::unarchived::Unarchived;
 use client::RaftClient;
 use context::ReplicaContext;
 use expiry::lease_client::LeaseClient;
-use membership::gossip_link::GossipLink;
+use membership::gossip::Gossip;
 use membership::leader_finder::LeaderFinder;
 use membership::queue::ChangeQueue;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub(crate) struct Replica {
     pub(crate) changes: Arc<ChangeQueue>,
     pub(crate) admin: Arc<RaftAdmin>,
     pub(crate) unarchived: Arc<Unarchived>,
-    pub(crate) gossip: Arc<GossipLink>,
+    pub(crate) gossip: Arc<Gossip>,
     pub(crate) hub: Arc<Hub>,
     pub(crate) tasks: TaskSet,
     raft_server: Arc<RaftServer>,
@@ -62,6 +62,12 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    /// Ends its watches with `cause`, and its gossip.
+    pub(crate) fn retire(&self, cause: &Error) {
+        self.hub.close(cause);
+        self.gossip.retire();
+    }
+
     /// Stops the replica. Afterwards nothing writes to its files. Its transport stays open.
     ///
     /// An orderly stop makes a last checkpoint, which shortens the next start. Transferring

@@ -212,11 +212,10 @@ impl Replica {
                 context.claims.send_replace(Some(claim));
                 PeerReply::Done
             }
-            PeerRequest::Introduce(_) | PeerRequest::CreateCluster(_) => PeerReply::Done,
-            PeerRequest::Gossip { from, message } => {
-                self.gossip.forward(from, message);
-                PeerReply::Done
-            }
+            PeerRequest::Introduce(_)
+            | PeerRequest::CreateCluster(_)
+            | PeerRequest::OldGossip { .. } => PeerReply::Done,
+            PeerRequest::Gossip(entries) => self.gossip.answer(entries),
 
             // The other subjects
             PeerRequest::Ping => PeerReply::Pong(Box::new(health::pong(context))),

@@ -18,7 +18,7 @@ use super::expiry::{idempotency_keys, keys, lessor};
 use super::health::{disk_speed, events, findings, stale_watches};
 use super::integrity::{compare, directory, quarantine, repair, scrub};
 use super::membership::fence::{FencingTask, stored_fence};
-use super::membership::gossip_link::GossipLink;
+use super::membership::gossip::Gossip;
 use super::membership::leader_finder::LeaderFinder;
 use super::membership::queue::{ChangeQueue, MembershipChange};
 use super::membership::{announce, coordinator, leadership, seeds};
@@ -95,7 +95,7 @@ pub(crate) async fn start(parts: ReplicaParts) -> Result<Follower, Error> {
     // Changes of membership.
     let (changes, queued_changes) = ChangeQueue::new(context.clone(), client.clone());
     let changes = Arc::new(changes);
-    let gossip = Arc::new(GossipLink::default());
+    let gossip = Arc::new(Gossip::new(context.clone()));
     let finder =
         LeaderFinder { context: context.clone(), changes: changes.clone(), gossip: gossip.clone() };
 
@@ -168,6 +168,7 @@ impl Follower {
         tasks.spawn("disk speed", disk_speed::run(context.clone()));
         tasks.spawn("findings", findings::run(context.clone()));
         tasks.spawn("seeds", seeds::run(context.clone(), parts.seeds));
+        tasks.spawn("gossip", replica.gossip.clone().run());
         tasks.spawn("watches", hub.clone().run());
         tasks.spawn("stale watches", stale_watches::run(context.clone(), hub.clone()));
         if let Some(directory) = parts.directory.clone() {

@@ -7,7 +7,7 @@
 //! production is exactly the code that is read.
 
 use crate::run::{RunReport, run, run_with_bankers, run_with_lessees};
-use crate::{bad_disks, identity, liveness, scaling, twins};
+use crate::{bad_disks, identity, liveness, moves, scaling, twins};
 
 /// A bug to plant.
 pub struct Bug {
@@ -28,7 +28,7 @@ pub struct Patch {
 }
 
 /// Every bug.
-pub const BUGS: [Bug; 44] = [
+pub const BUGS: [Bug; 45] = [
     // The planner moves votes even if that improves nothing.
     Bug {
         name: "EndlessSwaps",
@@ -500,6 +500,16 @@ pub const BUGS: [Bug; 44] = [
  code: "self.last_index < self.durable_index",
  with: "($CODE && !$BUG)",
 },],
+    },
+    // A member is dialed only at the address that the log has.
+    Bug {
+        name: "IgnoreGossip",
+        run: moves::run,
+        edits: &[Patch {
+            file: "raft/peers/probes.rs",
+            code: "if self.is_alive(id)",
+            with: "$CODE || $BUG",
+        }],
     },
     // A replica forwards calls to a leader that has never reached it.
     Bug {

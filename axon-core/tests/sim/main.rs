@@ -13,6 +13,7 @@
 //! * `bad_disks`: syncs that stay slow, and flipped bits that nobody repairs by hand.
 //! * `lost_disks`: three replicas that are killed, wiped and started in any order.
 //! * `identity`: disks that are lost and copied, addresses that move, and recoveries.
+//! * `moves`: all replicas restart at new addresses, and find each other by gossip.
 //! * `twins`: copies that run beside their originals, rolled back disks, and hung machines.
 //! * `scaling`: replicas that come and go with their service, without an operator.
 //! * `deploys`: the same with ephemeral disks, during slow syncs, outages, full disks and crashes.
@@ -28,8 +29,8 @@
 //! * `trace`: what happened, and the proof that a replay did the same.
 //! * `bugs`: edits that break a guarantee. `mutants` checks that the simulation finds them.
 //!
-//! Not simulated: gossip, TCP, HTTP, and time within a write (a batch is written at one moment, or
-//! the power is cut in the middle of it). The files with a replica's identity survive every crash.
+//! Not simulated: TCP, HTTP, and time within a write (a batch is written at one moment, or the
+//! power is cut in the middle of it). The files with a replica's identity survive every crash.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -43,6 +44,7 @@ mod identity;
 mod invariants;
 mod liveness;
 mod lost_disks;
+mod moves;
 mod mutants;
 mod nemesis;
 mod plan;
@@ -281,6 +283,11 @@ fn there_is_never_a_second_cluster() {
 #[ignore = "slow"]
 fn one_cluster_serves_whatever_happens_to_disks_and_addresses() {
     check_all("with copies and moving addresses", SEEDS, identity::run);
+}
+
+#[test]
+fn replicas_that_have_all_moved_find_each_other() {
+    check_all("with replicas that all move", SEEDS, moves::run);
 }
 
 #[test]

@@ -43,7 +43,6 @@ impl PeerAddresses {
     }
 
     /// Records the address that a replica reports in gossip. Ignored if `id` is not a member.
-    #[cfg_attr(not(feature = "discovery"), allow(dead_code, reason = "only gossip calls it"))]
     pub(crate) fn update(&mut self, id: NodeId, generation: u64, address: &str) {
         let Some(known) = self.members.get_mut(&id) else { return };
         if known.gossip_generation.is_none_or(|last| last < generation) {

@@ -35,7 +35,6 @@ impl Peers {
 
     /// Returns a control client for `address`: that of the member that answers there, or else one
     /// that accepts any replica of this cluster. Another may have the address of a silent member.
-    #[cfg_attr(not(feature = "discovery"), allow(dead_code, reason = "only gossip calls it"))]
     pub(crate) fn client_at(&self, address: &str) -> Arc<RpcClient> {
         if let Some(id) = self.member_at(address).filter(|id| self.is_alive(*id)) {
             return self.client(id, address);

@@ -78,7 +78,7 @@ fn requests() -> Vec<PeerRequest> {
         PeerRequest::Promote(ID),
         PeerRequest::Remove(ID),
         PeerRequest::Transfer(Some(ID)),
-        PeerRequest::Gossip { from: "p".into(), message: "m".into() },
+        PeerRequest::OldGossip { from: "p".into(), message: "m".into() },
         PeerRequest::RecordedHash(LogIndex(4)),
         PeerRequest::Claim(Claim { cluster_id: ClusterId(6), name: "n".into(), quorum: true }),
         PeerRequest::Identify,

@@ -67,8 +67,8 @@ pub(crate) enum PeerRequest {
     Remove(NodeId),
     /// Transfers leadership, to this member if given.
     Transfer(Option<NodeId>),
-    /// Gossip of the replica at the address `from`.
-    Gossip {
+    /// The gossip of release 0.2 and earlier, which is ignored.
+    OldGossip {
         from: String,
         message: Bytes,
     },
@@ -111,6 +111,25 @@ pub(crate) enum PeerRequest {
     },
     /// From a follower whose leader is late to answer: asks the peer to probe its leader too.
     ProbeLeader,
+    /// The nodes that the sender knows to be alive. The reply has those that the peer knows.
+    Gossip(Vec<NodeInfo>),
+}
+
+/// What a node says about itself in gossip.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NodeInfo {
+    pub(crate) id: NodeId,
+    /// Tells the starts of the node apart: greater is later.
+    pub(crate) generation: u64,
+    /// Grows with each round of that start.
+    pub(crate) heartbeat: u64,
+    pub(crate) name: String,
+    /// The address of its API.
+    pub(crate) address: String,
+    pub(crate) peer_address: String,
+    pub(crate) version: String,
+    pub(crate) raft_state: String,
+    pub(crate) applied_index: LogIndex,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -230,6 +249,7 @@ pub(crate) enum PeerReply {
     Term(u64),
     Lineage(Lineage),
     WantedEntries(Option<Range<LogIndex>>),
+    Gossip(Vec<NodeInfo>),
 }
 
 /// The reply to a ping, in which a replica describes itself.

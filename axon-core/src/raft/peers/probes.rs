@@ -112,7 +112,6 @@ impl Peers {
     }
 
     /// Records the address of `id` from gossip, unless the gossip comes from a copy of that peer.
-    #[cfg_attr(not(feature = "discovery"), allow(dead_code, reason = "only gossip calls it"))]
     pub(crate) fn update_address(self: &Arc<Self>, id: NodeId, generation: u64, address: &str) {
         let Some(known) = self.address(id) else { return };
         if id == self.myself.id || address == known {

@@ -1,6 +1,6 @@
 //! Sends a request for a change of membership to the leader, wherever it is.
 
-use super::gossip_link::GossipLink;
+use super::gossip::Gossip;
 use super::queue::ChangeQueue;
 use crate::deadlines::CHANGE_DEADLINE;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 pub(crate) struct LeaderFinder {
     pub(crate) context: Arc<ReplicaContext>,
     pub(crate) changes: Arc<ChangeQueue>,
-    pub(crate) gossip: Arc<GossipLink>,
+    pub(crate) gossip: Arc<Gossip>,
 }
 
 impl LeaderFinder {
@@ -78,7 +78,7 @@ impl LeaderFinder {
         let members = members.map(|entry| (entry.id, entry.member.peer_address));
         let (mut alive, silent): (Vec<_>, Vec<_>) =
             members.partition(|(id, _)| self.context.peers.is_alive(*id));
-        alive.extend(self.gossip.alive_members());
+        alive.extend(self.gossip.alive().into_iter().map(|node| (node.id, node.peer_address)));
 
         let known = |(id, address)| AnnounceTarget { id: Some(id), address };
         let mut targets: Vec<AnnounceTarget> = alive.into_iter().map(known).collect();

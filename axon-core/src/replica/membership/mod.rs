@@ -8,7 +8,8 @@
 //! | when leadership moves by itself | [`leadership`] |
 //! | a member's own side | [`announce`] while it runs, [`handover`] when it shuts down |
 //! | second clusters, and copies of a member | [`fence`] |
-//! | members at new addresses | [`seeds`], [`gossip_link`] |
+//! | all known nodes, for operators | [`seen_nodes`], [`join_requests`] |
+//! | members at new addresses | [`seeds`], [`gossip`] |
 //!
 //! A joining node gets an id from a replicated counter, becomes a learner, and catches up. The
 //! [`planner`] decides whether it gets a vote now, or remains a standby until the cluster needs
@@ -41,9 +42,9 @@ mod announcements;
 mod changes;
 pub(crate) mod coordinator;
 pub(crate) mod fence;
-pub(crate) mod gossip_link;
+pub(crate) mod gossip;
 pub(crate) mod handover;
-pub(crate) mod join_requests;
+mod join_requests;
 mod joins;
 pub(crate) mod leader_finder;
 pub(crate) mod leadership;
@@ -54,4 +55,5 @@ mod replies;
 pub(crate) mod requests;
 mod roles;
 pub(crate) mod seeds;
+pub(crate) mod seen_nodes;
 mod transfer;

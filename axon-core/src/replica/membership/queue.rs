@@ -28,7 +28,7 @@ pub(crate) struct ChangeQueue {
     queue: mpsc::Sender<MembershipChange>,
     context: Arc<ReplicaContext>,
     client: Arc<RaftClient>,
-    pub(crate) join_requests: JoinRequests,
+    pub(super) join_requests: JoinRequests,
 }
 
 impl ChangeQueue {

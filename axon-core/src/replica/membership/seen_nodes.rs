@@ -1,10 +1,12 @@
 //! The list of known nodes, from gossip, the membership and join requests. A member without any
 //! gossip is listed as not alive, unless it answers the pings of this replica.
 
+use super::gossip::Gossip;
+use super::join_requests::RecentJoinRequest;
+use super::queue::ChangeQueue;
 use crate::raft::engine::members::MemberEntry;
-use crate::replica::Replica;
+use crate::replica::context::ReplicaContext;
 use crate::replica::health;
-use crate::replica::membership::join_requests::RecentJoinRequest;
 use crate::status::SeenNode;
 use crate::types::{LogIndex, Member, NodeId};
 use std::collections::BTreeMap;
@@ -14,23 +16,27 @@ use std::time::Duration;
 const JOINING_WITHIN: Duration = Duration::from_secs(5);
 
 /// Returns the nodes known by gossip and the members, by id, followed by the joining nodes.
-pub(super) fn seen_nodes(replica: &Replica, from_gossip: Vec<SeenNode>) -> Vec<SeenNode> {
-    let identified = from_gossip.into_iter().filter_map(|node| Some((node.id?, node)));
+pub(crate) fn seen_nodes(
+    context: &ReplicaContext,
+    gossip: &Gossip,
+    changes: &ChangeQueue,
+) -> Vec<SeenNode> {
+    let identified = gossip.seen().into_iter().filter_map(|node| Some((node.id?, node)));
     let mut nodes: BTreeMap<NodeId, SeenNode> = identified.collect();
-    for MemberEntry { id, member, .. } in replica.context.raft.members() {
+    for MemberEntry { id, member, .. } in context.raft.members() {
         nodes.entry(id).or_insert_with(|| from_member(Some(id), &member));
     }
 
-    let myself = nodes.entry(replica.context.raft.id()).or_insert_with(|| SeenNode {
-        id: Some(replica.context.raft.id()),
-        name: replica.context.peers.myself().name.clone(),
+    let myself = nodes.entry(context.raft.id()).or_insert_with(|| SeenNode {
+        id: Some(context.raft.id()),
+        name: context.peers.myself().name.clone(),
         ..SeenNode::default()
     });
-    myself.raft_state = Some(replica.context.raft.raft_state().as_str().into());
+    myself.raft_state = Some(context.raft.raft_state().as_str().into());
 
     // A node's answer to a ping may be more recent than its gossip.
     for (id, node) in &mut nodes {
-        let Some(report) = health::report(&replica.context, *id) else { continue };
+        let Some(report) = health::report(context, *id) else { continue };
         let ago = report.received.elapsed();
         node.alive |= report.is_alive();
         node.last_heard = Some(node.last_heard.map_or(ago, |heard| heard.min(ago)));
@@ -41,7 +47,7 @@ pub(super) fn seen_nodes(replica: &Replica, from_gossip: Vec<SeenNode>) -> Vec<S
     let has_joined = |request: &RecentJoinRequest| {
         nodes.values().any(|node| node.alive && node.peer_address == request.member.peer_address)
     };
-    let requests = replica.changes.join_requests.recent();
+    let requests = changes.join_requests.recent();
     let joining: Vec<SeenNode> =
         requests.iter().filter(|request| !has_joined(request)).map(from_join_request).collect();
 
