@@ -95,7 +95,12 @@ fn sources(directory: &Path) -> Vec<SourceFile> {
 
 /// Returns the files of `package` without tests and comments. Their paths are relative to `src`.
 fn production_code(package: &str) -> Vec<SourceFile> {
-    let directory = root().join(package).join("src");
+    production_code_in(&format!("{package}/src"))
+}
+
+/// Returns the files under `directory` without tests and comments. Their paths are relative to it.
+fn production_code_in(directory: &str) -> Vec<SourceFile> {
+    let directory = root().join(directory);
     let mut files = Vec::new();
 
     for SourceFile { path, text } in sources(&directory) {
@@ -179,13 +184,12 @@ fn resolve(from: &[String], path: &str) -> Vec<String> {
     resolved
 }
 
-/// Returns the siblings that each module of `package` uses, itself or through its children.
-fn imports(package: &str) -> BTreeMap<Module, BTreeSet<Module>> {
-    let files = production_code(package);
+/// Returns the siblings that each module in `files` uses, itself or through its children.
+fn imports(files: &[SourceFile]) -> BTreeMap<Module, BTreeSet<Module>> {
     let mut imports: BTreeMap<Module, BTreeSet<Module>> =
         files.iter().map(|file| (module_of(&file.path), BTreeSet::new())).collect();
 
-    for file in &files {
+    for file in files {
         let from = module_of(&file.path);
         for path in internal_paths(&file.text) {
             let to = resolve(&from, &path);
@@ -215,7 +219,8 @@ fn modules_use_only_lower_layers() {
             layer.unwrap_or_else(|| panic!("add {module:?} to the layers of {package}"))
         };
 
-        for (module, used) in imports(package).iter().filter(|(module, _)| module.len() == 1) {
+        let imports = imports(&production_code(package));
+        for (module, used) in imports.iter().filter(|(module, _)| module.len() == 1) {
             let layer = layer_of(module);
             for used in used {
                 assert!(layer_of(used) < layer, "{package}: {module:?} uses {used:?}");
@@ -226,10 +231,13 @@ fn modules_use_only_lower_layers() {
 
 #[test]
 fn modules_have_no_import_cycles() {
-    for (package, _) in LAYERS {
+    let mut directories = LAYERS.map(|(package, _)| format!("{package}/src")).to_vec();
+    directories.push("benches/src/bin/load".to_owned());
+
+    for directory in directories {
         // A module is in no cycle if it uses none of the rest, or if none of the rest uses it.
         // Removing such modules one by one leaves only cycles.
-        let mut rest = imports(package);
+        let mut rest = imports(&production_code_in(&directory));
         while let Some(module) = rest.keys().find(|module| {
             let uses_any = rest[*module].iter().any(|used| rest.contains_key(used));
             let is_used = rest.values().any(|used| used.contains(*module));
@@ -238,7 +246,7 @@ fn modules_have_no_import_cycles() {
             rest.remove(&module.clone());
         }
 
-        assert!(rest.is_empty(), "{package}: cycles among {:?}", rest.keys());
+        assert!(rest.is_empty(), "{directory}: cycles among {:?}", rest.keys());
     }
 }
 

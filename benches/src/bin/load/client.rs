@@ -3,7 +3,7 @@
 use crate::Check;
 use crate::etcd::EtcdClient;
 use crate::http::HttpClient;
-use crate::work::{BenchRequest, PREFIX};
+use crate::work::{BenchRequest, PREFIX, check_count, check_value};
 use axon_core::{Cluster, ReadConsistency, Store};
 use futures_util::TryStreamExt;
 use std::time::Duration;
@@ -30,20 +30,6 @@ impl BenchClient {
         };
         tokio::time::timeout(DEADLINE, answer).await.unwrap_or_else(|_| Err("deadline".into()))
     }
-}
-
-/// Checks the length of the value that was read.
-pub fn check_value(found: Option<usize>, value_bytes: usize) -> Check {
-    match found {
-        Some(bytes) if bytes == value_bytes => Ok(()),
-        Some(_) => Err("other value".into()),
-        None => Err("absent key".into()),
-    }
-}
-
-/// Checks the number of keys that were listed.
-pub fn check_count(found: usize, keys: u64) -> Check {
-    if found as u64 == keys { Ok(()) } else { Err("other keys".into()) }
 }
 
 /// A client that calls the library.

@@ -1,10 +1,9 @@
 //! A client of etcd's v3 API over gRPC.
 
 use crate::Check;
-use crate::client::{check_count, check_value};
 use crate::grpc::{GrpcChannel, RequestSender, ResponseReceiver};
 use crate::revisions::Revisions;
-use crate::work::{BenchRequest, PREFIX, PREFIX_END, RequestSettings};
+use crate::work::{BenchRequest, PREFIX, PREFIX_END, RequestSettings, check_count, check_value};
 use axon_server::etcd::{
     CompactionRequest, Compare, CompareResult, CompareTarget, DeleteRangeRequest,
     LeaseGrantRequest, LeaseRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,

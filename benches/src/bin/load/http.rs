@@ -1,8 +1,7 @@
 //! A client of `axon-server`, with one connection and raw bodies.
 
 use crate::Check;
-use crate::client::{check_count, check_value};
-use crate::work::{BenchRequest, PREFIX};
+use crate::work::{BenchRequest, PREFIX, check_count, check_value};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};

@@ -1,11 +1,10 @@
 //! `load large`: compares one Axon node that has a very large store with one that has a small one.
 
-use crate::client::check_count;
 use crate::drive::{RunningLoad, fill_in_batches, settle};
 use crate::etcd::page;
 use crate::report::{Figures, OutputArgs};
 use crate::system::System;
-use crate::work::{BenchOp, RequestSettings, name};
+use crate::work::{BenchOp, RequestSettings, check_count, name};
 use crate::{Check, seconds};
 use axon_testkit::harness::node::Node;
 use axon_testkit::harness::{binary, command};

@@ -4,12 +4,12 @@
 //! is that of all three nodes, and includes what they take at rest.
 
 use crate::Check;
-use crate::client::{DEADLINE, check_count};
+use crate::client::DEADLINE;
 use crate::drive::{SETTLING, fill_in_batches, settle};
 use crate::etcd::{EtcdClient, page};
 use crate::report::{Figures, OutputArgs};
 use crate::system::{EtcdApiTarget, System};
-use crate::work::{RequestSettings, name};
+use crate::work::{RequestSettings, check_count, name};
 use axon_server::etcd::{RangeRequest, SortOrder, SortTarget};
 use clap::ValueEnum;
 use std::time::{Duration, Instant};

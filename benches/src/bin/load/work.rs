@@ -1,6 +1,9 @@
-//! The requests of the clients, equal for all targets. Values are slices of one random buffer: they do not
-//! compress, and need neither an allocation nor a copy.
+//! The requests of the clients and the checks of their responses, equal for all targets.
+//!
+//! Values are slices of one random buffer: they do not compress, and need neither an allocation nor
+//! a copy.
 
+use crate::Check;
 use crate::revisions::Revisions;
 use bytes::Bytes;
 use clap::ValueEnum;
@@ -165,6 +168,20 @@ impl RequestSettings {
             work.get(key, op == BenchOp::LocalGet)
         })
     }
+}
+
+/// Checks the length of the value that was read.
+pub fn check_value(found: Option<usize>, value_bytes: usize) -> Check {
+    match found {
+        Some(bytes) if bytes == value_bytes => Ok(()),
+        Some(_) => Err("other value".into()),
+        None => Err("absent key".into()),
+    }
+}
+
+/// Checks the number of keys that were listed.
+pub fn check_count(found: usize, keys: u64) -> Check {
+    if found as u64 == keys { Ok(()) } else { Err("other keys".into()) }
 }
 
 #[cfg(test)]
