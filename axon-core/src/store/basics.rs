@@ -58,7 +58,7 @@ impl Store {
     /// ```
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key.as_ref();
-        self.validate_key(key)?;
+        self.check_key(key)?;
         self.runtime().run(self.backend.get(self.read_options(None), key)).await
     }
 

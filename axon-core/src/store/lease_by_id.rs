@@ -86,16 +86,8 @@ impl Leases {
     ///
     /// # Errors
     /// As [`grant`](Self::grant).
-    #[cfg(feature = "serve")]
+    #[doc(hidden)]
     pub async fn grant_for_lock(
-        &self,
-        id: Option<LeaseId>,
-        ttl: Duration,
-    ) -> Result<LeaseId, Error> {
-        self.create_for_lock(id, ttl).await
-    }
-
-    pub(super) async fn create_for_lock(
         &self,
         id: Option<LeaseId>,
         ttl: Duration,

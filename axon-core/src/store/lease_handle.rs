@@ -107,14 +107,10 @@ impl Store {
     ///
     /// # Errors
     /// As [`lease`](Self::lease).
-    #[cfg(feature = "serve")]
+    #[doc(hidden)]
     pub async fn lock_lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        self.new_lock_lease(ttl).await
-    }
-
-    pub(super) async fn new_lock_lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let leases = self.leases();
-        self.runtime().run(self.own_lease(ttl, || leases.create_for_lock(None, ttl))).await
+        self.runtime().run(self.own_lease(ttl, || leases.grant_for_lock(None, ttl))).await
     }
 
     /// Returns the handle that owns the lease that `grant` creates, with most of its time left.
@@ -196,7 +192,7 @@ impl Store {
     /// once [`Lease::renew`] has succeeded.
     pub(super) async fn joint_lease(&self, ttl: Duration) -> Result<Lease, Error> {
         // The idempotency key counts against the caller's limit, so only the handle is trusted.
-        let id = self.leases().create_for_lock(None, ttl).await?;
+        let id = self.leases().grant_for_lock(None, ttl).await?;
         let now = self.runtime().poll(runtime::now);
         Ok(self.trusted().keep(id, ttl, now, Keeping::Joint))
     }

@@ -355,12 +355,8 @@ impl Store {
     ///
     /// # Errors
     /// [`Error::EmptyKey`], [`Rejection::TooLarge`](crate::Rejection::TooLarge).
-    #[cfg(feature = "serve")]
+    #[doc(hidden)]
     pub fn check_key(&self, key: &[u8]) -> Result<(), Error> {
-        self.validate_key(key)
-    }
-
-    fn validate_key(&self, key: &[u8]) -> Result<(), Error> {
         if key.is_empty() {
             return Err(Error::EmptyKey);
         }

@@ -153,7 +153,7 @@ impl QueueRequest {
 
         // The guard must be able to revoke the lease after the caller has lost its permissions.
         let Some(key) = &self.idempotency_key else {
-            return self.store.trusted().new_lock_lease(self.ttl).await;
+            return self.store.trusted().lock_lease(self.ttl).await;
         };
 
         // The grant does not name the queue, so its key does: two queues never share a lease.
@@ -218,7 +218,7 @@ impl QueueRequest {
         let suffix = if needs_suffix { Some(runtime::random_u128() as u64) } else { None };
 
         // Check the key's length before a lease is granted, assuming the longest id.
-        self.store.validate_key(&LeaseId(i64::MAX as u64).lock_key(&self.name, suffix))?;
+        self.store.check_key(&LeaseId(i64::MAX as u64).lock_key(&self.name, suffix))?;
         let lease = self.lease().await?;
 
         // Create the `LockKey` before the write, so that dropping it removes the key if the write

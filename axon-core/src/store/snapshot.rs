@@ -66,7 +66,7 @@ impl Snapshot {
     /// As [`Store::get`].
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key.as_ref();
-        self.store.validate_key(key)?;
+        self.store.check_key(key)?;
         self.store.runtime().run(self.store.backend.get(self.read_options(), key)).await
     }
 
@@ -109,7 +109,7 @@ impl Snapshot {
         limit: usize,
     ) -> Result<Vec<KeyVersion>, Error> {
         let key = key_bytes(key);
-        self.store.validate_key(&key)?;
+        self.store.check_key(&key)?;
         check_limit(limit)?;
 
         let below = history_end(self.revision, below);

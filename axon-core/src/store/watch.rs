@@ -310,7 +310,7 @@ impl Watch {
 
         // The watch of a single key checks it, as a get does.
         if let Some(key) = interest.range.as_key() {
-            store.validate_key(key)?;
+            store.check_key(key)?;
         }
 
         let start = match (interrupted_state, from, initial_state) {
