@@ -172,7 +172,7 @@ impl RestoreOptions {
         let reason = "a restore would revive the users, roles and tokens of the backup, even if \
                       they have been revoked since; nothing was restored: pass --users then \
                       (`accept_old_users`), and to leave out the tokens also --drop-tokens";
-        Err(Error::Conflict { reason: reason.into() })
+        Err(Error::conflict(reason))
     }
 }
 

@@ -259,7 +259,7 @@ impl QuotaStatus {
 
 /// Rejects `setting`.
 pub(crate) fn invalid(setting: &'static str, reason: impl Into<String>) -> Result<(), ConfigError> {
-    Err(ConfigError { setting, reason: reason.into() })
+    Err(ConfigError::new(setting, reason))
 }
 
 /// The values that a setting may have, bounds included.
@@ -318,7 +318,7 @@ fn check_range<T: Copy + Ord>(
         }
         _ => return Ok(()),
     };
-    Err(ConfigError { setting, reason })
+    Err(ConfigError::new(setting, reason))
 }
 
 /// Writes `bytes` in the largest unit that divides it.

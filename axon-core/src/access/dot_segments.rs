@@ -60,5 +60,5 @@ fn is_dot_segment(name: &str) -> bool {
 
 fn invalid(kind: &str, name: &str) -> Error {
     let reason = format!("a {kind} cannot be named {name:?}, because browsers remove it from URLs");
-    Error::InvalidRequest { reason }
+    Error::invalid_request(reason)
 }

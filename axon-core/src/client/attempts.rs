@@ -60,7 +60,7 @@ impl Schedule {
     }
 
     pub(super) fn timeout_error(&self) -> Error {
-        Error::Timeout { waited: self.limit, outcome: ErrorOutcome::NotApplied }
+        Error::timeout(self.limit, ErrorOutcome::NotApplied)
     }
 }
 

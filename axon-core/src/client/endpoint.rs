@@ -14,7 +14,7 @@ const PORT_DEFAULT: u16 = 9000;
 
 /// Returns the error for an invalid setting of the client.
 pub(super) fn invalid(setting: &'static str, reason: impl Into<String>) -> Error {
-    ConfigError { setting, reason: reason.into() }.into()
+    ConfigError::new(setting, reason).into()
 }
 
 /// The URL of a node.
@@ -91,7 +91,7 @@ impl Endpoint {
 
     /// Returns the error for a request to this endpoint that has failed at `stage`.
     pub(super) fn failed(&self, stage: Stage, reason: impl Display) -> Error {
-        Error::Unreachable { endpoint: self.to_string(), stage, reason: reason.to_string() }
+        Error::unreachable(self.to_string(), stage, reason.to_string())
     }
 
     /// Returns the error for a response that cannot be understood.

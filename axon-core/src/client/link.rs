@@ -206,7 +206,7 @@ async fn send_as(
 
     Err(match body.json::<ProblemDocument>().await {
         Ok(problem) if problem.code == "other_cluster" => {
-            Error::OtherCluster { endpoint: to.endpoint.to_string() }
+            Error::other_cluster(to.endpoint.to_string())
         }
         Ok(problem) => problem.into_error(),
         Err(_) => to.endpoint.failed(Stage::Http, format_args!("{status}, not from an Axon node")),

@@ -430,8 +430,7 @@ impl Backend for Remote {
             WatchStart::From(from) => Some(from),
             WatchStart::InitialState => None,
             WatchStart::RestOfState { .. } => {
-                let reason = "a client cannot continue an initial state".into();
-                return Err(Error::InvalidRequest { reason });
+                return Err(Error::invalid_request("a client cannot continue an initial state"));
             }
         };
 

@@ -394,7 +394,7 @@ impl Error {
     /// Returns the error of a replica that has not received the state of its cluster yet.
     #[cfg(feature = "replica")]
     pub(crate) fn catching_up() -> Self {
-        Self::NotReady { reason: "still catching up with the cluster".into() }
+        Self::not_ready("still catching up with the cluster")
     }
 
     /// Wraps this error for a write that was applied at `revision`, but whose result is lost.
@@ -415,7 +415,7 @@ impl Error {
             | Self::NoQuorum { outcome, .. }
             | Self::Timeout { outcome, .. } => *outcome = ErrorOutcome::Unknown,
             error if error.outcome() == ErrorOutcome::Unknown => {}
-            _ => return Self::Indeterminate { cause: Box::new(self) },
+            _ => return Self::indeterminate(self),
         }
         self
     }
@@ -501,8 +501,8 @@ impl From<Rejection> for Error {
         // A server checks access first, and the state machine checks it again. The caller gets the
         // same error from both.
         match rejection {
-            Rejection::Unauthenticated => Self::Unauthenticated { reason: rejection.to_string() },
-            Rejection::Forbidden => Self::Forbidden { reason: rejection.to_string() },
+            Rejection::Unauthenticated => Self::unauthenticated(rejection.to_string()),
+            Rejection::Forbidden => Self::forbidden(rejection.to_string()),
             _ => Self::Rejected(rejection),
         }
     }

@@ -17,7 +17,7 @@ pub(crate) fn check_no_cluster_expected(config: &Config) -> Result<(), Error> {
         "is set, so this replica does not create a cluster: join cluster {expected} with `members` \
          or `join`"
     );
-    Err(ConfigError { setting: "expected_cluster_id", reason }.into())
+    Err(ConfigError::new("expected_cluster_id", reason).into())
 }
 
 pub(super) fn decide(config: &Config, poll: &Poll) -> Verdict {

@@ -281,7 +281,7 @@ fn check_expected_cluster(config: &Config, found: ClusterId) -> Result<(), Error
         "is {expected}, but the data directory belongs to cluster {found}; nothing was changed. \
          Check which of the two is right: a restore or a recovery gives a cluster a new id"
     );
-    Err(ConfigError { setting: "expected_cluster_id", reason }.into())
+    Err(ConfigError::new("expected_cluster_id", reason).into())
 }
 
 fn mismatch(config: &Config, reason: &str) -> Error {
@@ -322,7 +322,7 @@ fn duplicate(cluster_id: ClusterId, node_id: NodeId, reason: String) -> Quaranti
 
 /// Returns the error of a replica whose quarantine only an operator can end.
 pub(crate) fn quarantine_error(config: &Config, quarantine: &Quarantine) -> Error {
-    Error::Quarantined { reason: explain(config, quarantine) }
+    Error::quarantined(explain(config, quarantine))
 }
 
 /// Returns the reason for a quarantine that only an operator can end, and the way back.

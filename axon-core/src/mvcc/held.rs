@@ -32,10 +32,10 @@ impl HeldView {
         let oldest = view.compacted_revision();
 
         if at > newest {
-            return Err(Error::FutureRevision { requested: at, newest });
+            return Err(Error::future_revision(at, newest));
         }
         if at < oldest {
-            return Err(Error::Compacted { requested: at, oldest });
+            return Err(Error::compacted(at, oldest));
         }
         Ok(view)
     }

@@ -223,6 +223,6 @@ impl Deadline {
 
     /// Returns the error for a call that has missed the deadline without writing anything.
     pub(crate) fn error(self) -> Error {
-        Error::Timeout { waited: self.timeout, outcome: ErrorOutcome::NotApplied }
+        Error::timeout(self.timeout, ErrorOutcome::NotApplied)
     }
 }

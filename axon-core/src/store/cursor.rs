@@ -132,10 +132,10 @@ impl Cursor {
         range: &KeyRange,
     ) -> Result<(), Error> {
         if self.cluster != cluster {
-            return Err(bad_cursor("issued by another cluster"));
+            return Err(Error::bad_cursor("issued by another cluster"));
         }
         if self.query != query || !range.contains(self.position.bytes()) {
-            return Err(bad_cursor("issued for another query"));
+            return Err(Error::bad_cursor("issued for another query"));
         }
         Ok(())
     }
@@ -156,7 +156,7 @@ impl Cursor {
 }
 
 pub(crate) fn bad_cursor(reason: &str) -> Error {
-    Error::BadCursor { reason: reason.to_owned() }
+    Error::bad_cursor(reason)
 }
 
 impl fmt::Display for Cursor {
@@ -197,10 +197,10 @@ impl FromStr for Cursor {
 
     fn from_str(text: &str) -> Result<Self, Error> {
         if text.len() > TEXT_BYTES_MAX {
-            return Err(bad_cursor("too long"));
+            return Err(Error::bad_cursor("too long"));
         }
 
-        let malformed = || bad_cursor("malformed");
+        let malformed = || Error::bad_cursor("malformed");
         let decoded = URL_SAFE_NO_PAD.decode(text).map_err(|_| malformed())?;
         let (content, checksum) =
             decoded.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(malformed)?;
@@ -210,7 +210,7 @@ impl FromStr for Cursor {
 
         // Check the format before the length, because another version may have any layout.
         if content[0] != FORMAT {
-            return Err(bad_cursor("issued by another version of Axon"));
+            return Err(Error::bad_cursor("issued by another version of Axon"));
         }
         if content.len() < HEAD_BYTES {
             return Err(malformed());

@@ -374,5 +374,5 @@ fn check_limit(limit: usize) -> Result<(), Error> {
 
 /// Returns the error for a result that does not belong to its call.
 pub(crate) fn unexpected(result: &impl fmt::Debug) -> Error {
-    Error::Halted { cause: format!("unexpected result: {result:?}") }
+    Error::halted(format!("unexpected result: {result:?}"))
 }

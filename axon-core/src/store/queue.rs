@@ -324,7 +324,7 @@ impl LockKey {
             if time_left().is_zero() {
                 let holder = &items[0];
                 let lease = holder.lease.unwrap_or(self.lease.id());
-                return Err(Error::Held { lease, token: holder.create_revision });
+                return Err(Error::held(lease, holder.create_revision));
             }
 
             // Whatever ends this wait, the next read of the queue decides.
@@ -349,10 +349,7 @@ impl LockKey {
             // The lease still exists, but its handle could not confirm that in time. A retry helps,
             // unless it would use the same handle.
             Some(_) if self.lease.has_other_keepers() || !self.lease.is_shared() => {
-                Err(Error::Timeout {
-                    waited: self.store.timeout,
-                    outcome: ErrorOutcome::NotApplied,
-                })
+                Err(Error::timeout(self.store.timeout, ErrorOutcome::NotApplied))
             }
             _ => Err(Error::Rejected(Rejection::LeaseNotFound { lease: self.lease.id() })),
         }
@@ -383,7 +380,7 @@ impl LockKey {
     pub(super) async fn fence(&self, transaction: &Transaction) -> Result<(), Error> {
         match transaction.get(&self.key).await? {
             Some(lock_key) if self.matches(&lock_key) => Ok(()),
-            _ => Err(Error::NotHeld { token: self.token }),
+            _ => Err(Error::not_held(self.token)),
         }
     }
 
@@ -392,7 +389,7 @@ impl LockKey {
         let put = Op::put_expiring(self.key.clone(), value, self.lease.id());
         let done = self.txn().then([put]).commit().await?;
         if !done.succeeded {
-            return Err(Error::NotHeld { token: self.token });
+            return Err(Error::not_held(self.token));
         }
         Ok(done.revision)
     }
@@ -533,7 +530,7 @@ pub(super) async fn edit_lock_key(
 ) -> Result<Revision, Error> {
     let lock_keys = lock_keys(store, name, QueuePart::Around(token)).await?.items;
     let lock_key = lock_keys.into_iter().find(|lock_key| lock_key.create_revision == token);
-    let key = lock_key.ok_or(Error::NotHeld { token })?.key;
+    let key = lock_key.ok_or(Error::not_held(token))?.key;
 
     let op = match edit {
         LockKeyEdit::SetValue(value) => Op::put_expiring(&key, value, Expiry::Keep),
@@ -544,7 +541,7 @@ pub(super) async fn edit_lock_key(
     let has_token = Compare::create_revision(key, Relation::Equal, token);
     let done = store.txn().when([has_token]).then([op]).commit().await?;
     if !done.succeeded {
-        return Err(Error::NotHeld { token });
+        return Err(Error::not_held(token));
     }
     Ok(done.revision)
 }

@@ -79,7 +79,7 @@ impl Secret {
     /// assert!(Secret::new("aaaaaaaaaaaaaaaa").is_err());
     /// ```
     pub fn new(text: impl AsRef<[u8]>) -> Result<Self, ConfigError> {
-        let invalid = |reason: String| ConfigError { setting: "secret", reason };
+        let invalid = |reason: String| ConfigError::new("secret", reason);
 
         // Axon 0.2 derived its keys from these bytes too. Leaving them out in silence would give an
         // upgraded member other keys than its peers.
@@ -115,8 +115,8 @@ impl Secret {
         let is_for_key =
             key.is_ok_and(|key| certificate.public_key().ends_with(key.public_key().as_ref()));
         if !is_for_key || signer(&certificate).is_none() {
-            let reason = "the certificate is invalid, or does not match the private key".into();
-            return Err(ConfigError { setting: "secret", reason });
+            let reason = "the certificate is invalid, or does not match the private key";
+            return Err(ConfigError::new("secret", reason));
         }
 
         Ok(Self(SecretKind::Certified {

@@ -101,42 +101,35 @@ impl ProblemDocument<'_> {
         let outcome = ErrorOutcome::NotApplied;
         let reason = || self.detail("reason").unwrap_or_else(|| self.error.to_string());
         let millis = |name| self.detail(name).map(Duration::from_millis);
-        let cause = || Box::new(self.generic_error());
 
         Some(match &*self.code {
-            "no_leader" => Error::NoLeader { outcome },
-            "no_quorum" => Error::NoQuorum {
-                alive: self.detail("alive")?,
-                needed: self.detail("needed")?,
-                voters: self.detail("voters")?,
+            "no_leader" => Error::no_leader(outcome),
+            "no_quorum" => Error::no_quorum(
+                self.detail("alive")?,
+                self.detail("needed")?,
+                self.detail("voters")?,
                 outcome,
-            },
-            "timeout" => Error::Timeout { waited: millis("waited_ms")?, outcome },
-            "compacted" => Error::Compacted {
-                requested: self.detail("requested")?,
-                oldest: self.detail("oldest")?,
-            },
-            "future_revision" => Error::FutureRevision {
-                requested: self.detail("requested")?,
-                newest: self.detail("newest")?,
-            },
-            "result_lost" => {
-                Error::ResultLost { revision: self.detail("revision")?, cause: cause() }
+            ),
+            "timeout" => Error::timeout(millis("waited_ms")?, outcome),
+            "compacted" => Error::compacted(self.detail("requested")?, self.detail("oldest")?),
+            "future_revision" => {
+                Error::future_revision(self.detail("requested")?, self.detail("newest")?)
             }
-            "bad_cursor" => Error::BadCursor { reason: reason() },
-            "bad_request" => Error::InvalidRequest { reason: self.detail("reason")? },
-            "not_found" => Error::UnknownMember { member: self.detail("member")? },
-            "upgrade_needed" => Error::UpgradeNeeded { version: self.detail("version")? },
+            "result_lost" => Error::result_lost(self.detail("revision")?, self.generic_error()),
+            "bad_cursor" => Error::bad_cursor(reason()),
+            "bad_request" => Error::invalid_request(self.detail::<String>("reason")?),
+            "not_found" => Error::unknown_member(self.detail::<String>("member")?),
+            "upgrade_needed" => Error::upgrade_needed(self.detail("version")?),
             "overloaded" => {
                 let retry_after = millis("retry_after_ms").unwrap_or(Duration::from_millis(50));
-                Error::Overloaded { retry_after }
+                Error::overloaded(retry_after)
             }
             "disk_full" => Error::DiskFull,
             "request_expired" => Error::RequestExpired,
             // A node that has stopped is no reason for a client to stop.
-            "not_ready" | "halted" | "removed" => Error::NotReady { reason: reason() },
-            "unauthorized" => Error::Unauthenticated { reason: reason() },
-            "forbidden" => Error::Forbidden { reason: reason() },
+            "not_ready" | "halted" | "removed" => Error::not_ready(reason()),
+            "unauthorized" => Error::unauthenticated(reason()),
+            "forbidden" => Error::forbidden(reason()),
             _ => return None,
         })
     }
@@ -177,7 +170,7 @@ impl ProblemDocument<'_> {
             _ if self.retryable => ErrorKind::Unavailable,
             _ => ErrorKind::InvalidInput,
         };
-        Error::Server { code: self.code.to_string(), message: self.error.to_string(), kind }
+        Error::server(&*self.code, &*self.error, kind)
     }
 
     /// Returns a detail that is a key, or a prefix of keys.

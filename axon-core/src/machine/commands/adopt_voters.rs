@@ -1,6 +1,7 @@
 //! Adopts the number of voters that a new release of a service asks for.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, invalid_request};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
+use crate::error::Error;
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::machine::metadata::VERSION_2;
@@ -31,7 +32,7 @@ impl ReplicatedCommand for AdoptVoters {
     }
 
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only the leader can adopt a number of voters"))
+        Err(Error::invalid_request("only the leader can adopt a number of voters"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

@@ -1,7 +1,7 @@
 //! Writes the identity and the first settings of a new cluster into its state.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, invalid_request};
-use crate::error::Rejection;
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
+use crate::error::{Error, Rejection};
 use crate::machine::abort::Result;
 use crate::machine::metadata::check_cluster_version;
 use crate::machine::{Context, settings};
@@ -30,7 +30,7 @@ impl ReplicatedCommand for Bootstrap {
 
     /// The first node proposes it as the leader, so that it is never forwarded.
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only the first node of a cluster can bootstrap it"))
+        Err(Error::invalid_request("only the first node of a cluster can bootstrap it"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

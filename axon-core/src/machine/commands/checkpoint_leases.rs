@@ -2,7 +2,8 @@
 //!
 //! As in etcd, the leader's lessor proposes these lease checkpoints (`replica/expiry/lessor.rs`).
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, invalid_request};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand};
+use crate::error::Error;
 use crate::machine::abort::Result;
 use crate::machine::{Context, leases};
 use crate::types::{LeaseId, Limits};
@@ -19,7 +20,7 @@ pub struct CheckpointLeases {
 
 impl ReplicatedCommand for CheckpointLeases {
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only the leader can record the remaining time of leases"))
+        Err(Error::invalid_request("only the leader can record the remaining time of leases"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

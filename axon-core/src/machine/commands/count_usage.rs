@@ -1,6 +1,7 @@
 //! Counts the keys that are older than their quotas, one batch at a time.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, invalid_request};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand};
+use crate::error::Error;
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::Limits;
@@ -12,7 +13,7 @@ pub struct CountUsage;
 
 impl ReplicatedCommand for CountUsage {
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only the leader can count quota usage"))
+        Err(Error::invalid_request("only the leader can count quota usage"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

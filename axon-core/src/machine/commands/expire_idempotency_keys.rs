@@ -1,6 +1,7 @@
 //! Removes the [idempotency keys](super::idempotency) whose lifetimes have ended.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, idempotency, invalid_request};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, idempotency};
+use crate::error::Error;
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::machine::key_queues::Entry;
@@ -22,7 +23,7 @@ impl ReplicatedCommand for ExpireIdempotencyKeys {
     }
 
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only the leader can expire idempotency keys"))
+        Err(Error::invalid_request("only the leader can expire idempotency keys"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

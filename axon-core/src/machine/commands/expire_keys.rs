@@ -1,6 +1,7 @@
 //! Deletes keys whose [deadlines](crate::machine::deadlines) have passed.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, invalid_request};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand};
+use crate::error::Error;
 use crate::machine::abort::Result;
 use crate::machine::deadlines::{self, ExpiringKey};
 use crate::machine::kv::{self, KeyEdit};
@@ -26,7 +27,7 @@ pub struct ExpireKeys;
 
 impl ReplicatedCommand for ExpireKeys {
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only the leader can expire keys"))
+        Err(Error::invalid_request("only the leader can expire keys"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

@@ -4,7 +4,8 @@
 //! once its reads have cost [`Sizes::batch_cost`].
 
 use super::revoke_lease::Revocation;
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, invalid_request};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand};
+use crate::error::Error;
 use crate::machine::abort::Result;
 use crate::machine::kv::KeyEdit;
 use crate::machine::meter::row_cost;
@@ -34,7 +35,7 @@ pub struct ExpireLeases {
 
 impl ReplicatedCommand for ExpireLeases {
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only the leader can expire leases"))
+        Err(Error::invalid_request("only the leader can expire leases"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

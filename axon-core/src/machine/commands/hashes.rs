@@ -1,6 +1,7 @@
 //! Compares the hashes of the members' states. Both commands leave the data as it is.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, invalid_request};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
+use crate::error::Error;
 use crate::machine::abort::Result;
 use crate::machine::{Context, HashRequest};
 use crate::types::{Limits, LogIndex, NodeId};
@@ -61,7 +62,7 @@ impl ReplicatedCommand for CompareHashes {
 
     /// It can halt replicas, so only the leader that gathered the reports may propose it.
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only the leader can compare hashes"))
+        Err(Error::invalid_request("only the leader can compare hashes"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

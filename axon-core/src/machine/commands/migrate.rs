@@ -8,8 +8,8 @@
 //!   changes a key, or creates or ends a lease.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
-use super::{check_key_value, check_lease, check_ttl, invalid_request};
-use crate::error::Rejection;
+use super::{check_key_value, check_lease, check_ttl};
+use crate::error::{Error, Rejection};
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, KeyEdit, ValueEdit, WrittenKeys};
 use crate::machine::{Context, access, leases};
@@ -46,7 +46,7 @@ impl ReplicatedCommand for Migrate {
     fn check(&self, limits: &Limits) -> Checked {
         match &self.step {
             Step::Begin { migration, .. } if migration.start_revision > REVISION_MAX => {
-                Err(invalid_request("the start revision is out of range"))
+                Err(Error::invalid_request("the start revision is out of range"))
             }
             Step::Begin { .. } | Step::Abort => Ok(()),
             Step::Apply { upto, changes, .. } => check_changes(*upto, changes, limits),
@@ -55,7 +55,7 @@ impl ReplicatedCommand for Migrate {
                 check_ttl(*ttl_millis)
             }),
             Step::Finish { accounts, .. } => match accounts.problems().first() {
-                Some(problem) => Err(invalid_request(problem)),
+                Some(problem) => Err(Error::invalid_request(problem)),
                 None => Ok(()),
             },
         }
@@ -105,7 +105,7 @@ fn check_changes(upto: Revision, changes: &[SourceChange], limits: &Limits) -> C
     let is_in_order =
         changes.iter().map(SourceChange::revision).chain([upto, REVISION_MAX]).is_sorted();
     if !is_in_order {
-        return Err(invalid_request("the revisions are out of order"));
+        return Err(Error::invalid_request("the revisions are out of order"));
     }
 
     for change in changes {
@@ -122,7 +122,9 @@ fn check_changes(upto: Revision, changes: &[SourceChange], limits: &Limits) -> C
         let is_possible = (Revision(1)..=stored.mod_revision).contains(&stored.create_revision)
             && (1..=REVISION_MAX.0).contains(&stored.version);
         if !is_possible {
-            return Err(invalid_request("a key has an impossible version or creation revision"));
+            return Err(Error::invalid_request(
+                "a key has an impossible version or creation revision",
+            ));
         }
     }
     Ok(())

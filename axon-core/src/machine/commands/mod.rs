@@ -278,7 +278,7 @@ pub(crate) fn check(encoded: &[u8], cluster_version: u16) -> Result<(), String> 
     let LoggedCommand { command, .. } =
         codec::decode(encoded).map_err(|error| format!("not a command: {error}"))?;
     if command.required_cluster_version() > cluster_version {
-        return Err(reason(Error::UpgradeNeeded { version: command.required_cluster_version() }));
+        return Err(reason(Error::upgrade_needed(command.required_cluster_version())));
     }
     command.check(&limits).map_err(reason)
 }
@@ -312,17 +312,13 @@ pub(crate) fn check_range(range: &KeyRange, limits: &Limits) -> Checked {
 
 /// Checks the id of a lease.
 fn check_lease(lease: LeaseId) -> Checked {
-    if lease.0 > 0 { Ok(()) } else { Err(invalid_request("a lease id must not be 0")) }
+    if lease.0 > 0 { Ok(()) } else { Err(Error::invalid_request("a lease id must not be 0")) }
 }
 
 /// Checks the time to live of a lease.
 fn check_ttl(millis: u64) -> Checked {
     let valid = (TTL_MILLIS_MIN..=TTL_MILLIS_MAX).contains(&millis);
     if valid { Ok(()) } else { Err(Error::InvalidTtl) }
-}
-
-fn invalid_request(reason: &str) -> Error {
-    Error::InvalidRequest { reason: reason.to_owned() }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Opens a session for a client of a server.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, invalid_request};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
+use crate::error::Error;
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::{Limits, SessionId};
@@ -23,7 +24,7 @@ impl ReplicatedCommand for OpenClientSession {
         if self.id.is_of_client() {
             Ok(())
         } else {
-            Err(invalid_request("not the id of a client session"))
+            Err(Error::invalid_request("not the id of a client session"))
         }
     }
 

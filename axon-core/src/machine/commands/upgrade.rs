@@ -1,6 +1,7 @@
 //! Raises the cluster version.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, invalid_request};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
+use crate::error::Error;
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::machine::metadata::check_cluster_version;
@@ -28,7 +29,7 @@ impl ReplicatedCommand for Upgrade {
     /// Always refuses. Only commands from clients and other replicas are checked; the leader
     /// proposes its own `Upgrade` directly, in `RaftClient::upgrade_to`.
     fn check(&self, _: &Limits) -> Checked {
-        Err(invalid_request("only the leader can raise the cluster version"))
+        Err(Error::invalid_request("only the leader can raise the cluster version"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

@@ -289,7 +289,7 @@ impl<T, K: Key> Live<T, K> {
         }
 
         self.readiness()?;
-        Err(Error::Timeout { waited, outcome: ErrorOutcome::NotApplied })
+        Err(Error::timeout(waited, ErrorOutcome::NotApplied))
     }
 
     /// Waits until `reached` holds. Fails if the view has stopped following for good before that.

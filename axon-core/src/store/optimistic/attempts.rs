@@ -295,8 +295,8 @@ impl<'a> Attempts<'a> {
     fn timeout_error(&self) -> Error {
         let waited = self.waited();
         match &self.conflicts {
-            Some(conflicts) => Error::Contended { key: conflicts.last_key.clone(), waited },
-            None => Error::Timeout { waited, outcome: ErrorOutcome::NotApplied },
+            Some(conflicts) => Error::contended(conflicts.last_key.clone(), waited),
+            None => Error::timeout(waited, ErrorOutcome::NotApplied),
         }
     }
 }

@@ -218,7 +218,7 @@ impl Hub {
             return Err(cause.clone());
         }
         if shared.slots.len() >= WATCHERS_MAX {
-            return Err(Error::Overloaded { retry_after: RETRY_AFTER });
+            return Err(Error::overloaded(RETRY_AFTER));
         }
 
         // The hub has followed nothing while it had no watcher. The feed reads by itself what was
@@ -525,7 +525,7 @@ pub(super) fn read_error(error: &StorageError) -> Error {
     if error.is_corrupt() {
         return error.clone().into();
     }
-    Error::Halted { cause: error.to_string() }
+    Error::halted(error.to_string())
 }
 
 #[cfg(test)]
