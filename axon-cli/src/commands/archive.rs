@@ -85,8 +85,7 @@ impl ArchiveStatusArgs {
         let is_behind = |cluster: &ClusterReport| {
             let Some(archive) = most_recent(cluster) else { return false };
             let archived = archive.windows.last().map(|window| window.to.revision);
-            let lacks_entries = archive.archived_index.is_some() && archive.archived_index < index;
-            archived < revision || lacks_entries
+            archived < revision || archive.archived_index < index
         };
         while self.wait.is_some_and(|wait| begun.elapsed() < wait) && is_behind(&cluster) {
             tokio::time::sleep(Duration::from_millis(250)).await;

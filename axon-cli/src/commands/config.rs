@@ -74,8 +74,6 @@ impl SettingName {
             Self::ValueBytesMax => format_size(settings.value_bytes_max as u64),
             Self::HistoryBytes => format_size(settings.history_bytes),
             Self::HistoryAge => format_period(settings.history_age_seconds),
-            // A node of Axon 0.2.0 does not report it.
-            Self::ArchiveRetention if settings.archive_retention_seconds == 0 => "unknown".into(),
             Self::ArchiveRetention => format_period(settings.archive_retention_seconds),
             Self::IdempotencyBytes => format_size(settings.idempotency_bytes),
             Self::LeasesPerUser => settings.leases_per_user.to_string(),

@@ -20,8 +20,6 @@ pub struct Undo<'a> {
     /// The number of keys that are not restored.
     skipped_count: usize,
     /// The number of keys that are left for another request, because of `step`.
-    #[serde(default)]
-    #[schema(required = true)]
     remaining_count: usize,
     /// The first keys to restore.
     restore: Vec<RestoredKey<'a>>,

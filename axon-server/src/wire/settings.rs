@@ -32,8 +32,6 @@ pub struct ClusterSettings {
     /// The number of voters. Additional nodes are standbys.
     pub voters: usize,
     /// How far the archive reaches back at least.
-    #[serde(default)]
-    #[schema(required = true)]
     pub archive_retention_seconds: u64,
 }
 
