@@ -39,7 +39,7 @@ impl Key {
         let digits = text.as_ref().trim_ascii().to_ascii_lowercase();
         if digits.len() != 64 || !digits.iter().all(u8::is_ascii_hexdigit) {
             let reason = "must be 64 hexadecimal digits: generate them with openssl rand -hex 32";
-            return Err(ConfigError { setting: "archive key", reason: reason.into() });
+            return Err(ConfigError::new("archive key", reason));
         }
         Ok(Self(hmac::Key::new(hmac::HMAC_SHA256, &digits).into()))
     }

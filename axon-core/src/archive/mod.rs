@@ -95,7 +95,7 @@ impl Archive {
     pub fn open(url: &str, encryption: impl Into<Encryption>) -> Result<Self, ConfigError> {
         let encryption = encryption.into();
         let bucket = object_bucket::ObjectBucket::open(url, &encryption);
-        let bucket = bucket.map_err(|reason| ConfigError { setting: "archive", reason })?;
+        let bucket = bucket.map_err(|reason| ConfigError::new("archive", reason))?;
         let directory = bucket.directory();
         Ok(Self { directory, ..Self::new(Arc::new(bucket), encryption) })
     }

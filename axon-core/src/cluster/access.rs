@@ -31,7 +31,7 @@ impl Cluster {
             Ok(replica) if replica.context.raft.has_joined() => {
                 let reason = "the last change to users is unconfirmed: start the other voters, or \
                               use the node's own token";
-                Err(Error::NotReady { reason: reason.into() })
+                Err(Error::not_ready(reason))
             }
             Ok(_) => Err(Error::catching_up()),
             Err(error) => Err(error),
@@ -137,7 +137,7 @@ impl Cluster {
     pub(super) fn check_users_allowed(&self) -> Result<(), Error> {
         if self.inner.config.admits_any_peer() {
             let reason = format!("users require a cluster secret: {WITHOUT_SECRET}");
-            return Err(Error::InvalidRequest { reason });
+            return Err(Error::invalid_request(reason));
         }
         Ok(())
     }

@@ -51,8 +51,8 @@ impl Cluster {
     /// ```
     pub async fn create_cluster(&self, timeout: Duration) -> Result<ClusterId, Error> {
         let Origin::Members(members) = &self.config().origin else {
-            let reason = "must list the replicas of the new cluster".into();
-            return Err(ConfigError { setting: "members", reason }.into());
+            let reason = "must list the replicas of the new cluster";
+            return Err(ConfigError::new("members", reason).into());
         };
 
         let creation = match self.inner.running() {
@@ -161,13 +161,11 @@ impl Cluster {
                 .filter(|entry| entry.member.name == name);
             let ids: Vec<NodeId> = named.map(|entry| entry.id).collect();
             match ids[..] {
-                [] => Err(Error::UnknownMember { member: name }),
+                [] => Err(Error::unknown_member(name)),
                 [id] => Ok(id),
-                [one, other, ..] => Err(Error::Conflict {
-                    reason: format!(
-                        "ids {one} and {other} are both named {name}: specify the member by id"
-                    ),
-                }),
+                [one, other, ..] => Err(Error::conflict(format!(
+                    "ids {one} and {other} are both named {name}: specify the member by id"
+                ))),
             }
         };
         self.inner.run(finding).await
@@ -218,7 +216,7 @@ impl Cluster {
         }
         match self.ask_leader(PeerRequest::Transfer(to)).await? {
             PeerReply::Leader(leader) => Ok(leader),
-            other => Err(Error::Conflict { reason: format!("unexpected reply: {other:?}") }),
+            other => Err(Error::conflict(format!("unexpected reply: {other:?}"))),
         }
     }
 
@@ -336,7 +334,7 @@ impl Cluster {
             if is_known() || (catch_up(&replica).await && is_known()) {
                 return Ok(());
             }
-            Err(Error::UnknownMember { member: id.to_string() })
+            Err(Error::unknown_member(id.to_string()))
         };
         self.inner.run(checking).await
     }
@@ -363,10 +361,10 @@ async fn ask_until_decided(
 
         match reply {
             PeerReply::WouldLoseQuorum { reason, alive, needed, voters } => {
-                return Err(Error::WouldLoseQuorum { reason, alive, needed, voters });
+                return Err(Error::would_lose_quorum(reason, alive, needed, voters));
             }
-            PeerReply::Refused { reason } => return Err(Error::Conflict { reason }),
-            PeerReply::Unavailable(reason) if timed_out => return Err(Error::Conflict { reason }),
+            PeerReply::Refused { reason } => return Err(Error::conflict(reason)),
+            PeerReply::Unavailable(reason) if timed_out => return Err(Error::conflict(reason)),
             PeerReply::Unavailable(_) | PeerReply::NotLeader(_) => {
                 if timed_out || replica.context.peers.quorum().lost {
                     return Err(replica.context.raft.unavailable(begun, ErrorOutcome::NotApplied));

@@ -83,7 +83,7 @@ impl Cluster {
     /// As [`shutdown`](Self::shutdown), and [`Error::Timeout`]. The replica then continues to stop
     /// in the background. Nothing acknowledged is lost if the process ends before it has.
     pub async fn shutdown_within(&self, limit: Duration) -> Result<(), Error> {
-        let timed_out = Error::Timeout { waited: limit, outcome: ErrorOutcome::Unknown };
+        let timed_out = Error::timeout(limit, ErrorOutcome::Unknown);
         // The block delays creating the timer until it is in the replica's runtime.
         let stopping = async { tokio::time::timeout(limit, self.shutdown()).await };
         self.inner.runtime.run(stopping).await.unwrap_or(Err(timed_out))

@@ -203,7 +203,7 @@ impl Builder {
         let mut methods = self.origins.iter();
         let (Some(setting), Some(other)) = (methods.next(), methods.next()) else { return Ok(()) };
         let reason = format!("conflicts with `{other}`: use only one of them");
-        Err(ConfigError { setting, reason })
+        Err(ConfigError::new(setting, reason))
     }
 
     /// Sets the secret of the cluster. Replicas prove it to each other, and encrypt their
@@ -342,7 +342,7 @@ impl Builder {
         if plugins.storage.is_some() && config.data_dir.is_none() {
             let reason =
                 "is required with a custom storage engine: the replica's identity is stored there";
-            return Err(ConfigError { setting: "data_dir", reason: reason.into() }.into());
+            return Err(ConfigError::new("data_dir", reason).into());
         }
 
         Handle::launch(config, plugins).await.map(Cluster::new)

@@ -97,7 +97,7 @@ impl Cluster {
         let authorities = secret.authorities();
         let signer = signer(old).filter(|signer| authorities.contains(signer));
         if signer.is_none() || !old.is_for(replica.context.peers.myself().cluster_id, id) {
-            return Err(conflict(
+            return Err(Error::conflict(
                 "the certificate was not issued by this cluster, or the cluster secret was rotated",
             ));
         }
@@ -106,7 +106,7 @@ impl Cluster {
         let subject = old.subject.clone();
         let checking = async move {
             replica.client.linearize(timeout).await?;
-            let unknown = || Error::UnknownMember { member: id.to_string() };
+            let unknown = || Error::unknown_member(id.to_string());
             let member = replica.context.raft.member(id).ok_or_else(unknown)?.member;
             if keeps_signer {
                 return Ok(());
@@ -117,7 +117,9 @@ impl Cluster {
             let channel = replica.context.peers.dial(id, &member.peer_address, Lane::Control).await;
             match channel.ok().and_then(|channel| channel.certificate) {
                 Some(shown) if shown.subject == subject => Ok(()),
-                _ => Err(conflict("the member at the registered address did not present this key")),
+                _ => Err(Error::conflict(
+                    "the member at the registered address did not present this key",
+                )),
             }
         };
 
@@ -143,7 +145,7 @@ async fn allocate_node_id(
             Outcome::Rejected(Rejection::NotBootstrapped) if begun.elapsed() < timeout => {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
-            other => return Err(conflict(&format!("no id was allocated: {other:?}"))),
+            other => return Err(Error::conflict(&format!("no id was allocated: {other:?}"))),
         }
     }
 }
@@ -151,9 +153,5 @@ async fn allocate_node_id(
 fn sign(secret: &Secret, subject: Subject) -> Result<Certificate, Error> {
     secret
         .sign(subject)
-        .ok_or_else(|| conflict("signing a certificate requires the cluster secret"))
-}
-
-fn conflict(reason: &str) -> Error {
-    Error::Conflict { reason: reason.into() }
+        .ok_or_else(|| Error::conflict("signing a certificate requires the cluster secret"))
 }

@@ -45,7 +45,7 @@ impl Cluster {
     /// about a second.
     pub async fn ask_host(&self, id: NodeId, request: Bytes) -> Result<Option<Bytes>, Error> {
         let replica = self.inner.running()?;
-        let unknown = || Error::UnknownMember { member: id.to_string() };
+        let unknown = || Error::unknown_member(id.to_string());
         let member = replica.context.raft.member(id).ok_or_else(unknown)?.member;
 
         let reply = if id == replica.context.raft.id() {
@@ -64,6 +64,6 @@ impl Cluster {
             Ok(_) => "it rejected this replica".into(),
             Err(error) => error.to_string(),
         };
-        Err(Error::NotReady { reason: format!("{} is not responding: {reason}", member.name) })
+        Err(Error::not_ready(format!("{} is not responding: {reason}", member.name)))
     }
 }

@@ -106,8 +106,7 @@ impl Builder {
     }
 
     fn restore_target(&self, options: RestoreOptions) -> Result<RestoreTarget, Error> {
-        let missing =
-            || ConfigError { setting: "data_dir", reason: "is required for a restore".into() };
+        let missing = || ConfigError::new("data_dir", "is required for a restore");
         Ok(RestoreTarget {
             data_dir: self.config.data_dir.clone().ok_or_else(missing)?,
             name: self.config.name.clone(),

@@ -208,7 +208,7 @@ fn the_next_leader_finishes_a_removal() {
         cluster.until_voters(2, &[1, 2, 3]).await;
         assert_eq!(cluster.members(2), [1, 2, 3], "a former voter is no learner either");
         let stopped = simulation::on_node(4, cluster.replicas[&4].stopped()).await;
-        assert_eq!(stopped, Error::Removed { id: NodeId(4) });
+        assert_eq!(stopped, Error::removed(NodeId(4)));
     });
 }
 
@@ -257,7 +257,7 @@ fn a_leader_that_is_removed_hands_over_before_the_second_half() {
         assert_eq!(handed.len(), 1, "{handed:?}");
         assert!(handed[0].ends_with("leader is giving up its vote"), "{handed:?}");
         let stopped = simulation::on_node(1, cluster.replicas[&1].stopped()).await;
-        assert_eq!(stopped, Error::Removed { id: NodeId(1) });
+        assert_eq!(stopped, Error::removed(NodeId(1)));
     });
 }
 

@@ -89,7 +89,7 @@ pub(crate) async fn request(
         if begun.elapsed() >= timeout.saturating_add(ANSWER_DEADLINE) {
             let outcome =
                 if may_be_created { ErrorOutcome::Unknown } else { ErrorOutcome::NotApplied };
-            return Err(Error::Timeout { waited: begun.elapsed(), outcome });
+            return Err(Error::timeout(begun.elapsed(), outcome));
         }
         tokio::time::sleep(ROUND_INTERVAL).await;
     }
@@ -152,5 +152,5 @@ async fn ask_each(transport: &Arc<dyn Transport>, request: &CreateCluster) -> Re
 }
 
 fn refused(reason: &str) -> Error {
-    Error::Conflict { reason: format!("no cluster was created: {reason}") }
+    Error::conflict(format!("no cluster was created: {reason}"))
 }

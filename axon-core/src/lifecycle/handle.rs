@@ -142,7 +142,7 @@ impl Handle {
             });
 
             let Ok(outcome) = started.await else {
-                return Err(Error::Halted { cause: "startup was interrupted: see the log".into() });
+                return Err(Error::halted("startup was interrupted: see the log"));
             };
             let transport = outcome?;
             handle.transport.get_or_init(|| transport);
@@ -210,7 +210,7 @@ impl Handle {
     pub(crate) fn running(&self) -> Result<Arc<Replica>, Error> {
         match &*self.phase.borrow() {
             ReplicaPhase::Running(replica) => Ok(replica.clone()),
-            ReplicaPhase::Joining(reason) => Err(Error::NotReady { reason: reason.clone() }),
+            ReplicaPhase::Joining(reason) => Err(Error::not_ready(reason)),
             ReplicaPhase::Halted(cause) | ReplicaPhase::Stopped { cause, .. } => Err(cause.clone()),
         }
     }
@@ -241,7 +241,7 @@ impl Handle {
 /// Returns the runtime for a replica's tasks.
 pub(crate) fn task_runtime(choice: RuntimeChoice) -> Result<TaskRuntime, Error> {
     if choice == RuntimeChoice::Own && !simulation::active() {
-        let cause = |error| Error::Halted { cause: format!("cannot start threads: {error}") };
+        let cause = |error| Error::halted(format!("cannot start threads: {error}"));
         return TaskRuntime::start(RUNTIME_THREADS).map_err(cause);
     }
 
@@ -249,6 +249,6 @@ pub(crate) fn task_runtime(choice: RuntimeChoice) -> Result<TaskRuntime, Error> 
         let reason =
             "no tokio runtime on this thread: start the replica inside a runtime, or choose \
              `RuntimeChoice::Own`";
-        ConfigError { setting: "runtime", reason: reason.into() }.into()
+        ConfigError::new("runtime", reason).into()
     })
 }

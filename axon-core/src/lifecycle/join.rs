@@ -69,9 +69,7 @@ impl Joiner<'_> {
         let recorded = quarantine.as_ref().map_or(&[][..], Quarantine::addresses);
         let configured = self.config.origin.addresses();
         if configured.is_empty() && recorded.is_empty() {
-            return Err(Error::NotReady {
-                reason: "no member address to join: set `join` or `members`".into(),
-            });
+            return Err(Error::not_ready("no member address to join: set `join` or `members`"));
         }
 
         // The first recorded address is the leader's, if that is known. The others may be outdated.

@@ -207,7 +207,7 @@ impl Lifecycle {
                 reason
             };
             replica.context.files.mark_replaced();
-            replica.retire(&Error::NotReady { reason: reason.clone() });
+            replica.retire(&Error::not_ready(reason.clone()));
             let _ = self.phase.send_replace(ReplicaPhase::Joining(reason));
             replica.stop(StopMode::Immediate).await?;
             drop(replica);
@@ -256,7 +256,7 @@ impl Lifecycle {
         let has_no_cluster = |path| !DataDir::holds_replica(path) && !DataDir::is_quarantined(path);
         let is_empty = config.data_dir.as_deref().is_some_and(has_no_cluster);
         if is_empty && matches!(config.origin, Origin::Init(_)) {
-            let refusal = |reason| ConfigError { setting: "archive", reason };
+            let refusal = |reason| ConfigError::new("archive", reason);
             plugins.check_creation(&config).await.map_err(refusal)?;
         }
 

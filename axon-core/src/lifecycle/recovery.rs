@@ -134,9 +134,7 @@ pub(crate) fn survey(
     plugged: Option<Arc<dyn StorageEngine>>,
 ) -> Result<Survey, Error> {
     if directories.is_empty() {
-        return Err(Error::InvalidRequest {
-            reason: "a survey needs at least one directory".into(),
-        });
+        return Err(Error::invalid_request("a survey needs at least one directory"));
     }
 
     let paths = distinct_paths(directories)?;
@@ -388,15 +386,14 @@ impl Survey {
     /// Fails without changes if `consent` is another id, if a majority is available (unless
     /// `force`), or if no replica is usable. After any other error, call it again.
     pub async fn recover(self, consent: ClusterId, force: bool) -> Result<Recovered, Error> {
-        let conflict = |reason: String| Err(Error::Conflict { reason });
         if consent != self.cluster_id {
-            return conflict(format!(
+            return Err(Error::conflict(format!(
                 "these replicas belong to cluster {}, not to {consent}",
                 self.cluster_id
-            ));
+            )));
         }
         let Some(best) = self.best else {
-            return conflict("no directory contains a usable replica".into());
+            return Err(Error::conflict("no directory contains a usable replica"));
         };
 
         let directory = &self.locks[best];
@@ -404,11 +401,10 @@ impl Survey {
             return finish_swap(directory, swap.clone());
         }
         if self.has_majority() && !force {
-            return conflict(
+            return Err(Error::conflict(
                 "these replicas form a majority of the cluster: start them instead, and no data \
-                 will be lost"
-                    .into(),
-            );
+                 will be lost",
+            ));
         }
 
         // Build the new replica, on a runtime of its own so that the caller needs none. The old

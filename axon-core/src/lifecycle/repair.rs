@@ -75,7 +75,7 @@ fn needs_recovery(quarantine: &Quarantine) -> Error {
          (or `axon_core::recovery`) saves all readable keys and lists the unreadable ones",
         quarantine.reason
     );
-    Error::Halted { cause }
+    Error::halted(cause)
 }
 
 /// Drops the damaged history of the only member of a cluster. Changes nothing if current data is

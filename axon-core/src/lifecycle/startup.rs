@@ -228,8 +228,8 @@ pub(crate) async fn transport(
         }
         #[cfg(not(feature = "tcp"))]
         (None, Some(_)) => {
-            let reason = "enable the `tcp` feature of axon-core, or set a `transport`".into();
-            Err(crate::error::ConfigError { setting: "listen", reason }.into())
+            let reason = "enable the `tcp` feature of axon-core, or set a `transport`";
+            Err(crate::error::ConfigError::new("listen", reason).into())
         }
         // A replica without a network: it reaches nobody, and nobody reaches it.
         (None, None) => Ok(Arc::new(MemNetwork::new().transport("alone"))),

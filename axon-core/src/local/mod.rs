@@ -295,7 +295,7 @@ impl Local {
         let view = view_with(replica, previous, timeout).await?.get();
         let newest = view.revision();
         if from > newest.next() {
-            return Err(Error::FutureRevision { requested: from, newest });
+            return Err(Error::future_revision(from, newest));
         }
 
         // Up to the swept revision, compaction has deleted old versions. Before the revision of a
@@ -309,7 +309,7 @@ impl Local {
         // and finding that out may read the whole range.
         let oldest = view.compacted_revision();
         let first = self.scan(move || view.resume_watch(&range, from)).await?;
-        first.ok_or(Error::Compacted { requested: from, oldest })
+        first.ok_or(Error::compacted(from, oldest))
     }
 }
 
@@ -355,7 +355,7 @@ async fn await_revision(replica: &Replica, revision: Revision, timeout: Duration
         Ok(())
     };
 
-    let timed_out = Error::Timeout { waited: timeout, outcome: ErrorOutcome::NotApplied };
+    let timed_out = Error::timeout(timeout, ErrorOutcome::NotApplied);
     tokio::time::timeout(timeout, reached).await.unwrap_or(Err(timed_out))
 }
 
@@ -408,12 +408,12 @@ impl Backend for Local {
         let newest = view.revision();
         let oldest = view.compacted_revision();
         if revision > newest {
-            return Err(Error::FutureRevision { requested: revision, newest });
+            return Err(Error::future_revision(revision, newest));
         }
 
         // Only an earlier request makes this one fail, not a compaction by age or size.
         if revision <= view.requested_compaction() {
-            return Err(Error::Compacted { requested: revision, oldest });
+            return Err(Error::compacted(revision, oldest));
         }
 
         let compact = Compact { upto: revision, is_requested: true };

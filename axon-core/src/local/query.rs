@@ -6,7 +6,7 @@ use super::scan::{
 use super::{Local, LocalSnapshot, PageOptions, ReadKeys, ScanPage};
 use crate::error::Error;
 use crate::runtime::{self, ScanPool};
-use crate::store::cursor::{CursorPosition, bad_cursor, fingerprint};
+use crate::store::cursor::{CursorPosition, fingerprint};
 use crate::store::{Counted, Cursor, Deadline, KeyValueStream, Listing, RangeRead, ReadOptions};
 use crate::types::{ClusterId, KeyRange};
 use bytes::Bytes;
@@ -114,7 +114,7 @@ impl Local {
             Some(cursor) => {
                 cursor.check(cluster, fingerprint, range)?;
                 if options.at.is_some_and(|at| at != cursor.revision) {
-                    return Err(bad_cursor("issued for another revision"));
+                    return Err(Error::bad_cursor("issued for another revision"));
                 }
                 (Some(cursor.revision), cursor.position.rest(range, *reverse))
             }

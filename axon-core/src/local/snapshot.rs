@@ -447,7 +447,7 @@ impl LocalSnapshot {
             // If the history is too short to find the revision, name the last one that is gone.
             _ => {
                 let requested = found.unwrap_or(Revision(oldest.0 - 1));
-                Err(Error::Compacted { requested, oldest })
+                Err(Error::compacted(requested, oldest))
             }
         }
     }
@@ -524,12 +524,12 @@ mod tests {
 
         let requested = Revision(2);
         let oldest = Revision(3);
-        assert_eq!(at(2), Err(Error::Compacted { requested, oldest }));
+        assert_eq!(at(2), Err(Error::compacted(requested, oldest)));
         assert_eq!(at(3), Ok(3));
         assert_eq!(at(7), Ok(7));
 
         let requested = Revision(8);
         let newest = Revision(7);
-        assert_eq!(at(8), Err(Error::FutureRevision { requested, newest }));
+        assert_eq!(at(8), Err(Error::future_revision(requested, newest)));
     }
 }

@@ -172,7 +172,7 @@ fn select(
     let newest = snapshot.revision();
     let until = undo.until.unwrap_or(newest);
     if until > newest {
-        return Err(Error::FutureRevision { requested: until, newest });
+        return Err(Error::future_revision(until, newest));
     }
 
     let first = match undo.start {

@@ -348,8 +348,8 @@ impl Local {
     ) -> Result<TxnResult, Error> {
         let command = Command::from(txn.clone());
         if !command.is_read_only() {
-            let reason = "a local transaction must not write".into();
-            return Err(Error::InvalidRequest { reason });
+            let reason = "a local transaction must not write";
+            return Err(Error::invalid_request(reason));
         }
 
         let timer = self.handle.write_recorder.timer(tenant.clone());
@@ -621,5 +621,5 @@ fn op_results(
 
 /// Returns the error for an outcome that does not fit its write, and so belongs to another one.
 fn reused_request_id() -> Error {
-    Error::InvalidRequest { reason: "this sequence number was used for another request".into() }
+    Error::invalid_request("this sequence number was used for another request")
 }

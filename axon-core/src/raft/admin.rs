@@ -45,7 +45,7 @@ impl RaftAdmin {
         match self.core.initialize(members).await {
             // `NotAllowed` means that the replica is initialized already.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(RaftError::APIError(error)) => Err(Error::Halted { cause: error.to_string() }),
+            Err(RaftError::APIError(error)) => Err(Error::halted(error.to_string())),
             Err(RaftError::Fatal(fatal)) => Err(halted(&fatal)),
         }
     }
@@ -147,7 +147,7 @@ impl RaftAdmin {
         let waited = self.peers.deadline(TRANSFER_DEADLINE) + 3 * self.peers.sync_time(target);
         let successor = tokio::time::timeout(waited, self.wait_for_successor(target, term))
             .await
-            .map_err(|_| Error::Timeout { waited, outcome: ErrorOutcome::Unknown })??;
+            .map_err(|_| Error::timeout(waited, ErrorOutcome::Unknown))??;
 
         let name = self.raft.member(successor).map(|entry| entry.member.name).unwrap_or_default();
         let text = format!("this replica transferred leadership to {name} (id {successor}): {why}");

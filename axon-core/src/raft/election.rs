@@ -377,10 +377,10 @@ pub(crate) async fn vote(
 ) -> Result<VoteResponse<TypeConfig>, Error> {
     let candidate = NodeId(request.vote.leader_id.voted_for);
     if leader_client.peers.rollbacks().is_rolled_back(candidate) {
-        return Err(Error::NotReady { reason: "the candidate was rolled back".into() });
+        return Err(Error::not_ready("the candidate was rolled back"));
     }
     if !leader_client.peers.contact().record_vote_request(Some(request.vote)) {
-        return Err(Error::NotReady { reason: "the vote was requested before".into() });
+        return Err(Error::not_ready("the vote was requested before"));
     }
 
     if !leader_client.peers.has_leader() {

@@ -124,11 +124,11 @@ impl LeaderClient {
         if let Some(error) = self.fatal() {
             error
         } else if alive < needed {
-            Error::NoQuorum { alive, needed, voters, outcome }
+            Error::no_quorum(alive, needed, voters, outcome)
         } else if self.leader().is_none() {
-            Error::NoLeader { outcome }
+            Error::no_leader(outcome)
         } else {
-            Error::Timeout { waited: begun.elapsed(), outcome }
+            Error::timeout(begun.elapsed(), outcome)
         }
     }
 
@@ -185,7 +185,7 @@ impl LeaderClient {
 pub(crate) fn halted(fatal: &Fatal<TypeConfig>) -> Error {
     match fatal {
         Fatal::Stopped => Error::ShutDown,
-        Fatal::Panicked => Error::Halted { cause: "the Raft core panicked".into() },
-        Fatal::StorageError(error) => Error::Halted { cause: error.to_string() },
+        Fatal::Panicked => Error::halted("the Raft core panicked"),
+        Fatal::StorageError(error) => Error::halted(error.to_string()),
     }
 }

@@ -459,7 +459,7 @@ impl BatchSender {
             // A rejection says nothing about an earlier attempt. Only the session, which is reached
             // through the log, can tell whether that attempt was applied.
             Proposed::Refused(_) | Proposed::DiskFull if pending.attempted => None,
-            Proposed::Refused(reason) => Some(Err(Error::InvalidRequest { reason })),
+            Proposed::Refused(reason) => Some(Err(Error::invalid_request(reason))),
             Proposed::DiskFull => Some(Err(Error::DiskFull)),
 
             Proposed::NotLeader | Proposed::Deferred | Proposed::Unknown => None,

@@ -52,7 +52,7 @@ impl RaftClient {
         // Nearly all commands are of version 1, and need not read the state.
         let version = command.command.required_cluster_version();
         if version > 1 && version > self.context.state.cluster_version() {
-            return Err(Error::UpgradeNeeded { version });
+            return Err(Error::upgrade_needed(version));
         }
 
         let encoded = codec::encode(command);
@@ -130,7 +130,7 @@ impl RaftClient {
             self.propose(&LoggedCommand::repeatable(Upgrade { version }), timeout).await?;
         }
         if self.context.state.cluster_version() < target {
-            return Err(Error::Conflict { reason: "the leader has changed: retry".into() });
+            return Err(Error::conflict("the leader has changed: retry"));
         }
         Ok(())
     }

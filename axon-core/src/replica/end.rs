@@ -74,7 +74,7 @@ pub(super) async fn wait(
             }
         }
         departure = conditions.departure => match departure {
-            Departure::Removed => StopReason::Halt(Error::Removed { id: context.raft.id() }),
+            Departure::Removed => StopReason::Halt(Error::removed(context.raft.id())),
             Departure::Duplicate(original) => {
                 let Identity { cluster_id, node_id, .. } = *identity;
                 StopReason::Fenced(fencing::copy_quarantine(cluster_id, node_id, &original))
@@ -124,5 +124,5 @@ async fn users_without_secret(context: &ReplicaContext) -> Error {
     // This cannot fail: the replica owns the sender.
     let _ = updates.wait_for(|access| !access.users.is_empty()).await;
     let reason = format!("is required, because the cluster has users: {WITHOUT_SECRET}");
-    ConfigError { setting: "secret", reason }.into()
+    ConfigError::new("secret", reason).into()
 }

@@ -155,10 +155,6 @@ impl Cursor {
     }
 }
 
-pub(crate) fn bad_cursor(reason: &str) -> Error {
-    Error::bad_cursor(reason)
-}
-
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { cluster, query, revision, position } = self;

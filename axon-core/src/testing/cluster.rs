@@ -107,8 +107,7 @@ impl TestCluster {
         engine: Option<Arc<dyn StorageEngine>>,
         settings: impl FnOnce(&mut Config),
     ) -> Result<Self, Error> {
-        let failed =
-            |error| Error::Halted { cause: format!("cannot create a test cluster: {error}") };
+        let failed = |error| Error::halted(format!("cannot create a test cluster: {error}"));
         let mut config = Config::default();
         settings(&mut config);
 
@@ -146,7 +145,7 @@ impl TestCluster {
         let waiting = async { tokio::time::timeout(START_DEADLINE, all_vote).await };
         match self.runtime.run(waiting).await {
             Ok(result) => result,
-            Err(_) => Err(Error::NotReady { reason: "not all replicas became voters".into() }),
+            Err(_) => Err(Error::not_ready("not all replicas became voters")),
         }
     }
 

@@ -72,7 +72,7 @@ fn has_stopped(error: &Error) -> bool {
 /// Turns the error of a replica that has stopped into a retryable one.
 fn unavailable(error: Error) -> Error {
     if has_stopped(&error) {
-        Error::NotReady { reason: format!("it is down until it is restarted ({error})") }
+        Error::not_ready(format!("it is down until it is restarted ({error})"))
     } else {
         error
     }
@@ -100,7 +100,7 @@ impl Backend for ReconnectingStore {
         let (backend, timeout) = self.running(request.timeout).await?;
         backend.write(WriteRequest { timeout, ..request }).await.map_err(|error| {
             if has_stopped(&error) && error.outcome() == ErrorOutcome::Unknown {
-                Error::Indeterminate { cause: Box::new(unavailable(error)) }
+                Error::indeterminate(unavailable(error))
             } else {
                 unavailable(error)
             }

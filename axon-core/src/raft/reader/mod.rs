@@ -125,8 +125,7 @@ impl RaftReader {
         // The Raft core notices a failed log only with its next write, so ask the log, too. Ask it
         // first: it is closed after the core has stopped, so in this order a closed log is never
         // taken for a failed one.
-        let log_failure =
-            self.log_failure().map(|error| Error::Halted { cause: error.to_string() });
+        let log_failure = self.log_failure().map(|error| Error::halted(error.to_string()));
         self.leader_client.fatal().or(log_failure)
     }
 

@@ -29,7 +29,7 @@ pub(crate) async fn local_snapshot(
 
     // Failing before the first byte lets a client try another replica.
     if let Some(damage) = context.state.damage() {
-        return Err(Error::NotReady { reason: damage.to_string() });
+        return Err(Error::not_ready(damage.to_string()));
     }
 
     // A checkpoint keeps a slow reader from holding the memtables in memory. But a backup is

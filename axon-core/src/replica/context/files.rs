@@ -25,7 +25,7 @@ impl FileHealth {
 
     /// Returns the error for all requests once the state is suspected corrupt.
     pub(crate) fn corrupt_error(&self) -> Option<Error> {
-        self.corrupt.get().map(|reason| Error::NotReady { reason: reason.clone() })
+        self.corrupt.get().map(Error::not_ready)
     }
 
     /// Records that the replica stops only to start again with new files.
@@ -50,7 +50,7 @@ impl FileHealth {
         if self.is_deleted() {
             let reason =
                 "its data files were deleted: save a local backup before you restart the node";
-            return Err(Error::NotReady { reason: reason.into() });
+            return Err(Error::not_ready(reason));
         }
         Ok(())
     }

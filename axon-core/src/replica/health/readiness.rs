@@ -15,8 +15,6 @@ const UNUSED_DIVISOR: u64 = 8;
 
 /// Returns why this replica cannot serve linearizable reads now, if it cannot.
 pub(crate) fn readiness(context: &ReplicaContext) -> Result<(), Error> {
-    let not_ready = |reason: &str| Err(Error::NotReady { reason: reason.into() });
-
     let failure = fault(context).or_else(|| context.files.corrupt_error());
     if let Some(error) = failure.or_else(|| paused(context)) {
         return Err(unless_repairing(context, error));
@@ -26,37 +24,39 @@ pub(crate) fn readiness(context: &ReplicaContext) -> Result<(), Error> {
     // A new replica gets the membership with its first snapshot, and knows no leader before.
     let registered = context.raft.member(context.raft.id());
     if registered.is_none() && context.incoming_snapshots.is_active() {
-        return not_ready("receiving a snapshot from the leader");
+        return Err(Error::not_ready("receiving a snapshot from the leader"));
     }
     if context.raft.active_leader().is_none() {
         return match context.raft.unavailable(runtime::now(), ErrorOutcome::NotApplied) {
             // Raft still remembers a leader, but it is not active, and nothing was waited for.
-            Error::Timeout { outcome, .. } => Err(Error::NoLeader { outcome }),
+            Error::Timeout { outcome, .. } => Err(Error::no_leader(outcome)),
             error => Err(error),
         };
     }
     check_leader_reachable(context)?;
 
-    let Some(registered) = registered else { return not_ready("not a member yet") };
+    let Some(registered) = registered else { return Err(Error::not_ready("not a member yet")) };
 
     // If it were ready, a new cluster would look complete while it has a single voter.
     // A restart of that voter would then stop the whole cluster.
     if registered.is_standby() && has_vacant_vote(context) {
-        return not_ready("not promoted to voter yet");
+        return Err(Error::not_ready("not promoted to voter yet"));
     }
 
     // Otherwise clients and peers would be sent to its old address.
     if registered.member != context.own_entry {
-        return not_ready("the membership does not have this replica's current address yet");
+        return Err(Error::not_ready(
+            "the membership does not have this replica's current address yet",
+        ));
     }
 
     let is_resuming = context.raft.is_leader() && context.raft.is_resuming();
     if is_resuming && context.state.view().metadata().expiring_keys > 0 {
-        return not_ready("deleting the keys that expired during an outage");
+        return Err(Error::not_ready("deleting the keys that expired during an outage"));
     }
 
     match context.raft.measure_lag() {
-        Some(reason) => not_ready(&reason),
+        Some(reason) => Err(Error::not_ready(reason)),
         None => Ok(()),
     }
 }
@@ -67,7 +67,7 @@ pub(crate) fn fault(context: &ReplicaContext) -> Option<Error> {
         return None;
     }
     if let Some(error) = context.state.faults().borrow().as_ref() {
-        return Some(Error::Halted { cause: error.to_string() });
+        return Some(Error::halted(error.to_string()));
     }
     context.raft.failure()
 }
@@ -108,7 +108,7 @@ pub(crate) fn unless_repairing(context: &ReplicaContext, error: Error) -> Error 
         || context.files.corrupt.get().is_some()
         || storage_fault(context).is_some_and(|fault| fault.is_corrupt());
     if is_repairing && error.kind() == ErrorKind::Stopped {
-        return Error::NoLeader { outcome: error.outcome() };
+        return Error::no_leader(error.outcome());
     }
     error
 }
@@ -125,7 +125,7 @@ pub(crate) fn check_leader_reachable(context: &ReplicaContext) -> Result<(), Err
         Some(leader) if context.peers.is_unreachable(leader.id) => {
             let reason =
                 format!("cannot reach the leader {}: use another replica", leader.member.name);
-            Err(Error::NotReady { reason })
+            Err(Error::not_ready(reason))
         }
         _ => Ok(()),
     }
@@ -169,13 +169,13 @@ pub(crate) fn paused(context: &ReplicaContext) -> Option<Error> {
     } else {
         return context.files.check_not_deleted().err();
     };
-    Some(Error::NotReady { reason: reason.into() })
+    Some(Error::not_ready(reason))
 }
 
 /// Fails if this replica must not serve, because there may be another history.
 pub(crate) fn check_not_fenced(context: &ReplicaContext) -> Result<(), Error> {
     match &context.fence.borrow().reason {
-        Some(reason) => Err(Error::NotReady { reason: reason.clone() }),
+        Some(reason) => Err(Error::not_ready(reason)),
         None => Ok(()),
     }
 }

@@ -36,8 +36,7 @@ pub(crate) async fn run(context: Arc<ReplicaContext>, hub: Arc<Hub>) {
 
 /// Returns why the replica's watchers should go elsewhere. One that is catching up may keep them.
 fn why_stale(context: &ReplicaContext, has_applied: bool) -> Option<Error> {
-    let not_ready =
-        |reason: &str| Error::NotReady { reason: format!("{reason}: use another replica") };
+    let not_ready = |reason: &str| Error::not_ready(format!("{reason}: use another replica"));
 
     if !context.peers.has_leader() {
         return Some(match context.raft.unavailable(runtime::now(), ErrorOutcome::NotApplied) {

@@ -122,7 +122,7 @@ mod tests {
         let of_next = LoggedCommand::repeatable(Upgrade { version: next + 1 });
         assert_eq!(
             replica.client.propose(&of_next, TIMEOUT).await,
-            Err(Error::UpgradeNeeded { version: next })
+            Err(Error::upgrade_needed(next))
         );
 
         replica.client.upgrade_to(next, Duration::from_secs(1)).await.unwrap_err();

@@ -140,16 +140,16 @@ impl Coordinator {
 
         let quorum = context.peers.quorum();
         if quorum.lost {
-            return Err(Error::NoQuorum {
-                alive: quorum.alive,
-                needed: quorum.needed,
-                voters: quorum.voters,
-                outcome: ErrorOutcome::NotApplied,
-            });
+            return Err(Error::no_quorum(
+                quorum.alive,
+                quorum.needed,
+                quorum.voters,
+                ErrorOutcome::NotApplied,
+            ));
         }
 
         let waited = context.peers.deadline(RESUME_CHANGE_DEADLINE);
-        let timed_out = Error::Timeout { waited, outcome: ErrorOutcome::Unknown };
+        let timed_out = Error::timeout(waited, ErrorOutcome::Unknown);
         tokio::time::timeout(waited, self.apply_repairs()).await.unwrap_or(Err(timed_out))?;
         self.repaired_term = Some(term);
         Ok(())
@@ -178,7 +178,7 @@ impl Coordinator {
                 }
             };
             if done.is_err() || !context.raft.is_leader() {
-                return Err(Error::NoLeader { outcome: ErrorOutcome::Unknown });
+                return Err(Error::no_leader(ErrorOutcome::Unknown));
             }
         }
         Ok(())
