@@ -139,7 +139,7 @@ impl Cluster {
     /// Deletes the expired keys now, if this replica is the leader.
     pub(crate) async fn delete_expired_keys(&self) {
         if let Ok(replica) = self.inner.replica() {
-            self.inner.runtime().run(replica.delete_expired_keys()).await;
+            self.inner.runtime.run(replica.delete_expired_keys()).await;
         }
     }
 

@@ -124,7 +124,7 @@ impl Cluster {
     /// # Errors
     /// After `timeout`, the reason why it is not ready; and the cause if it has stopped.
     pub async fn wait_ready(&self, timeout: Duration) -> Result<(), Error> {
-        self.inner.runtime().run(self.poll_readiness(timeout)).await
+        self.inner.runtime.run(self.poll_readiness(timeout)).await
     }
 
     async fn poll_readiness(&self, timeout: Duration) -> Result<(), Error> {

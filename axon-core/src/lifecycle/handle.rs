@@ -38,9 +38,9 @@ const BULK_SCAN_THREADS_MAX: usize = 4;
 /// A handle on a replica in any phase of its lifecycle.
 pub(crate) struct Handle {
     pub(crate) config: Arc<Config>,
-    session: Session,
+    pub(crate) session: Session,
     pub(crate) admission: Admission,
-    scans: ScanPool,
+    pub(crate) scans: ScanPool,
     pub(crate) lookups: ScanPool,
     pub(crate) short_scans: ScanPool,
     /// Has no more threads than there are cores. More would not finish sooner, and would make
@@ -62,6 +62,7 @@ pub(crate) struct Handle {
     stop: watch::Sender<Option<StopMode>>,
     /// Identifies the replica's [`Resources`].
     resources: u64,
+    /// The runtime in which all calls are polled.
     pub(crate) runtime: TaskRuntime,
 }
 
@@ -148,23 +149,6 @@ impl Handle {
             handle.transport.get_or_init(|| transport);
             Ok(Arc::new(handle))
         })
-    }
-
-    pub(crate) fn config(&self) -> &Config {
-        &self.config
-    }
-
-    pub(crate) fn session(&self) -> &Session {
-        &self.session
-    }
-
-    /// Returns the runtime in which all calls are polled.
-    pub(crate) fn runtime(&self) -> &TaskRuntime {
-        &self.runtime
-    }
-
-    pub(crate) fn scans(&self) -> &ScanPool {
-        &self.scans
     }
 
     /// Returns the running replica, or why there is none or its state is suspected corrupt.

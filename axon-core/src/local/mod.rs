@@ -91,7 +91,7 @@ struct PinnedSnapshot {
 
 impl fmt::Debug for Local {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Replica").field(&self.handle.config().name).finish()
+        f.debug_tuple("Replica").field(&self.handle.config.name).finish()
     }
 }
 
@@ -203,7 +203,7 @@ impl Local {
         &self,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        self.handle.scans().run(read).await
+        self.handle.scans.run(read).await
     }
 
     /// Runs a read of a few rows on a thread that may block.
@@ -362,7 +362,7 @@ async fn await_revision(replica: &Replica, revision: Revision, timeout: Duration
 #[async_trait]
 impl Backend for Local {
     fn runtime(&self) -> &TaskRuntime {
-        self.handle.runtime()
+        &self.handle.runtime
     }
 
     fn held_leases(&self) -> Option<&HeldLeases> {

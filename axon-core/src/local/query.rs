@@ -92,7 +92,7 @@ impl Local {
                 Ok(Some((items, rest.map(|rest| pages.prefetch(rest, threads)))))
             }
         });
-        Ok(KeyValueStream::new(query.snapshot.revision(), items, self.handle.runtime().clone()))
+        Ok(KeyValueStream::new(query.snapshot.revision(), items, self.handle.runtime.clone()))
     }
 
     /// Takes the snapshot, and determines the part of the range that is left to read.

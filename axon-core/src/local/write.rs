@@ -386,7 +386,7 @@ impl Local {
     pub(crate) fn highest_limits(&self) -> Limits {
         let stored =
             self.handle.replica().ok().and_then(|replica| replica.context.state.settings());
-        stored.map_or(self.handle.config().limits, |stored| stored.highest_limits)
+        stored.map_or(self.handle.config.limits, |stored| stored.highest_limits)
     }
 
     /// Applies `command` once, as the next request of this replica's session.
@@ -397,7 +397,7 @@ impl Local {
         admitted: Arc<Admitted>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
-        let session = self.handle.session();
+        let session = &self.handle.session;
         let deadline = Deadline::after(timeout);
 
         // An expired session is replaced, once.

@@ -1,12 +1,8 @@
 //! Changes the membership and the leader through openraft, purges the log, and stops the Raft core.
 //! Whether a change is wise is up to the caller.
 
-use super::engine::apply::Raft;
-use super::engine::types::{ChangeMembers, TypeConfig, without_log};
-use super::leader::halted;
-use super::peers::Peers;
+use super::engine::types::{ChangeMembers, TypeConfig, halted, without_log};
 use super::peers::message::PeerReply;
-use super::peers::network::ReplicationMarks;
 use super::reader::RaftReader;
 use crate::deadlines::{CORE_STOP_DEADLINE, TRANSFER_DEADLINE};
 use crate::error::{Error, ErrorOutcome, TransportError};
@@ -25,10 +21,7 @@ const LIVENESS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Gives orders to the Raft core.
 pub(crate) struct RaftAdmin {
-    pub(super) core: Raft,
     pub(super) raft: Arc<RaftReader>,
-    pub(super) peers: Arc<Peers>,
-    pub(super) marks: Arc<ReplicationMarks>,
     pub(super) events: Arc<EventBuffer>,
 }
 
@@ -42,7 +35,7 @@ impl RaftAdmin {
     /// Makes this replica the first and only voter of its cluster.
     pub(crate) async fn initialize(&self, member: Member) -> Result<(), Error> {
         let members = BTreeMap::from([(self.raft.id().0, member)]);
-        match self.core.initialize(members).await {
+        match self.raft.core.initialize(members).await {
             // `NotAllowed` means that the replica is initialized already.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(RaftError::APIError(error)) => Err(Error::halted(error.to_string())),
@@ -52,25 +45,25 @@ impl RaftAdmin {
 
     /// Stops only the Raft core: this replica takes no further part in its cluster.
     pub(crate) async fn stop_core(&self) {
-        let _ = tokio::time::timeout(CORE_STOP_DEADLINE, self.core.shutdown()).await;
+        let _ = tokio::time::timeout(CORE_STOP_DEADLINE, self.raft.core.shutdown()).await;
     }
 
     /// Purges the log up to `upto`, which a checkpoint must cover.
     pub(crate) async fn purge_log(&self, upto: u64) -> Result<(), Error> {
         // openraft purges only what its last snapshot covers. Triggering a snapshot merely tells it
         // about the last checkpoint.
-        let snapshot = self.core.metrics().borrow_watched().snapshot;
+        let snapshot = self.raft.core.metrics().borrow_watched().snapshot;
         let snapshot_index = snapshot.map_or(0, |log_id| log_id.index);
-        let trigger = self.core.trigger();
+        let trigger = self.raft.core.trigger();
         if upto > snapshot_index {
             without_log(trigger.snapshot()).await.map_err(|fatal| halted(&fatal))?;
         }
 
-        if upto > self.raft.log().purged_index().unwrap_or(0) {
+        if upto > self.raft.log.purged_index().unwrap_or(0) {
             without_log(trigger.purge_log(upto)).await.map_err(|fatal| halted(&fatal))?;
 
             // openraft may not have the new snapshot yet, and then purges only up to the old one.
-            self.marks.announce_purge(upto.min(snapshot_index));
+            self.raft.marks.announce_purge(upto.min(snapshot_index));
         }
         Ok(())
     }
@@ -100,7 +93,7 @@ impl RaftAdmin {
 
         let unchanged =
             Precondition::LastMembershipLogId { last_membership_log_id: *current.log_id() };
-        let appending = self.core.append_membership(joint, EntryPayload::Blank, [unchanged]);
+        let appending = self.raft.core.append_membership(joint, EntryPayload::Blank, [unchanged]);
         self.finish_change(without_log(appending).await).await
     }
 
@@ -110,7 +103,7 @@ impl RaftAdmin {
         former_voters: FormerVoters,
     ) -> Result<(), PeerReply> {
         let keep_as_learner = former_voters == FormerVoters::Stay;
-        let changed = without_log(self.core.change_membership(change, keep_as_learner)).await;
+        let changed = without_log(self.raft.core.change_membership(change, keep_as_learner)).await;
         self.finish_change(changed).await
     }
 
@@ -141,10 +134,11 @@ impl RaftAdmin {
         why: &str,
     ) -> Result<NodeId, Error> {
         let term = self.raft.term();
-        self.core.trigger().transfer_leader(target.0).await.map_err(|fatal| halted(&fatal))?;
+        self.raft.core.trigger().transfer_leader(target.0).await.map_err(|fatal| halted(&fatal))?;
 
         // The target syncs the last entries and its vote, and then another voter syncs its own.
-        let waited = self.peers.deadline(TRANSFER_DEADLINE) + 3 * self.peers.sync_time(target);
+        let waited =
+            self.raft.peers.deadline(TRANSFER_DEADLINE) + 3 * self.raft.peers.sync_time(target);
         let successor = tokio::time::timeout(waited, self.wait_for_successor(target, term))
             .await
             .map_err(|_| Error::timeout(waited, ErrorOutcome::Unknown))??;
@@ -157,7 +151,7 @@ impl RaftAdmin {
 
     /// Waits until another replica leads, after this leader of `term` has asked `target` to.
     async fn wait_for_successor(&self, target: NodeId, term: u64) -> Result<NodeId, Error> {
-        let mut metrics = self.core.metrics();
+        let mut metrics = self.raft.core.metrics();
 
         loop {
             if let Some(leader) = self.raft.leader()
@@ -167,7 +161,7 @@ impl RaftAdmin {
             }
 
             // The new leader may be unable to connect to this replica, but still answer its pings.
-            let is_target_leading = self.peers.report(target).is_some_and(|report| {
+            let is_target_leading = self.raft.peers.report(target).is_some_and(|report| {
                 report.pong.health.leader == Some(target) && report.pong.health.term > term
             });
             if is_target_leading {
@@ -175,7 +169,7 @@ impl RaftAdmin {
             }
 
             // When the whole cluster stops, the target stops as well and nobody takes over.
-            if !self.peers.is_alive(target) {
+            if !self.raft.peers.is_alive(target) {
                 let reason = "the target stopped before becoming the leader";
                 return Err(TransportError::unreachable(&target.to_string(), reason).into());
             }

@@ -15,9 +15,9 @@
 //! openraft's own confirmation handles the unusual cases: cluster version 1, which lacks these
 //! messages, a leader that has not committed an entry yet, and a membership that was just appended.
 
-use super::leader::{Confirmation, LeaderClient};
 use super::peers::message::{PeerReply, PeerRequest};
 use super::peers::{Peers, is_majority};
+use super::reader::{Confirmation, RaftReader};
 use crate::deadlines::CONFIRM_DEADLINE;
 use crate::error::Error;
 use crate::machine::metadata::VERSION_2;
@@ -42,28 +42,25 @@ pub(crate) struct TermReport {
 }
 
 /// Returns the read index, or `None` if no quorum confirms that this replica leads.
-pub(crate) async fn read_index(leader_client: &LeaderClient) -> Result<Option<LogIndex>, Error> {
-    if leader_client.is_resuming() {
+pub(crate) async fn read_index(raft: &RaftReader) -> Result<Option<LogIndex>, Error> {
+    if raft.is_resuming() {
         return Ok(None);
     }
-    if let Some(round) = Round::start(leader_client) {
+    if let Some(round) = Round::start(raft) {
         return Ok(round.ask_voters().await);
     }
 
-    let confirmation = leader_client.confirm().await?;
+    let confirmation = raft.confirm().await?;
     Ok(confirmation.map(|Confirmation { index, .. }| index))
 }
 
 /// Returns the read index for a follower, if its `report` and this replica make a quorum.
-pub(crate) fn read_index_with(
-    leader_client: &LeaderClient,
-    report: TermReport,
-) -> Option<LogIndex> {
-    if leader_client.is_resuming() {
+pub(crate) fn read_index_with(raft: &RaftReader, report: TermReport) -> Option<LogIndex> {
+    if raft.is_resuming() {
         return None;
     }
 
-    let mut round = Round::start(leader_client)?;
+    let mut round = Round::start(raft)?;
     round.count(report);
     round.is_confirmed().then_some(round.index)
 }
@@ -80,13 +77,13 @@ struct Round<'a> {
 
 impl<'a> Round<'a> {
     /// Takes this leader's commit index. Returns `None` in the cases that are left to openraft.
-    fn start(leader_client: &'a LeaderClient) -> Option<Self> {
-        let LeaderClient { raft, log, peers, reader, marks, .. } = leader_client;
-        if reader.cluster_version() < VERSION_2 {
+    fn start(raft: &'a RaftReader) -> Option<Self> {
+        let RaftReader { core, log, peers, state, marks, .. } = raft;
+        if state.cluster_version() < VERSION_2 {
             return None;
         }
 
-        let metrics = raft.metrics();
+        let metrics = core.metrics();
         let metrics = metrics.borrow_watched();
         let term = metrics.current_term;
         let committed = log.committed()?;

@@ -26,16 +26,17 @@
 
 use super::disk_guard::DiskGuard;
 use super::engine::apply::Raft;
+use super::engine::members::MemberEntry;
 use super::engine::role::{RoleMetrics, RoleWatch};
-use super::engine::types::{LogId, StoredMembership, TypeConfig, Vote, without_log};
+use super::engine::types::{LogId, StoredMembership, TypeConfig, Vote, halted, without_log};
 use super::followers::FollowerSample;
-use super::leader::{LeaderClient, LeaderLocation, halted};
 use super::peers::contact::PreVote;
 use super::peers::message::{PeerReply, PeerRequest};
 use super::peers::network::transfer_time;
 use super::peers::votes::RequestVote;
 use super::peers::{Peers, is_majority};
 use super::probe;
+use super::reader::{LeaderLocation, RaftReader};
 use crate::error::Error;
 use crate::runtime;
 use crate::types::NodeId;
@@ -59,56 +60,46 @@ const STALL_REMEMBERED: Duration = Duration::from_secs(30);
 const FAILOVER_SPREAD: Duration = Duration::from_millis(20);
 
 /// Makes the Raft core start an election at once. Fails if the core has stopped.
-async fn start_election(raft: &Raft) -> Result<(), Error> {
+async fn start_election(core: &Raft) -> Result<(), Error> {
     // The pre-vote is this module's job, not openraft's.
     let with_pre_vote = false;
-    without_log(raft.trigger().elect(with_pre_vote)).await.map_err(|fatal| halted(&fatal))
+    without_log(core.trigger().elect(with_pre_vote)).await.map_err(|fatal| halted(&fatal))
 }
 
 /// Runs the timers until the Raft core stops. They restart whenever the vote, the role or the
 /// membership changes.
 ///
 /// A replica that starts as the only voter has no leader to wait for, and elects itself at once.
-pub(crate) async fn run(
-    leader_client: Arc<LeaderClient>,
-    disk_guard: Arc<DiskGuard>,
-    heartbeat_interval: Duration,
-    starts_alone: bool,
-) {
+pub(crate) async fn run(raft: Arc<RaftReader>, disk_guard: Arc<DiskGuard>, starts_alone: bool) {
     if starts_alone {
-        let peers = &leader_client.peers;
+        let peers = &raft.peers;
         // The sender is in `peers`, so this cannot fail.
         let _ = peers.rollbacks().archived_index().wait_for(Option::is_some).await;
 
-        let may_lead = peers.reaches_archive(leader_client.log.history().last);
-        if may_lead && start_election(&leader_client.raft).await.is_err() {
+        let may_lead = peers.reaches_archive(raft.log.history().last);
+        if may_lead && start_election(&raft.core).await.is_err() {
             return;
         }
     }
 
-    let mut role = RoleWatch::new(&leader_client.raft);
+    let mut role = RoleWatch::new(&raft.core);
     loop {
         let current = role.current().clone();
         let is_leader = current.state == ServerState::Leader;
         let is_only_voter = current.membership_config.voter_ids().eq([current.id]);
-        leader_client.peers.contact().set_leads_alone(is_leader && is_only_voter);
+        raft.peers.contact().set_leads_alone(is_leader && is_only_voter);
 
         tokio::select! {
             biased;
             changed = role.changed() => if changed.is_err() { break },
-            () = run_timer(&leader_client, &disk_guard, &current, heartbeat_interval) => {}
+            () = run_timer(&raft, &disk_guard, &current) => {}
         }
     }
-    leader_client.peers.contact().set_leads_alone(false);
+    raft.peers.contact().set_leads_alone(false);
 }
 
 /// Runs the timer that `role` needs, if any. Never returns.
-async fn run_timer(
-    leader_client: &LeaderClient,
-    disk_guard: &DiskGuard,
-    role: &RoleMetrics,
-    heartbeat_interval: Duration,
-) {
+async fn run_timer(raft: &RaftReader, disk_guard: &DiskGuard, role: &RoleMetrics) {
     let is_voter_in = |membership: &StoredMembership| {
         membership.membership().voter_ids().any(|voter| voter == role.id)
     };
@@ -116,7 +107,7 @@ async fn run_timer(
     if role.state == ServerState::Leader {
         let has_peers = role.membership_config.nodes().any(|(id, _)| *id != role.id);
         if has_peers {
-            send_heartbeats(leader_client, heartbeat_interval).await;
+            send_heartbeats(raft).await;
         }
     } else {
         // A voter campaigns until its removal is committed: it may be the only replica whose log
@@ -127,36 +118,34 @@ async fn run_timer(
 
         tokio::select! {
             biased;
-            () = campaign(leader_client, disk_guard, membership, vote), if is_voter => {}
-            () = probe::detect_silence(leader_client, membership) => {}
+            () = campaign(raft, disk_guard, membership, vote), if is_voter => {}
+            () = probe::detect_silence(raft, membership) => {}
         }
     }
 
     std::future::pending::<()>().await;
 }
 
-/// Sends a heartbeat every `interval`, and records when a quorum last acknowledged this leader.
-async fn send_heartbeats(leader_client: &LeaderClient, interval: Duration) {
-    let raft = &leader_client.raft;
-
+/// Sends a heartbeat at each interval, and records when a quorum last acknowledged this leader.
+async fn send_heartbeats(raft: &RaftReader) {
     // A quorum has just voted for this leader, or has acknowledged the last membership.
-    leader_client.peers.contact().record(runtime::now());
+    raft.peers.contact().record(runtime::now());
 
-    while without_log(raft.trigger().heartbeat()).await.is_ok() {
-        tokio::time::sleep(interval).await;
+    while without_log(raft.core.trigger().heartbeat()).await.is_ok() {
+        tokio::time::sleep(raft.config.heartbeat_interval).await;
 
-        let metrics = raft.metrics().borrow_watched().clone();
-        update_followers(leader_client, &metrics);
-        record_quorum_contact(leader_client, &metrics);
+        let metrics = raft.metrics();
+        update_followers(raft, &metrics);
+        record_quorum_contact(raft, &metrics);
     }
 }
 
 /// Records when this leader sent the last heartbeat that a quorum has acknowledged, provided that
 /// it can still commit entries.
-fn record_quorum_contact(leader_client: &LeaderClient, metrics: &RaftMetrics<TypeConfig>) {
-    let peers = &leader_client.peers;
+fn record_quorum_contact(raft: &RaftReader, metrics: &RaftMetrics<TypeConfig>) {
+    let peers = &raft.peers;
     let configs = metrics.membership_config.membership().get_joint_config();
-    let can_commit = is_majority(configs, |id| !leader_client.followers.is_stalled(id));
+    let can_commit = is_majority(configs, |id| !raft.followers.is_stalled(id));
     let Some(sent) = metrics.last_quorum_acked else { return };
 
     // Once pings report the quorum as lost, this leader rejects writes even if its entries are
@@ -176,8 +165,8 @@ fn record_quorum_contact(leader_client: &LeaderClient, metrics: &RaftMetrics<Typ
 }
 
 /// Samples the progress of each follower, from which stalled and lagging ones are detected.
-fn update_followers(leader_client: &LeaderClient, metrics: &RaftMetrics<TypeConfig>) {
-    let peers = &leader_client.peers;
+fn update_followers(raft: &RaftReader, metrics: &RaftMetrics<TypeConfig>) {
+    let peers = &raft.peers;
     let mut samples = Vec::new();
 
     for (id, matched) in metrics.replication.iter().flatten() {
@@ -202,17 +191,17 @@ fn update_followers(leader_client: &LeaderClient, metrics: &RaftMetrics<TypeConf
     }
 
     let last_index = metrics.last_log_index.unwrap_or(0);
-    leader_client.followers.update(metrics.current_term, last_index, &samples);
+    raft.followers.update(metrics.current_term, last_index, &samples);
 }
 
 /// Starts an election with `vote` whenever the leader is silent and a majority agrees.
 async fn campaign(
-    leader_client: &LeaderClient,
+    raft: &RaftReader,
     disk_guard: &DiskGuard,
     membership: &StoredMembership,
     vote: Vote,
 ) {
-    let peers = &leader_client.peers;
+    let peers = &raft.peers;
 
     loop {
         wait_for_election_timeout(peers).await;
@@ -220,11 +209,11 @@ async fn campaign(
         let asking_since = runtime::now();
 
         // A replica whose disk is stalled could not even store its own vote.
-        if disk_guard.is_stalled() || leader_client.log.has_fresh_vote() {
+        if disk_guard.is_stalled() || raft.log.has_fresh_vote() {
             continue;
         }
-        let may_lead = peers.reaches_archive(leader_client.log.history().last);
-        if !may_lead || !wins_pre_vote(leader_client, membership, vote).await {
+        let may_lead = peers.reaches_archive(raft.log.history().last);
+        if !may_lead || !wins_pre_vote(raft, membership, vote).await {
             continue;
         }
 
@@ -233,12 +222,12 @@ async fn campaign(
             other.granted_at >= asking_since && other.candidate < peers.myself().id
         };
         let has_rival = peers.contact().pre_vote().is_some_and(goes_first);
-        if peers.has_leader() || has_rival || leader_client.log.has_fresh_vote() {
+        if peers.has_leader() || has_rival || raft.log.has_fresh_vote() {
             continue;
         }
 
         peers.contact().record_election(vote.leader_id.term);
-        if start_election(&leader_client.raft).await.is_err() {
+        if start_election(&raft.core).await.is_err() {
             return;
         }
     }
@@ -300,19 +289,15 @@ async fn wait_for_election_timeout(peers: &Peers) {
 }
 
 /// Asks the other voters whether they would grant `vote`, and returns whether a majority would.
-async fn wins_pre_vote(
-    leader_client: &LeaderClient,
-    membership: &StoredMembership,
-    vote: Vote,
-) -> bool {
-    let peers = &leader_client.peers;
+async fn wins_pre_vote(raft: &RaftReader, membership: &StoredMembership, vote: Vote) -> bool {
+    let peers = &raft.peers;
     let membership = membership.membership();
-    let last_log_id = leader_client.raft.data_metrics().borrow_watched().last_log;
+    let last_log_id = raft.core.data_metrics().borrow_watched().last_log;
     let request = &PeerRequest::PreVote(RequestVote::new(vote, last_log_id));
 
     // Returns `id` if that voter grants the pre-vote.
     let ask = async |id: NodeId| {
-        let address = peers.address_of(id, membership.get_node(&id.0)?);
+        let address = peers.address_of(&MemberEntry::find(membership, id)?);
         let Ok(PeerReply::Vote(reply)) = peers.ask(id, &address, request, PRE_VOTE_DEADLINE).await
         else {
             return None;
@@ -324,7 +309,7 @@ async fn wins_pre_vote(
 
     // A leader that was just lost is not asked. Its silence would keep this replica from asking
     // again, after a voter that had not noticed the loss yet has refused.
-    let lost_leader = match leader_client.leader() {
+    let lost_leader = match raft.leader_location() {
         Some(LeaderLocation::At(id, _)) if peers.has_just_lost_leader() => Some(id),
         _ => None,
     };
@@ -351,51 +336,51 @@ fn has_kept_its_log(peers: &Peers, id: NodeId, last: Option<LogId>) -> bool {
 
 /// Answers whether this replica would vote for a candidate. Changes neither its term nor its vote.
 pub(crate) fn pre_vote(
-    leader_client: &LeaderClient,
+    raft: &RaftReader,
     request: &VoteRequest<TypeConfig>,
 ) -> VoteResponse<TypeConfig> {
-    let last_log_id = leader_client.raft.data_metrics().borrow_watched().last_log;
+    let last_log_id = raft.core.data_metrics().borrow_watched().last_log;
     let candidate = NodeId(request.vote.leader_id.voted_for);
 
-    let is_up_to_date = request.last_log_id >= last_log_id
-        && leader_client.peers.reaches_archive(request.last_log_id);
-    let granted = !leader_client.peers.has_leader()
-        && !leader_client.log.has_fresh_vote()
+    let is_up_to_date =
+        request.last_log_id >= last_log_id && raft.peers.reaches_archive(request.last_log_id);
+    let granted = !raft.peers.has_leader()
+        && !raft.log.has_fresh_vote()
         && is_up_to_date
-        && has_kept_its_log(&leader_client.peers, candidate, request.last_log_id)
-        && leader_client.fatal().is_none();
+        && has_kept_its_log(&raft.peers, candidate, request.last_log_id)
+        && raft.fatal().is_none();
     if granted {
-        leader_client.peers.contact().record_pre_vote(candidate);
+        raft.peers.contact().record_pre_vote(candidate);
     }
     VoteResponse::new(request.vote, last_log_id, granted)
 }
 
 /// Answers a candidate's request for a vote.
 pub(crate) async fn vote(
-    leader_client: &LeaderClient,
+    raft: &RaftReader,
     mut request: VoteRequest<TypeConfig>,
 ) -> Result<VoteResponse<TypeConfig>, Error> {
     let candidate = NodeId(request.vote.leader_id.voted_for);
-    if leader_client.peers.rollbacks().is_rolled_back(candidate) {
+    if raft.peers.rollbacks().is_rolled_back(candidate) {
         return Err(Error::not_ready("the candidate was rolled back"));
     }
-    if !leader_client.peers.contact().record_vote_request(Some(request.vote)) {
+    if !raft.peers.contact().record_vote_request(Some(request.vote)) {
         return Err(Error::not_ready("the vote was requested before"));
     }
 
-    if !leader_client.peers.has_leader() {
+    if !raft.peers.has_leader() {
         if request.leadership_transfer_from.is_none() {
-            leader_client.peers.contact().record_election(request.vote.leader_id.term);
+            raft.peers.contact().record_election(request.vote.leader_id.term);
         }
 
         // openraft's own stickiness is longer than any of ours. It yields only to a transfer from
         // the leader that this replica follows, so the request is presented as one.
-        let followed = leader_client.raft.with_raft_state(|state| *state.vote_ref());
+        let followed = raft.core.with_raft_state(|state| *state.vote_ref());
         let followed = without_log(followed).await.map_err(|fatal| halted(&fatal))?;
         request.leadership_transfer_from = Some(followed);
     }
 
-    without_log(leader_client.raft.vote(request))
+    without_log(raft.core.vote(request))
         .await
         .map_err(|error| error.fatal().map_or(Error::ShutDown, halted))
 }

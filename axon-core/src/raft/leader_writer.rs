@@ -6,10 +6,10 @@
 
 use super::clocks::Clocks;
 use super::disk_guard::{DiskGuard, Verdict};
-use super::engine::types::{Proposal, without_log};
-use super::leader::{LeaderClient, halted};
+use super::engine::types::{Proposal, halted, without_log};
 use super::peers::message::{BatchReply, BatchTraces, Proposed};
 use super::peers::network::SYNC_DEADLINE;
+use super::reader::RaftReader;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::commands::{self, Command, LoggedCommand, Outcome, packed};
 use crate::runtime::trace::Trace;
@@ -31,7 +31,7 @@ const HOUSEKEEPING_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Admits commands, stamps them, and appends them to this leader's log.
 pub(crate) struct LeaderWriter {
-    pub(crate) leader: Arc<LeaderClient>,
+    pub(super) raft: Arc<RaftReader>,
     pub(crate) disk_guard: Arc<DiskGuard>,
     pub(crate) clocks: Arc<Clocks>,
     pub(crate) counters: Arc<ReplicaCounters>,
@@ -39,6 +39,11 @@ pub(crate) struct LeaderWriter {
 }
 
 impl LeaderWriter {
+    /// Holds back the reads and writes of callers, or lets them pass again.
+    pub(crate) fn set_resuming(&self, is_resuming: bool) {
+        self.raft.is_resuming.store(is_resuming, Ordering::Release);
+    }
+
     /// Writes commands to the local log. Returns one result per command, in order.
     ///
     /// Not cancel safe: the commands may still be applied after this future is dropped.
@@ -81,13 +86,13 @@ impl LeaderWriter {
         }
 
         let begun = runtime::now();
-        self.leader.reader.throttle_writes().await;
+        self.raft.state.throttle_writes().await;
         let submitted = runtime::now();
         let mut phases = vec![(WritePhase::Throttle, submitted - begun)];
 
         // Without a quorum, keep the commands out of the log. Their callers then learn that they
         // were not applied, instead of getting an unknown outcome.
-        if !self.leader.peers.is_acknowledged() || self.leader.is_resuming() {
+        if !self.raft.peers.is_acknowledged() || self.raft.is_resuming() {
             return BatchReply { results: vec![Proposed::NotLeader; total], phases };
         }
 
@@ -97,7 +102,7 @@ impl LeaderWriter {
 
         let stamp = self.clocks.stamp();
         let proposals = entries.into_iter().map(|command| Proposal { stamp, command });
-        let writing = self.leader.raft.client_write_many(proposals, WriteOption::default());
+        let writing = self.raft.core.client_write_many(proposals, WriteOption::default());
         let Ok(responses) = without_log(writing).await else {
             return BatchReply { results: vec![Proposed::Stopped; total], phases };
         };
@@ -124,7 +129,7 @@ impl LeaderWriter {
         }
 
         match last_applied {
-            Some(index) => phases.extend(self.leader.log.phases_of(index, submitted)),
+            Some(index) => phases.extend(self.raft.log.phases_of(index, submitted)),
             None => phases.push((WritePhase::Leader, submitted.elapsed())),
         }
         BatchReply { results, phases }
@@ -141,7 +146,7 @@ impl LeaderWriter {
     ) -> Result<Option<Outcome>, Error> {
         let proposal = Proposal { stamp: self.clocks.stamp(), command: packed::single(command) };
         let (responder, written) = OneshotResponder::new_pair();
-        let write = self.leader.raft.write(proposal).with_leader(term).responder(responder);
+        let write = self.raft.core.write(proposal).with_leader(term).responder(responder);
         without_log(write.into_future()).await.map_err(|fatal| halted(&fatal))?;
 
         match written.await {
@@ -158,7 +163,7 @@ impl LeaderWriter {
         match tokio::time::timeout(HOUSEKEEPING_DEADLINE, self.admit_housekeeping(command)).await {
             Ok(Ok(Some(_))) => Ok(()),
             Ok(Err(error)) => Err(error),
-            Ok(Ok(None)) | Err(_) => Err(self.leader.unavailable(begun, ErrorOutcome::Unknown)),
+            Ok(Ok(None)) | Err(_) => Err(self.raft.unavailable(begun, ErrorOutcome::Unknown)),
         }
     }
 
@@ -168,13 +173,13 @@ impl LeaderWriter {
             self.disk_guard.next_tick().await;
         }
         self.disk_guard.charge_housekeeping();
-        self.leader.reader.throttle_writes().await;
+        self.raft.state.throttle_writes().await;
 
         // Any entry ends the downtime, so none may come before the expiry clock has counted it.
-        if !self.leader.peers.is_acknowledged() || !self.clocks.expiry.is_synchronized() {
+        if !self.raft.peers.is_acknowledged() || !self.clocks.expiry.is_synchronized() {
             return Ok(None);
         }
-        self.write_in_term(self.leader.term(), &LoggedCommand::repeatable(command)).await
+        self.write_in_term(self.raft.term(), &LoggedCommand::repeatable(command)).await
     }
 
     /// Serves a batch that the replica named `from` forwarded, and returns the encoded results.
@@ -187,7 +192,7 @@ impl LeaderWriter {
         let begun = runtime::now();
         self.counters.forwarded_in.fetch_add(commands.len() as u64, Ordering::Relaxed);
 
-        let mut reply = if self.leader.is_leader() {
+        let mut reply = if self.raft.is_leader() {
             self.check_and_write(commands).await
         } else {
             BatchReply::not_leader(commands.len())
@@ -196,7 +201,7 @@ impl LeaderWriter {
         self.slow_log.log_forwarded(from, &reply.phases);
         for (position, trace) in traces {
             if let Some(result) = reply.results.get(*position) {
-                log_result(&self.leader.peers.myself().name, from, trace, begun.elapsed(), result);
+                log_result(&self.raft.peers.myself().name, from, trace, begun.elapsed(), result);
             }
         }
 
@@ -206,7 +211,7 @@ impl LeaderWriter {
 
     /// Writes the valid commands of a forwarded batch, and refuses the others.
     async fn check_and_write(&self, commands: Vec<Bytes>) -> BatchReply {
-        let cluster_version = self.leader.reader.cluster_version();
+        let cluster_version = self.raft.state.cluster_version();
         let mut rejected = Vec::new();
         let mut valid = Vec::with_capacity(commands.len());
         for (position, encoded) in commands.into_iter().enumerate() {
@@ -231,7 +236,7 @@ impl LeaderWriter {
         let write = self.write_local(commands);
         tokio::time::timeout(SYNC_DEADLINE, write).await.unwrap_or_else(|_| BatchReply {
             results: vec![Proposed::Unknown; total],
-            phases: vec![(self.leader.log.oldest_unapplied_phase(), SYNC_DEADLINE)],
+            phases: vec![(self.raft.log.oldest_unapplied_phase(), SYNC_DEADLINE)],
         })
     }
 }

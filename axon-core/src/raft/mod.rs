@@ -13,11 +13,11 @@
 //!
 //! * [`engine`] adapts openraft to Axon's storage, and [`peers`] adapts it to Axon's transport.
 //! * [`lag`], [`followers`] and [`disk_guard`] track who keeps up, and what fits on the disks.
-//! * [`leader`] finds the leader. [`proposer`] and [`leader_writer`] are the path of writes, which
-//!   get their time from [`clocks`]. [`read_index`] and [`confirm`] are that of linearizable reads.
+//! * [`reader`] reads what Raft knows, and [`admin`] changes the membership and the leader.
+//! * [`proposer`] and [`leader_writer`] are the path of writes, which get their time from
+//!   [`clocks`]. [`read_index`] and [`confirm`] are that of linearizable reads.
 //! * [`election`] has Raft's timers, which [`probe`] cuts short when the leader is gone. [`ticker`]
 //!   is the timer of all other periodic work.
-//! * [`reader`] reads what Raft knows, and [`admin`] changes the membership and the leader.
 //! * [`server`] answers the Raft messages of peers.
 //! * [`start`] starts the Raft core, and returns these parts.
 
@@ -29,7 +29,6 @@ pub(crate) mod election;
 pub(crate) mod engine;
 mod followers;
 mod lag;
-pub(crate) mod leader;
 pub(crate) mod leader_writer;
 pub(crate) mod peers;
 mod probe;

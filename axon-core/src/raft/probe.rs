@@ -11,9 +11,9 @@
 //! must have seen the same, so one broken link deposes nobody.
 
 use super::engine::types::StoredMembership;
-use super::leader::{LEADER_INTERVAL, LeaderClient, LeaderLocation};
 use super::peers::Peers;
 use super::peers::message::PeerRequest;
+use super::reader::{LEADER_INTERVAL, LeaderLocation, RaftReader};
 use crate::runtime;
 use crate::runtime::silence::SilenceDetector;
 use crate::transport::Lane;
@@ -28,9 +28,9 @@ const DIALS: usize = 3;
 const DIAL_PAUSE: Duration = Duration::from_millis(5);
 
 /// Checks whether `peer`, which has closed a connection, was the leader and has crashed.
-pub(super) async fn detect_crash(leader_client: &LeaderClient, peer: NodeId) {
-    let peers = &leader_client.peers;
-    let leader = leader_client.leader();
+pub(super) async fn detect_crash(raft: &RaftReader, peer: NodeId) {
+    let peers = &raft.peers;
+    let leader = raft.leader_location();
     let address = match &leader {
         Some(LeaderLocation::At(id, address)) if *id == peer => address,
         _ => return,
@@ -46,20 +46,20 @@ pub(super) async fn detect_crash(leader_client: &LeaderClient, peer: NodeId) {
         tokio::time::sleep(DIAL_PAUSE).await;
     }
 
-    if leader_client.leader() == leader {
+    if raft.leader_location() == leader {
         peers.contact().record_loss();
     }
 }
 
 /// Probes the leader whenever it is [suspected](super::peers::contact::LeaderContact::suspect).
 /// Never returns.
-pub(super) async fn detect_silence(leader_client: &LeaderClient, membership: &StoredMembership) {
-    let peers = &leader_client.peers;
+pub(super) async fn detect_silence(raft: &RaftReader, membership: &StoredMembership) {
+    let peers = &raft.peers;
     let contact = peers.contact();
 
     loop {
         contact.suspected().await;
-        let Some(LeaderLocation::At(leader, address)) = leader_client.leader() else { continue };
+        let Some(LeaderLocation::At(leader, address)) = raft.leader_location() else { continue };
         let Some(silence) = peers.silence(leader) else { continue };
 
         // A leader that is merely busy keeps sending entries.

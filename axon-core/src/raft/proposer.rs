@@ -7,10 +7,10 @@
 //!
 //! Invariant: every caller gets its result, at its deadline at the latest.
 
-use super::leader::{LeaderClient, LeaderLocation};
 use super::leader_writer::LeaderWriter;
 use super::peers::message::{self, BatchReply, BatchTraces, Proposed};
 use super::peers::timing::Overlap;
+use super::reader::{LeaderLocation, RaftReader};
 use crate::admission::AdmissionPermit;
 use crate::error::{Error, ErrorOutcome, TransportError};
 use crate::machine::commands::Outcome;
@@ -133,7 +133,7 @@ impl Proposer {
 /// Sends queued commands and retries in batches, until the [`Proposer`] is dropped. A batch needs
 /// one of [`BATCHES_IN_FLIGHT_MAX`] slots to start.
 async fn dispatch(writer: Arc<LeaderWriter>, mut queue: mpsc::UnboundedReceiver<PendingCommand>) {
-    let leader_client = writer.leader.clone();
+    let raft = writer.raft.clone();
     let (retry_sender, mut retries) = mpsc::unbounded_channel();
     let sender = BatchSender { writer, retry: retry_sender };
     let slots = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT_MAX));
@@ -182,17 +182,17 @@ async fn dispatch(writer: Arc<LeaderWriter>, mut queue: mpsc::UnboundedReceiver<
         while let Ok(pending) = queue.try_recv() {
             next.push(pending);
         }
-        fail_expired(&leader_client, &mut next);
+        fail_expired(&raft, &mut next);
 
         // On the leader it is known what holds up the batches in flight, and so these commands.
-        if !has_slot && leader_client.is_leader() {
-            enter_phase(&next, leader_client.log.oldest_unapplied_phase());
+        if !has_slot && raft.is_leader() {
+            enter_phase(&next, raft.log.oldest_unapplied_phase());
         }
         if !has_slot || next.is_empty() {
             continue;
         }
 
-        let Some(leader) = leader_client.leader() else {
+        let Some(leader) = raft.leader_location() else {
             enter_phase(&next, WritePhase::Leader);
             parked.extend(next.drain(..));
             continue;
@@ -234,17 +234,17 @@ fn split_into_batches(commands: Vec<PendingCommand>) -> Vec<Vec<PendingCommand>>
 /// Removes and fails the commands that must not be sent any more: those past their deadline, those
 /// whose caller is gone, and all of them if the quorum is lost. Otherwise a command might be
 /// committed long after its caller received an error.
-fn fail_expired(leader_client: &LeaderClient, commands: &mut Vec<PendingCommand>) {
+fn fail_expired(raft: &RaftReader, commands: &mut Vec<PendingCommand>) {
     if commands.is_empty() {
         return;
     }
 
     let now = runtime::now();
-    let is_quorum_lost = leader_client.peers.quorum().lost;
+    let is_quorum_lost = raft.peers.quorum().lost;
     commands.retain_mut(|pending| {
         let is_expired = is_quorum_lost || now >= pending.deadline || pending.is_abandoned();
         if is_expired {
-            pending.fail(leader_client);
+            pending.fail(raft);
         }
         !is_expired
     });
@@ -265,9 +265,9 @@ impl PendingCommand {
     }
 
     /// Tells the caller why the command was not served, and whether it may still be applied.
-    fn fail(&mut self, leader_client: &LeaderClient) {
+    fn fail(&mut self, raft: &RaftReader) {
         let outcome = if self.attempted { ErrorOutcome::Unknown } else { ErrorOutcome::NotApplied };
-        self.finish(Err(leader_client.unavailable(self.begun, outcome)));
+        self.finish(Err(raft.unavailable(self.begun, outcome)));
     }
 
     fn finish(&mut self, result: Result<Outcome, Error>) {
@@ -306,7 +306,7 @@ impl BatchSender {
         slot: OwnedSemaphorePermit,
         overlap: Overlap,
     ) {
-        let peers = self.writer.leader.peers.clone();
+        let peers = self.writer.raft.peers.clone();
         let sending = self.send(leader, batch);
         runtime::spawn(async move {
             overlap.run(peers.timing(), sending).await;
@@ -331,7 +331,7 @@ impl BatchSender {
                 AttemptError::NotDelivered => Proposed::NotLeader,
                 AttemptError::OutcomeUnknown => Proposed::Unknown,
             };
-            let phase = self.writer.leader.stalled_phase(&leader);
+            let phase = self.writer.raft.stalled_phase(&leader);
             BatchReply { results: vec![result; batch.len()], phases: vec![(phase, now - begun)] }
         });
         tracing::trace!(target: "axon_phases", "batch answered");
@@ -358,7 +358,7 @@ impl BatchSender {
             }
         }
 
-        fail_expired(&self.writer.leader, &mut retries);
+        fail_expired(&self.writer.raft, &mut retries);
         for pending in retries {
             // Fails only after the replica has stopped.
             let _ = self.retry.send(pending);
@@ -390,11 +390,11 @@ impl BatchSender {
                 biased;
                 results = &mut writing => return results,
                 // Nothing can be committed now, but what was sent may still be committed later.
-                () = self.writer.leader.peers.quorum_lost() => {
+                () = self.writer.raft.peers.quorum_lost() => {
                     return Err(AttemptError::OutcomeUnknown);
                 }
                 // A leader that is cut off never answers.
-                () = self.writer.leader.wait_until_replaced(leader), if *leader != LeaderLocation::Here => {
+                () = self.writer.raft.wait_until_replaced(leader), if *leader != LeaderLocation::Here => {
                     return Err(AttemptError::OutcomeUnknown);
                 }
                 () = tokio::time::sleep_until(wake_at) => self.fail_overdue(batch),
@@ -407,7 +407,7 @@ impl BatchSender {
         let now = runtime::now();
         for pending in batch.iter_mut().filter(|pending| pending.deadline <= now) {
             pending.attempted = true;
-            pending.fail(&self.writer.leader);
+            pending.fail(&self.writer.raft);
         }
     }
 
@@ -422,7 +422,7 @@ impl BatchSender {
         let LeaderLocation::At(id, address) = leader else {
             return Ok(self.writer.write_local(commands).await);
         };
-        let peers = &self.writer.leader.peers;
+        let peers = &self.writer.raft.peers;
 
         self.writer.counters.forwarded_out.fetch_add(commands.len() as u64, Ordering::Relaxed);
         let frame = message::encode_forward(commands.iter(), &traces);
@@ -464,7 +464,7 @@ impl BatchSender {
 
             Proposed::NotLeader | Proposed::Deferred | Proposed::Unknown => None,
             // If the replica that stopped is another one, its successor gets the command.
-            Proposed::Stopped => self.writer.leader.fatal().map(Err),
+            Proposed::Stopped => self.writer.raft.fatal().map(Err),
         }
     }
 }

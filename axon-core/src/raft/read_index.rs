@@ -8,9 +8,9 @@
 //! Reads have no timers of their own: the task that holds them checks their deadlines as it waits.
 
 use super::confirm;
-use super::leader::{LeaderClient, LeaderLocation};
 use super::peers::message::{PeerReply, PeerRequest};
 use super::peers::timing::Overlap;
+use super::reader::{LeaderLocation, RaftReader};
 use crate::deadlines::CONFIRM_DEADLINE;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::metadata::VERSION_2;
@@ -66,11 +66,11 @@ enum RoundError {
 impl ReadIndex {
     /// Returns the handle, and the task that serves its reads.
     pub(crate) fn new(
-        leader_client: Arc<LeaderClient>,
+        raft: Arc<RaftReader>,
         counters: Arc<ReplicaCounters>,
     ) -> (Self, impl Future<Output = ()>) {
         let (queue, reads) = mpsc::unbounded_channel();
-        (Self { queue }, run_rounds(leader_client, counters, reads))
+        (Self { queue }, run_rounds(raft, counters, reads))
     }
 
     /// Returns once this replica has applied every write that was acknowledged before the call.
@@ -97,7 +97,7 @@ impl ReadIndex {
 /// Serves the queued reads in rounds. On a fast network only one round runs at a time: a round
 /// costs as much as many reads, and concurrent rounds would each serve fewer.
 async fn run_rounds(
-    leader_client: Arc<LeaderClient>,
+    raft: Arc<RaftReader>,
     counters: Arc<ReplicaCounters>,
     mut queue: mpsc::UnboundedReceiver<PendingRead>,
 ) {
@@ -116,15 +116,15 @@ async fn run_rounds(
 
         // Each result comes with a `Receipt`. The channel is closed once all of them are dropped.
         let receipts = watch::Sender::new(());
-        let serving = serve(leader_client.clone(), counters.clone(), batch, receipts.clone());
-        let serving = overlap.run(leader_client.peers.timing(), serving);
+        let serving = serve(raft.clone(), counters.clone(), batch, receipts.clone());
+        let serving = overlap.run(raft.peers.timing(), serving);
 
         // Reads that arrive now need the next round, but their deadlines already run.
         with_checks(pin!(serving), || {
             while let Ok(read) = queue.try_recv() {
                 waiting.push(read);
             }
-            fail_expired(&leader_client, &mut waiting);
+            fail_expired(&raft, &mut waiting);
             ControlFlow::Continue(())
         })
         .await;
@@ -153,15 +153,15 @@ async fn collect_ready(
 
 /// Gets one read index for all `reads`, and completes them.
 async fn serve(
-    leader_client: Arc<LeaderClient>,
+    raft: Arc<RaftReader>,
     counters: Arc<ReplicaCounters>,
     mut reads: Vec<PendingRead>,
     receipts: watch::Sender<()>,
 ) {
-    let Some(index) = retry_rounds(&leader_client, &counters, &mut reads).await else { return };
+    let Some(index) = retry_rounds(&raft, &counters, &mut reads).await else { return };
     counters.linearizable_reads.fetch_add(reads.len() as u64, Ordering::Relaxed);
 
-    let applied = leader_client.reader.applied();
+    let applied = raft.state.applied();
     let is_applied = *applied.borrow() >= index;
     for read in reads.extract_if(.., |read| is_applied || read.wait_for == WaitFor::Index) {
         read.finish(Ok((index, receipts.subscribe())));
@@ -171,20 +171,19 @@ async fn serve(
     }
 
     // The other reads wait for apply in a task, so that they do not hold up the next round.
-    runtime::spawn(finish_when_applied(leader_client, applied, index, reads, receipts));
+    runtime::spawn(finish_when_applied(raft, applied, index, reads, receipts));
 }
 
 /// Completes `reads` once this replica has applied `index`, unless they expire first.
 async fn finish_when_applied(
-    leader_client: Arc<LeaderClient>,
+    raft: Arc<RaftReader>,
     mut applied: watch::Receiver<LogIndex>,
     index: LogIndex,
     mut reads: Vec<PendingRead>,
     receipts: watch::Sender<()>,
 ) {
     let applying = pin!(async { applied.wait_for(|applied| *applied >= index).await.is_ok() });
-    let Some(is_applied) = with_checks(applying, || expire(&leader_client, &mut reads)).await
-    else {
+    let Some(is_applied) = with_checks(applying, || expire(&raft, &mut reads)).await else {
         return;
     };
 
@@ -198,17 +197,17 @@ async fn finish_when_applied(
 
 /// Runs rounds until one returns an index. Returns `None` once all `reads` have failed.
 async fn retry_rounds(
-    leader_client: &LeaderClient,
+    raft: &RaftReader,
     counters: &ReplicaCounters,
     reads: &mut Vec<PendingRead>,
 ) -> Option<LogIndex> {
     loop {
         counters.read_index_rounds.fetch_add(1, Ordering::Relaxed);
-        let round = pin!(run_round(leader_client));
+        let round = pin!(run_round(raft));
 
-        match with_checks(round, || expire(leader_client, reads)).await? {
+        match with_checks(round, || expire(raft, reads)).await? {
             Ok(index) => return Some(index),
-            Err(RoundError::Retry) => fail_expired(leader_client, reads),
+            Err(RoundError::Retry) => fail_expired(raft, reads),
             Err(RoundError::Fatal(error)) => {
                 for read in reads.drain(..) {
                     read.finish(Err(error.clone()));
@@ -224,41 +223,38 @@ async fn retry_rounds(
 }
 
 /// Asks the leader once for the read index. Gives up if the leader is slow or has been replaced.
-async fn run_round(leader_client: &LeaderClient) -> Result<LogIndex, RoundError> {
-    let leader = leader_client.leader().ok_or(RoundError::Retry)?;
-    let deadline = leader_client.peers.deadline(CONFIRM_DEADLINE);
-    let slow_or_replaced = timeout(deadline, leader_client.wait_until_replaced(&leader));
+async fn run_round(raft: &RaftReader) -> Result<LogIndex, RoundError> {
+    let leader = raft.leader_location().ok_or(RoundError::Retry)?;
+    let deadline = raft.peers.deadline(CONFIRM_DEADLINE);
+    let slow_or_replaced = timeout(deadline, raft.wait_until_replaced(&leader));
 
     tokio::select! {
         biased;
-        index = ask_leader(leader_client, &leader) => index,
-        () = leader_client.peers.quorum_lost() => Err(RoundError::Retry),
+        index = ask_leader(raft, &leader) => index,
+        () = raft.peers.quorum_lost() => Err(RoundError::Retry),
         _ = slow_or_replaced => Err(RoundError::Retry),
     }
 }
 
-async fn ask_leader(
-    leader_client: &LeaderClient,
-    leader: &LeaderLocation,
-) -> Result<LogIndex, RoundError> {
+async fn ask_leader(raft: &RaftReader, leader: &LeaderLocation) -> Result<LogIndex, RoundError> {
     match leader {
         LeaderLocation::Here => {
-            let confirmed = confirm::read_index(leader_client).await.map_err(RoundError::Fatal)?;
+            let confirmed = confirm::read_index(raft).await.map_err(RoundError::Fatal)?;
             confirmed.ok_or(RoundError::Retry)
         }
         LeaderLocation::At(id, address) => {
-            if leader_client.peers.rollbacks().has_other_history(*id) {
+            if raft.peers.rollbacks().has_other_history(*id) {
                 return Err(RoundError::Retry);
             }
 
-            let history = leader_client.log.history();
-            let request = if leader_client.reader.cluster_version() >= VERSION_2 {
+            let history = raft.log.history();
+            let request = if raft.state.cluster_version() >= VERSION_2 {
                 PeerRequest::ReadIndexInTerm(history.promised_term)
             } else {
                 PeerRequest::ReadIndex
             };
 
-            match leader_client.peers.ask(*id, address, &request, CONFIRM_DEADLINE).await {
+            match raft.peers.ask(*id, address, &request, CONFIRM_DEADLINE).await {
                 Ok(PeerReply::ReadIndex(index)) if history.accepts_read_index(index) => {
                     Ok(LogIndex(index))
                 }
@@ -284,20 +280,20 @@ async fn with_checks<T>(
 }
 
 /// A check for [`with_checks`]: fails the expired `reads`, and breaks when none is left.
-fn expire(leader_client: &LeaderClient, reads: &mut Vec<PendingRead>) -> ControlFlow<()> {
-    fail_expired(leader_client, reads);
+fn expire(raft: &RaftReader, reads: &mut Vec<PendingRead>) -> ControlFlow<()> {
+    fail_expired(raft, reads);
     if reads.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
 }
 
 /// Fails the reads whose deadline has passed, or all of them if the quorum is lost. Also drops
 /// those whose caller is gone.
-fn fail_expired(leader_client: &LeaderClient, reads: &mut Vec<PendingRead>) {
+fn fail_expired(raft: &RaftReader, reads: &mut Vec<PendingRead>) {
     let now = runtime::now();
-    let is_quorum_lost = leader_client.peers.quorum().lost;
+    let is_quorum_lost = raft.peers.quorum().lost;
 
     for read in std::mem::take(reads) {
         if is_quorum_lost || now >= read.deadline {
-            let error = leader_client.unavailable(read.begun, ErrorOutcome::NotApplied);
+            let error = raft.unavailable(read.begun, ErrorOutcome::NotApplied);
             read.finish(Err(error));
         } else if !read.done.is_closed() {
             reads.push(read);

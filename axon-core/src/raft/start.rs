@@ -6,15 +6,14 @@ use super::engine::apply::{Applier, Raft};
 use super::engine::clock::ClusterClock;
 use super::engine::log::Log;
 use super::engine::snapshot::SnapshotCounters;
-use super::engine::snapshot::incoming::IncomingSnapshots;
-use super::engine::types::without_log;
+use super::engine::types::{halted, without_log};
 use super::followers::Followers;
 use super::lag::Lag;
-use super::leader::{LeaderClient, halted};
 use super::leader_writer::LeaderWriter;
 use super::peers::Peers;
 use super::peers::network::{NetworkFactory, ReplicationMarks, SYNC_DEADLINE};
 use super::reader::{RaftReader, revocations};
+use super::ticker::{Ticks, ticker};
 use crate::config::Config;
 use crate::error::{Error, StorageError};
 use crate::mvcc::{Checkpointer, State, StateReader};
@@ -33,18 +32,17 @@ const ROUND_TRIPS_MAX: Duration = Duration::from_secs(10);
 
 /// A running Raft core, and the parts around it. It has no timers yet, and answers no peer.
 pub(crate) struct Consensus {
-    pub(crate) reader: Arc<RaftReader>,
+    pub(crate) raft: Arc<RaftReader>,
     pub(crate) writer: Arc<LeaderWriter>,
     pub(crate) admin: Arc<RaftAdmin>,
     pub(crate) state: StateReader,
     pub(crate) checkpointer: Checkpointer,
     pub(crate) events: Arc<EventBuffer>,
     pub(crate) snapshots: Arc<SnapshotCounters>,
-    pub(crate) incoming_snapshots: Arc<IncomingSnapshots>,
 }
 
 /// Starts the Raft core of the replica that has `storage` and `peers`.
-pub(crate) async fn start(
+pub(crate) async fn start_raft(
     storage: &Storage,
     peers: Arc<Peers>,
     config: Arc<Config>,
@@ -105,45 +103,7 @@ async fn start_core(
     let events = Arc::new(EventBuffer::default());
     let snapshots = Arc::new(SnapshotCounters::new(events.clone()));
     let applier = Applier::new(state, Some(log.clone()), clock.clone(), snapshots.clone())?;
-    let leader = start_openraft(applier, log, &state_reader, &peers, &snapshots, &config).await?;
 
-    let reader =
-        RaftReader::new(leader.clone(), storage.log.clone(), config.clone(), unsettled_revocation);
-    let reader = Arc::new(reader);
-    let admin = Arc::new(RaftAdmin {
-        core: leader.raft.clone(),
-        raft: reader.clone(),
-        peers: peers.clone(),
-        marks: leader.marks.clone(),
-        events: events.clone(),
-    });
-    let writer = Arc::new(LeaderWriter {
-        leader,
-        disk_guard: Arc::default(),
-        clocks: Arc::new(Clocks::new(clock, peers)),
-        counters: Arc::default(),
-        slow_log: SlowLog::new(config),
-    });
-    Ok(Consensus {
-        reader,
-        writer,
-        admin,
-        state: state_reader,
-        checkpointer,
-        events,
-        snapshots,
-        incoming_snapshots: Arc::new(IncomingSnapshots::new()),
-    })
-}
-
-async fn start_openraft(
-    applier: Applier,
-    log: Log,
-    state: &StateReader,
-    peers: &Arc<Peers>,
-    snapshots: &Arc<SnapshotCounters>,
-    config: &Config,
-) -> Result<Arc<LeaderClient>, Error> {
     let marks = Arc::new(ReplicationMarks::default());
     let network = NetworkFactory {
         peers: peers.clone(),
@@ -151,24 +111,54 @@ async fn start_openraft(
         marks: marks.clone(),
         snapshots: snapshots.clone(),
     };
-    let raft_config = Arc::new(openraft_config(config));
-    let raft = Raft::new(peers.myself().id.0, raft_config, network, log.clone(), applier)
-        .await
-        .map_err(|error| halted(error.fatal().expect("tokio accepts the sizes of the channels")))?;
-
-    // The Raft core publishes its metrics before it answers a request.
-    without_log(raft.with_raft_state(|_| ())).await.map_err(|fatal| halted(&fatal))?;
-
-    Ok(Arc::new(LeaderClient {
-        raft,
+    let raft = Arc::new(RaftReader {
+        core: start_openraft(network, applier, &config).await?,
         log,
+        log_store: storage.log.clone(),
+        state: state_reader.clone(),
         peers: peers.clone(),
-        reader: state.clone(),
+        config: config.clone(),
         lag: Lag::default(),
         followers: Followers::default(),
         marks,
         is_resuming: true.into(),
-    }))
+        joined: false.into(),
+        unsettled_revocation,
+        is_access_known: false.into(),
+    });
+
+    let admin = Arc::new(RaftAdmin { raft: raft.clone(), events: events.clone() });
+    let writer = Arc::new(LeaderWriter {
+        raft: raft.clone(),
+        disk_guard: Arc::default(),
+        clocks: Arc::new(Clocks::new(clock, peers)),
+        counters: Arc::default(),
+        slow_log: SlowLog::new(config),
+    });
+    Ok(Consensus { raft, writer, admin, state: state_reader, checkpointer, events, snapshots })
+}
+
+async fn start_openraft(
+    network: NetworkFactory,
+    applier: Applier,
+    config: &Config,
+) -> Result<Raft, Error> {
+    let id = network.peers.myself().id;
+    let log = network.log.clone();
+    let core = Raft::new(id.0, Arc::new(openraft_config(config)), network, log, applier)
+        .await
+        .map_err(|error| halted(error.fatal().expect("tokio accepts the sizes of the channels")))?;
+
+    // The Raft core publishes its metrics before it answers a request.
+    without_log(core.with_raft_state(|_| ())).await.map_err(|fatal| halted(&fatal))?;
+    Ok(core)
+}
+
+impl Consensus {
+    /// Returns the ticks of the replica, and the task that produces them.
+    pub(crate) fn ticker(&self) -> (Ticks, impl Future<Output = ()> + use<>) {
+        ticker(&self.raft.core, self.raft.log.clone())
+    }
 }
 
 fn openraft_config(config: &Config) -> openraft::Config {

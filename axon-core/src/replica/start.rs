@@ -27,14 +27,15 @@ use super::{Replica, server, settings};
 use crate::config::Config;
 use crate::error::Error;
 use crate::mvcc::watch::Hub;
+use crate::raft::election;
+use crate::raft::engine::snapshot::incoming::IncomingSnapshots;
 use crate::raft::peers::{Myself, Peers};
 use crate::raft::proposer::Proposer;
 use crate::raft::read_index::ReadIndex;
 use crate::raft::reader::measure_lag;
 use crate::raft::server::RaftServer;
-use crate::raft::start::Consensus;
-use crate::raft::ticker::{Ticks, ticker};
-use crate::raft::{self, election};
+use crate::raft::start::{Consensus, start_raft};
+use crate::raft::ticker::Ticks;
 use crate::runtime::{self, TaskSet};
 use crate::settings::Settings;
 use crate::storage::identity::{DataDir, Identity};
@@ -77,20 +78,22 @@ pub(crate) struct Follower {
 
 /// Starts a replica from its storage.
 pub(crate) async fn start(parts: ReplicaParts) -> Result<Follower, Error> {
-    let consensus = raft::start::start(&parts.storage, peers(&parts), parts.config.clone()).await?;
-    let Consensus { writer, admin, .. } = &consensus;
-    let (ticks, ticking) = ticker(&writer.leader.raft, consensus.reader.log().clone());
+    let consensus = start_raft(&parts.storage, peers(&parts), parts.config.clone()).await?;
+    let Consensus { raft, writer, admin, .. } = &consensus;
+    let (ticks, ticking) = consensus.ticker();
     let context = Arc::new(context(&parts, &consensus, ticks));
 
     // Writes, linearizable reads and keepalives.
     let (proposer, proposing) = Proposer::new(writer.clone());
-    let (read_index, reading) = ReadIndex::new(writer.leader.clone(), context.counters.clone());
-    let raft_server = RaftServer::new(&consensus, read_index.clone(), parts.storage.state.clone());
+    let (read_index, reading) = ReadIndex::new(raft.clone(), context.counters.clone());
+    let state_store = parts.storage.state.clone();
+    let incoming = context.incoming_snapshots.clone();
+    let raft_server = RaftServer::new(&consensus, read_index.clone(), state_store, incoming);
     let client =
         RaftClient { context: context.clone(), writer: writer.clone(), proposer, read_index };
     let client = Arc::new(client);
     let (lease_sender, lease_calls) = mpsc::channel(LESSOR_CALLS_MAX);
-    let (leases, querying) = LeaseClient::new(writer.leader.clone(), lease_sender);
+    let (leases, querying) = LeaseClient::new(raft.clone(), lease_sender);
 
     // Changes of membership.
     let (changes, queued_changes) = ChangeQueue::new(context.clone(), client.clone());
@@ -140,11 +143,9 @@ impl Follower {
         let Replica { context, client, admin, changes, finder, hub, tasks, .. } = &*replica;
 
         let starts_alone = context.raft.voters() == [context.raft.id()];
-        let interval = context.config.heartbeat_interval;
-        let leader = client.writer.leader.clone();
-        let timer = election::run(leader, context.disk_guard.clone(), interval, starts_alone);
+        let timer = election::run(context.raft.clone(), context.disk_guard.clone(), starts_alone);
         tasks.spawn("election timer", timer);
-        if context.identity.created_cluster() && context.raft.log().is_pristine() {
+        if context.identity.created_cluster() && context.raft.log.is_pristine() {
             admin.initialize(context.own_entry.clone()).await?;
         }
 
@@ -214,13 +215,13 @@ fn context(parts: &ReplicaParts, consensus: &Consensus, ticks: Ticks) -> Replica
         initial_settings: Settings { archive_expected: *has_archive, ..config.initial_settings() },
         host: parts.host.clone(),
 
-        raft: consensus.reader.clone(),
+        raft: consensus.raft.clone(),
         state: consensus.state.clone(),
         checkpointer: consensus.checkpointer.clone(),
-        peers: writer.leader.peers.clone(),
+        peers: consensus.raft.peers.clone(),
         clocks: writer.clocks.clone(),
         disk_guard: writer.disk_guard.clone(),
-        incoming_snapshots: consensus.incoming_snapshots.clone(),
+        incoming_snapshots: Arc::new(IncomingSnapshots::new()),
         ticks,
 
         events: consensus.events.clone(),

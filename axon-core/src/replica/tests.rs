@@ -36,7 +36,7 @@ impl Replica {
 
     /// Returns every configuration in this replica's log; a joint one has two sets of voters.
     pub(crate) async fn configs_in_log(&self) -> Vec<Vec<BTreeSet<u64>>> {
-        let entries = self.context.raft.log().clone().try_get_log_entries(0..).await.unwrap();
+        let entries = self.context.raft.log.clone().try_get_log_entries(0..).await.unwrap();
         let memberships = entries.iter().filter_map(|entry| match &entry.payload {
             EntryPayload::Membership(membership) => Some(membership),
             _ => None,
@@ -107,14 +107,7 @@ async fn assert_halts(replica: &Replica, task: &str) {
 #[tokio::test]
 async fn a_panic_in_the_raft_core_halts_the_replica_with_its_message() {
     let replica = start_alone().await;
-    replica
-        .client
-        .writer
-        .leader
-        .raft
-        .external_request(|_| panic!("broken invariant"))
-        .await
-        .unwrap();
+    replica.context.raft.core().external_request(|_| panic!("broken invariant")).await.unwrap();
     assert_halts(&replica, "raft core").await;
 }
 

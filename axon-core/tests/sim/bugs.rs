@@ -189,13 +189,13 @@ pub const BUGS: [Bug; 45] = [
         edits: &[
             Patch {
                 file: "raft/read_index.rs",
-                code: "let confirmed = confirm::read_index(leader_client)",
+                code: "let confirmed = confirm::read_index(raft)",
                 with: "use openraft::rt::WatchReceiver;
                     type Leases = std::collections::BTreeMap<u64, u64>;
                     thread_local!(static LEASES: std::cell::RefCell<Leases> = Default::default());
-                    let (id, now) = (leader_client.peers.myself().id.0, runtime::wall_clock_millis);
+                    let (id, now) = (raft.peers.myself().id.0, runtime::wall_clock_millis);
                     if $BUG && LEASES.with_borrow(|leases| leases.get(&id) > Some(&now())) {
-                        let applied = leader_client.raft.metrics().borrow_watched().last_applied;
+                        let applied = raft.core.metrics().borrow_watched().last_applied;
                         return Ok(LogIndex(applied.map_or(0, |applied| applied.index)));
                     }
                     $CODE",
@@ -357,7 +357,7 @@ pub const BUGS: [Bug; 45] = [
         run: liveness::run,
         edits: &[Patch {
             file: "raft/election.rs",
-            code: "!leader_client.followers.is_stalled(id)",
+            code: "!raft.followers.is_stalled(id)",
             with: "$BUG || $CODE",
         }],
     },
@@ -516,7 +516,7 @@ pub const BUGS: [Bug; 45] = [
  name: "ForwardUnseen",
  run: identity::run,
  edits: &[Patch {
- file: "raft/leader.rs",
+ file: "raft/reader/leader.rs",
  code: "self.peers.contact().last()?;",
  with: "if !$BUG { $CODE }",
 },],

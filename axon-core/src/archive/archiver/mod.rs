@@ -126,8 +126,8 @@ impl Archiver {
     /// Returns the reachable peers that can write the archive `id`.
     fn peers_with(&self, id: u128) -> impl Iterator<Item = NodeId> {
         self.context.raft.member_ids().into_iter().filter(move |member| {
-            let report = self.context.peers.report(*member);
-            report.is_some_and(|report| report.is_alive() && report.pong.archive == Some(id))
+            let report = self.context.peers.alive_report(*member);
+            report.is_some_and(|report| report.pong.archive == Some(id))
         })
     }
 

@@ -1,10 +1,12 @@
 //! The types for openraft, and its runtime.
 
+use crate::error::Error;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::Outcome;
 use crate::runtime;
 use crate::types::Member;
 use bytes::Bytes;
+use openraft::errors::Fatal;
 use openraft::impls;
 use openraft::rt::AsyncRuntime;
 use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
@@ -153,5 +155,14 @@ impl AsyncRuntime for RaftRuntime {
         F: Future<Output = T>,
     {
         self.0.block_on(future)
+    }
+}
+
+/// Converts the reason why the Raft core stopped.
+pub(crate) fn halted(fatal: &Fatal<TypeConfig>) -> Error {
+    match fatal {
+        Fatal::Stopped => Error::ShutDown,
+        Fatal::Panicked => Error::halted("the Raft core panicked"),
+        Fatal::StorageError(error) => Error::halted(error.to_string()),
     }
 }

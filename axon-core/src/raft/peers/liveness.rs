@@ -21,13 +21,18 @@ impl Peers {
         lock(&self.table).get(&id)?.report.clone()
     }
 
+    /// Returns the last report of `id`, if that is another replica and alive.
+    pub(crate) fn alive_report(&self, id: NodeId) -> Option<PeerReport> {
+        self.report(id).filter(PeerReport::is_alive)
+    }
+
     pub(crate) fn is_alive(&self, id: NodeId) -> bool {
-        id == self.myself.id || self.report(id).is_some_and(|report| report.is_alive())
+        id == self.myself.id || self.alive_report(id).is_some()
     }
 
     /// Reports whether another replica is alive and has disk space.
     pub(crate) fn has_space(&self, id: NodeId) -> bool {
-        self.report(id).is_some_and(|report| report.is_alive() && !report.pong.disk.is_low())
+        self.alive_report(id).is_some_and(|report| !report.pong.disk.is_low())
     }
 
     /// Reports whether a peer has replied since `then` and is still reachable.

@@ -29,6 +29,7 @@ pub(crate) use peer::PeerReport;
 pub(crate) use ping::watch_each_other;
 pub(crate) use rollbacks::Proof;
 
+use super::engine::members::MemberEntry;
 use super::engine::types::LogId;
 use crate::config::Config;
 use crate::runtime::silence::SilenceDetector;
@@ -36,7 +37,7 @@ use crate::runtime::{self, lock};
 use crate::status::Quorum;
 use crate::transport::rpc::{Hello, RpcClient};
 use crate::transport::{Lane, Transport};
-use crate::types::{ClusterId, Member, NodeId};
+use crate::types::{ClusterId, NodeId};
 use addresses::PeerAddresses;
 use contact::LeaderContact;
 use liveness::SINGLE_VOTER;
@@ -163,9 +164,9 @@ impl Peers {
         lock(&self.addresses).get(id).map(str::to_owned)
     }
 
-    /// Returns the current address of `id`, whose entry in the membership is `member`.
-    pub(crate) fn address_of(&self, id: NodeId, member: &Member) -> String {
-        self.address(id).unwrap_or_else(|| member.peer_address.clone())
+    /// Returns the current address of a member.
+    pub(crate) fn address_of(&self, entry: &MemberEntry) -> String {
+        self.address(entry.id).unwrap_or_else(|| entry.member.peer_address.clone())
     }
 
     /// Returns the member whose current address is `address`.

@@ -14,7 +14,7 @@ use crate::raft::engine::members::MemberEntry;
 use crate::raft::ticker::Ticks;
 use crate::runtime::{self, lock};
 use crate::transport::Lane;
-use crate::types::{Member, NodeId};
+use crate::types::NodeId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,23 +111,24 @@ impl Peers {
             others.partition(|entry| watch_each_other(&voters, self.myself.id, entry.id));
 
         for entry in always {
-            self.start_ping(entry.id, &entry.member, TICK);
+            self.start_ping(entry, TICK);
         }
         if !rotating.is_empty() {
             let entry = rotating[round % rotating.len()];
-            self.start_ping(entry.id, &entry.member, TICK * rotating.len() as u32);
+            self.start_ping(entry, TICK * rotating.len() as u32);
         }
     }
 
     /// Pings a member in a task, unless it has no address. The next ping follows after `interval`.
-    fn start_ping(self: &Arc<Self>, id: NodeId, member: &Member, interval: Duration) {
-        if member.peer_address.is_empty() {
+    fn start_ping(self: &Arc<Self>, entry: &MemberEntry, interval: Duration) {
+        if entry.member.peer_address.is_empty() {
             return;
         }
 
         let peers = self.clone();
-        let address = self.address_of(id, member);
-        let name = member.name.clone();
+        let id = entry.id;
+        let address = self.address_of(entry);
+        let name = entry.member.name.clone();
         runtime::spawn(async move {
             if peers.ping(id, address.clone(), interval).await == Some(RefusalCode::WrongCluster) {
                 peers.claim(&address, name).await;
@@ -146,7 +147,7 @@ impl Peers {
         for entry in voters.filter(|entry| entry.id != self.myself.id) {
             let peers = self.clone();
             let id = entry.id;
-            let address = self.address_of(id, &entry.member);
+            let address = self.address_of(entry);
             runtime::spawn(async move {
                 let has_failed = peers.is_alive(id) && peers.hello_at(&address).await.is_err();
                 if let Some(peer) = lock(&peers.table).get_mut(&id) {
@@ -163,7 +164,7 @@ impl Peers {
 
     /// Pings a member, unless it has no address, and records its reply.
     pub(crate) async fn ping_member(&self, entry: &MemberEntry) {
-        let address = self.address_of(entry.id, &entry.member);
+        let address = self.address_of(entry);
         if !address.is_empty() {
             self.ping(entry.id, address, TICK).await;
         }

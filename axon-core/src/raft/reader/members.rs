@@ -23,7 +23,7 @@ impl RaftReader {
         }
 
         let others = self.members().into_iter().filter(|entry| entry.id != self.id());
-        others.map(|entry| self.peers.address_of(entry.id, &entry.member)).collect()
+        others.map(|entry| self.peers.address_of(&entry)).collect()
     }
 
     /// Returns all members, in the order of their ids.
@@ -64,7 +64,7 @@ impl RaftReader {
 
     /// Returns how many voters the cluster should have.
     pub(crate) fn voters_wanted(&self) -> usize {
-        match self.reader.settings() {
+        match self.state.settings() {
             Some(stored) => stored.current.voters,
             None => self.config.initial_settings().voters,
         }
@@ -77,7 +77,7 @@ impl RaftReader {
 
     /// Reports whether the effective membership is committed.
     pub(crate) fn is_membership_committed(&self) -> bool {
-        let metrics = self.leader_client.raft.metrics();
+        let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.log_id() == metrics.committed_membership_config.log_id()
     }
@@ -88,17 +88,9 @@ impl RaftReader {
     }
 
     fn with_membership<T>(&self, read: impl FnOnce(&Membership) -> T) -> T {
-        let metrics = self.leader_client.raft.metrics();
+        let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
         read(metrics.membership_config.membership())
-    }
-
-    /// Returns the leader, if it is known and a member.
-    pub(crate) fn leader(&self) -> Option<MemberEntry> {
-        let metrics = self.leader_client.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let id = self.leader_client.leadership(&metrics)?.id;
-        MemberEntry::find(metrics.membership_config.membership(), id)
     }
 
     /// Reports whether this replica has applied the entry that made it a member. Until then its
@@ -108,7 +100,7 @@ impl RaftReader {
             return true;
         }
 
-        let Ok((_, applied)) = decode_position(self.reader.view().position()) else { return false };
+        let Ok((_, applied)) = decode_position(self.state.view().position()) else { return false };
         let has_joined = applied.membership().get_node(&self.id().0).is_some();
         self.joined.fetch_or(has_joined, Ordering::Release);
         has_joined
@@ -116,7 +108,7 @@ impl RaftReader {
 
     /// Waits until this replica [has joined](Self::has_joined).
     pub(crate) async fn wait_until_joined(&self, timeout: Duration) -> Result<(), Error> {
-        let mut applied = self.reader.applied();
+        let mut applied = self.state.applied();
         let joining = async { while !self.has_joined() && applied.changed().await.is_ok() {} };
         let _ = tokio::time::timeout(timeout, joining).await;
 
@@ -131,12 +123,12 @@ impl RaftReader {
         }
 
         // A higher id belongs to a member that joined later than this replica knows.
-        let was_assigned = id <= self.reader.metadata().last_node_id;
-        was_assigned && !self.reader.is_joining(id)
+        let was_assigned = id <= self.state.metadata().last_node_id;
+        was_assigned && !self.state.is_joining(id)
     }
 
     fn may_be_member(&self, id: NodeId) -> bool {
-        let metrics = self.leader_client.raft.metrics();
+        let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
 
         // A removal counts once it is committed. Until then the member may be elected, and must be

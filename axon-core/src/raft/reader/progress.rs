@@ -1,7 +1,6 @@
 //! How far the logs of this replica and of its followers have got.
 
 use super::RaftReader;
-use crate::raft::engine::log::Log;
 use crate::raft::engine::plausible::Plausibility;
 use crate::raft::engine::types::TypeConfig;
 use crate::raft::ticker::Ticks;
@@ -29,12 +28,8 @@ pub(crate) async fn measure_lag(raft: Arc<RaftReader>, mut ticks: Ticks) {
 }
 
 impl RaftReader {
-    pub(crate) fn log(&self) -> &Log {
-        &self.leader_client.log
-    }
-
     pub(crate) fn last_log_index(&self) -> LogIndex {
-        LogIndex(self.leader_client.log.last_index())
+        LogIndex(self.log.last_index())
     }
 
     pub(crate) fn log_metrics(&self) -> LogMetrics {
@@ -47,31 +42,31 @@ impl RaftReader {
 
     /// Returns the age of the oldest write to the log that is not durable yet.
     pub(crate) fn log_pending_for(&self) -> Duration {
-        self.leader_client.log.pending_for().unwrap_or_default()
+        self.log.pending_for().unwrap_or_default()
     }
 
     /// Returns the check of messages against the current term and log.
     pub(crate) fn plausibility(&self) -> Plausibility {
-        let term = self.leader_client.raft.metrics().borrow_watched().current_term;
-        Plausibility { term, last_index: self.leader_client.log.last_index() }
+        let term = self.core.metrics().borrow_watched().current_term;
+        Plausibility { term, last_index: self.log.last_index() }
     }
 
     /// Returns the last entry of this replica's log that it knows to be committed.
     pub(crate) fn committed_index(&self) -> LogIndex {
-        committed_index(&self.leader_client.raft.metrics().borrow_watched())
+        committed_index(&self.core.metrics().borrow_watched())
     }
 
     /// Returns the leader's commit index, once it has committed an entry of its own term.
     pub(crate) fn leader_commit(&self) -> Option<u64> {
         let (term, own_commit) = {
-            let metrics = self.leader_client.raft.metrics();
+            let metrics = self.core.metrics();
             let metrics = metrics.borrow_watched();
             (metrics.current_term, metrics.cluster_committed)
         };
 
         if !self.is_leader() {
             let age_max = self.peers.timing().election_timeout().end;
-            return self.leader_client.lag.committed(term, age_max);
+            return self.lag.committed(term, age_max);
         }
 
         let quorum = self.peers.weakest_quorum(&self.configs());
@@ -81,21 +76,21 @@ impl RaftReader {
 
     /// Reports whether this replica follows a leader closely, or leads.
     pub(crate) fn is_caught_up(&self) -> bool {
-        self.leader_client.lag.is_caught_up(self.peers.contact().leads_alone())
+        self.lag.is_caught_up(self.peers.contact().leads_alone())
     }
 
     /// Measures the lag. Returns why this replica could not serve a linearizable read
     /// immediately, or `None` if it could.
     pub(crate) fn measure_lag(&self) -> Option<String> {
         let committed = self.leader_commit();
-        let applied = *self.reader.applied().borrow();
-        self.leader_client.lag.measure(committed, applied, self.peers.contact().leads_alone())
+        let applied = *self.state.applied().borrow();
+        self.lag.measure(committed, applied, self.peers.contact().leads_alone())
     }
 
     /// Waits until the metrics of the Raft core show `index` as applied. The core answers a request
     /// before it publishes its metrics.
     pub(crate) async fn wait_until_applied(&self, index: LogIndex) {
-        let mut metrics = self.leader_client.raft.metrics();
+        let mut metrics = self.core.metrics();
         let published = |metrics: &RaftMetrics<TypeConfig>| {
             metrics.last_applied.is_some_and(|applied| applied.index >= index.0)
         };
@@ -108,15 +103,15 @@ impl RaftReader {
 
     /// Returns the last index at which the log of `id` is known to match this leader's.
     pub(crate) fn matched_index(&self, id: NodeId) -> Option<u64> {
-        matched_index(&self.leader_client.raft.metrics().borrow_watched(), id)
+        matched_index(&self.core.metrics().borrow_watched(), id)
     }
 
     /// Reports whether `id` has caught up with this leader: whether it gets the current log within
     /// an election timeout (Raft thesis, section 4.2.1). A count of missing entries would not tell
     /// how long they take.
     pub(crate) async fn has_caught_up(&self, id: NodeId) -> bool {
-        let last = self.leader_client.log.last_index();
-        let mut metrics = self.leader_client.raft.metrics();
+        let last = self.log.last_index();
+        let mut metrics = self.core.metrics();
         let round_trip = self.peers.round_trip(id).unwrap_or_default();
 
         // An idle disk may be as slow as this leader's. An append waits for up to two syncs.
@@ -132,7 +127,7 @@ impl RaftReader {
 
     /// Returns the followers that do not keep up; none unless this replica is the leader.
     pub(crate) fn followers_behind(&self) -> Vec<NodeId> {
-        self.leader_client.followers.behind(self.leader_client.term())
+        self.followers.behind(self.term())
     }
 }
 

@@ -28,7 +28,7 @@ impl RaftReader {
 
         // Log ids compare by their terms first, so this also holds if a new leader has replaced the
         // entry.
-        let Ok((applied, _)) = decode_position(self.reader.view().position()) else { return false };
+        let Ok((applied, _)) = decode_position(self.state.view().position()) else { return false };
         let is_known = self.has_joined() && applied >= self.unsettled_revocation;
         self.is_access_known.fetch_or(is_known, Ordering::Release);
         is_known

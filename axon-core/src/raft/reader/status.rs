@@ -29,8 +29,8 @@ impl RaftReader {
         let quorum_acked =
             if is_leader(&metrics) { metrics.last_quorum_acked.as_ref() } else { None };
 
-        let view = self.reader.view();
-        let settings = self.reader.settings();
+        let view = self.state.view();
+        let settings = self.state.settings();
         let vote = &metrics.vote.leader_id;
 
         Status {
@@ -51,7 +51,7 @@ impl RaftReader {
             last_log_index: self.last_log_index(),
             committed_index: committed_index(&metrics),
             applied_index: view.position().index,
-            checkpoint_index: self.reader.checkpoint_position().index,
+            checkpoint_index: self.state.checkpoint_position().index,
             purged_index: LogIndex(metrics.purged.map_or(0, |purged| purged.index)),
             vote: (vote.term > 0).then_some(NodeId(vote.voted_for)),
             quorum_ack_age: quorum_acked.map(|at| at.elapsed()),

@@ -23,7 +23,7 @@ impl RaftServer {
     pub(super) async fn vet(&self, vote: &Vote, log_ids: [Option<LogId>; 2]) -> Result<(), String> {
         let term = vote.leader_id.term;
         let peer = Some((term, NodeId(vote.leader_id.voted_for)));
-        if *lock(&self.vetted) == peer || term < self.leader.log.promised_term() {
+        if *lock(&self.vetted) == peer || term < self.raft.log.promised_term() {
             return Ok(());
         }
 
@@ -34,7 +34,7 @@ impl RaftServer {
 
     /// Reports whether `peer` is vetted for this replica's term.
     pub(super) fn is_vetted(&self, peer: Option<NodeId>) -> bool {
-        let term = self.leader.log.promised_term();
+        let term = self.raft.log.promised_term();
         peer.is_some_and(|id| *lock(&self.vetted) == Some((term, id)))
     }
 
@@ -50,21 +50,20 @@ impl RaftServer {
     ) -> Result<(), String> {
         let trusts_ids = lock(&self.vetted).is_some();
         let evidence = if trusts_ids { log_ids } else { [None; 2] };
-        let Some(entry) = self.leader.log.history().unproven_entry(evidence.iter().flatten())
-        else {
+        let Some(entry) = self.raft.log.history().unproven_entry(evidence.iter().flatten()) else {
             return Ok(());
         };
 
         let id = NodeId(vote.leader_id.voted_for);
-        let Some(address) = self.leader.peers.address(id) else { return Ok(()) };
+        let Some(address) = self.raft.peers.address(id) else { return Ok(()) };
 
         let request = PeerRequest::HasEntry(HasEntry {
             entry: entry.into(),
-            digest: self.leader.log.digest_up_to(entry.index),
+            digest: self.raft.log.digest_up_to(entry.index),
             as_leader: vote.committed,
         });
-        let asking = self.leader.peers.ask_at(id, &address, &request);
-        match tokio::time::timeout(self.leader.peers.deadline(VET_DEADLINE), asking).await {
+        let asking = self.raft.peers.ask_at(id, &address, &request);
+        match tokio::time::timeout(self.raft.peers.deadline(VET_DEADLINE), asking).await {
             Ok(Some(PeerReply::Refused { reason })) => Err(self.reject_history(vote, reason)),
             _ => Ok(()),
         }
@@ -78,7 +77,7 @@ impl RaftServer {
             return PeerReply::Done;
         }
 
-        let log = &self.leader.log;
+        let log = &self.raft.log;
         let differs = digest.is_some_and(|digest| log.check_digest(digest).is_err());
         if differs || log.lacks(entry.into()) {
             let reason = format!("it lacks the committed entry {}", entry.index);
@@ -93,7 +92,7 @@ impl RaftServer {
         append: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), String> {
         let AppendEntriesRequest { vote, prev_log_id, leader_commit, entries } = append;
-        let history = self.leader.log.history();
+        let history = self.raft.log.history();
 
         let log_ids =
             entries.iter().map(|entry| &entry.log_id).chain(prev_log_id).chain(leader_commit);
@@ -108,7 +107,7 @@ impl RaftServer {
 
     /// Checks the entry of the leader with `vote` against this replica's.
     pub(super) fn compare_entry(&self, vote: &Vote, digest: EntryDigest) -> Result<(), String> {
-        let checked = self.leader.log.check_digest(digest);
+        let checked = self.raft.log.check_digest(digest);
         checked.map_err(|difference| self.reject_history(vote, difference))
     }
 
@@ -116,19 +115,19 @@ impl RaftServer {
     pub(super) fn reject_history(&self, vote: &Vote, difference: String) -> String {
         let leader = NodeId(vote.leader_id.voted_for);
         let reason = format!("id {leader} has another history: {difference}");
-        let since = self.leader.peers.rollbacks().record_other_history(leader);
+        let since = self.raft.peers.rollbacks().record_other_history(leader);
         lock(&self.vetted).take_if(|(_, vetted)| *vetted == leader);
 
         // A leader that wakes up still believes in its quorum for an election timeout.
-        let settled = since + 2 * self.leader.peers.timing().election_timeout().end;
+        let settled = since + 2 * self.raft.peers.timing().election_timeout().end;
         let has_quorum = |report: PeerReport| {
             let health = &report.pong.health;
             let leads = health.leader == Some(leader) && health.term == vote.leader_id.term;
             leads && report.is_alive() && report.received >= settled
         };
-        let is_current = vote.leader_id.term >= self.leader.log.promised_term();
-        if is_current && self.leader.peers.report(leader).is_some_and(has_quorum) {
-            self.leader.peers.rollbacks().record_proof(Proof::Diverged(leader, difference));
+        let is_current = vote.leader_id.term >= self.raft.log.promised_term();
+        if is_current && self.raft.peers.report(leader).is_some_and(has_quorum) {
+            self.raft.peers.rollbacks().record_proof(Proof::Diverged(leader, difference));
         }
         reason
     }

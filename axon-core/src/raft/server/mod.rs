@@ -16,7 +16,6 @@ use super::engine::history::EntryDigest;
 use super::engine::snapshot::SnapshotCounters;
 use super::engine::snapshot::incoming::IncomingSnapshots;
 use super::engine::types::{TypeConfig, without_log};
-use super::leader::LeaderClient;
 use super::leader_writer::LeaderWriter;
 use super::peers::message::{self, BatchTraces, PeerReply};
 use super::peers::votes::{RequestVote, TimeoutNow};
@@ -46,7 +45,6 @@ enum Ballot {
 
 /// Serves the Raft messages of peers.
 pub(crate) struct RaftServer {
-    leader: Arc<LeaderClient>,
     raft: Arc<RaftReader>,
     writer: Arc<LeaderWriter>,
     read_index: ReadIndex,
@@ -62,15 +60,15 @@ impl RaftServer {
         consensus: &Consensus,
         read_index: ReadIndex,
         state_store: Arc<dyn StateStore>,
+        incoming_snapshots: Arc<IncomingSnapshots>,
     ) -> Self {
         Self {
-            leader: consensus.writer.leader.clone(),
-            raft: consensus.reader.clone(),
+            raft: consensus.raft.clone(),
             writer: consensus.writer.clone(),
             read_index,
             state_store,
             snapshots: consensus.snapshots.clone(),
-            incoming_snapshots: consensus.incoming_snapshots.clone(),
+            incoming_snapshots,
             vetted: Mutex::default(),
         }
     }
@@ -100,10 +98,10 @@ impl RaftServer {
             self.record_contact(&append);
         }
         self.writer.disk_guard.record_heartbeat(&append);
-        self.leader.lag.record_heartbeat(&append);
+        self.raft.lag.record_heartbeat(&append);
 
         // A Raft core whose disk is stalled never answers, and requests must not pile up.
-        let appended = without_log(self.leader.raft.append_entries(append));
+        let appended = without_log(self.raft.core.append_entries(append));
         match tokio::time::timeout(HEARTBEAT_DEADLINE, appended).await {
             Ok(Ok(result)) => PeerReply::Appended(message::encode_appended(&result)),
             Ok(Err(_)) => PeerReply::Unavailable("this replica has halted".into()),
@@ -115,7 +113,7 @@ impl RaftServer {
         if let Err(reason) = self.check_candidate(peer, request, Ballot::Vote).await {
             return implausible(peer, reason);
         }
-        match election::vote(&self.leader, request.into()).await {
+        match election::vote(&self.raft, request.into()).await {
             Ok(response) => PeerReply::Vote(response.into()),
             Err(error) => halted(error),
         }
@@ -125,7 +123,7 @@ impl RaftServer {
         if let Err(reason) = self.check_candidate(peer, request, Ballot::PreVote).await {
             return implausible(peer, reason);
         }
-        PeerReply::Vote(election::pre_vote(&self.leader, &request.into()).into())
+        PeerReply::Vote(election::pre_vote(&self.raft, &request.into()).into())
     }
 
     /// Starts an election at once, because the leader `peer` transfers its leadership.
@@ -133,7 +131,7 @@ impl RaftServer {
         if let Err(reason) = self.check_plausible(peer, request.vote, request.last_log_id) {
             return implausible(peer, reason);
         }
-        match without_log(self.leader.raft.handle_transfer_leader(request.into())).await {
+        match without_log(self.raft.core.handle_transfer_leader(request.into())).await {
             Ok(result) => PeerReply::Transferred(result.map_err(|error| error.to_string())),
             Err(fatal) => halted(fatal),
         }
@@ -160,12 +158,12 @@ impl RaftServer {
         }
 
         if let Some((voter, term)) = peer.node_id.zip(term)
-            && let Some(index) = confirm::read_index_with(&self.leader, TermReport { voter, term })
+            && let Some(index) = confirm::read_index_with(&self.raft, TermReport { voter, term })
         {
             return PeerReply::ReadIndex(index.0);
         }
 
-        match self.read_index.index(self.leader.peers.deadline(READ_INDEX_DEADLINE)).await {
+        match self.read_index.index(self.raft.peers.deadline(READ_INDEX_DEADLINE)).await {
             Ok(index) => PeerReply::ReadIndex(index.0),
             Err(error) => PeerReply::Unavailable(error.to_string()),
         }
@@ -176,17 +174,17 @@ impl RaftServer {
         if !self.is_vetted(peer.node_id) {
             return PeerReply::Unavailable("it is not this replica's leader".into());
         }
-        PeerReply::Term(self.leader.log.promised_term())
+        PeerReply::Term(self.raft.log.promised_term())
     }
 
     pub(crate) fn probe_leader(&self) -> PeerReply {
-        self.leader.peers.contact().suspect();
+        self.raft.peers.contact().suspect();
         PeerReply::Done
     }
 
     /// Checks whether `peer`, which has closed a channel, was the leader and has crashed.
     pub(crate) async fn detect_crash(&self, peer: NodeId) {
-        probe::detect_crash(&self.leader, peer).await;
+        probe::detect_crash(&self.raft, peer).await;
     }
 
     /// Checks that the candidate `peer` may ask for a vote.
@@ -201,7 +199,7 @@ impl RaftServer {
         let last_log_id = request.last_log_id.map(Into::into);
 
         // A candidate with an older log may well lack committed entries, and gets no vote anyway.
-        if last_log_id < self.leader.log.history().last {
+        if last_log_id < self.raft.log.history().last {
             return Ok(());
         }
         match ballot {
@@ -233,8 +231,8 @@ impl RaftServer {
 
     /// Restarts the election timer, unless the sender of `append` was deposed.
     fn record_contact(&self, append: &AppendEntriesRequest<TypeConfig>) {
-        if append.vote.leader_id.term >= self.leader.term() {
-            self.leader.peers.contact().record(runtime::now());
+        if append.vote.leader_id.term >= self.raft.term() {
+            self.raft.peers.contact().record(runtime::now());
         }
     }
 }

@@ -26,7 +26,7 @@ pub(crate) async fn receive_appends(
         Some((append, incoming))
     });
 
-    let mut results = std::pin::pin!(server.leader.raft.stream_append(appends));
+    let mut results = std::pin::pin!(server.raft.core.stream_append(appends));
     while let Some(result) = without_log(results.next()).await {
         let Ok(result) = result else { break };
         tracing::trace!(target: "axon_phases", "append acknowledged");

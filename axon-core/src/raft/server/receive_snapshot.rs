@@ -66,7 +66,7 @@ async fn receive_and_install(
     let last = meta.last_log_id;
     let install = async |snapshot| {
         let snapshot = SnapshotOf::<TypeConfig, _> { meta, snapshot };
-        server.leader.raft.install_full_snapshot(vote, snapshot).await.map_err(failed)
+        server.raft.core.install_full_snapshot(vote, snapshot).await.map_err(failed)
     };
 
     // The leader repeats a snapshot until it is acknowledged, for instance after a lost reply.
@@ -105,8 +105,8 @@ async fn load(
     // The permit moves to each blocking thread along with the sink. So it stays taken while that
     // thread works, even if this future is dropped.
     let store = server.state_store.clone();
-    let cluster_id = server.leader.peers.myself().cluster_id;
-    let reader = server.leader.reader.clone();
+    let cluster_id = server.raft.peers.myself().cluster_id;
+    let reader = server.raft.state.clone();
     let open = move || {
         let sink = SnapshotSink::begin(&*store, Some(cluster_id));
         sink.map(|sink| Permitted { data: sink.following(reader.view().last_changes()), permit })
@@ -201,7 +201,7 @@ impl FitAttempt {
 
         // A disk that is low keeps its last space for deletes. A snapshot that is smaller than the
         // state may use that space, since it frees more once it is installed.
-        let is_smaller = self.bytes < server.leader.reader.view().totals().all_bytes();
+        let is_smaller = self.bytes < server.raft.state.view().totals().all_bytes();
         fits && (is_smaller || !server.writer.disk_guard.policy().own.is_low())
     }
 
@@ -218,7 +218,7 @@ impl FitAttempt {
 
     /// Publishes the refusal, which `replica/health/findings/` reports to operators.
     fn refuse(self, server: &RaftServer, aborted_at: Option<Instant>) -> TransportError {
-        let applied = *server.leader.reader.applied().borrow();
+        let applied = *server.raft.state.applied().borrow();
         let Self { bytes, spare_bytes } = self;
         let refused = RefusedSnapshot { bytes, spare_bytes, aborted_at, applied };
         *lock(&server.incoming_snapshots.refused) = Some(refused);
@@ -227,7 +227,7 @@ impl FitAttempt {
 }
 
 fn committed(server: &RaftServer) -> Option<LogId> {
-    server.leader.raft.metrics().borrow_watched().local_committed
+    server.raft.core.metrics().borrow_watched().local_committed
 }
 
 /// Fails if the snapshot of the leader with `vote`, which ends at `last`, is of another history.
@@ -237,7 +237,7 @@ fn check_consistent(
     last: Option<LogId>,
 ) -> Result<(), TransportError> {
     // A snapshot has only committed entries, even that of a deposed leader.
-    let history = server.leader.log.history();
+    let history = server.raft.log.history();
     let checked = last.map_or(Ok(()), |last| history.check_entry(&last));
     let checked = checked.and_then(|()| history.check_leader(vote, []));
     checked.map_err(|difference| failed(server.reject_history(vote, difference)))

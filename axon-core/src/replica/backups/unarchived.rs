@@ -53,7 +53,7 @@ impl Unarchived {
         let indexes = range.start.0..range.end.0;
         let inherited = self.inherited.read(indexes.start)?;
         if inherited.is_empty() {
-            return self.context.raft.log().read_applied(indexes, bytes_max);
+            return self.context.raft.log.read_applied(indexes, bytes_max);
         }
 
         let record = |(index, payload)| LogRecord { index: LogIndex(index), payload };
@@ -102,8 +102,7 @@ impl Unarchived {
         let context = &self.context;
         context.archive_stop.send_replace(true);
 
-        let is_alive =
-            |id: &NodeId| context.peers.report(*id).is_some_and(|report| report.is_alive());
+        let is_alive = |id: &NodeId| context.peers.alive_report(*id).is_some();
         let heirs = context.raft.member_ids().into_iter().filter(is_alive);
         let bequests = join_all(heirs.map(|id| self.bequeath(id)));
 
@@ -148,6 +147,6 @@ impl Unarchived {
 
     /// Returns the first entry that the log has not purged.
     fn log_start(&self) -> u64 {
-        self.context.raft.log().purged_index().map_or(0, |purged| purged + 1)
+        self.context.raft.log.purged_index().map_or(0, |purged| purged + 1)
     }
 }

@@ -14,7 +14,6 @@ use crate::machine::commands::ExpireKeys;
 use crate::machine::deadlines;
 use crate::machine::wall_clock::JUMP_MILLIS_MIN;
 use crate::raft::leader_writer::LeaderWriter;
-use crate::raft::peers::PeerReport;
 use crate::raft::ticker::Ticks;
 use crate::replica::context::ReplicaContext;
 use crate::runtime;
@@ -49,19 +48,19 @@ pub(crate) async fn run(context: Arc<ReplicaContext>, writer: Arc<LeaderWriter>)
 
         let has_leader = context.peers.is_acknowledged();
         if !has_leader && context.peers.quorum().lost && next_due_millis(&context).is_some() {
-            writer.leader.set_resuming(true);
+            writer.set_resuming(true);
         }
 
         if !context.raft.is_leader() {
             // The backlog is up to the leader.
             if has_leader && clock.is_synchronized() {
-                writer.leader.set_resuming(false);
+                writer.set_resuming(false);
             }
             ticks.next().await;
         } else if !context.raft.is_resuming() {
             expire_or_wait(&context, &writer, &mut ticks).await;
         } else if has_leader && delete_backlog(&context, &writer).await.is_ok() {
-            writer.leader.set_resuming(false);
+            writer.set_resuming(false);
         } else {
             sleep(RETRY_INTERVAL).await;
         }
@@ -104,7 +103,7 @@ fn follow_peers(context: &ReplicaContext) {
     }
 
     for id in sources {
-        if let Some(report) = context.peers.report(id).filter(PeerReport::is_alive)
+        if let Some(report) = context.peers.alive_report(id)
             && let Some(millis) = report.pong.expiry_millis
         {
             clock.set(millis, report.received);
@@ -134,7 +133,7 @@ async fn synchronize(context: &ReplicaContext) {
 
 /// Deletes all keys that are due at this moment.
 async fn delete_backlog(context: &ReplicaContext, writer: &LeaderWriter) -> Result<(), Error> {
-    writer.leader.catch_up().await?;
+    context.raft.catch_up().await?;
     if !context.clocks.expiry.is_synchronized() {
         synchronize(context).await;
     }

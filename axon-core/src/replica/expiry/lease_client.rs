@@ -5,9 +5,9 @@
 //! is sent again, since keeping a lease alive twice is harmless.
 
 use crate::error::{Error, ErrorOutcome};
-use crate::raft::leader::{LeaderClient, LeaderLocation};
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes, PeerReply, PeerRequest};
 use crate::raft::peers::timing::Overlap;
+use crate::raft::reader::{LeaderLocation, RaftReader};
 use crate::replica::context::ReplicaContext;
 use crate::runtime;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub(crate) struct LeaseCall {
 /// Sends lease queries to the leader, whichever replica that is.
 pub(crate) struct LeaseClient {
     queue: mpsc::Sender<PendingQuery>,
-    leader_client: Arc<LeaderClient>,
+    raft: Arc<RaftReader>,
     /// The lessor of this replica.
     lessor: mpsc::Sender<LeaseCall>,
 }
@@ -52,12 +52,12 @@ struct PendingQuery {
 impl LeaseClient {
     /// Returns the client, and the task that sends its queries.
     pub(crate) fn new(
-        leader_client: Arc<LeaderClient>,
+        raft: Arc<RaftReader>,
         lessor: mpsc::Sender<LeaseCall>,
     ) -> (Self, impl Future<Output = ()>) {
         let (queue, queries) = mpsc::channel(WAITING_MAX);
-        let sending = run(leader_client.clone(), lessor.clone(), queries);
-        (Self { queue, leader_client, lessor }, sending)
+        let sending = run(raft.clone(), lessor.clone(), queries);
+        (Self { queue, raft, lessor }, sending)
     }
 
     /// Returns the times of each lease, after keeping it alive if its query says so.
@@ -75,7 +75,7 @@ impl LeaseClient {
 
         match tokio::time::timeout(timeout, answer).await {
             Ok(answer) => answer.unwrap_or(Err(Error::ShutDown)),
-            Err(_) => Err(self.leader_client.unavailable(begun, ErrorOutcome::NotApplied)),
+            Err(_) => Err(self.raft.unavailable(begun, ErrorOutcome::NotApplied)),
         }
     }
 
@@ -86,7 +86,7 @@ impl LeaseClient {
         queries: Vec<LeaseQuery>,
     ) -> PeerReply {
         if queries.len() <= QUERIES_MAX
-            && let Some(answers) = ask_lessor(&self.leader_client, &self.lessor, queries).await
+            && let Some(answers) = ask_lessor(&self.raft, &self.lessor, queries).await
         {
             return PeerReply::Leases(answers);
         }
@@ -96,7 +96,7 @@ impl LeaseClient {
 
 /// Sends the queued calls in batches, until the [`LeaseClient`] is dropped.
 async fn run(
-    leader_client: Arc<LeaderClient>,
+    raft: Arc<RaftReader>,
     lessor: mpsc::Sender<LeaseCall>,
     mut queue: mpsc::Receiver<PendingQuery>,
 ) {
@@ -112,14 +112,14 @@ async fn run(
             batch.push(pending);
         }
 
-        let serving = serve(leader_client.clone(), lessor.clone(), batch);
-        overlap.run(leader_client.peers.timing(), serving).await;
+        let serving = serve(raft.clone(), lessor.clone(), batch);
+        overlap.run(raft.peers.timing(), serving).await;
     }
 }
 
 /// Sends a batch until it is answered, or nobody waits for it.
 async fn serve(
-    leader_client: Arc<LeaderClient>,
+    raft: Arc<RaftReader>,
     lessor: mpsc::Sender<LeaseCall>,
     mut batch: Vec<PendingQuery>,
 ) {
@@ -132,7 +132,7 @@ async fn serve(
         let queries: Vec<LeaseQuery> =
             batch.iter().flat_map(|pending| &pending.queries).copied().collect();
         let count = queries.len();
-        if let Some(answers) = ask_leader(&leader_client, &lessor, queries).await
+        if let Some(answers) = ask_leader(&raft, &lessor, queries).await
             && answers.len() == count
         {
             let mut answers = answers.into_iter();
@@ -142,9 +142,9 @@ async fn serve(
             return;
         }
 
-        if leader_client.peers.quorum().lost {
+        if raft.peers.quorum().lost {
             for pending in batch {
-                let error = leader_client.unavailable(runtime::now(), ErrorOutcome::NotApplied);
+                let error = raft.unavailable(runtime::now(), ErrorOutcome::NotApplied);
                 let _ = pending.done.send(Err(error));
             }
             return;
@@ -155,33 +155,33 @@ async fn serve(
 
 /// Sends `queries` once. Returns `None` if the leader is unknown, does not answer, or is replaced.
 async fn ask_leader(
-    leader_client: &LeaderClient,
+    raft: &RaftReader,
     lessor: &mpsc::Sender<LeaseCall>,
     queries: Vec<LeaseQuery>,
 ) -> Option<Answers> {
-    let leader = leader_client.leader()?;
+    let leader = raft.leader_location()?;
     let LeaderLocation::At(id, address) = &leader else {
-        return ask_lessor(leader_client, lessor, queries).await;
+        return ask_lessor(raft, lessor, queries).await;
     };
 
     let request = PeerRequest::Leases(queries);
     tokio::select! {
         biased;
-        reply = leader_client.peers.ask(*id, address, &request, ANSWER_DEADLINE) => match reply {
+        reply = raft.peers.ask(*id, address, &request, ANSWER_DEADLINE) => match reply {
             Ok(PeerReply::Leases(answers)) => Some(answers),
             _ => None,
         },
-        () = leader_client.wait_until_replaced(&leader) => None,
+        () = raft.wait_until_replaced(&leader) => None,
     }
 }
 
 async fn ask_lessor(
-    leader_client: &LeaderClient,
+    raft: &RaftReader,
     lessor: &mpsc::Sender<LeaseCall>,
     queries: Vec<LeaseQuery>,
 ) -> Option<Answers> {
     let (reply, answers) = oneshot::channel();
     lessor.try_send(LeaseCall { queries, reply }).ok()?;
-    let deadline = leader_client.peers.deadline(ANSWER_DEADLINE);
+    let deadline = raft.peers.deadline(ANSWER_DEADLINE);
     tokio::time::timeout(deadline, answers).await.ok()?.ok()
 }

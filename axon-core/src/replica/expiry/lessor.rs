@@ -112,7 +112,7 @@ impl<'a> Lessor<'a> {
     /// Reads all leases, once this replica has applied everything from earlier terms. Fails
     /// if it is not confirmed as the leader, or does not catch up in time.
     async fn start(context: &'a ReplicaContext, writer: &'a LeaderWriter) -> Result<Self, Error> {
-        let term = writer.leader.catch_up().await?;
+        let term = context.raft.catch_up().await?;
 
         // The view has the leases so far. `adopt_changes` gets every change after it.
         let view = context.state.follow_leases();
@@ -295,7 +295,7 @@ impl<'a> Lessor<'a> {
         // quorum has answered, and could end a lease before a deadline that is counted from later.
         let received = self.clock.now();
         let deadline = self.context.peers.deadline(CONFIRM_DEADLINE);
-        match tokio::time::timeout(deadline, self.writer.leader.confirm()).await {
+        match tokio::time::timeout(deadline, self.context.raft.confirm()).await {
             Ok(Ok(Some(confirmation))) if confirmation.term == self.term => {}
             // This replica leads in another term, or has halted.
             Ok(Ok(Some(_)) | Err(_)) => return Err(TermEnded),

@@ -13,7 +13,7 @@
 //!   Learners come and go, so only voters are reported.
 
 use crate::raft::engine::types::StoredMembership;
-use crate::raft::leader::LeaderTerm;
+use crate::raft::reader::LeaderTerm;
 use crate::replica::context::ReplicaContext;
 use crate::runtime;
 use crate::status::Quorum;
@@ -112,9 +112,8 @@ async fn detect(context: Arc<ReplicaContext>, mut event_detector: EventDetector)
 fn log_silent_members(context: &ReplicaContext) {
     let peers = &context.peers;
     let silent = context.raft.members().into_iter().filter(|entry| !peers.is_alive(entry.id));
-    let addresses = silent.map(|entry| {
-        format!("{} at {}", entry.member.name, peers.address_of(entry.id, &entry.member))
-    });
+    let addresses =
+        silent.map(|entry| format!("{} at {}", entry.member.name, peers.address_of(&entry)));
     let addresses = addresses.collect::<Vec<_>>().join(", ");
 
     tracing::warn!(

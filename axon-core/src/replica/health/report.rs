@@ -66,7 +66,7 @@ pub(crate) fn progress(context: &ReplicaContext) -> Progress {
         // Right after a snapshot is installed, the state is ahead of the log.
         last_index: context.raft.last_log_index().0.max(applied_index),
         // Applied entries are committed. Later ones may still be truncated.
-        durable_index: context.raft.log().durable_index().min(applied_index),
+        durable_index: context.raft.log.durable_index().min(applied_index),
     }
 }
 

@@ -26,13 +26,14 @@ use crate::machine::commands::{
     Command, CompareHashes, HashComparison, HashReport, LoggedCommand, RecordHash, RecordedHash,
 };
 use crate::mvcc::HashRecord;
+use crate::raft::engine::members::MemberEntry;
 use crate::raft::peers::PeerReport;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::replica::client::RaftClient;
 use crate::replica::context::ReplicaContext;
 use crate::runtime;
 use crate::status::events::EventKind;
-use crate::types::{LogIndex, Member, NodeId, Revision};
+use crate::types::{LogIndex, NodeId, Revision};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -174,7 +175,7 @@ fn running_followers(context: &ReplicaContext) -> BTreeSet<u64> {
 
 pub(super) fn alive_peers(context: &ReplicaContext) -> impl Iterator<Item = PeerReport> {
     let ids = context.raft.member_ids().into_iter();
-    ids.filter_map(|id| context.peers.report(id)).filter(PeerReport::is_alive)
+    ids.filter_map(|id| context.peers.alive_report(id))
 }
 
 async fn propose(client: &RaftClient, command: impl Into<Command>) -> Result<(), Error> {
@@ -199,7 +200,7 @@ async fn compare_recorded(
     let index = hash_record.index;
     let members = context.raft.members();
     let reports = members.iter().map(|entry| async move {
-        let recorded = recorded_by(context, entry.id, &entry.member, index).await;
+        let recorded = recorded_by(context, entry, index).await;
         HashReport { id: entry.id, votes: entry.is_voter, recorded }
     });
     let comparison = HashComparison { index, reports: join_all(reports).await };
@@ -226,19 +227,19 @@ async fn compare_recorded(
     }
 }
 
-/// Returns what the member `id` has recorded at `index`. Waits a while for it to apply that entry.
+/// Returns what a member has recorded at `index`. Waits a while for it to apply that entry.
 async fn recorded_by(
     context: &ReplicaContext,
-    id: NodeId,
-    member: &Member,
+    entry: &MemberEntry,
     index: LogIndex,
 ) -> RecordedHash {
+    let id = entry.id;
     if id == context.raft.id() {
         return own_hash(context, index).await;
     }
 
     let deadline = runtime::now() + ANSWER_DEADLINE;
-    let address = context.peers.address_of(id, member);
+    let address = context.peers.address_of(entry);
     while context.peers.is_alive(id) && runtime::now() < deadline {
         let request = PeerRequest::RecordedHash(index);
         match context.peers.ask(id, &address, &request, ASK_DEADLINE).await {

@@ -83,7 +83,7 @@ async fn wait_until_superseded(context: &ReplicaContext) -> NodeId {
         let mut reports: Vec<_> = alive_peers(context).map(|report| report.pong).collect();
         reports.retain(|pong| pong.health.leader == Some(myself));
         let is_leader = context.raft.is_leader();
-        let history = context.raft.log().history();
+        let history = context.raft.log.history();
 
         // A leader that has crashed may have lost its last entries, but a running one has all.
         let last_index = history.last.map_or(0, |last| last.index);
@@ -102,7 +102,7 @@ async fn wait_until_superseded(context: &ReplicaContext) -> NodeId {
 /// Returns how to rejoin through all members but the `excluded` ones.
 fn rejoin_through_others(context: &ReplicaContext, excluded: &[NodeId]) -> Resolution {
     let others = context.raft.members().into_iter().filter(|entry| !excluded.contains(&entry.id));
-    let addresses = others.map(|entry| context.peers.address_of(entry.id, &entry.member));
+    let addresses = others.map(|entry| context.peers.address_of(&entry));
     let addresses = addresses.filter(|address| !address.is_empty()).collect();
     Resolution::Rejoin { addresses, cleared: false }
 }

@@ -15,7 +15,7 @@
 
 use crate::deadlines::{DISPENSABLE_FOR, REPORT_AGE_MAX, STUCK_FOR};
 use crate::raft::engine::members::MemberEntry;
-use crate::raft::peers::{PeerReport, is_majority};
+use crate::raft::peers::is_majority;
 use crate::replica::client::RaftClient;
 use crate::replica::context::ReplicaContext;
 use crate::replica::health;
@@ -107,7 +107,7 @@ fn evidence(context: &ReplicaContext) -> Evidence {
     let view = health::view(context);
     let mut voters = BTreeMap::new();
     for MemberEntry { id, .. } in context.raft.other_voters() {
-        if let Some(report) = context.peers.report(id).filter(PeerReport::is_alive) {
+        if let Some(report) = context.peers.alive_report(id) {
             let voter = VoterReport {
                 age: report.received.elapsed(),
                 is_working: view.is_working(id) && !report.pong.is_stopping,

@@ -301,8 +301,7 @@ impl FencingTask {
         if self.context.raft.voters().contains(&self.context.identity.node_id) {
             let members = self.context.raft.members();
             let silent = members.iter().filter(|entry| !self.context.peers.is_alive(entry.id));
-            addresses
-                .extend(silent.map(|entry| self.context.peers.address_of(entry.id, &entry.member)));
+            addresses.extend(silent.map(|entry| self.context.peers.address_of(entry)));
         }
         addresses.retain(|address| !address.is_empty());
         set_addresses(&mut self.seen.silent_members, addresses.clone());
@@ -367,8 +366,7 @@ impl FencingTask {
 
     /// Returns the boot number of the member `id`, if it is alive.
     fn boot_of(&self, id: NodeId) -> Option<u64> {
-        let report = self.context.peers.report(id)?;
-        report.is_alive().then_some(report.pong.boot)
+        self.context.peers.alive_report(id).map(|report| report.pong.boot)
     }
 
     fn record_claim(&mut self) {
@@ -502,7 +500,7 @@ pub(crate) async fn identify(context: &ReplicaContext, sender: Option<NodeId>) -
     let seems_to_work = context.peers.contact().last().is_some()
         && health::paused(context).is_none()
         && health::fault(context).is_none();
-    if !seems_to_work || !context.raft.log().can_sync().await {
+    if !seems_to_work || !context.raft.log.can_sync().await {
         return PeerReply::Unavailable("this replica has no leader, or cannot write".into());
     }
 

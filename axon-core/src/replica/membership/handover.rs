@@ -71,14 +71,13 @@ async fn notify(context: &ReplicaContext, entry: &MemberEntry, request: &PeerReq
     let peers = &context.peers;
 
     // Since its last report, the member may have started again, and could now take the vote.
-    let report = peers.report(entry.id);
-    let stays = report.is_some_and(|report| report.is_alive() && !report.pong.is_stopping);
+    let stays = peers.alive_report(entry.id).is_some_and(|report| !report.pong.is_stopping);
     if !stays {
         peers.ping_member(entry).await;
     }
 
     if peers.is_alive(entry.id) {
-        let address = peers.address_of(entry.id, &entry.member);
+        let address = peers.address_of(entry);
         let _ = peers.ask(entry.id, &address, request, NOTICE_DEADLINE).await;
     }
 }

@@ -16,7 +16,7 @@ mod tests;
 use crate::deadlines::{DISK_STALLED_AFTER, SETTLED_AFTER, UNREACHABLE_AFTER};
 use crate::raft::admin::RaftAdmin;
 use crate::raft::disk_guard::DiskSpeed;
-use crate::raft::peers::{PeerReport, Peers, is_majority};
+use crate::raft::peers::{Peers, is_majority};
 use crate::replica::context::ReplicaContext;
 use crate::replica::health;
 use crate::runtime::{self, ConditionTimer};
@@ -75,7 +75,7 @@ fn gather(context: &ReplicaContext, disk: DiskSpeed) -> Option<Evidence> {
     let applied = context.state.applied().borrow().0;
     let mut voters = Vec::new();
     for id in raft.voters().into_iter().filter(|id| *id != raft.id()) {
-        let Some(report) = peers.report(id).filter(PeerReport::is_alive) else { continue };
+        let Some(report) = peers.alive_report(id) else { continue };
         voters.push(Voter {
             id,
             sync_p99: Duration::from_micros(report.pong.sync_p99_micros),
@@ -92,7 +92,7 @@ fn gather(context: &ReplicaContext, disk: DiskSpeed) -> Option<Evidence> {
         configs: raft.configs(),
         voters,
         disk,
-        durable_index: raft.log().durable_index(),
+        durable_index: raft.log.durable_index(),
         is_low_on_space: policy.own.is_low() && !policy.majority.is_low(),
         prefers_follower: health::prefers_follower(context),
         sync_p99_max: context.config.sync_p99_max,
@@ -102,7 +102,7 @@ fn gather(context: &ReplicaContext, disk: DiskSpeed) -> Option<Evidence> {
 
 /// Reports whether another replica answers, keeps running, and does not prefer to follow.
 pub(super) fn wants_to_lead(peers: &Peers, id: NodeId) -> bool {
-    let report = peers.report(id).filter(PeerReport::is_alive);
+    let report = peers.alive_report(id);
     report.is_some_and(|report| !report.pong.is_stopping && !report.pong.prefers_follower)
 }
 

@@ -59,9 +59,7 @@ impl ChangeQueue {
         {
             // A learner without space takes no entries, so it would never catch up.
             let name = &learner.member.name;
-            if context.peers.report(id).is_some_and(|report| report.is_alive())
-                && !context.peers.has_space(id)
-            {
+            if context.peers.alive_report(id).is_some() && !context.peers.has_space(id) {
                 return low_on_space(name);
             }
             if !context.raft.has_caught_up(id).await {

@@ -3,7 +3,6 @@
 
 use super::queue::ChangeQueue;
 use crate::deadlines::READ_INDEX_DEADLINE;
-use crate::raft::engine::members::MemberEntry;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::replica::client::RaftClient;
 use crate::replica::context::ReplicaContext;
@@ -63,13 +62,13 @@ async fn refuse_certified_join(
 fn other_addresses(context: &ReplicaContext) -> Vec<String> {
     let mut alive = Vec::new();
     let mut silent = Vec::new();
-    for MemberEntry { id, member, .. } in context.raft.members() {
-        let address = context.peers.address_of(id, &member);
-        if id == context.raft.id() || address.is_empty() {
+    for entry in context.raft.members() {
+        let address = context.peers.address_of(&entry);
+        if entry.id == context.raft.id() || address.is_empty() {
             continue;
         }
 
-        if context.peers.is_alive(id) {
+        if context.peers.is_alive(entry.id) {
             alive.push(address);
         } else {
             silent.push(address);

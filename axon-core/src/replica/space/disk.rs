@@ -29,7 +29,7 @@ use crate::deadlines::TICK;
 use crate::error::StorageError;
 use crate::mvcc::{COMMIT_BYTES, Checkpointer};
 use crate::raft::disk_guard::WritePolicy;
-use crate::raft::peers::{PeerReport, is_majority};
+use crate::raft::peers::is_majority;
 use crate::replica::context::ReplicaContext;
 use crate::runtime::{self, ConditionTimer};
 use crate::sizes::Sizes;
@@ -281,7 +281,7 @@ fn among_voters(context: &ReplicaContext, policy: WritePolicy) -> WritePolicy {
     let mut lacks_deletes = false;
 
     for id in context.raft.member_ids() {
-        let Some(report) = context.peers.report(id).filter(PeerReport::is_alive) else {
+        let Some(report) = context.peers.alive_report(id) else {
             continue;
         };
         disks.insert(id, report.pong.disk);

@@ -57,7 +57,7 @@ pub(crate) async fn run(
         let is_archiving =
             archive_advanced.elapsed() < ARCHIVE_INTERVALS * context.config.archive_interval;
 
-        let upto = if let Some(damage) = context.raft.log().damage() {
+        let upto = if let Some(damage) = context.raft.log.damage() {
             tracing::warn!(%damage, "purging the damaged log");
             let _ =
                 tokio::time::timeout(PURGE_INTERVAL, context.checkpointer.checkpoint_now()).await;
@@ -68,7 +68,7 @@ pub(crate) async fn run(
             unarchived.forget_before(LogIndex(u64::MAX)).await;
             purgeable_under_pressure(&context)
         } else {
-            let beyond_retention = context.raft.log().purgeable(retention_bytes(&context));
+            let beyond_retention = context.raft.log.purgeable(retention_bytes(&context));
             spare_archive(&context, spare_followers(&context, beyond_retention))
         };
 
@@ -100,13 +100,13 @@ fn purgeable_under_pressure(context: &ReplicaContext) -> u64 {
 
     let retention_bytes = context.config.log_retention_bytes.max(SPARED_BYTES_MIN);
     let checkpoint_bytes = context.config.memory().checkpoint_bytes as u64;
-    unneeded.max(context.raft.log().purgeable(retention_bytes.min(checkpoint_bytes)))
+    unneeded.max(context.raft.log.purgeable(retention_bytes.min(checkpoint_bytes)))
 }
 
 /// Lowers the index `upto` of a purge so that unarchived entries stay, up to the backlog limit.
 fn spare_archive(context: &ReplicaContext, upto: u64) -> u64 {
     let Some(needed) = context.archiving.borrow().needed else { return upto };
-    let beyond_limit = context.raft.log().purgeable(context.config.archive_backlog_bytes);
+    let beyond_limit = context.raft.log.purgeable(context.config.archive_backlog_bytes);
     upto.min(needed.0.saturating_sub(1).max(beyond_limit))
 }
 
@@ -124,5 +124,5 @@ fn spare_followers(context: &ReplicaContext, upto: u64) -> u64 {
     // Beyond the size of the state, a snapshot is faster than the log.
     let state_bytes = context.state.view().totals().all_bytes();
     let limit = context.config.log_retention_bytes.saturating_add(state_bytes);
-    needed.max(context.raft.log().purgeable(limit))
+    needed.max(context.raft.log.purgeable(limit))
 }

@@ -14,7 +14,7 @@ mod pipeline;
 pub(crate) use marks::ReplicationMarks;
 
 use super::message::{self, PeerReply, PeerRequest};
-use super::{PeerReport, Peers, Proof};
+use super::{Peers, Proof};
 use crate::deadlines::APPEND_DEADLINE;
 use crate::error::TransportError;
 use crate::raft::engine::log::Log;
@@ -219,7 +219,7 @@ impl PeerConnection {
         // This replica may have been restored, and have gone on with a majority. The peer was then
         // left behind, without a leader, and stops once the majority has passed its term.
         let has_gone_on = self.peers.contact().is_within(GONE_ON_WITHIN);
-        let report = self.peers.report(self.id).filter(PeerReport::is_alive);
+        let report = self.peers.alive_report(self.id);
         let report = report.filter(|report| report.pong.health.term >= vote.leader_id.term);
         let has_leader = report.map(|report| report.pong.health.leader.is_some());
 

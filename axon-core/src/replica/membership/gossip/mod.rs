@@ -119,7 +119,7 @@ impl Gossip {
         let ReplicaContext { raft, peers, seeds, .. } = &*self.context;
         let mut contacts = seeds.borrow().clone();
         for entry in raft.members() {
-            contacts.push(peers.address_of(entry.id, &entry.member));
+            contacts.push(peers.address_of(&entry));
         }
         contacts
     }

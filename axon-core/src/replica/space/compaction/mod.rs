@@ -26,7 +26,6 @@ use crate::error::Error;
 use crate::machine::clock::ClusterTime;
 use crate::machine::commands::{Command, Compact, SWEEP_REVISIONS_MAX, Sweep};
 use crate::mvcc::View;
-use crate::raft::peers::PeerReport;
 use crate::replica::client::RaftClient;
 use crate::replica::context::ReplicaContext;
 use crate::runtime::{self, Backoff, ConditionTimer};
@@ -119,7 +118,7 @@ fn gather(context: &ReplicaContext, limit: u64, pressure_for: Option<Duration>) 
     let mut has_damaged_peer = false;
 
     for id in context.raft.member_ids() {
-        if let Some(report) = context.peers.report(id).filter(PeerReport::is_alive) {
+        if let Some(report) = context.peers.alive_report(id) {
             disks.insert(id, report.pong.disk.level);
             has_damaged_peer |= report.pong.is_damaged;
         }

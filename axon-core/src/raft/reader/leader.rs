@@ -1,42 +1,25 @@
-//! Finds the leader, and confirms with a quorum that it is this replica.
+//! Who leads, as far as this replica knows, and whether a quorum confirms that it is this one.
 
-use super::engine::apply::Raft;
-use super::engine::log::Log;
-use super::engine::types::{TypeConfig, without_log};
-use super::followers::Followers;
-use super::lag::Lag;
-use super::peers::Peers;
-use super::peers::network::ReplicationMarks;
+use super::RaftReader;
 use crate::deadlines::CONFIRM_DEADLINE;
 use crate::error::{Error, ErrorOutcome};
-use crate::mvcc::StateReader;
+use crate::raft::engine::members::MemberEntry;
+use crate::raft::engine::types::{TypeConfig, halted, without_log};
+use crate::raft::peers::message::PeerReply;
 use crate::runtime;
 use crate::status::{Quorum, WritePhase};
 use crate::types::{LogIndex, NodeId};
-use openraft::errors::{Fatal, LinearizableReadError, RaftError};
+use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::rt::WatchReceiver;
 use openraft::{RaftMetrics, ReadPolicy};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a new leader may take to apply what its predecessors wrote, before it tries again.
 const CATCH_UP_DEADLINE: Duration = Duration::from_secs(5);
 /// How often a request to the leader checks that it is still the leader, and has it probed.
-pub(super) const LEADER_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Access to the leader, whether it is this replica or another one.
-pub(crate) struct LeaderClient {
-    pub(crate) raft: Raft,
-    pub(super) log: Log,
-    pub(crate) peers: Arc<Peers>,
-    pub(super) reader: StateReader,
-    pub(super) lag: Lag,
-    pub(super) followers: Followers,
-    pub(super) marks: Arc<ReplicationMarks>,
-    pub(super) is_resuming: AtomicBool,
-}
+pub(crate) const LEADER_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The leader, as seen from this replica.
 #[derive(Clone, PartialEq, Eq)]
@@ -60,10 +43,10 @@ pub(crate) struct Confirmation {
     pub(crate) index: LogIndex,
 }
 
-impl LeaderClient {
-    /// Returns the leader, if known.
-    pub(crate) fn leader(&self) -> Option<LeaderLocation> {
-        let metrics = self.raft.metrics();
+impl RaftReader {
+    /// Returns where the calls of this replica go, if the leader is known.
+    pub(crate) fn leader_location(&self) -> Option<LeaderLocation> {
+        let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
         let id = self.leadership(&metrics)?.id;
         if id == self.peers.myself().id {
@@ -78,8 +61,32 @@ impl LeaderClient {
         Some(LeaderLocation::At(id, member.peer_address.clone()))
     }
 
+    /// Returns the leader, if it is known and a member.
+    pub(crate) fn leader(&self) -> Option<MemberEntry> {
+        let metrics = self.core.metrics();
+        let metrics = metrics.borrow_watched();
+        let id = self.leadership(&metrics)?.id;
+        MemberEntry::find(metrics.membership_config.membership(), id)
+    }
+
+    /// Returns the leader, unless it is silent or has no quorum. Raft itself remembers the last one
+    /// until an election succeeds.
+    pub(crate) fn active_leader(&self) -> Option<MemberEntry> {
+        if self.peers.quorum().lost || self.peers.is_leader_silent() {
+            return None;
+        }
+        self.leader()
+    }
+
+    /// Returns the reply of a replica that is not the leader.
+    pub(crate) fn not_leader(&self) -> PeerReply {
+        // A leader without an address has no network yet, so it cannot be dialed.
+        let leader = self.leader().filter(|leader| !leader.member.peer_address.is_empty());
+        PeerReply::NotLeader(leader.map(|leader| (leader.id, self.peers.address_of(&leader))))
+    }
+
     pub(crate) fn is_leader(&self) -> bool {
-        self.leader() == Some(LeaderLocation::Here)
+        self.leader_location() == Some(LeaderLocation::Here)
     }
 
     /// Reports whether this replica has work left from an outage. As a leader, it serves no reads
@@ -88,25 +95,16 @@ impl LeaderClient {
         self.is_resuming.load(Ordering::Acquire)
     }
 
-    pub(crate) fn set_resuming(&self, is_resuming: bool) {
-        self.is_resuming.store(is_resuming, Ordering::Release);
-    }
-
     /// Waits until a replica other than `leader` is known to lead, for a call that `leader` has yet
-    /// to answer. Meanwhile, the leader is [probed](super::probe).
+    /// to answer. Meanwhile, the leader is [probed](crate::raft::probe).
     pub(crate) async fn wait_until_replaced(&self, leader: &LeaderLocation) {
         loop {
             tokio::time::sleep(LEADER_INTERVAL).await;
-            if self.leader().is_some_and(|current| current != *leader) {
+            if self.leader_location().is_some_and(|current| current != *leader) {
                 return;
             }
             self.peers.contact().suspect();
         }
-    }
-
-    /// Returns the current term.
-    pub(crate) fn term(&self) -> u64 {
-        self.raft.metrics().borrow_watched().current_term
     }
 
     /// Returns the leader and its term, if known. A heartbeat of a later term overrides `metrics`.
@@ -125,18 +123,11 @@ impl LeaderClient {
             error
         } else if alive < needed {
             Error::no_quorum(alive, needed, voters, outcome)
-        } else if self.leader().is_none() {
+        } else if self.leader_location().is_none() {
             Error::no_leader(outcome)
         } else {
             Error::timeout(begun.elapsed(), outcome)
         }
-    }
-
-    /// Returns the error that stopped the Raft core, if any.
-    pub(crate) fn fatal(&self) -> Option<Error> {
-        let metrics = self.raft.metrics();
-        let state = metrics.borrow_watched().running_state.clone();
-        state.err().map(|fatal| halted(&fatal))
     }
 
     /// Returns what a batch that has got no reply from `leader` is most likely waiting for.
@@ -149,7 +140,7 @@ impl LeaderClient {
 
     /// Asks a quorum whether this replica is still the leader. Returns `None` if it is unconfirmed.
     pub(crate) async fn confirm(&self) -> Result<Option<Confirmation>, Error> {
-        match without_log(self.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await {
+        match without_log(self.core.get_read_linearizer(ReadPolicy::ReadIndex)).await {
             Ok(linearizer) => {
                 let read = linearizer.read_log_id();
                 let term = read.committed_leader_id().term;
@@ -172,20 +163,11 @@ impl LeaderClient {
         let confirmed = tokio::time::timeout(deadline, self.confirm()).await.unwrap_or(Ok(None))?;
         let Confirmation { term, index } = confirmed.ok_or_else(unavailable)?;
 
-        let mut applied = self.reader.applied();
+        let mut applied = self.state.applied();
         let catching_up = applied.wait_for(|applied| *applied >= index);
         match tokio::time::timeout(CATCH_UP_DEADLINE, catching_up).await {
             Ok(Ok(_)) => Ok(term),
             _ => Err(unavailable()),
         }
-    }
-}
-
-/// Converts the reason why the Raft core stopped.
-pub(crate) fn halted(fatal: &Fatal<TypeConfig>) -> Error {
-    match fatal {
-        Fatal::Stopped => Error::ShutDown,
-        Fatal::Panicked => Error::halted("the Raft core panicked"),
-        Fatal::StorageError(error) => Error::halted(error.to_string()),
     }
 }
