@@ -17,7 +17,7 @@
 //! * A command counts until it has ended, even if its caller is gone.
 //!
 //! The leader may still delay an admitted write, for reasons that only the leader knows: a majority
-//! is low on disk space, or a checkpoint has fallen behind (`raft/leader.rs`).
+//! is low on disk space, or a checkpoint has fallen behind (`raft/leader_writer.rs`).
 
 use crate::error::Error;
 use crate::runtime::{self, KeyedMutex, lock};

@@ -93,7 +93,7 @@ impl Backup {
     /// Starts a backup of `source`, a snapshot of `replica`.
     pub(crate) fn new(replica: &Replica, source: SnapshotSource, runtime: TaskRuntime) -> Self {
         let source = source.without_history();
-        let cluster_id = replica.context.peers.myself().cluster_id;
+        let cluster_id = replica.context.identity.cluster_id;
         let revision = source.revision();
         let head = MAGIC.iter().chain(&FORMAT.to_le_bytes()).collect();
         Self { cluster_id, head, source: Some(source), revision, runtime }

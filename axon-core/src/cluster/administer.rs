@@ -56,7 +56,7 @@ impl Cluster {
         };
 
         let creation = match self.inner.running() {
-            Ok(replica) => Creation::Existed(replica.context.peers.myself().cluster_id),
+            Ok(replica) => Creation::Existed(replica.context.identity.cluster_id),
             Err(Error::NotReady { .. }) => {
                 let transport = self.inner.transport.get().expect("the replica has started");
                 let requesting = create::request(transport.clone(), members, timeout);
@@ -153,12 +153,8 @@ impl Cluster {
             // On a lagging replica, the name may still belong to a member that was replaced.
             catch_up(&replica).await;
 
-            let named = replica
-                .context
-                .raft
-                .members()
-                .into_iter()
-                .filter(|entry| entry.member.name == name);
+            let members = replica.context.raft.members();
+            let named = members.into_iter().filter(|entry| entry.member.name == name);
             let ids: Vec<NodeId> = named.map(|entry| entry.id).collect();
             match ids[..] {
                 [] => Err(Error::unknown_member(name)),
@@ -237,15 +233,12 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub async fn checkpoint(&self) -> Result<LogIndex, Error> {
-        let replica = self.inner.joined_replica().await?;
-        if !replica.context.checkpointer.has_disk_space() {
+        let checkpointer = self.inner.joined_replica().await?.context.checkpointer.clone();
+        if !checkpointer.has_disk_space() {
             return Err(Error::DiskFull);
         }
 
-        let position = self
-            .inner
-            .run(async move { replica.context.checkpointer.checkpoint_now().await })
-            .await?;
+        let position = self.inner.run(async move { checkpointer.checkpoint_now().await }).await?;
         Ok(position.index)
     }
 
@@ -328,9 +321,8 @@ impl Cluster {
     async fn check_member(&self, id: NodeId) -> Result<(), Error> {
         let replica = self.inner.joined_replica().await?;
         let checking = async move {
-            let is_known = || {
-                replica.context.raft.member(id).is_some() || replica.context.state.is_joining(id)
-            };
+            let context = &replica.context;
+            let is_known = || context.raft.member(id).is_some() || context.state.is_joining(id);
             if is_known() || (catch_up(&replica).await && is_known()) {
                 return Ok(());
             }

@@ -65,7 +65,7 @@ impl Cluster {
         let host = host.to_owned();
 
         let allocating = async move {
-            let cluster_id = replica.context.peers.myself().cluster_id;
+            let cluster_id = replica.context.identity.cluster_id;
             let nonce = runtime::random_u128();
             let allocated = allocate_node_id(&replica, nonce, timeout).await;
             allocated.map(|node_id| Subject { cluster_id, node_id, nonce, public_key, host })
@@ -96,7 +96,7 @@ impl Cluster {
         // signed the old certificate, and the first one signs the new one.
         let authorities = secret.authorities();
         let signer = signer(old).filter(|signer| authorities.contains(signer));
-        if signer.is_none() || !old.is_for(replica.context.peers.myself().cluster_id, id) {
+        if signer.is_none() || !old.is_for(replica.context.identity.cluster_id, id) {
             return Err(Error::conflict(
                 "the certificate was not issued by this cluster, or the cluster secret was rotated",
             ));
@@ -145,7 +145,7 @@ async fn allocate_node_id(
             Outcome::Rejected(Rejection::NotBootstrapped) if begun.elapsed() < timeout => {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
-            other => return Err(Error::conflict(&format!("no id was allocated: {other:?}"))),
+            other => return Err(Error::conflict(format!("no id was allocated: {other:?}"))),
         }
     }
 }

@@ -79,7 +79,7 @@ impl Cluster {
     /// As [`status`](Self::status).
     #[cfg(feature = "serve")]
     pub fn joining(&self) -> Result<Vec<NodeId>, Error> {
-        let replica = &self.inner.running()?;
+        let replica = self.inner.running()?;
         let mut ids = replica.context.state.joining();
         ids.retain(|id| replica.context.raft.member(*id).is_none());
         Ok(ids)

@@ -327,7 +327,7 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<PeerRequest> {
     let vote = Vote::new(0, id.0);
     let nobody = NodeId(99);
     let join = PeerJoinRequest { nonce: 7, member: Member::default(), former_id: None };
-    let cluster_id = replica.context.peers.myself().cluster_id;
+    let cluster_id = replica.context.identity.cluster_id;
     let proposal = Proposal { stamp: Stamp::default(), command: "".into() };
     let entry = Entry { log_id: log_id(0, 1), payload: EntryPayload::Normal(proposal) };
     vec![

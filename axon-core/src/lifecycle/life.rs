@@ -370,12 +370,12 @@ impl Lifecycle {
             directory: environment.directory.clone(),
             reserve,
         };
-        let mut follower = start(parts).await?;
-        let replica = follower.replica.clone();
+        let mut inactive = start(parts).await?;
+        let replica = inactive.replica.clone();
 
         // A copy or a second cluster must find out before it campaigns, serves or archives.
-        self.wait_until_cleared(environment, &replica, &mut follower.fencing, caller).await?;
-        let ended = follower.activate().await?;
+        self.wait_until_cleared(environment, &replica, &mut inactive.fencing, caller).await?;
+        let ended = inactive.activate().await?;
 
         #[cfg(feature = "archive")]
         if let Some(archive) = plugins.archive.clone() {

@@ -107,7 +107,7 @@ impl Local {
         let (replica, timeout) = self.wait_for_replica(options.timeout).await?;
 
         // A cursor must belong to this query. It decides both the revision and where to continue.
-        let cluster = replica.context.peers.myself().cluster_id;
+        let cluster = replica.context.identity.cluster_id;
         let fingerprint = fingerprint(range, *reverse, *keys_only, delimiter);
         let (at, rest) = match cursor {
             None => (options.at, Some(range.clone())),

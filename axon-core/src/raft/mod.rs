@@ -31,7 +31,7 @@ mod followers;
 mod lag;
 pub(crate) mod leader_writer;
 pub(crate) mod peers;
-mod probe;
+pub(crate) mod probe;
 pub(crate) mod proposer;
 pub(crate) mod read_index;
 pub(crate) mod reader;

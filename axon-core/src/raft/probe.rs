@@ -28,7 +28,7 @@ const DIALS: usize = 3;
 const DIAL_PAUSE: Duration = Duration::from_millis(5);
 
 /// Checks whether `peer`, which has closed a connection, was the leader and has crashed.
-pub(super) async fn detect_crash(raft: &RaftReader, peer: NodeId) {
+pub(crate) async fn detect_crash(raft: &RaftReader, peer: NodeId) {
     let peers = &raft.peers;
     let leader = raft.leader_location();
     let address = match &leader {

@@ -35,7 +35,6 @@ pub(crate) struct Consensus {
     pub(crate) raft: Arc<RaftReader>,
     pub(crate) writer: Arc<LeaderWriter>,
     pub(crate) admin: Arc<RaftAdmin>,
-    pub(crate) state: StateReader,
     pub(crate) checkpointer: Checkpointer,
     pub(crate) events: Arc<EventBuffer>,
     pub(crate) snapshots: Arc<SnapshotCounters>,
@@ -115,7 +114,7 @@ async fn start_core(
         core: start_openraft(network, applier, &config).await?,
         log,
         log_store: storage.log.clone(),
-        state: state_reader.clone(),
+        state: state_reader,
         peers: peers.clone(),
         config: config.clone(),
         lag: Lag::default(),
@@ -135,7 +134,7 @@ async fn start_core(
         counters: Arc::default(),
         slow_log: SlowLog::new(config),
     });
-    Ok(Consensus { raft, writer, admin, state: state_reader, checkpointer, events, snapshots })
+    Ok(Consensus { raft, writer, admin, checkpointer, events, snapshots })
 }
 
 async fn start_openraft(

@@ -53,7 +53,7 @@ pub(super) async fn wait(
     let Replica { context, admin, changes, .. } = &*replica;
     let ReplicaContext { config, identity, .. } = &**context;
     let repair = |reason| {
-        StopReason::Repair(repair::plan(identity, context.raft.rejoin_addresses(), reason))
+        StopReason::Repair(repair::plan(identity, repair::rejoin_addresses(context), reason))
     };
 
     tokio::select! {
@@ -80,7 +80,7 @@ pub(super) async fn wait(
                 StopReason::Fenced(fencing::copy_quarantine(cluster_id, node_id, &original))
             }
             Departure::Forgotten(leader) => {
-                let peers = [vec![leader], context.raft.rejoin_addresses()].concat();
+                let peers = [vec![leader], repair::rejoin_addresses(context)].concat();
                 let reason = "the cluster has removed this replica while it was gone".into();
                 let rejoin = repair::plan(identity, peers, reason);
                 StopReason::Repair(Quarantine { cause: Cause::Forgotten, ..rejoin })

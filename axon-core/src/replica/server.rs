@@ -13,6 +13,7 @@ use super::integrity::compare;
 use super::membership::{fence, requests};
 use crate::error::{RefusalCode, TransportError};
 use crate::raft::peers::message::{BatchReply, Control, PeerReply, PeerRequest};
+use crate::raft::probe;
 use crate::raft::server::{receive_appends, receive_snapshot};
 use crate::replica::health;
 use crate::runtime::codec;
@@ -52,7 +53,7 @@ async fn accept_peer(replica: Arc<Replica>, channel: Channel) {
                     tracing::debug!("peer channel closed: {error}");
                 }
                 if let Some(id) = member {
-                    replica.raft_server.detect_crash(id).await;
+                    probe::detect_crash(&replica.context.raft, id).await;
                 }
             });
         }
@@ -136,7 +137,7 @@ impl Handler for Replica {
                 codec::encode(&BatchReply::not_leader(commands.len()))
             }
             Control::Forward { commands, traces } => {
-                self.raft_server.write(peer, commands, &traces).await
+                self.client.writer.serve_forwarded(commands, &traces, &peer.name).await
             }
             Control::Heartbeat { append, has_quorum } => {
                 codec::encode(&self.raft_server.heartbeat(peer, append, has_quorum).await)
@@ -176,7 +177,7 @@ impl Replica {
     }
 
     async fn route(&self, peer: &Hello, request: PeerRequest) -> PeerReply {
-        let Self { context, raft_server: raft, client, changes, .. } = self;
+        let Self { context, raft_server, client, changes, .. } = self;
 
         match request {
             PeerRequest::ReadIndex | PeerRequest::ReadIndexInTerm(_) | PeerRequest::Leases(_)
@@ -186,15 +187,15 @@ impl Replica {
             }
 
             // Consensus
-            PeerRequest::Vote(request) => raft.vote(peer, request).await,
-            PeerRequest::PreVote(request) => raft.pre_vote(peer, request).await,
-            PeerRequest::TransferLeader(request) => raft.take_over(peer, request).await,
-            PeerRequest::ReadIndex => raft.read_index(peer, None).await,
-            PeerRequest::ReadIndexInTerm(term) => raft.read_index(peer, Some(term)).await,
-            PeerRequest::Term => raft.term(peer),
-            PeerRequest::ProbeLeader => raft.probe_leader(),
-            PeerRequest::HasEntry(question) => raft.has_entry(question),
-            PeerRequest::CompareEntry(vote, digest) => raft.compare(peer, vote, digest),
+            PeerRequest::Vote(request) => raft_server.vote(peer, request).await,
+            PeerRequest::PreVote(request) => raft_server.pre_vote(peer, request).await,
+            PeerRequest::TransferLeader(request) => raft_server.take_over(peer, request).await,
+            PeerRequest::ReadIndex => raft_server.read_index(peer, None).await,
+            PeerRequest::ReadIndexInTerm(term) => raft_server.read_index(peer, Some(term)).await,
+            PeerRequest::Term => raft_server.term(peer),
+            PeerRequest::ProbeLeader => raft_server.probe_leader(),
+            PeerRequest::HasEntry(question) => raft_server.has_entry(question),
+            PeerRequest::CompareEntry(vote, digest) => raft_server.compare(peer, vote, digest),
 
             // Membership
             PeerRequest::Join(_) | PeerRequest::Replace(_) => {
@@ -208,10 +209,7 @@ impl Replica {
             | PeerRequest::Transfer(_) => changes.submit_change(request).await,
             PeerRequest::Identify => Box::pin(fence::identify(context, peer.node_id)).await,
             PeerRequest::Lineage => PeerReply::Lineage(fence::own_lineage(context)),
-            PeerRequest::Claim(claim) => {
-                context.claims.send_replace(Some(claim));
-                PeerReply::Done
-            }
+            PeerRequest::Claim(claim) => fence::answer_claim(context, claim),
             PeerRequest::Introduce(_)
             | PeerRequest::CreateCluster(_)
             | PeerRequest::OldGossip { .. } => PeerReply::Done,

@@ -1,8 +1,8 @@
 //! Builds a replica, and lists its background tasks. A task's name appears in its logs and panics.
 //!
 //! A replica starts in two steps. After [`start`], it follows a leader and answers its peers. Once
-//! the caller knows that it is neither a copy nor a second cluster, [`Follower::activate`] lets it
-//! campaign and change its cluster.
+//! the caller knows that it is neither a copy nor a second cluster, [`InactiveReplica::activate`]
+//! lets it campaign and change its cluster.
 //!
 //! The caller adds the tasks of the archive (`archive/archiver/`), which is in a higher layer.
 
@@ -32,7 +32,7 @@ use crate::raft::engine::snapshot::incoming::IncomingSnapshots;
 use crate::raft::peers::{Myself, Peers};
 use crate::raft::proposer::Proposer;
 use crate::raft::read_index::ReadIndex;
-use crate::raft::reader::measure_lag;
+use crate::raft::reader::{measure_lag, ping_members};
 use crate::raft::server::RaftServer;
 use crate::raft::start::{Consensus, start_raft};
 use crate::raft::ticker::Ticks;
@@ -68,7 +68,7 @@ pub(crate) struct ReplicaParts {
 }
 
 /// A replica that only follows so far.
-pub(crate) struct Follower {
+pub(crate) struct InactiveReplica {
     pub(crate) replica: Arc<Replica>,
     /// Finds out whether it may be activated.
     pub(crate) fencing: FencingTask,
@@ -77,15 +77,15 @@ pub(crate) struct Follower {
 }
 
 /// Starts a replica from its storage.
-pub(crate) async fn start(parts: ReplicaParts) -> Result<Follower, Error> {
-    let consensus = start_raft(&parts.storage, peers(&parts), parts.config.clone()).await?;
+pub(crate) async fn start(parts: ReplicaParts) -> Result<InactiveReplica, Error> {
+    let consensus = start_raft(&parts.storage, build_peers(&parts), parts.config.clone()).await?;
     let Consensus { raft, writer, admin, .. } = &consensus;
-    let (ticks, ticking) = consensus.ticker();
-    let context = Arc::new(context(&parts, &consensus, ticks));
+    let (ticks, ticker_task) = consensus.ticker();
+    let context = Arc::new(build_context(&parts, &consensus, ticks));
 
     // Writes, linearizable reads and keepalives.
-    let (proposer, proposing) = Proposer::new(writer.clone());
-    let (read_index, reading) = ReadIndex::new(raft.clone(), context.counters.clone());
+    let (proposer, proposer_task) = Proposer::new(writer.clone());
+    let (read_index, read_task) = ReadIndex::new(raft.clone(), context.counters.clone());
     let state_store = parts.storage.state.clone();
     let incoming = context.incoming_snapshots.clone();
     let raft_server = RaftServer::new(&consensus, read_index.clone(), state_store, incoming);
@@ -93,7 +93,7 @@ pub(crate) async fn start(parts: ReplicaParts) -> Result<Follower, Error> {
         RaftClient { context: context.clone(), writer: writer.clone(), proposer, read_index };
     let client = Arc::new(client);
     let (lease_sender, lease_calls) = mpsc::channel(LESSOR_CALLS_MAX);
-    let (leases, querying) = LeaseClient::new(raft.clone(), lease_sender);
+    let (leases, lease_task) = LeaseClient::new(raft.clone(), lease_sender);
 
     // Changes of membership.
     let (changes, queued_changes) = ChangeQueue::new(context.clone(), client.clone());
@@ -119,24 +119,22 @@ pub(crate) async fn start(parts: ReplicaParts) -> Result<Follower, Error> {
     let fencing = FencingTask::start(context.clone(), parts.directory.clone());
 
     let Replica { tasks, unarchived, .. } = &*replica;
-    let raft = context.raft.clone();
-    let membership = move || (raft.members(), raft.configs());
-    tasks.spawn("ticker", ticking);
-    tasks.spawn("proposer", proposing);
-    tasks.spawn("read index", reading);
-    tasks.spawn("lease client", querying);
+    tasks.spawn("ticker", ticker_task);
+    tasks.spawn("proposer", proposer_task);
+    tasks.spawn("read index", read_task);
+    tasks.spawn("lease client", lease_task);
     tasks.spawn("peer server", server::accept(replica.clone()));
-    tasks.spawn("pings", context.peers.clone().monitor(context.ticks.clone(), membership));
-    tasks.spawn("lag", measure_lag(context.raft.clone(), context.ticks.clone()));
+    tasks.spawn("pings", ping_members(raft.clone(), context.ticks.clone()));
+    tasks.spawn("lag", measure_lag(raft.clone(), context.ticks.clone()));
     tasks.spawn("log purge", purge::run(context.clone(), admin.clone(), unarchived.clone()));
     tasks.spawn("lessor", lessor::run(context.clone(), writer.clone(), lease_calls));
     tasks.spawn("key expiry", keys::run(context.clone(), writer.clone()));
     tasks.spawn("events", events::run(context.clone()));
 
-    Ok(Follower { replica, fencing, queued_changes, parts })
+    Ok(InactiveReplica { replica, fencing, queued_changes, parts })
 }
 
-impl Follower {
+impl InactiveReplica {
     /// Starts the other tasks. Returns the future that waits until the replica cannot go on.
     pub(crate) async fn activate(self) -> Result<BoxFuture<'static, StopReason>, Error> {
         let Self { replica, fencing, queued_changes, parts } = self;
@@ -149,32 +147,33 @@ impl Follower {
             admin.initialize(context.own_entry.clone()).await?;
         }
 
-        // These act only while this replica leads.
-        let coordinating =
+        // Membership
+        let coordinator =
             coordinator::run(context.clone(), client.clone(), admin.clone(), queued_changes);
-        tasks.spawn("membership", coordinating);
+        tasks.spawn("membership", coordinator);
         tasks.spawn("leadership", leadership::run(context.clone(), admin.clone()));
-        tasks.spawn("compaction", compaction::run(context.clone(), client.clone()));
-        tasks.spawn(
-            "idempotency key expiry",
-            idempotency_keys::run(context.clone(), client.clone()),
-        );
-        tasks.spawn("settings", settings::run(context.clone(), client.clone()));
-        tasks.spawn("state comparison", compare::run(context.clone(), client.clone()));
-
-        // These look after this replica.
-        tasks.spawn("scrub", scrub::run(context.clone()));
-        tasks.spawn("damage check", repair::check_current_data(context.clone()));
-        tasks.spawn("disk space", disk::run(context.clone(), parts.reserve));
-        tasks.spawn("disk speed", disk_speed::run(context.clone()));
-        tasks.spawn("findings", findings::run(context.clone()));
         tasks.spawn("seeds", seeds::run(context.clone(), parts.seeds));
         tasks.spawn("gossip", replica.gossip.clone().run());
-        tasks.spawn("watches", hub.clone().run());
-        tasks.spawn("stale watches", stale_watches::run(context.clone(), hub.clone()));
+
+        // Space, expiry and settings
+        tasks.spawn("disk space", disk::run(context.clone(), parts.reserve));
+        tasks.spawn("compaction", compaction::run(context.clone(), client.clone()));
+        tasks.spawn("idempotency keys", idempotency_keys::run(context.clone(), client.clone()));
+        tasks.spawn("settings", settings::run(context.clone(), client.clone()));
+
+        // Integrity
+        tasks.spawn("state comparison", compare::run(context.clone(), client.clone()));
+        tasks.spawn("scrub", scrub::run(context.clone()));
+        tasks.spawn("damage check", repair::check_current_data(context.clone()));
         if let Some(directory) = parts.directory.clone() {
             tasks.spawn("data directory", directory::run(context.clone(), directory));
         }
+
+        // Health and watches
+        tasks.spawn("disk speed", disk_speed::run(context.clone()));
+        tasks.spawn("findings", findings::run(context.clone()));
+        tasks.spawn("watches", hub.clone().run());
+        tasks.spawn("stale watches", stale_watches::run(context.clone(), hub.clone()));
 
         // These run in the caller's task, until the first of them ends the replica.
         let repair = repair::wait_until_due(context.clone(), client.clone(), changes.clone());
@@ -188,7 +187,7 @@ impl Follower {
     }
 }
 
-fn peers(parts: &ReplicaParts) -> Arc<Peers> {
+fn build_peers(parts: &ReplicaParts) -> Arc<Peers> {
     let myself = Myself {
         cluster_id: parts.identity.cluster_id,
         id: parts.identity.node_id,
@@ -204,7 +203,7 @@ fn peers(parts: &ReplicaParts) -> Arc<Peers> {
     Arc::new(peers)
 }
 
-fn context(parts: &ReplicaParts, consensus: &Consensus, ticks: Ticks) -> ReplicaContext {
+fn build_context(parts: &ReplicaParts, consensus: &Consensus, ticks: Ticks) -> ReplicaContext {
     let ReplicaParts { config, has_archive, .. } = parts;
     let writer = &consensus.writer;
 
@@ -216,7 +215,7 @@ fn context(parts: &ReplicaParts, consensus: &Consensus, ticks: Ticks) -> Replica
         host: parts.host.clone(),
 
         raft: consensus.raft.clone(),
-        state: consensus.state.clone(),
+        state: consensus.raft.state.clone(),
         checkpointer: consensus.checkpointer.clone(),
         peers: consensus.raft.peers.clone(),
         clocks: writer.clocks.clone(),

@@ -73,9 +73,9 @@ async fn start_alone() -> Arc<Replica> {
         reserve: None,
     };
 
-    let follower = start(parts).await.unwrap();
-    let replica = follower.replica.clone();
-    drop(follower.activate().await.unwrap());
+    let inactive = start(parts).await.unwrap();
+    let replica = inactive.replica.clone();
+    drop(inactive.activate().await.unwrap());
     replica.client.linearize(axon_testkit::DEADLINE).await.unwrap();
     replica
 }

@@ -59,7 +59,7 @@ pub(super) async fn run(archiver: Arc<Archiver>, mut stopping: watch::Receiver<b
 
     let mut writer = SegmentWriter::new(&archiver);
     while health::fault(context).is_none() && context.files.corrupt.get().is_none() {
-        let due = runtime::now() + archiver.context.config.archive_interval;
+        let due = runtime::now() + context.config.archive_interval;
         writer.is_last_round = *stopping.borrow();
         let mut result = writer.round().await;
 

@@ -58,7 +58,7 @@ pub(crate) fn start(
     tasks.spawn("archive retention", retention::propose(archiver.clone()));
     tasks.spawn("base backups", base_backups::run(archiver.clone()));
 
-    let engine = scratch_engine(&verification::config(&archiver.context.config));
+    let engine = scratch_engine(&verification::config(&context.config));
     tasks.spawn("archive verification", verification::run(archiver, engine));
 }
 

@@ -101,8 +101,8 @@ impl Peers {
         rpc::decode(&reply)
     }
 
-    /// Like [`deadline`](Self::deadline), for a request to `id`, which may be a learner that is farther
-    /// away than any voter.
+    /// Like [`deadline`](Self::deadline), for a request to `id`, which may be a learner that is
+    /// farther away than any voter.
     pub(crate) fn deadline_for(&self, id: NodeId, base: Duration) -> Duration {
         let own = REQUEST_ROUND_TRIPS * self.round_trip(id).unwrap_or_default();
         self.timing.deadline(base).max(base + own)

@@ -63,6 +63,20 @@ fn report() -> MemberReport {
     }
 }
 
+fn node_info() -> NodeInfo {
+    NodeInfo {
+        id: ID,
+        generation: 2,
+        heartbeat: 3,
+        name: "n".into(),
+        address: "a".into(),
+        peer_address: "p".into(),
+        version: "v".into(),
+        raft_state: "r".into(),
+        applied_index: LogIndex(4),
+    }
+}
+
 fn requests() -> Vec<PeerRequest> {
     let vote = Vote::new(2, 1);
     let last = Some(log_id(3, 4));
@@ -103,6 +117,8 @@ fn requests() -> Vec<PeerRequest> {
             as_leader: true,
         }),
         PeerRequest::ProbeLeader,
+        PeerRequest::Unarchived { first: LogIndex(4), payloads: vec!["e".into()] },
+        PeerRequest::Gossip(vec![node_info()]),
     ]
 }
 
@@ -164,6 +180,8 @@ fn replies() -> Vec<PeerReply> {
             ancestor: Some(ClusterId(5)),
             revision: Revision(4),
         }),
+        PeerReply::WantedEntries(Some(LogIndex(4)..LogIndex(6))),
+        PeerReply::Gossip(vec![node_info()]),
     ]
 }
 

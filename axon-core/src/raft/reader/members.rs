@@ -8,24 +8,21 @@ use crate::error::Error;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::position::decode_position;
 use crate::raft::engine::types::Membership;
+use crate::raft::ticker::Ticks;
 use crate::types::NodeId;
+use futures_util::future::join_all;
 use openraft::rt::WatchReceiver;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+/// Pings the members until the replica stops.
+pub(crate) async fn ping_members(raft: Arc<RaftReader>, ticks: Ticks) {
+    raft.peers.clone().monitor(ticks, || (raft.members(), raft.configs())).await;
+}
+
 impl RaftReader {
-    /// Returns the current addresses of the other members; none if only this replica votes, since
-    /// no other could then admit it as a new member.
-    pub(crate) fn rejoin_addresses(&self) -> Vec<String> {
-        if self.other_voters().is_empty() {
-            return Vec::new();
-        }
-
-        let others = self.members().into_iter().filter(|entry| entry.id != self.id());
-        others.map(|entry| self.peers.address_of(&entry)).collect()
-    }
-
     /// Returns all members, in the order of their ids.
     pub(crate) fn members(&self) -> Vec<MemberEntry> {
         self.with_membership(MemberEntry::list)
@@ -51,6 +48,11 @@ impl RaftReader {
         let mut members = self.members();
         members.retain(|entry| entry.is_voter && entry.id != self.id());
         members
+    }
+
+    /// Pings the other voters, so that their reports are current.
+    pub(crate) async fn ping_other_voters(&self) {
+        join_all(self.other_voters().iter().map(|voter| self.peers.ping_member(voter))).await;
     }
 
     pub(crate) fn voter_count(&self) -> usize {

@@ -8,6 +8,7 @@ pub(super) mod revocations;
 mod status;
 
 pub(crate) use leader::{Confirmation, LEADER_INTERVAL, LeaderLocation, LeaderTerm};
+pub(crate) use members::ping_members;
 pub(crate) use progress::measure_lag;
 
 use super::engine::apply::Raft;
@@ -33,7 +34,7 @@ pub(crate) struct RaftReader {
     pub(super) core: Raft,
     pub(crate) log: Log,
     pub(super) log_store: Arc<dyn LogStore>,
-    pub(super) state: StateReader,
+    pub(crate) state: StateReader,
     pub(crate) peers: Arc<Peers>,
     pub(super) config: Arc<Config>,
     pub(super) lag: Lag,

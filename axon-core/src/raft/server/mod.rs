@@ -11,24 +11,23 @@ pub(crate) use receive_appends::receive_appends;
 pub(crate) use receive_snapshot::receive_snapshot;
 
 use super::confirm::{self, TermReport};
+use super::disk_guard::DiskGuard;
+use super::election;
 use super::engine::encoding::{EncodedLogId, EncodedVote};
 use super::engine::history::EntryDigest;
 use super::engine::snapshot::SnapshotCounters;
 use super::engine::snapshot::incoming::IncomingSnapshots;
 use super::engine::types::{TypeConfig, without_log};
-use super::leader_writer::LeaderWriter;
-use super::peers::message::{self, BatchTraces, PeerReply};
+use super::peers::message::{self, PeerReply};
 use super::peers::votes::{RequestVote, TimeoutNow};
 use super::read_index::ReadIndex;
 use super::reader::RaftReader;
 use super::start::Consensus;
-use super::{election, probe};
 use crate::deadlines::READ_INDEX_DEADLINE;
 use crate::runtime;
 use crate::storage::StateStore;
 use crate::transport::rpc::Hello;
 use crate::types::NodeId;
-use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -46,7 +45,7 @@ enum Ballot {
 /// Serves the Raft messages of peers.
 pub(crate) struct RaftServer {
     raft: Arc<RaftReader>,
-    writer: Arc<LeaderWriter>,
+    disk_guard: Arc<DiskGuard>,
     read_index: ReadIndex,
     state_store: Arc<dyn StateStore>,
     snapshots: Arc<SnapshotCounters>,
@@ -64,23 +63,13 @@ impl RaftServer {
     ) -> Self {
         Self {
             raft: consensus.raft.clone(),
-            writer: consensus.writer.clone(),
+            disk_guard: consensus.writer.disk_guard.clone(),
             read_index,
             state_store,
             snapshots: consensus.snapshots.clone(),
             incoming_snapshots,
             vetted: Mutex::default(),
         }
-    }
-
-    /// Writes the commands that `peer` has forwarded, and returns the encoded results.
-    pub(crate) async fn write(
-        &self,
-        peer: &Hello,
-        commands: Vec<Bytes>,
-        traces: &BatchTraces,
-    ) -> Bytes {
-        self.writer.serve_forwarded(commands, traces, &peer.name).await
     }
 
     pub(crate) async fn heartbeat(
@@ -97,7 +86,7 @@ impl RaftServer {
         if has_quorum {
             self.record_contact(&append);
         }
-        self.writer.disk_guard.record_heartbeat(&append);
+        self.disk_guard.record_heartbeat(&append);
         self.raft.lag.record_heartbeat(&append);
 
         // A Raft core whose disk is stalled never answers, and requests must not pile up.
@@ -180,11 +169,6 @@ impl RaftServer {
     pub(crate) fn probe_leader(&self) -> PeerReply {
         self.raft.peers.contact().suspect();
         PeerReply::Done
-    }
-
-    /// Checks whether `peer`, which has closed a channel, was the leader and has crashed.
-    pub(crate) async fn detect_crash(&self, peer: NodeId) {
-        probe::detect_crash(&self.raft, peer).await;
     }
 
     /// Checks that the candidate `peer` may ask for a vote.

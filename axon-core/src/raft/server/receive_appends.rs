@@ -61,8 +61,7 @@ impl IncomingAppends {
         };
         self.server.record_contact(&append);
 
-        let is_admitted =
-            self.server.writer.disk_guard.wait_to_append(&append, &mut self.bypass).await;
+        let is_admitted = self.server.disk_guard.wait_to_append(&append, &mut self.bypass).await;
         is_admitted.then_some(append)
     }
 

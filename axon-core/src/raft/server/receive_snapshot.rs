@@ -129,7 +129,7 @@ async fn load(
         }
 
         // Chunks lower the free space as they are written, so only the minimum is needed.
-        if !attempt.has_space(server, server.writer.disk_guard.free_bytes()) {
+        if !attempt.has_space(server, server.disk_guard.free_bytes()) {
             drop(sink.data);
             return Err(attempt.abort(server));
         }
@@ -171,10 +171,8 @@ impl FitAttempt {
     /// Fails unless the disk may have space for a snapshot of `bytes`.
     fn begin(server: &RaftServer, bytes: u64) -> Result<Self, TransportError> {
         // The last measurement may still include the files of an interrupted transfer.
-        let free = server
-            .state_store
-            .free_bytes()
-            .unwrap_or_else(|| server.writer.disk_guard.free_bytes());
+        let free =
+            server.state_store.free_bytes().unwrap_or_else(|| server.disk_guard.free_bytes());
         let attempt = Self { bytes, spare_bytes: free.saturating_sub(bytes) };
 
         // Filling the disk again and again would hide from `replica/integrity/repair.rs` how much
@@ -202,7 +200,7 @@ impl FitAttempt {
         // A disk that is low keeps its last space for deletes. A snapshot that is smaller than the
         // state may use that space, since it frees more once it is installed.
         let is_smaller = self.bytes < server.raft.state.view().totals().all_bytes();
-        fits && (is_smaller || !server.writer.disk_guard.policy().own.is_low())
+        fits && (is_smaller || !server.disk_guard.policy().own.is_low())
     }
 
     /// Refuses a snapshot that has run out of space during its transfer. Its sink must have been

@@ -1,7 +1,7 @@
 //! The parts that all subjects of a replica share.
 //!
-//! Nothing here can write to the log, or change the membership or the leader. A task that does gets
-//! that part as an argument of its own, so its signature shows what it may do.
+//! A task that writes to the log, or changes the membership or the leader, gets the part for that
+//! as an argument of its own. So its signature shows what it may do.
 
 pub(crate) mod archiving;
 pub(crate) mod files;

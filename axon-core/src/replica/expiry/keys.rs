@@ -18,7 +18,6 @@ use crate::raft::ticker::Ticks;
 use crate::replica::context::ReplicaContext;
 use crate::runtime;
 use crate::storage::space::DiskPressure;
-use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -46,20 +45,20 @@ pub(crate) async fn run(context: Arc<ReplicaContext>, writer: Arc<LeaderWriter>)
     loop {
         follow_peers(&context);
 
-        let has_leader = context.peers.is_acknowledged();
-        if !has_leader && context.peers.quorum().lost && next_due_millis(&context).is_some() {
+        let is_acknowledged = context.peers.is_acknowledged();
+        if !is_acknowledged && context.peers.quorum().lost && next_due_millis(&context).is_some() {
             writer.set_resuming(true);
         }
 
         if !context.raft.is_leader() {
             // The backlog is up to the leader.
-            if has_leader && clock.is_synchronized() {
+            if is_acknowledged && clock.is_synchronized() {
                 writer.set_resuming(false);
             }
             ticks.next().await;
         } else if !context.raft.is_resuming() {
             expire_or_wait(&context, &writer, &mut ticks).await;
-        } else if has_leader && delete_backlog(&context, &writer).await.is_ok() {
+        } else if is_acknowledged && delete_backlog(&context, &writer).await.is_ok() {
             writer.set_resuming(false);
         } else {
             sleep(RETRY_INTERVAL).await;
@@ -121,8 +120,7 @@ fn by_wall_clock(context: &ReplicaContext) -> u64 {
 async fn synchronize(context: &ReplicaContext) {
     // A voter may know the time after all. If not, its wall clock can outvote a wrong one here.
     if next_due_millis(context).is_some() {
-        join_all(context.raft.other_voters().iter().map(|voter| context.peers.ping_member(voter)))
-            .await;
+        context.raft.ping_other_voters().await;
         follow_peers(context);
     }
 

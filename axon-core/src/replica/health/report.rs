@@ -166,17 +166,13 @@ fn without_old_links(context: &ReplicaContext, pong: &Pong, voters: &[NodeId]) -
 
 /// Returns the results of the checks of this replica's state.
 pub(crate) fn integrity(context: &ReplicaContext) -> Integrity {
+    let corruption = context.files.corrupt.get().cloned();
     let scrubbed = *context.last_scrub.borrow();
     Integrity {
         recorded_index: context.state.last_hash_record().map(|hash_record| hash_record.index),
         scrubbed_index: scrubbed.map(|scrubbed| scrubbed.index),
         scrubbed_age: scrubbed.map(|scrubbed| scrubbed.ended.elapsed()),
-        corruption: context
-            .files
-            .corrupt
-            .get()
-            .cloned()
-            .or_else(|| context.state.damage().map(ToString::to_string)),
+        corruption: corruption.or_else(|| context.state.damage().map(ToString::to_string)),
     }
 }
 

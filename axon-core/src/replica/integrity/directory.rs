@@ -1,5 +1,6 @@
 //! Keeps the data directory ready for a repair, and clears up after the last one.
 
+use super::repair::rejoin_addresses;
 use crate::error::StorageError;
 use crate::replica::context::ReplicaContext;
 use crate::replica::health;
@@ -16,7 +17,7 @@ pub(crate) async fn run(context: Arc<ReplicaContext>, directory: Arc<DataDir>) {
 
     loop {
         // A joining replica does not know the members yet.
-        let peers = context.raft.rejoin_addresses();
+        let peers = rejoin_addresses(&context);
         if context.raft.member(context.raft.id()).is_some() && recorded.as_ref() != Some(&peers) {
             let identity = context.identity.clone();
             let addresses = peers.clone();

@@ -6,6 +6,7 @@
 //! files have the lost writes.
 
 use super::compare::{ComparisonResult, alive_peers, evaluate};
+use super::repair::addresses_except;
 use crate::machine::commands::HashComparison;
 use crate::raft::admin::RaftAdmin;
 use crate::raft::peers::Proof;
@@ -101,9 +102,8 @@ async fn wait_until_superseded(context: &ReplicaContext) -> NodeId {
 
 /// Returns how to rejoin through all members but the `excluded` ones.
 fn rejoin_through_others(context: &ReplicaContext, excluded: &[NodeId]) -> Resolution {
-    let others = context.raft.members().into_iter().filter(|entry| !excluded.contains(&entry.id));
-    let addresses = others.map(|entry| context.peers.address_of(&entry));
-    let addresses = addresses.filter(|address| !address.is_empty()).collect();
+    let mut addresses = addresses_except(context, excluded);
+    addresses.retain(|address| !address.is_empty());
     Resolution::Rejoin { addresses, cleared: false }
 }
 
@@ -211,7 +211,7 @@ pub(crate) async fn enter(
     let rejoins = matches!(resolution, Resolution::Rejoin { .. });
     let quarantine = Quarantine {
         cause,
-        cluster_id: context.peers.myself().cluster_id,
+        cluster_id: context.identity.cluster_id,
         node_id: context.raft.id(),
         reason,
         resolution,

@@ -26,7 +26,6 @@ use crate::status::events::EventKind;
 use crate::storage::identity::Identity;
 use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
 use crate::types::NodeId;
-use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,8 +95,7 @@ async fn prepare(context: &ReplicaContext, client: &RaftClient, changes: &Change
     changes.step_down("the leader needs to be repaired").await;
 
     let begun = runtime::now();
-    join_all(context.raft.other_voters().iter().map(|voter| context.peers.ping_member(voter)))
-        .await;
+    context.raft.ping_other_voters().await;
 
     client.finish_commands().await;
     evidence(context).allows_repair(begun.elapsed())
@@ -147,6 +145,21 @@ fn space(context: &ReplicaContext) -> Option<Space> {
             || health::unreclaimed_bytes(context).is_some(),
         pauses_replication: policy.pauses_replication,
     })
+}
+
+/// Returns the addresses at which this replica can rejoin; none if only this replica votes, since
+/// no other could then admit it as a new member.
+pub(crate) fn rejoin_addresses(context: &ReplicaContext) -> Vec<String> {
+    if context.raft.other_voters().is_empty() {
+        return Vec::new();
+    }
+    addresses_except(context, &[context.raft.id()])
+}
+
+/// Returns the current addresses of all members but the `excluded` ones.
+pub(super) fn addresses_except(context: &ReplicaContext, excluded: &[NodeId]) -> Vec<String> {
+    let others = context.raft.members().into_iter().filter(|entry| !excluded.contains(&entry.id));
+    others.map(|entry| context.peers.address_of(&entry)).collect()
 }
 
 /// Returns the quarantine of a replica whose other members are at the addresses `peers`.

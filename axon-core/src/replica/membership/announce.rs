@@ -70,11 +70,8 @@ fn next_request(
     confirmed_at: Instant,
 ) -> Option<PeerRequest> {
     let announce = || PeerRequest::Announce(announcement.clone());
-    if context
-        .raft
-        .member(context.raft.id())
-        .is_none_or(|known| known.member != announcement.member)
-    {
+    let own_entry = context.raft.member(announcement.id);
+    if own_entry.is_none_or(|known| known.member != announcement.member) {
         return Some(announce());
     }
     if context.raft.is_leader() && !context.peers.quorum().lost {

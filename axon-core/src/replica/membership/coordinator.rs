@@ -44,7 +44,7 @@ pub(crate) async fn run(
     let mut ticks = context.ticks.clone();
     let roles = RoleTracker::new(context.config.remove_after);
     let mut coordinator =
-        Coordinator { context, client, admin, joins: Joins::default(), roles, repaired_term: None };
+        Coordinator { context, client, admin, joins: Joins::default(), roles, resumed_term: None };
 
     loop {
         tokio::select! {
@@ -53,7 +53,7 @@ pub(crate) async fn run(
                 let Some(MembershipChange { request, why, reply }) = change else { return };
                 let decision = coordinator.decide(request, why);
 
-                // A change that times out may be half done: the repair completes it.
+                // A change that times out may be half done: `resume` completes it.
                 let answer = tokio::time::timeout(CHANGE_DEADLINE, decision).await;
                 let timed_out = |_| unavailable("the membership change timed out");
                 let _ = reply.send(answer.unwrap_or_else(timed_out));
@@ -70,14 +70,14 @@ struct Coordinator {
     admin: Arc<RaftAdmin>,
     joins: Joins,
     roles: RoleTracker,
-    /// The term in which the repair was completed.
-    repaired_term: Option<u64>,
+    /// The term in which the unfinished changes were completed.
+    resumed_term: Option<u64>,
 }
 
 impl Coordinator {
     /// Makes the changes that nobody asks for.
     async fn tick(&mut self) {
-        if let Err(error) = self.repair().await {
+        if let Err(error) = self.resume().await {
             return tracing::debug!("this leader is not ready to change the membership: {error}");
         }
 
@@ -93,9 +93,9 @@ impl Coordinator {
             return self.context.raft.not_leader();
         }
 
-        // Leadership may move without a repair: the next leader does it.
-        let needs_repair = !matches!(request, PeerRequest::Transfer(_));
-        if needs_repair && let Err(error) = self.repair().await {
+        // Leadership may move with unfinished changes: the next leader completes them.
+        let must_resume = !matches!(request, PeerRequest::Transfer(_));
+        if must_resume && let Err(error) = self.resume().await {
             return unavailable(format!(
                 "this leader was just elected, or is partitioned: {error}"
             ));
@@ -126,15 +126,15 @@ impl Coordinator {
     }
 
     /// Completes the changes that were left unfinished, if this replica is the leader. In each
-    /// term, it first catches up with its predecessors, even if nothing seems to need a repair.
-    async fn repair(&mut self) -> Result<(), Error> {
+    /// term, it first catches up with its predecessors, even if nothing seems unfinished.
+    async fn resume(&mut self) -> Result<(), Error> {
         let context = &self.context;
         let term = context.raft.term();
         if !context.raft.is_leader() {
-            self.repaired_term = None;
+            self.resumed_term = None;
             return Ok(());
         }
-        if self.repaired_term == Some(term) && self.next_repair().is_none() {
+        if self.resumed_term == Some(term) && self.next_unfinished().is_none() {
             return Ok(());
         }
 
@@ -150,19 +150,19 @@ impl Coordinator {
 
         let waited = context.peers.deadline(RESUME_CHANGE_DEADLINE);
         let timed_out = Error::timeout(waited, ErrorOutcome::Unknown);
-        tokio::time::timeout(waited, self.apply_repairs()).await.unwrap_or(Err(timed_out))?;
-        self.repaired_term = Some(term);
+        tokio::time::timeout(waited, self.complete_changes()).await.unwrap_or(Err(timed_out))?;
+        self.resumed_term = Some(term);
         Ok(())
     }
 
-    async fn apply_repairs(&self) -> Result<(), Error> {
+    async fn complete_changes(&self) -> Result<(), Error> {
         let Self { context, client, admin, .. } = self;
 
         // This waits until the replica has applied everything that its predecessors have done. In a
         // new cluster, it also records the id and the settings.
         client.bootstrap(context.peers.deadline(RESUME_CHANGE_DEADLINE)).await?;
 
-        while let Some(change) = self.next_repair() {
+        while let Some(change) = self.next_unfinished() {
             let done = match change {
                 ChangeMembers::ReplaceAllVoters(voters)
                     if !voters.contains(&context.raft.id().0) =>
@@ -186,7 +186,7 @@ impl Coordinator {
 
     /// Returns the next change that the membership needs: the end of a joint configuration, or an
     /// update of this replica's own entry.
-    fn next_repair(&self) -> Option<ChangeMembers> {
+    fn next_unfinished(&self) -> Option<ChangeMembers> {
         let context = &self.context;
         if let [_, new_voters] = context.raft.configs().as_slice() {
             return Some(ChangeMembers::ReplaceAllVoters(new_voters.clone()));

@@ -490,7 +490,7 @@ async fn probe_own_address(context: Arc<ReplicaContext>, address: String) -> Pro
 /// Returns what this replica's cluster descends from.
 pub(crate) fn own_lineage(context: &ReplicaContext) -> Lineage {
     let view = context.state.view();
-    let cluster_id = context.peers.myself().cluster_id;
+    let cluster_id = context.identity.cluster_id;
     Lineage { cluster_id, ancestor: view.metadata().ancestor, revision: view.revision() }
 }
 
@@ -514,4 +514,10 @@ pub(crate) async fn identify(context: &ReplicaContext, sender: Option<NodeId>) -
         context.events.record(EventKind::DuplicateIdentity, text);
     }
     PeerReply::Identity { id: myself.id, peer_address: myself.peer_address.clone() }
+}
+
+/// Passes the claim of another cluster on to the checks.
+pub(crate) fn answer_claim(context: &ReplicaContext, claim: Claim) -> PeerReply {
+    context.claims.send_replace(Some(claim));
+    PeerReply::Done
 }

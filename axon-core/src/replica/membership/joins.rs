@@ -77,7 +77,7 @@ impl Joins {
         let command = LoggedCommand::repeatable(AllocateNode { nonce, member });
         match client.propose(&command, CHANGE_DEADLINE).await.map_err(unavailable)? {
             Outcome::NodeAllocated(id) => {
-                Ok(PeerReply::Joined { cluster_id: context.peers.myself().cluster_id, id })
+                Ok(PeerReply::Joined { cluster_id: context.identity.cluster_id, id })
             }
             Outcome::Rejected(rejection) => Err(unavailable(rejection)),
             other => Err(unavailable(format!("unexpected outcome: {other:?}"))),

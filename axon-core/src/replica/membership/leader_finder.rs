@@ -67,7 +67,7 @@ impl LeaderFinder {
 
         // A reply can make this replica halt, so ignore unknown nodes and removed members.
         let peer = client.peer()?;
-        let is_trusted = peer.cluster_id == Some(self.context.peers.myself().cluster_id)
+        let is_trusted = peer.cluster_id == Some(self.context.identity.cluster_id)
             && self.context.raft.check_not_removed(peer.node_id).is_ok();
         is_trusted.then_some(reply)
     }
@@ -88,9 +88,8 @@ impl LeaderFinder {
         targets.extend(silent.into_iter().map(known));
 
         let mut seen = BTreeSet::new();
-        targets.retain(|target| {
-            target.id != Some(self.context.raft.id()) && !target.address.is_empty()
-        });
+        let myself = Some(self.context.raft.id());
+        targets.retain(|target| target.id != myself && !target.address.is_empty());
         targets.retain(|target| seen.insert(target.address.clone()));
         targets
     }

@@ -28,7 +28,7 @@
 //!   when it is promoted. A member that answers is never replaced, and a member that has not been
 //!   pinged yet does not count as dead.
 //! * A copy of a member's data directory neither moves that member
-//!   ([`announcements`]) nor replaces it. The copy is told to halt.
+//!   ([`copies`]) nor replaces it. The copy is told to halt.
 //! * A removal that would leave fewer reachable voters than a quorum is rejected. So is a removal
 //!   or a promotion that would make the quorum depend on a full disk: that replica has paused
 //!   replication, and would never learn that it is needed. But a full standby that has the whole
@@ -38,9 +38,9 @@
 //! swap goes through a joint configuration.
 
 pub(crate) mod announce;
-mod announcements;
 mod changes;
 pub(crate) mod coordinator;
+mod copies;
 pub(crate) mod fence;
 pub(crate) mod gossip;
 pub(crate) mod handover;

@@ -1,7 +1,7 @@
 //! Requests for changes of membership or leadership, from peers and from local callers. They wait
 //! in one queue, and `coordinator.rs` makes the changes one at a time.
 
-use super::announcements;
+use super::copies;
 use super::join_requests::JoinRequests;
 use super::replies::low_on_space;
 use crate::deadlines::TRANSFER_DEADLINE;
@@ -48,8 +48,7 @@ impl ChangeQueue {
         // Wait for a member outside of the queue, so that other changes do not wait with it.
         if let PeerRequest::Announce(announcement) = &request
             && context.raft.is_leader()
-            && let Some(refusal) =
-                Box::pin(announcements::refuse(context, client, announcement)).await
+            && let Some(refusal) = Box::pin(copies::refuse(context, client, announcement)).await
         {
             return refusal;
         }

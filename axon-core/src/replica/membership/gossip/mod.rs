@@ -6,7 +6,8 @@
 //! Gossip-Style Failure Detection Service" (1998).
 //!
 //! * Gossip decides nothing except where to dial. A member is dialed at a new address only while it
-//!   is silent at the old one, and once it has answered there and is no copy.
+//!   is silent at the old one, and once it has answered there and is no copy
+//!   (`raft/peers/probes.rs`).
 //! * Messages are requests on the control lane, so they work on any transport.
 
 mod table;
@@ -54,7 +55,11 @@ impl Gossip {
 
         let exchanges = Arc::new(Semaphore::new(EXCHANGES_MAX));
         let mut generation = runtime::wall_clock_millis();
-        for round in (0..).take_while(|_| !self.is_retired.load(Ordering::Relaxed)) {
+        for round in 0.. {
+            if self.is_retired.load(Ordering::Relaxed) {
+                return;
+            }
+
             let own = self.own_info(generation, round as u64);
             let alive = {
                 let mut table = lock(&self.table);
