@@ -3,6 +3,7 @@
 
 use super::Peers;
 use super::message::{PeerReply, PeerRequest, Pong};
+use crate::deadlines::TICK;
 use crate::fencing::{Claim, Lineage, Move};
 use crate::runtime::{self, lock};
 use crate::status::Quorum;
@@ -127,6 +128,9 @@ impl Peers {
             let moved = peers.probe_move(id, None, &address).await;
             if moved.is_some_and(|moved| !moved.is_copy()) && !peers.is_alive(id) {
                 lock(&peers.addresses).update(id, generation, &address);
+
+                // It may be serving before the next tick, and must not be listed as dead then.
+                peers.ping(id, address, TICK).await;
             }
         });
     }
