@@ -403,7 +403,7 @@ impl Lifecycle {
         let mut stop = self.stop.clone();
         let checked = tokio::select! {
             biased;
-            checked = fencing.first_check(on_wait) => checked,
+            checked = replica.tasks.named("fencing", fencing.first_check(on_wait)) => checked,
             _ = stop_requested(&mut stop) => {
                 replica.stop(StopMode::Immediate).await?;
                 return Err(Error::ShutDown);

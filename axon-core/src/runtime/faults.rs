@@ -16,7 +16,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tracing::{Instrument, Span};
+use tracing::{Instrument, Level, Span};
 
 tokio::task_local! {
     static SUPERVISOR: Supervisor;
@@ -79,8 +79,13 @@ pub(crate) struct Supervisor {
 
 impl Supervisor {
     pub(crate) fn new(name: &'static str, faults: FaultLatch) -> Self {
-        // A span of a lower level would be missing from a log that has only warnings.
-        let span = tracing::error_span!(parent: None, "task", name = %name);
+        // A span of a lower level would be missing from a log that has only warnings. Without a
+        // subscriber, tracing may pass the span itself to the `log` crate, as an error.
+        let span = if tracing::enabled!(Level::ERROR) {
+            tracing::error_span!(parent: None, "replica", task = %name)
+        } else {
+            Span::none()
+        };
         Self { faults, name, span }
     }
 

@@ -32,11 +32,11 @@ impl TaskSet {
     }
 
     /// Gives `future` a name like that of a spawned task, for a caller that runs it itself.
-    pub(crate) fn named<T: 'static>(
+    pub(crate) fn named<'a, T: 'a>(
         &self,
         name: &'static str,
-        future: impl Future<Output = T> + Send + 'static,
-    ) -> BoxFuture<'static, T> {
+        future: impl Future<Output = T> + Send + 'a,
+    ) -> BoxFuture<'a, T> {
         Box::pin(Supervisor::new(name, self.faults.clone()).run(Box::pin(future)))
     }
 
