@@ -130,8 +130,8 @@ impl Proposer {
     }
 }
 
-/// Sends queued commands and retries in batches, until the [`Proposer`] is dropped. A batch needs
-/// one of [`BATCHES_IN_FLIGHT_MAX`] slots to start.
+/// Sends queued commands and retries in batches, until the replica stops. A batch needs one of
+/// [`BATCHES_IN_FLIGHT_MAX`] slots to start.
 async fn dispatch(writer: Arc<LeaderWriter>, mut queue: mpsc::UnboundedReceiver<PendingCommand>) {
     let raft = writer.raft.clone();
     let (retry_sender, mut retries) = mpsc::unbounded_channel();

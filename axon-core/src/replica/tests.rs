@@ -5,6 +5,7 @@ use super::context::host::HostHooks;
 use super::start::{ReplicaParts, start};
 use super::{Replica, StopMode};
 use crate::config::Config;
+use crate::error::Error;
 use crate::raft::engine::entry::log_id;
 use crate::raft::engine::types::{ChangeMembers, Vote};
 use crate::raft::peers::message::{PeerReply, PeerRequest, encode_heartbeat};
@@ -146,4 +147,14 @@ async fn one_message_with_the_highest_term_changes_nothing() {
     assert!(replica.context.raft.is_leader());
     assert_eq!(replica.context.raft.plausibility().term, term);
     replica.stop(StopMode::Orderly).await.unwrap();
+}
+
+#[tokio::test]
+async fn calls_on_a_stopped_replica_say_that_it_is_shut_down() {
+    let replica = start_alone().await;
+    replica.stop(StopMode::Immediate).await.unwrap();
+
+    let deadline = axon_testkit::DEADLINE;
+    assert_eq!(replica.client.linearize(deadline).await, Err(Error::ShutDown));
+    assert_eq!(replica.leases.ask(Vec::new(), deadline).await, Err(Error::ShutDown));
 }

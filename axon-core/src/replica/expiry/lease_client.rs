@@ -12,6 +12,7 @@ use crate::replica::context::ReplicaContext;
 use crate::runtime;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 /// The most queries in one batch.
@@ -71,7 +72,10 @@ impl LeaseClient {
         assert!(queries.len() <= CALL_QUERIES_MAX);
         let begun = runtime::now();
         let (done, answer) = oneshot::channel();
-        self.queue.try_send(PendingQuery { queries, done }).map_err(|_| Error::queue_full())?;
+        self.queue.try_send(PendingQuery { queries, done }).map_err(|error| match error {
+            TrySendError::Full(_) => Error::queue_full(),
+            TrySendError::Closed(_) => Error::ShutDown,
+        })?;
 
         match tokio::time::timeout(timeout, answer).await {
             Ok(answer) => answer.unwrap_or(Err(Error::ShutDown)),
@@ -94,7 +98,7 @@ impl LeaseClient {
     }
 }
 
-/// Sends the queued calls in batches, until the [`LeaseClient`] is dropped.
+/// Sends the queued calls in batches, until the replica stops.
 async fn run(
     raft: Arc<RaftReader>,
     lessor: mpsc::Sender<LeaseCall>,
