@@ -204,6 +204,20 @@ fn pair(directory: &Path) -> (Running, Running) {
 }
 
 #[test]
+fn the_log_line_of_a_background_task_has_its_name() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("n1");
+    let (code, ..) = run_to_end(&["init", "--name", "n1", "--data-dir", data.to_str().unwrap()]);
+    assert_eq!(code, 0);
+    let node = start(directory.path(), "n1", &[]);
+
+    let log = node.logged("became leader");
+    let line = log.iter().find(|line| line.contains("became leader")).unwrap();
+    let line: Value = serde_json::from_str(line).unwrap();
+    assert_eq!(line["span"]["task"], "events", "{line}");
+}
+
+#[test]
 fn a_request_id_appears_in_the_logs_of_both_nodes() {
     let directory = tempfile::tempdir().unwrap();
     let (first, second) = pair(directory.path());
