@@ -210,10 +210,9 @@ impl Replica {
             PeerRequest::Identify => Box::pin(fence::identify(context, peer.node_id)).await,
             PeerRequest::Lineage => PeerReply::Lineage(fence::own_lineage(context)),
             PeerRequest::Claim(claim) => fence::answer_claim(context, claim),
-            PeerRequest::Introduce(_)
-            | PeerRequest::CreateCluster(_)
-            | PeerRequest::OldGossip { .. } => PeerReply::Done,
-            PeerRequest::Gossip(entries) => self.gossip.answer(entries),
+            PeerRequest::Introduce(_) | PeerRequest::CreateCluster(_) => PeerReply::Done,
+            PeerRequest::Gossip(entries) => self.gossip.answer(peer.node_id, entries),
+            PeerRequest::OldGossip { from, .. } => self.gossip.answer_old(peer.node_id, &from),
 
             // The other subjects
             PeerRequest::Ping => PeerReply::Pong(Box::new(health::pong(context))),

@@ -507,7 +507,7 @@ pub const BUGS: [Bug; 45] = [
         run: moves::run,
         edits: &[Patch {
             file: "raft/peers/probes.rs",
-            code: "if self.is_alive(id)",
+            code: "if !has_moved",
             with: "$CODE || $BUG",
         }],
     },

@@ -12,6 +12,7 @@ use crate::scaling::{count, statuses};
 use crate::simulation::{Simulation, address};
 use axon_core::NodeId;
 use axon_core::config::{Origin, Promotion};
+use axon_core::internals::runtime::simulation;
 use axon_core::internals::{Rng, runtime};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -20,6 +21,7 @@ use tokio::time::sleep;
 const MOVES: usize = 3;
 /// The number of addresses that the replicas share.
 const ADDRESSES: u64 = 9;
+const CLOCK_STEP_MILLIS: i64 = 600_000;
 /// The name that resolves to one of the replicas.
 const CONTACT: &str = "contact";
 /// The time limit for all replicas to serve again.
@@ -82,6 +84,11 @@ async fn move_all(sim: &Simulation, rng: &mut Rng) {
         sim.trace.note(format!("FAULT: n{number} moves from {old} to {new}"));
         sim.with_replica(number, |replica| replica.config.listen = Some(new.clone()));
         taken.push(new);
+
+        // The next instance runs on a machine whose clock may be behind.
+        if rng.once_in(4) {
+            simulation::shift_wall_clock(sim.node_of(number) + 1, -CLOCK_STEP_MILLIS);
+        }
     }
 
     let contact = choose(rng, taken).unwrap();

@@ -2,8 +2,8 @@
 //!
 //! The log has the address that a member announced to a leader. When a member restarts at another
 //! address and there is no leader to notify, only gossip has the new address. So the latest change
-//! from either source wins, and a repeated address is not a change. A wrong address does no harm,
-//! since each connection names the node id that must answer.
+//! from either source wins, and the log's repeated address is not a change. A wrong address does no
+//! harm, since each connection names the node id that must answer.
 
 use crate::types::NodeId;
 use std::collections::BTreeMap;
@@ -17,8 +17,6 @@ pub(crate) struct PeerAddresses {
 #[derive(Debug)]
 struct MemberAddress {
     from_log: String,
-    /// The generation of the member's process whose gossip was last accepted. Greater is later.
-    gossip_generation: Option<u64>,
     current: String,
 }
 
@@ -35,18 +33,15 @@ impl PeerAddresses {
                 }
                 None => {
                     let current = from_log.clone();
-                    self.members
-                        .insert(id, MemberAddress { from_log, gossip_generation: None, current });
+                    self.members.insert(id, MemberAddress { from_log, current });
                 }
             }
         }
     }
 
-    /// Records the address that a replica reports in gossip. Ignored if `id` is not a member.
-    pub(crate) fn update(&mut self, id: NodeId, generation: u64, address: &str) {
-        let Some(known) = self.members.get_mut(&id) else { return };
-        if known.gossip_generation.is_none_or(|last| last < generation) {
-            known.gossip_generation = Some(generation);
+    /// Records the address at which gossip has found `id`. Ignored if that is not a member.
+    pub(crate) fn update(&mut self, id: NodeId, address: &str) {
+        if let Some(known) = self.members.get_mut(&id) {
             address.clone_into(&mut known.current);
         }
     }
@@ -85,21 +80,19 @@ mod tests {
     #[test]
     fn the_latest_change_wins() {
         let mut addresses = PeerAddresses::default();
-        addresses.update(ONE, 9, "nobody");
+        addresses.update(ONE, "nobody");
         assert_eq!(addresses.get(ONE), None, "gossip does not add members");
         addresses.set_members(members("a"));
         assert_eq!(addresses.get(ONE), Some("a"));
-        addresses.update(ONE, 10, "b");
+        addresses.update(ONE, "b");
         addresses.set_members(members("a"));
         assert_eq!(addresses.get(ONE), Some("b"));
 
         addresses.set_members(members("c"));
-        addresses.update(ONE, 10, "b");
         assert_eq!(addresses.get(ONE), Some("c"), "it moved again and announced that to a leader");
 
-        addresses.update(ONE, 11, "d");
-        addresses.update(ONE, 10, "b");
-        assert_eq!(addresses.get(ONE), Some("d"), "gossip of an earlier process is outdated");
+        addresses.update(ONE, "d");
+        assert_eq!(addresses.get(ONE), Some("d"));
 
         addresses.set_members(BTreeMap::new());
         assert_eq!(addresses.get(ONE), None);
@@ -109,7 +102,7 @@ mod tests {
     fn gossip_replaces_only_the_address_from_the_log() {
         let mut addresses = PeerAddresses::default();
         addresses.set_members(members("a"));
-        addresses.update(ONE, 1, "b");
+        addresses.update(ONE, "b");
         assert_eq!(addresses.resolve(ONE, "a"), "b");
         assert_eq!(addresses.resolve(ONE, "another"), "another");
         assert_eq!(addresses.resolve(NodeId(2), "a"), "a");

@@ -67,7 +67,7 @@ pub(crate) enum PeerRequest {
     Remove(NodeId),
     /// Transfers leadership, to this member if given.
     Transfer(Option<NodeId>),
-    /// The gossip of release 0.2 and earlier, which is ignored.
+    /// Gossip of a replica at the address `from` that runs release 0.2 or earlier.
     OldGossip {
         from: String,
         message: Bytes,

@@ -112,13 +112,14 @@ impl Peers {
         })
     }
 
-    /// Records the address of `id` from gossip, unless the gossip comes from a copy of that peer.
-    pub(crate) fn update_address(self: &Arc<Self>, id: NodeId, generation: u64, address: &str) {
-        let Some(known) = self.address(id) else { return };
-        if id == self.myself.id || address == known {
-            return lock(&self.addresses).update(id, generation, address);
+    /// Dials `id` at the `address` from gossip from now on, if its known address fails, and the
+    /// process at the new one is no copy.
+    pub(crate) fn update_address(self: &Arc<Self>, id: NodeId, address: &str) {
+        if id == self.myself.id {
+            return lock(&self.addresses).update(id, address);
         }
-        if self.is_alive(id) {
+        let has_moved = self.address(id).is_some_and(|known| known != address);
+        if !has_moved || !self.is_gone(id) {
             return;
         }
 
@@ -126,12 +127,17 @@ impl Peers {
         let address = address.to_owned();
         runtime::spawn(async move {
             let moved = peers.probe_move(id, None, &address).await;
-            if moved.is_some_and(|moved| !moved.is_copy()) && !peers.is_alive(id) {
-                lock(&peers.addresses).update(id, generation, &address);
+            if moved.is_some_and(|moved| !moved.is_copy()) && peers.is_gone(id) {
+                lock(&peers.addresses).update(id, &address);
 
                 // It may be serving before the next tick, and must not be listed as dead then.
                 peers.ping(id, address, TICK).await;
             }
         });
+    }
+
+    /// Reports whether `id` does not answer, and has been tried at its current address.
+    fn is_gone(&self, id: NodeId) -> bool {
+        !self.is_alive(id) && self.is_unreachable(id)
     }
 }

@@ -6,7 +6,7 @@
 //! Gossip-Style Failure Detection Service" (1998).
 //!
 //! * Gossip decides nothing except where to dial. A member is dialed at a new address only while it
-//!   is silent at the old one, and once it has answered there and is no copy
+//!   is unreachable at the old one, and once it has answered there and is no copy
 //!   (`raft/peers/probes.rs`).
 //! * Messages are requests on the control lane, so they work on any transport.
 
@@ -19,6 +19,7 @@ use crate::replica::context::ReplicaContext;
 use crate::runtime::{self, lock};
 use crate::status::SeenNode;
 use crate::transport::rpc;
+use crate::types::NodeId;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -68,7 +69,7 @@ impl Gossip {
             };
 
             for node in &alive {
-                peers.update_address(node.id, node.generation, &node.peer_address);
+                peers.update_address(node.id, &node.peer_address);
             }
             for address in targets(round, &own_entry.peer_address, &alive, self.contacts()) {
                 let Ok(permit) = exchanges.clone().try_acquire_owned() else { break };
@@ -83,10 +84,16 @@ impl Gossip {
     }
 
     /// Answers the gossip of a peer.
-    pub(crate) fn answer(&self, entries: Vec<NodeInfo>) -> PeerReply {
-        let mut table = lock(&self.table);
-        table.merge(entries);
-        PeerReply::Gossip(table.alive())
+    pub(crate) fn answer(&self, sender: Option<NodeId>, entries: Vec<NodeInfo>) -> PeerReply {
+        PeerReply::Gossip(lock(&self.table).answer(sender, entries))
+    }
+
+    /// Answers the gossip of an older release, of which only the sender's `address` is used.
+    pub(crate) fn answer_old(&self, sender: Option<NodeId>, address: &str) -> PeerReply {
+        if let Some(id) = sender {
+            self.context.peers.update_address(id, address);
+        }
+        PeerReply::Done
     }
 
     /// Stops publishing this replica's entry, because it has halted.

@@ -79,6 +79,19 @@ impl NodeTable {
         }
     }
 
+    /// Merges the `entries` of `sender`, and returns the reply. It has the sender's own entry even
+    /// if that is old, so that the sender learns of a later generation.
+    pub(super) fn answer(
+        &mut self,
+        sender: Option<NodeId>,
+        entries: Vec<NodeInfo>,
+    ) -> Vec<NodeInfo> {
+        self.merge(entries);
+
+        let is_wanted = |known: &&KnownNode| self.is_alive(known) || Some(known.info.id) == sender;
+        self.nodes.values().filter(is_wanted).map(|known| known.info.clone()).collect()
+    }
+
     /// Returns the entries of the nodes that are alive.
     pub(super) fn alive(&self) -> Vec<NodeInfo> {
         let alive = self.nodes.values().filter(|known| self.is_alive(known));

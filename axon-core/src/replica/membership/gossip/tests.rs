@@ -3,7 +3,7 @@
 
 use super::table::{FORGOTTEN_ROUNDS, NODES_MAX, TEXT_BYTES_MAX};
 use super::*;
-use crate::types::{LogIndex, NodeId};
+use crate::types::LogIndex;
 use std::collections::BTreeMap;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -73,12 +73,12 @@ impl TestNetwork {
             let node = self.node(&address);
             node.own.heartbeat += 1;
             node.own.generation = node.table.begin_round(node.own.clone());
+            let id = node.own.id;
             let alive = node.table.alive();
 
             for target in targets(round, &address, &alive, node.contacts.clone()) {
                 let Some(peer) = self.nodes.get_mut(&target) else { continue };
-                peer.table.merge(alive.clone());
-                let reply = peer.table.alive();
+                let reply = peer.table.answer(Some(id), alive.clone());
                 self.node(&address).table.merge(reply);
             }
         }
@@ -148,6 +148,7 @@ async fn finds_a_replica_that_restarted_at_another_address_even_with_an_earlier_
     for generation in [2_000, 1_000, 5] {
         let mut network = TestNetwork::pair(1_000).await;
         network.nodes.remove("two");
+        network.until("it is dead", |network| network.alive("one") == [1]).await;
         network.start(info(2, generation, "elsewhere"), &["one"]);
 
         let is_found = |network: &TestNetwork| {
@@ -155,7 +156,7 @@ async fn finds_a_replica_that_restarted_at_another_address_even_with_an_earlier_
                 .seen("one", 2)
                 .is_some_and(|seen| seen.alive && seen.peer_address == "elsewhere")
         };
-        network.until("it is found there", is_found).await;
+        assert!(network.until("it is found there", is_found).await < 10);
         assert!(network.node("elsewhere").own.generation > 1_000);
         assert_eq!(network.node("one").table.seen().len(), 2, "one entry for each id");
     }
