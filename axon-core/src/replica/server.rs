@@ -216,7 +216,7 @@ impl Replica {
 
             // The other subjects
             PeerRequest::Ping => PeerReply::Pong(Box::new(health::pong(context))),
-            PeerRequest::Leases(queries) => self.leases.answer(context, queries).await,
+            PeerRequest::Leases(queries) => self.leases.answer(queries).await,
             PeerRequest::RecordedHash(index) => {
                 PeerReply::RecordedHash(compare::own_hash(context, index).await)
             }

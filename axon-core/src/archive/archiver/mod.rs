@@ -125,10 +125,8 @@ impl Archiver {
 
     /// Returns the reachable peers that can write the archive `id`.
     fn peers_with(&self, id: u128) -> impl Iterator<Item = NodeId> {
-        self.context.raft.member_ids().into_iter().filter(move |member| {
-            let report = self.context.peers.alive_report(*member);
-            report.is_some_and(|report| report.pong.archive == Some(id))
-        })
+        let pongs = self.context.raft.alive_reports().into_iter().map(|report| report.pong);
+        pongs.filter(move |pong| pong.archive == Some(id)).map(|pong| pong.id)
     }
 
     /// Reports whether this replica is the first choice for `role`, among those that can write the

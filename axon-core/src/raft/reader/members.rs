@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::position::decode_position;
 use crate::raft::engine::types::Membership;
+use crate::raft::peers::PeerReport;
 use crate::raft::ticker::Ticks;
 use crate::types::NodeId;
 use futures_util::future::join_all;
@@ -48,6 +49,11 @@ impl RaftReader {
         let mut members = self.members();
         members.retain(|entry| entry.is_voter && entry.id != self.id());
         members
+    }
+
+    /// Returns the last reports of the other members that are alive.
+    pub(crate) fn alive_reports(&self) -> Vec<PeerReport> {
+        self.member_ids().into_iter().filter_map(|id| self.peers.alive_report(id)).collect()
     }
 
     /// Pings the other voters, so that their reports are current.

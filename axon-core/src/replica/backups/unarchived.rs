@@ -102,9 +102,8 @@ impl Unarchived {
         let context = &self.context;
         context.archive_stop.send_replace(true);
 
-        let is_alive = |id: &NodeId| context.peers.alive_report(*id).is_some();
-        let heirs = context.raft.member_ids().into_iter().filter(is_alive);
-        let bequests = join_all(heirs.map(|id| self.bequeath(id)));
+        let heirs = context.raft.alive_reports();
+        let bequests = join_all(heirs.iter().map(|heir| self.bequeath(heir.pong.id)));
 
         let upload_deadline = runtime::now() + LAST_UPLOAD_DEADLINE;
         let uploaded = timeout_at(upload_deadline, context.archive_stop.closed());

@@ -8,7 +8,6 @@ use crate::error::{Error, ErrorOutcome};
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes, PeerReply, PeerRequest};
 use crate::raft::peers::timing::Overlap;
 use crate::raft::reader::{LeaderLocation, RaftReader};
-use crate::replica::context::ReplicaContext;
 use crate::runtime;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,9 +39,7 @@ pub(crate) struct LeaseCall {
 /// Sends lease queries to the leader, whichever replica that is.
 pub(crate) struct LeaseClient {
     queue: mpsc::Sender<PendingQuery>,
-    raft: Arc<RaftReader>,
-    /// The lessor of this replica.
-    lessor: mpsc::Sender<LeaseCall>,
+    sender: QuerySender,
 }
 
 struct PendingQuery {
@@ -57,8 +54,8 @@ impl LeaseClient {
         lessor: mpsc::Sender<LeaseCall>,
     ) -> (Self, impl Future<Output = ()>) {
         let (queue, queries) = mpsc::channel(WAITING_MAX);
-        let sending = run(raft.clone(), lessor.clone(), queries);
-        (Self { queue, raft, lessor }, sending)
+        let sender = QuerySender { raft, lessor };
+        (Self { queue, sender: sender.clone() }, sender.run(queries))
     }
 
     /// Returns the times of each lease, after keeping it alive if its query says so.
@@ -79,113 +76,103 @@ impl LeaseClient {
 
         match tokio::time::timeout(timeout, answer).await {
             Ok(answer) => answer.unwrap_or(Err(Error::ShutDown)),
-            Err(_) => Err(self.raft.unavailable(begun, ErrorOutcome::NotApplied)),
+            Err(_) => Err(self.sender.raft.unavailable(begun, ErrorOutcome::NotApplied)),
         }
     }
 
     /// Answers the queries of another replica.
-    pub(crate) async fn answer(
-        &self,
-        context: &ReplicaContext,
-        queries: Vec<LeaseQuery>,
-    ) -> PeerReply {
+    pub(crate) async fn answer(&self, queries: Vec<LeaseQuery>) -> PeerReply {
         if queries.len() <= QUERIES_MAX
-            && let Some(answers) = ask_lessor(&self.raft, &self.lessor, queries).await
+            && let Some(answers) = self.sender.ask_lessor(queries).await
         {
             return PeerReply::Leases(answers);
         }
-        context.raft.not_leader()
+        self.sender.raft.not_leader()
     }
 }
 
-/// Sends the queued calls in batches, until the replica stops.
-async fn run(
+/// Takes batches of queries to the leader's lessor.
+#[derive(Clone)]
+struct QuerySender {
     raft: Arc<RaftReader>,
+    /// The lessor of this replica.
     lessor: mpsc::Sender<LeaseCall>,
-    mut queue: mpsc::Receiver<PendingQuery>,
-) {
-    let overlap = Overlap::new();
-    while let Some(first) = queue.recv().await {
-        // Stop while any call still fits: one that was received cannot be put back.
-        let mut count = first.queries.len();
-        let mut batch = vec![first];
-        while count + CALL_QUERIES_MAX <= QUERIES_MAX
-            && let Ok(pending) = queue.try_recv()
-        {
-            count += pending.queries.len();
-            batch.push(pending);
-        }
-
-        let serving = serve(raft.clone(), lessor.clone(), batch);
-        overlap.run(raft.peers.timing(), serving).await;
-    }
 }
 
-/// Sends a batch until it is answered, or nobody waits for it.
-async fn serve(
-    raft: Arc<RaftReader>,
-    lessor: mpsc::Sender<LeaseCall>,
-    mut batch: Vec<PendingQuery>,
-) {
-    loop {
-        batch.retain(|pending| !pending.done.is_closed());
-        if batch.is_empty() {
-            return;
-        }
-
-        let queries: Vec<LeaseQuery> =
-            batch.iter().flat_map(|pending| &pending.queries).copied().collect();
-        let count = queries.len();
-        if let Some(answers) = ask_leader(&raft, &lessor, queries).await
-            && answers.len() == count
-        {
-            let mut answers = answers.into_iter();
-            for PendingQuery { queries, done } in batch {
-                let _ = done.send(Ok(answers.by_ref().take(queries.len()).collect()));
+impl QuerySender {
+    /// Sends the queued calls in batches, until the replica stops.
+    async fn run(self, mut queue: mpsc::Receiver<PendingQuery>) {
+        let overlap = Overlap::new();
+        while let Some(first) = queue.recv().await {
+            // Stop while any call still fits: one that was received cannot be put back.
+            let mut count = first.queries.len();
+            let mut batch = vec![first];
+            while count + CALL_QUERIES_MAX <= QUERIES_MAX
+                && let Ok(pending) = queue.try_recv()
+            {
+                count += pending.queries.len();
+                batch.push(pending);
             }
-            return;
-        }
 
-        if raft.peers.quorum().lost {
-            for pending in batch {
-                let error = raft.unavailable(runtime::now(), ErrorOutcome::NotApplied);
-                let _ = pending.done.send(Err(error));
+            let serving = self.clone().serve(batch);
+            overlap.run(self.raft.peers.timing(), serving).await;
+        }
+    }
+
+    /// Sends a batch until it is answered, or nobody waits for it.
+    async fn serve(self, mut batch: Vec<PendingQuery>) {
+        loop {
+            batch.retain(|pending| !pending.done.is_closed());
+            if batch.is_empty() {
+                return;
             }
-            return;
+
+            let queries: Vec<LeaseQuery> =
+                batch.iter().flat_map(|pending| &pending.queries).copied().collect();
+            let count = queries.len();
+            if let Some(answers) = self.ask_leader(queries).await
+                && answers.len() == count
+            {
+                let mut answers = answers.into_iter();
+                for PendingQuery { queries, done } in batch {
+                    let _ = done.send(Ok(answers.by_ref().take(queries.len()).collect()));
+                }
+                return;
+            }
+
+            if self.raft.peers.quorum().lost {
+                for pending in batch {
+                    let error = self.raft.unavailable(runtime::now(), ErrorOutcome::NotApplied);
+                    let _ = pending.done.send(Err(error));
+                }
+                return;
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
     }
-}
 
-/// Sends `queries` once. Returns `None` if the leader is unknown, does not answer, or is replaced.
-async fn ask_leader(
-    raft: &RaftReader,
-    lessor: &mpsc::Sender<LeaseCall>,
-    queries: Vec<LeaseQuery>,
-) -> Option<Answers> {
-    let leader = raft.leader_location()?;
-    let LeaderLocation::At(id, address) = &leader else {
-        return ask_lessor(raft, lessor, queries).await;
-    };
+    /// Sends `queries` once. Returns `None` if the leader is unknown, does not answer, or is replaced.
+    async fn ask_leader(&self, queries: Vec<LeaseQuery>) -> Option<Answers> {
+        let leader = self.raft.leader_location()?;
+        let LeaderLocation::At(id, address) = &leader else {
+            return self.ask_lessor(queries).await;
+        };
 
-    let request = PeerRequest::Leases(queries);
-    tokio::select! {
-        biased;
-        reply = raft.peers.ask(*id, address, &request, ANSWER_DEADLINE) => match reply {
-            Ok(PeerReply::Leases(answers)) => Some(answers),
-            _ => None,
-        },
-        () = raft.wait_until_replaced(&leader) => None,
+        let request = PeerRequest::Leases(queries);
+        tokio::select! {
+            biased;
+            reply = self.raft.peers.ask(*id, address, &request, ANSWER_DEADLINE) => match reply {
+                Ok(PeerReply::Leases(answers)) => Some(answers),
+                _ => None,
+            },
+            () = self.raft.wait_until_replaced(&leader) => None,
+        }
     }
-}
 
-async fn ask_lessor(
-    raft: &RaftReader,
-    lessor: &mpsc::Sender<LeaseCall>,
-    queries: Vec<LeaseQuery>,
-) -> Option<Answers> {
-    let (reply, answers) = oneshot::channel();
-    lessor.try_send(LeaseCall { queries, reply }).ok()?;
-    let deadline = raft.peers.deadline(ANSWER_DEADLINE);
-    tokio::time::timeout(deadline, answers).await.ok()?.ok()
+    async fn ask_lessor(&self, queries: Vec<LeaseQuery>) -> Option<Answers> {
+        let (reply, answers) = oneshot::channel();
+        self.lessor.try_send(LeaseCall { queries, reply }).ok()?;
+        let deadline = self.raft.peers.deadline(ANSWER_DEADLINE);
+        tokio::time::timeout(deadline, answers).await.ok()?.ok()
+    }
 }

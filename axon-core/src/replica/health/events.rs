@@ -12,6 +12,7 @@
 //! * A member is reported as unreachable only after it was reachable, or had time to become so.
 //!   Learners come and go, so only voters are reported.
 
+use super::findings::CLOCK_SKEW_MILLIS;
 use crate::raft::engine::types::StoredMembership;
 use crate::raft::reader::LeaderTerm;
 use crate::replica::context::ReplicaContext;
@@ -29,8 +30,6 @@ use tokio::time::Instant;
 const FIRST_REPLY_WITHIN: Duration = Duration::from_secs(3);
 /// Purges of the log are recorded at most this often.
 const PURGE_EVENT_INTERVAL: Duration = Duration::from_mins(1);
-/// A wall clock that differs by this much is reported. It is in sync again below half of that.
-const CLOCK_SKEW_MILLIS: u64 = 2_000;
 
 /// The members and the voters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -311,6 +310,7 @@ impl EventDetector {
         now.at - since < FIRST_REPLY_WITHIN && !self.unreachable.contains(&id)
     }
 
+    /// A skewed clock is in sync again below half of the limit.
     fn detect_clock_skew(&mut self, now: &ReplicaSample, events: &mut Vec<Event>) {
         for (&id, offset) in &now.clock_offsets {
             let millis = offset.unsigned_abs();

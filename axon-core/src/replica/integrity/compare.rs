@@ -27,7 +27,6 @@ use crate::machine::commands::{
 };
 use crate::mvcc::HashRecord;
 use crate::raft::engine::members::MemberEntry;
-use crate::raft::peers::PeerReport;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::replica::client::RaftClient;
 use crate::replica::context::ReplicaContext;
@@ -169,13 +168,8 @@ pub(crate) async fn run(context: Arc<ReplicaContext>, client: Arc<RaftClient>) {
 
 /// Returns the boot numbers of the other members that answer, and have caught up.
 fn running_followers(context: &ReplicaContext) -> BTreeSet<u64> {
-    let is_ready = |report: &PeerReport| report.pong.health.unready.is_none();
-    alive_peers(context).filter(is_ready).map(|report| report.pong.boot).collect()
-}
-
-pub(super) fn alive_peers(context: &ReplicaContext) -> impl Iterator<Item = PeerReport> {
-    let ids = context.raft.member_ids().into_iter();
-    ids.filter_map(|id| context.peers.alive_report(id))
+    let pongs = context.raft.alive_reports().into_iter().map(|report| report.pong);
+    pongs.filter(|pong| pong.health.unready.is_none()).map(|pong| pong.boot).collect()
 }
 
 async fn propose(client: &RaftClient, command: impl Into<Command>) -> Result<(), Error> {

@@ -5,11 +5,11 @@
 //! back (`raft/peers/rollbacks.rs`). One that has committed what its leader lacks only stops: its
 //! files have the lost writes.
 
-use super::compare::{ComparisonResult, alive_peers, evaluate};
+use super::compare::{ComparisonResult, evaluate};
 use super::repair::addresses_except;
 use crate::machine::commands::HashComparison;
 use crate::raft::admin::RaftAdmin;
-use crate::raft::peers::Proof;
+use crate::raft::peers::{PeerReport, Proof};
 use crate::replica::context::ReplicaContext;
 use crate::replica::membership::queue::ChangeQueue;
 use crate::runtime;
@@ -81,14 +81,14 @@ async fn wait_until_superseded(context: &ReplicaContext) -> NodeId {
         ticks.next().await;
 
         // In this order, the log is at least as recent as the reports and the role.
-        let mut reports: Vec<_> = alive_peers(context).map(|report| report.pong).collect();
-        reports.retain(|pong| pong.health.leader == Some(myself));
+        let mut reports = context.raft.alive_reports();
+        reports.retain(|report| report.pong.health.leader == Some(myself));
         let is_leader = context.raft.is_leader();
         let history = context.raft.log.history();
 
         // A leader that has crashed may have lost its last entries, but a running one has all.
         let last_index = history.last.map_or(0, |last| last.index);
-        for pong in reports {
+        for PeerReport { pong, .. } in reports {
             let term = pong.health.term;
             let leads = is_leader && history.leader_of(term) == Some(myself.0);
             let lacks_entries = leads && pong.applied_index > last_index;

@@ -31,7 +31,7 @@ pub(crate) async fn run(context: Arc<ReplicaContext>) {
 
     loop {
         tokio::time::sleep(pause).await;
-        pause = match scrub_once(&context, config.scrub_bytes_per_second).await {
+        pause = match scrub_once(&context).await {
             // The rows that it read before the restart may have been damaged since.
             Ok(Some(scrub)) if scrub.was_resumed() => soon,
             Ok(_) => config.scrub_interval,
@@ -43,10 +43,7 @@ pub(crate) async fn run(context: Arc<ReplicaContext>) {
 }
 
 /// Returns the completed scrub; `None` if nothing is on disk yet.
-async fn scrub_once(
-    context: &ReplicaContext,
-    bytes_per_second: u64,
-) -> Result<Option<Scrub>, StorageError> {
+async fn scrub_once(context: &ReplicaContext) -> Result<Option<Scrub>, StorageError> {
     let Some(mut scrub) = Scrub::begin(&context.state) else { return Ok(None) };
     let begun = runtime::now();
 
@@ -77,7 +74,8 @@ async fn scrub_once(
             return Ok(Some(scrub));
         }
 
-        let due = Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64);
+        let due =
+            Duration::from_secs_f64(bytes as f64 / context.config.scrub_bytes_per_second as f64);
         tokio::time::sleep_until(begun + due).await;
     }
 }

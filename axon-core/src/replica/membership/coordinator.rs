@@ -42,7 +42,7 @@ pub(crate) async fn run(
     mut queue: mpsc::Receiver<MembershipChange>,
 ) {
     let mut ticks = context.ticks.clone();
-    let roles = RoleTracker::new(context.config.remove_after);
+    let roles = RoleTracker::new();
     let mut coordinator =
         Coordinator { context, client, admin, joins: Joins::default(), roles, resumed_term: None };
 

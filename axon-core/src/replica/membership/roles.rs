@@ -38,7 +38,6 @@ const PASSED_OVER_FOR: Duration = Duration::from_secs(1);
 
 /// What a replica remembers about the members.
 pub(super) struct RoleTracker {
-    remove_after: Option<Duration>,
     records: BTreeMap<NodeId, MemberRecord>,
     observed_at: Instant,
 }
@@ -89,8 +88,8 @@ impl MemberRecord {
 }
 
 impl RoleTracker {
-    pub(super) fn new(remove_after: Option<Duration>) -> Self {
-        Self { remove_after, records: BTreeMap::new(), observed_at: runtime::now() }
+    pub(super) fn new() -> Self {
+        Self { records: BTreeMap::new(), observed_at: runtime::now() }
     }
 
     /// Observes the members, and makes the next change if this replica is the leader.
@@ -189,7 +188,7 @@ impl RoleTracker {
             leader: context.raft.id(),
             voters_wanted: context.raft.voters_wanted(),
             is_cluster_new: context.clocks.is_cluster_new(),
-            remove_after: self.remove_after,
+            remove_after: context.config.remove_after,
         }
     }
 

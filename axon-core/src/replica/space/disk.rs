@@ -27,7 +27,7 @@
 use crate::config::Config;
 use crate::deadlines::TICK;
 use crate::error::StorageError;
-use crate::mvcc::{COMMIT_BYTES, Checkpointer};
+use crate::mvcc::COMMIT_BYTES;
 use crate::raft::disk_guard::WritePolicy;
 use crate::raft::peers::is_majority;
 use crate::replica::context::ReplicaContext;
@@ -137,26 +137,26 @@ impl Watermarks {
 #[derive(Clone)]
 struct OwnDisk {
     reserve: Reserve,
-    checkpointer: Checkpointer,
-    config: Arc<Config>,
+    context: Arc<ReplicaContext>,
 }
 
 impl OwnDisk {
     /// Measures the disk, and creates or releases the reserve. Returns `policy` with the
     /// results. Blocks on the disk.
     fn measure_and_adjust(&self, policy: WritePolicy) -> Result<WritePolicy, StorageError> {
+        let ReplicaContext { checkpointer, config, .. } = &*self.context;
         let disk = DiskSample {
             space: self.reserve.space()?,
             reserved: self.reserve.bytes()?,
-            reusable: self.checkpointer.reusable_bytes(),
-            state_bytes: self.checkpointer.file_bytes(),
-            is_postponed: self.checkpointer.is_postponed(),
+            reusable: checkpointer.reusable_bytes(),
+            state_bytes: checkpointer.file_bytes(),
+            is_postponed: checkpointer.is_postponed(),
         };
-        let watermarks = Watermarks::of(&self.config, disk.space.total);
+        let watermarks = Watermarks::of(config, disk.space.total);
         let level = watermarks.level(disk, policy.own.level);
 
         if level >= DiskPressure::Mild {
-            self.checkpointer.release_costly_pins();
+            checkpointer.release_costly_pins();
         }
 
         let wanted = watermarks.reserve_at(disk, level);
@@ -180,7 +180,7 @@ impl OwnDisk {
         // after the checkpoints of everything that is applied.
         let usable = if disk.is_postponed { 0 } else { free };
         let capacity = usable.saturating_sub(COMMIT_BYTES);
-        let room = usable.saturating_sub(self.checkpointer.needed_bytes());
+        let room = usable.saturating_sub(checkpointer.needed_bytes());
         let shortfall =
             watermarks.high.saturating_sub(disk.space.free + disk.reserved + disk.reusable);
 
@@ -194,7 +194,7 @@ impl OwnDisk {
     }
 
     /// Returns `policy` with the current state of this disk.
-    async fn update(&self, policy: WritePolicy, events: &EventBuffer) -> WritePolicy {
+    async fn update(&self, policy: WritePolicy) -> WritePolicy {
         let disk = self.clone();
         let measure = move || disk.measure_and_adjust(policy);
         let measured = match runtime::blocking(measure).await {
@@ -211,7 +211,7 @@ impl OwnDisk {
         if let Some(space) = measured.space
             && measured.own.is_low() != policy.own.is_low()
         {
-            record_change(events, space, measured.own);
+            record_change(&self.context.events, space, measured.own);
         }
         measured
     }
@@ -220,17 +220,14 @@ impl OwnDisk {
 /// Checks the disk of `reserve`, if there is one, and the disks of the other voters, until the
 /// replica stops.
 pub(crate) async fn run(context: Arc<ReplicaContext>, reserve: Option<Reserve>) {
-    let config = context.config.clone();
-    let checkpointer = context.checkpointer.clone();
-    let disk =
-        reserve.map(|reserve| OwnDisk { reserve, checkpointer: checkpointer.clone(), config });
+    let disk = reserve.map(|reserve| OwnDisk { reserve, context: context.clone() });
     let mut ticks = context.ticks.clone();
     let mut high_pressure = ConditionTimer::default();
 
     loop {
         let mut policy = context.disk_guard.policy();
         if let Some(disk) = &disk {
-            policy = disk.update(policy, &context.events).await;
+            policy = disk.update(policy).await;
         }
         policy = among_voters(&context, policy);
 
@@ -241,13 +238,13 @@ pub(crate) async fn run(context: Arc<ReplicaContext>, reserve: Option<Reserve>) 
         // the room as well, but does not run when another process fills the disk.
         let Headroom { level, capacity, room, .. } = policy.own;
         if level >= DiskPressure::Moderate || room < capacity / 2 {
-            let checkpointer = checkpointer.clone();
+            let checkpointer = context.checkpointer.clone();
             runtime::blocking(move || checkpointer.hurry()).await;
 
             // A replica whose log does not change ticks rarely, and writes may be waiting.
             let _ = tokio::time::timeout(TICK, ticks.next()).await;
         } else {
-            checkpointer.relax();
+            context.checkpointer.relax();
             ticks.next().await;
         }
     }
@@ -280,11 +277,8 @@ fn among_voters(context: &ReplicaContext, policy: WritePolicy) -> WritePolicy {
     let mut disks = BTreeMap::from([(context.raft.id(), policy.own)]);
     let mut lacks_deletes = false;
 
-    for id in context.raft.member_ids() {
-        let Some(report) = context.peers.alive_report(id) else {
-            continue;
-        };
-        disks.insert(id, report.pong.disk);
+    for report in context.raft.alive_reports() {
+        disks.insert(report.pong.id, report.pong.disk);
 
         // A peer that is ahead and has a smaller state has applied deletes that this one lacks.
         let is_smaller = report.pong.state_bytes < own_bytes - own_bytes / SMALLER_DIVISOR;

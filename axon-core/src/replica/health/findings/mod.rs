@@ -30,8 +30,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// Number of elections, or of restarts of one member, within [`REPEATED_WITHIN`] that is a finding.
 const REPEATED_COUNT: usize = 3;
 const REPEATED_WITHIN: Duration = Duration::from_mins(1);
-/// The offset from the median of the members' clocks that is a finding.
-const CLOCK_SKEW_MILLIS: u64 = 2_000;
+/// The offset between members' clocks that is reported.
+pub(super) const CLOCK_SKEW_MILLIS: u64 = 2_000;
 /// The round trip from the leader at which a voter counts as distant.
 const DISTANT: Duration = Duration::from_millis(50);
 

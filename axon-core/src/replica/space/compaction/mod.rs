@@ -117,11 +117,9 @@ fn gather(context: &ReplicaContext, limit: u64, pressure_for: Option<Duration>) 
     let mut disks = BTreeMap::from([(context.raft.id(), policy.own.level)]);
     let mut has_damaged_peer = false;
 
-    for id in context.raft.member_ids() {
-        if let Some(report) = context.peers.alive_report(id) {
-            disks.insert(id, report.pong.disk.level);
-            has_damaged_peer |= report.pong.is_damaged;
-        }
+    for report in context.raft.alive_reports() {
+        disks.insert(report.pong.id, report.pong.disk.level);
+        has_damaged_peer |= report.pong.is_damaged;
     }
 
     Evidence {
