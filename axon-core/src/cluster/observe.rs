@@ -52,7 +52,7 @@ impl Cluster {
         if let Ok(replica) = self.inner.running() {
             metrics.status = Some(health::status(&replica.context));
             metrics.health = Some(health::view(&replica.context).health());
-            metrics.alerts = replica.context.findings.borrow().alerts.clone();
+            metrics.alerts.clone_from(&replica.context.findings.borrow().alerts);
             health::add_metrics(&replica.context, &mut metrics);
             metrics.pending_proposals = replica.client.pending();
 

@@ -175,7 +175,7 @@ impl Local {
                     || replica.context.raft.id() == NodeId::FIRST => {}
             // While a replica copies the state, existing keys would look absent.
             ReadConsistency::Local => {
-                Box::pin(replica.context.raft.wait_until_joined(left)).await?
+                Box::pin(replica.context.raft.wait_until_joined(left)).await?;
             }
         }
 

@@ -151,7 +151,7 @@ impl QuerySender {
         }
     }
 
-    /// Sends `queries` once. Returns `None` if the leader is unknown, does not answer, or is replaced.
+    /// Sends `queries` once. Returns `None` if the leader is unknown, silent or replaced.
     async fn ask_leader(&self, queries: Vec<LeaseQuery>) -> Option<Answers> {
         let leader = self.raft.leader_location()?;
         let LeaderLocation::At(id, address) = &leader else {

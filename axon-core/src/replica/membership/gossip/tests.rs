@@ -69,7 +69,8 @@ impl TestNetwork {
 
     async fn run_round(&mut self) {
         let round = self.round;
-        for address in Vec::from_iter(self.nodes.keys().cloned()) {
+        let addresses: Vec<String> = self.nodes.keys().cloned().collect();
+        for address in addresses {
             let node = self.node(&address);
             node.own.heartbeat += 1;
             node.own.generation = node.table.begin_round(node.own.clone());
