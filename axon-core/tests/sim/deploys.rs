@@ -75,6 +75,8 @@ async fn scenario(seed: u64) -> RunReport {
         service.wait_until_whole().await;
     }
 
+    // A slow sync that began during the last fault may outlast it.
+    sleep(Duration::from_millis(SYNC_MILLIS_MAX)).await;
     sim.stop_clients();
     counting.await.unwrap();
     sim.tear_down().await;
