@@ -199,7 +199,7 @@ pub(crate) struct Claim {
 /// What a replica knows about a member that seems to have moved to another address.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Move {
-    /// Whether another process with the member's id answers at the old address.
+    /// Whether another process with the member's id and durable entries answers at the old address.
     pub(crate) has_twin: bool,
     /// The last entry of the process at the new address.
     pub(crate) last_index: u64,

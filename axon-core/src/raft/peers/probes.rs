@@ -88,7 +88,7 @@ impl Peers {
         matches!(reply, Some(PeerReply::Identity { .. }))
     }
 
-    /// Pings the member `id` at its `new` address, and then at its `old` one. Returns `None` if it
+    /// Pings the member `id` at its `old` address, and then at its `new` one. Returns `None` if it
     /// does not answer at the new address.
     pub(crate) async fn probe_move(
         &self,
@@ -96,14 +96,17 @@ impl Peers {
         old: Option<&str>,
         new: &str,
     ) -> Option<Move> {
-        // Read this before the ping, since a later report may be ahead of the reply.
+        // Read each durable index before the logs that are compared with it, since those may grow.
         let durable_index = self.rollbacks.durable_index(id);
-        let moved = self.ping_at(id, new).await?;
-
         let original = match old {
-            Some(old) => self.ping_at(id, old).await.filter(|pong| pong.boot != moved.boot),
+            Some(old) => self.ping_at(id, old).await,
             None => None,
         };
+        let moved = self.ping_at(id, new).await?;
+
+        // If gossip has let the new process work as the member, the original is now the old copy.
+        let original =
+            original.filter(|pong| pong.boot != moved.boot && pong.last_index >= durable_index);
         let is_own_twin = id == self.myself.id && moved.boot != self.myself.boot;
         Some(Move {
             has_twin: original.is_some() || is_own_twin,
