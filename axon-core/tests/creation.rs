@@ -3,13 +3,13 @@
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::testing::FaultyDisk;
 use axon_core::{Builder, Cluster, Error};
-use axon_testkit::bucket::FaultyBucket;
+use axon_testkit::bucket::{Behavior, FaultyBucket};
 use axon_testkit::{DEADLINE, copy_directory, replicas, simulate};
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 const MEMBERS: [&str; 3] = ["n1", "n2", "n3"];
 /// Much longer than a node takes to join or to create a cluster.
@@ -155,6 +155,31 @@ fn no_cluster_is_created_beside_an_archived_one() {
         let empty = describe().start().await.unwrap();
         assert!(why_refused(&empty).await.contains("the archive already contains"));
         why_waiting(&empty).await;
+    });
+}
+
+#[test]
+fn a_request_waits_for_an_unavailable_archive_but_not_for_a_forbidden_one() {
+    simulate(1, async {
+        let machines = Machines::new();
+        let bucket = FaultyBucket::default();
+        let node = machines.empty(1).members(["n1"]).archive(bucket.archive());
+        let node = node.start().await.unwrap();
+
+        bucket.set(Behavior::Denies);
+        let begun = Instant::now();
+        assert!(why_refused(&node).await.contains("no access to the archive"));
+        assert!(begun.elapsed() < OBSERVATION / 2);
+
+        bucket.set(Behavior::Throttles);
+        assert!(why_refused(&node).await.contains("the archive is unavailable"));
+
+        let recover = async {
+            sleep(OBSERVATION / 2).await;
+            bucket.set(Behavior::Healthy);
+        };
+        let (created, ()) = tokio::join!(node.create_cluster(OBSERVATION), recover);
+        created.unwrap();
     });
 }
 

@@ -11,6 +11,7 @@
 //!   becomes a learner (`replica/membership/announce.rs`).
 
 use super::bootstrap::{self, CreationRequest, JoiningNode, PollRounds};
+use super::plugins::Obstacle;
 use super::startup::{self, Environment, OpenedReplica};
 use crate::config::{Config, Origin};
 use crate::deadlines::{CHANGE_DEADLINE, JOIN_PAUSE_MAX};
@@ -231,27 +232,30 @@ impl Joiner<'_> {
 
         if let Some(request) = request {
             identity.cluster_id = request.cluster_id;
-            let refused = |reason| PeerReply::Refused { reason };
-            request.answer(decided.clone().map_or_else(refused, |()| PeerReply::Done));
+            request.answer(match decided.clone() {
+                Ok(()) => PeerReply::Done,
+                Err(Obstacle::Passing(reason)) => PeerReply::Unavailable(reason),
+                Err(Obstacle::Lasting(reason)) => PeerReply::Refused { reason },
+            });
         }
 
-        decided?;
+        decided.map_err(|obstacle| obstacle.to_string())?;
         tracing::info!("creating cluster {}: no listed member has one", identity.cluster_id);
         Ok(identity)
     }
 
-    async fn decide_to_create(&self, joining_node: &JoiningNode) -> Result<(), String> {
+    async fn decide_to_create(&self, joining_node: &JoiningNode) -> Result<(), Obstacle> {
         // The archive is asked first, because the decision cannot be taken back. If the archive
         // allows no cluster yet, this node must go on answering that it has none.
         let before = joining_node.decision();
         let allowed = self.environment.plugins.check_creation(self.config).await;
-        allowed.inspect_err(|reason| tracing::error!("{reason}"))?;
+        allowed.inspect_err(|obstacle| tracing::error!("{obstacle}"))?;
 
         if let Some(address) = joining_node.introduced_member() {
-            return Err(format!("a cluster exists, with a member at {address}"));
+            return Err(Obstacle::Lasting(format!("a cluster exists, with a member at {address}")));
         }
         if !joining_node.try_decide(before) {
-            return Err("another node has this node's address".into());
+            return Err(Obstacle::Lasting("another node has this node's address".into()));
         }
         Ok(())
     }

@@ -256,8 +256,8 @@ impl Lifecycle {
         let has_no_cluster = |path| !DataDir::holds_replica(path) && !DataDir::is_quarantined(path);
         let is_empty = config.data_dir.as_deref().is_some_and(has_no_cluster);
         if is_empty && matches!(config.origin, Origin::Init(_)) {
-            let refusal = |reason| ConfigError::new("archive", reason);
-            plugins.check_creation(&config).await.map_err(refusal)?;
+            let allowed = plugins.check_creation(&config).await;
+            allowed.map_err(|obstacle| ConfigError::new("archive", obstacle.to_string()))?;
         }
 
         let has_network = plugins.transport.is_some() || config.listen.is_some();

@@ -14,6 +14,16 @@ use std::sync::Arc;
 
 type WrapTransport = dyn Fn(Arc<dyn Transport>) -> Arc<dyn Transport> + Send + Sync;
 
+/// Why no cluster may be created now.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{0}")]
+pub(super) enum Obstacle {
+    /// A request to create the cluster waits for it to pass.
+    #[cfg_attr(not(feature = "archive"), allow(dead_code, reason = "for the archive"))]
+    Passing(String),
+    Lasting(String),
+}
+
 /// Components that replace the built-in ones.
 #[derive(Clone, Default)]
 pub(crate) struct Plugins {
@@ -39,7 +49,7 @@ impl Plugins {
 
     /// Returns why no cluster may be created now, if there is a reason.
     #[cfg(feature = "archive")]
-    pub(super) async fn check_creation(&self, config: &Config) -> Result<(), String> {
+    pub(super) async fn check_creation(&self, config: &Config) -> Result<(), Obstacle> {
         let Some(archive) = &self.archive else { return Ok(()) };
 
         // A replica in memory cannot have lost a disk.
@@ -47,23 +57,27 @@ impl Plugins {
             return Ok(());
         }
 
-        let unreadable =
-            |error| format!("cannot create a cluster until the archive can be read: {error}");
-        let clusters = archive.clusters().await.map_err(unreadable)?;
+        let clusters = archive.clusters().await.map_err(|error| {
+            let reason = format!("cannot create a cluster until the archive can be read: {error}");
+            match error {
+                crate::archive::ArchiveError::Unavailable(_) => Obstacle::Passing(reason),
+                _ => Obstacle::Lasting(reason),
+            }
+        })?;
         let Some(archived) = clusters.first() else { return Ok(()) };
 
-        Err(format!(
+        Err(Obstacle::Lasting(format!(
             "refusing to create a cluster, because the archive already contains cluster \
              {archived}: check that the data directory is mounted. If every node has lost its \
              data, restore the data on one node with `axon-server restore` \
              (`Builder::restore_archive` in the library). To start an empty cluster, use a \
              different archive path"
-        ))
+        )))
     }
 
     #[cfg(not(feature = "archive"))]
     #[allow(clippy::unused_async, clippy::unused_self, reason = "as with the feature")]
-    pub(super) async fn check_creation(&self, _: &Config) -> Result<(), String> {
+    pub(super) async fn check_creation(&self, _: &Config) -> Result<(), Obstacle> {
         Ok(())
     }
 }
