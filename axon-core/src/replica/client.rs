@@ -3,9 +3,7 @@
 use super::context::ReplicaContext;
 use crate::deadlines::{COMMANDS_DEADLINE, PAUSED_READ_DEADLINE};
 use crate::error::{Error, Limit, Rejection};
-use crate::machine::commands::{
-    Bootstrap, CLUSTER_VERSION, Command, LoggedCommand, Outcome, Upgrade,
-};
+use crate::machine::commands::{Bootstrap, CLUSTER_VERSION, LoggedCommand, Outcome, Upgrade};
 use crate::raft::leader_writer::LeaderWriter;
 use crate::raft::proposer::{Admitted, Proposer};
 use crate::raft::read_index::ReadIndex;
@@ -70,15 +68,6 @@ impl RaftClient {
             log_result(&self.context.peers.myself().name, &trace, begun.elapsed(), &result);
         }
         result.map_err(|error| health::unless_repairing(&self.context, error))
-    }
-
-    /// Writes a [housekeeping](crate::raft::disk_guard) command, if this replica is the leader.
-    /// The command must be safe to apply twice.
-    pub(crate) async fn write_housekeeping(
-        &self,
-        command: impl Into<Command>,
-    ) -> Result<(), Error> {
-        self.writer.write_housekeeping(command.into()).await
     }
 
     /// Returns once this replica has applied every write that was acknowledged before the call.

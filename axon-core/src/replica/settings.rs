@@ -1,11 +1,11 @@
 //! The background work for the settings and the quotas of the cluster.
 
-use super::client::RaftClient;
 use super::context::ReplicaContext;
 use crate::deadlines::{SETTLED_AFTER, VOTERS_ANSWER_DEADLINE};
 use crate::machine::commands::{AdoptVoters, ChangeSettings, CountUsage};
 use crate::machine::metadata::VERSION_2;
 use crate::machine::settings::ConfiguredVoters;
+use crate::raft::leader_writer::LeaderWriter;
 use crate::raft::peers::PeerReport;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::replica::health;
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 /// replica is the leader, counts the usage of new quotas, sets `archive_expected` once all members
 /// have an archive, and sets `voters` once all are configured with a new number. Runs until the
 /// replica stops.
-pub(crate) async fn run(context: Arc<ReplicaContext>, client: Arc<RaftClient>) {
+pub(crate) async fn run(context: Arc<ReplicaContext>, writer: Arc<LeaderWriter>) {
     let mut ticks = context.ticks.clone();
 
     // A replica that lags behind the leader may have outdated settings, so wait for it.
@@ -46,11 +46,11 @@ pub(crate) async fn run(context: Arc<ReplicaContext>, client: Arc<RaftClient>) {
             was_ever_expected = true;
         }
         if !was_ever_expected {
-            expect_archive_if_possible(&context, &client).await;
+            expect_archive_if_possible(&context, &writer).await;
         }
 
-        count_new_quotas(&context, &client).await;
-        poll.adopt_if_agreed(&context, &client).await;
+        count_new_quotas(&context, &writer).await;
+        poll.adopt_if_agreed(&context, &writer).await;
         ticks.next().await;
     }
 }
@@ -65,7 +65,7 @@ struct VoterPoll {
 
 impl VoterPoll {
     /// Records this leader's number through the log, if it is new and all members agree.
-    async fn adopt_if_agreed(&mut self, context: &ReplicaContext, client: &RaftClient) {
+    async fn adopt_if_agreed(&mut self, context: &ReplicaContext, writer: &LeaderWriter) {
         let Some(stored) = context.state.settings() else { return };
         let is_new = stored.configured_voters != Some(self.own);
         let can_adopt = context.raft.is_leader() && context.state.cluster_version() >= VERSION_2;
@@ -74,7 +74,7 @@ impl VoterPoll {
         }
 
         let adopt = AdoptVoters { configured: self.own, voters: context.initial_settings.voters };
-        if let Err(error) = client.write_housekeeping(adopt).await {
+        if let Err(error) = writer.write_housekeeping(adopt.into()).await {
             return tracing::debug!("postponed adopting the configured number of voters: {error}");
         }
 
@@ -126,21 +126,21 @@ async fn ask_configured_voters(context: &ReplicaContext, id: NodeId) -> Option<C
 }
 
 /// Sets `archive_expected` through the log, if this replica leads and all members can archive.
-async fn expect_archive_if_possible(context: &ReplicaContext, client: &RaftClient) {
+async fn expect_archive_if_possible(context: &ReplicaContext, writer: &LeaderWriter) {
     if !context.raft.is_leader() || !all_can_archive(context) {
         return;
     }
 
     let changes = vec![Change::ArchiveExpected(true)];
-    if let Err(error) = client.write_housekeeping(ChangeSettings { changes }).await {
+    if let Err(error) = writer.write_housekeeping(ChangeSettings { changes }.into()).await {
         tracing::debug!("postponed setting `archive-expected`: {error}");
     }
 }
 
 /// Counts the usage of new quotas, one log entry at a time, for as long as this replica leads.
-async fn count_new_quotas(context: &ReplicaContext, client: &RaftClient) {
+async fn count_new_quotas(context: &ReplicaContext, writer: &LeaderWriter) {
     while context.raft.is_leader() && context.state.quotas().next_uncounted().is_some() {
-        if let Err(error) = client.write_housekeeping(CountUsage).await {
+        if let Err(error) = writer.write_housekeeping(CountUsage.into()).await {
             tracing::debug!("postponed counting quota usage: {error}");
             return;
         }

@@ -156,10 +156,11 @@ impl InactiveReplica {
         tasks.spawn("gossip", replica.gossip.clone().run());
 
         // Space, expiry and settings
+        let writer = &client.writer;
         tasks.spawn("disk space", disk::run(context.clone(), parts.reserve));
-        tasks.spawn("compaction", compaction::run(context.clone(), client.clone()));
-        tasks.spawn("idempotency keys", idempotency_keys::run(context.clone(), client.clone()));
-        tasks.spawn("settings", settings::run(context.clone(), client.clone()));
+        tasks.spawn("compaction", compaction::run(context.clone(), writer.clone()));
+        tasks.spawn("idempotency keys", idempotency_keys::run(context.clone(), writer.clone()));
+        tasks.spawn("settings", settings::run(context.clone(), writer.clone()));
 
         // Integrity
         tasks.spawn("state comparison", compare::run(context.clone(), client.clone()));

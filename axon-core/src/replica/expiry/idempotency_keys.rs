@@ -6,22 +6,22 @@
 use crate::error::Error;
 use crate::machine::commands::ExpireIdempotencyKeys;
 use crate::machine::metadata::VERSION_3;
-use crate::replica::client::RaftClient;
+use crate::raft::leader_writer::LeaderWriter;
 use crate::replica::context::ReplicaContext;
 use crate::store::RETRY_KEY_LIFETIME;
 use std::sync::Arc;
 
 /// Runs until the replica stops.
-pub(crate) async fn run(context: Arc<ReplicaContext>, client: Arc<RaftClient>) {
+pub(crate) async fn run(context: Arc<ReplicaContext>, writer: Arc<LeaderWriter>) {
     loop {
         tokio::time::sleep(RETRY_KEY_LIFETIME).await;
-        if let Err(error) = remove_expired(&context, &client).await {
+        if let Err(error) = remove_expired(&context, &writer).await {
             tracing::debug!("the removal of expired idempotency keys is postponed: {error}");
         }
     }
 }
 
-async fn remove_expired(context: &ReplicaContext, client: &RaftClient) -> Result<(), Error> {
+async fn remove_expired(context: &ReplicaContext, writer: &LeaderWriter) -> Result<(), Error> {
     if context.state.cluster_version() < VERSION_3 {
         return Ok(());
     }
@@ -31,7 +31,7 @@ async fn remove_expired(context: &ReplicaContext, client: &RaftClient) -> Result
     let mut previous = u64::MAX;
     while context.raft.is_leader() && (1..previous).contains(&count()) {
         previous = count();
-        client.write_housekeeping(ExpireIdempotencyKeys).await?;
+        writer.write_housekeeping(ExpireIdempotencyKeys.into()).await?;
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ use crate::error::Error;
 use crate::machine::clock::ClusterTime;
 use crate::machine::commands::{Command, Compact, SWEEP_REVISIONS_MAX, Sweep};
 use crate::mvcc::View;
-use crate::replica::client::RaftClient;
+use crate::raft::leader_writer::LeaderWriter;
 use crate::replica::context::ReplicaContext;
 use crate::runtime::{self, Backoff, ConditionTimer};
 use crate::settings::Settings;
@@ -61,7 +61,7 @@ const REPORT_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Keeps the history within the cluster's settings while this replica is the leader. Runs until the
 /// replica stops.
-pub(crate) async fn run(context: Arc<ReplicaContext>, client: Arc<RaftClient>) {
+pub(crate) async fn run(context: Arc<ReplicaContext>, writer: Arc<LeaderWriter>) {
     let mut pause = TICK;
     let mut failures = 0;
     let mut progress = CompactionProgress::default();
@@ -97,7 +97,7 @@ pub(crate) async fn run(context: Arc<ReplicaContext>, client: Arc<RaftClient>) {
             context.events.record(EventKind::HistoryShortened, text);
         }
 
-        match round(&context, &client, age, budget, &mut progress).await {
+        match round(&context, &writer, age, budget, &mut progress).await {
             Ok(()) => {
                 failures = 0;
                 pause = if is_under_pressure { SHORTEN_PAUSE } else { TICK };
@@ -139,7 +139,7 @@ fn gather(context: &ReplicaContext, limit: u64, pressure_for: Option<Duration>) 
 /// leader.
 async fn round(
     context: &ReplicaContext,
-    client: &RaftClient,
+    writer: &LeaderWriter,
     age: Duration,
     budget: u64,
     progress: &mut CompactionProgress,
@@ -169,7 +169,7 @@ async fn round(
             verify_unswept(context, extent).await?;
             verified = extent.compacted;
         }
-        try_join_all(batches.into_iter().map(|batch| client.write_housekeeping(batch))).await?;
+        try_join_all(batches.into_iter().map(|batch| writer.write_housekeeping(batch))).await?;
     }
     Ok(())
 }
