@@ -183,8 +183,8 @@ impl Store {
     /// Returns a snapshot of the store at `revision`. Waits for the revision on a replica that is
     /// behind.
     ///
-    /// The content of a revision never changes. So a replica that has applied it answers without
-    /// the leader, whatever the read consistency of this handle.
+    /// A replica that has applied the revision answers without the leader, whatever the read
+    /// consistency. The content never changes, except that keys overdue for deletion are hidden.
     ///
     /// Cancel safe.
     ///

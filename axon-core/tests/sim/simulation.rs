@@ -81,6 +81,8 @@ pub struct Simulation {
     failure: Mutex<Option<CheckFailure>>,
     /// The number of membership changes and leadership transfers that the nemesis has in flight.
     pub changes_in_flight: AtomicUsize,
+    /// The keys that clients have tried to store with a time to live.
+    pub expiring_keys: Mutex<Vec<String>>,
     clients_stopped: AtomicBool,
     root: TempDir,
 }
@@ -198,6 +200,7 @@ impl Simulation {
             links: Mutex::default(),
             failure: Mutex::default(),
             changes_in_flight: AtomicUsize::new(0),
+            expiring_keys: Mutex::default(),
             clients_stopped: AtomicBool::new(false),
             root,
         })

@@ -43,7 +43,8 @@ pub async fn sample(sim: Arc<Simulation>, mut rng: Rng) -> Samples {
         // `run` waits for a paused replica to resume before its deadline starts, so it needs a
         // second timeout around it.
         let revisions_back = rng.below(4);
-        let reading = instance.run(SAMPLE_INTERVAL, read(instance.cluster.store(), revisions_back));
+        let reading = read(sim.clone(), instance.cluster.store(), revisions_back);
+        let reading = instance.run(SAMPLE_INTERVAL, reading);
         if let Ok(Some(Ok(sample))) = timeout(2 * SAMPLE_INTERVAL, reading).await {
             samples.insert(sample.revision, sample.contents);
         }
@@ -53,25 +54,41 @@ pub async fn sample(sim: Arc<Simulation>, mut rng: Rng) -> Samples {
 
 /// Reads an earlier revision if the history still has it, and otherwise the current one. An earlier
 /// revision may be in the middle of a log entry, where a restore must be able to stop too.
-async fn read(store: Store, revisions_back: u64) -> Result<RevisionSample, Error> {
+async fn read(
+    sim: Arc<Simulation>,
+    store: Store,
+    revisions_back: u64,
+) -> Result<RevisionSample, Error> {
     let store = store.with_consistency(ReadConsistency::Local);
     let current = store.snapshot().await?;
     let earlier = Revision(current.revision().0.saturating_sub(revisions_back).max(1));
     let snapshot = store.snapshot_at(earlier).await.unwrap_or(current);
 
-    let contents = snapshot.prefix("").stream().await?.try_collect().await?;
+    let mut contents: Vec<_> = snapshot.prefix("").stream().await?.try_collect().await?;
+
+    // A read hides a key that has expired, but the revision has it until the leader deletes it.
+    let expiring_keys = sim.expiring_keys.lock().unwrap().clone();
+    for key in expiring_keys {
+        if let Err(position) =
+            contents.binary_search_by(|listed| listed.key.as_ref().cmp(key.as_bytes()))
+            && let Some(newest) = snapshot.history(key, None, 1).await?.pop()
+            && let Some(hidden) = newest.key_value
+        {
+            contents.insert(position, hidden);
+        }
+    }
     Ok(RevisionSample { revision: snapshot.revision(), contents })
 }
 
 /// Restores the last revision and some of the `samples`, and compares their contents. Returns the
 /// number of restores.
 pub async fn check(
-    sim: &Simulation,
+    sim: &Arc<Simulation>,
     bucket: &FaultyBucket,
     mut samples: Samples,
 ) -> Result<usize, String> {
     let revisions_back = 0;
-    let last = read(sim.running()[0].cluster.store(), revisions_back)
+    let last = read(sim.clone(), sim.running()[0].cluster.store(), revisions_back)
         .await
         .map_err(|error| error.to_string())?;
 

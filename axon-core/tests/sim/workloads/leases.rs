@@ -115,6 +115,8 @@ impl SimLeaseClient {
     /// Stores `key` with a time to live, extends that, and checks that it does not expire early.
     async fn put_expiring(&mut self, key: String) {
         let Some(instance) = self.sim.random_instance(&mut self.rng) else { return };
+        self.sim.expiring_keys.lock().unwrap().push(key.clone());
+
         let mut valid_until = runtime::now();
         for ttl in [self.random_ttl(), TTL_MAX] {
             valid_until = runtime::now() + ttl - CLOCK_ERROR;
