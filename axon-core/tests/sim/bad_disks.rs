@@ -87,10 +87,9 @@ impl BadDiskRun {
     /// Starts a cluster with one of the `sizes`.
     async fn start(seed: u64, sizes: &[u64]) -> Self {
         let mut rng = Rng::new(seed);
-        let mut plan = RunPlan::random(&mut rng);
+        let mut plan = RunPlan::random_with_reliable_channels(&mut rng);
         plan.replicas = one_of(&mut rng, sizes);
         plan.shrink = 0;
-        plan.network.break_probability = 0.0;
         plan.config.scrub_interval = SCRUB_INTERVAL;
 
         let sim = Simulation::new(plan);

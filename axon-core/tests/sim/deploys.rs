@@ -44,9 +44,7 @@ pub fn run(seed: u64) -> RunReport {
 
 async fn scenario(seed: u64) -> RunReport {
     let mut rng = Rng::new(seed);
-    let mut plan = RunPlan::random(&mut rng);
-    plan.network.break_probability = 0.0;
-    let sim = Simulation::new(plan);
+    let sim = Simulation::new(RunPlan::random_with_reliable_channels(&mut rng));
     sim.set_link_faults(sim.plan.network);
 
     // One service in four has a single process, and the same settings as the others.

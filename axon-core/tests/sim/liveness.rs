@@ -47,9 +47,8 @@ pub fn run(seed: u64) -> RunReport {
 
 async fn scenario(seed: u64) -> RunReport {
     let mut rng = Rng::new(seed);
-    let mut plan = RunPlan::random(&mut rng);
+    let mut plan = RunPlan::random_with_reliable_channels(&mut rng);
     plan.shrink = 0;
-    plan.network.break_probability = 0.0;
 
     let sim = Simulation::new(plan);
     create_cluster(&sim).await;

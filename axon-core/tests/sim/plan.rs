@@ -153,6 +153,13 @@ impl RunPlan {
         }
     }
 
+    /// Like [`random`](Self::random), but a channel breaks only if the scenario breaks it.
+    pub fn random_with_reliable_channels(rng: &mut Rng) -> Self {
+        let mut plan = Self::random(rng);
+        plan.network.break_probability = 0.0;
+        plan
+    }
+
     /// Replaces all clients with some that use leases and locks, and some that write in bulk.
     pub fn with_lessees(self) -> Self {
         Self { clients: 0, watchers: 0, lessees: 4, bulk_writers: 2, ..self }

@@ -41,11 +41,11 @@ pub fn run(seed: u64) -> RunReport {
 
 async fn scenario(seed: u64) -> RunReport {
     let mut rng = Rng::new(seed);
-    let mut plan = RunPlan::random(&mut rng);
+
+    // A broken channel could make a shutdown miss its deadline. `disturb` breaks channels instead.
+    let mut plan = RunPlan::random_with_reliable_channels(&mut rng);
     plan.replicas = VOTERS as u64;
     plan.config = fill!(Config { remove_after: Some(Duration::from_secs(5 + rng.below(10))) });
-    // A broken channel could make a shutdown miss its deadline. `disturb` breaks channels instead.
-    plan.network.break_probability = 0.0;
 
     let sim = Simulation::new(plan);
     sim.set_link_faults(sim.plan.network);

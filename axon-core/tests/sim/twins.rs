@@ -199,8 +199,7 @@ struct Machines {
 
 impl Machines {
     async fn create(mut rng: Rng, count: u64) -> Self {
-        let mut plan = RunPlan::random(&mut rng);
-        plan.network.break_probability = 0.0;
+        let mut plan = RunPlan::random_with_reliable_channels(&mut rng);
         plan.shrink = 0;
         plan.config = fill!(Config { log_retention_bytes: 64 << 10 });
         let sim = Simulation::new(plan);

@@ -65,8 +65,7 @@ impl Deployment {
     /// Starts the nodes, and waits until they have created a cluster.
     pub async fn create(mut rng: Rng) -> Self {
         // Heartbeats of idle replicas take most of the time, so make them rare.
-        let mut plan = RunPlan::random(&mut rng);
-        plan.network.break_probability = 0.0;
+        let mut plan = RunPlan::random_with_reliable_channels(&mut rng);
         plan.config = fill!(Config {
             heartbeat_interval: Duration::from_millis(350),
             remove_after: Some(REMOVE_AFTER)
