@@ -75,9 +75,9 @@ test: tools ## Run the quick tests, which need no external tools
 	+@$(SUBMAKE) -j2 ui test-programs
 	+@$(SUBMAKE) -j3 --keep-going integration-tests other-tests ui-tests 2>&1 | scripts/test-summary.sh
 
-lint: tools ui ## Check formatting, run the linters and check the API documentation
+lint: tools ui ## Check formatting, run the linters and check the API documentation; installs linters with micromamba
 	@{ cargo fmt --version && cargo clippy --version; } &>/dev/null || rustup component add rustfmt clippy
-	+@$(SUBMAKE) -j2 rust-lints ui-lints
+	+@$(SUBMAKE) -j2 rust-lints ui-lints script-lints
 
 test-e2e: test-programs examples ui browser etcd-clients ## Run the examples, the expensive tests, and those that need a browser, etcd or root
 	scripts/run-examples.sh $(TARGET)
@@ -291,6 +291,9 @@ ui-lints:
 	$(NPM) check
 	$(NPM) lint
 	$(NPM) size
+
+script-lints:
+	scripts/lint-scripts.sh $(TARGET)/linters
 
 # The same tests as `test`, at the larger size of `axon_testkit::size`.
 large-tests: export AXON_DEEP := 1

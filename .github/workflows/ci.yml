@@ -27,6 +27,9 @@ jobs:
         with:
           go-version: "1.26"
           cache-dependency-path: tests/etcd/clients/go/go.sum
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       # A release is built from scratch.
       - if: github.ref_type != 'tag'
         uses: Swatinem/rust-cache@v2

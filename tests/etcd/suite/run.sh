@@ -19,7 +19,7 @@ gocode=/usr/share/gocode
 mkdir -p "$directory/gopath/src/go.etcd.io/etcd"
 ln -sfn "$suite/integration" "$directory/gopath/src/go.etcd.io/etcd/integration"
 export GOPATH=$directory/gopath:$gocode GO111MODULE=off
-go test -vet=off -timeout 30s go.etcd.io/etcd/integration
+go test -vet=all -timeout 30s go.etcd.io/etcd/integration
 go test -c -vet=off -o "$directory/tests" go.etcd.io/etcd/clientv3/integration
 
 # A test that panics or times out leaves its data directories behind, so they all go in here.
