@@ -47,8 +47,7 @@ impl RaftReader {
 
     /// Returns the check of messages against the current term and log.
     pub(crate) fn plausibility(&self) -> Plausibility {
-        let term = self.core.metrics().borrow_watched().current_term;
-        Plausibility { term, last_index: self.log.last_index() }
+        Plausibility { term: self.term(), last_index: self.log.last_index() }
     }
 
     /// Returns the last entry of this replica's log that it knows to be committed.

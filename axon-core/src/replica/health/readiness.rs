@@ -139,12 +139,11 @@ fn has_vacant_vote(context: &ReplicaContext) -> bool {
 
     // Only the later of two standbys waits, so that the earlier one stays ready. One that has
     // not been pinged yet is probably ready.
-    let unreachable = context.peers.unreachable();
     let is_earlier_and_ready = |entry: &&MemberEntry| {
         let is_ready = match context.peers.report(entry.id) {
             Some(report) if report.pong.is_stopping => false,
             Some(report) => report.is_alive() && report.pong.health.unready.is_none(),
-            None => !unreachable.contains(&entry.id),
+            None => !context.peers.is_unreachable(entry.id),
         };
         entry.is_standby() && entry.id < context.raft.id() && is_ready
     };

@@ -30,6 +30,7 @@ use crate::raft::engine::types::ChangeMembers;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::replica::client::RaftClient;
 use crate::replica::context::ReplicaContext;
+use crate::runtime;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -138,14 +139,8 @@ impl Coordinator {
             return Ok(());
         }
 
-        let quorum = context.peers.quorum();
-        if quorum.lost {
-            return Err(Error::no_quorum(
-                quorum.alive,
-                quorum.needed,
-                quorum.voters,
-                ErrorOutcome::NotApplied,
-            ));
+        if context.peers.quorum().lost {
+            return Err(context.raft.unavailable(runtime::now(), ErrorOutcome::NotApplied));
         }
 
         let waited = context.peers.deadline(RESUME_CHANGE_DEADLINE);

@@ -298,7 +298,7 @@ impl FencingTask {
 
     fn probe_silent_members(&mut self) {
         let mut addresses = Vec::from_iter(self.seen.successor().cloned());
-        if self.context.raft.voters().contains(&self.context.identity.node_id) {
+        if self.context.raft.is_voter() {
             let members = self.context.raft.members();
             let silent = members.iter().filter(|entry| !self.context.peers.is_alive(entry.id));
             addresses.extend(silent.map(|entry| self.context.peers.address_of(entry)));

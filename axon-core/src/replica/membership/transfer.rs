@@ -7,6 +7,7 @@ use crate::raft::admin::RaftAdmin;
 use crate::raft::peers::message::PeerReply;
 use crate::replica::context::ReplicaContext;
 use crate::replica::health;
+use crate::status::Quorum;
 use crate::types::NodeId;
 use std::collections::BTreeSet;
 
@@ -52,9 +53,8 @@ fn why_no_target(context: &ReplicaContext, to: Option<NodeId>, voters: &BTreeSet
         return "there is no other voter".into();
     }
 
-    let alive = voters.iter().filter(|id| context.peers.is_alive(NodeId(**id))).count();
-    let total = voters.len();
-    let needed = total / 2 + 1;
+    let Quorum { alive, needed, voters: total, .. } =
+        context.peers.weakest_quorum(std::slice::from_ref(voters));
     format!(
         "no other voter can take over: {alive} of {total} voters are reachable, {needed} are needed"
     )

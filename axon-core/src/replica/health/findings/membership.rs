@@ -9,8 +9,7 @@ pub(super) fn differs(facts: &ReplicaFacts<'_>) -> Option<String> {
     let members = facts.context.raft.members();
     let mut differences = Vec::new();
 
-    let votes = members.iter().any(|entry| entry.is_voter && entry.id == facts.context.raft.id());
-    if votes && facts.context.config.promotion == Promotion::Never {
+    if facts.context.raft.is_voter() && facts.context.config.promotion == Promotion::Never {
         differences.push("is configured as a read replica, but is a voter".to_owned());
     }
 

@@ -523,7 +523,8 @@ fn archive_missing(facts: &ReplicaFacts<'_>) -> Option<String> {
 
 fn archive_lag(facts: &ReplicaFacts<'_>) -> Option<String> {
     // A replica that cannot read the archive does not see what the others add to it.
-    let others_can_write = facts.reports().any(|report| report.pong.archive.is_some());
+    let others = facts.context.raft.alive_reports();
+    let others_can_write = others.iter().any(|report| report.pong.archive.is_some());
 
     let state = facts.context.archiving.borrow();
     if state.writable_id.is_none() && others_can_write {
