@@ -7,7 +7,6 @@ use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::load::{Latencies, SteadyLoad};
 use axon_testkit::harness::proc::{disk_mib, memory_mib, open_files_without_clients, state_mib};
 use axon_testkit::harness::{Check, v1};
-use serde_json::json;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -17,9 +16,6 @@ const KEYS: u64 = 20_000;
 /// Small, so that the log is soon purged beyond what an absent follower needs.
 const LOG_RETENTION_BYTES: u64 = 8 << 20;
 const HISTORY_BYTES: u64 = 16 << 20;
-/// Each put stores an idempotency key. They reach this limit after about five minutes, whereas the
-/// default would let the state grow for over half an hour.
-const IDEMPOTENCY_BYTES: u64 = 16 << 20;
 /// How long all nodes run between two absences.
 const ALL_RUN: Duration = Duration::from_secs(30);
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
@@ -56,8 +52,6 @@ pub async fn run(run: &TestRun) -> Check<String> {
 }
 
 async fn steady(cluster: &mut Cluster, time: Duration) -> Check<String> {
-    cluster.change_settings(&json!({ "idempotency_bytes": IDEMPOTENCY_BYTES })).await?;
-
     let latencies = Arc::<Mutex<Latencies>>::default();
     let load = load(cluster, Arc::clone(&latencies));
     let begun = Instant::now();
@@ -143,14 +137,15 @@ async fn return_by_snapshot(cluster: &mut Cluster, node: usize) -> Check {
     Ok(())
 }
 
-/// Puts at a steady rate through the first node, which is never away.
+/// Puts at a steady rate through the first node, which is never away. The puts have no
+/// idempotency keys, because those would add to the state for a whole day.
 fn load(cluster: &Cluster, latencies: Arc<Mutex<Latencies>>) -> SteadyLoad {
     let (http, node) = (cluster.http.clone(), cluster.addresses()[0]);
     SteadyLoad::start(PUTS_PER_SECOND, move |number, due| {
         let (http, latencies) = (http.clone(), Arc::clone(&latencies));
         async move {
             let put = v1::put(&format!("steady/{}", number % KEYS), vec![b's'; VALUE_BYTES]);
-            http.retry(&[node], 0, &put, &format!("steady-{number}")).await?;
+            http.repeat(&[node], 0, &put).await?;
             latencies.lock().unwrap_or_else(PoisonError::into_inner).record(due.elapsed());
             Ok(())
         }

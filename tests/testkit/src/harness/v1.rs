@@ -84,7 +84,11 @@ impl HttpPool {
         write: &Call,
         idempotency_key: &str,
     ) -> Check<Answer> {
-        let write = write.clone().header("idempotency-key", idempotency_key);
+        self.repeat(nodes, first, &write.clone().header("idempotency-key", idempotency_key)).await
+    }
+
+    /// Like [`retry`](Self::retry), for a write that may be applied more than once.
+    pub async fn repeat(&self, nodes: &[SocketAddr], first: usize, write: &Call) -> Check<Answer> {
         let what = format!("{} {}", write.method, write.path);
 
         let begun = Instant::now();
