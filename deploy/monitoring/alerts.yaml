@@ -16,13 +16,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Writes are failing or data is at risk: {{ $labels.kind }} {{ $labels.member }}"
-          runbook: docs/runbook.md#axoncritical
+          runbook: docs/troubleshooting.md#axoncritical
       - alert: AxonWarning
         expr: job:axon_finding:max{severity="warning"} == 1
         labels: { severity: warning }
         annotations:
           summary: "The cluster needs attention: {{ $labels.kind }} {{ $labels.member }}"
-          runbook: docs/runbook.md#axonwarning
+          runbook: docs/troubleshooting.md#axonwarning
 
       # These rules cover trends, and problems that a node cannot report about itself.
       - alert: AxonClusterDown
@@ -31,27 +31,27 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "No node can be scraped."
-          runbook: docs/runbook.md#axonclusterdown
+          runbook: docs/troubleshooting.md#axonclusterdown
       - alert: AxonNoMember
         expr: group by (job) (axon_ready) unless on (job) axon_cluster_writable
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "Nodes are running, but none of them is a member of a cluster."
-          runbook: docs/runbook.md#axonnomember
+          runbook: docs/troubleshooting.md#axonnomember
       - alert: AxonNodeDown
         expr: up{job=~"axon.*"} == 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "The node cannot be scraped."
-          runbook: docs/runbook.md#axonnodedown
+          runbook: docs/troubleshooting.md#axonnodedown
       - alert: AxonStateDiffered
         expr: increase(axon_state_differences_total[1h]) > 0
         labels: { severity: critical }
         annotations:
           summary: "A replica's state differed from the other replicas within the last hour."
-          runbook: docs/runbook.md#axonstatediffered
+          runbook: docs/troubleshooting.md#axonstatediffered
       - alert: AxonRequestsFailing
         expr: >
           sum by (job) (rate(axon_http_requests_total{status=~"5..|429", route!~"/livez|/readyz|/health|/metrics"}[5m]))
@@ -62,11 +62,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "More than 5% of requests are failing or being throttled."
-          runbook: docs/runbook.md#axonrequestsfailing
+          runbook: docs/troubleshooting.md#axonrequestsfailing
       - alert: AxonDiskFillingUp
         expr: predict_linear(axon_disk_free_bytes[1h], 4 * 3600) < 0
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "At the current rate, the disk will be full within four hours."
-          runbook: docs/runbook.md#axondiskfillingup
+          runbook: docs/troubleshooting.md#axondiskfillingup

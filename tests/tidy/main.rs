@@ -346,7 +346,7 @@ fn monitoring_names_only_what_exists() {
     // Another test generates the list of metrics from a running node.
     let metrics = read("docs/metrics.md");
     let alerts = read("deploy/monitoring/alerts.yaml");
-    let runbook = read("docs/runbook.md");
+    let runbook = read("docs/troubleshooting.md");
     let tests = read("tests/deploy/alerts.yaml");
 
     let text = read("deploy/monitoring/grafana.json") + &alerts + &runbook;
@@ -362,10 +362,10 @@ fn monitoring_names_only_what_exists() {
     for rule in alerts.split("- alert: ").skip(1) {
         let name = rule.lines().next().unwrap();
         assert!(
-            rule.contains(&format!("runbook.md#{}\n", name.to_lowercase())),
+            rule.contains(&format!("troubleshooting.md#{}\n", name.to_lowercase())),
             "{name} has no link"
         );
-        assert!(runbook.contains(&format!("## {name}\n")), "{name} is not in the runbook");
+        assert!(runbook.contains(&format!("## {name}\n")), "{name} has no section");
         assert!(tests.contains(&format!("alertname=\"{name}\"")), "{name} has no test");
     }
 }
