@@ -14,8 +14,8 @@ pub struct Usage {
     pub users: Vec<Consumer>,
     /// Usage by client address.
     pub addresses: Vec<Consumer>,
-    /// Usage by the first `/`-separated segment of each request's first key. Only prefixes that the
-    /// caller may read are listed.
+    /// Usage by each request's first key, up to its first `/` or `:`. Only prefixes that the caller
+    /// may read are listed.
     pub prefixes: Vec<Consumer>,
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct Finding {
-    /// The name of its kind, such as `no_quorum` or `disk_full`. The runbook lists them.
+    /// The name of its kind, such as `no_quorum` or `disk_full`. `docs/findings.md` lists them.
     pub kind: String,
     /// How urgent it is.
     pub severity: Severity,
