@@ -1,7 +1,7 @@
 //! Disks are lost, return and are copied, addresses move, and an operator recovers the cluster.
 //! Through all of that there must be one cluster, as [`supervisor`](crate::supervisor) checks.
 //!
-//! The scenario avoids only the exceptions that the README names:
+//! The scenario avoids only the exceptions in `docs/known-limitations.md`:
 //!
 //! * A copy first starts while its original is running, or lacks a write that the others have seen.
 //! * After a recovery, an old member returns only if it lists the new cluster's nodes, or expects
