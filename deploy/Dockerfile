@@ -1,4 +1,4 @@
-# After `make dist`: docker build -f deploy/Dockerfile -t axon:0.2.0 target/release/dist
+# After `make dist`: docker build -f deploy/Dockerfile -t axon:0.3.0 target/release/dist
 # The C library in BASE must be at least as new as the one that the binaries were built against.
 ARG BASE=debian:stable-slim
 

@@ -2,7 +2,7 @@
 name: axon
 
 x-node: &node
-  image: axon:0.2.0
+  image: axon:0.3.0
   read_only: true
   cap_drop: [ALL]
   security_opt: [no-new-privileges]

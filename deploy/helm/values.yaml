@@ -1,4 +1,4 @@
-image: axon:0.2.0
+image: axon:0.3.0
 imagePullSecrets: []
 
 # The images of the pod that rolls out changes, and of the jobs. The first one must have `kubectl` in
