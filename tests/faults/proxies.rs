@@ -9,6 +9,7 @@ use axon_testkit::harness::{Check, command, v1};
 use axon_testkit::{ensure, try_until};
 use http_body_util::BodyExt;
 use hyper::Method;
+use hyper::body::Incoming;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -62,12 +63,19 @@ async fn watch_through_nginx(http: &HttpPool, node: &Node, root: &Path) -> Check
     http.until_ready(front).await?;
     let watching = async {
         let mut events = http.open(front, Call::new(Method::GET, "/v1/watch")).await?.into_body();
+        expect_event(&mut events, "progress").await?;
         http.write(front, &v1::put("key", "value")).await?;
-        let event = events.frame().await.and_then(|frame| frame.ok()?.into_data().ok());
-        ensure!(event.as_ref().is_some_and(|it| it.starts_with(b"event: change")), "{event:?}");
-        Ok(())
+        expect_event(&mut events, "change").await
     };
     tokio::time::timeout(DEADLINE, watching).await.map_err(|_| "nginx delivers no event")?
+}
+
+/// Checks that the next of the server-sent `events` has this `name`.
+async fn expect_event(events: &mut Incoming, name: &str) -> Check {
+    let event = events.frame().await.and_then(|frame| frame.ok()?.into_data().ok());
+    let head = format!("event: {name}\n");
+    ensure!(event.as_ref().is_some_and(|it| it.starts_with(head.as_bytes())), "{event:?}");
+    Ok(())
 }
 
 async fn grpc_through_haproxy(node: &Node, root: &Path) -> Check {
