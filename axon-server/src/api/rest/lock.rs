@@ -25,7 +25,7 @@ problems! {
     get, path = "/v1/locks/{*name}", tag = "coordination", operation_id = "get_lock",
     params(
         ("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
-        ("around" = Option<u64>, Query, minimum = 1, description = "A token. `queue` then has only the waiter with this token, and the last waiter ahead of it."),
+        ("around" = Option<u64>, Query, description = "A token. `queue` then has only the waiter with this token, and the last waiter ahead of it."),
     ),
     responses((status = 200, description = "The lock, free or held.", body = lease::Lock<'_>), GetProblems),
 )]
