@@ -2,14 +2,11 @@
 
 use crate::{SKIPPED, TestRun};
 use axon_testkit::harness::cluster::write_secret;
-use axon_testkit::harness::http::{Call, HttpPool};
+use axon_testkit::harness::http::{HttpPool, SseStream};
 use axon_testkit::harness::node::Node;
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::{Check, command, v1};
 use axon_testkit::{ensure, try_until};
-use http_body_util::BodyExt;
-use hyper::Method;
-use hyper::body::Incoming;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -62,7 +59,8 @@ async fn watch_through_nginx(http: &HttpPool, node: &Node, root: &Path) -> Check
     let _nginx = start(root, "nginx", &["-e", "stderr", "-c"], &settings)?;
     http.until_ready(front).await?;
     let watching = async {
-        let mut events = http.open(front, Call::new(Method::GET, "/v1/watch")).await?.into_body();
+        let opened = SseStream::open(http, front, "/v1/watch", None).await;
+        let mut events = opened.map_err(|error| format!("nginx opens no watch: {error:?}"))?;
         expect_event(&mut events, "progress").await?;
         http.write(front, &v1::put("key", "value")).await?;
         expect_event(&mut events, "change").await
@@ -71,10 +69,9 @@ async fn watch_through_nginx(http: &HttpPool, node: &Node, root: &Path) -> Check
 }
 
 /// Checks that the next of the server-sent `events` has this `name`.
-async fn expect_event(events: &mut Incoming, name: &str) -> Check {
-    let event = events.frame().await.and_then(|frame| frame.ok()?.into_data().ok());
-    let head = format!("event: {name}\n");
-    ensure!(event.as_ref().is_some_and(|it| it.starts_with(head.as_bytes())), "{event:?}");
+async fn expect_event(events: &mut SseStream, name: &str) -> Check {
+    let event = events.try_event().await?.ok_or("the watch has ended")?;
+    ensure!(event.name == name, "expected {name}, but got {event:?}");
     Ok(())
 }
 
