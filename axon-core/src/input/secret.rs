@@ -5,6 +5,9 @@ const COMMENT_MARKS: [&str; 3] = ["#", "//", ";"];
 const INVISIBLE: [char; 7] =
     ['\u{200b}', '\u{200c}', '\u{200d}', '\u{200e}', '\u{200f}', '\u{2060}', '\u{feff}'];
 const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
+/// How often random text at least changes between digits and letters, or from lower to upper case.
+/// Thirty-two random bytes in base64 change about eighteen times, and `prod-k8s-eu1` three times.
+const CHANGES_MIN: usize = 4;
 
 /// Returns the lines of `text` that are not blank. There is at least one.
 ///
@@ -40,7 +43,27 @@ pub(crate) fn check_line(line: &str, lines: usize) -> Result<(), &'static str> {
     if QUOTES.iter().any(|(open, close)| line.starts_with(*open) && line.ends_with(*close)) {
         return Err("has quotes around the secret");
     }
+    if lines > 1 && !looks_random(line) {
+        return Err(
+            "has several lines, and one that looks like a title rather than a random secret",
+        );
+    }
     Ok(())
+}
+
+/// Returns whether `line` is what a generator of secrets prints, rather than words.
+fn looks_random(line: &str) -> bool {
+    let is_change = |pair: &&[u8]| {
+        matches!(
+            pair,
+            [b'0'..=b'9', b'a'..=b'z' | b'A'..=b'Z']
+                | [b'a'..=b'z' | b'A'..=b'Z', b'0'..=b'9']
+                | [b'a'..=b'z', b'A'..=b'Z']
+        )
+    };
+
+    let is_hexadecimal = line.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_hexadecimal || line.as_bytes().windows(2).filter(is_change).count() >= CHANGES_MIN
 }
 
 #[cfg(test)]
@@ -53,14 +76,35 @@ mod tests {
             assert_eq!(secret_lines(text), Ok(vec!["a #b"]), "{text:?}");
         }
         assert_eq!(secret_lines("#a\""), Ok(vec!["#a\""]));
-        assert_eq!(secret_lines("//a\n'b\n"), Ok(vec!["//a", "'b"]));
+        assert_eq!(secret_lines("//a1b2c3\n'4d5e6f\n"), Ok(vec!["//a1b2c3", "'4d5e6f"]));
+    }
+
+    #[test]
+    fn a_title_is_never_one_of_two_secrets() {
+        for title in [
+            "Production_API_Token:",
+            "[production-cluster]",
+            "prod-k8s-eu1-secret",
+            "ProductionApiToken",
+            "====================",
+        ] {
+            let text = format!("{title}\n86a3f7d0c1e95b24\n");
+            assert!(secret_lines(&text).is_err_and(|error| error.contains("title")), "{title}");
+        }
+
+        for random in
+            ["8613fdace0195724", "q3Zt+Vw0/9kLmXc2Rb7YhA==", "0b1d5e2c-7a94-4f63-8c1e-5d2a9b7f4c30"]
+        {
+            let text = format!("{random}\n86a3f7d0c1e95b24\n");
+            assert_eq!(secret_lines(&text), Ok(vec![random, "86a3f7d0c1e95b24"]));
+        }
     }
 
     #[test]
     fn what_surrounds_a_secret_is_named() {
         for (text, cause) in [
             ("# do not edit\nhunter2", "comment"),
-            ("hunter2\n; old one", "comment"),
+            ("86a3f7d0\n; old one", "comment"),
             ("#do-not-edit\nhunter2", "comment"),
             ("Secret of production\nhunter2", "title"),
             ("hunter2 # production", "comment"),

@@ -68,7 +68,7 @@ impl Secret {
     /// # Errors
     /// If a line is too short, too long or not random, or if there are more than two. If `text` has
     /// a comment, a byte-order mark, or quotes or spaces around a secret. One of two lines counts as
-    /// a comment if it has a space, or begins with `#` or `;`.
+    /// a comment if it has a space, begins with `#` or `;`, or consists of words.
     ///
     /// ```
     /// use axon_core::config::Secret;
