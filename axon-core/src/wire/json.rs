@@ -17,6 +17,8 @@ pub use crate::error::abridge::abridged;
 /// # Errors
 /// A short description of the first error.
 pub fn parse_object<'a, T: Deserialize<'a>>(document: &'a [u8]) -> Result<T, String> {
+    check_no_byte_order_mark(document)?;
+
     // serde also accepts an array for a struct, but the API does not.
     if !document.trim_ascii_start().starts_with(b"{") {
         return Err("not a JSON object".into());
@@ -26,6 +28,14 @@ pub fn parse_object<'a, T: Deserialize<'a>>(document: &'a [u8]) -> Result<T, Str
     let object = T::deserialize(Abridging(&mut json)).map_err(describe)?;
     json.end().map_err(describe)?;
     Ok(object)
+}
+
+/// Names what some editors put at the start of a file, and what JSON does not allow.
+pub(super) fn check_no_byte_order_mark(document: &[u8]) -> Result<(), String> {
+    match encoding_rs::Encoding::for_bom(document) {
+        Some(_) => Err("unexpected byte-order mark: send UTF-8 without one".into()),
+        None => Ok(()),
+    }
 }
 
 /// Deserializes an optional field that is present, without treating `null` as a missing field.

@@ -5,7 +5,7 @@
 //! item more than a transaction may have, which is enough for the store to reject it. So a body of
 //! brackets does not need a hundred times its size in memory.
 
-use super::json::{Abridging, describe};
+use super::json::{Abridging, check_no_byte_order_mark, describe};
 use super::kv::{Envelope, key_lease};
 use super::range::{RangeRequest, exclusive_end};
 use super::strict::{Convert, Strict, bounded_list};
@@ -37,6 +37,9 @@ pub struct TxnJsonError {
 /// # Errors
 /// The first error in the body.
 pub fn parse(body: &[u8]) -> Result<Txn, TxnJsonError> {
+    let in_body = |reason| TxnJsonError { path: ".".into(), reason, in_compare: false };
+    check_no_byte_order_mark(body).map_err(in_body)?;
+
     let mut json = serde_json::Deserializer::from_slice(body);
     let parsed: Result<Strict<TxnRequest>, _> =
         serde_path_to_error::deserialize(Abridging(&mut json));
@@ -47,11 +50,7 @@ pub fn parse(body: &[u8]) -> Result<Txn, TxnJsonError> {
     })?;
 
     // Nothing may follow the document.
-    json.end().map_err(|error| TxnJsonError {
-        path: ".".into(),
-        reason: error.to_string(),
-        in_compare: false,
-    })?;
+    json.end().map_err(|error| in_body(error.to_string()))?;
     Ok(txn)
 }
 

@@ -73,3 +73,18 @@ async fn an_invalid_line_is_named_and_nothing_is_written() {
     server.call("POST", "/v1/import", &too_many).await.assert_problem(413, "too_large");
     assert_eq!(server.cluster.store().prefix("").count().await.unwrap().count, 0);
 }
+
+#[tokio::test]
+async fn a_byte_order_mark_is_named() {
+    let server = Server::start().await;
+
+    for (path, document) in [
+        ("/v1/import", r#"{"key":"k","value":"v"}"#),
+        ("/v1/txn", r#"{"success":[]}"#),
+        ("/v1/leases", r#"{"ttl":60}"#),
+    ] {
+        let answer = server.call("POST", path, &format!("\u{feff}{document}\r\n")).await;
+        assert_eq!(answer.status, 400, "{path}");
+        assert!(answer.text().contains("byte-order mark"), "{path}: {}", answer.text());
+    }
+}
