@@ -2,7 +2,7 @@
 
 use crate::shell::Shell;
 use axon_testkit::harness::cluster::{Cluster, Setup, write_secret};
-use axon_testkit::harness::running::server;
+use axon_testkit::harness::running::{Running, server};
 use axon_testkit::server::Server;
 use axon_testkit::until;
 
@@ -127,4 +127,18 @@ async fn a_retry_is_refused_once_the_cluster_may_have_forgotten_the_first_attemp
     shell.expect(&add(240), 0, "1").await;
     shell.expect(&add(360), 7, "too late to retry").await;
     shell.expect("axon get n", 0, "1").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_doctor_does_not_refer_to_itself() {
+    let root = tempfile::tempdir().unwrap();
+    let silent_peer = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let data = format!("--data-dir={}", root.path().display());
+    let join = format!("--join={}", silent_peer.local_addr().unwrap());
+    let node = Running::start(&["--name=a", "--listen=127.0.0.1:0", &data, &join]);
+    let shell = Shell::new(node.api);
+
+    shell.expect("axon status", 6, "axon doctor").await;
+    let printed = shell.expect("axon doctor", 6, "not ready").await;
+    assert!(!printed.contains("axon doctor"), "{printed}");
 }

@@ -248,7 +248,7 @@ fn ca(secret: &Secret) -> Result<(), FatalError> {
 
 fn invite(invitation: &Invitation) -> Result<(), FatalError> {
     let (id, _) = invitation.id_and_expiry();
-    eprintln!("to revoke this invitation: DELETE /v1/invitations/{id}");
+    eprintln!("to revoke this invitation: axon member uninvite {id}");
     print(&format!("{invitation}\n"))
 }
 

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-pub const TOKEN: &str = "a-token-of-some-length";
+pub const TOKEN: &str = "5f0d2c7e9b1a48d3a6c4e7b2";
 const LAUNCHER_TOKEN: &str = "a-launcher-token-of-some-length";
 
 fn problem(answer: &Answer) -> String {
@@ -231,7 +231,7 @@ async fn an_invitation_admits_one_node_until_it_expires() {
         let place = ["--listen", api, "--peer-listen", peer, "--secret-file", &secret];
         let (code, token, error) =
             run_to_end(&[&["invite", "--valid-for", valid_for], &place[..]].concat());
-        assert!(code == 0 && error.contains("DELETE /v1/invitations/"), "{error}");
+        assert!(code == 0 && error.contains("axon member uninvite"), "{error}");
         token.trim().to_owned()
     };
     let options = |name: &str, token: &str| {

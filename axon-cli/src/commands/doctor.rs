@@ -2,19 +2,24 @@
 
 use super::archive;
 use super::cluster::ClusterReport;
-use crate::connection::Axon;
+use crate::connection::GlobalArgs;
 use crate::failure::{FailureCode, Result};
 use crate::terminal;
 use crate::values::{counted, escaped};
 use axon_core::status::{Finding, Severity};
 use console::style;
 
-pub async fn run(axon: &Axon) -> Result {
+pub async fn run(options: &GlobalArgs) -> Result {
     // A node without a cluster says what it waits for, and the usual hint would lead back here.
-    let cluster = ClusterReport::fetch(axon).await.map_err(|mut failure| {
+    diagnose(options).await.map_err(|mut failure| {
         failure.hint.take_if(|hint| hint.contains("axon doctor"));
         failure
-    })?;
+    })
+}
+
+async fn diagnose(options: &GlobalArgs) -> Result {
+    let axon = &options.connect().await?;
+    let cluster = ClusterReport::fetch(axon).await?;
     let findings = &cluster.health.findings;
 
     if axon.json {

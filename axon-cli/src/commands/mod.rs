@@ -187,7 +187,7 @@ impl Cli {
             CliCommand::Leader(args) => args.run(&connect().await?).await,
             CliCommand::Lease(args) => args.run(&connect().await?).await,
             CliCommand::Status => cluster::status(&connect().await?).await,
-            CliCommand::Doctor => doctor::run(&connect().await?).await,
+            CliCommand::Doctor => doctor::run(&options).await,
             CliCommand::Top(args) => args.run(&connect().await?).await,
             CliCommand::Events(args) => args.run(&connect().await?).await,
             CliCommand::Bench(args) => args.run(&connect().await?).await,

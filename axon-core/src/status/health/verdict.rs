@@ -105,7 +105,8 @@ const RULES: &[(FindingKind, ClusterCheck)] = &[
             meaning: "No other member can reach this member, and it is not a standby.",
             remedy: "start NAME, or check its network; if it is permanently lost and the other \
                      members have a quorum, start an empty node with the same settings plus \
-                     `replace`, and also set `join` unless the node uses `members`",
+                     `replace`, and also set `join` unless the node uses `members`. If it joined \
+                     by invitation, remove the member and invite it again instead",
         },
         ClusterCheck::EachMember(member_unreachable),
     ),
