@@ -509,7 +509,7 @@ class _Nodes:
         self.timeout = timeout
         self._urls = [_url(endpoint.strip(), has_ca=bool(ca)) for endpoint in endpoints]
         self._mutex = threading.Lock()
-        self._credentials = {"Authorization": f"Bearer {token.strip()}"} if token else {}
+        self._credentials = _credentials(token.strip()) if token else {}
         self._tls = ssl.create_default_context(cafile=ca)
 
         # How long the slowest recent probe or handshake took, and when it ended.
@@ -700,6 +700,13 @@ def _raise_failure(response: HTTPResponse, body: bytes) -> NoReturn:
     if response.status in _RETRYABLE_STATUSES:
         raise ConnectionError(problem["error"])
     raise AxonError(problem["code"], problem["error"])
+
+
+def _credentials(token: str) -> dict[str, str]:
+    # The error of `http.client` would quote the token.
+    if not (token.isascii() and token.isprintable()):
+        raise ValueError("the token must be one line of printable ASCII characters")
+    return {"Authorization": f"Bearer {token}"}
 
 
 def _url(endpoint: str, *, has_ca: bool) -> str:

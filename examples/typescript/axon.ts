@@ -514,12 +514,15 @@ class Nodes {
 	#probes = new Map<string, Promise<boolean>>();
 
 	constructor(endpoints: readonly string[], options: AxonOptions) {
-		const token = options.token ?? process.env.AXON_TOKEN;
+		const token = (options.token ?? process.env.AXON_TOKEN)?.trim();
 		const ca = options.ca ?? process.env.AXON_CA;
+		if (token && /[^ -~]/.test(token)) {
+			throw new TypeError('the token must be one line of printable ASCII characters');
+		}
 
 		this.timeout = options.timeout ?? 15;
 		this.#urls = endpoints.map((endpoint) => toUrl(endpoint.trim(), ca));
-		this.#credentials = token ? { authorization: `Bearer ${token.trim()}` } : {};
+		this.#credentials = token ? { authorization: `Bearer ${token}` } : {};
 		if (ca) this.#ca = readFileSync(ca);
 	}
 

@@ -136,3 +136,8 @@ class Program:
         """Waits until the program has succeeded, and returns its lines."""
         assert self.process.wait(WAIT_SECONDS_MAX) == 0, self.stderr.read_text()
         return self.lines()
+
+    def fail(self):
+        """Waits until the program has failed, and returns its error output."""
+        assert self.process.wait(WAIT_SECONDS_MAX) != 0, self.stdout.read_text()
+        return self.stderr.read_text()

@@ -8,6 +8,7 @@ import signal
 import subprocess
 import unittest
 from pathlib import Path
+from unittest import mock
 
 from cluster import Program, start_cluster
 from faults import Faults
@@ -86,6 +87,13 @@ class Examples:
 
         watch.until("the existing key", watch.lines)
         self.assertEqual(elsewhere.traffic, [])
+
+    def test_an_unusable_token_is_named_but_not_quoted(self):
+        for token in ["first-secret\nsecond-secret", "\u200bfirst-secret"]:
+            with mock.patch.dict(os.environ, AXON_TOKEN=token):
+                error = self.start("hello").fail()
+            self.assertIn("the token must be", error)
+            self.assertNotIn("first-secret", error)
 
     def test_a_deposed_leader_campaigns_again(self):
         program = self.start("election")
