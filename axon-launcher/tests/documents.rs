@@ -6,9 +6,9 @@
 //! - The `# ` lines below a command are lines of its output, in order; `...` stands for any text.
 //! - A command must succeed, and `curl` must get no HTTP error unless the output shown begins with it.
 //! - If the last line shown is `# ...`, the command is a stream. It is stopped once it has printed the other lines.
-//! - A command that ends with `&` is a server, and runs until the next heading. With `--listen`, it must become ready.
-//! - `kill -9 %N` kills the Nth server since the last heading, and `kill -9 $!` the last one, as in an
-//!   interactive shell.
+//! - A command that ends with `&` is a server, and runs until the document kills it. With `--listen`, it must become
+//!   ready before the next block. The rest of its own block does not wait, because a reader pastes a block at once.
+//! - `kill` stops the servers that `%N`, `$!` or `$(jobs -p)` name in an interactive shell.
 //! - A `js` block that begins with `// NAME.mjs` is saved under that name.
 
 use crate::support::{ClusterDir, server};
@@ -31,11 +31,21 @@ struct Example {
     shown: Vec<String>,
 }
 
-/// Returns the examples of a part of a document.
-fn examples(text: &str) -> Vec<Example> {
-    let blocks = text.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap());
+/// A command that runs in the background.
+struct Server {
+    process: Child,
+    /// Its `--listen` address, until it has been seen ready.
+    starting_at: Option<String>,
+}
+
+/// Returns the `sh` blocks of a document.
+fn blocks(text: &str) -> impl Iterator<Item = &str> {
+    text.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap())
+}
+
+fn examples(block: &str) -> Vec<Example> {
     let mut examples: Vec<Example> = Vec::new();
-    for line in blocks.flat_map(str::lines) {
+    for line in block.lines() {
         if let Some(output) = line.strip_prefix("# ") {
             examples.last_mut().unwrap().shown.push(output.to_owned());
         } else if line.starts_with(' ') {
@@ -128,19 +138,37 @@ async fn follow(directory: &Path, command: &str, shown: &[String]) {
     .await;
 }
 
-async fn serve(directory: &Path, command: &str) -> Child {
+fn serve(directory: &Path, command: &str) -> Server {
     let mut server = bash(directory, &format!("exec env {command}"));
-    let mut server = server.env("AXON_LOG", "error").spawn().unwrap();
-    let Some(address) = command.split(' ').skip_while(|word| *word != "--listen").nth(1) else {
-        return server;
-    };
+    let process = server.env("AXON_LOG", "error").spawn().unwrap();
+    let address = command.split(' ').skip_while(|word| *word != "--listen").nth(1);
+    Server { process, starting_at: address.map(str::to_owned) }
+}
+
+async fn until_ready(directory: &Path, server: &mut Server) {
+    let Some(address) = server.starting_at.take() else { return };
     until("the server is ready", async || {
-        assert_eq!(server.try_wait().unwrap(), None, "the server exited");
         let probe = bash(directory, &format!("curl --fail http://{address}/readyz")).output().await;
+        assert_eq!(server.process.try_wait().unwrap(), None, "the server exited");
         probe.unwrap().status.success().then_some(())
     })
     .await;
-    server
+}
+
+/// Kills the `servers` that the arguments of a `kill` command name.
+async fn kill(arguments: &str, servers: &mut Vec<Server>) {
+    let is_all = arguments.contains("$(jobs -p)");
+    let last = servers.len();
+
+    for (server, job) in servers.iter_mut().zip(1..) {
+        let is_last = job == last && arguments.contains("$!");
+        if is_all || is_last || arguments.contains(&format!("%{job}")) {
+            server.process.kill().await.unwrap();
+        }
+    }
+    if is_all {
+        servers.clear();
+    }
 }
 
 async fn check(text: &str) {
@@ -156,16 +184,14 @@ async fn check(text: &str) {
     let text = localize(text, &dir, launcher.port);
     save_programs(&text, directory);
 
-    for section in text.split("\n##") {
-        let mut servers = Vec::new();
-        for example in examples(section) {
+    let mut servers = Vec::new();
+    for block in blocks(&text) {
+        for example in examples(block) {
             println!("$ {}", example.command);
             if let Some(command) = example.command.strip_suffix('&') {
-                servers.push(serve(directory, command).await);
-            } else if let Some(job) = example.command.strip_prefix("kill -9 %") {
-                servers[job.parse::<usize>().unwrap() - 1].kill().await.unwrap();
-            } else if example.command == "kill -9 $!" {
-                servers.last_mut().unwrap().kill().await.unwrap();
+                servers.push(serve(directory, command));
+            } else if let Some(arguments) = example.command.strip_prefix("kill ") {
+                kill(arguments, &mut servers).await;
             } else if example.shown.last().is_some_and(|line| line == "...") {
                 let shown = &example.shown[..example.shown.len() - 1];
                 follow(directory, &example.command, shown).await;
@@ -173,10 +199,11 @@ async fn check(text: &str) {
                 run(directory, &example).await;
             }
         }
-        for mut server in servers {
-            server.kill().await.unwrap();
+        for server in &mut servers {
+            until_ready(directory, server).await;
         }
     }
+    kill("$(jobs -p)", &mut servers).await;
 }
 
 #[tokio::test]
@@ -188,7 +215,7 @@ async fn the_shell_examples_work_as_shown() {
     let mut checked = 0;
     for path in pages.chain([root.join("README.md")]) {
         let text = fs::read_to_string(&path).unwrap();
-        if !examples(&text).is_empty() {
+        if blocks(&text).any(|block| !examples(block).is_empty()) {
             println!("{}", path.display());
             check(&text).await;
             checked += 1;
