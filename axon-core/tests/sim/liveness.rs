@@ -337,7 +337,14 @@ impl LivenessRun {
             // during the put proves nothing.
             let ReportedState { is_writable, is_ready } = after;
             let is_wrong = if is_done { !is_writable } else { is_writable && is_ready };
-            if is_wrong && before == after {
+            if !is_wrong || before != after {
+                continue;
+            }
+
+            // When leadership is handed over, the new leader's answer to a put can overtake its
+            // first heartbeat.
+            sleep(self.sim.plan.config.heartbeat_interval).await;
+            if ReportedState::of(&instance) == after {
                 let text =
                     format!("n{number}: put {is_done}, writable {is_writable}, ready {is_ready}");
                 return self.fail("verdict", &text);
