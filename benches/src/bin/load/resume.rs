@@ -1,8 +1,9 @@
 //! `load resume`: how long watches take to catch up from an old revision.
 //!
 //! The store has 500 quiet ranges of 100 keys, and a busy range that gets 20,000 puts. Afterwards
-//! each quiet range gets one put, whose event shows that its watcher has caught up. The last
-//! watch replays the transactions of 128 puts that have filled the store.
+//! each quiet range gets one put, whose event shows that its watcher has caught up. A wide range
+//! spans 50 quiet ones. The last watch replays the transactions of 128 puts that have filled the
+//! store.
 
 use crate::Check;
 use crate::client::DEADLINE;
@@ -21,6 +22,7 @@ use tokio::time::timeout;
 
 const WATCHERS: u64 = 500;
 const QUIET_KEYS: u64 = 100;
+const WIDE_KEYS: u64 = 5_000;
 const BUSY_KEYS: u64 = 5_000;
 const BUSY_PUTS: u64 = 20_000;
 const VALUE_BYTES: usize = 256;
@@ -61,7 +63,7 @@ pub async fn run(args: &ResumeArgs) -> Check {
 }
 
 /// Writes the history, and returns the watches to measure with their names.
-async fn prepare(system: &System) -> Check<[(&'static str, Watches); 3]> {
+async fn prepare(system: &System) -> Check<[(&'static str, Watches); 4]> {
     let client = system.connect(system.until_leader().await?);
     let work = RequestSettings::new(BUSY_KEYS + WATCHERS * QUIET_KEYS, VALUE_BYTES, 0);
     let fill_revision = client.revision().await? + 1;
@@ -75,10 +77,13 @@ async fn prepare(system: &System) -> Check<[(&'static str, Watches); 3]> {
     settle(system, SETTLING).await?;
 
     let quiet = firsts.map(|first| first..first + QUIET_KEYS).collect();
+    let wide = vec![BUSY_KEYS..BUSY_KEYS + WIDE_KEYS; WATCHERS as usize];
+    let wide_events = WIDE_KEYS / QUIET_KEYS;
     let busy = std::iter::once(0..BUSY_KEYS).collect();
     let all = std::iter::once(0..work.keys).collect();
     Ok([
         ("500 quiet ranges", Watches { ranges: quiet, start_revision, events: 1 }),
+        ("500 wide ranges", Watches { ranges: wide, start_revision, events: wide_events }),
         ("20,000 events", Watches { ranges: busy, start_revision, events: BUSY_PUTS }),
         ("transactions", Watches { ranges: all, start_revision: fill_revision, events: work.keys }),
     ])
