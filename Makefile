@@ -32,6 +32,8 @@ export RUST_TEST_THREADS ?= $(shell echo $$(( $(CORES) + 6 )))
 NPM       := npm --prefix ui-svelte run
 PROGRAMS  := -p axon-server -p axon-launcher -p axon-cli
 CLIENT    := -p axon-core --no-default-features --features client
+# Debug builds leave out jemalloc, which takes a minute to compile. The crates enable each other's remaining features.
+DEBUG     := --no-default-features
 STABLE    := archive,client,discovery,tcp,testing
 SIM       := cargo test --profile sim -p axon-core --test sim -- --nocapture --test-threads 1
 SUBMAKE    = $(MAKE) --no-print-directory $(MFLAGS)
@@ -68,7 +70,7 @@ run: tools ## Start three nodes and the dashboard (BUILD=release NODES=5 DATA=./
 
 check: test-programs ## Check formatting and module layering, and run the tests whose names contain TEST (TEST=leases::)
 	cargo fmt --all --check
-	cargo test --quiet --test tidy
+	cargo test $(DEBUG) --quiet --test tidy
 	$(if $(TEST),scripts/test.sh --tests -- $(TEST))
 
 test: tools ## Run the quick tests, which need no external tools
@@ -130,7 +132,7 @@ faults: release-harness ## Run the fault tests on real processes (ARGS="processe
 	$(TARGET)/release/faults $(ARGS)
 
 upgrade-test: tools ## Upgrade a cluster, a service and a launcher from an older revision; needs root and Python (FROM=v0.1.0)
-	cargo build --workspace --bin axon-server --bin axon-launcher --bin faults --example scaled_service --features axon-tests/faults
+	cargo build $(DEBUG) --workspace --bin axon-server --bin axon-launcher --bin faults --example scaled_service --features axon-tests/faults
 	old=$$(scripts/build-revision.sh $(TARGET) $(FROM)); $(TARGET)/debug/faults --from "$$old" $(ARGS) --part $@
 
 fuzz: debug ## Test a running server against its /openapi.json; needs Python (AXON_TEST_SEED=2 FUZZ_EXAMPLES=100)
@@ -240,13 +242,13 @@ $(TARGET)/etcd/etcd: benches/etcd/go.mod benches/etcd/go.sum $(wildcard benches/
 
 # With a test among the targets, cargo enables the features that tests need, so `make test` reuses this build.
 debug:
-	cargo build --bin axon-server --bin axon-launcher --bin axon --test tidy
+	cargo build $(DEBUG) --bin axon-server --bin axon-launcher --bin axon --test tidy
 
 test-programs: tools
-	cargo build --tests
+	cargo build $(DEBUG) --tests
 
 examples:
-	cargo build --workspace --examples
+	cargo build $(DEBUG) --workspace --examples
 
 # The optimized programs, with `faults` and `load`. These two enable the `testing` feature of axon-core, so Cargo cannot share
 # this build with `release`. The deep tests that need optimized programs use this target, so that they share one build.

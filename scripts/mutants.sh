@@ -8,7 +8,7 @@ target=$1
 copy=$target/mutants
 
 # This test writes the edited files.
-cargo test --test sim every_bug_can_be_planted
+scripts/test.sh --test sim every_bug_can_be_planted
 scripts/copy-source.sh "$copy"
 cp -R "$target/tmp/planted/." "$copy/axon-core/src"
 

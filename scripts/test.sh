@@ -34,4 +34,5 @@ report() {
     fi
 }
 
-cargo test --no-fail-fast "$@" 2>&1 | report
+# Without jemalloc, as in the Makefile.
+cargo test --no-default-features --no-fail-fast "$@" 2>&1 | report
