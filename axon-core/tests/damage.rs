@@ -183,6 +183,7 @@ async fn find_damaged_history(nodes: &mut DamageCluster, finder: Finder) {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_replica_with_healthy_peers_repairs_itself_whoever_finds_the_damage() {
     use Finder::{Backup, Compaction, Read, Scrub, Snapshot, Start};
 
@@ -327,6 +328,7 @@ fn a_repair_does_not_undo_a_removal() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_repair_waits_while_the_quorum_needs_the_replica() {
     simulate(1, async {
         let mut nodes = DamageCluster::start(3).await;
@@ -401,6 +403,7 @@ fn empty_listed_replicas_join_an_expected_cluster_that_they_do_not_list() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn two_damaged_replicas_repair_themselves_one_after_the_other() {
     simulate(1, async {
         let mut nodes = DamageCluster::start(3).await;

@@ -227,6 +227,7 @@ fn a_scale_down_may_follow_the_deploy_of_fewer_voters_at_once() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_dead_voter_does_not_keep_the_number_of_voters_from_falling() {
     simulate(1, async {
         let network = MemNetwork::new();

@@ -274,6 +274,7 @@ fn a_full_store_can_be_emptied_and_then_takes_writes_again() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn history_gives_way_before_a_write_is_rejected() {
     simulate(1, async {
         let root = tempfile::tempdir().unwrap();

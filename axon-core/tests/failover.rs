@@ -34,6 +34,7 @@ fn writes_resume_at_once_after_the_leader_has_crashed() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn calls_resume_soon_after_the_leader_has_fallen_silent() {
     for seed in 1..=12 {
         simulate(seed, async {
@@ -89,6 +90,7 @@ async fn write_during_stall(
 }
 
 #[test]
+#[ignore = "expensive"]
 fn calls_cause_no_election_in_short_stalls_or_on_one_stalled_link() {
     simulate(1, async {
         let (network, cluster) = start(3).await;

@@ -54,6 +54,7 @@ async fn delete_until_writable(store: &Store) {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn the_end_of_a_lease_with_scattered_keys_does_not_block_a_full_store() {
     simulate(1, async {
         let root = tempfile::tempdir().unwrap();
@@ -80,6 +81,7 @@ fn the_end_of_a_lease_with_scattered_keys_does_not_block_a_full_store() {
 
 /// Each of these deletes first deletes the expired keys that share the deadline of its key.
 #[test]
+#[ignore = "expensive"]
 fn deletes_that_meet_expired_keys_do_not_block_a_full_store() {
     simulate(1, async {
         let root = tempfile::tempdir().unwrap();

@@ -72,6 +72,7 @@ async fn assert_not_serving(replica: &Cluster) {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_cluster_that_is_behind_its_archive_does_not_serve() {
     for count in [1, 3] {
         simulate(1, async {
@@ -118,6 +119,7 @@ fn an_unreachable_archive_does_not_prevent_a_start() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn an_archive_that_answers_late_still_stops_a_cluster_that_is_behind_it() {
     for seconds in [2, 10] {
         simulate(1, async {

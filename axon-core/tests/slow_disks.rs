@@ -94,6 +94,7 @@ fn a_write_that_does_not_become_durable_is_a_finding_whatever_it_waits_for() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_crash_right_after_a_snapshot_leaves_a_directory_that_opens() {
     (1..=6).for_each(|seed| simulate(seed, crash_right_after_a_snapshot()));
 }

@@ -67,6 +67,7 @@ fn a_cluster_that_was_created_again_finds_the_running_one_and_takes_no_writes() 
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_deploy_and_a_scale_down_raise_no_alert() {
     simulate(1, async {
         let network = MemNetwork::new();

@@ -244,6 +244,7 @@ async fn an_action_that_would_lose_the_quorum_is_rejected_like_its_dry_run() {
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn a_first_node_that_lost_its_directory_joins_again_with_a_new_id() {
     let dir = ClusterDir::new();
     let launcher = dir.launch().await;

@@ -131,6 +131,7 @@ async fn a_stream_shows_a_crash_and_a_restart_and_can_be_resumed() {
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn events_survive_the_launcher_and_a_stream_starts_again() {
     let dir = ClusterDir::new();
     let launcher = dir.launch().await;

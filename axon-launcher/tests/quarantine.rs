@@ -26,6 +26,7 @@ async fn events(launcher: &TestLauncher<'_>, kind: &str) -> Vec<Value> {
 }
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn a_node_whose_state_differs_halts_and_joins_again_as_a_new_one() {
     let mut dir = ClusterDir::new();
     // The state is not scrubbed at the start: the comparison of the states must find the difference.

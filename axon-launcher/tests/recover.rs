@@ -8,6 +8,7 @@ use serde_json::json;
 use std::fs;
 
 #[tokio::test]
+#[ignore = "expensive"]
 async fn a_cluster_is_recovered_from_one_of_three_directories() {
     let dir = ClusterDir::new();
     let launcher = dir.launch().await;

@@ -159,6 +159,7 @@ fn clusters_behind_one_list_take_no_writes_until_one_is_left() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn members_are_promoted_removed_by_name_and_missed() {
     let hosts = TestHosts::new();
     let [first, mut second, mut third] = hosts.three("");

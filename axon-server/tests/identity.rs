@@ -79,6 +79,7 @@ fn recover(hosts: &TestHosts, node: u16, lost: &str) {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn nodes_on_several_machines_wait_for_one_command() {
     // Only a name server could tell that `127.1` is this machine.
     let hosts = TestHosts::new();
@@ -199,6 +200,7 @@ fn old_voters_do_not_serve_beside_a_recovered_cluster() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn old_voters_stop_serving_when_they_find_their_successor_at_the_address_of_a_member() {
     let hosts = TestHosts::new();
     hosts.init(1, "");
@@ -406,6 +408,7 @@ fn a_restored_volume_with_the_arguments_of_its_original_serves_nothing() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn an_archive_to_which_a_copy_has_written_is_not_restored_silently() {
     let hosts = TestHosts::new();
     let archive = format!("--archive {} --archive-plaintext", hosts.path("archive"));

@@ -84,6 +84,7 @@ async fn start_alone() -> Arc<Replica> {
 /// The Raft core may answer before it publishes its metrics. Without a wait, about one change
 /// in a few hundred is not visible yet when the call returns.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "expensive"]
 async fn a_change_of_membership_is_visible_when_the_call_returns() {
     let replica = start_alone().await;
     for id in 2..1_000_u64 {

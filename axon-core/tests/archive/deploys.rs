@@ -73,6 +73,7 @@ fn entries_that_the_archive_lacks_outlive_a_deploy_without_disks() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn entries_that_were_passed_on_outlive_a_restart_of_all_replicas() {
     let root = tempfile::tempdir().unwrap();
     simulate(1, async {

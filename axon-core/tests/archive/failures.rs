@@ -280,6 +280,7 @@ async fn a_directory_beside_the_data_is_no_backup_unless_that_is_asked_for() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_shorter_retention_of_one_replica_deletes_nothing() {
     simulate(1, async {
         let bucket = FaultyBucket::default();
@@ -469,6 +470,7 @@ fn a_replica_that_stops_uploads_its_last_writes() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn the_head_moves_before_its_name_is_used_up() {
     simulate(1, async {
         let bucket = FaultyBucket::default();

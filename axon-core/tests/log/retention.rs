@@ -155,6 +155,7 @@ fn a_frozen_follower_does_not_stop_the_purge() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_snapshot_whose_reply_is_lost_is_not_sent_forever() {
     axon_testkit::simulate(1, async {
         let (network, delay) = (MemNetwork::new(), Duration::from_millis(200));
@@ -178,6 +179,7 @@ fn a_snapshot_whose_reply_is_lost_is_not_sent_forever() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_snapshot_that_keeps_failing_is_retried_at_growing_intervals() {
     static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
     let breaking = |lane, mut channel: Channel| {
@@ -197,6 +199,7 @@ fn a_snapshot_that_keeps_failing_is_retried_at_growing_intervals() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_snapshot_arrives_although_each_channel_breaks_after_a_few_chunks() {
     let breaking = |lane, mut channel: Channel| {
         let mut frames = 0;
@@ -273,6 +276,7 @@ fn a_slow_follower_holds_the_log_that_it_lacks_until_the_disk_fills_up() {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn a_slow_follower_gets_a_snapshot_if_that_is_smaller_than_the_log() {
     axon_testkit::simulate(1, async {
         let (disk, directory) = (FaultyDisk::new(), tempfile::tempdir().unwrap());

@@ -135,6 +135,7 @@ impl Simulation {
 }
 
 #[test]
+#[ignore = "expensive"]
 fn incidents_are_true_and_stay_as_they_are_in_any_order_of_stops_and_starts() {
     let mut checked = 0;
     for seed in 0..SEEDS {

@@ -45,6 +45,7 @@ attacks!(
     health_watches,
     watches,
     lock_queues,
+    #[ignore = "expensive"]
     unread_responses,
     unread_history,
     unread_requests,

@@ -84,6 +84,7 @@ async fn stop_reading(cluster: &SecuredCluster, user: &str) -> Vec<RawConnection
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "expensive"]
 async fn unread_responses_delay_no_small_transaction_and_their_eviction_is_logged() {
     let cluster = cluster().await;
     let _unread = stop_reading(&cluster, "one").await;

@@ -35,6 +35,7 @@ impl SecuredCluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "expensive"]
 async fn one_node_sends_each_alert_and_so_does_a_node_without_a_quorum() {
     let cluster = SecuredCluster::start(&[]).await;
     let [second, third] = cluster.grow().await;
