@@ -164,6 +164,10 @@ async fn without_a_majority_with_space_writes_are_rejected_and_reads_continue() 
     nodes[0].put("k").await.unwrap();
     nodes[0].set_free(LOW).await;
     nodes[1].set_free(LOW).await;
+    // A write that enters the log while the disks fill has an unknown outcome if its leader is replaced.
+    for node in &nodes {
+        until("it knows of both disks", async || node.finding("read_only")).await;
+    }
     for node in &nodes {
         let error = until("writes are rejected", async || node.put("k").await.err()).await;
         assert_eq!((&error, error.outcome()), (&Error::DiskFull, ErrorOutcome::NotApplied));
