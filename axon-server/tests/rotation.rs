@@ -88,6 +88,11 @@ async fn the_authority_is_replaced_under_load_and_invited_nodes_follow() {
         let members = call(&first, "GET", "/v1/members")["members"].to_string();
         (members.matches(r#""voter""#).count() == 3).then_some(())
     });
+    let key_of = |name: &str| {
+        let file = std::fs::read(root.path().join(name).join("credentials")).unwrap();
+        serde_json::from_slice::<serde_json::Value>(&file).unwrap()["private_key"].clone()
+    };
+    let old_keys = ["n2", "n3"].map(key_of);
     let client = |secret: &str| client_config(&Secret::new(secret).unwrap());
     let steps = [format!("{OLD}\n{NEW}"), format!("{NEW}\n{OLD}"), NEW.into()];
     let (nodes, old, new) = ([first.api, second.api, third.api], client(OLD), client(NEW));
@@ -113,6 +118,9 @@ async fn the_authority_is_replaced_under_load_and_invited_nodes_follow() {
     .await;
     for node in [&first, &second, &third] {
         assert!(!node.logged("serving").concat().contains("quorum_lost"));
+    }
+    for key in ["n2", "n3"].map(key_of) {
+        assert!(!old_keys.contains(&key), "a key has outlived the secret that certified it");
     }
     third.kill();
     put(start("n3").api, &new, TOKEN).await.expect("its new certificates were stored");

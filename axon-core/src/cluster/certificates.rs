@@ -77,6 +77,9 @@ impl Cluster {
     /// Signs a member's certificate again. While the secret is being replaced, the holder needs a
     /// renewed certificate after each step.
     ///
+    /// If another secret signs than before, the new certificate is for `next_key`, so that a leaked
+    /// key ends with the old secret. The caller must know that the holder of `old` has chosen it.
+    ///
     /// Cancel safe.
     ///
     /// # Errors
@@ -87,6 +90,7 @@ impl Cluster {
         &self,
         secret: &Secret,
         old: &Certificate,
+        next_key: Option<&[u8]>,
     ) -> Result<Certificate, Error> {
         let replica = self.inner.joined_replica().await?;
         let timeout = self.request_timeout();
@@ -124,7 +128,9 @@ impl Cluster {
         };
 
         self.inner.run(checking).await?;
-        sign(secret, old.subject.clone())
+
+        let public_key = next_key.filter(|_| !keeps_signer).unwrap_or(old.public_key()).to_vec();
+        sign(secret, Subject { public_key, ..old.subject.clone() })
     }
 }
 

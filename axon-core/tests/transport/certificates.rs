@@ -83,7 +83,7 @@ async fn a_key_is_valid_for_one_id_until_that_is_removed() {
         assert_eq!(refusal(&first, &key, other).await, Some(RefusalCode::WrongKey));
     }
     cannot_join(&first, &key).await;
-    let renewed = first.renew_certificate(&Secret::new(OLD).unwrap(), &certificate).await;
+    let renewed = first.renew_certificate(&Secret::new(OLD).unwrap(), &certificate, None).await;
     assert!(matches!(renewed, Err(Error::UnknownMember { .. })), "{renewed:?}");
 }
 
@@ -112,7 +112,7 @@ async fn a_foreign_or_changed_certificate_is_rejected() {
         let mut bytes = certificate.to_bytes().to_vec();
         bytes[at] ^= 2;
         let Some(changed) = Certificate::from_bytes(&bytes) else { continue };
-        let renewed = first.renew_certificate(&secret, &changed).await;
+        let renewed = first.renew_certificate(&secret, &changed, None).await;
         assert!(matches!(renewed, Err(Error::Conflict { .. })), "byte {at}: {renewed:?}");
     }
     assert!(
@@ -134,7 +134,7 @@ async fn a_certificate_forged_with_a_leaked_secret_does_not_outlive_it() {
     let (_, forged) = issue(&attacker, OLD).await;
     assert_eq!(forged.node_id(), genuine.node_id());
     let both = Secret::new(format!("{NEW}\n{OLD}")).unwrap();
-    first.renew_certificate(&both, &genuine).await.unwrap();
-    let renewed = first.renew_certificate(&both, &forged).await;
+    first.renew_certificate(&both, &genuine, None).await.unwrap();
+    let renewed = first.renew_certificate(&both, &forged, None).await;
     assert!(matches!(renewed, Err(Error::Conflict { .. })), "{renewed:?}");
 }

@@ -1,11 +1,11 @@
 //! The key and the certificates of an invited node, which does not have the cluster's secret.
 //!
-//! The node generates one private key, which never leaves it. A member that has the secret signs
+//! The node generates its private key, which never leaves it. A member that has the secret signs
 //! the public key twice: for the node's id, which peers check, and for its host, which HTTPS
 //! clients check. The node keeps asking such a member for current certificates. So it follows a
 //! rotation of the secret, and its HTTPS certificate is renewed before it expires.
 
-use super::read_private;
+use super::{node_key, read_private};
 use crate::auth::caller::unix_seconds;
 use crate::net::tls::{Authority, MEMBER_SERVER_NAME, PublicKey, trusting};
 use crate::wire::{self, Base64, HostPort, NodeCertificates};
@@ -19,6 +19,7 @@ use hyper::Request;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper_util::rt::TokioIo;
+use rcgen::PublicKeyData;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,8 @@ const MODE: u32 = 0o600;
 /// The age at which certificates are renewed even if the secret is unchanged. The one for HTTPS is
 /// valid for 30 days.
 const RENEW_AFTER_SECONDS: u64 = 24 * 3600;
+/// The cluster version from which all members accept the offer of a next key.
+const NEXT_KEY_VERSION: u16 = 3;
 /// How long a member may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after one member the next one is asked as well.
@@ -106,8 +109,7 @@ impl NodeCredentials {
 
     /// Returns what the replica authenticates with.
     pub(crate) fn secret(&self) -> Result<Secret, String> {
-        let certificate = Certificate::from_bytes(&self.certificates.peer.0);
-        let certificate = certificate.ok_or("this node's certificate is malformed")?;
+        let certificate = peer_certificate(&self.certificates)?;
         Secret::certified(&self.private_key.0, certificate).map_err(|error| error.reason)
     }
 
@@ -122,7 +124,11 @@ impl NodeCredentials {
     pub(crate) async fn renew(&self, cluster: &Cluster) -> Result<Option<Self>, String> {
         let NodeCertificates { peer, authorities, .. } = &self.certificates;
         let client = Arc::new(trusting(authorities.iter().map(|key| &key.0[..])));
-        let body = wire::encode(&wire::RenewRequest { certificate: peer.clone() });
+
+        let next = node_key::generate()?;
+        let offer = node_key::offer(&self.private_key.0, &next)?;
+        let next_key = (cluster.metrics().cluster_version >= NEXT_KEY_VERSION).then_some(offer);
+        let body = wire::encode(&wire::RenewRequest { certificate: peer.clone(), next_key });
 
         let addresses = self.other_members(cluster)?;
         if addresses.is_empty() {
@@ -144,17 +150,25 @@ impl NodeCredentials {
         if new.peer == *peer && !self.is_renewal_due() {
             return Ok(None);
         }
-        Ok(Some(Self::new(self.private_key.clone(), new)))
+
+        let is_for_next = peer_certificate(&new)?.public_key() == next.subject_public_key_info();
+        let private_key =
+            if is_for_next { Base64(next.serialize_der()) } else { self.private_key.clone() };
+        Ok(Some(Self::new(private_key, new)))
     }
 
     /// Returns the API addresses of all members but this node.
     fn other_members(&self, cluster: &Cluster) -> Result<Vec<HostPort>, String> {
-        let own_id = Certificate::from_bytes(&self.certificates.peer.0).map(|own| own.node_id());
+        let own_id = peer_certificate(&self.certificates)?.node_id();
         let members = cluster.members().map_err(|error| error.to_string())?;
 
-        let others = members.into_iter().filter(|other| Some(other.id) != own_id);
+        let others = members.into_iter().filter(|other| other.id != own_id);
         Ok(others.filter_map(|other| other.member.address.parse().ok()).collect())
     }
+}
+
+fn peer_certificate(certificates: &NodeCertificates) -> Result<Certificate, &'static str> {
+    Certificate::from_bytes(&certificates.peer.0).ok_or("this node's certificate is malformed")
 }
 
 /// Requests certificates from the member at `address`, which must prove that it has the cluster's
@@ -252,7 +266,6 @@ impl SigningRequest {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 
     /// Every later version must read this file, so never change its text.
     #[test]
@@ -276,7 +289,7 @@ mod tests {
 
     #[test]
     fn no_node_gets_the_name_of_those_with_the_secret() {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap().subject_public_key_info();
+        let key = node_key::generate().unwrap().subject_public_key_info();
         let is_signed = |host: &str| SigningRequest::new(&key, host).is_ok();
         assert!(["node2.example", "10.0.0.2", "[::1]"].into_iter().all(is_signed));
         assert!(

@@ -14,13 +14,14 @@
 
 use crate::auth::caller::unix_seconds;
 use crate::auth::credentials::{self, NodeCredentials, canonical_host};
+use crate::auth::node_key;
 use crate::net::tls::{Authority, trusting};
 use crate::wire::{self, Base64, HostPort};
 use axon_core::access::{INVITATION_LIFETIME, InvitationId};
 use axon_core::config::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
+use rcgen::PublicKeyData;
 use ring::hmac;
 use std::fmt;
 use std::net::IpAddr;
@@ -130,8 +131,7 @@ impl Invitation {
     /// # Errors
     /// One line, if the member cannot be reached, is not of the cluster, or rejects the code.
     pub async fn accept(&self, host: String) -> Result<NodeCredentials, String> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-            .map_err(|error| format!("cannot generate a private key: {error}"))?;
+        let key = node_key::generate()?;
 
         let body = wire::encode(&wire::JoinRequest {
             code: Base64(self.code.0.into()),

@@ -10,7 +10,7 @@
 //! | `guard` | rejects cross-site requests; the node's own token |
 //! | `caller` | identifies the sender of a request, and checks its permissions while it runs |
 //! | `passwords` | hashes and verifies passwords, with bounded work |
-//! | [`invitation`], [`credentials`] | how a node joins without the cluster's secret |
+//! | [`invitation`], [`credentials`], `node_key` | how a node joins without the cluster's secret |
 //! | [`audit`] | the log of sign-ins, refusals and administrative actions |
 
 pub mod audit;
@@ -18,6 +18,7 @@ pub(crate) mod caller;
 pub mod credentials;
 pub(crate) mod guard;
 pub mod invitation;
+pub(crate) mod node_key;
 pub(crate) mod passwords;
 mod private_file;
 

@@ -38,7 +38,7 @@ pub use cluster::{
 };
 pub use events::Events;
 pub use join::{
-    Base64, InvitationRequest, Invitations, JoinRequest, ListedInvitation, NewInvitation,
+    Base64, InvitationRequest, Invitations, JoinRequest, ListedInvitation, NewInvitation, NextKey,
     NodeCertificates, RenewRequest,
 };
 pub use path::describe_path;

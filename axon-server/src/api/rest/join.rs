@@ -6,6 +6,7 @@ use super::{Answer, Request, json, path_parameter};
 use crate::auth::caller::unix_seconds;
 use crate::auth::credentials::{SigningRequest, canonical_host};
 use crate::auth::invitation::{self, Invitation, VALID_FOR};
+use crate::auth::node_key;
 use crate::net::receive::ReceivedBody;
 use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
@@ -146,13 +147,19 @@ pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
     responses((status = 200, description = "The certificates.", body = NodeCertificates), JoinProblems),
 )]
 pub(crate) async fn renew(call: Arc<Call>, request: Request) -> Answer {
-    let RenewRequest { certificate } = receive(&call, request, r#"{"certificate":"..."}"#).await?;
+    let expected = r#"{"certificate":"..."}"#;
+    let RenewRequest { certificate, next_key } = receive(&call, request, expected).await?;
     let secret = secret(&call)?;
 
     let old = Certificate::from_bytes(&certificate.0);
     let old = old.ok_or_else(|| Problem::bad_request("the certificate is malformed"))?;
 
-    let new = call.cluster.renew_certificate(&secret, &old).await?;
+    if next_key.as_ref().is_some_and(|next| !node_key::is_offered_by(old.public_key(), next)) {
+        return Err(Problem::bad_request("`next_key` is not signed with the certificate's key"));
+    }
+
+    let next_key = next_key.as_ref().map(|next| &next.public_key.0[..]);
+    let new = call.cluster.renew_certificate(&secret, &old, next_key).await?;
     let request =
         SigningRequest::new(new.public_key(), new.host()).map_err(Problem::bad_request)?;
     Ok(json(&request.sign(&secret, &new)))
