@@ -5,9 +5,11 @@ const COMMENT_MARKS: [&str; 3] = ["#", "//", ";"];
 const INVISIBLE: [char; 7] =
     ['\u{200b}', '\u{200c}', '\u{200d}', '\u{200e}', '\u{200f}', '\u{2060}', '\u{feff}'];
 const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
-/// How often random text at least changes between digits and letters, or from lower to upper case.
-/// Thirty-two random bytes in base64 change about eighteen times, and `prod-k8s-eu1` three times.
-const CHANGES_MIN: usize = 4;
+/// What stands between or around the words of a title.
+const SEPARATORS: &[u8] = b"-_.:=[]";
+/// How often random text at least changes between digits, letters and symbols, or from lower to
+/// upper case. Thirty-two random bytes in base64 change about twenty times, `prod-k8s-eu1` three.
+const CHANGES_MIN: usize = 5;
 
 /// Returns the lines of `text` that are not blank. There is at least one.
 ///
@@ -53,17 +55,15 @@ pub(crate) fn check_line(line: &str, lines: usize) -> Result<(), &'static str> {
 
 /// Returns whether `line` is what a generator of secrets prints, rather than words.
 fn looks_random(line: &str) -> bool {
-    let is_change = |pair: &&[u8]| {
-        matches!(
-            pair,
-            [b'0'..=b'9', b'a'..=b'z' | b'A'..=b'Z']
-                | [b'a'..=b'z' | b'A'..=b'Z', b'0'..=b'9']
-                | [b'a'..=b'z', b'A'..=b'Z']
-        )
+    let kind = |byte: u8| (byte.is_ascii_digit(), byte.is_ascii_alphabetic());
+    let is_change = |[first, second]: &&[u8; 2]| {
+        let is_separated = SEPARATORS.contains(first) || SEPARATORS.contains(second);
+        let begins_word = first.is_ascii_lowercase() && second.is_ascii_uppercase();
+        !is_separated && (kind(*first) != kind(*second) || begins_word)
     };
 
     let is_hexadecimal = line.bytes().all(|byte| byte.is_ascii_hexdigit());
-    is_hexadecimal || line.as_bytes().windows(2).filter(is_change).count() >= CHANGES_MIN
+    is_hexadecimal || line.as_bytes().array_windows().filter(is_change).count() >= CHANGES_MIN
 }
 
 #[cfg(test)]
@@ -80,21 +80,25 @@ mod tests {
     }
 
     #[test]
-    fn a_title_is_never_one_of_two_secrets() {
+    fn a_title_is_not_one_of_two_secrets() {
         for title in [
             "Production_API_Token:",
             "[production-cluster]",
-            "prod-k8s-eu1-secret",
-            "ProductionApiToken",
+            "prod-k8s-eu1-secret-v2",
+            "Axon_K8s_Token_2026Q1:",
+            "AxonProdClusterApiToken",
             "====================",
         ] {
             let text = format!("{title}\n86a3f7d0c1e95b24\n");
             assert!(secret_lines(&text).is_err_and(|error| error.contains("title")), "{title}");
         }
 
-        for random in
-            ["8613fdace0195724", "q3Zt+Vw0/9kLmXc2Rb7YhA==", "0b1d5e2c-7a94-4f63-8c1e-5d2a9b7f4c30"]
-        {
+        for random in [
+            "8613fdace0195724",
+            "q3Zt+Vw0/9kLmXc2Rb7YhA==",
+            "xk%qw#zt!vb&mrjhgfdp",
+            "0b1d5e2c-7a94-4f63-8c1e-5d2a9b7f4c30",
+        ] {
             let text = format!("{random}\n86a3f7d0c1e95b24\n");
             assert_eq!(secret_lines(&text), Ok(vec![random, "86a3f7d0c1e95b24"]));
         }

@@ -68,7 +68,7 @@ impl Secret {
     /// # Errors
     /// If a line is too short, too long or not random, or if there are more than two. If `text` has
     /// a comment, a byte-order mark, or quotes or spaces around a secret. One of two lines counts as
-    /// a comment if it has a space, begins with `#` or `;`, or consists of words.
+    /// a comment if it has a space, begins with `#` or `;`, or does not look random.
     ///
     /// ```
     /// use axon_core::config::Secret;
@@ -85,8 +85,8 @@ impl Secret {
         // upgraded member other keys than its peers.
         let lines = split_lines(text.as_ref()).map_err(|reason| {
             invalid(format!(
-                "{reason}: remove that. If a cluster of Axon 0.2 or earlier runs with this text, \
-                 first rotate its secret, as the changelog describes"
+                "{reason}. If a cluster of Axon 0.2 or earlier runs with this text, first rotate \
+                 its secret, as the changelog describes"
             ))
         })?;
 
@@ -217,7 +217,12 @@ fn split_lines(bytes: &[u8]) -> Result<Vec<&[u8]>, &'static str> {
         if encoding_rs::Encoding::for_bom(line).is_some() {
             return Err("has a byte-order mark, but must be plain ASCII");
         }
-        str::from_utf8(line).map_or(Ok(()), |text| check_line(text, lines.len()))?;
+
+        // Text in another encoding is mostly ASCII, unlike random bytes.
+        let printable = line.iter().filter(|byte| (b' '..=b'~').contains(byte)).count();
+        if str::from_utf8(line).is_ok() || printable > line.len() * 3 / 4 {
+            check_line(&String::from_utf8_lossy(line), lines.len())?;
+        }
     }
     Ok(lines)
 }
@@ -302,7 +307,12 @@ mod tests {
             let reason = Secret::new(text).unwrap_err().reason;
             assert!(reason.contains(cause) && reason.contains("rotate"), "{reason}");
         }
-        assert!(Secret::new([b" \xff", ONE.as_bytes()].concat()).is_ok(), "it is not text");
+
+        let in_windows_1252 = [b"# Schl\xfcssel f\xfcr Produktion\n", ONE.as_bytes()].concat();
+        assert!(Secret::new(in_windows_1252).unwrap_err().reason.contains("comment"));
+
+        let binary = b" \xff\x03\x9ak\xd1\x17Z\xe8\x80\x05#\xb4\xc9q\x1e";
+        assert!(Secret::new(binary).is_ok(), "it is not text");
     }
 
     #[test]

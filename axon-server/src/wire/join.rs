@@ -96,19 +96,6 @@ pub struct JoinRequest {
 pub struct RenewRequest {
     /// The node's current peer certificate.
     pub certificate: Base64,
-    /// The key to certify instead, if the cluster's secret has changed since.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next_key: Option<NextKey>,
-}
-
-/// A key that an invited node offers as the successor of its present one.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NextKey {
-    /// A `SubjectPublicKeyInfo` in DER, on the curve P-256.
-    pub public_key: Base64,
-    /// A signature of `public_key`, made with the present key.
-    pub signature: Base64,
 }
 
 /// The certificates for the key of an invited node. They contain nothing secret.

@@ -38,7 +38,7 @@ pub use cluster::{
 };
 pub use events::Events;
 pub use join::{
-    Base64, InvitationRequest, Invitations, JoinRequest, ListedInvitation, NewInvitation, NextKey,
+    Base64, InvitationRequest, Invitations, JoinRequest, ListedInvitation, NewInvitation,
     NodeCertificates, RenewRequest,
 };
 pub use path::describe_path;
