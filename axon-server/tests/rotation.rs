@@ -61,28 +61,30 @@ fn replace(file: &Path, content: &str) {
     std::fs::rename(private(&file.with_extension("new"), content), file).unwrap();
 }
 
+/// Starts the node `name` with an invitation from `member`, or starts it again.
+fn start_invited(member: &Running, root: &Path, name: &str) -> Running {
+    let invitation = call(member, "POST", "/v1/invitations");
+    let token = format!("--join-token={}", invitation["token"].as_str().unwrap());
+    let data = format!("--data-dir={}", root.join(name).display());
+
+    let node = Running::start(&["--name", name, &data, "--listen=127.0.0.1:0", &token]);
+    node.call("GET", "/readyz", "");
+    node
+}
+
+/// Waits until `node` has logged `part` that many `times`.
+async fn until_logged(node: &Running, part: &str, times: usize) {
+    let count = || node.logged("serving").concat().matches(part).count();
+    until(part, async || (count() >= times).then_some(())).await;
+}
+
 #[tokio::test]
 #[ignore = "expensive"]
 async fn the_authority_is_replaced_under_load_and_invited_nodes_follow() {
     let root = tempfile::tempdir().unwrap();
     let (first, secret) = start_first(root.path(), &["--listen", "127.0.0.1:0"]);
     call(&first, "PUT", "/v1/kv/k");
-    let start = |name: &str| {
-        let (data, invitation) = (root.path().join(name), call(&first, "POST", "/v1/invitations"));
-        let (data, token) = (data.to_str().unwrap(), invitation["token"].as_str().unwrap());
-        let node = Running::start(&[
-            "--name",
-            name,
-            "--data-dir",
-            data,
-            "--listen",
-            "127.0.0.1:0",
-            "--join-token",
-            token,
-        ]);
-        node.call("GET", "/readyz", "");
-        node
-    };
+    let start = |name: &str| start_invited(&first, root.path(), name);
     let (second, mut third) = (start("n2"), start("n3"));
     within(WAIT_MAX, "three voters", || {
         let members = call(&first, "GET", "/v1/members")["members"].to_string();
@@ -100,13 +102,7 @@ async fn the_authority_is_replaced_under_load_and_invited_nodes_follow() {
         for (done, step) in steps.iter().enumerate() {
             replace(Path::new(&secret), step);
             for node in [&second, &third] {
-                let changes = || {
-                    node.logged("serving")
-                        .concat()
-                        .matches("reloaded this node's certificate")
-                        .count()
-                };
-                until("it follows", async || (changes() > done).then_some(())).await;
+                until_logged(node, "reloaded this node's certificate", done + 1).await;
             }
         }
         for node in nodes {
@@ -124,6 +120,31 @@ async fn the_authority_is_replaced_under_load_and_invited_nodes_follow() {
     }
     third.kill();
     put(start("n3").api, &new, TOKEN).await.expect("its new certificates were stored");
+}
+
+#[tokio::test]
+#[ignore = "expensive"]
+async fn an_invited_node_that_cannot_store_its_key_follows_a_rotation_that_is_undone() {
+    let root = tempfile::tempdir().unwrap();
+    let (first, secret) = start_first(root.path(), &["--listen", "127.0.0.1:0"]);
+    call(&first, "PUT", "/v1/kv/k");
+    let mut second = start_invited(&first, root.path(), "n2");
+    let client = client_config(&Secret::new(OLD).unwrap());
+    until("it serves", async || put(second.api, &client, TOKEN).await.ok()).await;
+
+    let obstacle = root.path().join("n2/credentials.new");
+    std::fs::create_dir(&obstacle).unwrap();
+    let [added, swapped] = [format!("{OLD}\n{NEW}"), format!("{NEW}\n{OLD}")];
+    for (done, step) in [&added, &swapped, &added, OLD].into_iter().enumerate() {
+        replace(Path::new(&secret), step);
+        until_logged(&second, "cannot write to", done + 1).await;
+    }
+    std::fs::remove_dir(obstacle).unwrap();
+    until_logged(&second, "reloaded this node's certificate", 1).await;
+
+    second.kill();
+    let second = start_invited(&first, root.path(), "n2");
+    until("it serves again", async || put(second.api, &client, TOKEN).await.ok()).await;
 }
 
 /// `AXON_ROTATIONS=13` does it every five seconds for a minute.

@@ -18,6 +18,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::Request;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::http::request::Builder;
 use hyper_util::rt::TokioIo;
 use rcgen::PublicKeyData;
 use rustls::ClientConfig;
@@ -39,8 +40,6 @@ const MODE: u32 = 0o600;
 /// The age at which certificates are renewed even if the secret is unchanged. The one for HTTPS is
 /// valid for 30 days.
 const RENEW_AFTER_SECONDS: u64 = 24 * 3600;
-/// The cluster version from which all members accept the offer of a next key.
-const NEXT_KEY_VERSION: u16 = 3;
 /// How long a member may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after one member the next one is asked as well.
@@ -127,8 +126,7 @@ impl NodeCredentials {
 
         let next = node_key::generate()?;
         let offer = node_key::offer(&self.private_key.0, &next)?;
-        let next_key = (cluster.metrics().cluster_version >= NEXT_KEY_VERSION).then_some(offer);
-        let body = wire::encode(&wire::RenewRequest { certificate: peer.clone(), next_key });
+        let body = wire::encode(&wire::RenewRequest { certificate: peer.clone() });
 
         let addresses = self.other_members(cluster)?;
         if addresses.is_empty() {
@@ -138,10 +136,11 @@ impl NodeCredentials {
         // The requests start one after another, and the first success cancels the rest.
         let requests = addresses.iter().zip(0_u32..).map(|(address, position)| {
             let client = client.clone();
+            let head = Request::post("/v1/renew").header(node_key::NEXT_KEY, &offer);
             let body = body.clone();
             Box::pin(async move {
                 sleep(HEDGE_DELAY * position).await;
-                request(client, address, "/v1/renew", body).await
+                request(client, address, head, body).await
             })
         });
         let requests: Vec<_> = requests.collect();
@@ -176,10 +175,10 @@ fn peer_certificate(certificates: &NodeCertificates) -> Result<Certificate, &'st
 pub(crate) async fn request(
     client: Arc<ClientConfig>,
     address: &HostPort,
-    path: &str,
+    head: Builder,
     body: Bytes,
 ) -> Result<NodeCertificates, String> {
-    match timeout(ANSWER_TIMEOUT, post(client, address, path, body)).await {
+    match timeout(ANSWER_TIMEOUT, post(client, address, head, body)).await {
         Ok(Ok(certificates)) => Ok(certificates),
         Ok(Err(error)) => Err(format!("{address}: {error}")),
         Err(_) => Err(format!("{address}: timed out after {ANSWER_TIMEOUT:?}")),
@@ -189,7 +188,7 @@ pub(crate) async fn request(
 async fn post(
     client: Arc<ClientConfig>,
     address: &HostPort,
-    path: &str,
+    head: Builder,
     body: Bytes,
 ) -> Result<NodeCertificates, AnyError> {
     let stream = connect_tcp(&address.to_string()).await?;
@@ -198,7 +197,7 @@ async fn post(
         .await?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
 
-    let request = Request::post(path)
+    let request = head
         .header(HOST, address.to_string())
         .header(CONTENT_TYPE, "application/json")
         .body(Full::new(body))?;

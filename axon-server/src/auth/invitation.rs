@@ -21,6 +21,7 @@ use axon_core::access::{INVITATION_LIFETIME, InvitationId};
 use axon_core::config::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hyper::Request;
 use rcgen::PublicKeyData;
 use ring::hmac;
 use std::fmt;
@@ -139,7 +140,7 @@ impl Invitation {
             host,
         });
         let client = Arc::new(trusting(std::iter::once(&self.authority[..])));
-        let certificates = credentials::request(client, &self.api, "/v1/join", body)
+        let certificates = credentials::request(client, &self.api, Request::post("/v1/join"), body)
             .await
             .map_err(|error| format!("the invitation was not accepted by {error}"))?;
 

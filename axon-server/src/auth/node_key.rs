@@ -5,30 +5,40 @@
 //! another secret signs.
 
 use crate::net::tls::PublicKey;
-use crate::wire::{Base64, NextKey};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use hyper::header::HeaderName;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData, SigningKey};
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
+
+/// Carries the offer. A member that runs Axon 0.2 ignores it, but would reject a field of the body.
+pub(crate) const NEXT_KEY: HeaderName = HeaderName::from_static("x-axon-next-key");
 
 pub(crate) fn generate() -> Result<KeyPair, String> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
         .map_err(|error| format!("cannot generate a private key: {error}"))
 }
 
-/// Offers `next` as the successor of `private_key`, which is in PKCS #8.
-pub(crate) fn offer(private_key: &[u8], next: &KeyPair) -> Result<NextKey, String> {
+/// Offers `next` as the successor of `private_key`, which is in PKCS #8. The offer consists of the
+/// public key and its signature, each in base64, with a dot between them.
+pub(crate) fn offer(private_key: &[u8], next: &KeyPair) -> Result<String, String> {
     let public_key = next.subject_public_key_info();
     let signature = KeyPair::try_from(private_key)
         .and_then(|present| present.sign(&signed_bytes(&public_key)))
         .map_err(|error| format!("cannot sign with this node's key: {error}"))?;
-    Ok(NextKey { public_key: Base64(public_key), signature: Base64(signature) })
+    Ok([public_key, signature].map(|part| BASE64_STANDARD.encode(part)).join("."))
 }
 
-/// Returns whether the holder of `public_key`, a `SubjectPublicKeyInfo`, has offered `next`.
-pub(crate) fn is_offered_by(public_key: &[u8], next: &NextKey) -> bool {
-    PublicKey::parse(public_key).is_some_and(|present| {
-        let present = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, present.der_bytes());
-        present.verify(&signed_bytes(&next.public_key.0), &next.signature.0).is_ok()
-    })
+/// Returns the key in `offer`, if the holder of `present` has signed it. Both keys are a
+/// `SubjectPublicKeyInfo` in DER.
+pub(crate) fn offered_by(present: &[u8], offer: &[u8]) -> Option<Vec<u8>> {
+    let (next, signature) = str::from_utf8(offer).ok()?.split_once('.')?;
+    let next = BASE64_STANDARD.decode(next).ok()?;
+    let signature = BASE64_STANDARD.decode(signature).ok()?;
+
+    let present = PublicKey::parse(present)?;
+    let present = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, present.der_bytes());
+    present.verify(&signed_bytes(&next), &signature).ok()?;
+    Some(next)
 }
 
 /// The same key signs TLS handshakes. With this prefix, one signature cannot pass for the other.
@@ -44,13 +54,15 @@ mod tests {
     #[test]
     fn only_the_holder_of_a_key_chooses_its_successor() {
         let [present, next, stranger] = [(); 3].map(|()| generate().unwrap());
-        let public_key = present.subject_public_key_info();
+        let accepted =
+            |offer: &str| offered_by(&present.subject_public_key_info(), offer.as_bytes());
 
-        let mut offered = offer(&present.serialize_der(), &next).unwrap();
-        assert!(is_offered_by(&public_key, &offered));
+        let genuine = offer(&present.serialize_der(), &next).unwrap();
+        assert_eq!(accepted(&genuine), Some(next.subject_public_key_info()));
 
-        offered.public_key = Base64(stranger.subject_public_key_info());
-        assert!(!is_offered_by(&public_key, &offered));
-        assert!(!is_offered_by(&public_key, &offer(&stranger.serialize_der(), &next).unwrap()));
+        let (_, signature) = genuine.split_once('.').unwrap();
+        let other_key = BASE64_STANDARD.encode(stranger.subject_public_key_info());
+        assert_eq!(accepted(&format!("{other_key}.{signature}")), None);
+        assert_eq!(accepted(&offer(&stranger.serialize_der(), &next).unwrap()), None);
     }
 }

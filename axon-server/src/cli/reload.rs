@@ -71,7 +71,9 @@ async fn renew_credentials(
 struct Reloader {
     settings: ServerSettings,
     cluster: Cluster,
-    /// Renewed credentials that are not stored yet.
+    /// Renewed credentials that are not in use yet.
+    renewed: Option<NodeCredentials>,
+    /// Credentials that are in use, but not stored yet.
     unstored: Option<Unstored>,
     /// The warnings about the CA bundle and the revocation lists that were logged and still apply.
     client_ca_warnings: Vec<String>,
@@ -93,6 +95,7 @@ async fn watch_files(
     let mut reloader = Reloader {
         settings,
         cluster: cluster.clone(),
+        renewed: None,
         unstored: None,
         client_ca_warnings: Vec::new(),
     };
@@ -102,9 +105,7 @@ async fn watch_files(
 
         tokio::select! {
             () = sleep(CHECK_INTERVAL) => {}
-            Some(credentials) = renewed.recv() => {
-                reloader.unstored = Some(Unstored { credentials, has_warned: false });
-            }
+            Some(credentials) = renewed.recv() => reloader.renewed = Some(credentials),
             Some(()) = hangups.recv() => {
                 tracing::info!("SIGHUP: reloading the secret, the tokens and the certificates");
                 reloader.settings.files.mark_changed();
@@ -116,6 +117,7 @@ async fn watch_files(
             reloader.reload_secret();
             reloader.reload_tokens();
             reloader.reload_certificate_files();
+            reloader.use_credentials();
             reloader.store_credentials();
             reloader
         });
@@ -195,20 +197,34 @@ impl Reloader {
         }
     }
 
-    /// Stores renewed credentials and puts them into use. After a failure, the next check retries.
+    /// Puts renewed credentials into use. That cannot wait for a full disk, because the next renewal
+    /// requires this node to present their key.
+    fn use_credentials(&mut self) {
+        let Some(credentials) = self.renewed.take() else { return };
+
+        match self.settings.set_credentials(credentials.clone()) {
+            Ok(secret) => {
+                self.cluster.set_secret(&secret);
+                self.unstored = Some(Unstored { credentials, has_warned: false });
+            }
+            Err(error) => tracing::warn!("{error}; the old certificates stay in use"),
+        }
+    }
+
+    /// Stores the credentials in use, and then serves HTTPS with them. After a failure, the next
+    /// check retries.
     fn store_credentials(&mut self) {
         let Some(unstored) = &mut self.unstored else { return };
 
-        match self.settings.set_credentials(unstored.credentials.clone()) {
-            Ok(secret) => {
+        match self.settings.store_credentials(&unstored.credentials) {
+            Ok(()) => {
                 self.unstored = None;
-                self.cluster.set_secret(&secret);
                 self.renew_certificates("this node's certificate");
             }
             Err(error) => {
                 if !unstored.has_warned {
                     unstored.has_warned = true;
-                    tracing::warn!("{error}; the old certificates stay in use");
+                    tracing::warn!("{error}; this node's new certificate is not stored yet");
                 }
             }
         }

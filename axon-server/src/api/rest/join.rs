@@ -143,23 +143,24 @@ pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
 /// useless without its private key.
 #[utoipa::path(
     post, path = "/v1/renew", tag = "cluster",
+    params(("X-Axon-Next-Key" = Option<String>, Header, description = "The key to certify instead if the cluster's secret has changed, signed with the present key.")),
     request_body(content = RenewRequest, example = json!({"certificate": "Y2VydGlmaWNhdGU="})),
     responses((status = 200, description = "The certificates.", body = NodeCertificates), JoinProblems),
 )]
 pub(crate) async fn renew(call: Arc<Call>, request: Request) -> Answer {
-    let expected = r#"{"certificate":"..."}"#;
-    let RenewRequest { certificate, next_key } = receive(&call, request, expected).await?;
+    let offer = request.headers().get(node_key::NEXT_KEY).cloned();
+    let RenewRequest { certificate } = receive(&call, request, r#"{"certificate":"..."}"#).await?;
     let secret = secret(&call)?;
 
     let old = Certificate::from_bytes(&certificate.0);
     let old = old.ok_or_else(|| Problem::bad_request("the certificate is malformed"))?;
 
-    if next_key.as_ref().is_some_and(|next| !node_key::is_offered_by(old.public_key(), next)) {
-        return Err(Problem::bad_request("`next_key` is not signed with the certificate's key"));
-    }
+    let unsigned = || Problem::bad_request("the next key is not signed with the certificate's key");
+    let next_key = offer
+        .map(|offer| node_key::offered_by(old.public_key(), offer.as_bytes()).ok_or_else(unsigned))
+        .transpose()?;
 
-    let next_key = next_key.as_ref().map(|next| &next.public_key.0[..]);
-    let new = call.cluster.renew_certificate(&secret, &old, next_key).await?;
+    let new = call.cluster.renew_certificate(&secret, &old, next_key.as_deref()).await?;
     let request =
         SigningRequest::new(new.public_key(), new.host()).map_err(Problem::bad_request)?;
     Ok(json(&request.sign(&secret, &new)))

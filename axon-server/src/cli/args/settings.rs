@@ -360,17 +360,22 @@ impl ServerSettings {
 
         let host = api_address(&self.listen, self.advertise.as_ref()).host;
         let credentials = invitation.accept(host).await?;
+        self.store_credentials(&credentials)?;
         self.set_credentials(credentials)?;
         self.load_certificates()
     }
 
-    /// Stores new credentials, and returns what the replica authenticates with from now on.
+    /// Writes `credentials` to the data directory.
+    pub(crate) fn store_credentials(&self, credentials: &NodeCredentials) -> Result<(), String> {
+        self.in_data_dir(|directory| credentials.store(directory))
+    }
+
+    /// Uses new credentials, and returns what the replica authenticates with from now on.
     pub(crate) fn set_credentials(
         &mut self,
         credentials: NodeCredentials,
     ) -> Result<Secret, String> {
         let secret = credentials.secret()?;
-        self.in_data_dir(|directory| credentials.store(directory))?;
         self.credentials = Some(credentials);
         self.set_secret(secret.clone());
         Ok(secret)
