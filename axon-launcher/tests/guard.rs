@@ -182,6 +182,8 @@ async fn users_of_the_cluster_sign_in_and_do_what_their_roles_say() {
         assert_eq!(status(port, line, &[&ada]), ada_gets, "ada: {line}");
         assert_eq!(status(port, line, &[&bob]), bob_gets, "bob: {line}");
     }
+    put("/v1/roles/reader", &[json, &ada], r#"{"permissions":[{"allow":"monitor"}]}"#);
+    assert_eq!(status(port, "GET /api/v1/nodes", &[&bob]), 200, "a grant applies at once");
     assert_eq!(status(port, "POST /v1/logout", &[&bob]), 200);
     assert_eq!(status(port, "GET /v1/me", &[&bob]), 401);
     let nodes = ask(port, "GET /api/control/nodes", &[&ada], "");

@@ -155,7 +155,8 @@ impl Guard {
         // An action is never allowed from the cache, so that a revocation takes effect at once.
         let is_action = !request.method().is_safe() && needed > Rights::User;
         let age_max = if is_action { Duration::ZERO } else { VALID_FOR };
-        let Principal { user, rights } = self.users.authenticate(&client, address, age_max).await?;
+        let Principal { user, rights } =
+            self.users.authenticate(&client, address, needed, age_max).await?;
         if rights < needed {
             return Err(self.refuse(user.as_deref(), address, rights, needed));
         }

@@ -2,7 +2,8 @@
 //!
 //! The launcher stores no users. It asks a node what a token allows (`GET /v1/me`).
 //!
-//! * A response is cached for [`VALID_FOR`], but the cache never allows an action.
+//! * A response is cached for [`VALID_FOR`], but the cache never allows an action, and never
+//!   refuses a request.
 //! * While no node is available, clients are served only if they need no token, and the cluster had
 //!   no users when a ready node last responded. The launcher's own tokens always work.
 
@@ -111,7 +112,7 @@ impl UserLookup {
     }
 
     /// Returns who `client`, connected from `address`, is. Uses a cached result if it is younger
-    /// than `age_max`.
+    /// than `age_max`, and has the `needed` rights.
     ///
     /// # Errors
     /// If only a node can decide, and none is available.
@@ -119,6 +120,7 @@ impl UserLookup {
         &self,
         client: &ClientIdentity,
         address: Option<IpAddr>,
+        needed: Rights,
         age_max: Duration,
     ) -> Result<Principal, Problem> {
         match client {
@@ -128,7 +130,7 @@ impl UserLookup {
             }
             ClientIdentity::Anonymous | ClientIdentity::User(_) => {}
         }
-        if let Some(identity) = self.cached(client, age_max) {
+        if let Some(identity) = self.cached(client, age_max).filter(|it| it.rights >= needed) {
             return Ok(identity);
         }
 
@@ -164,7 +166,7 @@ impl UserLookup {
         needed: Rights,
     ) {
         loop {
-            let identity = self.authenticate(&client, address, VALID_FOR).await;
+            let identity = self.authenticate(&client, address, needed, VALID_FOR).await;
             if identity.is_ok_and(|identity| identity.rights < needed) {
                 return;
             }
