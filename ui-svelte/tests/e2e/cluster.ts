@@ -205,12 +205,12 @@ export class Cluster {
 		return until('there is a leader', async () => (await this.shape()).leader);
 	}
 
-	/** Returns a voter that is not the leader. */
-	async follower(): Promise<string> {
-		const { leader, voters } = await this.shape();
-		const name = voters.find((voter) => voter !== leader);
-		if (!leader || !name) throw new Error('there is no follower');
-		return name;
+	/** Waits for a leader and returns another voter. */
+	follower(): Promise<string> {
+		return until('there is a follower', async () => {
+			const { leader, voters } = await this.shape();
+			return leader && voters.find((voter) => voter !== leader);
+		});
 	}
 
 	/** Runs an action and waits until it has finished. */
