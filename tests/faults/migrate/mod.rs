@@ -226,19 +226,19 @@ impl MigrationTest<'_> {
     /// Compares all keys of both stores at `revision`, as `etcdctl` prints them.
     async fn compare(&self, revision: u64) -> Check {
         let digest = async |address: SocketAddr| {
+            let file = format!("keys-{}.json", address.port());
             let line = format!(
                 "ETCDCTL_ENDPOINTS=https://{address} etcdctl get '' --prefix --rev {revision} -w json \
-                 --consistency s --command-timeout 1m > keys.json; \
-                 sed 's/.*\"kvs\"//' keys.json | sha256sum"
+                 --consistency s --command-timeout 1m > {file}; \
+                 sed 's/.*\"kvs\"//' {file} | sha256sum"
             );
             self.shell.run(&line).await
         };
 
-        let in_etcd = digest(self.etcd).await?;
-        ensure!(
-            in_etcd == digest(self.cluster.nodes[0].address()).await?,
-            "the keys differ at {revision}"
-        );
+        // Both reads begin at once, because Kubernetes soon compacts that revision.
+        let (in_etcd, in_axon) =
+            tokio::try_join!(digest(self.etcd), digest(self.cluster.nodes[0].address()))?;
+        ensure!(in_etcd == in_axon, "the keys differ at {revision}");
         Ok(())
     }
 
