@@ -492,7 +492,7 @@ test.describe('on a cluster that may break', () => {
 		await until('it is stopped', async () => (await cluster.node('node4')).state === 'stopped');
 		await cluster.json('POST', '/api/v1/nodes/node2/actions/start');
 		await cluster.act('node3', 'start');
-		expect((await cluster.shape()).voters).toEqual(['node1', 'node2', 'node3']);
+		expect((await cluster.shape()).voters.toSorted()).toEqual(['node1', 'node2', 'node3']);
 		await cluster.act('node4', 'decommission');
 		await cluster.ready(3);
 	});

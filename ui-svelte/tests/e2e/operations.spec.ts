@@ -80,7 +80,8 @@ test('an operation of an earlier launcher is explained', async ({ page, cluster,
 	await cluster.startLauncher();
 	// An open page keeps the last known state.
 	await expect(page.getByText('The launcher was restarted')).toBeVisible({ timeout: 20_000 });
-	await expect(page.getByText('Outcome unknown')).toBeVisible();
+	// The step that was running says so too.
+	await expect(page.getByText('Outcome unknown').first()).toBeVisible();
 	await expect(page.getByRole('list', { name: 'Steps' })).toBeVisible();
 
 	// A new page explains why the operation is missing.
