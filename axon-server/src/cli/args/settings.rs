@@ -360,8 +360,8 @@ impl ServerSettings {
 
         let host = api_address(&self.listen, self.advertise.as_ref()).host;
         let credentials = invitation.accept(host).await?;
+        self.set_credentials(credentials.clone())?;
         self.store_credentials(&credentials)?;
-        self.set_credentials(credentials)?;
         self.load_certificates()
     }
 
