@@ -129,8 +129,11 @@ impl Cluster {
 
         self.inner.run(checking).await?;
 
-        let public_key = next_key.filter(|_| !keeps_signer).unwrap_or(old.public_key()).to_vec();
-        sign(secret, Subject { public_key, ..old.subject.clone() })
+        let public_key = match next_key {
+            Some(next_key) if !keeps_signer => next_key,
+            _ => old.public_key(),
+        };
+        sign(secret, Subject { public_key: public_key.to_vec(), ..old.subject.clone() })
     }
 }
 

@@ -130,7 +130,9 @@ impl UserLookup {
             }
             ClientIdentity::Anonymous | ClientIdentity::User(_) => {}
         }
-        if let Some(identity) = self.cached(client, age_max).filter(|it| it.rights >= needed) {
+        if let Some(identity) = self.cached(client, age_max)
+            && identity.rights >= needed
+        {
             return Ok(identity);
         }
 
