@@ -2,6 +2,8 @@
 //!
 //! * **Slow syncs**: each replica's syncs take up to 5 s, and the leader crashes. Writes must resume
 //!   after a few elections.
+//! * **A slow replica**: one replica after the other syncs slowly, while the others commit at full
+//!   speed. Its checkpoints fall behind, but its memtables must stay within their budget.
 //! * **Flips**: one bit after the other flips in any file of any replica, running or not. After
 //!   each, all replicas must vote and serve again. A single replica gets flips in its old log and
 //!   its history.
@@ -11,6 +13,7 @@
 //! In the end, every acknowledged write must be readable.
 
 use crate::finish;
+use crate::invariants::InvariantChecker;
 use crate::liveness::Writes;
 use crate::plan::RunPlan;
 use crate::random::{choose, millis_between, one_of};
@@ -19,9 +22,12 @@ use crate::simulation::{CALL_DEADLINE, Simulation};
 use axon_core::Store;
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
+use axon_core::internals::sizes::SHRINK_MAX;
+use futures_util::future::join_all;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 const SYNC_MILLIS_MAX: u64 = 5_000;
@@ -29,6 +35,11 @@ const SYNC_MILLIS_MAX: u64 = 5_000;
 const RESUME_DEADLINE: Duration = Duration::from_mins(1);
 /// The most terms until writes have resumed: split votes, and transfers to faster voters.
 const TERMS_MAX: u64 = 6;
+/// The writers, their writes and the size of each, while one replica is slow. The product is well
+/// above the largest memtables that a plan allows with the smallest limits.
+const BURST_WRITERS: usize = 8;
+const BURST_WRITES: usize = 32;
+const BURST_VALUE_BYTES: usize = 4 << 10;
 const FLIPS: usize = 4;
 /// The unit in which a disk loses data.
 const BLOCK_BYTES: usize = 4 << 10;
@@ -43,6 +54,20 @@ pub fn run_with_slow_syncs(seed: u64) -> RunReport {
         let mut run = BadDiskRun::start(seed, &[3, 3, 4, 5]).await;
         run.slow_down_and_crash_the_leader().await;
         run.end(1).await
+    })
+}
+
+pub fn run_with_a_slow_replica(seed: u64) -> RunReport {
+    simulate(seed, async |seed| {
+        let mut run = BadDiskRun::start_shrunk(seed, &[3], SHRINK_MAX).await;
+        let (votes, _) = mpsc::unbounded_channel();
+        drop(runtime::spawn(InvariantChecker::new(run.sim.clone()).run(votes)));
+
+        let replicas = run.sim.all_replicas();
+        for slow in &replicas {
+            run.outpace(*slow).await;
+        }
+        run.end(replicas.len()).await
     })
 }
 
@@ -86,10 +111,15 @@ struct BadDiskRun {
 impl BadDiskRun {
     /// Starts a cluster with one of the `sizes`.
     async fn start(seed: u64, sizes: &[u64]) -> Self {
+        Self::start_shrunk(seed, sizes, 0).await
+    }
+
+    /// Like [`start`](Self::start), with limits that are halved `shrink` times.
+    async fn start_shrunk(seed: u64, sizes: &[u64], shrink: u32) -> Self {
         let mut rng = Rng::new(seed);
         let mut plan = RunPlan::random_with_reliable_channels(&mut rng);
         plan.replicas = one_of(&mut rng, sizes);
-        plan.shrink = 0;
+        plan.shrink = shrink;
         plan.config.scrub_interval = SCRUB_INTERVAL;
 
         let sim = Simulation::new(plan);
@@ -143,6 +173,26 @@ impl BadDiskRun {
         // A sync that has begun stays slow, and could outlast the timeouts of the final reads.
         finish::end_faults(sim);
         sleep(Duration::from_millis(SYNC_MILLIS_MAX)).await;
+    }
+
+    /// Slows down the syncs of one replica, and writes a burst at another one.
+    async fn outpace(&mut self, slow: u64) {
+        let Self { sim, writes, rng } = self;
+        let Some(fast) = sim.instance(slow % sim.plan.replicas + 1) else { return };
+
+        let time = millis_between(rng, 100, 1_000);
+        sim.trace.note(format!("FAULT: the syncs of n{slow} take {time:?}"));
+        simulation::slow_syncs(sim.node_of(slow), time);
+
+        let writer = async || {
+            for _ in 0..BURST_WRITES {
+                writes.put(&fast, BURST_VALUE_BYTES).await;
+            }
+        };
+        join_all((0..BURST_WRITERS).map(|_| writer())).await;
+
+        finish::end_faults(sim);
+        finish::wait_until_equal(sim).await;
     }
 
     async fn flip_and_recover(&mut self) {

@@ -297,7 +297,7 @@ pub const BUGS: [Bug; 45] = [
     // Apply does not wait for a checkpoint when the memtable is full.
     Bug {
         name: "UnboundedMemtable",
-        run: run_with_lessees,
+        run: bad_disks::run_with_a_slow_replica,
         edits: &[
             Patch {
                 file: "raft/engine/apply.rs",

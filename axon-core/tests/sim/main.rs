@@ -253,6 +253,12 @@ fn a_leader_is_elected_however_slow_the_syncs_are() {
 
 #[test]
 #[ignore = "slow"]
+fn a_slow_replica_stays_within_its_memory() {
+    check_all("with a slow replica", 1, bad_disks::run_with_a_slow_replica);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_cluster_is_whole_again_after_each_flipped_bit() {
     check_all("with flipped bits", 1, bad_disks::run_with_flips);
 }
