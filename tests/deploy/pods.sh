@@ -29,7 +29,8 @@ rm -r volumes/data-axon-1/*
 repair
 eventually readiness_is True axon-1
 kubectl create secret generic key --from-literal="archive.key=$(openssl rand -hex 32)" >/dev/null
-upgrade --wait --set archive.url=/archive,archive.keySecret=key --set-string expectedClusterId="$(axon status --json | jq -r .cluster_id)"
+archive=(--set 'archive.url=/archive,archive.keySecret=key,extraArgs={--archive-local}')
+upgrade --wait "${archive[@]}" --set-string expectedClusterId="$(axon status --json | jq -r .cluster_id)"
 prints --expected-cluster-id kubectl get pod axon-0 -o yaml
 axon backup status --wait 1m >/dev/null
 check_writes 10000
@@ -42,7 +43,7 @@ eventually axon get load/a0
 
 # A new installation keeps the cluster of the volumes and the archive.
 uninstall axon
-helm install axon deploy/helm --set archive.url=/archive,archive.keySecret=key >/dev/null
+helm install axon deploy/helm "${archive[@]}" >/dev/null
 axon get load/a0 >/dev/null
 uninstall axon
 
