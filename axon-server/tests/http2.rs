@@ -13,7 +13,7 @@ use hyper::http::request::Builder;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -136,4 +136,55 @@ async fn a_client_that_negotiates_http2_and_sends_nothing_is_disconnected() {
     assert_eq!(client.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
     let closed = timeout(WAIT_MAX, client.read_to_end(&mut Vec::new())).await.is_ok();
     assert!(closed);
+}
+
+/// Encodes an HTTP/2 frame.
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = (payload.len() as u32).to_be_bytes();
+    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+/// After a stall, the server reads many calls together with their cancellations.
+#[tokio::test]
+async fn cancelled_calls_do_not_end_their_connection() {
+    const HEADERS: u8 = 1;
+    const RST_STREAM: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const GOAWAY: u8 = 7;
+    const END_STREAM_AND_HEADERS: u8 = 5;
+    let get = |stream| {
+        frame(HEADERS, END_STREAM_AND_HEADERS, stream, b"\x82\x86\x04\x08/v1/kv/a\x01\x09localhost")
+    };
+
+    let server = Server::start().await;
+    for calls in [21, 10_000] {
+        let mut sent = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+        sent.extend(frame(SETTINGS, 0, 0, &[]));
+        for stream in (1..2 * calls).step_by(2) {
+            sent.extend(get(stream));
+            sent.extend(frame(RST_STREAM, 0, stream, &u32::from(Reason::CANCEL).to_be_bytes()));
+        }
+        let last = 2 * calls + 1;
+        sent.extend(get(last));
+
+        let (mut reader, mut writer) =
+            TcpStream::connect(server.address).await.unwrap().into_split();
+        let answered = async {
+            loop {
+                let mut head = [0; 9];
+                reader.read_exact(&mut head).await.unwrap();
+                let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+                reader.read_exact(&mut payload).await.unwrap();
+
+                assert_ne!(head[3], GOAWAY, "{calls} calls: {}", payload.escape_ascii());
+                if head[3] == HEADERS && head[5..] == last.to_be_bytes() {
+                    return;
+                }
+            }
+        };
+        let (written, answered) =
+            tokio::join!(writer.write_all(&sent), timeout(WAIT_MAX, answered));
+        written.unwrap();
+        answered.unwrap();
+    }
 }

@@ -11,6 +11,7 @@
 //! * A connection has at most [`STREAMS_MAX`] requests at once. Each is admitted or refused as it
 //!   arrives, and a refused one gets no task. The socket is read in small steps, so that few
 //!   requests wait to be admitted.
+//! * A cancellation ends one request, however many arrive together.
 //! * A client that stops reading within a large message is disconnected, and so is one that keeps
 //!   sending requests without reading the responses.
 //! * Bytes that a client has sent and no handler has read are charged to their request, except for
@@ -245,6 +246,9 @@ fn builder() -> Builder {
     let mut builder = Builder::new();
     builder
         .max_concurrent_streams(STREAMS_MAX)
+        // After a stall, requests are read together with their cancellations. By default, 21 of
+        // those end the connection. They need no limit of their own: one read holds far fewer.
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         .initial_window_size(WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
