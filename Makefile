@@ -131,7 +131,7 @@ faults: release-harness ## Run the fault tests on real processes (ARGS="processe
 	@scripts/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy prometheus curl etcdctl=etcd-client || $(SKIP)
 	$(TARGET)/release/faults $(ARGS)
 
-upgrade-test: tools ## Upgrade a cluster, a service and a launcher from an older revision; needs root and Python (FROM=v0.1.0)
+upgrade-test: tools ## Upgrade a cluster, a service and a launcher from an older revision; needs root and Python (FROM=0.1.0)
 	cargo build $(DEBUG) --workspace --bin axon-server --bin axon-launcher --bin faults --example scaled_service --features axon-tests/faults
 	old=$$(scripts/build-revision.sh $(TARGET) $(FROM)); $(TARGET)/debug/faults --from "$$old" $(ARGS) --part $@
 
@@ -208,7 +208,7 @@ cross: ## Check that the library compiles for macOS and Windows
 	rustup target add $(SYSTEMS)
 	TARGET_CC=true TARGET_AR=true cargo check -p axon-core --features tcp $(addprefix --target ,$(SYSTEMS))
 
-semver: ## Check that the library's API is compatible with an older revision; builds cargo-semver-checks (FROM=v0.2.0)
+semver: ## Check that the library's API is compatible with an older revision; builds cargo-semver-checks (FROM=0.2.0)
 	scripts/semver.sh $(TARGET)/semver $(STABLE) $(FROM)
 
 deny: ## Check dependencies for license problems and security advisories; installs cargo-deny with micromamba

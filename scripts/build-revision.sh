@@ -1,25 +1,18 @@
 #!/usr/bin/env bash
 # Builds the programs for the upgrade test from a git revision, unless they are cached, and prints
-# their directory. The default revision is the newest release or, without one, the last commit to
-# the 0.1.0 fixtures.
+# their directory. The default revision is the newest release.
 #
 #   usage: build-revision.sh TARGET [REVISION]
 set -euo pipefail
 
 target=$1
-revision=${2:-$(git -c versionsort.suffix=- for-each-ref --count 1 --sort -version:refname --format='%(refname:short)' 'refs/tags/v*')}
+commit=$("$(dirname "$0")/release-commit.sh" "${2-}")
 
 fail() {
     echo "$1" >&2
     exit 1
 }
 
-# In a shallow clone, the oldest fetched commit would appear to have added the fixtures.
-if [ -z "$revision" ] && [ "$(git rev-parse --is-shallow-repository)" = false ]; then
-    revision=$(git log -1 --format=%h -- axon-core/tests/fixtures/0.1.0)
-fi
-[ -n "$revision" ] || fail 'There is no release to upgrade from. Fetch the full history, or set FROM.'
-commit=$(git rev-parse --quiet --verify --short=12 "$revision^{commit}") || fail "Unknown git revision: $revision"
 git log -1 --format='The old build is %h (%s).' "$commit" >&2
 
 programs=$target/upgrade/$commit/programs

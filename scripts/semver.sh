@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks that the API of axon-core with FEATURES is compatible with a git revision, as far as their
-# versions require. The default revision is the newest release or, without one, the last commit.
+# versions require. The default revision is the newest release.
 # Then plants a breaking change in a copy, to show that the check can fail.
 #
 #   usage: semver.sh DIRECTORY FEATURES [REVISION]
@@ -8,7 +8,7 @@ set -euo pipefail
 
 directory=$1
 features=$2
-revision=${3:-$(git -c versionsort.suffix=- for-each-ref --count 1 --sort -version:refname --format='%(refname:short)' 'refs/tags/v*')}
+revision=$("$(dirname "$0")/release-commit.sh" "${3-}")
 
 # A debug build takes a fraction of the time, and is fast enough for one crate.
 PATH=$PATH:$directory/bin
@@ -26,7 +26,7 @@ describe() {
 copy=$directory/source
 rm -rf "$copy"
 mkdir -p "$copy"
-git archive "${revision:-HEAD}" | tar -xf - -C "$copy"
+git archive "$revision" | tar -xf - -C "$copy"
 
 (cd "$copy" && describe "$directory/old.json")
 describe "$directory/new.json"

@@ -5,8 +5,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# The line after the attribute has the name. `make sim` and `make mutants` run the tests of the simulation.
-names=$(grep -rhF -A1 --include '*.rs' --exclude-dir sim "#[ignore = \"$1" axon-*/src axon-*/tests benches examples tests |
+# The line after the attribute has the name. `make sim` and `make mutants` run the slow tests of the simulation.
+excluded=$([ "$1" != slow ] || echo sim)
+names=$(grep -rhF -A1 --include '*.rs' --exclude-dir "$excluded" "#[ignore = \"$1" axon-*/src axon-*/tests benches examples tests |
     sed -En 's/^ *(async )?(fn )?([a-z0-9_]+)[(,].*/\3/p') || { echo "No test is marked \"$1\"." >&2; exit 1; }
 
 # shellcheck disable=SC2086 # one word for each name
