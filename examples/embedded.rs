@@ -1,5 +1,5 @@
 //! Three replicas in one process, connected over TCP on the loopback interface. A service on three
-//! machines has the same code, and `axon-server create-cluster` creates its cluster once.
+//! machines has the same code.
 //!
 //! A value written through one replica is read through another. Then one replica loses its disk,
 //! and the other two continue until it is back.
@@ -27,6 +27,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         start(&root, "two", &members[1], &members),
         start(&root, "three", &members[2], &members),
     )?;
+
+    // Only at the first start. `axon-server create-cluster` does the same from outside.
+    one.create_cluster(DEADLINE).await?;
+    three.wait_ready(DEADLINE).await?;
     timeout(DEADLINE, wait_for_voters(&three, 3)).await??;
 
     let written = one.store().put("config/limit", "100").await?;
@@ -49,6 +53,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // The same settings work for every start. With an empty disk the replica joins the others
     // again and catches up.
     let one = start(&root, "one", &members[0], &members).await?;
+    one.wait_ready(DEADLINE).await?;
     let found = one.store().get("config/limit").await?.ok_or("the value must be there")?;
     println!("one is back: {:?}", found.value);
     assert_eq!(found.value, "200");
@@ -59,7 +64,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Starts a replica and waits until it is a member that has caught up.
 async fn start(
     root: &Path,
     name: &str,
@@ -67,7 +71,5 @@ async fn start(
     members: &[String],
 ) -> Result<Cluster, Error> {
     let builder = Cluster::builder().name(name).data_dir(root.join(name)).listen(address);
-    let replica = builder.members(members).start().await?;
-    replica.wait_ready(DEADLINE).await?;
-    Ok(replica)
+    builder.members(members).start().await
 }

@@ -21,6 +21,16 @@ pub type Lines = Receiver<(usize, String)>;
 /// Another process of this example. Dropping it kills it.
 pub struct Process(Child);
 
+impl Process {
+    /// Sends the signal `name`, such as `STOP` to pause the process and `CONT` to resume it.
+    ///
+    /// # Errors
+    /// If there is no shell.
+    pub fn signal(&self, name: &str) -> io::Result<()> {
+        Command::new("sh").arg("-c").arg(format!("kill -{name} {}", self.0.id())).status().map(drop)
+    }
+}
+
 impl Drop for Process {
     fn drop(&mut self) {
         // It may have ended already.
@@ -91,9 +101,15 @@ pub async fn replica() -> Result<Option<Cluster>, Error> {
     let directory = arguments.next().expect("a directory");
     let members: Vec<String> = arguments.collect();
 
+    // These processes start only once. A service leaves the creation to its operator.
+    let is_first = members.first() == Some(&address);
+
     let name = address.replace(['.', ':'], "-");
     let builder = Cluster::builder().name(name).data_dir(directory).listen(address);
     let replica = builder.members(&members).start().await?;
+    if is_first {
+        replica.create_cluster(READY_DEADLINE).await?;
+    }
     replica.wait_ready(READY_DEADLINE).await?;
 
     // Until all members vote, the cluster may not survive the death of one.

@@ -30,7 +30,7 @@ pub enum Origin {
     ///
     /// With an empty directory, the replica joins the cluster of any listed replica that belongs to
     /// one. If none does, it waits for [`Cluster::create_cluster`](crate::Cluster::create_cluster),
-    /// unless it is in memory or all addresses are on the loopback interface.
+    /// unless it is in memory.
     Members(Vec<String>),
     /// With an empty directory, the replica asks these peer addresses to join until it is accepted.
     Join(Vec<String>),

@@ -96,6 +96,7 @@ async fn listed_nodes_that_all_lost_their_disks_wait_until_the_archive_is_restor
 
     let n1 = start(old.path(), "n1", &addresses[0]).await;
     let n2 = start(old.path(), "n2", &addresses[1]).await;
+    n1.create_cluster(DEADLINE).await.unwrap();
     n1.wait_ready(DEADLINE).await.unwrap();
     let revision = n1.store().put("color", "green").await.unwrap().revision;
     let is_archived = async || {
@@ -169,6 +170,7 @@ async fn one_list_of_members_works_for_every_start_even_with_an_empty_disk() {
     .await;
 
     let mut replicas = [first, second, start(2).await];
+    replicas[0].create_cluster(DEADLINE).await.unwrap();
     for replica in &replicas {
         replica.wait_ready(DEADLINE).await.unwrap();
     }
@@ -195,4 +197,20 @@ async fn a_member_list_without_the_replica_itself_is_rejected() {
     let creator = replica(dir.path(), "n1", "a:7000").members(["a:7000", "b:7000"]);
     let reader = creator.configure(|config| config.promotion = Promotion::Never);
     assert!(matches!(reader.start().await.err(), Some(Error::Config(_))));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_lists_only_loopback_addresses_does_not_start_anew_without_its_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let addresses: [String; 1] = addresses();
+    let describe = || replica(dir.path(), "n1", &addresses[0]).members(&addresses);
+    describe().create_cluster().await.unwrap();
+    lose_disk(dir.path(), "n1", &ready(describe()).await).await;
+
+    let empty = describe().start().await.unwrap();
+    let waits = until("the node decides", async || match empty.readiness() {
+        Ok(()) => Some(false),
+        Err(reason) => reason.to_string().contains("create-cluster").then_some(true),
+    });
+    assert!(waits.await, "it serves an empty store");
 }

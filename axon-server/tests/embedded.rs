@@ -57,6 +57,7 @@ async fn clients_find_all_replicas_through_one_and_outlive_its_shutdown() {
         servers.push(start(builder, "127.0.0.1:0", with_token()).await.unwrap());
     }
     let replicas: Vec<_> = servers.iter().map(|server| server.replica().clone()).collect();
+    replicas[0].create_cluster(DEADLINE).await.unwrap();
     for replica in &replicas {
         replica.wait_ready(DEADLINE).await.unwrap();
     }

@@ -52,14 +52,32 @@ impl TestHosts {
         Running::start(&words(&self.line("run", node, flags)))
     }
 
+    /// Creates the cluster of the first node, which runs with `flags`.
+    #[track_caller]
+    pub fn create(&self, flags: &str) {
+        create_listed_cluster(&self.address(1, 1), flags);
+    }
+
     /// Starts the nodes 1 to 3 with further `flags`, and waits until they vote. The first one leads.
     pub fn three(&self, flags: &str) -> [Running; 3] {
         let nodes = [1, 2, 3].map(|node| self.run(node, &format!("{} {flags}", self.members(3))));
+        self.create(flags);
         for node in &nodes {
             until_voters(node, 3);
         }
         nodes
     }
+}
+
+/// Creates the cluster of the node at the address `peer`, which runs with `node_flags`.
+#[track_caller]
+pub fn create_listed_cluster(peer: &str, node_flags: &str) {
+    let node_flags = words(node_flags);
+    let secret = node_flags.windows(2).find(|pair| pair[0] == "--secret-file").unwrap_or_default();
+
+    let create = ["create-cluster", "--members", peer, "--wait", "1m"];
+    let (code, _, error) = run_to_end(&[&create[..], secret].concat());
+    assert_eq!(code, 0, "{error}");
 }
 
 pub fn words(line: &str) -> Vec<&str> {
@@ -192,6 +210,7 @@ fn a_number_that_is_an_id_and_another_name_removes_nobody() {
     let first =
         hosts.line("run", 1, &format!("{} --voters 2", hosts.members(1))).replace("node1", "2");
     let first = Running::start(&words(&first));
+    hosts.create("");
     let second = hosts.run(2, &format!("--join {}", hosts.address(1, 1)));
     until_voters(&second, 2);
     assert_eq!(first.request("DELETE", "/v1/members/2", "").unwrap().status, 409);
@@ -298,6 +317,7 @@ async fn a_single_node_runs_as_an_orchestrator_starts_it() {
     let line =
         hosts.line("run", 1, &flags).replace("node1", "axon-0.axon.production.svc.cluster.local");
     let mut node = Running::start(&words(&line));
+    hosts.create(&flags);
     node.call("PUT", "/v1/kv/k", "v");
     node.signal(Signal::HUP);
     node.logged("reloaded --secret-file");
@@ -363,6 +383,7 @@ fn a_read_replica_never_votes_a_reluctant_voter_follows_and_the_dead_are_removed
     let flags = format!("{} --remove-after 5s", hosts.members(3));
     let first = hosts.run(1, &format!("{flags} --prefer-follower"));
     let [second, mut third] = [2, 3].map(|node| hosts.run(node, &flags));
+    hosts.create("");
     let mut reader = hosts.run(4, &format!("{flags} --read-replica"));
     until_voters(&second, 3);
     until_status(&first, "another leader", |status| {

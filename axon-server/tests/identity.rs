@@ -3,7 +3,9 @@
 //! A [`Relay`] stands in for a DNS name: the node advertises the relay's address, and the test
 //! decides where that leads.
 
-use crate::hosts::{TestHosts, until_finding, until_status, until_voters, words};
+use crate::hosts::{
+    TestHosts, create_listed_cluster, until_finding, until_status, until_voters, words,
+};
 use axon_server::exit_code::{QUARANTINED, USAGE};
 use axon_testkit::harness::relay::Relay;
 use axon_testkit::harness::running::{Running, run_to_end};
@@ -80,13 +82,11 @@ fn recover(hosts: &TestHosts, node: u16, lost: &str) {
 
 #[test]
 #[ignore = "expensive"]
-fn nodes_on_several_machines_wait_for_one_command() {
-    // Only a name server could tell that `127.1` is this machine.
+fn listed_nodes_wait_for_one_command() {
     let hosts = TestHosts::new();
-    let remote = |text: String| text.replace("127.0.0.1", "127.1");
-    let peer = |node| remote(hosts.address(node, 1));
-    let members = remote(hosts.members(3));
-    let run = |node| hosts.run(node, &format!("{members} --peer-advertise {}", peer(node)));
+    let peer = |node| hosts.address(node, 1);
+    let members = hosts.members(3);
+    let run = |node| hosts.run(node, &members);
     let create = |flags: &str| run_to_end(&words(&format!("create-cluster {flags}")));
 
     let mut nodes = vec![run(1), run(2)];
@@ -94,7 +94,7 @@ fn nodes_on_several_machines_wait_for_one_command() {
     assert!(code == 1 && error.contains(&format!("waiting for {}", peer(3))), "{error}");
 
     nodes.push(run(3));
-    let (code, _, error) = create(&remote(hosts.members(2)));
+    let (code, _, error) = create(&hosts.members(2));
     assert!(code == 1 && error.contains("another list of members"), "{error}");
 
     let command = format!("axon-server create-cluster {members}");
@@ -121,6 +121,7 @@ fn nodes_on_several_machines_wait_for_one_command() {
 fn a_first_node_that_lost_its_disk_joins_the_nodes_that_joined_it_once_it_is_told_to() {
     let hosts = TestHosts::new();
     let mut first = hosts.run(1, &hosts.members(1));
+    hosts.create("");
     let joined = [2, 3].map(|node| hosts.run(node, &format!("--join {}", hosts.address(1, 1))));
     until_voters(&first, 3);
     first.call("PUT", "/v1/kv/k", "v");
@@ -148,6 +149,7 @@ fn a_node_that_expects_a_cluster_neither_creates_nor_joins_nor_opens_another() {
     first.kill();
 
     first = hosts.run(1, &format!("{} --voters 2", hosts.members(1)));
+    hosts.create("");
     first.call("PUT", "/v1/kv/k", "v");
     let id = cluster_id(&first);
     let mut second = hosts.run(2, &expects_other);
@@ -170,6 +172,7 @@ fn old_voters_do_not_serve_beside_a_recovered_cluster() {
     let hosts = TestHosts::new();
     let members = hosts.members(1);
     let mut nodes = [1, 2, 3].map(|node| hosts.run(node, &members));
+    hosts.create("");
     let lost = until_voters(&nodes[2], 3)["cluster_id"].as_str().unwrap().to_owned();
     nodes[0].call("POST", "/v3/lease/grant", r#"{"ID": 7, "TTL": 600}"#);
     nodes.iter_mut().for_each(Running::kill);
@@ -352,6 +355,7 @@ fn a_distant_clone_of_a_single_node_halts_before_it_serves() {
     let hosts = TestHosts::new();
     let name = Relay::to(hosts.peer_address(1));
     let original = hosts.run(1, &format!("--members {0} --peer-advertise {0}", name.address()));
+    create_listed_cluster(&name.address().to_string(), "");
     original.call("PUT", "/v1/kv/k", "v");
     hosts.snapshot(1, &original, 2);
 
@@ -476,6 +480,7 @@ fn a_node_that_reaches_itself_by_an_outdated_name_reports_no_other_cluster() {
     };
     let first = hosts.run(1, &flags(&names[0]));
     let mut second = hosts.run(2, &flags(&names[1]));
+    create_listed_cluster(&names[0].address().to_string(), "");
     until_voters(&second, 2);
 
     // The first node has the address that the name of the second still resolves to.

@@ -80,6 +80,8 @@ fn three_processes_share_their_flags_and_stop_cleanly() {
     let (http, members) = addresses.split_at(3);
     let start = |number: usize| Service::start(number, root.path(), &http[number], members);
     let [one, two, three] = [0, 1, 2].map(start);
+    let creating = axon_core::serve::create_cluster(members, None, DEADLINE);
+    tokio::runtime::Runtime::new().unwrap().block_on(creating).unwrap();
 
     one.until("PUT /flags/dark", r#"{"percent":50}"#, " 204 ");
     two.until("GET /flags/dark/49", "", "true");

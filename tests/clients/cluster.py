@@ -94,6 +94,8 @@ def start_cluster(test):
     for node in nodes:
         node.start()
         test.addCleanup(node.kill)
+    create = [os.environ["AXON_SERVER_BIN"], "create-cluster", f"--members={members}", "--wait=1m"]
+    subprocess.run(create, check=True, stdout=subprocess.DEVNULL)
     for node in nodes:
         until("three nodes vote", node.has_three_voters)
 

@@ -8,6 +8,7 @@ trap '((BASH_SUBSHELL)) || echo "FAILED at ${BASH_SOURCE[0]}:$LINENO: $BASH_COMM
 
 start_kubernetes() {
     # Kubernetes stores its own objects in Axon, too.
+    axon-server init --name etcd --data-dir etcd >/dev/null
     axon-server run --name etcd --data-dir etcd --members 127.0.0.1:9001 2>etcd.log &
     openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=kubernetes -addext subjectAltName=IP:127.0.0.1,IP:10.0.0.254,IP:fd00::254 \
         -out api.pem -keyout api.key 2>/dev/null

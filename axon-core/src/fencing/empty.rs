@@ -1,14 +1,13 @@
 //! Decides whether an empty directory may create a cluster.
 //!
 //! A lost disk and a first start are the same directory with the same settings. So no setting
-//! permits a cluster of several machines: an operator [asks for it](crate::lifecycle::create),
+//! permits a cluster that peers can reach: an operator [asks for it](crate::lifecycle::create),
 //! once.
 
 use super::{INTRODUCED_WITHIN, Poll, Verdict, mismatch};
 use crate::config::{Config, Origin};
 use crate::error::{ConfigError, Error};
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
 /// Rejects the creation of a cluster by a replica that expects an existing one.
 pub(crate) fn check_no_cluster_expected(config: &Config) -> Result<(), Error> {
@@ -63,8 +62,8 @@ fn decide_for_listed(config: &Config, members: &[String], poll: &Poll) -> Verdic
     let creator = *listed.first().expect("a list of members is never empty");
     let obstacle = find_obstacle(&listed, creator, poll);
 
-    // In memory, every start is a first start. On one machine, a cluster is like a single node.
-    let starts_anew = config.data_dir.is_none() || members.iter().all(|member| is_loopback(member));
+    // In memory, every start is a first start.
+    let starts_anew = config.data_dir.is_none();
     if !starts_anew && !poll.is_requested {
         return Verdict::Blocked(format!(
             "{}. If this is the first start, run `axon-server create-cluster --members {}` once \
@@ -116,10 +115,4 @@ fn find_obstacle(listed: &BTreeSet<&String>, creator: &String, poll: &Poll) -> O
     let nonces: BTreeSet<_> = replies.values().map(|reply| &reply.nonce).collect();
     let has_alias = nonces.len() < replies.len() || nonces.contains(own_nonce);
     has_alias.then(|| "two of the listed addresses belong to the same replica".into())
-}
-
-/// Reports whether `address` is on this machine, whatever a name server says.
-fn is_loopback(address: &str) -> bool {
-    let is_localhost = address.rsplit_once(':').is_some_and(|(host, _)| host == "localhost");
-    is_localhost || address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback())
 }

@@ -107,12 +107,10 @@ fn what_an_empty_directory_may_do() {
 }
 
 #[test]
-fn only_a_cluster_on_one_machine_or_in_memory_needs_no_request() {
+fn only_a_cluster_in_memory_needs_no_request() {
     for (members, is_on_disk, expected) in [
-        (["127.0.0.1:1", "127.0.0.2:1"], true, "Allow"),
-        (["[::1]:1", "localhost:2"], true, "Allow"),
-        (["127.0.0.1:1", "localhost.example:1"], true, "Blocked create-cluster"),
-        (["0.0.0.0:1", "127.0.0.1:2"], true, "Blocked create-cluster"),
+        (["127.0.0.1:1", "127.0.0.2:1"], true, "Blocked create-cluster"),
+        (["[::1]:1", "localhost:2"], true, "Blocked create-cluster"),
         (["10.0.0.1:1", "10.0.0.2:1"], true, "Blocked create-cluster"),
         (["10.0.0.1:1", "10.0.0.2:1"], false, "Allow"),
     ] {

@@ -29,6 +29,8 @@ export class Servers {
 		const ca = execFileSync(SERVER, ['ca', '--secret-file', servers.file('secret')], { env: {} });
 		writeFileSync(servers.file('ca.pem'), ca);
 		for (const name of NAMES) servers.run(name);
+		const create = ['create-cluster', '--members', servers.address('n1', 1), '--wait', '1m'];
+		execFileSync(SERVER, [...create, '--secret-file', servers.file('secret')], { env: {} });
 		await servers.healthy('n1');
 		return servers;
 	}

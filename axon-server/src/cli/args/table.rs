@@ -76,8 +76,8 @@ settings! {
         "join": addresses() => join, common();
         /// Peer addresses of the first nodes, instead of `init` and --join.
         /// Use the same list on every node, listed or not. With an empty directory, a node joins
-        /// the existing cluster. If there is none, it waits for `axon-server create-cluster`,
-        /// unless all addresses are on the loopback interface. A single node lists itself.
+        /// the existing cluster. If there is none, it waits for `axon-server create-cluster`.
+        /// A single node lists itself.
         "members": addresses() => members, common(), conflicts_with(&["join"]);
         /// Id of the cluster that this node belongs to, as a guard against a wrong list.
         /// The node then never creates a cluster, and neither joins nor opens another one.

@@ -103,6 +103,10 @@ func NewClusterV3(t testing.TB, config *ClusterConfig) *ClusterV3 {
 		}
 		m.Restart(t)
 	}
+	create := exec.Command(os.Getenv("SERVER"), "create-cluster", "--members", strings.Join(peers, ","), "--secret-file", secret, "--wait", "1m")
+	create.Env = []string{}
+	create.Stderr = os.Stderr
+	check(create.Run())
 	for _, m := range c.Members {
 		m.WaitOK(t)
 		if config.SkipCreatingClient {

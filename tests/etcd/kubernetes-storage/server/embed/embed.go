@@ -66,6 +66,13 @@ func StartEtcd(config *Config) (*Etcd, error) {
 		return nil, err
 	}
 
+	create := exec.Command(os.Getenv("SERVER"), "create-cluster", "--members", peers, "--wait", "1m", "--if-not-exists")
+	create.Env = command.Env
+	create.Stderr = os.Stderr
+	if err := create.Run(); err != nil {
+		return nil, err
+	}
+
 	node := &Etcd{
 		process: command.Process,
 		url:     "http://" + clients,
