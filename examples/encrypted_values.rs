@@ -3,7 +3,7 @@
 //!
 //! Run it with `cargo run --example encrypted_values [directory]`.
 
-use axon_core::{Cluster, Codec, Json};
+use axon_core::{Cluster, Codec, Json, UnknownFields};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
 use std::error::Error;
@@ -21,6 +21,27 @@ impl Encrypted {
         let key = UnboundKey::new(&AES_256_GCM, key).expect("the key has 256 bits");
         Self { key: LessSafeKey::new(key) }
     }
+
+    fn seal(&self, mut bytes: Vec<u8>) -> Result<Vec<u8>, Box<dyn Error + Send + Sync>> {
+        let mut nonce = [0; NONCE_LEN];
+        SystemRandom::new().fill(&mut nonce).map_err(|_| "no random numbers are available")?;
+
+        self.key
+            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut bytes)
+            .map_err(|_| "the value is too large to encrypt")?;
+        Ok([&nonce[..], &bytes].concat())
+    }
+
+    fn open(&self, bytes: &[u8]) -> Result<Vec<u8>, Box<dyn Error + Send + Sync>> {
+        let (nonce, ciphertext) = bytes.split_first_chunk().ok_or("the value is truncated")?;
+
+        let mut bytes = ciphertext.to_vec();
+        let plaintext = self
+            .key
+            .open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut bytes)
+            .map_err(|_| "the key is wrong, or the value was modified")?;
+        Ok(plaintext.to_vec())
+    }
 }
 
 impl<T> Codec<T> for Encrypted
@@ -30,25 +51,21 @@ where
     type Error = Box<dyn Error + Send + Sync>;
 
     fn encode(&self, value: &T) -> Result<Vec<u8>, Self::Error> {
-        let mut nonce = [0; NONCE_LEN];
-        SystemRandom::new().fill(&mut nonce).map_err(|_| "no random numbers are available")?;
+        self.seal(Json.encode(value).map_err(Into::into)?)
+    }
 
-        let mut bytes = Json.encode(value).map_err(Into::into)?;
-        self.key
-            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut bytes)
-            .map_err(|_| "the value is too large to encrypt")?;
-        Ok([&nonce[..], &bytes].concat())
+    // Without this, an edit would drop the fields that a newer build has added.
+    fn encode_update(
+        &self,
+        value: &T,
+        stored: &[u8],
+        unknown: UnknownFields,
+    ) -> Result<Vec<u8>, Self::Error> {
+        self.seal(Json.encode_update(value, &self.open(stored)?, unknown).map_err(Into::into)?)
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<T, Self::Error> {
-        let (nonce, ciphertext) = bytes.split_first_chunk().ok_or("the value is truncated")?;
-
-        let mut bytes = ciphertext.to_vec();
-        let plaintext = self
-            .key
-            .open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut bytes)
-            .map_err(|_| "the key is wrong, or the value was modified")?;
-        Json.decode(plaintext).map_err(Into::into)
+        Json.decode(&self.open(bytes)?).map_err(Into::into)
     }
 }
 

@@ -7,6 +7,9 @@
 //! ```text
 //! cargo run --example feature_flags 0 ./data0 127.0.0.1:8000 127.0.0.1:700{0,1,2}
 //! ```
+//!
+//! At the first start, create their cluster with `axon-server create-cluster --members
+//! 127.0.0.1:7000`.
 
 use axon_core::{Cluster, Error, Live, Typed};
 use axum::extract::{Path, State};
@@ -35,13 +38,19 @@ impl Flags {
     }
 
     /// Reads only memory: the map follows the store by itself.
-    fn is_on(&self, name: &str, user: u32) -> bool {
-        self.live.get(name).is_some_and(|flag| user % 100 < u32::from(flag.percent))
+    fn is_on(&self, name: &str, user: u32) -> Result<bool, Error> {
+        Ok(self.live.get(name)?.is_some_and(|flag| user % 100 < u32::from(flag.percent)))
     }
 }
 
-async fn is_on(State(flags): State<Flags>, Path((name, user)): Path<(String, u32)>) -> Json<bool> {
-    Json(flags.is_on(&name, user))
+async fn is_on(
+    State(flags): State<Flags>,
+    Path((name, user)): Path<(String, u32)>,
+) -> Result<Json<bool>, (StatusCode, String)> {
+    match flags.is_on(&name, user) {
+        Ok(is_on) => Ok(Json(is_on)),
+        Err(invalid) => Err((StatusCode::INTERNAL_SERVER_ERROR, invalid.to_string())),
+    }
 }
 
 async fn set(
@@ -96,7 +105,7 @@ mod tests {
         cluster.isolate(0);
         let written = one.stored.put("dark", &Flag { percent: 50 }).await?;
         two.live.barrier(written.revision).await?;
-        assert!(two.is_on("dark", 49) && !two.is_on("dark", 50));
+        assert!(two.is_on("dark", 49)? && !two.is_on("dark", 50)?);
         Ok(())
     }
 }

@@ -54,7 +54,13 @@ async fn start_three(root: &Path) -> Result<[Cluster; 3], Error> {
         start(root, "orders-2", &b, members),
         start(root, "orders-3", &c, members),
     )?;
-    Ok([one, two, three])
+    one.create_cluster(Duration::from_secs(30)).await?;
+
+    let replicas = [one, two, three];
+    for replica in &replicas {
+        replica.wait_ready(Duration::from_secs(30)).await?;
+    }
+    Ok(replicas)
 }
 
 async fn start(
@@ -63,15 +69,13 @@ async fn start(
     address: &str,
     members: [&String; 3],
 ) -> Result<Cluster, Error> {
-    let replica = Cluster::builder()
+    Cluster::builder()
         .name(name)
         .data_dir(root.join(name))
         .listen(address)
         .members(members)
         .start()
-        .await?;
-    replica.wait_ready(Duration::from_secs(30)).await?;
-    Ok(replica)
+        .await
 }
 
 async fn data_model(store: &Store) -> Result<(), Error> {
@@ -242,7 +246,7 @@ async fn indexes(store: &Store) -> Result<(), Error> {
         .await?;
 
     by_email.view().barrier(registered.revision).await?;
-    let (id, user) = by_email.get("ann@example.com").pop().expect("just registered");
+    let (id, user) = by_email.get("ann@example.com").next().expect("just registered")?;
     assert_eq!((id, &user.email), (7, &ann.email));
     Ok(())
 }
@@ -265,7 +269,14 @@ async fn add_a_field(store: &Store) -> Result<(), Error> {
     old_build.put("7", &Device { name: "door".into() }).await?;
 
     new_build.update("7", |device| device.firmware = 3).await?;
-    old_build.update("7", |device| device.name = "gate".into()).await?;
+    old_build.update("7", |device| device.name = "porch".into()).await?;
+
+    let rename = async |tx: &Transaction| {
+        let Some(mut device) = tx.typed(&old_build).get("7").await? else { return Ok(()) };
+        device.name = "gate".into();
+        tx.typed(&old_build).edit("7", &device).map(drop)
+    };
+    store.transact(rename).await?;
 
     let device = new_build.get("7").await?.expect("just stored");
     assert_eq!((&*device.name, device.firmware), ("gate", 3));

@@ -123,14 +123,18 @@ macro_rules! opaque_debug {
 }
 
 /// Declares a function for each variant of an enum. Other crates cannot create a variant that may
-/// gain fields in any other way.
+/// gain fields in any other way. A field after a semicolon has a fixed value.
 macro_rules! constructors {
-    (impl $type:ty { $($name:ident => $variant:ident { $($field:ident: $argument:ty),* })* }) => {
+    (impl $type:ty {$(
+        $name:ident => $variant:ident {
+            $($field:ident: $argument:ty),* $(; $fixed:ident = $value:expr)?
+        }
+    )*}) => {
         impl $type {$(
             #[doc = concat!("Creates [`Self::", stringify!($variant), "`].")]
             #[must_use]
             pub fn $name($($field: $argument),*) -> Self {
-                Self::$variant { $($field: $field.into()),* }
+                Self::$variant { $($field: $field.into(),)* $($fixed: $value)? }
             }
         )*}
     };
@@ -165,8 +169,8 @@ pub use store::{
     LeaseStatus, Leases, Listing, Live, LockGuard, LockRequest, Op, OpResult, Page, PendingPut,
     PutRequest, Query, ReadConsistency, ReadOnly, Registration, RegistrationEvent, Restore,
     SkipReason, Skipped, Snapshot, Store, Swap, Transacted, Transaction, TxnRequest, TxnResult,
-    Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch, Undo, UndoPlan, Watch, Watcher,
-    WholeRange, Written,
+    Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch, Undo, UndoPlan, UnknownFields,
+    Watch, Watcher, WholeRange, Written,
 };
 pub use txn::Relation;
 pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, ParseError, Revision};

@@ -11,7 +11,7 @@
 //! * The store's revision is the position of the migration. Each step names the revision that it
 //!   expects, so it may be repeated after any failure.
 //! * Up to its [start revision](Migration::start_revision), the source has only the keys that have
-//!   survived its compaction. They are loaded without a history, and reads see only a part of them
+//!   survived its compaction. They are loaded without a history, and all reads of keys fail
 //!   until then.
 //! * Those keys arrive in the order of their revisions. Each step skips ahead and leaves everything
 //!   before it compacted. So the state never changes without its revision, and no cache or watcher

@@ -157,7 +157,7 @@ pub enum RawOp {
         /// The value.
         value: Bytes,
     },
-    /// Removes `key`, if it is there.
+    /// Removes `key`, if it is there. A strict write fails if that is a lock key.
     Delete {
         /// The key.
         key: Bytes,
@@ -206,7 +206,8 @@ pub enum RawExpiry {
     /// The key is permanent.
     #[default]
     Never,
-    /// The key keeps its lease or its deadline. A new key is permanent.
+    /// The key keeps its lease or its deadline. If it is absent, a strict write fails, and any other
+    /// stores a permanent key.
     Keep,
     /// When this lease ends. The write fails if the lease does not exist.
     Lease(LeaseId),
@@ -220,7 +221,7 @@ pub enum RawExpiry {
         /// The deadline, in milliseconds since 1970.
         unix_millis: u64,
     },
-    /// Like `Keep`, but the write fails if the key is absent, as with etcd's `ignore_lease`.
+    /// Like `Keep`, but every write fails if the key is absent, as with etcd's `ignore_lease`.
     KeepExisting,
 }
 

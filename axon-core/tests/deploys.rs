@@ -315,7 +315,24 @@ fn calls_that_need_no_leader_wait_while_the_replica_joins() {
         let limits = local.typed::<u32>("limits/");
 
         let (view, backup) = tokio::join!(limits.live(), joining.local_backup());
-        assert_eq!(*view.unwrap().get("login").unwrap(), 7);
+        assert_eq!(*view.unwrap().get("login").unwrap().unwrap(), 7);
         backup.unwrap();
+    });
+}
+
+#[test]
+fn a_local_view_waits_for_a_join_that_outlasts_the_timeout() {
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let joining = replicas::in_memory(&network, 2).join(["n1"]).start().await.unwrap();
+        let local = joining.store().with_consistency(ReadConsistency::Local);
+        let limits = local.typed::<u32>("limits/");
+
+        let start_late = async {
+            sleep(Duration::from_mins(1)).await;
+            start(1, replicas::in_memory(&network, 1).init()).await
+        };
+        let (view, _first) = tokio::join!(limits.live(), start_late);
+        view.unwrap();
     });
 }

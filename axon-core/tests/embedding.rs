@@ -158,7 +158,7 @@ fn calls() -> Vec<ApiCall> {
             let live = counts.live().await.unwrap();
             let written = counts.put("a", &7).await.unwrap();
             live.barrier(written.revision).await.unwrap();
-            assert_eq!(live.get("a").as_deref(), Some(&7));
+            assert_eq!(live.get("a").unwrap().as_deref(), Some(&7));
         }),
         call("lease", async |cluster| {
             let store = cluster.store();

@@ -2,7 +2,7 @@
 
 use axon_core::backup::RestoreOptions;
 use axon_core::internals::runtime::simulation;
-use axon_core::internals::transport::memory::MemNetwork;
+use axon_core::internals::transport::memory::{Cut, MemNetwork};
 use axon_core::{Builder, Cluster, Expiry, Op, ReadConsistency, Store};
 use axon_testkit::{DEADLINE, replicas, simulate};
 use std::path::Path;
@@ -209,4 +209,90 @@ async fn a_backup_keeps_deadlines() {
     let restored = Cluster::open(dir.path()).await.unwrap().store();
     assert_eq!(restored.get("sooner").await, Ok(None));
     assert_eq!(restored.get("later").await, cluster.store().get("later").await);
+}
+
+/// Stores a key that lives for 30 days and one for [`TTL`], and keeps the store closed for longer
+/// than that. Then opens it with a clock that is 60 days behind.
+async fn open_with_a_clock_that_is_behind(dir: &Path) -> (Cluster, Instant) {
+    let month = Duration::from_hours(30 * 24);
+    let cluster = simulation::on_node(1, Cluster::open(dir)).await.unwrap();
+    cluster.store().put("month", "v").ttl(month).await.unwrap();
+    cluster.store().put("minute", "v").ttl(TTL).await.unwrap();
+    cluster.store().put("later", "v").ttl(5 * TTL).await.unwrap();
+    let later = Instant::now() + 5 * TTL;
+    cluster.shutdown().await.unwrap();
+    sleep(2 * TTL).await;
+
+    simulation::shift_wall_clock(1, -60 * DAY_MILLIS);
+    let cluster = simulation::on_node(1, Cluster::open(dir)).await.unwrap();
+    cluster.store().delete("absent").await.unwrap();
+    (cluster, later)
+}
+
+#[test]
+fn one_start_with_a_clock_that_is_behind_moves_no_deadline() {
+    for wrong_starts in [1, 2] {
+        let dir = tempfile::tempdir().unwrap();
+        simulate(1, async {
+            let open = async || simulation::on_node(1, Cluster::open(dir.path())).await.unwrap();
+            let (mut cluster, later) = open_with_a_clock_that_is_behind(dir.path()).await;
+            for _ in 1..wrong_starts {
+                cluster.shutdown().await.unwrap();
+                sleep(TTL).await;
+                cluster = open().await;
+                cluster.store().delete("absent").await.unwrap();
+            }
+            cluster.shutdown().await.unwrap();
+
+            simulation::shift_wall_clock(1, 60 * DAY_MILLIS);
+            let store = open().await.store();
+            assert!(store.delete("month").await.unwrap().existed, "it has expired early");
+            assert_expires_at(&store, later).await;
+        });
+    }
+}
+
+#[test]
+fn the_downtime_counts_once_a_clock_that_was_behind_is_set() {
+    for is_written_at_once in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        simulate(1, async {
+            let (cluster, later) = open_with_a_clock_that_is_behind(dir.path()).await;
+            let store = cluster.store();
+            sleep(TTL / 10).await;
+
+            simulation::shift_wall_clock(1, 60 * DAY_MILLIS);
+            if is_written_at_once {
+                store.delete("absent").await.unwrap();
+            }
+            assert_eq!(store.get("minute").await, Ok(None));
+            assert!(store.delete("month").await.unwrap().existed, "it has expired early");
+            assert_expires_at(&store, later).await;
+        });
+    }
+}
+
+#[test]
+fn a_view_drops_a_key_at_its_deadline_even_if_it_is_cut_off_or_its_clock_is_ahead() {
+    for (is_cut_off, jump) in [(true, 0), (false, DAY_MILLIS), (true, DAY_MILLIS)] {
+        simulate(1, async {
+            let network = MemNetwork::new();
+            let nodes = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
+            let sessions = nodes[2].store().typed::<u32>("");
+            let view = simulation::on_node(3, sessions.live()).await.unwrap();
+            view.barrier(sessions.put("k", &1).ttl(TTL).await.unwrap().revision).await.unwrap();
+            let deadline = Instant::now() + TTL;
+
+            simulation::shift_wall_clock(3, jump);
+            sleep_until(deadline - 2 * MOMENT).await;
+            if is_cut_off {
+                network.isolate("n3", Some(Cut::Stall));
+            }
+
+            sleep_until(deadline - MOMENT / 5).await;
+            assert_eq!(view.len(), 1, "the key has expired early");
+            sleep_until(deadline + MOMENT / 5).await;
+            assert_eq!(view.get("k"), Ok(None));
+        });
+    }
 }

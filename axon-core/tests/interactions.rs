@@ -268,18 +268,19 @@ impl Codec<u32> for Superstitious {
 }
 
 #[tokio::test]
-async fn a_live_view_can_skip_invalid_values() {
+async fn a_live_view_lists_invalid_values_and_follows_on() {
     let (_dir, store) = open().await;
     let numbers = store.typed::<u32>("n/").codec(Superstitious);
     store.put("n/text", "1").await.unwrap();
-    let running = numbers.range(..).live_skipping_invalid().await.unwrap();
+    let running = numbers.live().await.unwrap();
     store.put("n/text", "three").await.unwrap();
     store.put("n/panic", "13").await.unwrap();
     let written = store.put("n/good", "1").await.unwrap();
-    let started = numbers.range(..).live_skipping_invalid().await.unwrap();
+    let started = numbers.live().await.unwrap();
     running.barrier(written.revision).await.unwrap();
     for view in [&running, &started] {
-        assert_eq!((view.len(), view.get("good").as_deref()), (1, Some(&1)));
+        assert_eq!(view.get("good").unwrap().as_deref(), Some(&1));
+        assert!(view.get("panic").is_err() && view.get("text").is_err());
         assert!(view.invalid().keys().eq(["n/panic", "n/text"]));
     }
 }

@@ -134,8 +134,13 @@ fn a_cluster_gets_the_keys_and_the_history_of_its_source() {
                     step(replica, apply(after, upto, batch.concat())).await.unwrap();
                 }
                 let copy = target[0].store().with_consistency(AtLeast(Revision(upto)));
-                let count = copy.range(KeyRange::all()).count().await.unwrap().count;
-                assert_eq!(count, keys(&target[0].store(), Revision(upto)).await.len() as u64);
+                let counted = copy.range(KeyRange::all()).count().await;
+                if upto < start_revision.0 {
+                    assert_eq!(counted.unwrap_err(), Rejection::Migrating.into());
+                } else {
+                    let copied = keys(&target[0].store(), Revision(upto)).await;
+                    assert_eq!(counted.unwrap().count, copied.len() as u64);
+                }
                 after = upto;
             }
             step(&target[0], finish(last.0)).await.unwrap();
@@ -290,5 +295,24 @@ fn a_lease_is_lost_when_the_cluster_returns_to_its_source() {
         // By then, the source may have given the lock to another client.
         sleep(TTL).await;
         assert!(lease.is_lost());
+    });
+}
+
+#[test]
+fn no_read_sees_a_part_of_the_keys_while_they_are_copied() {
+    simulate(1, async {
+        let cluster = start(1).await.remove(0);
+        let local = cluster.store().with_consistency(axon_core::ReadConsistency::Local);
+        step(&cluster, begin(20, 1)).await.unwrap();
+        step(&cluster, apply(1, 5, [put("a", 5, 5, 1)])).await.unwrap();
+
+        let migrating = Err(Rejection::Migrating.into());
+        assert_eq!(local.get("b").await.map(drop), migrating);
+        assert_eq!(local.prefix("").count().await.map(drop), migrating);
+        assert_eq!(local.prefix("").at(Revision(5)).page().await.map(drop), migrating);
+        assert_eq!(local.typed::<u32>("").live().await.map(drop), migrating);
+
+        step(&cluster, apply(5, 20, [put("b", 9, 9, 1)])).await.unwrap();
+        assert_eq!(local.prefix("").count().await.unwrap().count, 2);
     });
 }

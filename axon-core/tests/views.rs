@@ -1,7 +1,7 @@
 //! Typed values, live views and the cluster for tests of services.
 
 use axon_core::testing::TestCluster;
-use axon_core::{Cluster, Error, Live, Op, ReadConsistency, Rejection};
+use axon_core::{Cluster, Error, ErrorKind, Live, Op, ReadConsistency, Rejection};
 use futures_util::StreamExt;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Barrier};
@@ -11,7 +11,7 @@ const DEADLINE: Duration = Duration::from_secs(20);
 
 fn values(view: &Live<u32>) -> BTreeMap<String, u32> {
     let map = view.entries();
-    map.iter().map(|(key, value)| (key.clone(), **value)).collect()
+    map.iter().flatten().map(|(key, value)| (key.clone(), **value)).collect()
 }
 
 fn pairs<const N: usize>(pairs: [(&str, u32); N]) -> BTreeMap<String, u32> {
@@ -26,7 +26,7 @@ async fn a_live_view_follows_puts_deletes_and_transactions() {
     for number in 0..1500 {
         store.put(format!("n/{number:04}"), number.to_string()).await.unwrap();
     }
-    let view = store.typed::<u32>("n/").range(..).live_skipping_invalid().await.unwrap();
+    let view = store.typed::<u32>("n/").live().await.unwrap();
     assert_eq!(view.len(), 1500, "it is complete when it is returned");
     store.prefix("n/").delete().await.unwrap();
     let written = store.put("n/a", "1").await.unwrap();
@@ -82,7 +82,7 @@ async fn a_test_cluster_survives_partitions_and_restarts() {
     cluster.isolate(0);
     cluster.store(1).put("n/a", "1").await.unwrap();
     let alone = cluster.store(0).with_timeout(Duration::from_secs(1)).put("n/a", "2").await;
-    assert!(alone.unwrap_err().is_retryable());
+    assert_eq!(alone.unwrap_err().kind(), ErrorKind::Unavailable);
     cluster.heal().await.unwrap();
     cluster.stop(2).await.unwrap();
     assert_eq!(cluster.replica(2).store().get("n/a").await, Err(Error::ShutDown));
@@ -194,7 +194,7 @@ async fn a_local_view_starts_without_a_quorum() {
     cluster.restart(0).await.unwrap();
     cluster.replica(2).wait_ready(axon_testkit::DEADLINE).await.unwrap();
     view.barrier(store.put("flag/b", "2").await.unwrap().revision).await.unwrap();
-    assert_eq!(view.range("b".to_owned()..), [("b".to_owned(), 2.into())]);
+    assert_eq!(view.range("b".to_owned()..), [Ok(("b".to_owned(), 2.into()))]);
 }
 
 #[tokio::test]
@@ -223,10 +223,28 @@ async fn a_change_beside_a_reader_copies_no_other_entry() {
     store.put("n/a", "1").await.unwrap();
     let view = store.typed::<u32>("n/").live().await.unwrap();
     let index = view.index(|value| *value);
-    let value = view.get("a").unwrap();
+    let value = view.get("a").unwrap().unwrap();
     let owners = Arc::strong_count(&value);
 
     let _held = (view.entries(), index.entries());
     view.barrier(store.put("n/b", "2").await.unwrap().revision).await.unwrap();
     assert_eq!(Arc::strong_count(&value), owners);
+}
+
+#[tokio::test]
+async fn a_metric_counts_the_invalid_keys_of_all_views() {
+    let cluster = Cluster::builder().in_memory().init().start().await.unwrap();
+    let store = cluster.store();
+    let invalid = || cluster.metrics().live_invalid_keys;
+    store.put("n/1", "text").await.unwrap();
+    store.put("n/no number", "1").await.unwrap();
+
+    let by_text = store.typed::<u32>("n/").live().await.unwrap();
+    let by_number = store.typed::<u32>("n/").keys::<u8>().live().await.unwrap();
+    assert_eq!(invalid(), 3);
+    assert!(cluster.metrics().to_prometheus().contains("\naxon_live_invalid_keys 3\n"));
+
+    drop(by_number);
+    by_text.barrier(store.put("n/1", "1").await.unwrap().revision).await.unwrap();
+    axon_testkit::until("no key is invalid", async || (invalid() == 0).then_some(())).await;
 }

@@ -130,7 +130,7 @@ impl From<ControlError> for Problem {
             ControlError::Busy { id, .. } => new(Code::Conflict).detail("operation", id),
             ControlError::Cancelled => new(Code::Conflict).outcome_unknown(),
             ControlError::Unavailable(_) => new(Code::NotReady).retryable(),
-            ControlError::OutcomeUnknown(_) => new(Code::Timeout).retryable().outcome_unknown(),
+            ControlError::OutcomeUnknown(_) => new(Code::Timeout).outcome_unknown(),
             ControlError::StartFailed { name, .. } => {
                 new(Code::StartFailed).detail("node", name).outcome_unknown()
             }

@@ -12,7 +12,8 @@ When a request to [the HTTP API](http.md) fails, look up the `code` of its respo
 the following fields rather than on the text in `error`:
 
 - `subcode`, if present, distinguishes between errors with the same code, such as `user_not_found` and `role_not_found`.
-- `retryable` says whether the same request may succeed later.
+- `retryable` says whether the same request may succeed later, and is safe to repeat. It is false for a write that may have
+  been applied, unless the write has an idempotency key.
 - `outcome` is `not_applied` if the write was not applied and will not be. If it is `unknown`, retry the write only
   [with its idempotency key](guide.md#exactly-once), because it [may still be applied](guide.md#unknown-outcomes).
 

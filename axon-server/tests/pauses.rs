@@ -44,8 +44,10 @@ async fn a_client_is_unaffected_when_each_node_is_paused_and_then_killed() {
         assert!(!next_lock.is_finished() && !next_leader.is_finished(), "round {round}");
 
         rival.put("config/round", round.to_string()).await.unwrap();
-        until("the view follows", async || config.get("round").filter(|seen| **seen == round))
-            .await;
+        until("the view follows", async || {
+            config.get("round").unwrap().filter(|seen| **seen == round)
+        })
+        .await;
 
         if is_pause {
             cluster.nodes[node].process().unwrap().signal(Signal::CONT).unwrap();

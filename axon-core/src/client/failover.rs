@@ -360,7 +360,7 @@ impl NodePool {
         // Keep only the cause. `FailedAttempts::finish` sets the outcome, for all attempts
         // together.
         let error = match error {
-            Error::Indeterminate { cause } => *cause,
+            Error::Indeterminate { cause, .. } => *cause,
             Error::OtherCluster { .. } if !self.is_proven(node) => {
                 node.endpoint.failed(Stage::Tcp, error)
             }

@@ -51,7 +51,8 @@ impl Cluster {
     /// let second = Cluster::builder().name("orders-2").data_dir(two.path()).listen(b);
     /// let second = second.members([a, b]).start().await?;
     ///
-    /// // On several machines, this waits for `axon-server create-cluster` at the first start.
+    /// // Only at the first start. `axon-server create-cluster` does the same from outside.
+    /// first.create_cluster(Duration::from_secs(30)).await?;
     /// first.wait_ready(Duration::from_secs(30)).await?;
     /// second.wait_ready(Duration::from_secs(30)).await?;
     ///
@@ -137,10 +138,10 @@ impl Builder {
     /// A replica with data resumes. With an empty directory, it joins the cluster of any listed
     /// replica that belongs to one. If none does, it waits for [`Cluster::create_cluster`] or
     /// `axon-server create-cluster`, and [`Cluster::readiness`] says so: missing disks look like a
-    /// first start, so a start never creates a cluster of several machines.
+    /// first start, so a start never creates the cluster.
     ///
-    /// Replicas [in memory](Self::in_memory), and those that list only loopback addresses, create
-    /// their cluster themselves, once all have answered that they have none.
+    /// Replicas [in memory](Self::in_memory) create their cluster themselves, once all have answered
+    /// that they have none.
     pub fn members<A: Into<String>>(self, members: impl IntoIterator<Item = A>) -> Self {
         self.origin("members", Origin::Members(members.into_iter().map(Into::into).collect()))
     }

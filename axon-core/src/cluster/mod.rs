@@ -113,7 +113,7 @@ impl Cluster {
 
     async fn catch_up(&self) -> Result<(), Error> {
         let consistency = ReadConsistency::Linearizable;
-        let options = ReadOptions { consistency, at: None, timeout: self.config().request_timeout };
+        let options = ReadOptions::current(consistency, self.config().request_timeout);
         self.inner.runtime.run(self.local.own_snapshot(options)).await.map(drop)
     }
 

@@ -10,6 +10,7 @@ use crate::status::events::RecentEvents;
 use crate::status::health::cluster_kinds;
 use crate::status::{ClusterView, FindingKind, Health, MemberStatus, Metrics, SeenNode, Status};
 use crate::types::{ClusterId, NodeId};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl Cluster {
@@ -46,6 +47,7 @@ impl Cluster {
         let mut metrics = Metrics {
             is_ready: self.readiness().is_ok(),
             calls: self.inner.calls.read(),
+            live_invalid_keys: self.inner.invalid_live_keys.load(Ordering::Relaxed),
             write_phases: self.inner.write_recorder.read(),
             ..Metrics::default()
         };

@@ -8,6 +8,7 @@ use crate::error::{Error, Limit, check_len};
 use crate::local::{LocalSnapshot, ReadKeys};
 use crate::machine::commands::{OpenClientSession, check_bound_len, check_key_value, check_range};
 use crate::sizes::RETURNED_BYTES_MAX;
+use crate::storage::space::DiskPressure;
 use crate::store::{Deadline, ReadConsistency, ReadOptions, TxnResult, WriteRequest, WriteResult};
 use crate::txn::{RawOp, Txn};
 use crate::types::{KeyValue, Limits, Revision, SessionId};
@@ -38,7 +39,7 @@ impl Cluster {
         consistency: ReadConsistency,
         keys: ReadKeys<'_>,
     ) -> Result<LocalSnapshot, Error> {
-        let options = ReadOptions { consistency, at: None, timeout: self.request_timeout() };
+        let options = ReadOptions::current(consistency, self.request_timeout());
         self.inner.runtime.run(self.local.snapshot(options, keys)).await
     }
 
@@ -100,6 +101,7 @@ impl Cluster {
         let options = ReadOptions {
             consistency: ReadConsistency::default(),
             at: Some(revision),
+            expired_upto: 0,
             timeout: self.request_timeout(),
         };
         self.inner.runtime.run(self.local.snapshot(options, ReadKeys::All)).await
@@ -214,6 +216,15 @@ impl Cluster {
         self.local.highest_limits()
     }
 
+    /// Returns whether the versions that a write replaces are kept for a while. They are not if the
+    /// history is turned off, or the disks are nearly full.
+    #[must_use]
+    pub fn keeps_history(&self) -> bool {
+        let Ok(replica) = self.inner.replica() else { return false };
+        let has_space = replica.context.disk_guard.policy().majority.level < DiskPressure::Moderate;
+        has_space && self.settings().is_ok_and(|settings| !settings.history_age.is_zero())
+    }
+
     /// Checks that a put of `key` and `value` is within the present size limits.
     ///
     /// # Errors
@@ -271,7 +282,7 @@ impl Cluster {
     /// Returns the total size of the current values of `keys`.
     async fn value_bytes(&self, keys: Vec<Bytes>) -> Result<usize, Error> {
         let consistency = ReadConsistency::Local;
-        let options = ReadOptions { consistency, at: None, timeout: ESTIMATE_TIMEOUT };
+        let options = ReadOptions::current(consistency, ESTIMATE_TIMEOUT);
         let snapshot = self.local.snapshot(options, ReadKeys::None).await?;
 
         let mut bytes = 0;

@@ -11,9 +11,11 @@ use std::time::Duration;
 
 constructors! {
     impl Error {
-        no_leader => NoLeader { outcome: ErrorOutcome }
-        no_quorum => NoQuorum { alive: usize, needed: usize, voters: usize, outcome: ErrorOutcome }
-        timeout => Timeout { waited: Duration, outcome: ErrorOutcome }
+        no_leader => NoLeader { outcome: ErrorOutcome; is_idempotent = false }
+        no_quorum => NoQuorum {
+            alive: usize, needed: usize, voters: usize, outcome: ErrorOutcome; is_idempotent = false
+        }
+        timeout => Timeout { waited: Duration, outcome: ErrorOutcome; is_idempotent = false }
         contended => Contended { key: impl Into<Bytes>, waited: Duration }
         compacted => Compacted { requested: Revision, oldest: Revision }
         result_lost => ResultLost { revision: Revision, cause: Self }
@@ -41,7 +43,7 @@ constructors! {
         unauthenticated => Unauthenticated { reason: impl Into<String> }
         forbidden => Forbidden { reason: impl Into<String> }
         server => Server { code: impl Into<String>, message: impl Into<String>, kind: ErrorKind }
-        indeterminate => Indeterminate { cause: Self }
+        indeterminate => Indeterminate { cause: Self; is_idempotent = false }
     }
 }
 

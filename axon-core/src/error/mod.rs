@@ -36,8 +36,8 @@ pub enum ErrorOutcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The cluster cannot serve the call now. Retry later or on another replica; for a write, check
-    /// [`Error::outcome`] first.
+    /// The cluster cannot serve the call now. Retry later or on another replica, if
+    /// [`Error::is_retryable`] says that this is safe.
     Unavailable,
     /// An argument or a setting is invalid. The same call fails again.
     InvalidInput,
@@ -101,6 +101,8 @@ pub enum Error {
     NoLeader {
         /// Whether the write may have been applied.
         outcome: ErrorOutcome,
+        /// Whether the call can be repeated even so.
+        is_idempotent: bool,
     },
     /// Too few voters are reachable for a decision.
     #[error("{alive} of {voters} voters {} reachable, but {needed} are needed", if *alive == 1 { "is" } else { "are" })]
@@ -114,6 +116,8 @@ pub enum Error {
         voters: usize,
         /// Whether the write may have been applied.
         outcome: ErrorOutcome,
+        /// Whether the call can be repeated even so.
+        is_idempotent: bool,
     },
     /// The deadline passed. A write may still be applied.
     #[error("timed out after {}", humanized(*waited))]
@@ -123,6 +127,8 @@ pub enum Error {
         waited: Duration,
         /// Whether the write may have been applied.
         outcome: ErrorOutcome,
+        /// Whether the call can be repeated even so.
+        is_idempotent: bool,
     },
     /// A transaction has conflicted with other writes until its deadline. It was not applied.
     #[error("timed out after {}: other writes kept changing {key:?}", humanized(*waited))]
@@ -367,6 +373,8 @@ pub enum Error {
     Indeterminate {
         /// Why its attempts have failed.
         cause: Box<Self>,
+        /// Whether the call can be repeated even so.
+        is_idempotent: bool,
     },
     /// The data directory cannot be used.
     #[error(transparent)]
@@ -411,7 +419,7 @@ impl Error {
     #[cfg(feature = "client")]
     pub(crate) fn after_attempt(mut self) -> Self {
         match &mut self {
-            Self::NoLeader { outcome }
+            Self::NoLeader { outcome, .. }
             | Self::NoQuorum { outcome, .. }
             | Self::Timeout { outcome, .. } => *outcome = ErrorOutcome::Unknown,
             error if error.outcome() == ErrorOutcome::Unknown => {}
@@ -457,7 +465,7 @@ impl Error {
             }
             Self::Rejected(rejection) => rejection.kind(),
             Self::Server { kind, .. } => *kind,
-            Self::PartlyApplied { cause, .. } | Self::Indeterminate { cause } => cause.kind(),
+            Self::PartlyApplied { cause, .. } | Self::Indeterminate { cause, .. } => cause.kind(),
             Self::Halted { .. }
             | Self::Quarantined { .. }
             | Self::Removed { .. }
@@ -472,7 +480,7 @@ impl Error {
     #[must_use]
     pub fn outcome(&self) -> ErrorOutcome {
         match self {
-            Self::NoLeader { outcome }
+            Self::NoLeader { outcome, .. }
             | Self::NoQuorum { outcome, .. }
             | Self::Timeout { outcome, .. } => *outcome,
             Self::RequestExpired
@@ -486,13 +494,42 @@ impl Error {
         }
     }
 
-    /// Reports whether the same call may succeed later without any other change.
+    /// Reports whether the same call may succeed later, and can safely be repeated.
     ///
-    /// A write whose [`outcome`](Self::outcome) is `Unknown` may already have been applied.
+    /// That is false for a write that [may have been applied](ErrorOutcome::Unknown), unless the
+    /// write has an [idempotency key](crate::Store::with_idempotency_key). It is true for calls that
+    /// take a lease, a lock or a registration, and for a batched write, whose repetition applies the
+    /// rest.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
+        let is_safe = match self {
+            Self::NoLeader { is_idempotent: true, .. }
+            | Self::NoQuorum { is_idempotent: true, .. }
+            | Self::Timeout { is_idempotent: true, .. }
+            | Self::Indeterminate { is_idempotent: true, .. }
+            | Self::PartlyApplied { .. } => true,
+            _ => self.outcome() == ErrorOutcome::NotApplied,
+        };
+        is_safe && self.is_transient()
+    }
+
+    /// Reports whether the cause may pass without any other change.
+    pub(crate) fn is_transient(&self) -> bool {
         self.kind() == ErrorKind::Unavailable
             || matches!(self, Self::Conflict { .. } | Self::Held { .. })
+    }
+
+    /// Records that the call can be repeated even if it may have been applied.
+    pub(crate) fn of_idempotent_call(mut self) -> Self {
+        let is_unknown = self.outcome() == ErrorOutcome::Unknown;
+        if let Self::NoLeader { is_idempotent, .. }
+        | Self::NoQuorum { is_idempotent, .. }
+        | Self::Timeout { is_idempotent, .. }
+        | Self::Indeterminate { is_idempotent, .. } = &mut self
+        {
+            *is_idempotent = is_unknown;
+        }
+        self
     }
 }
 

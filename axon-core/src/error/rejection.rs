@@ -70,8 +70,8 @@ rejections! {
     DuplicateKey { key: Bytes } => InvalidInput(
         "a transaction can change each key at most once, but this one changes {key:?} twice"
     );
-    /// The write keeps the value or the lease of a key that does not exist.
-    KeyNotFound => NotFound("key not found: there is no value or lease to keep");
+    /// The write keeps the value or the expiry of a key that does not exist.
+    KeyNotFound => NotFound("key not found: there is no value, lease or deadline to keep");
     /// An add found a value that is not a decimal integer.
     NotANumber => Conflict("cannot add: the value is not a decimal integer, without spaces or a final newline");
     /// The result of an add would not fit into an `i64`.
@@ -153,9 +153,10 @@ rejections! {
     AlreadyBootstrapped => Conflict("the cluster already has a different id");
 
     /// The cluster follows another store. Until that migration ends, it rejects writes, keepalives
-    /// and linearizable reads.
+    /// and linearizable reads. Until it has copied all keys, it rejects other reads too.
     Migrating => Unavailable(
-        "the cluster is following etcd, so it rejects writes, keepalives and linearizable reads"
+        "the cluster is following etcd, so it rejects writes, keepalives and linearizable reads, \
+         and other reads until it has copied all keys"
     );
     /// The step needs a migration that is in progress.
     NotMigrating => Conflict("no migration is in progress");
@@ -182,6 +183,17 @@ rejections! {
     /// same fencing token.
     QueueEnteredTwice =>
         InvalidInput("a transaction can create only one lock key for each lock or election");
+    /// A delete names a [lock key](crate::KeyValue::is_lock_key). To break the lock, call
+    /// [`Store::unlock`](crate::Store::unlock).
+    LockKeyDeleted => InvalidInput(
+        "this key belongs to a lock or an election, which a delete does not break: unlock it with \
+         its token, or leave such keys out of a list with `skip_locks`"
+    );
+    /// A transaction has the form of a lock recipe, so it may mean to take a lock or to store data.
+    LockKeyCreated => InvalidInput(
+        "this transaction has the form of a lock recipe: use a lock call or a newer client, or, to \
+         store data, compare the key's version"
+    );
 }
 
 /// Declares [`Limit`]. Each line is `Variant => "words in a message",`.

@@ -18,6 +18,7 @@ use crate::store::{Contention, HeldLeases};
 use crate::transport::Transport;
 use crate::types::SessionId;
 use futures_util::future::BoxFuture;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -52,6 +53,8 @@ pub(crate) struct Handle {
     pub(crate) held_leases: Arc<HeldLeases>,
     pub(crate) host: HostHooks,
     pub(crate) calls: CallCounters,
+    /// The keys that the live views of this process cannot decode or index.
+    pub(crate) invalid_live_keys: Arc<AtomicU64>,
     pub(crate) write_recorder: Arc<WriteRecorder>,
     /// Set before the replica is returned.
     pub(crate) transport: OnceLock<Arc<dyn Transport>>,
@@ -116,6 +119,7 @@ impl Handle {
                 held_leases: Arc::new(HeldLeases::new()),
                 host: HostHooks::default(),
                 calls: CallCounters::default(),
+                invalid_live_keys: Arc::default(),
                 write_recorder: Arc::new(WriteRecorder::new(config)),
                 transport: OnceLock::new(),
                 #[cfg(feature = "tcp")]

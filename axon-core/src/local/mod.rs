@@ -7,6 +7,7 @@
 //!   cluster follows another store, which may have newer writes.
 //! * A read of at least a revision waits for that revision only.
 //! * A local read does not wait.
+//! * Every read of keys fails while a migration has copied only a part of them.
 //! * No read returns a key whose deadline has passed (`expiry.rs`).
 //!
 //! The caller's thread reads only what is in memory. Anything that may block on the disk runs on
@@ -36,7 +37,7 @@ use crate::lifecycle::handle::Handle;
 use crate::machine::commands::{Compact, Outcome};
 use crate::machine::leases;
 use crate::mvcc::watch::Feed;
-use crate::mvcc::{HeldView, NONE_EXPIRED, Pinned, View};
+use crate::mvcc::{HeldView, Pinned, View};
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::replica::Replica;
 use crate::replica::expiry::lease_client::CALL_QUERIES_MAX;
@@ -47,8 +48,8 @@ use crate::status::calls::CallKind;
 use crate::storage::Table;
 use crate::store::{
     Backend, Contention, Counted, Deadline, HeldLeases, KeyValueStream, KeyVersion, LeaseOp,
-    LeaseStatus, Listing, Page, PlannedUndo, QueuePart, RangeRead, ReadConsistency, ReadOptions,
-    StoredCommit, Undo, WatchStart, Watcher, WriteRequest, WriteResult, unexpected,
+    LeaseStatus, Listing, Page, PinnedState, PlannedUndo, QueuePart, RangeRead, ReadConsistency,
+    ReadOptions, StoredCommit, Undo, WatchStart, Watcher, WriteRequest, WriteResult, unexpected,
 };
 use crate::types::{KeyRange, KeyValue, LeaseId, NodeId, Revision, key_bytes};
 use crate::watch::{Interest, ProgressPrompt, ProgressRequester};
@@ -60,7 +61,7 @@ use std::fmt;
 use std::future::ready;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 use tokio::sync::Semaphore;
 
@@ -85,8 +86,6 @@ pub(crate) struct Local {
 struct PinnedSnapshot {
     revision: Revision,
     view: Pinned<View>,
-    /// Keys that are due at this time are hidden.
-    expired_upto: u64,
 }
 
 impl fmt::Debug for Local {
@@ -118,7 +117,7 @@ impl Local {
             async move {
                 let Some(local) = local else { return };
                 let consistency = ReadConsistency::AtLeast(revision);
-                let options = ReadOptions { consistency, at: None, timeout: PROMPT_TIMEOUT };
+                let options = ReadOptions::current(consistency, PROMPT_TIMEOUT);
                 if local.snapshot(options, ReadKeys::None).await.is_ok() {
                     progress.request();
                 }
@@ -151,15 +150,14 @@ impl Local {
             && at <= pinned.revision
             && let Some(view) = pinned.view.get()
         {
-            let expired_upto =
-                if at == pinned.revision { pinned.expired_upto } else { NONE_EXPIRED };
-            return Ok(LocalSnapshot::of(view, at)?.hiding(expired_upto));
+            return Ok(LocalSnapshot::of(view, at)?.hiding(options.expired_upto));
         }
 
         let (replica, left) = self.wait_for_replica(options.timeout).await?;
         if let Some(at) = options.at {
             let view = Box::pin(view_with(&replica, at, left)).await?;
-            return Box::pin(self.without_overdue(LocalSnapshot::of(view, at)?, left)).await;
+            check_complete(&view, keys)?;
+            return Ok(LocalSnapshot::of(view, at)?.hiding(options.expired_upto));
         }
 
         match options.consistency {
@@ -179,7 +177,10 @@ impl Local {
             }
         }
 
-        let newest = LocalSnapshot::new(newest_view(&replica)?);
+        let view = newest_view(&replica)?;
+        check_complete(&view, keys)?;
+
+        let newest = LocalSnapshot::new(view);
         if newest.next_due_millis.is_none() {
             return Ok(newest);
         }
@@ -319,6 +320,15 @@ fn newest_view(replica: &Replica) -> Result<HeldView> {
     Ok(replica.context.state.held_view())
 }
 
+/// Rejects a read of `keys` while a migration copies the keys of its source. Those that it has not
+/// copied yet would look absent.
+fn check_complete(view: &HeldView, keys: ReadKeys<'_>) -> Result<()> {
+    if !matches!(keys, ReadKeys::None) && view.get().metadata().is_copying_source() {
+        return Err(Rejection::Migrating.into());
+    }
+    Ok(())
+}
+
 /// Runs `read` on a thread of `pool`, and stops waiting for it at `deadline`.
 async fn run_until<T: Send + 'static>(
     deadline: Deadline,
@@ -377,6 +387,10 @@ impl Backend for Local {
         }
     }
 
+    fn invalid_live_keys(&self) -> Arc<AtomicU64> {
+        self.handle.invalid_live_keys.clone()
+    }
+
     fn contention(&self) -> &Contention {
         &self.handle.contention
     }
@@ -423,7 +437,7 @@ impl Backend for Local {
         }
     }
 
-    async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<(Revision, Arc<dyn Backend>)> {
+    async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<PinnedState> {
         // A snapshot is not a read yet. But without a quorum, it is where a transaction fails.
         let snapshot = match self.snapshot(options, ReadKeys::All).await {
             Ok(snapshot) => snapshot,
@@ -433,11 +447,11 @@ impl Backend for Local {
         let pinned = Some(PinnedSnapshot {
             revision: view.revision(),
             view: self.handle.replica()?.context.state.pin(view),
-            expired_upto: snapshot.expired_upto,
         });
         let backend =
             Self { handle: self.handle.clone(), pinned, authorize: self.authorize.clone() };
-        Ok((snapshot.revision(), Arc::new(backend)))
+        let LocalSnapshot { expired_upto, .. } = snapshot;
+        Ok(PinnedState { revision: snapshot.revision(), expired_upto, backend: Arc::new(backend) })
     }
 
     async fn get(&self, options: ReadOptions, key: &[u8]) -> Result<Option<KeyValue>> {

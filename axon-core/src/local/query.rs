@@ -109,19 +109,21 @@ impl Local {
         // A cursor must belong to this query. It decides both the revision and where to continue.
         let cluster = replica.context.identity.cluster_id;
         let fingerprint = fingerprint(range, *reverse, *keys_only, delimiter);
-        let (at, rest) = match cursor {
-            None => (options.at, Some(range.clone())),
+        let mut options = ReadOptions { timeout, ..options };
+        let rest = match cursor {
+            None => Some(range.clone()),
             Some(cursor) => {
                 cursor.check(cluster, fingerprint, range)?;
                 if options.at.is_some_and(|at| at != cursor.revision) {
                     return Err(Error::bad_cursor("issued for another revision"));
                 }
-                (Some(cursor.revision), cursor.position.rest(range, *reverse))
+                options.at = Some(cursor.revision);
+                options.expired_upto = options.expired_upto.max(cursor.expired_upto);
+                cursor.position.rest(range, *reverse)
             }
         };
 
-        let snapshot =
-            self.snapshot(ReadOptions { at, timeout, ..options }, ReadKeys::In(range)).await?;
+        let snapshot = self.snapshot(options, ReadKeys::In(range)).await?;
         Ok(StartedQuery {
             snapshot,
             rest,
@@ -208,7 +210,8 @@ impl StartedQuery {
     /// Returns the cursor for the page that follows `position`.
     fn cursor(&self, position: CursorPosition) -> Cursor {
         let revision = self.snapshot.revision();
-        Cursor { cluster: self.cluster, query: self.fingerprint, revision, position }
+        let expired_upto = self.snapshot.expired_upto().unwrap_or(0);
+        Cursor { cluster: self.cluster, query: self.fingerprint, revision, expired_upto, position }
     }
 }
 

@@ -6,6 +6,7 @@
 
 use super::scan::{Flow, PageEnd, SCAN_PAGE_ROWS, Scan, ScanOptions};
 use crate::error::{Error, Rejection};
+use crate::machine::metadata::VERSION_4;
 use crate::machine::rows::RevisionHeader;
 use crate::machine::{deadlines, leases, lock_keys};
 use crate::migration::MigrationState;
@@ -100,8 +101,18 @@ impl LocalSnapshot {
     }
 
     /// Hides the keys that are due at `millis`.
-    pub(super) fn hiding(self, millis: u64) -> Self {
+    #[must_use]
+    pub fn hiding(self, millis: u64) -> Self {
         Self { expired_upto: millis, ..self }
+    }
+
+    /// Returns what a later request passes to [`hiding`](Self::hiding) to see the same keys, if the
+    /// snapshot hides any. Nodes and clients before cluster version 4 would reject that request.
+    #[must_use]
+    pub fn expired_upto(&self) -> Option<u64> {
+        let hides_keys = self.expired_upto != NONE_EXPIRED;
+        let is_shared = hides_keys && self.view.get().metadata().cluster_version >= VERSION_4;
+        is_shared.then_some(self.expired_upto)
     }
 
     /// Starts a feed with the key-values of this snapshot.

@@ -4,7 +4,8 @@
 //!
 //! 1. It waits for the advisory locks that other transactions hold on its keys
 //!    (`advisory_locks.rs`).
-//! 2. It becomes a [`Command`], wrapped with its idempotency key and its authorization.
+//! 2. It becomes a [`Command`], wrapped with its idempotency key, the rules of its API
+//!    ([`Strict`]) and its authorization.
 //! 3. It is checked against the size limits. Only what no attempt could have passed is rejected
 //!    here; the current limits are enforced at apply.
 //! 4. It gets a cost limit, and waits for admission (`admission.rs`).
@@ -24,8 +25,9 @@ use crate::machine::commands::idempotency::{
 use crate::machine::commands::{
     Authorized, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, GrantLease,
     Idempotent, LoggedCommand, OpOutcome, OpenSession, Outcome, Put, PutOutcome, RevokeLease,
-    RevokeLeaseOutcome, STORED_RESULT_BYTES_MAX, TxnOutcome,
+    RevokeLeaseOutcome, STORED_RESULT_BYTES_MAX, Strict, TxnOutcome,
 };
+use crate::machine::metadata::VERSION_4;
 use crate::mvcc::View;
 use crate::raft::proposer::Admitted;
 use crate::replica::Replica;
@@ -123,13 +125,23 @@ impl Local {
         tenant: Tenant,
         mut authorization: Authorization,
     ) -> Result<WriteResult, Error> {
-        let WriteRequest { write, user, idempotency_key, id, lock_id, timeout, .. } = request;
+        let WriteRequest { write, user, idempotency_key, id, lock_id, is_lenient, timeout, .. } =
+            request;
         let timer = self.handle.write_recorder.timer(tenant.clone());
         let timeout = self.yield_to_locks(&write, lock_id, &timer, timeout).await;
         let deadline = Deadline::after(timeout);
 
         let follow_up = FollowUp::of(&write);
         let mut command = command_for(write);
+
+        let has_strict_rules =
+            matches!(command, Command::Delete(_) | Command::Txn(_) | Command::Commit(_));
+        let (is_strict, timeout) = if has_strict_rules && !is_lenient && !command.is_read_only() {
+            let (version, left) = Box::pin(self.cluster_version(timeout)).await?;
+            (version >= VERSION_4, left)
+        } else {
+            (false, timeout)
+        };
 
         // The fingerprint lets the state machine tell a repeated write from another one that
         // reuses the key. `lookup` is needed only if the disk is full.
@@ -140,6 +152,9 @@ impl Local {
             let authorization = authorization.clone();
             lookup = Some(IdempotencyLookup { key: key.clone(), fingerprint, authorization });
             command = Idempotent { key, fingerprint, command: Box::new(command) }.into();
+        }
+        if is_strict {
+            command = Strict { command: Box::new(command) }.into();
         }
 
         // A trusted caller may write in the name of any user: see `Store::as_user`.
@@ -180,6 +195,20 @@ impl Local {
             }
             (outcome, _) => result_of(outcome),
         }
+    }
+
+    /// Returns the cluster version, and what is left of `timeout`.
+    async fn cluster_version(&self, timeout: Duration) -> Result<(u16, Duration), Error> {
+        let deadline = Deadline::after(timeout);
+        let (replica, mut left) = self.wait_for_replica(timeout).await?;
+
+        // An empty state has version 1, whatever the cluster has.
+        while replica.context.state.settings().is_none() {
+            deadline.check()?;
+            replica.client.bootstrap(left).await?;
+            left = deadline.left();
+        }
+        Ok((replica.context.state.cluster_version(), left))
     }
 
     /// Returns the outcome of an earlier attempt, for a write that cannot enter the log.

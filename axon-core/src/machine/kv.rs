@@ -21,6 +21,7 @@
 
 use super::abort::Result;
 use super::leases::Attachment;
+use super::metadata::VERSION_4;
 use super::meter::{MeteredRows, keyed_row_cost};
 use super::rows::{self, KeyChange, KeyDeadline, Value, ValueRef, VersionKind, VersionRow};
 use super::{Context, Metadata, WriteBatch, corrupt, deadlines, leases, values};
@@ -103,8 +104,12 @@ impl KeyEdit {
 
     /// Returns the lease from which this edit removes the lock key `NAME/LEASE`. A lock key with a
     /// suffix does not count, because its lock only borrows the lease.
-    pub fn released_lock(&self) -> Option<LeaseId> {
-        let lease = self.before.as_ref()?.version.lease?;
+    pub fn released_lock(&self, cluster_version: u16) -> Option<LeaseId> {
+        let before = &self.before.as_ref()?.version;
+        if before.is_data && cluster_version >= VERSION_4 {
+            return None;
+        }
+        let lease = before.lease?;
         let name = lease.queue_of(&self.key)?;
 
         let is_released = self.lease != Some(lease) && self.key == lease.lock_key(name, None);

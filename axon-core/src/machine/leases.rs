@@ -185,6 +185,17 @@ fn has_keys(store: &MeteredRows, lease: LeaseId) -> abort::Result<bool> {
     Ok(store.scan(Table::System, &start, &end)?.next().transpose()?.is_some())
 }
 
+/// Reports whether `lease` has a key that is named after it.
+pub(super) fn has_named_key(store: &MeteredRows, lease: LeaseId) -> abort::Result<bool> {
+    let (start, end) = key_rows_after(lease, None);
+    for found in store.scan(Table::System, &start, &end)? {
+        if lease.queue_of(&leased_key(found?.0)?).is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Rejects the command unless the permissions of `user` let it use `lease`, which it does not own.
 fn authorize_keys(context: &Context<'_>, user: &str, lease: LeaseId) -> abort::Result<()> {
     let check_cost = KEY_PERMISSION_COST * context.access.permissions(user).count() as u64;

@@ -4,9 +4,15 @@
 //! A lock key is named after its lease (`LeaseId::queue_of`). A service may name its registration
 //! the same way. So from cluster version 3 on, such a key is
 //! [data](super::rows::VersionRow::is_data) unless a lock has created it: see [`check_edits`].
+//! A lock creates it in one of two ways:
+//!
+//! * A transaction asks for it: see [`LockRequest`].
+//! * A client grants a lease for a lock, and then stores the key with that lease. In a
+//!   [strict](super::commands::Strict) write, this holds only for the first such key of the lease.
 
 use super::kv::{KeyEdit, ValueEdit};
 use super::metadata::{VERSION_2, VERSION_3};
+use super::rows::VersionRow;
 use super::{Metadata, abort};
 use crate::error::Rejection;
 use crate::txn::{RawCompare, RawExpiry, RawOp, Relation, Target, Txn};
@@ -25,7 +31,11 @@ impl LockRequest {
     /// Recognizes the two ways to enter a queue. Both put a key that is named after its lease.
     /// etcd's recipe does so if the key's create revision is 0, and otherwise reads the key. Axon's
     /// locks compare its lease.
-    pub fn all_of(txn: &Txn) -> Vec<Self> {
+    ///
+    /// An ordinary transaction can have either form, and may mean a lock or data. So one that
+    /// `is_strict` is rejected, unless it has the operation that only Axon's locks use,
+    /// `LeaveQueue`.
+    pub fn all_of(txn: &Txn, is_strict: bool) -> abort::Result<Vec<Self>> {
         let reads = |wanted: &Bytes| {
             txn.or_else.iter().any(|op| matches!(op, RawOp::Get { key } if key == wanted))
         };
@@ -39,7 +49,13 @@ impl LockRequest {
             };
             puts_lock_key(branch, key).then(|| Self { key: key.clone(), adopts_key })
         };
-        txn.when.iter().filter_map(request).collect()
+        let requests: Vec<_> = txn.when.iter().filter_map(request).collect();
+
+        let is_lock_call = matches!(txn.then[..], [RawOp::LeaveQueue { .. }]);
+        if is_strict && !is_lock_call && !requests.is_empty() {
+            return Err(Rejection::LockKeyCreated.into());
+        }
+        Ok(requests)
     }
 }
 
@@ -65,7 +81,7 @@ fn puts_lock_key(ops: &[RawOp], wanted: &Bytes) -> bool {
 pub(super) fn check_edits(
     metadata: &Metadata,
     edits: &mut [KeyEdit],
-    is_for_lock: impl Fn(&KeyEdit) -> bool,
+    is_for_lock: impl Fn(&KeyEdit) -> abort::Result<bool>,
 ) -> abort::Result<()> {
     if metadata.cluster_version < VERSION_2 {
         return Ok(());
@@ -78,7 +94,7 @@ pub(super) fn check_edits(
         let named_queue = edit.lease.and_then(|lease| lease.queue_of(&key));
 
         let may_be_data = metadata.cluster_version >= VERSION_3 && was_lock_key != Some(true);
-        edit.is_data = named_queue.is_some() && may_be_data && !is_for_lock(edit);
+        edit.is_data = named_queue.is_some() && may_be_data && !is_for_lock(edit)?;
         let queue = named_queue.filter(|_| !edit.is_data);
 
         match (was_lock_key, queue) {
@@ -92,4 +108,9 @@ pub(super) fn check_edits(
         }
     }
     Ok(())
+}
+
+/// Rejects a strict delete of `key` if its `version` is a lock key.
+pub(super) fn check_deleted(key: &[u8], version: &VersionRow) -> abort::Result<()> {
+    if version.is_lock_key(key) { Err(Rejection::LockKeyDeleted.into()) } else { Ok(()) }
 }

@@ -5,7 +5,7 @@ use super::corrupt;
 use super::deletions::Deletions;
 use super::revision_times::RevisionTimes;
 use super::rows::{RowReader, put_varint};
-use super::wall_clock::WallClock;
+use super::wall_clock::{JUMP_MILLIS_MIN, WallClock};
 use crate::error::StorageError;
 use crate::migration::MigrationState;
 use crate::runtime::codec;
@@ -61,6 +61,9 @@ pub struct Metadata {
     pub expiry_millis: u64,
     /// The wall clock at that reading. Unlike `wall_clock`, it follows every correction.
     pub expiry_wall_millis: u64,
+    /// How far that wall clock is known to be behind, because the cluster has started with a clock
+    /// that showed an earlier time than the stored one. From cluster version 4 on.
+    pub wall_lag_millis: u64,
     /// The number of keys that have a deadline.
     pub expiring_keys: u64,
     /// No key has an earlier deadline than this.
@@ -74,13 +77,15 @@ pub struct Metadata {
 }
 
 /// The newest cluster version that this Axon supports: the version of the replicated commands.
-pub const CLUSTER_VERSION: u16 = VERSION_3;
+pub const CLUSTER_VERSION: u16 = VERSION_4;
 
 /// The cluster version of Axon 0.2. Wherever a command does something else than at version 1, it
 /// compares the cluster's version with this constant, so a search finds every difference.
 pub(crate) const VERSION_2: u16 = 2;
-/// The cluster version of the next release, which is used in the same way.
+/// The cluster version of Axon 0.3, which is used in the same way.
 pub(crate) const VERSION_3: u16 = 3;
+/// The cluster version of Axon 0.4.
+pub(crate) const VERSION_4: u16 = 4;
 
 const METADATA_FORMAT: u8 = 5;
 
@@ -117,6 +122,7 @@ impl Default for Metadata {
             lock_keys: 0,
             expiry_millis: 0,
             expiry_wall_millis: 0,
+            wall_lag_millis: 0,
             expiring_keys: 0,
             next_due_millis: 0,
             next_value_id: 0,
@@ -137,21 +143,52 @@ impl Metadata {
         matches!(self.migration, Some(MigrationState::Following(_)))
     }
 
+    /// Reports whether the cluster follows another store, and has only a part of its keys so far.
+    pub fn is_copying_source(&self) -> bool {
+        let Some(MigrationState::Following(migration)) = self.migration else { return false };
+        self.revision < migration.start_revision
+    }
+
     /// Advances the clocks to the stamp of an entry.
     pub(super) fn advance_clocks(&mut self, stamp: Stamp) {
         let elapsed = stamp.cluster_millis.saturating_sub(self.clock.millis());
         self.clock.advance(stamp.cluster_millis);
         self.wall_clock.advance(stamp.wall_millis, elapsed, self.revision);
-        self.expiry_millis = self.expiry_millis.max(stamp.expiry_millis);
+
         if stamp.wall_millis > 0 {
+            self.wall_lag_millis = self.wall_lag_at(stamp);
             self.expiry_wall_millis = stamp.wall_millis;
         }
+        self.expiry_millis = self.expiry_millis.max(stamp.expiry_millis);
+    }
+
+    /// Returns how far the wall clock in `stamp` is known to be behind.
+    ///
+    /// A clock that steps back while the cluster runs is taken for corrected. But no time has passed
+    /// backwards during a downtime, so a leader that starts with an earlier time than the stored
+    /// one is wrong. Its stamp has no expiry time yet. If the lag were forgotten, the next start
+    /// with a right clock would take it for a downtime, and expire keys that much too early.
+    fn wall_lag_at(&self, stamp: Stamp) -> u64 {
+        let is_start = stamp.expiry_millis == 0;
+        if self.cluster_version < VERSION_4 || (!is_start && self.wall_lag_millis == 0) {
+            return 0;
+        }
+
+        let elapsed = stamp.expiry_millis.saturating_sub(self.expiry_millis);
+        let lag =
+            self.earliest_wall_millis().saturating_add(elapsed).saturating_sub(stamp.wall_millis);
+        if lag >= JUMP_MILLIS_MIN { lag } else { 0 }
+    }
+
+    /// Returns the earliest time that a right wall clock can have shown at the last entry.
+    pub(crate) fn earliest_wall_millis(&self) -> u64 {
+        self.expiry_wall_millis.saturating_add(self.wall_lag_millis)
     }
 
     /// Returns the expiry clock's reading after a downtime that began with the last entry, and ends
     /// when the wall clock shows `wall_millis`.
     pub(crate) fn expiry_millis_at(&self, wall_millis: u64) -> u64 {
-        self.expiry_millis.saturating_add(wall_millis.saturating_sub(self.expiry_wall_millis))
+        self.expiry_millis.saturating_add(wall_millis.saturating_sub(self.earliest_wall_millis()))
     }
 
     /// Raises the compacted revision to `upto`, or at most to the store's revision.
@@ -211,6 +248,9 @@ impl Metadata {
         put_varint(&mut out, self.expiring_keys);
         put_varint(&mut out, self.next_due_millis);
         self.wall_clock.encode_jumps(&mut out);
+        if self.cluster_version >= VERSION_4 {
+            put_varint(&mut out, self.wall_lag_millis);
+        }
 
         let Self { cluster_id, ancestor, migration, .. } = *self;
         out.extend_from_slice(&codec::encode(&Lineage { cluster_id, ancestor, migration }));
@@ -248,6 +288,9 @@ impl Metadata {
             ..Self::default()
         };
         metadata.wall_clock.decode_jumps(&mut reader)?;
+        if metadata.cluster_version >= VERSION_4 {
+            metadata.wall_lag_millis = reader.varint()?;
+        }
 
         let Lineage { cluster_id, ancestor, migration } =
             codec::decode(&reader.rest()).map_err(|error| corrupt("metadata", error))?;

@@ -217,6 +217,8 @@ pub(crate) struct Context<'a> {
     pub is_author_anonymous: bool,
     /// Whether the command is a step of a migration.
     pub is_migration_step: bool,
+    /// Whether the command is wrapped in [`Strict`](commands::Strict).
+    pub is_strict: bool,
 }
 
 impl Context<'_> {
@@ -512,6 +514,7 @@ impl StateMachine {
             is_author_restricted: false,
             is_author_anonymous: false,
             is_migration_step: false,
+            is_strict: false,
         };
         let result = apply(&mut context)?;
 

@@ -106,6 +106,7 @@ fn collect_keys(command: Command, keys: &mut Vec<Bytes>) {
             collect_txn_keys(Txn { then: commit.writes, ..Txn::default() }, keys);
         }
         Command::Authorized(wrapper) => collect_keys(*wrapper.command, keys),
+        Command::Strict(wrapper) => collect_keys(*wrapper.command, keys),
         Command::Idempotent(wrapper) => collect_keys(*wrapper.command, keys),
         _ => {}
     }

@@ -36,7 +36,7 @@ impl CallCounters {
         let histogram = match (error, kind) {
             (None, CallKind::Read) => &self.reads,
             (None, CallKind::Write) => &self.writes,
-            (Some(error), _) if error.is_retryable() => &self.errors,
+            (Some(error), _) if error.is_transient() => &self.errors,
             // The caller's mistake says nothing about the cluster.
             (Some(_), _) => return,
         };

@@ -83,6 +83,9 @@ pub struct Metrics {
     pub keys: u64,
     /// Keys with a time to live.
     pub expiring_keys: u64,
+    /// Keys that the live views in this process cannot decode or index: see
+    /// [`Live::invalid`](crate::Live::invalid).
+    pub live_invalid_keys: u64,
     /// Leases in the store.
     pub leases: u64,
     /// Bytes of the history: superseded versions and change records.
@@ -441,6 +444,7 @@ impl MeasurementList {
             gauge "axon_cluster_version", u64::from(metrics.cluster_version), "The cluster version, which `axon upgrade finish` raises.";
             gauge "axon_keys", metrics.keys, "Keys in the store.";
             gauge "axon_expiring_keys", metrics.expiring_keys, "Keys with a time to live.";
+            gauge "axon_live_invalid_keys", metrics.live_invalid_keys, "Keys that the live views in this process cannot decode or index.";
             gauge "axon_leases", metrics.leases, "Leases in the store.";
             gauge "axon_history_bytes", metrics.history_bytes, "Size of the stored history.";
             gauge "axon_swept_revision", metrics.swept_revision, "Compacted rows up to this revision are deleted.";

@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
@@ -38,6 +39,11 @@ pub(crate) trait Backend: Debug + Send + Sync {
     /// Counts a lease that a handle has lost, and records `text` as an event. Only a replica can.
     fn record_lease_loss(&self, _text: String) {}
 
+    /// Returns the metric that counts the invalid keys of live views. Only a replica reports it.
+    fn invalid_live_keys(&self) -> Arc<AtomicU64> {
+        Arc::default()
+    }
+
     /// Returns the length above which a key can be rejected without asking the cluster.
     fn key_bytes_max(&self) -> usize;
 
@@ -57,9 +63,8 @@ pub(crate) trait Backend: Debug + Send + Sync {
     /// Compacts the history before `revision`.
     async fn compact(&self, options: ReadOptions, revision: Revision) -> Result<()>;
 
-    /// Takes a snapshot. Returns the revision that `options` select, and the backend to use for
-    /// further reads of that revision.
-    async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<(Revision, Arc<dyn Backend>)>;
+    /// Takes a snapshot of the state that `options` select.
+    async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<PinnedState>;
 
     /// Reads one key.
     async fn get(&self, options: ReadOptions, key: &[u8]) -> Result<Option<KeyValue>>;
@@ -177,7 +182,27 @@ pub(crate) struct ReadOptions {
     pub(crate) consistency: ReadConsistency,
     /// The revision to read. With it, the consistency does not matter.
     pub(crate) at: Option<Revision>,
+    /// With `at`: leaves out the keys that are due at this time of the expiry clock. 0, unless the
+    /// read continues one of the current state that has left them out.
+    pub(crate) expired_upto: u64,
     pub(crate) timeout: Duration,
+}
+
+impl ReadOptions {
+    /// Selects the current state.
+    #[cfg(feature = "replica")]
+    pub(crate) fn current(consistency: ReadConsistency, timeout: Duration) -> Self {
+        Self { consistency, at: None, expired_upto: 0, timeout }
+    }
+}
+
+/// The state that a snapshot reads.
+pub(crate) struct PinnedState {
+    pub(crate) revision: Revision,
+    /// See [`ReadOptions::expired_upto`].
+    pub(crate) expired_upto: u64,
+    /// The backend for the reads of the snapshot.
+    pub(crate) backend: Arc<dyn Backend>,
 }
 
 /// The settings of a [`Query`](super::Query).

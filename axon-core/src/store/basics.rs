@@ -67,7 +67,8 @@ impl Store {
     /// Not cancel safe: if the future is dropped, the delete may still be applied.
     ///
     /// # Errors
-    /// As [`put`](Self::put).
+    /// [`Rejection::LockKeyDeleted`](crate::Rejection::LockKeyDeleted) for a
+    /// [lock key](KeyValue::is_lock_key); and as [`put`](Self::put).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {

@@ -23,6 +23,17 @@ pub enum Expect {
 }
 
 impl Expect {
+    /// Reports whether the condition holds for a key that exists.
+    pub(super) fn holds_for(&self, stored: &KeyValue) -> bool {
+        match self {
+            Self::Absent => false,
+            Self::Present => true,
+            Self::ModRevision(revision) => stored.mod_revision == *revision,
+            Self::Version(version) => stored.version == *version,
+            Self::Value(value) => stored.value == value,
+        }
+    }
+
     fn compare(self, key: Bytes) -> Compare {
         let equal = Relation::Equal;
         match self {

@@ -4,6 +4,8 @@
 //! version u8 | cluster u128 | query u64 | revision u64 | kind u8 | position ... | crc32c u32
 //! ```
 //!
+//! Version 2 has `expired_upto u64` before `kind`, and is used only if that is not 0.
+//!
 //! The numbers are big endian, and the whole is encoded as base64url without padding. `query` is a
 //! hash of the query, which must be the same for all pages. The checksum detects corruption, not
 //! forgery: a forged cursor reads nothing that a query could not read anyway.
@@ -20,15 +22,17 @@ use std::str::FromStr;
 use xxhash_rust::xxh3::xxh3_64;
 
 const FORMAT: u8 = 1;
+const FORMAT_WITH_EXPIRY: u8 = 2;
 const AFTER_KEY: u8 = 1;
 const AFTER_CHILD: u8 = 2;
 
 /// Bytes before the position.
 const HEAD_BYTES: usize = 1 + 16 + 8 + 8 + 1;
+const EXPIRY_BYTES: usize = 8;
 const CHECKSUM_BYTES: usize = 4;
 /// The longest text of a cursor: no key is longer than the largest command.
 const TEXT_BYTES_MAX: usize =
-    (HEAD_BYTES + Limits::COMMAND_BYTES_MAX + CHECKSUM_BYTES).div_ceil(3) * 4;
+    (HEAD_BYTES + EXPIRY_BYTES + Limits::COMMAND_BYTES_MAX + CHECKSUM_BYTES).div_ceil(3) * 4;
 
 /// The position at which the next page of a query starts. Opaque; use `to_string` and `parse`, or
 /// serde, to pass it to clients and back.
@@ -58,6 +62,8 @@ pub struct Cursor {
     /// The [`fingerprint`] of the query.
     pub(crate) query: u64,
     pub(crate) revision: Revision,
+    /// The first page has left out the keys that were due at this time, and so do the others.
+    pub(crate) expired_upto: u64,
     pub(crate) position: CursorPosition,
 }
 
@@ -157,17 +163,20 @@ impl Cursor {
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cluster, query, revision, position } = self;
+        let Self { cluster, query, revision, expired_upto, position } = self;
         let kind = match position {
             CursorPosition::Key(_) => AFTER_KEY,
             CursorPosition::Child(_) => AFTER_CHILD,
         };
 
         let mut out = BytesMut::with_capacity(HEAD_BYTES + position.bytes().len() + CHECKSUM_BYTES);
-        out.put_u8(FORMAT);
+        out.put_u8(if *expired_upto > 0 { FORMAT_WITH_EXPIRY } else { FORMAT });
         out.put_u128(cluster.0);
         out.put_u64(*query);
         out.put_u64(revision.0);
+        if *expired_upto > 0 {
+            out.put_u64(*expired_upto);
+        }
         out.put_u8(kind);
         out.extend_from_slice(position.bytes());
         out.put_u32(crc32c::crc32c(&out));
@@ -205,10 +214,12 @@ impl FromStr for Cursor {
         }
 
         // Check the format before the length, because another version may have any layout.
-        if content[0] != FORMAT {
-            return Err(Error::bad_cursor("issued by another version of Axon"));
-        }
-        if content.len() < HEAD_BYTES {
+        let expiry_bytes = match content[0] {
+            FORMAT => 0,
+            FORMAT_WITH_EXPIRY => EXPIRY_BYTES,
+            _ => return Err(Error::bad_cursor("issued by another version of Axon")),
+        };
+        if content.len() < HEAD_BYTES + expiry_bytes {
             return Err(malformed());
         }
 
@@ -216,12 +227,13 @@ impl FromStr for Cursor {
         let cluster = ClusterId(content.get_u128());
         let query = content.get_u64();
         let revision = Revision(content.get_u64());
+        let expired_upto = if expiry_bytes > 0 { content.get_u64() } else { 0 };
         let position = match content.get_u8() {
             AFTER_KEY => CursorPosition::Key(content),
             AFTER_CHILD => CursorPosition::Child(content),
             _ => return Err(malformed()),
         };
-        Ok(Self { cluster, query, revision, position })
+        Ok(Self { cluster, query, revision, expired_upto, position })
     }
 }
 
@@ -237,8 +249,10 @@ mod tests {
             let bytes = Bytes::from(bytes);
             if is_key { CursorPosition::Key(bytes) } else { CursorPosition::Child(bytes) }
         });
-        (any::<u128>(), any::<u64>(), any::<u64>(), position).prop_map(
-            |(cluster, query, revision, position)| Cursor {
+        let expired_upto = prop_oneof![Just(0), any::<u64>()];
+        (any::<u128>(), any::<u64>(), any::<u64>(), expired_upto, position).prop_map(
+            |(cluster, query, revision, expired_upto, position)| Cursor {
+                expired_upto,
                 cluster: ClusterId(cluster),
                 query,
                 revision: Revision(revision),
@@ -293,7 +307,13 @@ mod tests {
         let users = KeyRange::prefix("user/");
         let query = fingerprint(&users, false, false, b"");
         let position = CursorPosition::Key(Bytes::from_static(b"user/7"));
-        let cursor = Cursor { cluster: ClusterId(1), query, revision: Revision(9), position };
+        let cursor = Cursor {
+            cluster: ClusterId(1),
+            query,
+            revision: Revision(9),
+            expired_upto: 0,
+            position,
+        };
 
         assert_eq!(cursor.check(ClusterId(1), query, &users), Ok(()));
         assert!(cursor.check(ClusterId(2), query, &users).is_err());

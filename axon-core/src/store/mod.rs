@@ -50,7 +50,7 @@ mod watch;
 mod write;
 
 pub use backend::QueuePart;
-pub(crate) use backend::{Backend, Deadline, LeaseOp, RangeRead, ReadOptions};
+pub(crate) use backend::{Backend, Deadline, LeaseOp, PinnedState, RangeRead, ReadOptions};
 pub use conditional::{Expect, Swap};
 pub use cursor::Cursor;
 pub use election::{Election, Leadership};
@@ -73,7 +73,9 @@ pub(crate) use snapshot::history_end;
 pub use snapshot::{KeyVersion, Snapshot};
 pub use stream::KeyValueStream;
 pub use txn_request::{Applied, OpResult, TxnRequest, TxnResult};
-pub use typed::{Codec, Json, Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch};
+pub use typed::{
+    Codec, Json, Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch, UnknownFields,
+};
 pub(crate) use undo::PlannedUndo;
 pub use undo::{Restore, SkipReason, Skipped, UNDO_BYTES_MAX, Undo, UndoPlan};
 pub(crate) use watch::WatchStart;
@@ -132,6 +134,17 @@ pub struct Store {
     user: Option<Arc<str>>,
     /// Set by [`for_address`](Self::for_address).
     address: Option<IpAddr>,
+    is_lenient: bool,
+    /// In the store of a [`Snapshot`]: what it hides.
+    hidden: Option<HiddenKeys>,
+}
+
+/// The keys that a read of the current state has left out, because their deadlines had passed. The
+/// reads that continue it leave them out too.
+#[derive(Clone, Copy)]
+struct HiddenKeys {
+    revision: Revision,
+    expired_upto: u64,
 }
 
 impl fmt::Debug for Store {
@@ -156,6 +169,8 @@ impl Store {
             fingerprint: 0,
             user: None,
             address: None,
+            is_lenient: false,
+            hidden: None,
         }
     }
 
@@ -293,6 +308,19 @@ impl Store {
         Self { address: Some(address), ..self.clone() }
     }
 
+    /// Returns a handle on a replica whose writes follow etcd's rules: a delete releases a lock,
+    /// etcd's lock recipe takes one, and [`Expiry::Keep`] stores an absent key as permanent.
+    #[cfg(feature = "serve")]
+    pub fn lenient(&self) -> Self {
+        Self { is_lenient: true, ..self.clone() }
+    }
+
+    /// Returns a handle whose reads at `revision` leave out the keys that are due at `expired_upto`.
+    #[doc(hidden)]
+    pub fn hiding(&self, revision: Revision, expired_upto: u64) -> Self {
+        Self { hidden: Some(HiddenKeys { revision, expired_upto }), ..self.clone() }
+    }
+
     /// Returns the runtime in which every public call is polled.
     fn runtime(&self) -> &TaskRuntime {
         self.backend.runtime()
@@ -314,7 +342,9 @@ impl Store {
 
     /// Returns this handle's settings for a read, either of the revision `at` or of the newest one.
     fn read_options(&self, at: Option<Revision>) -> ReadOptions {
-        ReadOptions { consistency: self.consistency, at, timeout: self.timeout }
+        let hidden = self.hidden.filter(|hidden| at == Some(hidden.revision));
+        let expired_upto = hidden.map_or(0, |hidden| hidden.expired_upto);
+        ReadOptions { consistency: self.consistency, at, expired_upto, timeout: self.timeout }
     }
 
     /// Applies a write that has a single batch.
@@ -339,15 +369,21 @@ impl Store {
                 .map(|key| IdempotencyKey { key, batch_index }),
             id: None,
             lock_id: None,
+            is_lenient: self.is_lenient,
             timeout: self.timeout,
         }
     }
 
     /// Passes `request` to the backend, and turns a rejection into an error.
     async fn send(&self, request: WriteRequest) -> Result<WriteResult, Error> {
-        match self.backend.write(request).await? {
-            WriteResult::Rejected(error) => Err(error),
-            result => Ok(result),
+        // Revoking a lease twice is like revoking it once, and a lease that nobody knows expires.
+        let is_idempotent = request.idempotency_key.is_some()
+            || matches!(request.write, Write::RevokeLease(_) | Write::GrantLease { .. });
+
+        match self.backend.write(request).await {
+            Ok(WriteResult::Rejected(error)) => Err(error),
+            Err(error) if is_idempotent => Err(error.of_idempotent_call()),
+            result => result,
         }
     }
 

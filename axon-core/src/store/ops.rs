@@ -114,7 +114,7 @@ impl Op {
         Self(RawOp::add(key, amount))
     }
 
-    /// Removes `key`, if it exists.
+    /// Removes `key`, like [`Store::delete`](super::Store::delete).
     pub fn delete(key: impl AsRef<[u8]>) -> Self {
         Self(RawOp::delete(key))
     }
@@ -161,7 +161,8 @@ pub enum Expiry {
     /// The key is permanent.
     #[default]
     Never,
-    /// The key keeps its lease or its deadline. A new key is permanent.
+    /// The key keeps its lease or its deadline. If the key is absent, for example because it has
+    /// just expired, the write fails with [`Rejection::KeyNotFound`](crate::Rejection::KeyNotFound).
     Keep,
     /// When this lease ends. The write fails if the lease does not exist.
     Lease(LeaseId),

@@ -170,7 +170,9 @@ impl QueueRequest {
         wait: Option<Duration>,
     ) -> Result<LockKey, Error> {
         let runtime = self.store.runtime().clone();
-        runtime.run(self.enter_and_wait(value, wait)).await
+
+        // An attempt that fails leaves the queue, so another one can follow it.
+        runtime.run(self.enter_and_wait(value, wait)).await.map_err(Error::of_idempotent_call)
     }
 
     async fn enter_and_wait(self, value: Bytes, wait: Option<Duration>) -> Result<LockKey, Error> {
@@ -230,7 +232,7 @@ impl QueueRequest {
             key: key.clone(),
             token: Revision(0),
             lease,
-            removal: LockKeyRemoval { condition: None, op: Op::delete(&key) },
+            removal: LockKeyRemoval { condition: None, op: release(&key) },
             removes_on_drop: !is_shared,
         };
 
@@ -286,9 +288,11 @@ impl LockKey {
 
         loop {
             // A key that exists without the lease would get its old revision as its token. Delete
-            // it first, so that the next round creates it anew.
+            // it first, so that the next round creates it anew. The state machine knows a lock call
+            // by this form (`machine/lock_rules.rs`).
             let is_detached = [Compare::present(key), self.compare_lease(Relation::NotEqual)];
-            let txn = self.store.txn().when(is_detached).then([Op::delete(key)]);
+            let leave = Op(RawOp::LeaveQueue { key: key.clone() });
+            let txn = self.store.txn().when(is_detached).then([leave]);
             let done = txn.or_else([Op::get(key), put.clone()]).commit().await?;
 
             let was_detached = done.succeeded;
@@ -310,7 +314,7 @@ impl LockKey {
         loop {
             let reading = lock_keys(&self.store, &self.name, QueuePart::Around(self.token));
             let Page { items, revision, .. } = match reading.await {
-                Err(error) if error.is_retryable() && may_wait() => {
+                Err(error) if error.is_transient() && may_wait() => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                     continue;
                 }
@@ -431,7 +435,7 @@ impl LockKey {
     /// Makes leaving or dropping remove the lock key, even if it was stored again meanwhile.
     fn take_ownership(&mut self) {
         self.removal =
-            LockKeyRemoval { condition: Some(self.compare_token()), op: Op::delete(&self.key) };
+            LockKeyRemoval { condition: Some(self.compare_token()), op: release(&self.key) };
         self.removes_on_drop = true;
     }
 
@@ -481,7 +485,7 @@ async fn remove_with_retries(store: Store, removal: LockKeyRemoval, lease: Lease
     while let Err(error) = removal.commit(&store).await {
         // This process stops renewing a lost lease of its own, so the key expires with it. Any
         // other lease may live on, so only a permanent error ends the retries.
-        let is_transient = error.is_retryable();
+        let is_transient = error.is_transient();
         let gives_up = if lease.has_other_keepers() { !is_transient } else { lease.is_lost() };
         if gives_up {
             return;
@@ -496,6 +500,11 @@ async fn remove_with_retries(store: Store, removal: LockKeyRemoval, lease: Lease
         let pause = if is_transient { RETRY_INTERVAL } else { DENIED_INTERVAL };
         tokio::time::sleep(pause).await;
     }
+}
+
+/// Returns the operation that deletes the lock key `key`, which [`Op::delete`] refuses to do.
+fn release(key: &[u8]) -> Op {
+    Op(RawOp::DeleteRangeWithLocks { range: KeyRange::key(key) })
 }
 
 /// The write that removes a lock key.
@@ -534,7 +543,7 @@ pub(super) async fn edit_lock_key(
 
     let op = match edit {
         LockKeyEdit::SetValue(value) => Op::put_expiring(&key, value, Expiry::Keep),
-        LockKeyEdit::Remove => Op::delete(key.clone()),
+        LockKeyEdit::Remove => release(&key),
     };
 
     // The lock key may have ended since it was read.

@@ -33,6 +33,7 @@ const EVENTS_MAX: usize = 64;
 ///   soon as the cluster can be reached. [`events`](Self::events) reports each such gap.
 /// * To change the value, keep the key's lease, as [`Typed::update`](super::Typed::update) and
 ///   [`Expiry::Keep`](super::Expiry::Keep) do. After a gap, the key comes back with that value.
+///   While the key is absent, they store nothing.
 /// * Any other put replaces the key, which then no longer belongs to the registration. The key is
 ///   stored again once it is deleted.
 /// * Dropping the registration, or shutting its replica down, deletes the key.
@@ -114,7 +115,7 @@ impl Store {
         // Without the permission to read the key, a loss would go unnoticed.
         store.get(&key).await?;
         let lease = store.lease(ttl).await?;
-        store.put(&key, value.clone()).lease(&lease).await?;
+        store.put(&key, value.clone()).lease(&lease).await.map_err(Error::of_idempotent_call)?;
 
         let state = RegistrationState { lease: Some(lease.clone()), gap: None };
         let state = Arc::new(Mutex::new(state));
@@ -291,7 +292,7 @@ impl Keeper {
 
     /// Pauses after a failure. Logs the first of a series, unless it may pass by itself.
     async fn back_off(&self, failures: &mut u32, error: &Error) {
-        let is_expected = error.is_retryable() || error.kind() == ErrorKind::Stopped;
+        let is_expected = error.is_transient() || error.kind() == ErrorKind::Stopped;
         if *failures == 0 && !is_expected {
             tracing::warn!("cannot maintain a registration: {error}");
         }

@@ -1,6 +1,6 @@
 //! Snapshots: consistent reads of the current or an earlier revision.
 
-use super::{Query, ReadOptions, Store, check_limit};
+use super::{PinnedState, Query, ReadOptions, Store, check_limit};
 use crate::error::Error;
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use std::sync::Arc;
@@ -44,8 +44,8 @@ impl KeyVersion {
 impl Snapshot {
     pub(super) async fn take(store: &Store, at: Option<Revision>) -> Result<Self, Error> {
         let pinning = store.backend.clone().pin(store.read_options(at));
-        let (revision, backend) = store.runtime().run(pinning).await?;
-        Ok(Self { store: Store { backend, ..store.clone() }, revision })
+        let PinnedState { revision, expired_upto, backend } = store.runtime().run(pinning).await?;
+        Ok(Self { store: Store { backend, ..store.hiding(revision, expired_upto) }, revision })
     }
 
     pub(super) fn store(&self) -> &Store {

@@ -134,6 +134,8 @@ pub struct WriteRequest {
     pub id: Option<RequestId>,
     /// The id of the writer's own [advisory lock](AdvisoryLock), for which the write does not wait.
     pub lock_id: Option<u64>,
+    /// See [`Store::lenient`](super::Store::lenient).
+    pub is_lenient: bool,
     /// How long the write may take.
     pub timeout: Duration,
 }

@@ -160,8 +160,8 @@ impl TestCluster {
 
     /// Returns the store of replica `number`, which outlives its crashes and restarts.
     ///
-    /// While the replica is down, calls wait for it until their timeout, and then fail with a
-    /// [retryable](Error::is_retryable) error. So do the calls and watches that the crash
+    /// While the replica is down, calls wait for it until their timeout, and then fail as
+    /// [unavailable](ErrorKind::Unavailable). So do the calls and watches that the crash
     /// interrupts. Live views catch up afterwards, and leases go on if the replica is back in time.
     /// In contrast, the store of [`replica`](Self::replica) ends with it, as in production.
     pub fn store(&self, number: usize) -> Store {

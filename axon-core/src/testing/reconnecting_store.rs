@@ -6,8 +6,8 @@ use crate::error::{Error, ErrorKind, ErrorOutcome};
 use crate::runtime::TaskRuntime;
 use crate::store::{
     Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
-    Listing, Page, PlannedUndo, QueuePart, RangeRead, ReadOptions, StoredCommit, Undo, WatchStart,
-    Watcher, WriteRequest, WriteResult,
+    Listing, Page, PinnedState, PlannedUndo, QueuePart, RangeRead, ReadOptions, StoredCommit, Undo,
+    WatchStart, Watcher, WriteRequest, WriteResult,
 };
 use crate::types::{KeyValue, LeaseId, Revision};
 use crate::watch::Interest;
@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime};
 
 type Result<T> = std::result::Result<T, Error>;
@@ -69,7 +70,7 @@ fn has_stopped(error: &Error) -> bool {
     error.kind() == ErrorKind::Stopped
 }
 
-/// Turns the error of a replica that has stopped into a retryable one.
+/// Turns the error of a replica that has stopped into one that passes.
 fn unavailable(error: Error) -> Error {
     if has_stopped(&error) {
         Error::not_ready(format!("it is down until it is restarted ({error})"))
@@ -92,6 +93,10 @@ impl Backend for ReconnectingStore {
         (self.replica)().backend().record_lease_loss(text);
     }
 
+    fn invalid_live_keys(&self) -> Arc<AtomicU64> {
+        (self.replica)().backend().invalid_live_keys()
+    }
+
     fn key_bytes_max(&self) -> usize {
         (self.replica)().backend().key_bytes_max()
     }
@@ -111,9 +116,10 @@ impl Backend for ReconnectingStore {
         self.read(options, async |backend, options| backend.compact(options, revision).await).await
     }
 
-    async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<(Revision, Arc<dyn Backend>)> {
-        let (revision, pinned) = self.read(options, Backend::pin).await?;
-        Ok((revision, Arc::new(Self { pinned: Some(pinned), ..(*self).clone() })))
+    async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<PinnedState> {
+        let state = self.read(options, Backend::pin).await?;
+        let backend = Arc::new(Self { pinned: Some(state.backend), ..(*self).clone() });
+        Ok(PinnedState { backend, ..state })
     }
 
     async fn get(&self, options: ReadOptions, key: &[u8]) -> Result<Option<KeyValue>> {

@@ -35,6 +35,8 @@ pub struct BatchCall {
     pub consistency: ReadConsistency,
     /// The revision that a read sees.
     pub at: Option<Revision>,
+    /// With `at`: what the snapshot that the read belongs to has returned, or 0.
+    pub expired_upto: u64,
     /// The number of a write. Its session is the one that the client was given, not the id in the
     /// cluster.
     pub id: Option<RequestId>,
@@ -70,6 +72,7 @@ impl BatchCall {
             timeout: None,
             consistency: ReadConsistency::default(),
             at: None,
+            expired_upto: 0,
             id: None,
             idempotency_key: None,
             lock_id: None,
@@ -111,6 +114,10 @@ pub struct CallRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     revision: Option<Revision>,
+    /// With `revision`: what a `snapshot` has returned, so that the read leaves out the same
+    /// expired keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expired_upto: Option<u64>,
     /// For a write: its number in a session. It is applied once, however often it is sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<IdRequest>,
@@ -237,6 +244,7 @@ impl Convert for CallRequest {
 
         check_field("min_revision", self.min_revision.as_ref(), takes_min_revision)?;
         check_field("revision", self.revision.as_ref(), takes_revision)?;
+        check_field("expired_upto", self.expired_upto.as_ref(), self.revision.is_some())?;
         check_field("id", self.id.as_ref(), is_write)?;
         check_field("advisory_lock", self.advisory_lock.as_ref(), is_write)?;
         check_field("idempotency", self.idempotency.as_ref(), takes_idempotency)?;
@@ -248,6 +256,7 @@ impl Convert for CallRequest {
             timeout: self.timeout_ms.map(Duration::from_millis),
             consistency: self.min_revision.map(ReadConsistency::AtLeast).unwrap_or_default(),
             at: self.revision,
+            expired_upto: self.expired_upto.unwrap_or(0),
             id: self.id.map(IdRequest::into_id).transpose()?,
             idempotency_key: self
                 .idempotency
@@ -272,6 +281,7 @@ impl Convert for CallRequest {
             timeout_ms: call.timeout.map(|timeout| timeout.as_millis() as u64),
             min_revision,
             revision: call.at,
+            expired_upto: (call.expired_upto > 0).then_some(call.expired_upto),
             id: call.id.map(IdRequest::of),
             idempotency: idempotency.map(|idempotency| Strict(idempotency.key.clone())),
             batch_index: idempotency.map(|idempotency| idempotency.batch_index),
@@ -443,8 +453,13 @@ pub enum Reply<'a> {
         kv: Option<Envelope<'a>>,
         revision: u64,
     },
-    /// The revision that a read would see.
-    Snapshot { revision: u64 },
+    /// The revision that a read would see. If that has keys whose deadlines have passed, the reads
+    /// of the snapshot pass `expired_upto` to leave them out.
+    Snapshot {
+        revision: u64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        expired_upto: Option<u64>,
+    },
     /// The lock keys of the queue.
     LockKeys { items: Vec<Envelope<'a>>, revision: u64 },
     /// The advisory lock was granted or released, or the wait for it timed out.

@@ -190,6 +190,10 @@ pub struct RevisionTime {
     /// When it was made, in milliseconds since 1970; null for the revision of a new, empty store.
     #[schema(required = true)]
     pub time: Option<u64>,
+    /// Whether a write that is made now may soon be impossible to undo, because the disks are nearly
+    /// full or the history is turned off.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drops_history: bool,
 }
 
 /// The response to `DELETE /v1/kv/{key}` and `DELETE /v1/kv`.

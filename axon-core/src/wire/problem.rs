@@ -76,7 +76,8 @@ pub struct ProblemDocument<'a> {
     /// Tells errors with the same `code` apart, such as `user_not_found` and `role_not_found`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subcode: Option<Cow<'a, str>>,
-    /// Whether the same request may succeed later.
+    /// Whether the same request may succeed later, and can safely be repeated. False for a write
+    /// that may have been applied, unless it has an idempotency key.
     pub retryable: bool,
     /// Whether a write may have happened: `not_applied` or `unknown`.
     pub outcome: Cow<'a, str>,

@@ -5,15 +5,13 @@ mod shutdown;
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::{Cut, CutScope, Faults, MemNetwork};
 use axon_core::transport::Lane;
-use axon_core::{
-    Cluster, Compare, Error, Lease, NodeId, Op, ReadConsistency, Rejection, Relation, Revision,
-    Store,
-};
+use axon_core::{Cluster, Error, Lease, NodeId, Op, ReadConsistency, Rejection, Store};
 use axon_testkit::replicas;
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 const TTL: Duration = Duration::from_secs(5);
@@ -300,13 +298,13 @@ fn locks_can_share_a_lease_and_names_do_not_overlap() {
 fn large_values_of_candidates_are_read_only_for_those_who_ask() {
     simulate(|fixture| async move {
         let store = fixture.store(1);
-        let lease = store.lease(TTL).await.unwrap();
+        let mut campaigns = JoinSet::new();
         for number in 0..5 {
-            let key = format!("scheduler/{}-{number:016x}", lease.id());
-            let is_new = Compare::create_revision(&key, Relation::Equal, Revision(0));
-            let put = Op::put_expiring(&key, vec![number; 1 << 20], lease.id());
-            let enter = store.txn().when([is_new]).then([put]).or_else([Op::get(key)]);
-            assert!(enter.commit().await.unwrap().succeeded);
+            let election = store.election("scheduler");
+            campaigns.spawn(async move { election.campaign(vec![number; 1 << 20]).await });
+            while store.lock_queue("scheduler").await.unwrap().len() <= usize::from(number) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
         }
 
         let election = store.election("scheduler");

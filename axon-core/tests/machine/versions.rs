@@ -6,6 +6,7 @@ use super::{TestMachine, by, delete, put, request};
 use axon_core::internals::machine::commands::{
     ChangeSettings, Command, CountUsage, DeleteRange, DeleteRangeOutcome, ExpireKeys, ExpireLeases,
     GrantLease, Idempotent, LoggedCommand, OpenClientSession, Outcome, PutOutcome, RevokeLease,
+    Strict,
 };
 use axon_core::internals::runtime::{codec, simulation};
 use axon_core::internals::sizes::SHRINK_MAX;
@@ -295,4 +296,52 @@ fn a_revocation_counts_the_keys_that_the_leader_removes_for_it() {
         assert!(replica.keys().is_empty());
         assert_eq!(reported == KEYS, is_exact, "version {version} reports {reported} keys");
     }
+}
+
+fn strict(command: Command) -> Command {
+    Strict { command: Box::new(command) }.into()
+}
+
+impl TestMachine {
+    /// Returns a state machine at cluster `version` in which [`A`] holds the lock `lock`.
+    fn with_lock(version: u16) -> Self {
+        let mut replica = Self::at_version(version);
+        let grant = GrantLease { lease: Some(A), ttl_millis: 5_000, for_lock: true };
+        replica.apply(None, grant.into());
+        replica.apply(None, txn([RawOp::put_expiring("lock/a", "", A)]));
+        replica
+    }
+}
+
+#[test]
+fn only_a_strict_write_refuses_to_break_a_lock_or_to_keep_the_expiry_of_an_absent_key() {
+    let writes = [
+        (delete(b"lock/a"), Rejection::LockKeyDeleted),
+        (txn([RawOp::delete("lock/a")]), Rejection::LockKeyDeleted),
+        (txn([RawOp::put_expiring("absent", "", RawExpiry::Keep)]), Rejection::KeyNotFound),
+    ];
+
+    for (write, expected) in writes {
+        let mut replica = TestMachine::with_lock(4);
+        assert_eq!(rejection(replica.apply(None, strict(write.clone()))), Some(expected));
+        assert_eq!(replica.keys(), ["lock/a"]);
+
+        assert_eq!(rejection(replica.apply(None, write.clone())), None);
+        assert_eq!(rejection(TestMachine::with_lock(3).apply(None, write)), None);
+    }
+}
+
+#[test]
+fn deleting_a_key_that_is_named_after_the_lease_of_a_lock_leaves_the_lock() {
+    let register = txn([RawOp::put_expiring("workers/a", "", A)]);
+
+    let mut replica = TestMachine::with_lock(4);
+    replica.apply(None, strict(register.clone()));
+    assert_eq!(rejection(replica.apply(None, strict(delete(b"workers/a")))), None);
+    assert_eq!(rejection(replica.apply(None, strict(register.clone()))), None);
+
+    let mut replica = TestMachine::with_lock(3);
+    replica.apply(None, register.clone());
+    replica.apply(None, delete(b"workers/a"));
+    assert!(rejection(replica.apply(None, register)).is_some(), "the lease has ended");
 }

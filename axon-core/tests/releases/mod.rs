@@ -150,12 +150,13 @@ async fn start(builder: Builder) -> Cluster {
     cluster
 }
 
-/// Takes the cluster of the 0.2.0 fixture to version 3. Its other member never ran this build.
+/// Takes the cluster of the 0.2.0 fixture to the newest version. Its other member never ran this
+/// build.
 async fn finish_upgrade(cluster: &Cluster) {
     let reader =
         cluster.members().unwrap().into_iter().find(|entry| entry.member.name == "reader").unwrap();
     cluster.remove(reader.id).await.unwrap();
-    assert_eq!(cluster.finish_upgrade().await, Ok(3));
+    assert_eq!(cluster.finish_upgrade().await, Ok(4));
 }
 
 async fn check_data_directory(release: &Path) {

@@ -118,6 +118,7 @@ fn script() -> Vec<LoggedCommand> {
         credential_variants(),
         version_2(),
         version_3(),
+        version_4(),
     ];
     let mut log =
         vec![logged(OpenSession), LoggedCommand { cost_limit: 1, ..logged(put("a", "")) }];
@@ -499,5 +500,26 @@ fn version_3() -> Vec<Command> {
         ExpireIdempotencyKeys.into(),
         ExtendRetention { configured: retention(9) }.into(),
         ChangeSettings { changes: vec![Change::ArchiveRetention(retention(5))] }.into(),
+    ]
+}
+
+fn version_4() -> Vec<Command> {
+    let strict = |command| Strict { command: Box::new(command) }.into();
+    let lease = LeaseId(0x44);
+    let recipe = Txn {
+        when: vec![RawCompare::create_revision("other/44", Relation::Equal, Revision(0))],
+        then: vec![RawOp::put_expiring("other/44", "", lease)],
+        or_else: vec![RawOp::get("other/44")],
+    };
+
+    vec![
+        Upgrade { version: 4 }.into(),
+        GrantLease { lease: Some(lease), ttl_millis: 5_000, for_lock: true }.into(),
+        strict(txn([RawOp::put_expiring("job/44", "", lease)])),
+        strict(txn([RawOp::put_expiring("workers/44", "", lease)])),
+        strict(Delete { key: "workers/44".into() }.into()),
+        strict(Delete { key: "job/44".into() }.into()),
+        strict(txn([RawOp::put_expiring("absent", "", RawExpiry::Keep)])),
+        strict(recipe.into()),
     ]
 }

@@ -204,9 +204,9 @@ impl Node {
         self.cluster.readiness()
     }
 
-    /// Returns a snapshot of what this node has applied.
+    /// Returns a snapshot of what this node has applied, for a read of anything but keys.
     pub(crate) async fn local_snapshot(&self) -> Result<LocalSnapshot, Error> {
-        self.cluster.snapshot(ReadConsistency::Local, ReadKeys::All).await
+        self.cluster.snapshot(ReadConsistency::Local, ReadKeys::None).await
     }
 
     /// Returns a snapshot that has every acknowledged write, for a read of `keys`.
@@ -225,16 +225,20 @@ impl Node {
         self.reported.fetch_max(revision.0, Ordering::Relaxed);
     }
 
-    /// Returns a local snapshot that has every [reported](Self::record_reported) revision. If the
-    /// replica does not apply them in time, as in a partition, returns an older snapshot.
-    pub(crate) async fn reported_snapshot(&self) -> Result<LocalSnapshot, Error> {
+    /// Returns a local snapshot for a read of `keys` that has every
+    /// [reported](Self::record_reported) revision. If the replica does not apply them in time, as in
+    /// a partition, returns an older snapshot.
+    pub(crate) async fn reported_snapshot(
+        &self,
+        keys: ReadKeys<'_>,
+    ) -> Result<LocalSnapshot, Error> {
         let reported = Revision(self.reported.load(Ordering::Relaxed));
-        let snapshot = self.local_snapshot().await?;
+        let snapshot = self.cluster.snapshot(ReadConsistency::Local, keys).await?;
         if snapshot.revision() >= reported {
             return Ok(snapshot);
         }
 
-        let waiting = self.cluster.snapshot(ReadConsistency::AtLeast(reported), ReadKeys::All);
+        let waiting = self.cluster.snapshot(ReadConsistency::AtLeast(reported), keys);
         match Box::pin(tokio::time::timeout(APPLY_TIMEOUT, waiting)).await {
             Ok(Ok(later)) => Ok(later),
             _ => Ok(snapshot),

@@ -131,6 +131,7 @@ codes! {
     /// A member must be upgraded first. `axon upgrade status` shows what is blocking the upgrade.
     UpgradeNeeded = SERVICE_UNAVAILABLE, "upgrade_needed", "Upgrade needed";
     /// The cluster is migrating from etcd, and rejects writes, keepalives and linearizable reads.
+    /// Until it has copied all keys, it rejects other reads too.
     /// Use etcd until you run `axon migrate switch`.
     Migrating = SERVICE_UNAVAILABLE, "migrating", "Migrating";
     /// The node has reached its connection limit. Reuse connections, or try another node.

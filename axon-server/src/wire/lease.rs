@@ -34,7 +34,8 @@ pub(crate) struct GrantRequest {
     /// The id, in hexadecimal digits. By default the cluster chooses one.
     #[schema(pattern = "^[0-9a-f]{1,16}$")]
     id: Option<String>,
-    /// Whether the lease also ends when its lock key, `NAME/LEASE`, is deleted.
+    /// Whether this begins a lock call: the first key `NAME/LEASE` that is stored with the lease
+    /// enters the queue of `NAME`, and the lease ends when that lock is released.
     #[serde(default)]
     for_lock: bool,
 }

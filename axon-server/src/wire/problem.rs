@@ -93,16 +93,17 @@ impl Problem {
         Self::new(Code::Internal, sentence).outcome_unknown()
     }
 
-    /// Reports that the same request may succeed later.
+    /// Reports that the same request may succeed later, unless a write may have happened.
     #[must_use]
     pub fn retryable(mut self) -> Self {
-        self.0.retryable = true;
+        self.0.retryable = self.0.outcome == ErrorOutcome::NotApplied;
         self
     }
 
-    /// Reports that a write may have happened.
+    /// Reports that a write may have happened, so that it is not safe to repeat the request.
     #[must_use]
     pub fn outcome_unknown(mut self) -> Self {
+        self.0.retryable = false;
         self.0.outcome = ErrorOutcome::Unknown;
         self
     }
@@ -411,8 +412,8 @@ mod tests {
         let internal = (500, "internal", false, "not_applied");
 
         check([
-            (Error::no_leader(unknown), (503, "no_leader", true, "unknown")),
-            (Error::timeout(second, unknown), (504, "timeout", true, "unknown")),
+            (Error::no_leader(unknown), (503, "no_leader", false, "unknown")),
+            (Error::timeout(second, unknown), (504, "timeout", false, "unknown")),
             (Error::overloaded(second), (429, "overloaded", true, "not_applied")),
             (Error::DiskFull, (507, "disk_full", true, "not_applied")),
             (

@@ -45,7 +45,7 @@ async fn an_entry_of_a_live_view_has_its_revision(store: Store) {
     charges.put(("ann", 41), &1).await.unwrap();
     let written = charges.put(("ann", 41), &2).await.unwrap();
     view.barrier(written.revision).await.unwrap();
-    let entry = view.entry(&key).unwrap();
+    let entry = view.entry(&key).unwrap().unwrap();
     assert_eq!((*entry.value, entry.mod_revision, entry.version), (2, written.revision, 2));
 
     let swap = charges.put_if(("ann", 41), Expect::ModRevision(entry.mod_revision), &3).await;
@@ -101,7 +101,10 @@ async fn a_stored_value_that_is_invalid_is_not_the_callers_fault(store: Store) {
     store.put("f/text", "text").await.unwrap();
 
     assert_eq!(floats.get("text").await.unwrap_err().kind(), ErrorKind::InvalidData);
-    assert_eq!(floats.live().await.unwrap_err().kind(), ErrorKind::InvalidData);
+    assert_eq!(
+        floats.live().await.unwrap().get("text").unwrap_err().kind(),
+        ErrorKind::InvalidData
+    );
     assert_eq!(floats.put("nan", &f64::NAN).await.unwrap_err().kind(), ErrorKind::InvalidInput);
 }
 

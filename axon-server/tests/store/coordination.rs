@@ -1,9 +1,7 @@
 //! Leases, locks and elections.
 
 use axon_core::serve::RawOp;
-use axon_core::{
-    Compare, Error, Expiry, KeyRange, Op, Rejection, Relation, Revision, Store, WatchEvent,
-};
+use axon_core::{Error, Expiry, KeyRange, Op, Rejection, Revision, Store, WatchEvent};
 use axon_testkit::until;
 use futures_util::StreamExt;
 use std::collections::VecDeque;
@@ -121,10 +119,6 @@ async fn a_key_that_exists_already_does_not_jump_the_queue(store: Store) {
 
     // The key stays data, which no lock may take for its lock key.
     store.put(&key, "").lease(&session).await.unwrap();
-    let is_new = Compare::create_revision(&key, Relation::Equal, Revision(0));
-    let recipe = store.txn().when([is_new]).then([Op::put_expiring(&key, "", session.id())]);
-    let recipe = recipe.or_else([Op::get(&key)]);
-    assert_eq!(recipe.commit().await.unwrap_err(), Rejection::LockKeyChanged.into());
     let entered = store.try_lock("job").reentrant(&session).await;
     assert_eq!(entered.unwrap_err(), Rejection::LockKeyChanged.into());
 }
@@ -159,13 +153,12 @@ async fn range_deletes_skip_lock_keys(store: Store) {
     fenced.await.unwrap();
     assert!(lock.txn().commit().await.unwrap().succeeded);
 
-    let broken = store.transact(async |tx| {
+    let refused = store.transact(async |tx| {
         tx.delete(lock.key());
         tx.delete_range(range());
         Ok::<_, Error>(())
     });
-    broken.await.unwrap();
-    assert!(!lock.txn().commit().await.unwrap().succeeded);
+    assert_eq!(refused.await, Err(Rejection::LockKeyDeleted.into()));
 }
 
 async fn a_count_skips_the_lock_keys_of_its_revision(store: Store) {
@@ -183,8 +176,8 @@ async fn a_count_skips_the_lock_keys_of_its_revision(store: Store) {
     for name in ["prod", "prod/a\0b", "production", "prod/released", "prod/replaced"] {
         locks.push(store.lock(name).ttl(MINUTE).await.unwrap());
     }
-    store.delete(locks[3].key()).await.unwrap();
-    store.delete(locks[4].key()).await.unwrap();
+    store.unlock("prod/released", locks[3].token()).await.unwrap();
+    store.unlock("prod/replaced", locks[4].token()).await.unwrap();
     store.put(locks[4].key(), "now data").await.unwrap();
     store.put(locks[0].key(), "still a lock key").lease(locks[0].lease().id()).await.unwrap();
     assert_counts_match_pages().await;
@@ -198,7 +191,7 @@ async fn a_count_skips_the_lock_keys_of_its_revision(store: Store) {
 }
 
 async fn the_lease_of_a_lock_ends_with_its_lock_key(store: Store) {
-    for way in ["unlock", "delete", "range"] {
+    for way in ["unlock", "range"] {
         let lock = store.lock("job").ttl(10 * MINUTE).await.unwrap();
         let lease = lock.lease().id();
         store.put("address", "").lease(lease).await.unwrap();
@@ -206,7 +199,6 @@ async fn the_lease_of_a_lock_ends_with_its_lock_key(store: Store) {
         let whole_range = Op::from(RawOp::DeleteRangeWithLocks { range: KeyRange::prefix("job/") });
         let released = match way {
             "unlock" => store.unlock("job", lock.token()).await,
-            "delete" => store.delete(lock.key()).await.map(drop),
             _ => store.txn().then([whole_range]).commit().await.map(drop),
         };
         released.unwrap();

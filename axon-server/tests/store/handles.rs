@@ -333,7 +333,7 @@ impl Handles {
             "leadership" => drop(self.leadership.proclaim("b").await.unwrap()),
             "live" => {
                 store.put("live/k", "1").await.unwrap();
-                until("the view has the key", async || self.live.get("k")).await;
+                until("the view has the key", async || self.live.get("k").unwrap()).await;
                 assert_eq!(self.live.readiness(), Ok(()));
             }
             "observer" => {

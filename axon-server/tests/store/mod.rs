@@ -30,7 +30,9 @@ mod connections;
 mod contention;
 mod conveniences;
 mod coordination;
+mod edits;
 mod handles;
+mod intent;
 mod keys;
 mod outages;
 mod pairs;
@@ -39,6 +41,7 @@ mod registration;
 mod transactions;
 mod typed;
 mod undo;
+mod views;
 
 /// Connects to `server`, which advertises an address that is not its own.
 fn request(server: &Server) -> axon_core::client::Connect {

@@ -1,9 +1,9 @@
-//! Leases and registrations in outages that last longer than their time to live.
+//! Leases, registrations, views and writes in outages.
 
 use super::request_through;
 use axon_core::status::EventKind;
 use axon_core::testing::TestCluster;
-use axon_core::{Cluster, RegistrationEvent, Store};
+use axon_core::{Cluster, ErrorOutcome, ReadConsistency, RegistrationEvent, Store};
 use axon_server::Options;
 use axon_testkit::harness::relay::Relay;
 use axon_testkit::server::Server;
@@ -36,6 +36,9 @@ in_a_cluster! {
     a_registration_outlasts_a_lost_quorum,
     a_registration_that_was_cut_off_comes_back,
     a_lease_and_a_lock_that_had_to_wait_are_not_lost,
+    a_view_that_is_cut_off_drops_a_key_at_its_deadline,
+    a_write_that_may_have_been_applied_is_retryable_only_with_an_idempotency_key,
+    a_revision_has_the_same_content_on_a_replica_that_is_cut_off,
 }
 
 struct Fixture {
@@ -140,4 +143,67 @@ async fn a_lease_and_a_lock_that_had_to_wait_are_not_lost(fixture: Fixture) {
 
     let (_server, is_lost, locked) = tokio::join!(outage, lease, lock);
     assert_eq!((is_lost, locked), (false, Ok(())));
+}
+
+async fn a_view_that_is_cut_off_drops_a_key_at_its_deadline(fixture: Fixture) {
+    let Fixture { cluster, store, .. } = &fixture;
+    let sessions = store.typed::<u32>("sessions/");
+    sessions.put("later", &2).ttl(DEADLINE * 10).await.unwrap();
+    let view = sessions.live().await.unwrap();
+    view.barrier(sessions.put("sooner", &1).ttl(TTL).await.unwrap().revision).await.unwrap();
+
+    cluster.isolate(SERVING);
+    let has_expired = async || super::views::read(&view, "sooner").ok()?.is_none().then_some(());
+    until("the view drops the key", has_expired).await;
+    assert_eq!(super::views::read(&view, "later"), Ok(Some(2)));
+}
+
+async fn a_write_that_may_have_been_applied_is_retryable_only_with_an_idempotency_key(
+    fixture: Fixture,
+) {
+    let Fixture { cluster, store, .. } = &fixture;
+    store.add("plain", 0).await.unwrap();
+    let store = store.with_timeout(Duration::from_secs(2));
+    let once = store.with_idempotency_key("once").unwrap();
+
+    cluster.isolate(SERVING);
+    let (plain, keyed) = tokio::join!(store.add("plain", 5), once.add("keyed", 5));
+
+    // Nearly always, both were sent before the replica noticed that it is cut off.
+    let plain = plain.unwrap_err();
+    assert_eq!(plain.is_retryable(), plain.outcome() == ErrorOutcome::NotApplied, "{plain:?}");
+    assert!(keyed.unwrap_err().is_retryable());
+}
+
+async fn a_revision_has_the_same_content_on_a_replica_that_is_cut_off(fixture: Fixture) {
+    let Fixture { cluster, store, .. } = &fixture;
+    store.put("a", "").await.unwrap();
+    store.put("b", "").await.unwrap();
+    let revision = store.put("session", "").ttl(TTL).await.unwrap().revision;
+    store.get("session").await.unwrap();
+
+    cluster.isolate(SERVING);
+    cluster.store(0).set_ttl("session", DEADLINE * 10).await.unwrap();
+
+    // A key with a longer TTL shows when the first deadline is long past.
+    cluster.store(0).put("timer", "").ttl(TTL + Duration::from_millis(300)).await.unwrap();
+    let has_passed = async || cluster.store(0).get("timer").await.ok()?.is_none().then_some(());
+    until("the deadline has passed", has_passed).await;
+
+    for store in [&cluster.store(0), store] {
+        let then = store.snapshot_at(revision).await.unwrap();
+        assert!(then.get("session").await.unwrap().is_some());
+        assert_eq!(store.prefix("").at(revision).count().await.unwrap().count, 3);
+    }
+
+    // A read of the current state still lacks the key, also if it takes several requests.
+    let local = store.with_consistency(ReadConsistency::Local);
+    let snapshot = local.snapshot().await.unwrap();
+    assert_eq!(snapshot.get("session").await, Ok(None));
+    assert_eq!(snapshot.prefix("").count().await.unwrap().count, 2);
+
+    let cursor = local.prefix("").limit(1).page().await.unwrap().next.unwrap();
+    let rest = local.prefix("").cursor(cursor.to_string().parse().unwrap());
+    assert_eq!(rest.clone().page().await.unwrap().items.len(), 1);
+    assert_eq!(rest.count().await.unwrap().count, 1);
 }

@@ -204,7 +204,7 @@ async fn an_invalid_value_is_reported_with_its_key(store: Store) {
     };
     named(store.typed::<u32>("count/").get("b").await.unwrap_err());
     named(store.typed::<u32>("count/").update("b", |_| {}).await.unwrap_err());
-    named(store.typed::<u32>("count/").live().await.unwrap_err());
+    named(store.typed::<u32>("count/").live().await.unwrap().get("b").unwrap_err());
     // `?` works next to serde's errors.
     let mixed = || -> Result<u32, Error> { Ok(serde_json::from_str("three")?) };
     assert!(matches!(mixed(), Err(Error::Value { .. })));

@@ -10,7 +10,6 @@ on_both_backends! {
     a_typed_watch_reports_an_invalid_change_and_goes_on,
     an_index_follows_every_kind_of_change,
     an_update_keeps_the_fields_that_its_type_lacks,
-    a_live_view_never_takes_an_invalid_value_for_an_absent_one,
     a_service_that_is_named_after_its_lease_is_no_lock,
 }
 
@@ -79,12 +78,12 @@ async fn an_index_follows_every_kind_of_change(store: Store) {
     let cities = store.typed::<String>("cities/").keys::<u8>();
     cities.put(1, &"Oslo".into()).await.unwrap();
 
-    let view = cities.range(..).live_skipping_invalid().await.unwrap();
+    let view = cities.live().await.unwrap();
     let by_city = view.index(String::clone);
-    let by_initial = view.index(|city| city.chars().next().expect("an empty name panics"));
+    let by_initial = view.index(|city| city.chars().next());
     let indexed = async || {
         view.barrier(store.snapshot().await.unwrap().revision()).await.unwrap();
-        by_city.range(..).into_iter().map(|(user, _)| user).collect::<Vec<_>>()
+        by_city.range(..).flatten().map(|(user, _)| user).collect::<Vec<_>>()
     };
 
     let lease = store.lease(Duration::from_mins(1)).await.unwrap();
@@ -92,8 +91,8 @@ async fn an_index_follows_every_kind_of_change(store: Store) {
     cities.put(3, &"Oslo".into()).await.unwrap();
     cities.put(4, &String::new()).await.unwrap();
     assert_eq!(indexed().await, [4, 2, 1, 3]);
-    assert_eq!([by_city.get("Oslo").len(), by_initial.range('A'..='Z').len()], [2, 3]);
-    assert_eq!(by_initial.range((Included('Z'), Included('A'))), []);
+    assert_eq!([by_city.get("Oslo").count(), by_initial.range(Some('A')..).count()], [2, 3]);
+    assert_eq!(by_initial.range((Included(Some('Z')), Included(Some('A')))).count(), 0);
 
     let moved = cities.put(3, &"Bonn".into()).await.unwrap();
     store.put("cities/001", "not JSON").await.unwrap();
@@ -116,23 +115,12 @@ async fn an_update_keeps_the_fields_that_its_type_lacks(store: Store) {
     shards.update("1", |shard| shard.count += 1).await.unwrap();
     let in_transaction = store.transact(async |tx| {
         let old = tx.typed(&shards).get("1").await?.unwrap();
-        tx.typed(&shards).put("1", &Older { count: old.count + 1 }).map(drop)
+        tx.typed(&shards).edit("1", &Older { count: old.count + 1 }).map(drop)
     });
     in_transaction.await.unwrap();
 
     let stored = store.get("shards/1").await.unwrap().unwrap().value;
     assert_eq!(stored, r#"{"count":3,"newer":[18446744073709551616]}"#);
-}
-
-async fn a_live_view_never_takes_an_invalid_value_for_an_absent_one(store: Store) {
-    let limits = store.typed::<u32>("limits/");
-    limits.put("a", &1).await.unwrap();
-    let view = limits.live().await.unwrap();
-
-    let invalid = store.put("limits/a", "none").await.unwrap();
-    assert!(matches!(view.barrier(invalid.revision).await, Err(Error::Value { .. })));
-    assert_eq!(view.get("a").as_deref(), Some(&1));
-    assert!(matches!(limits.live().await, Err(Error::Value { .. })));
 }
 
 async fn a_service_that_is_named_after_its_lease_is_no_lock(store: Store) {

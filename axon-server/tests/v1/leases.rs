@@ -74,3 +74,13 @@ async fn a_chosen_id_is_used_once_and_bad_input_has_its_own_error() {
     }
     server.call("GET", "/v1/leases/xyz", "").await.assert_problem(400, "bad_request");
 }
+
+#[tokio::test]
+async fn an_absent_key_has_no_lease_to_keep() {
+    let server = Server::start().await;
+    let put = r#"{"success":[{"put":{"key":"k","value":"","lease":"keep"}}]}"#;
+
+    server.call("PUT", "/v1/kv/k?lease=keep", "").await.assert_problem(404, "not_found");
+    server.call("POST", "/v1/txn", put).await.assert_problem(404, "not_found");
+    server.call("GET", "/v1/kv/k", "").await.assert_problem(404, "not_found");
+}

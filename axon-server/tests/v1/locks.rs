@@ -3,6 +3,7 @@
 use axon_testkit::harness::http::Answer;
 use axon_testkit::server::Server;
 use axon_testkit::until;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
 
 #[tokio::test]
@@ -148,7 +149,8 @@ async fn only_a_lease_that_was_granted_for_a_lock_ends_with_it() {
         let grant = json!({"id": id, "ttl": 60, "for_lock": for_lock}).to_string();
         assert_eq!(server.call("POST", "/v1/leases", &grant).await.status, 201);
         server.call("PUT", &format!("/v1/kv/job/{id}?lease={id}"), "").await;
-        server.call("DELETE", &format!("/v1/kv/job/{id}"), "").await;
+        let release = r#"{"success":[{"delete_range_with_locks":{"prefix":"job/"}}]}"#;
+        assert_eq!(server.call("POST", "/v1/txn", release).await.status, 200);
 
         let renewed = server.call("POST", &format!("/v1/leases/{id}/keepalive"), "").await;
         assert_eq!(renewed.status, status);
@@ -158,11 +160,11 @@ async fn only_a_lease_that_was_granted_for_a_lock_ends_with_it() {
 #[tokio::test]
 async fn a_waiter_can_read_only_its_part_of_the_queue() {
     let server = Server::start().await;
-    let lease = server.call("POST", "/v1/leases", r#"{"ttl":600,"for_lock":true}"#).await.json();
-    let lease = lease["id"].as_str().unwrap();
     let mut tokens = Vec::new();
-    for number in 0..5 {
-        let path = format!("/v1/kv/job/{lease}-{number:016x}?lease={lease}");
+    for lease in 1..=5 {
+        let grant = json!({"id": lease.to_string(), "ttl": 600, "for_lock": true});
+        server.call("POST", "/v1/leases", &grant.to_string()).await;
+        let path = format!("/v1/kv/job/{lease}?lease={lease}");
         tokens.push(server.call("PUT", &path, "").await.json()["revision"].as_u64().unwrap());
     }
 
@@ -177,4 +179,38 @@ async fn a_waiter_can_read_only_its_part_of_the_queue() {
         assert!(queue.eq(waiters), "around {around}: {shown}");
         assert_eq!(shown["holder"]["token"], tokens[0]);
     }
+}
+
+#[tokio::test]
+async fn only_etcds_api_breaks_a_lock_by_deleting_its_key() {
+    let server = Server::start().await;
+    let lock = server.call("POST", "/v1/locks/jobs/nightly", r#"{"ttl":60}"#).await.json();
+    let key = format!("jobs/nightly/{}", lock["lease"].as_str().unwrap());
+
+    let delete = json!({"success": [{"delete": {"key": key}}]}).to_string();
+    for (method, path, body) in [
+        ("DELETE", format!("/v1/kv/{key}"), ""),
+        ("DELETE", format!("/kv/{key}"), ""),
+        ("POST", "/v1/txn".into(), &delete),
+    ] {
+        let refused = server.call(method, &path, body).await;
+        refused.assert_problem(400, "bad_request");
+        assert_eq!(refused.json()["subcode"], "lock_key_deleted");
+    }
+
+    let request = json!({"key": BASE64_STANDARD.encode(&key)}).to_string();
+    let deleted = server.call("POST", "/v3/kv/deleterange", &request).await;
+    assert_eq!(deleted.json()["deleted"], "1");
+}
+
+#[tokio::test]
+async fn only_the_first_key_that_is_named_after_the_lease_of_a_lock_is_a_lock_key() {
+    let server = Server::start().await;
+    server.call("POST", "/v1/leases", r#"{"id":"a","ttl":60,"for_lock":true}"#).await;
+    for key in ["address", "job/a", "workers/a"] {
+        assert_eq!(server.call("PUT", &format!("/v1/kv/{key}?lease=a"), "").await.status, 201);
+    }
+
+    assert_eq!(server.call("GET", "/v1/locks/job", "").await.json()["holder"]["lease"], "a");
+    assert_eq!(server.call("GET", "/v1/locks/workers", "").await.json()["holder"], json!(null));
 }

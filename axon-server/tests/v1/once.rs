@@ -143,3 +143,20 @@ async fn rejects_invalid_keys_on_every_route() {
     }
     assert_eq!(server.cluster.status().unwrap().revision.0, 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_may_have_been_applied_is_retryable_only_with_an_idempotency_key() {
+    let cluster = axon_core::testing::TestCluster::start().await.unwrap();
+    let server = Server::of(cluster.replica(2), axon_server::Options::default()).await;
+    let path = "/v1/add/k?amount=5";
+    server.call("POST", path, "").await;
+
+    cluster.isolate(2);
+    let mut client = server.client();
+    let keyed = client.call_with("POST", path, &[("idempotency-key", "once")], b"");
+    let (plain, keyed) = tokio::join!(server.call("POST", path, ""), keyed);
+
+    let plain = plain.json();
+    assert_eq!(plain["retryable"], plain["outcome"] == "not_applied", "{plain}");
+    assert_eq!(keyed.json()["retryable"], true);
+}

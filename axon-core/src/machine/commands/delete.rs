@@ -4,7 +4,7 @@ use super::outcome::stored;
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_key_value};
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, KeyEdit};
-use crate::machine::{Context, leases};
+use crate::machine::{Context, leases, lock_rules};
 use crate::types::{Limits, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -52,9 +52,13 @@ impl ReplicatedCommand for Delete {
             return Ok(Outcome::Deleted(DeleteOutcome { revision, previous: None }).into());
         };
 
+        if context.is_strict {
+            lock_rules::check_deleted(&key, &before.version)?;
+        }
+
         let edit = KeyEdit::removal(key, before);
         let previous = edit.previous();
-        leases::end_with_locks(context, edit.released_lock())?;
+        leases::end_with_locks(context, edit.released_lock(context.metadata.cluster_version))?;
 
         let revision = kv::commit(context.metadata, context.batch, [edit]);
         Ok(Outcome::Deleted(DeleteOutcome { revision, previous }).into())

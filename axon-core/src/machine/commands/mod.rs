@@ -46,6 +46,7 @@ mod put;
 mod record_archive;
 mod revoke_lease;
 mod settle_node;
+mod strict;
 mod sweep;
 mod txn;
 mod txn_outcome;
@@ -82,6 +83,7 @@ pub use put::{Put, PutOutcome};
 pub use record_archive::RecordArchive;
 pub use revoke_lease::{RevokeLease, RevokeLeaseOutcome};
 pub use settle_node::SettleNode;
+pub use strict::Strict;
 pub use sweep::{SWEEP_REVISIONS_MAX, Sweep, SweepOutcome};
 pub use txn_outcome::{OpOutcome, TxnOutcome};
 pub use upgrade::Upgrade;
@@ -130,6 +132,7 @@ commands! {
     AdoptVoters,
     ExpireIdempotencyKeys,
     ExtendRetention,
+    Strict,
 }
 
 outcomes! {

@@ -46,9 +46,9 @@ impl ReplicatedCommand for Put {
         let before = kv::current(context.metadata, context.rows, &key)?;
         let mut edit = KeyEdit::new(key, before, ValueEdit::Put(value));
         let previous = edit.previous();
-        let is_for_lock = |_: &KeyEdit| false;
+        let is_for_lock = |_: &KeyEdit| Ok(false);
         lock_rules::check_edits(context.metadata, std::slice::from_mut(&mut edit), is_for_lock)?;
-        leases::end_with_locks(context, edit.released_lock())?;
+        leases::end_with_locks(context, edit.released_lock(context.metadata.cluster_version))?;
 
         let revision = kv::commit(context.metadata, context.batch, [edit]);
         Ok(Outcome::Put(PutOutcome { revision, previous }).into())

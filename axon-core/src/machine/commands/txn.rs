@@ -20,7 +20,7 @@ use crate::machine::lock_rules::{self, LockRequest};
 use crate::machine::metadata::VERSION_3;
 use crate::machine::meter::{MeteredRows, returned_cost};
 use crate::machine::rows::VersionRow;
-use crate::machine::{Context, Metadata, WriteBatch, deadlines, leases, values};
+use crate::machine::{Context, Metadata, deadlines, leases, values};
 use crate::txn::{RawCompare, RawExpiry, RawOp, Relation, Target, Txn, sum};
 use crate::types::{KeyRange, LeaseId, Limits, Revision};
 use bytes::Bytes;
@@ -67,13 +67,13 @@ impl ReplicatedCommand for Txn {
         // changed twice, which `Execution` relies on.
         Self::check(&self)?;
 
-        let lock_requests = LockRequest::all_of(&self);
+        let lock_requests = LockRequest::all_of(&self, context.is_strict)?;
         for request in &lock_requests {
             check_adopted_key(context, request)?;
         }
 
         // Run the operations. They only read, and collect their edits.
-        let mut execution = Execution::new(context.metadata, context.rows, context.batch);
+        let mut execution = Execution::new(context);
         let BranchOutcome { succeeded, results } = execution.run(self)?;
         let Execution { mut edits, attached, left_queue, reads, answer_bytes_left, .. } = execution;
         context.batch.answer_bytes_left = answer_bytes_left;
@@ -83,12 +83,21 @@ impl ReplicatedCommand for Txn {
         }
 
         let is_for_lock = |edit: &KeyEdit| {
-            let is_requested = lock_requests.iter().any(|request| request.key == edit.key);
-            is_requested || edit.lease.is_some_and(|lease| attached.get(&lease) == Some(&true))
+            if lock_requests.iter().any(|request| request.key == edit.key) {
+                return Ok(true);
+            }
+            match edit.lease.filter(|lease| attached.get(lease) == Some(&true)) {
+                Some(lease) if context.is_strict => {
+                    Ok(!leases::has_named_key(context.rows, lease)?)
+                }
+                lease_of_lock => Ok(lease_of_lock.is_some()),
+            }
         };
         lock_rules::check_edits(context.metadata, &mut edits, is_for_lock)?;
+
+        let version = context.metadata.cluster_version;
         let releases = edits.iter().filter(|edit| !left_queue.contains(&edit.key));
-        leases::end_with_locks(context, releases.filter_map(KeyEdit::released_lock))?;
+        leases::end_with_locks(context, releases.filter_map(|edit| edit.released_lock(version)))?;
 
         let revision = kv::commit(context.metadata, context.batch, edits);
         let stored = Outcome::Txn(TxnOutcome { succeeded, revision, results });
@@ -184,6 +193,8 @@ pub(super) fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
 struct Execution<'a> {
     metadata: &'a Metadata,
     store: &'a MeteredRows<'a>,
+    /// See [`Strict`](super::Strict).
+    is_strict: bool,
     /// In the order of the operations.
     edits: Vec<KeyEdit>,
     /// The position in `edits` of each key.
@@ -209,16 +220,17 @@ struct BranchOutcome {
 }
 
 impl<'a> Execution<'a> {
-    fn new(metadata: &'a Metadata, store: &'a MeteredRows<'a>, batch: &WriteBatch) -> Self {
+    fn new(context: &'a Context<'_>) -> Self {
         Self {
-            metadata,
-            store,
+            metadata: context.metadata,
+            store: context.rows,
+            is_strict: context.is_strict,
             edits: Vec::new(),
             edited: BTreeMap::new(),
             attached: BTreeMap::new(),
             left_queue: BTreeSet::new(),
             reads: Vec::new(),
-            answer_bytes_left: batch.answer_bytes_left,
+            answer_bytes_left: context.batch.answer_bytes_left,
             removals_cost: 0,
         }
     }
@@ -284,11 +296,11 @@ impl<'a> Execution<'a> {
         let before = kv::current(self.metadata, self.store, &key)?;
         let current = before.as_ref().map(|before| &before.version);
 
+        let needs_key =
+            expiry == RawExpiry::KeepExisting || (expiry == RawExpiry::Keep && self.is_strict);
         let value = match (value, current) {
             (None, None) => return Err(Rejection::KeyNotFound.into()),
-            (Some(_), None) if expiry == RawExpiry::KeepExisting => {
-                return Err(Rejection::KeyNotFound.into());
-            }
+            (Some(_), None) if needs_key => return Err(Rejection::KeyNotFound.into()),
             (Some(bytes), _) => ValueEdit::Put(bytes),
             (None, Some(current)) => {
                 // The value is not copied here, but each watcher of the key receives it.
@@ -369,11 +381,13 @@ impl<'a> Execution<'a> {
             return Ok(OpOutcome::Deleted { previous: None });
         }
 
-        let previous = match kv::current(self.metadata, self.store, &key)? {
-            Some(before) => self.edit(KeyEdit::removal(key, before)),
-            None => None,
+        let Some(before) = kv::current(self.metadata, self.store, &key)? else {
+            return Ok(OpOutcome::Deleted { previous: None });
         };
-        Ok(OpOutcome::Deleted { previous })
+        if self.is_strict && !self.left_queue.contains(&key) {
+            lock_rules::check_deleted(&key, &before.version)?;
+        }
+        Ok(OpOutcome::Deleted { previous: self.edit(KeyEdit::removal(key, before)) })
     }
 
     fn delete_all(

@@ -4,19 +4,22 @@
 //!   time from any member that knows it.
 //! * If nobody knows it, all replicas were down. Only then are wall clocks used: the first leader
 //!   adds the downtime that they show.
+//! * Clocks that show an earlier time than the stored one are wrong. The downtime is then added
+//!   once they are set, and the step that sets them is not taken for a downtime.
 //! * After a downtime or a loss of the quorum, the leader deletes the keys that expired meanwhile
 //!   before it serves.
 //! * The state has a bound for the next deadline, so keys that are not due cost no memory, no reads
 //!   and no log entries.
 
-use crate::error::Error;
-use crate::machine::commands::ExpireKeys;
+use crate::error::{Error, ErrorOutcome};
+use crate::machine::commands::{ExpireKeys, LoggedCommand};
 use crate::machine::deadlines;
 use crate::machine::wall_clock::JUMP_MILLIS_MIN;
 use crate::raft::leader_writer::LeaderWriter;
 use crate::raft::ticker::Ticks;
 use crate::replica::context::ReplicaContext;
 use crate::runtime;
+use crate::status::EventKind;
 use crate::storage::space::DiskPressure;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +37,7 @@ pub(crate) fn now_millis(context: &ReplicaContext) -> u64 {
     if !clock.is_synchronized() {
         return by_wall_clock(context);
     }
+    context.clocks.count_missed_downtime(|| context.clocks.wall_millis());
     clock.now_millis().max(context.state.view().metadata().expiry_millis)
 }
 
@@ -70,7 +74,7 @@ pub(crate) async fn run(context: Arc<ReplicaContext>, writer: Arc<LeaderWriter>)
 async fn expire_or_wait(context: &ReplicaContext, writer: &LeaderWriter, ticks: &mut Ticks) {
     // The previous leader's clock may have been ahead of this one.
     let clock = &context.clocks.expiry;
-    clock.advance_to(context.state.view().metadata().expiry_millis);
+    clock.advance_to(now_millis(context));
     let Some(idle) = time_until_due(context) else { return wait_for_change(context, ticks).await };
 
     // Unless an entry records a jump of the wall clock, the next start takes it for a downtime.
@@ -117,23 +121,45 @@ fn by_wall_clock(context: &ReplicaContext) -> u64 {
 }
 
 /// Sets the clock of a leader that has not heard the time from anybody.
-async fn synchronize(context: &ReplicaContext) {
+async fn synchronize(context: &ReplicaContext, writer: &LeaderWriter) -> Result<(), Error> {
     // A voter may know the time after all. If not, its wall clock can outvote a wrong one here.
-    if next_due_millis(context).is_some() {
+    if next_due_millis(context).is_some() || wall_lag_millis(context).is_some() {
         context.raft.ping_other_voters().await;
         follow_peers(context);
     }
-
-    if !context.clocks.expiry.is_synchronized() {
-        context.clocks.expiry.set(by_wall_clock(context), runtime::now());
+    if context.clocks.expiry.is_synchronized() {
+        return Ok(());
     }
+
+    if let Some(lag) = wall_lag_millis(context) {
+        // An entry without an expiry time records the lag: see `Metadata::wall_lag_at`.
+        let record = LoggedCommand::repeatable(ExpireKeys);
+        let outcome = writer.write_in_term(context.raft.term(), &record).await?;
+        outcome.ok_or(Error::no_leader(ErrorOutcome::Unknown))?;
+
+        let text = format!(
+            "the clock is at least {} s behind the stored time: the downtime counts towards the \
+             TTLs of keys once the clock is set",
+            lag / 1_000
+        );
+        context.events.record(EventKind::ClockSkew, text);
+    }
+    context.clocks.expiry.set(by_wall_clock(context), runtime::now());
+    Ok(())
+}
+
+/// Returns how far the wall clocks are behind the time of the last entry, if they are.
+fn wall_lag_millis(context: &ReplicaContext) -> Option<u64> {
+    let stored = context.state.view().metadata().earliest_wall_millis();
+    let lag = stored.saturating_sub(context.clocks.wall_millis());
+    (lag >= JUMP_MILLIS_MIN).then_some(lag)
 }
 
 /// Deletes all keys that are due at this moment.
 async fn delete_backlog(context: &ReplicaContext, writer: &LeaderWriter) -> Result<(), Error> {
     context.raft.catch_up().await?;
     if !context.clocks.expiry.is_synchronized() {
-        synchronize(context).await;
+        synchronize(context, writer).await?;
     }
     let resumed_millis = context.clocks.expiry.now_millis();
 

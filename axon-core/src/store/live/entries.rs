@@ -1,5 +1,6 @@
 //! The content of a live view at one revision.
 
+use crate::error::Error;
 use crate::types::KeyValue;
 use rpds::RedBlackTreeMapSync;
 use std::borrow::Borrow;
@@ -11,8 +12,8 @@ use std::sync::Arc;
 /// A sorted map whose clones share their nodes. A change copies only the path to its key.
 pub(super) type SharedMap<K, V> = RedBlackTreeMapSync<K, V>;
 
-/// A decoded value with its revisions and its expiry. The map has its key.
-pub(super) type Versioned<T> = KeyValue<Arc<T>, ()>;
+/// A decoded value with its revisions and its expiry, or why it is invalid. The map has its key.
+pub(super) type Versioned<T> = KeyValue<Result<Arc<T>, Box<Error>>, ()>;
 
 /// The keys and values of a [`Live`](super::Live) view at one revision. Returned by
 /// [`Live::entries`](super::Live::entries).
@@ -23,35 +24,45 @@ pub struct Entries<T, K = String>(pub(super) SharedMap<K, Versioned<T>>);
 
 impl<T, K: Ord> Entries<T, K> {
     /// Returns the value of `key`.
-    #[must_use]
-    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&Arc<T>>
+    ///
+    /// # Errors
+    /// [`Error::Value`] if the value is invalid.
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Option<&Arc<T>>, Error>
     where
         K: Borrow<Q>,
     {
-        self.0.get(key).map(|entry| &entry.value)
+        self.0.get(key).map(value_of).transpose()
     }
 
     /// Returns the value of `key` with its revisions and its expiry.
-    #[must_use]
-    pub fn entry<Q: Ord + ?Sized>(&self, key: &Q) -> Option<KeyValue<Arc<T>, K>>
+    ///
+    /// # Errors
+    /// [`Error::Value`] if the value is invalid.
+    pub fn entry<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Option<KeyValue<Arc<T>, K>>, Error>
     where
         K: Borrow<Q> + Clone,
     {
-        let (key, entry) = self.0.get_key_value(key)?;
-        Some(entry.with(key.clone(), entry.value.clone()))
+        let Some((key, entry)) = self.0.get_key_value(key) else { return Ok(None) };
+        Ok(Some(entry.with(key.clone(), value_of(entry)?.clone())))
     }
 
     /// Iterates over all keys and values, in key order.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &Arc<T>)> {
-        self.0.iter().map(|(key, entry)| (key, &entry.value))
+    ///
+    /// # Errors
+    /// An [`Error::Value`] in the place of each invalid value.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = Result<(&K, &Arc<T>), Error>> {
+        self.range(..)
     }
 
     /// Iterates over the keys in `range` and their values, in key order.
+    ///
+    /// # Errors
+    /// An [`Error::Value`] in the place of each invalid value.
     pub fn range(
         &self,
         range: impl RangeBounds<K>,
-    ) -> impl DoubleEndedIterator<Item = (&K, &Arc<T>)> {
-        within(&self.0, range).map(|(key, entry)| (key, &entry.value))
+    ) -> impl DoubleEndedIterator<Item = Result<(&K, &Arc<T>), Error>> {
+        within(&self.0, range).map(|(key, entry)| Ok((key, value_of(entry)?)))
     }
 
     /// Iterates over the keys, in order.
@@ -60,8 +71,11 @@ impl<T, K: Ord> Entries<T, K> {
     }
 
     /// Iterates over the values, in key order.
-    pub fn values(&self) -> impl DoubleEndedIterator<Item = &Arc<T>> {
-        self.0.values().map(|entry| &entry.value)
+    ///
+    /// # Errors
+    /// An [`Error::Value`] in the place of each invalid value.
+    pub fn values(&self) -> impl DoubleEndedIterator<Item = Result<&Arc<T>, Error>> {
+        self.0.values().map(value_of)
     }
 
     /// Returns the number of keys.
@@ -85,8 +99,12 @@ impl<T, K: Ord> Clone for Entries<T, K> {
 
 impl<T: fmt::Debug, K: Ord + fmt::Debug> fmt::Debug for Entries<T, K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_map().entries(self.iter()).finish()
+        f.debug_list().entries(self.iter()).finish()
     }
+}
+
+fn value_of<T>(entry: &Versioned<T>) -> Result<&Arc<T>, Error> {
+    entry.value.as_ref().map_err(|error| Error::clone(error))
 }
 
 /// Like the map's own `range`, which panics if the range ends before its start.
@@ -102,8 +120,6 @@ pub(super) fn within<K: Ord, V>(
     (!is_empty).then(|| map.range(range)).into_iter().flatten()
 }
 
-pub(super) fn copied<'a, T: 'a, K: Clone + 'a>(
-    entries: impl Iterator<Item = (&'a K, &'a Arc<T>)>,
-) -> Vec<(K, Arc<T>)> {
-    entries.map(|(key, value)| (key.clone(), value.clone())).collect()
+pub(super) fn copied<T, K: Clone>((key, value): (&K, &Arc<T>)) -> (K, Arc<T>) {
+    (key.clone(), value.clone())
 }

@@ -5,19 +5,22 @@
 //! Decoders and index functions are the service's code, and may be slow. So they run on threads
 //! that may block, never on those that send Raft's heartbeats.
 
-use super::{InvalidValues, LiveChange, LiveState, Update, is_final};
+use super::state::{LiveProgress, LiveState, Update};
+use super::{catch_panic_for, is_final};
 use crate::error::{Error, ErrorKind};
 use crate::key::Key;
-use crate::runtime::{self, Backoff, catch_panic};
+use crate::runtime::{self, Backoff, lock};
 use crate::store::{Codec, ReadConsistency, Typed, Watcher};
 use crate::types::{KeyRange, KeyValue, Revision};
 use crate::watch::{ProgressPrompt, WatchChange, WatchEvent};
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::future::{join, join_all};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 /// How often the view hears of revisions that changed nothing in it, without asking. A barrier
@@ -27,31 +30,42 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 const BACKOFF: Backoff = Backoff { min: Duration::from_millis(50), max: Duration::from_secs(1) };
 /// The most events, or keys of a stream, that are handed to a blocking thread at once.
 const CHUNK_MAX: usize = 64;
+/// How often the view looks for keys whose deadlines have passed.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the store may take to confirm that they have expired.
+const EXPIRY_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Watches `range`, and applies its changes to `view`.
 pub(super) struct LiveUpdater<T, K, C> {
     pub(super) typed: Typed<T, K, C>,
     pub(super) range: KeyRange,
-    pub(super) invalid_values: InvalidValues,
     pub(super) view: Arc<LiveState<T, K>>,
+    /// Notified when the view may lack keys that the store has.
+    pub(super) reload: Notify,
 }
 
 impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
     /// Fills the view, and spawns the task that keeps it up to date.
     pub(super) async fn start(self: Arc<Self>) -> Result<JoinHandle<()>, Error> {
         let store = self.typed.store.clone();
-        let loaded = self.load().await;
+        let mut loaded = self.load().await;
 
-        if let Err(cause) = &loaded {
-            // A replica without a leader rejects watches, but still serves local reads.
+        while let Err(cause) = &loaded {
             if store.consistency != ReadConsistency::Local || cause.kind() != ErrorKind::Unavailable
             {
                 return Err(cause.clone());
             }
-            self.load_without_watch().await?;
-            self.record_interruption(cause);
+
+            // A replica without a leader rejects watches, but still serves local reads. One that
+            // joins has no keys yet, and an empty view would claim that there are none.
+            match self.load_without_watch(cause.clone()).await {
+                Ok(()) => break,
+                Err(Error::NotReady { .. }) => tokio::time::sleep(BACKOFF.min).await,
+                Err(error) => return Err(error),
+            }
+            loaded = self.load().await;
         }
-        Ok(store.runtime().spawn(self.run(loaded)))
+        Ok(store.runtime().spawn(join(self.clone().run(loaded), self.drop_expired()).map(drop)))
     }
 
     /// Reads the whole range into the view, and returns the watcher of what follows.
@@ -60,39 +74,44 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
         let mut watcher = watch.progress_interval(PROGRESS_INTERVAL).start().await?;
 
         // The initial state comes in batches, and ends with the first `Progress`.
-        let mut changes = Vec::new();
+        let mut update = Update::of(Vec::new());
         loop {
             match watcher.next().await.unwrap_or(Err(Error::ShutDown))? {
-                WatchEvent::Batch { changes: part, .. } => {
-                    changes.extend(self.blocking(move |this| this.decode_all(&part)).await?);
+                WatchEvent::Batch { changes, .. } => {
+                    update = self.blocking(move |this| this.decode(update, changes)).await;
                 }
                 WatchEvent::Progress { revision, .. } => {
-                    self.replace_content(revision, changes).await;
+                    self.replace_content(update, revision, None).await;
                     return Ok(watcher);
                 }
-                WatchEvent::Resync { .. } => changes.clear(),
+                WatchEvent::Resync { .. } => update = Update::of(Vec::new()),
             }
         }
     }
 
-    async fn load_without_watch(self: &Arc<Self>) -> Result<(), Error> {
+    async fn load_without_watch(self: &Arc<Self>, cause: Error) -> Result<(), Error> {
         let snapshot = self.typed.store.snapshot().await?;
-        let mut parts = snapshot.range(self.range.clone()).stream().await?.try_chunks(CHUNK_MAX);
+        let keys = snapshot.range(self.range.clone()).stream().await?;
+        let mut parts =
+            keys.map_ok(|key_value| WatchChange::put(key_value, None)).try_chunks(CHUNK_MAX);
 
-        let mut changes = Vec::new();
-        while let Some(part) = parts.try_next().await.map_err(|error| error.1)? {
-            let decode = move |this: &Self| -> Result<Vec<_>, Error> {
-                part.iter().map(|stored| this.decode(&stored.key, Some(stored))).collect()
-            };
-            changes.extend(self.blocking(decode).await?);
+        let mut update = Update::of(Vec::new());
+        while let Some(changes) = parts.try_next().await.map_err(|error| error.1)? {
+            update = self.blocking(move |this| this.decode(update, changes)).await;
         }
-        self.replace_content(snapshot.revision(), changes).await;
+        self.replace_content(update, snapshot.revision(), Some(cause)).await;
         Ok(())
     }
 
-    async fn replace_content(self: &Arc<Self>, revision: Revision, changes: Vec<LiveChange<T, K>>) {
-        let update = Update { revision, changes, is_complete: true };
-        self.blocking(move |this| this.view.apply(&update)).await;
+    async fn replace_content(
+        self: &Arc<Self>,
+        update: Update<T, K>,
+        revision: Revision,
+        interrupted: Option<Error>,
+    ) {
+        let update = Update { is_complete: true, ..update };
+        self.blocking(move |this| this.view.apply(&mut lock(&this.view.indexes), update)).await;
+        self.view.progress.send_replace(LiveProgress { revision, interrupted });
     }
 
     async fn blocking<R: Send + 'static>(
@@ -118,6 +137,7 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
                         biased;
                         never = self.prompt_for_barriers(prompt) => match never {},
                         followed = self.follow(watcher) => followed,
+                        () = self.reload.notified() => Ok(()),
                     }
                 }
                 Err(cause) => Err(cause),
@@ -161,16 +181,16 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
     /// Applies `events` to the view. Breaks if the watcher has missed changes.
     fn apply(&self, events: Vec<Result<WatchEvent, Error>>) -> Result<ControlFlow<()>, Error> {
         for event in events {
-            match event? {
+            let revision = match event? {
                 WatchEvent::Batch { revision, changes, .. } => {
-                    let changes = self.decode_all(&changes)?;
-                    self.view.apply(&Update { revision, changes, is_complete: false });
+                    let update = self.decode(Update::of(Vec::new()), changes);
+                    self.view.apply(&mut lock(&self.view.indexes), update);
+                    revision
                 }
-                WatchEvent::Progress { revision, .. } => {
-                    self.view.progress.send_modify(|progress| progress.revision = revision);
-                }
+                WatchEvent::Progress { revision, .. } => revision,
                 WatchEvent::Resync { .. } => return Ok(ControlFlow::Break(())),
-            }
+            };
+            self.view.progress.send_modify(|progress| progress.revision = revision);
         }
         Ok(ControlFlow::Continue(()))
     }
@@ -186,50 +206,80 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
         self.view.progress.send_modify(|progress| progress.interrupted = Some(cause.clone()));
     }
 
-    fn decode_all(&self, changes: &[WatchChange]) -> Result<Vec<LiveChange<T, K>>, Error> {
-        let decode = |change: &WatchChange| match change {
-            WatchChange::Put { key_value, .. } => self.decode(&key_value.key, Some(key_value)),
-            WatchChange::Delete { key, .. } => self.decode(key, None),
-        };
-        changes.iter().map(decode).collect()
-    }
-
-    /// Decodes a key and its new version, if any. The put of a lock's key counts as a removal.
-    fn decode(
-        &self,
-        stored_key: &Bytes,
-        stored: Option<&KeyValue>,
-    ) -> Result<LiveChange<T, K>, Error> {
-        let stored_key = stored_key.clone();
-        let key = catch_decoder_panic(&stored_key, || self.typed.key_of(&stored_key));
-
-        let value = match stored {
-            Some(key_value) if !key_value.is_lock_key() => {
-                let value = catch_decoder_panic(&stored_key, || self.typed.value_of(key_value));
-                let value = value.map(|value| key_value.with((), Arc::new(value)));
-                match &key {
-                    Ok(_) if self.invalid_values == InvalidValues::Skip => Some(value),
-                    Ok(_) => Some(Ok(value?)),
-                    Err(invalid_key) => Some(Err(invalid_key.clone())),
+    /// Adds `changes` to `update`. The put of a lock's key counts as a removal.
+    fn decode(&self, mut update: Update<T, K>, changes: Vec<WatchChange>) -> Update<T, K> {
+        for change in changes {
+            let (stored_key, stored): (Bytes, Option<KeyValue>) = match change {
+                WatchChange::Put { key_value, .. } => {
+                    (key_value.key.clone(), Some(key_value).filter(|stored| !stored.is_lock_key()))
                 }
+                WatchChange::Delete { key, .. } => (key, None),
+            };
+
+            let named = || stored_key.clone();
+            let entry = stored.map(|stored| {
+                let value = catch_panic_for(named, "the decoder", || self.typed.value_of(&stored));
+                stored.with((), value.map(Arc::new).map_err(Box::new))
+            });
+            match catch_panic_for(named, "the decoder", || self.typed.key_of(&stored_key)) {
+                Ok(key) => update.changes.push((key, entry)),
+                Err(error) => update.foreign.push((stored_key, entry.map(|_| error))),
             }
-            _ => None,
-        };
-
-        if let Some(Err(error)) = &value {
-            tracing::warn!("{error}; the key is omitted from the live view");
         }
-        Ok(LiveChange { stored_key, key: key.ok(), value })
+        update
     }
-}
 
-/// Runs `decode`, which calls the service's code, and turns a panic into an invalid value.
-fn catch_decoder_panic<V>(
-    stored_key: &Bytes,
-    decode: impl FnOnce() -> Result<V, Error>,
-) -> Result<V, Error> {
-    match catch_panic("the decoder", || Ok(decode())) {
-        Ok(decoded) => decoded,
-        Err(panic) => Err(Error::stored_value(stored_key.clone(), panic.to_string())),
+    /// Removes the expired keys whose deletes do not arrive, as on a replica that is cut off.
+    ///
+    /// This machine's wall clock may be ahead, so it only chooses the keys to ask for. The store's
+    /// own clock decides, in a local read. If the store is silent, the wall clock has to do.
+    async fn drop_expired(self: Arc<Self>) -> Infallible {
+        let store =
+            self.typed.store.with_consistency(ReadConsistency::Local).with_timeout(EXPIRY_TIMEOUT);
+        loop {
+            let progress = self.view.progress.subscribe();
+            let mut overdue = self.overdue(CHUNK_MAX);
+            let reads = overdue.iter().map(|(_, key)| store.get(self.typed.stored_key(key)));
+            let mut reads = join_all(reads).await;
+
+            let is_following =
+                progress.has_changed().unwrap_or(false) && progress.borrow().interrupted.is_none();
+            if !is_following && reads.iter().any(Result::is_err) {
+                overdue = self.overdue(usize::MAX);
+                self.reload.notify_one();
+            } else {
+                let mut reads = reads.drain(..);
+                overdue.retain(|_| reads.next() == Some(Ok(None)));
+            }
+
+            if overdue.is_empty() {
+                tokio::time::sleep(EXPIRY_INTERVAL).await;
+            } else {
+                self.blocking(move |this| this.remove(overdue)).await;
+            }
+        }
+    }
+
+    /// Returns the first `limit` keys whose deadlines have passed.
+    fn overdue(&self, limit: usize) -> Vec<(SystemTime, K)> {
+        let now = UNIX_EPOCH + Duration::from_millis(runtime::wall_clock_millis());
+        let content = self.view.read();
+        content
+            .deadlines
+            .iter()
+            .take_while(|(deadline, _)| *deadline <= now)
+            .take(limit)
+            .cloned()
+            .collect()
+    }
+
+    /// Removes those of the `expired` keys that have not got a new deadline meanwhile.
+    fn remove(&self, mut expired: Vec<(SystemTime, K)>) {
+        let mut indexes = lock(&self.view.indexes);
+        expired.retain(|deadline| self.view.read().deadlines.contains(deadline));
+
+        let removals = expired.into_iter().map(|(_, key)| (key, None));
+        self.view.apply(&mut indexes, Update::of(removals.collect()));
+        self.view.progress.send_modify(|_| {});
     }
 }

@@ -282,7 +282,9 @@ impl<'a> Attempts<'a> {
     fn explain(&self, error: Error) -> Error {
         match error {
             Error::Timeout { outcome: ErrorOutcome::NotApplied, .. } => self.timeout_error(),
-            Error::Timeout { outcome, .. } => Error::Timeout { waited: self.waited(), outcome },
+            Error::Timeout { outcome, is_idempotent, .. } => {
+                Error::Timeout { waited: self.waited(), outcome, is_idempotent }
+            }
             other => other,
         }
     }

@@ -14,11 +14,13 @@
 
 mod attempts;
 mod transaction;
+mod typed_reads;
 mod write_buffer;
 
 pub(crate) use attempts::Contention;
 pub(super) use transaction::RangeSelection;
 pub use transaction::{PendingPut, Transaction};
+pub(super) use typed_reads::TypedRead;
 
 use super::{Codec, Json, Snapshot, Store, StoredCommit};
 use crate::error::{Error, Limit, Rejection, check_len};

@@ -1,7 +1,8 @@
 //! One attempt of a transaction: a snapshot, what was read from it, and the buffered writes.
 
+use super::typed_reads::TypedReads;
 use super::write_buffer::WriteBuffer;
-use crate::error::{Error, Limit, check_len};
+use crate::error::{Error, Limit, Rejection, check_len};
 use crate::runtime::lock;
 use crate::store::ops::check_is_data;
 use crate::store::{Expiry, LIMIT_MAX, Snapshot, check_limit};
@@ -10,7 +11,7 @@ use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 /// The most memory for the key-values that one call returns.
@@ -33,8 +34,7 @@ struct TxnAttempt {
     snapshot: Snapshot,
     reads: Mutex<Reads>,
     writes: Mutex<WriteBuffer>,
-    /// The values that typed reads have decoded, by their keys.
-    decoded: Mutex<BTreeMap<Bytes, Bytes>>,
+    typed_reads: Mutex<TypedReads>,
     /// The error of the first write that was invalid, but could not return it.
     invalid_write: OnceLock<Error>,
 }
@@ -75,7 +75,7 @@ impl Transaction {
             snapshot,
             reads: Mutex::default(),
             writes: Mutex::default(),
-            decoded: Mutex::default(),
+            typed_reads: Mutex::default(),
             invalid_write: OnceLock::new(),
         });
         let untracked = Self { attempt: attempt.clone(), untracked: None };
@@ -160,15 +160,16 @@ impl Transaction {
         PendingPut { is_typed: true, ..self.put(key, value) }
     }
 
-    /// Records the key-values that a typed read has decoded.
-    pub(in crate::store) fn record_decoded(&self, stored: impl IntoIterator<Item = KeyValue>) {
-        let values = stored.into_iter().map(|stored| (stored.key, stored.value));
-        lock(&self.attempt.decoded).extend(values);
+    pub(in crate::store) fn typed_reads(&self) -> MutexGuard<'_, TypedReads> {
+        lock(&self.attempt.typed_reads)
     }
 
-    /// Returns the value of `key` that a typed read has decoded, unless the key was removed since.
-    pub(in crate::store) fn decoded(&self, key: &[u8]) -> Option<Bytes> {
-        lock(&self.attempt.decoded).get(key).cloned()
+    /// Returns the expiry that a key which was read has after the writes so far.
+    pub(in crate::store) fn expiry_of(&self, read: &KeyValue) -> Expiry {
+        match lock(&self.attempt.writes).expiry_of(&read.key) {
+            None | Some(Expiry::Keep) => Expiry::of(read),
+            Some(written) => written,
+        }
     }
 
     /// Adds `amount` to the number under `key`, like [`Store::add`](crate::Store::add). This does
@@ -181,9 +182,8 @@ impl Transaction {
         lock(&self.attempt.writes).add(key_bytes(key), amount)
     }
 
-    /// Removes `key`, if it exists.
+    /// Removes `key`, like [`Store::delete`](crate::Store::delete).
     pub fn delete(&self, key: impl AsRef<[u8]>) {
-        lock(&self.attempt.decoded).remove(key.as_ref());
         lock(&self.attempt.writes).delete(key_bytes(key));
     }
 
@@ -191,9 +191,7 @@ impl Transaction {
     /// transaction stores later. It does not read them, so it causes no conflict. They count
     /// towards the [cost](crate::limits::COST_MAX) of the commit.
     pub fn delete_range(&self, range: impl Into<KeyRange>) {
-        let range = range.into();
-        lock(&self.attempt.decoded).retain(|key, _| !range.contains(key));
-        lock(&self.attempt.writes).delete_range(range);
+        lock(&self.attempt.writes).delete_range(range.into());
     }
 
     /// Reports whether a read has failed because the snapshot is compacted.
@@ -210,7 +208,10 @@ impl Transaction {
             return Err(error.clone());
         }
 
-        let writes = std::mem::take(&mut *lock(&self.attempt.writes)).into_ops();
+        let writes = std::mem::take(&mut *lock(&self.attempt.writes));
+        self.typed_reads().check_moves(&writes)?;
+
+        let writes = writes.into_ops();
         let reads = std::mem::take(&mut lock(&self.attempt.reads).all);
         Ok(Commit { revision: self.revision(), reads, writes, stored_result: Bytes::new() })
     }
@@ -329,8 +330,9 @@ impl RangeSelection {
 pub struct PendingPut<'a> {
     transaction: &'a Transaction,
     key: Bytes,
-    /// The expiry that the transaction's earlier writes had left the key.
-    replaced: Expiry,
+    /// The expiry that the transaction's earlier writes had left the key; `None` if they had
+    /// deleted it.
+    replaced: Option<Expiry>,
     is_typed: bool,
 }
 
@@ -346,16 +348,22 @@ impl PendingPut<'_> {
         self.expiry(Expiry::after(ttl));
     }
 
-    /// Sets when the key expires. With [`Expiry::Keep`], it keeps its lease or its deadline.
+    /// Sets when the key expires. With [`Expiry::Keep`], it keeps its lease or its deadline, and
+    /// the commit fails if it is absent.
     pub fn expiry(self, expiry: Expiry) {
-        let attempt = &self.transaction.attempt;
-        if self.is_typed
-            && let Err(error) = check_is_data(&self.key, expiry)
-        {
-            attempt.invalid_write.get_or_init(|| error);
-        }
+        self.with_default_expiry(expiry);
+    }
 
-        let expiry = if expiry == Expiry::Keep { self.replaced } else { expiry };
-        lock(&attempt.writes).set_expiry(&self.key, expiry);
+    /// Sets an expiry that the caller can still change.
+    pub(in crate::store) fn with_default_expiry(self, expiry: Expiry) -> Self {
+        let attempt = &self.transaction.attempt;
+        let checked = if self.is_typed { check_is_data(&self.key, expiry) } else { Ok(()) };
+        let expiry = if expiry == Expiry::Keep { self.replaced } else { Some(expiry) };
+
+        match checked.and(expiry.ok_or(Rejection::KeyNotFound.into())) {
+            Ok(expiry) => lock(&attempt.writes).set_expiry(&self.key, expiry),
+            Err(error) => drop(attempt.invalid_write.get_or_init(|| error)),
+        }
+        self
     }
 }

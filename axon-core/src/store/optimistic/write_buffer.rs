@@ -26,11 +26,20 @@ enum BufferedWrite {
 
 impl WriteBuffer {
     /// Stores `value` under `key`, which then does not expire. Returns the expiry that the earlier
-    /// writes had left it.
-    pub(super) fn put(&mut self, key: Bytes, value: Bytes) -> Expiry {
-        let replaced = self.get(&key).map_or(Expiry::Keep, BufferedWrite::expiry);
+    /// writes had left it; `None` if they have deleted it.
+    pub(super) fn put(&mut self, key: Bytes, value: Bytes) -> Option<Expiry> {
+        let replaced = self.expiry_of(&key);
         self.keys.insert(key, BufferedWrite::Put { value, expiry: Expiry::Never });
         replaced
+    }
+
+    /// Returns the expiry that these writes leave `key`; `None` if they delete it.
+    pub(super) fn expiry_of(&self, key: &[u8]) -> Option<Expiry> {
+        match self.get(key) {
+            None | Some(BufferedWrite::Add(_)) => Some(Expiry::Keep),
+            Some(BufferedWrite::Put { expiry, .. }) => Some(*expiry),
+            Some(BufferedWrite::Delete) => None,
+        }
     }
 
     /// Sets the expiry of the put of `key`, unless the key was deleted since.
@@ -59,7 +68,7 @@ impl WriteBuffer {
     }
 
     pub(super) fn delete_range(&mut self, range: KeyRange) {
-        // An earlier delete stays, because the range would skip its key if that is a lock key.
+        // An earlier delete stays: if its key is a lock key, the commit must fail, not skip it.
         self.keys
             .retain(|key, write| matches!(write, BufferedWrite::Delete) || !range.contains(key));
         self.deleted.push(range);
@@ -89,9 +98,9 @@ impl WriteBuffer {
             }
             BufferedWrite::Delete => return Ok(None),
         };
-        let expiry = match write.expiry() {
-            Expiry::Keep => stored.map_or(Expiry::Never, Expiry::of),
-            expiry => expiry,
+        let expiry = match write {
+            BufferedWrite::Put { expiry, .. } if *expiry != Expiry::Keep => *expiry,
+            _ => stored.map_or(Expiry::Never, Expiry::of),
         };
         let lease = if let Expiry::Lease(lease) = expiry { Some(lease) } else { None };
 
@@ -155,15 +164,4 @@ impl WriteBuffer {
 fn put_sum(value: Option<&Bytes>, amount: i64, expiry: Expiry) -> Result<BufferedWrite, Error> {
     let value = sum(value, amount)?.to_string().into();
     Ok(BufferedWrite::Put { value, expiry })
-}
-
-impl BufferedWrite {
-    /// Returns the expiry that the key has after this write.
-    fn expiry(&self) -> Expiry {
-        match self {
-            Self::Put { expiry, .. } => *expiry,
-            Self::Add(_) => Expiry::Keep,
-            Self::Delete => Expiry::Never,
-        }
-    }
 }

@@ -1,7 +1,7 @@
 //! How typed values are stored.
 
-use super::null_check::NullCheck;
-use super::unknown_fields;
+use super::inspect;
+use super::merge::{self, UnknownFields};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::error::Error;
@@ -52,13 +52,19 @@ pub trait Codec<T>: Send + Sync + 'static {
     fn encode(&self, value: &T) -> Result<Vec<u8>, Self::Error>;
 
     /// Encodes `value`, which was decoded from `stored` and then changed. Implement this if
-    /// `stored` can have parts that `T` lacks, because a newer build of your service has written
-    /// it.
+    /// `stored` can have fields that `T` lacks, because a newer build of your service has written
+    /// it. A codec that wraps another one passes the call on.
     ///
     /// # Errors
-    /// As [`encode`](Self::encode).
+    /// As [`encode`](Self::encode); and if `stored` has fields that `unknown` refuses, or that
+    /// cannot be kept.
     #[allow(unused_variables, reason = "by default, `T` has all that is stored")]
-    fn encode_update(&self, value: &T, stored: &[u8]) -> Result<Vec<u8>, Self::Error> {
+    fn encode_update(
+        &self,
+        value: &T,
+        stored: &[u8],
+        unknown: UnknownFields,
+    ) -> Result<Vec<u8>, Self::Error> {
         self.encode(value)
     }
 
@@ -76,7 +82,8 @@ pub trait Codec<T>: Send + Sync + 'static {
 /// other floats keep every bit, except that serde may round an `f32` in a flattened struct or in an
 /// internally tagged or untagged enum.
 ///
-/// An update keeps the fields that the type does not know, at any depth.
+/// An edit keeps the fields that the type does not read, where names alone lead to them. It fails
+/// if it changes an array that has such fields, or may have moved or replaced their object.
 #[derive(Debug, Clone, Copy, Default)]
 #[allow(clippy::exhaustive_structs, reason = "it has no state")]
 pub struct Json;
@@ -85,7 +92,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     type Error = serde_json::Error;
 
     fn encode(&self, value: &T) -> Result<Vec<u8>, Self::Error> {
-        value.serialize(NullCheck::default())?;
+        inspect::check_nulls(value)?;
 
         // Decode the value once, so that nothing is stored that could not be read back.
         let encoded = serde_json::to_vec(value)?;
@@ -93,62 +100,16 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
         Ok(encoded)
     }
 
-    fn encode_update(&self, value: &T, stored: &[u8]) -> Result<Vec<u8>, Self::Error> {
-        unknown_fields::keep::<T>(stored, self.encode(value)?)
+    fn encode_update(
+        &self,
+        value: &T,
+        stored: &[u8],
+        unknown: UnknownFields,
+    ) -> Result<Vec<u8>, Self::Error> {
+        merge::encode::<T>(stored, self.encode(value)?, unknown)
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<T, Self::Error> {
         serde_json::from_slice(bytes)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-    use proptest::prelude::*;
-    use serde::Deserialize;
-    use serde_json::{Value, json};
-    use std::collections::BTreeMap;
-
-    #[derive(Serialize, Deserialize)]
-    enum TestShape {
-        Point(Option<f32>, u8),
-        Circle { radius: Option<f64> },
-    }
-
-    #[derive(Serialize, Deserialize)]
-    struct Wrapper(Option<u8>);
-
-    #[test]
-    fn a_value_that_would_not_come_back_is_rejected() {
-        let deep = (0..200).fold(Value::Null, |inner, _| json!([inner]));
-        let rejected = [
-            Json.encode(&f64::NAN),
-            Json.encode(&vec![Some(f64::INFINITY)]),
-            Json.encode(&BTreeMap::from([(1, TestShape::Point(Some(f32::NAN), 0))])),
-            Json.encode(&TestShape::Circle { radius: Some(f64::NEG_INFINITY) }),
-            Json.encode(&Some(None::<u8>)),
-            Json.encode(&Some(())),
-            Json.encode(&Some(Wrapper(None))),
-            Json.encode(&deep),
-        ];
-        for (case, encoded) in rejected.iter().enumerate() {
-            assert!(encoded.is_err(), "case {case}");
-        }
-
-        let accepted = Some((None::<u8>, (), Wrapper(None), i128::MIN));
-        assert!(Json.encode(&accepted).is_ok());
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
-
-        #[test]
-        fn any_finite_float_keeps_its_bits(wide in any::<f64>(), narrow in any::<f32>()) {
-            let decoded: (f64, f32) = Json.decode(&Json.encode(&(wide, narrow)).unwrap()).unwrap();
-            prop_assert_eq!(decoded.0.to_bits(), wide.to_bits());
-            prop_assert_eq!(decoded.1.to_bits(), narrow.to_bits());
-        }
     }
 }

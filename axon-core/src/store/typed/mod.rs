@@ -1,13 +1,18 @@
 //! Typed values: a prefix of the store whose keys and values are encoded and decoded.
+//!
+//! A stored value may have fields that this build does not know. An edit keeps them, and a put or a
+//! `replace` drops them. A put that follows a read could mean either, so it fails if there are any.
 
 mod codec;
-mod null_check;
+mod inspect;
+mod merge;
 mod query;
 mod transaction;
 mod unknown_fields;
 mod watch;
 
 pub use codec::{Codec, Json};
+pub use merge::UnknownFields;
 pub use query::TypedQuery;
 pub use transaction::TypedTransaction;
 pub use watch::{TypedEvent, TypedWatch};
@@ -23,6 +28,8 @@ use crate::key::{self, AsKey, Key};
 use crate::runtime::lock;
 use crate::types::{KeyValue, Revision, key_bytes};
 use bytes::Bytes;
+use merge::UnknownFields::{Keep, Refuse};
+use std::error::Error as StdError;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex};
@@ -143,7 +150,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         found.map(|stored| self.entry_of(&stored)).transpose()
     }
 
-    /// Stores `value` under `key`, like [`Store::put`]. Await the returned request.
+    /// Replaces the whole value of `key`, like [`Store::put`]. Await the returned request.
     ///
     /// # Errors
     /// As [`Store::put`]; [`Error::Value`] if the value cannot be encoded, or if the key looks
@@ -163,7 +170,8 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     /// request.
     ///
     /// # Errors
-    /// As [`put`](Self::put) and [`get`](Self::get).
+    /// As [`put`](Self::put) and [`get`](Self::get). [`Error::Value`] if `expected` names a version
+    /// that has fields which `T` does not know: keep them with [`update_if`](Self::update_if).
     pub fn put_if(
         &self,
         key: impl AsKey<K>,
@@ -176,6 +184,13 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
 
         PutRequest::new(move |expiry| async move {
             check_is_data(&key, expiry)?;
+            if !matches!(expected, Expect::Absent | Expect::Present)
+                && let Some(stored) = typed.store.for_inner_calls().get(&key).await?
+                && expected.holds_for(&stored)
+            {
+                typed.check_known(&stored)?;
+            }
+
             let swap = typed.store.put_if(key, expected, value?).expiry(expiry).await?;
             typed.swap_of(swap)
         })
@@ -233,9 +248,9 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         self.swap_of(swap)
     }
 
-    /// Changes the value of `key` in a [transaction](Store::transact): after a conflict, `change`
-    /// is called again with the new value. The key keeps its expiry, and with [`Json`], the value
-    /// keeps the fields that `T` does not know. Returns the changed value, or `None` if the key
+    /// Edits the value of `key` in a [transaction](Store::transact): after a conflict, `change`
+    /// is called again with the new value. The key keeps its expiry, and the value keeps
+    /// [the fields that `T` does not know](Json). Returns the changed value, or `None` if the key
     /// does not exist.
     ///
     /// Under an idempotency key, a repeated call returns the first result. A value over
@@ -251,7 +266,32 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         key: impl AsKey<K>,
         change: impl FnMut(&mut T),
     ) -> Result<Option<T>, Error> {
-        self.modify(self.stored_key(key), || None, infallible(change)).await
+        self.try_update(key, infallible(change)).await
+    }
+
+    /// Like [`update`](Self::update), but only if `mod_revision` is that of the key's last change.
+    ///
+    /// Not cancel safe: if the future is dropped, the change may still be applied.
+    ///
+    /// # Errors
+    /// As [`update`](Self::update).
+    pub async fn update_if(
+        &self,
+        key: impl AsKey<K>,
+        mod_revision: Revision,
+        change: impl FnMut(&mut T),
+    ) -> Result<Swap<Transacted<T>, T, K>, Error> {
+        let key = self.stored_key(key);
+        let start = |stored: Option<&KeyValue>| {
+            let unchanged = stored.filter(|stored| stored.mod_revision == mod_revision);
+            unchanged.map(|stored| self.value_of(stored))
+        };
+
+        let Transacted { result, revision } = self.modify(&key, start, infallible(change)).await?;
+        match result {
+            Some(result) => Ok(Swap::Done(Transacted { result, revision })),
+            None => self.swap_of(Swap::Conflict(self.store.for_inner_calls().get(key).await?)),
+        }
     }
 
     /// Like [`update`](Self::update), but `change` can refuse: then nothing is written.
@@ -281,7 +321,8 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         key: impl AsKey<K>,
         change: impl FnMut(&mut T) -> Result<(), E>,
     ) -> Result<Option<T>, E> {
-        self.modify(self.stored_key(key), || None, change).await
+        let start = |stored: Option<&KeyValue>| stored.map(|stored| self.value_of(stored));
+        Ok(self.modify(&self.stored_key(key), start, change).await?.result)
     }
 
     /// Like [`update`](Self::update), but begins with the default value if the key does not exist.
@@ -308,9 +349,11 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     where
         T: Default,
     {
-        let key = self.stored_key(key);
-        let changed = self.modify(key, || Some(T::default()), infallible(change)).await?;
-        Ok(changed.unwrap_or_default())
+        let start = |stored: Option<&KeyValue>| {
+            Some(stored.map_or_else(|| Ok(T::default()), |stored| self.value_of(stored)))
+        };
+        let changed = self.modify(&self.stored_key(key), start, infallible(change)).await?;
+        Ok(changed.result.unwrap_or_default())
     }
 
     /// Reads all values into a map in memory that follows the store; see [`Live`].
@@ -329,7 +372,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     ///
     /// let written = stored.put("login", &7).await?;
     /// limits.barrier(written.revision).await?;
-    /// assert_eq!(*limits.get("login").expect("it is set"), 7);
+    /// assert_eq!(*limits.get("login")?.expect("it is set"), 7);
     /// # Ok(()) }
     /// ```
     pub async fn live(&self) -> Result<Live<T, K>, Error>
@@ -339,38 +382,44 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         self.range(..).live().await
     }
 
-    /// Reads, changes and stores the value of `key` in a transaction. If the key is absent, starts
-    /// from what `if_absent` returns, or writes nothing if that is `None`.
+    /// Reads, changes and stores the value of `key` in a transaction. `start` returns the value to
+    /// change, given the stored one, or `None` to write nothing.
     async fn modify<E: From<Error>>(
         &self,
-        key: Bytes,
-        if_absent: fn() -> Option<T>,
+        key: &Bytes,
+        start: impl Fn(Option<&KeyValue>) -> Option<Result<T, Error>>,
         change: impl FnMut(&mut T) -> Result<(), E>,
-    ) -> Result<Option<T>, E> {
+    ) -> Result<Transacted<Option<T>>, E> {
         // `body` is cloned for each attempt, so it can hold only a shared reference to `change`.
         let change = Mutex::new(change);
         let body = async |tx: &Transaction| {
-            let stored = tx.get(&key).await?;
-            let found = stored.as_ref().map(|stored| self.value_of(stored)).transpose()?;
-            let Some(mut value) = found.or_else(if_absent) else { return Ok::<_, E>(None) };
-
+            let stored = tx.get(key).await?;
+            let Some(mut value) = start(stored.as_ref()).transpose()? else {
+                return Ok::<_, E>(None);
+            };
             lock(&change)(&mut value)?;
-            let stored = stored.map(|stored| stored.value);
-            tx.put(&key, self.encode_over(&key, &value, stored.as_deref())?).expiry(Expiry::Keep);
+
+            match stored {
+                Some(stored) => {
+                    tx.put(key, self.encode_update(&value, &stored, Keep)?).expiry(Expiry::Keep)
+                }
+                None => drop(tx.put(key, self.encode(key, &value)?)),
+            }
             Ok(Some(value))
         };
         let encode_stored_result =
-            |value: &Option<T>| self.encode_stored_result(&key, value.as_ref());
+            |value: &Option<T>| self.encode_stored_result(key, value.as_ref());
 
         // The key names the transaction, so an idempotency key that is reused for the update of
         // another key is rejected.
-        let earlier = match self.store.run_transaction(&key, body, encode_stored_result).await? {
-            Committed::Now(transacted) => return Ok(transacted.result),
+        let earlier = match self.store.run_transaction(key, body, encode_stored_result).await? {
+            Committed::Now(transacted) => return Ok(transacted),
             Committed::Earlier(earlier) => earlier,
         };
 
-        let value = self.decode_stored_result(&key, &earlier).await;
-        Ok(value.map_err(|error| error.after_write(earlier.revision))?)
+        let value = self.decode_stored_result(key, &earlier).await;
+        let result = value.map_err(|error| error.after_write(earlier.revision))?;
+        Ok(Transacted { result, revision: earlier.revision })
     }
 
     /// Returns the stored result of an update that has resulted in `value`.
@@ -417,27 +466,42 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         self.codec.encode(value).map_err(|error| Error::value(stored_key.clone(), error))
     }
 
-    /// Encodes `value`, which is a change of what was decoded from `stored`, if anything was.
-    fn encode_over(
+    fn encode_update(
         &self,
-        stored_key: &Bytes,
         value: &T,
-        stored: Option<&[u8]>,
+        stored: &KeyValue,
+        unknown: UnknownFields,
     ) -> Result<Vec<u8>, Error> {
-        let Some(stored) = stored else { return self.encode(stored_key, value) };
-        self.codec
-            .encode_update(value, stored)
-            .map_err(|error| Error::value(stored_key.clone(), error))
+        let encoded = self.codec.encode_update(value, &stored.value, unknown);
+        encoded.map_err(|error| Error::value(stored.key.clone(), error))
+    }
+
+    /// Fails if `stored` is a `T` with fields that `T` does not know.
+    fn check_known(&self, stored: &KeyValue) -> Result<(), Error> {
+        let Ok(value) = self.value_of(stored) else { return Ok(()) };
+        self.encode_update(&value, stored, Refuse).map(drop)
     }
 
     pub(super) fn key_of(&self, stored_key: &Bytes) -> Result<K, Error> {
         let key = stored_key.strip_prefix(&*self.prefix).and_then(key::decode);
         key.ok_or_else(|| {
-            Error::stored_value(
-                stored_key.clone(),
-                "the key does not match the key type of this prefix",
-            )
+            self.invalid(stored_key, "the key does not match the key type of this prefix")
         })
+    }
+
+    /// Returns the error for a stored key or value, which may belong to a nested prefix.
+    fn invalid(&self, key: &Bytes, source: impl Into<Box<dyn StdError + Send + Sync>>) -> Error {
+        let mut error = Error::stored_value(key.clone(), source);
+        let slash = key.iter().skip(self.prefix.len()).position(|byte| *byte == b'/');
+
+        if let (Error::Value { reason, .. }, Some(slash)) = (&mut error, slash) {
+            let outer = self.prefix.escape_ascii();
+            let inner = key[..=self.prefix.len() + slash].escape_ascii();
+            *reason = format!(
+                "{reason} (the prefix \"{outer}\" includes \"{inner}\": if that holds another type, move it)"
+            );
+        }
+        error
     }
 
     pub(super) fn value_of(&self, stored: &KeyValue) -> Result<T, Error> {
@@ -445,7 +509,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     }
 
     fn decode(&self, stored_key: &Bytes, bytes: &[u8]) -> Result<T, Error> {
-        self.codec.decode(bytes).map_err(|error| Error::stored_value(stored_key.clone(), error))
+        self.codec.decode(bytes).map_err(|error| self.invalid(stored_key, error))
     }
 
     fn entry_of(&self, stored: &KeyValue) -> Result<KeyValue<T, K>, Error> {

@@ -3,7 +3,6 @@
 use super::{Codec, Json, Typed, TypedWatch};
 use crate::error::Error;
 use crate::key::{self, AsKey, Key, KeyBounds, StartsWith};
-use crate::store::live::InvalidValues;
 use crate::store::{Counted, Cursor, DeletedRange, Live, Page, Query, ReadOnly, WholeRange};
 use crate::types::{KeyRange, KeyValue};
 use futures_util::StreamExt;
@@ -206,26 +205,12 @@ impl<T: 'static, K: Key, C: Codec<T>> TypedQuery<T, K, C, WholeRange> {
     /// Cancel safe.
     ///
     /// # Errors
-    /// As [`page`](Self::page), except that an invalid key is no error: see [`Live::invalid`].
+    /// As [`Query::page`].
     pub async fn live(self) -> Result<Live<T, K>, Error>
     where
         T: Send + Sync,
     {
-        Live::start(self.typed, self.range, InvalidValues::Interrupt).await
-    }
-
-    /// Like [`live`](Self::live), but the view leaves out the values that cannot be decoded, and
-    /// lists them in [`Live::invalid`]. Use this only if such a key may safely look absent.
-    ///
-    /// Cancel safe.
-    ///
-    /// # Errors
-    /// As [`Query::page`].
-    pub async fn live_skipping_invalid(self) -> Result<Live<T, K>, Error>
-    where
-        T: Send + Sync,
-    {
-        Live::start(self.typed, self.range, InvalidValues::Skip).await
+        Live::start(self.typed, self.range).await
     }
 }
 

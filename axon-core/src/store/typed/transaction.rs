@@ -1,11 +1,14 @@
 //! Typed keys and values in a transaction.
 
+use super::UnknownFields::Keep;
 use super::{Codec, Json, Typed, TypedQuery};
 use crate::error::Error;
 use crate::key::{AsKey, Key};
-use crate::store::optimistic::RangeSelection;
-use crate::store::{PendingPut, Transaction};
+use crate::store::optimistic::{RangeSelection, TypedRead};
+use crate::store::{Expiry, PendingPut, Transaction};
 use crate::types::KeyValue;
+use bytes::Bytes;
+use std::any::TypeId;
 
 /// The values of a [`Typed`] in a transaction. Created by [`Transaction::typed`].
 #[derive(Debug)]
@@ -61,7 +64,7 @@ impl Transaction {
         let stored =
             self.select(RangeSelection { range, reverse, limit, with_lock_keys: false }).await?;
         let entries = typed.entries(&stored)?;
-        self.record_decoded(stored);
+        self.typed(&typed).record(stored);
         Ok(entries)
     }
 }
@@ -76,7 +79,7 @@ impl<'a, T: 'static, K: Key, C: Codec<T>> TypedTransaction<'a, T, K, C> {
     pub async fn get(&self, key: impl AsKey<K>) -> Result<Option<T>, Error> {
         let found = self.transaction.get(self.typed.stored_key(key)).await?;
         let value = found.as_ref().map(|stored| self.typed.value_of(stored)).transpose()?;
-        self.transaction.record_decoded(found);
+        self.record(found);
         Ok(value)
     }
 
@@ -89,28 +92,89 @@ impl<'a, T: 'static, K: Key, C: Codec<T>> TypedTransaction<'a, T, K, C> {
     pub async fn entry(&self, key: impl AsKey<K>) -> Result<Option<KeyValue<T, K>>, Error> {
         let found = self.transaction.get(self.typed.stored_key(key)).await?;
         let entry = found.as_ref().map(|stored| self.typed.entry_of(stored)).transpose()?;
-        self.transaction.record_decoded(found);
+        self.record(found);
         Ok(entry)
     }
 
-    /// Stores `value` under `key`, like [`Transaction::put`]. If the transaction has read the key,
-    /// this is an [update](Typed::update), which keeps the fields that `T` does not know.
+    /// Stores `value` under `key`, like [`replace`](Self::replace), but drops no unknown fields of a
+    /// value that the transaction has read.
+    ///
+    /// # Errors
+    /// As `replace`. [`Error::Value`] if the transaction has read `key`, and its value has such
+    /// fields. The commit fails likewise if the transaction deletes a `T` with such fields that it
+    /// has read, because the put may be meant to move it.
+    pub fn put(&self, key: impl AsKey<K>, value: &T) -> Result<PendingPut<'a>, Error> {
+        let key = self.typed.stored_key(key);
+        let encoded = self.typed.encode(&key, value)?;
+
+        let mut reads = self.transaction.typed_reads();
+        reads.check_known(&key)?;
+        reads.put_types.insert(TypeId::of::<T>());
+        Ok(self.transaction.put_typed(&key, encoded))
+    }
+
+    /// Replaces the whole value of `key`, like [`Transaction::put`].
     ///
     /// # Errors
     /// [`Error::Value`] if the value cannot be encoded. The commit fails with that error too if the
     /// key would be a lock key, as with [`Typed::put`].
-    pub fn put(&self, key: impl AsKey<K>, value: &T) -> Result<PendingPut<'a>, Error> {
+    pub fn replace(&self, key: impl AsKey<K>, value: &T) -> Result<PendingPut<'a>, Error> {
         let key = self.typed.stored_key(key);
-        let decoded = self.transaction.decoded(&key);
+        let encoded = self.typed.encode(&key, value)?;
+        self.transaction.typed_reads().by_key.remove(&key);
+        Ok(self.transaction.put_typed(&key, encoded))
+    }
 
-        // The transaction may have read the key as another type.
-        let stored = decoded.filter(|stored| self.typed.decode(&key, stored).is_ok());
-        let value = self.typed.encode_over(&key, value, stored.as_deref())?;
-        Ok(self.transaction.put_typed(&key, value))
+    /// Stores `value`, which the transaction has read from `key` and changed. As with
+    /// [`Typed::update`], the key keeps its expiry, and the value its unknown fields.
+    ///
+    /// # Errors
+    /// As [`replace`](Self::replace). [`Error::Value`] if the transaction has read no value from
+    /// `key`, or if [the fields cannot be kept](Json).
+    pub fn edit(&self, key: impl AsKey<K>, value: &T) -> Result<PendingPut<'a>, Error> {
+        let key = self.typed.stored_key(key);
+        let encoded = self.typed.encode_update(value, &self.value_read_from(&key)?, Keep)?;
+        Ok(self.transaction.put_typed(&key, encoded).with_default_expiry(Expiry::Keep))
+    }
+
+    /// Like [`edit`](Self::edit), for a value that was read from the
+    /// [stored key](Typed::stored_key) `source`, which may have another prefix. Deletes `source`.
+    ///
+    /// # Errors
+    /// As [`edit`](Self::edit).
+    pub fn move_from(
+        &self,
+        source: &Bytes,
+        key: impl AsKey<K>,
+        value: &T,
+    ) -> Result<PendingPut<'a>, Error> {
+        let stored = self.value_read_from(source)?;
+        let encoded = self.typed.encode_update(value, &stored, Keep)?;
+        let expiry = self.transaction.expiry_of(&stored);
+
+        self.transaction.delete(source);
+        self.transaction.typed_reads().by_key.remove(source);
+        let put = self.transaction.put_typed(&self.typed.stored_key(key), encoded);
+        Ok(put.with_default_expiry(expiry))
     }
 
     /// Removes `key`, if it exists.
     pub fn delete(&self, key: impl AsKey<K>) {
         self.transaction.delete(self.typed.stored_key(key));
+    }
+
+    fn record(&self, decoded: impl IntoIterator<Item = KeyValue>) {
+        for stored in decoded {
+            let typed = self.typed.clone();
+            let check_known = Box::new(move |stored: &KeyValue| typed.check_known(stored));
+            let read = TypedRead { stored, value_type: TypeId::of::<T>(), check_known };
+            self.transaction.typed_reads().by_key.insert(read.stored.key.clone(), read);
+        }
+    }
+
+    fn value_read_from(&self, key: &Bytes) -> Result<KeyValue, Error> {
+        let stored = self.transaction.typed_reads().by_key.get(key).map(|read| read.stored.clone());
+        let reason = "the transaction has read no value to edit: read it first, or use `put`";
+        stored.ok_or_else(|| Error::value(key.clone(), reason))
     }
 }

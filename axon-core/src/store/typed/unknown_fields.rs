@@ -1,372 +1,192 @@
-//! Carries the JSON fields that a type does not know over to its changed value.
+//! Finds the fields of a stored JSON value that a type does not read.
 //!
-//! A field is unknown if the stored value has it, and decoding and encoding that value drops it.
-//! Unlike a hook in the deserializer, this also works for flattened structs and tagged enums.
-//!
-//! An element of an array has no name. So it takes the fields of the stored element that it equals,
-//! or else of a similar one with the same first field, which is usually its id.
+//! Only a field that decoding and encoding drops can be unknown. But the type may read it anyway,
+//! as an alias or a retired field. serde tells them apart: it rejects a doubled field only if the
+//! type reads it. Unlike a hook in the deserializer, this works in flattened structs and tagged
+//! enums too.
 
 use serde::Serialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::{DeserializeOwned, Error as _};
 use serde_json::value::RawValue;
-use serde_json::{Result, Value};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use serde_json::{Error, Result, Value};
+use std::collections::BTreeMap;
 
-/// How many changed elements before and after its own position an element is compared with.
-const NEIGHBORS_MAX: usize = 32;
+/// The most bytes to decode for one value. Each field that the type reads but does not write takes
+/// about two attempts.
+const DECODED_BYTES_MAX: usize = 256 << 20;
 
-/// Raw values keep the text of numbers, which may be too large or too exact for any Rust type.
-type Object<'a> = BTreeMap<String, &'a RawValue>;
+/// The fields or elements of a value, by their steps in a path: `.name` or `[index]`. Raw values
+/// keep the text of numbers, which may be too large or too exact for any Rust type.
+pub(super) type Parts<'a> = BTreeMap<String, &'a RawValue>;
 
-/// Returns `changed`, which replaces `stored`, with the fields of `stored` that `T` does not know.
-pub(super) fn keep<T>(stored: &[u8], changed: Vec<u8>) -> Result<Vec<u8>>
-where
-    T: Serialize + DeserializeOwned,
-{
-    let known = serde_json::to_vec(&serde_json::from_slice::<T>(stored)?)?;
-    if known == stored {
-        return Ok(changed);
-    }
-
-    let versions = Versions {
-        stored: serde_json::from_slice(stored)?,
-        known: serde_json::from_slice(&known)?,
-        changed: serde_json::from_slice(&changed)?,
-    };
-    let mut names = BTreeSet::new();
-    let merged = versions.merge(&mut |name| {
-        names.insert(name.to_owned());
-        true
-    });
-    if names.is_empty() {
-        return Ok(changed);
-    }
-
-    // `T` may read a field that it does not write, such as an alias. Keeping it would change the
-    // value.
-    let meaning = meaning_of::<T>(versions.changed.get());
-    if meaning_of::<T>(&merged) == meaning {
-        return Ok(merged.into());
-    }
-    let with_fields = |names: &[String]| {
-        versions.merge(&mut |name| names.binary_search_by(|kept| kept.as_str().cmp(name)).is_ok())
-    };
-    let are_ignored = |names: &[String]| meaning_of::<T>(&with_fields(names)) == meaning;
-
-    let names: Vec<String> = names.into_iter().collect();
-    Ok(with_fields(&ignored_among(&names, &are_ignored)).into())
+/// A stored field that the type does not write.
+pub(super) struct Field<'a> {
+    /// The path of its object.
+    pub(super) parent: String,
+    pub(super) step: String,
+    value: &'a RawValue,
 }
 
-/// Returns those of `names` that are ignored. It bisects, because nearly all are.
-fn ignored_among(names: &[String], are_ignored: &dyn Fn(&[String]) -> bool) -> Vec<String> {
-    if are_ignored(names) {
-        return names.to_vec();
+/// Fields by the [`address`] of their values in the stored text.
+pub(super) type Fields<'a> = BTreeMap<usize, Field<'a>>;
+
+/// The stored fields that the type does not write.
+#[derive(Default)]
+pub(super) struct Unwritten<'a> {
+    pub(super) unknown: Fields<'a>,
+    /// Those that the type reads.
+    pub(super) retired: Fields<'a>,
+}
+
+impl<'a> Unwritten<'a> {
+    /// Compares `stored` with `known`, which is what decoding it as a `T` and encoding that gives.
+    pub(super) fn find<T>(stored: &'a RawValue, known: &RawValue) -> Result<Self>
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        let mut found = Self::default();
+        let mut undecided = vec![dropped_fields("", stored, Some(known))];
+        let mut attempts_left = DECODED_BYTES_MAX / stored.get().len();
+
+        // Bisect, because nearly all fields are unknown, or there are few.
+        while let Some(mut fields) = undecided.pop() {
+            if fields.is_empty() {
+                continue;
+            }
+            attempts_left = attempts_left.checked_sub(1).ok_or_else(|| {
+                Error::custom("the value has too many retired fields: store it with `replace`")
+            })?;
+
+            if ignores::<T>(stored, known, &fields) {
+                found.unknown.extend(fields.into_iter().map(|field| (address(field.value), field)));
+            } else if fields.len() > 1 {
+                undecided.extend([fields.split_off(fields.len() / 2), fields]);
+            } else if let Some(field) = fields.pop() {
+                undecided.push(dropped_fields(
+                    &(field.parent.clone() + &field.step),
+                    field.value,
+                    None,
+                ));
+                found.retired.insert(address(field.value), field);
+            }
+        }
+        Ok(found)
     }
-    if names.len() <= 1 {
+}
+
+/// Returns the outermost fields in `stored` that `known` lacks.
+fn dropped_fields<'a>(
+    path: &str,
+    stored: &'a RawValue,
+    known: Option<&RawValue>,
+) -> Vec<Field<'a>> {
+    let is_same = |known| outline(known, Detail::Unordered) == outline(stored, Detail::Unordered);
+    if known.is_some_and(is_same) {
         return Vec::new();
     }
 
-    let halves = names.split_at(names.len() / 2);
-    [ignored_among(halves.0, are_ignored), ignored_among(halves.1, are_ignored)].concat()
+    let known = known.map(parts).unwrap_or_default();
+    let mut fields = Vec::new();
+    for (step, value) in parts(stored) {
+        // A set may have put another element in this place.
+        let is_element = step.starts_with('[');
+        let partner = known.get(&step).filter(|partner| !is_element || agree(value, partner));
+
+        if is_element || partner.is_some() {
+            fields.extend(dropped_fields(&format!("{path}{step}"), value, partner.copied()));
+        } else {
+            fields.push(Field { parent: path.into(), step, value });
+        }
+    }
+    fields
 }
 
-/// Returns what `T` reads from `json`, if it can. The order of elements is lost, as in a `HashSet`.
-fn meaning_of<T: Serialize + DeserializeOwned>(json: &str) -> Option<String> {
-    fn unordered(value: &Value) -> String {
-        let mut parts: Vec<String> = match value {
-            Value::Array(elements) => elements.iter().map(unordered).collect(),
-            Value::Object(fields) => fields
-                .iter()
-                .map(|(name, field)| format!("{name:?}:{}", unordered(field)))
-                .collect(),
-            scalar => return scalar.to_string(),
-        };
-        parts.sort_unstable();
-        format!("[{}]", parts.join(","))
-    }
-
-    let encoded = serde_json::to_vec(&serde_json::from_str::<T>(json).ok()?).ok()?;
-    Some(unordered(&serde_json::from_slice(&encoded).ok()?))
+/// Reports whether the numbers and strings that two objects both have are equal.
+fn agree(one: &RawValue, other: &RawValue) -> bool {
+    let other = parts(other);
+    let mut scalars = parts(one).into_iter().filter(|(_, value)| !is_nested(value));
+    scalars.all(|(step, value)| other.get(&step).is_none_or(|other| are_equal(value, other)))
 }
 
-/// Three versions of one value, or of a part of it.
-#[derive(Clone, Copy)]
-struct Versions<'a> {
-    stored: &'a RawValue,
-    /// The stored one after it was decoded and encoded.
-    known: &'a RawValue,
-    changed: &'a RawValue,
+/// Reports whether `T` still reads the fields of `known` if `stored` has each of `fields` twice.
+fn ignores<T>(stored: &RawValue, known: &RawValue, fields: &[Field<'_>]) -> bool
+where
+    T: Serialize + DeserializeOwned,
+{
+    let end = |field: &Field<'_>| address(field.value) + field.value.get().len() - address(stored);
+    let by_end: BTreeMap<_, _> = fields.iter().map(|field| (end(field), field)).collect();
+
+    // A map takes the second value without an error, so that one is of an unlikely type.
+    let mut doubled = String::new();
+    let mut copied = 0;
+    for (end, field) in by_end {
+        doubled.extend([&stored.get()[copied..end], ",", &member(&field.step, "[{}]")]);
+        copied = end;
+    }
+    doubled.push_str(&stored.get()[copied..]);
+
+    // An untagged enum or a flattened option hides the error, but then has other fields.
+    reencode::<T>(&doubled)
+        .is_ok_and(|read| outline(&read, Detail::Names) == outline(known, Detail::Names))
 }
 
-impl Versions<'_> {
-    /// Returns the changed version with those unknown fields that `keeps` accepts.
-    fn merge(self, keeps: &mut dyn FnMut(&str) -> bool) -> String {
-        if self.stored.get() == self.known.get() {
-            return self.changed.get().to_owned();
-        }
-        let merged = self.merge_objects(keeps).or_else(|| self.merge_arrays(keeps));
-        merged.unwrap_or_else(|| self.changed.get().to_owned())
-    }
-
-    fn merge_objects(self, keeps: &mut dyn FnMut(&str) -> bool) -> Option<String> {
-        let stored = object(self.stored)?;
-        let known = object(self.known)?;
-        let changed = object(self.changed)?;
-
-        let mut fields = Vec::new();
-        let mut add =
-            |name: &str, value: &str| fields.push(format!("{}:{value}", Value::from(name)));
-        for (name, &changed) in &changed {
-            match (stored.get(name), known.get(name)) {
-                (Some(stored), Some(known)) => {
-                    add(name, &Versions { stored, known, changed }.merge(keeps));
-                }
-                _ => add(name, changed.get()),
-            }
-        }
-        for (name, value) in &stored {
-            if !known.contains_key(name) && !changed.contains_key(name) && keeps(name) {
-                add(name, value.get());
-            }
-        }
-        Some(format!("{{{}}}", fields.join(",")))
-    }
-
-    fn merge_arrays(self, keeps: &mut dyn FnMut(&str) -> bool) -> Option<String> {
-        let stored = array(self.stored)?;
-        let known = array(self.known)?;
-        let changed = array(self.changed)?;
-
-        // A set may have decoded its elements in another order.
-        let stored_positions = origins(&stored, &known, |_, _| true);
-        let mut elements = Vec::with_capacity(changed.len());
-        let has_same_id = |old: &RawValue, new: &RawValue| first_field(old) == first_field(new);
-        for (&changed, origin) in changed.iter().zip(origins(&known, &changed, has_same_id)) {
-            let versions = origin.and_then(|origin| {
-                let stored = stored[stored_positions[origin]?];
-                Some(Versions { stored, known: known[origin], changed })
-            });
-            elements.push(
-                versions.map_or_else(|| changed.get().to_owned(), |found| found.merge(keeps)),
-            );
-        }
-        Some(format!("[{}]", elements.join(",")))
-    }
+/// Decodes `json` as a `T`, and encodes that.
+pub(super) fn reencode<T: Serialize + DeserializeOwned>(json: &str) -> Result<Box<RawValue>> {
+    serde_json::value::to_raw_value(&serde_json::from_str::<T>(json)?)
 }
 
-/// Returns the position in `before` of the element that each one of `after` comes from, if any.
-fn origins(
-    before: &[&RawValue],
-    after: &[&RawValue],
-    may_be_same: fn(&RawValue, &RawValue) -> bool,
-) -> Vec<Option<usize>> {
-    let mut by_text = BTreeMap::<&str, VecDeque<usize>>::new();
-    for (position, element) in before.iter().enumerate() {
-        by_text.entry(element.get()).or_default().push_back(position);
-    }
-    let take_equal = |element: &&RawValue| by_text.get_mut(element.get())?.pop_front();
-    let mut origins: Vec<_> = after.iter().map(take_equal).collect();
-
-    // The other elements are changed, added or removed.
-    let mut unused: BTreeSet<usize> = by_text.into_values().flatten().collect();
-    let old: Vec<_> = unused.iter().map(|&from| (from, object(before[from]))).collect();
-    let unmatched: Vec<_> = (0..after.len()).filter(|&to| origins[to].is_none()).collect();
-
-    let mut pairs = Vec::new();
-    for (rank, &to) in unmatched.iter().enumerate() {
-        let new = object(after[to]);
-        let neighbors = old.iter().skip(rank.saturating_sub(NEIGHBORS_MAX)).take(2 * NEIGHBORS_MAX);
-        for (from, old) in neighbors {
-            let (equal, shared) = compare_fields(old.as_ref(), new.as_ref());
-            let is_similar = equal > 0 && 2 * equal >= shared;
-            let is_in_place = *from == to && before.len() == after.len();
-            if (is_similar || is_in_place) && may_be_same(before[*from], after[to]) {
-                pairs.push((Reverse(equal), from.abs_diff(to), *from, to));
-            }
-        }
-    }
-
-    pairs.sort_unstable();
-    for (_, _, from, to) in pairs {
-        if origins[to].is_none() && unused.remove(&from) {
-            origins[to] = Some(from);
-        }
-    }
-    origins
+/// What an [`outline`] shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    Exact,
+    /// All but the order of elements, which a `HashSet` does not keep.
+    Unordered,
+    /// Only the names of fields.
+    Names,
 }
 
-/// Returns the text of an object up to the end of its first value that is no object. `value` must
-/// have no white space.
-fn first_field(value: &RawValue) -> Option<&str> {
-    fn skip_value(text: &str) -> Option<&str> {
-        let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
-        values.next()?.ok()?;
-        text.get(values.byte_offset()..)
-    }
-
+/// Returns a text that is the same for equal values, however they are written.
+pub(super) fn outline(value: &RawValue, detail: Detail) -> String {
     let text = value.get();
-    let mut rest = skip_value(text.strip_prefix('{')?)?.strip_prefix(':')?;
-    while let Some(fields) = rest.strip_prefix('{') {
-        rest = skip_value(fields)?.strip_prefix(':')?;
+    if !is_nested(value) {
+        return match serde_json::from_str::<Value>(text) {
+            _ if detail == Detail::Names => String::new(),
+            Ok(string @ Value::String(_)) => string.to_string(),
+            _ => text.into(),
+        };
     }
-    Some(&text[..text.len() - skip_value(rest)?.len()])
+
+    let describe = |(step, part): (String, &RawValue)| {
+        let is_named = detail == Detail::Exact || step.starts_with('.');
+        format!("{:?}{}", if is_named { &*step } else { "" }, outline(part, detail))
+    };
+    let mut described: Vec<_> = parts(value).into_iter().map(describe).collect();
+    described.sort_unstable();
+    format!("({})", described.join(","))
 }
 
-/// Counts the fields that are equal in two objects, and those that both have.
-fn compare_fields(one: Option<&Object<'_>>, other: Option<&Object<'_>>) -> (usize, usize) {
-    let (Some(one), Some(other)) = (one, other) else { return (0, 0) };
-
-    let mut equal = 0;
-    let mut shared = 0;
-    for (name, value) in one {
-        if let Some(other) = other.get(name) {
-            shared += 1;
-            equal += usize::from(value.get() == other.get());
-        }
-    }
-    (equal, shared)
+pub(super) fn are_equal(one: &RawValue, other: &RawValue) -> bool {
+    one.get() == other.get() || outline(one, Detail::Exact) == outline(other, Detail::Exact)
 }
 
-fn object(value: &RawValue) -> Option<Object<'_>> {
-    serde_json::from_str(value.get()).ok()
+pub(super) fn parts(value: &RawValue) -> Parts<'_> {
+    if let Ok(fields) = serde_json::from_str::<Parts<'_>>(value.get()) {
+        return fields.into_iter().map(|(name, field)| (format!(".{name}"), field)).collect();
+    }
+    let elements: Vec<_> = serde_json::from_str(value.get()).unwrap_or_default();
+    (0..).zip(elements).map(|(index, element)| (format!("[{index}]"), element)).collect()
 }
 
-fn array(value: &RawValue) -> Option<Vec<&RawValue>> {
-    serde_json::from_str(value.get()).ok()
+/// Returns the text of the field with this `step` and `value`.
+pub(super) fn member(step: &str, value: &str) -> String {
+    format!("{}:{value}", Value::from(&step[1..]))
 }
 
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-    use proptest::prelude::*;
-    use serde::Deserialize;
-    use serde_json::json;
+pub(super) fn is_nested(value: &RawValue) -> bool {
+    value.get().starts_with(['{', '['])
+}
 
-    #[derive(Debug, Default, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-    struct Item {
-        id: u32,
-        count: u32,
-    }
-
-    #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-    #[serde(default)]
-    struct Order {
-        #[serde(alias = "client", skip_serializing_if = "Option::is_none")]
-        customer: Option<String>,
-        #[serde(skip_serializing_if = "Vec::is_empty")]
-        items: Vec<Item>,
-        #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-        gifts: BTreeSet<Item>,
-        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-        by_name: BTreeMap<String, Item>,
-        #[serde(flatten)]
-        state: Option<OrderState>,
-    }
-
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    #[serde(tag = "state")]
-    enum OrderState {
-        Paid { cents: u32 },
-    }
-
-    fn update(stored: &str, change: impl FnOnce(&mut Order)) -> String {
-        let mut order: Order = serde_json::from_str(stored).unwrap();
-        change(&mut order);
-
-        let kept = keep::<Order>(stored.as_bytes(), serde_json::to_vec(&order).unwrap()).unwrap();
-        assert_eq!(serde_json::from_slice::<Order>(&kept).unwrap(), order);
-        String::from_utf8(kept).unwrap()
-    }
-
-    #[track_caller]
-    fn assert_update(stored: &Value, change: impl FnOnce(&mut Order), expected: &Value) {
-        let updated = update(&format!("{stored:#}"), change);
-        assert_eq!(&serde_json::from_str::<Value>(&updated).unwrap(), expected);
-    }
-
-    fn item(id: u32, count: u32) -> Value {
-        json!({ "id": id, "count": count, "note": format!("of {id}") })
-    }
-
-    #[test]
-    fn unknown_fields_stay_and_removed_ones_go() {
-        assert_update(
-            &json!({ "customer": "ann", "new": [1], "by_name": { "a": item(1, 1), "b": item(2, 1) } }),
-            |order| {
-                order.customer = None;
-                order.by_name.remove("a");
-                order.by_name.get_mut("b").unwrap().count = 5;
-            },
-            &json!({ "new": [1], "by_name": { "b": item(2, 5) } }),
-        );
-        assert_update(
-            &json!({ "state": "Paid", "cents": 1, "currency": "EUR" }),
-            |order| order.state = Some(OrderState::Paid { cents: 2 }),
-            &json!({ "state": "Paid", "cents": 2, "currency": "EUR" }),
-        );
-    }
-
-    #[test]
-    fn an_alias_is_not_unknown() {
-        let stored = json!({ "client": "ann", "new": 1 });
-        let rename = |order: &mut Order| order.customer = Some("bob".into());
-        assert_update(&stored, rename, &json!({ "customer": "bob", "new": 1 }));
-        assert_update(&stored, |order| order.customer = None, &json!({ "new": 1 }));
-    }
-
-    #[test]
-    fn an_unknown_number_keeps_its_digits() {
-        let stored = r#"{"new":123456789012345678901234567890.50}"#;
-        assert_eq!(update(stored, |_| {}), stored);
-    }
-
-    #[test]
-    fn an_element_keeps_its_own_fields_wherever_it_moves() {
-        assert_update(
-            &json!({ "items": [item(1, 10), item(2, 20), item(3, 30)] }),
-            |order| {
-                order.items.remove(0);
-                order.items[0].count = 21;
-                order.items.push(Item { id: 4, count: 40 });
-            },
-            &json!({ "items": [item(2, 21), item(3, 30), { "id": 4, "count": 40 }] }),
-        );
-        assert_update(
-            &json!({ "gifts": [item(2, 20), item(1, 10)] }),
-            |_| {},
-            &json!({ "gifts": [item(1, 10), item(2, 20)] }),
-        );
-    }
-
-    #[test]
-    fn a_new_element_gets_nothing_from_the_one_that_it_replaces() {
-        for count in [10, 20] {
-            assert_update(
-                &json!({ "items": [item(1, 10)] }),
-                |order| order.items[0] = Item { id: 2, count },
-                &json!({ "items": [{ "id": 2, "count": count }] }),
-            );
-        }
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
-
-        #[test]
-        fn elements_can_be_shuffled_edited_and_removed(
-            ids in Just((0..20).collect::<Vec<u32>>()).prop_shuffle(),
-            kept in 1_usize..20,
-            edited in any::<[bool; 20]>(),
-        ) {
-            let count = |id: u32| if edited[id as usize] { 100 + id } else { id };
-            let ids = &ids[..kept];
-            assert_update(
-                &json!({ "items": (0..20).map(|id| item(id, id)).collect::<Value>() }),
-                |order| order.items = ids.iter().map(|&id| Item { id, count: count(id) }).collect(),
-                &json!({ "items": ids.iter().map(|&id| item(id, count(id))).collect::<Value>() }),
-            );
-        }
-    }
+/// Tells the parts of one text apart, and orders them.
+pub(super) fn address(value: &RawValue) -> usize {
+    value.get().as_ptr().addr()
 }

@@ -107,9 +107,9 @@ fn forward_failed(node: &NodeName, method: &Method, error: ForwardError) -> Prob
     };
 
     // The node may have received the request, so a write may have been applied.
-    let problem = Problem::new(code, text).retryable();
+    let problem = Problem::new(code, text);
     let is_read = matches!(*method, Method::GET | Method::HEAD);
-    if is_read { problem } else { problem.outcome_unknown() }
+    if is_read { problem.retryable() } else { problem.outcome_unknown() }
 }
 
 /// Returns `uri` without its parameter `node`, and the value of that parameter.

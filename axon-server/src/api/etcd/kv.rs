@@ -22,7 +22,7 @@ pub(crate) async fn put(call: Arc<Call>, request: PutRequest) -> Result<GrpcRepl
         return Box::pin(txn::single(&call, op)).await;
     }
 
-    let put = call.store.put(request.key, request.value);
+    let put = call.store.lenient().put(request.key, request.value);
     let written = match convert::lease(request.lease) {
         None => put.await?,
         Some(lease) => put.lease(lease).await?,

@@ -33,7 +33,7 @@ pub(crate) async fn unlock(
     call: Arc<Call>,
     request: UnlockRequest,
 ) -> Result<HeaderResponse, GrpcStatus> {
-    let deleted = call.store.delete(request.key).await?;
+    let deleted = call.store.lenient().delete(request.key).await?;
     Ok(HeaderResponse { header: header(&call, deleted.revision) })
 }
 

@@ -59,7 +59,7 @@ pub(super) async fn snapshot(
     // A serializable read is local, but first waits briefly for the revisions that this server has
     // already reported, so that a client sees its own writes.
     let mut snapshot = if request.serializable {
-        call.reported_snapshot().await?
+        call.reported_snapshot(ReadKeys::All).await?
     } else if request.range_end.is_empty() {
         call.latest_snapshot(ReadKeys::One(&request.key)).await?
     } else {

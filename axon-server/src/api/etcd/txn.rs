@@ -23,7 +23,7 @@ use super::status::{GrpcCode, GrpcStatus, mismatched};
 use crate::net::{ClientId, Permit};
 use crate::service::Call;
 use axon_core::limits::PAGE_BYTES_MAX;
-use axon_core::serve::{LocalSnapshot, RawCompare, RawExpiry, RawOp, Target, Txn};
+use axon_core::serve::{LocalSnapshot, RawCompare, RawExpiry, RawOp, ReadKeys, Target, Txn};
 use axon_core::{Error, KeyRange, KeyValue, OpResult, Relation, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -88,7 +88,7 @@ async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<AppliedTxn<'
 
     let done = if request.is_serializable() {
         // As for a serializable range, a client sees its own writes.
-        call.reported_snapshot().await?;
+        call.reported_snapshot(ReadKeys::All).await?;
         let reading = match call.client() {
             ClientId::User(name) => call.cluster.local_txn(txn, Some(name.clone()), None),
             ClientId::Address(network) => call.cluster.local_txn(txn, None, Some(*network)),
@@ -99,7 +99,7 @@ async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<AppliedTxn<'
         call.recheck_permissions()?;
         done
     } else {
-        call.store.raw_txn(txn).commit().await?
+        call.store.lenient().raw_txn(txn).commit().await?
     };
 
     // A transaction makes one revision if it changes anything, and otherwise none.

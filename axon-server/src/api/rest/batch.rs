@@ -303,8 +303,16 @@ impl BatchContext {
         class: Class,
         needed: &[Permission],
     ) -> Result<ResultLine, Problem> {
-        let batch::BatchCall { action, timeout, consistency, at, id, idempotency_key, lock_id } =
-            parsed;
+        let batch::BatchCall {
+            action,
+            timeout,
+            consistency,
+            at,
+            expired_upto,
+            id,
+            idempotency_key,
+            lock_id,
+        } = parsed;
         let call = &self.call;
 
         let timeout = match timeout {
@@ -333,14 +341,23 @@ impl BatchContext {
                     ClientId::User(name) => (Some(name.clone()), None),
                     ClientId::Address(network) => (None, Some(*network)),
                 };
-                let request =
-                    WriteRequest { write, user, address, idempotency_key, id, lock_id, timeout };
+                let request = WriteRequest {
+                    write,
+                    user,
+                    address,
+                    idempotency_key,
+                    id,
+                    lock_id,
+                    is_lenient: false,
+                    timeout,
+                };
                 return Box::pin(self.write(index, request, needed)).await;
             }
             BatchAction::Lease(id) => Box::pin(self.lease(index, id, timeout)).await?,
             BatchAction::KeepAlive(id) => Box::pin(self.keep_alive(index, id, timeout)).await?,
             BatchAction::Get(key) => {
                 let snapshot = self.snapshot(consistency, at, ReadKeys::One(&key), timeout).await?;
+                let snapshot = if at.is_some() { snapshot.hiding(expired_upto) } else { snapshot };
                 self.get(index, snapshot, key).await?
             }
             BatchAction::LockKeys(name, part) => {
@@ -348,9 +365,10 @@ impl BatchContext {
                 Box::pin(self.lock_keys(index, snapshot, name, part)).await?
             }
             BatchAction::Snapshot => {
-                let revision =
-                    self.snapshot(consistency, at, ReadKeys::All, timeout).await?.revision().0;
-                ResultLine::new(index, Reply::Snapshot { revision })
+                let snapshot = self.snapshot(consistency, at, ReadKeys::All, timeout).await?;
+                let revision = snapshot.revision().0;
+                let expired_upto = snapshot.expired_upto();
+                ResultLine::new(index, Reply::Snapshot { revision, expired_upto })
             }
             BatchAction::Committed => {
                 let missing = || Problem::bad_request("`committed` needs `idempotency`");

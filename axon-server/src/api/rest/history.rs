@@ -52,7 +52,7 @@ pub(crate) async fn history(call: Arc<Call>, request: Request) -> Answer {
 
     call.authorize_read(KeyRange::key(&key)).await?;
     call.reserve_page().await?;
-    let snapshot = freshness.snapshot(&call, ReadKeys::None).await?;
+    let snapshot = freshness.snapshot(&call, ReadKeys::One(&key)).await?;
     let revision = snapshot.revision();
     let applied_index = snapshot.applied_index();
 
@@ -90,13 +90,14 @@ pub(crate) async fn revision(call: Arc<Call>, request: Request) -> Answer {
     }
 
     let snapshot = freshness.snapshot(&call, ReadKeys::None).await?;
+    let drops_history = !call.cluster.keeps_history();
     let read = move || {
         let revision = match time {
             Some(time) => snapshot.revision_at(time)?,
             None => snapshot.revision(),
         };
         let time = snapshot.time_of(revision)?.map(kv::millis);
-        Ok::<_, Error>(kv::RevisionTime { revision, time })
+        Ok::<_, Error>(kv::RevisionTime { revision, time, drops_history })
     };
     Ok(json(&call.cluster.scan(read).await?))
 }

@@ -100,7 +100,9 @@ pub(crate) async fn import(call: Arc<Call>, request: Request) -> Answer {
     if !query.dry_run && !values.is_empty() {
         let puts =
             values.iter().map(|(key, new)| Op::put_expiring(key, new.value.clone(), new.expiry));
-        revision = store.txn().then(puts).commit().await?.revision;
+
+        // Lenient, so that a new key has no expiry to keep, and is permanent.
+        revision = store.lenient().txn().then(puts).commit().await?.revision;
 
         // A repeated request reports what the first one did. If that can no longer be read, the
         // import has still succeeded.

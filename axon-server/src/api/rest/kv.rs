@@ -17,7 +17,7 @@ use crate::wire;
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use axon_core::serve::{PageOptions, ReadKeys};
-use axon_core::{KeyRange, KeyValue};
+use axon_core::{KeyRange, KeyValue, ReadConsistency};
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, TRAILER};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
@@ -162,7 +162,7 @@ pub(crate) async fn delete_text(call: Arc<Call>, request: Request) -> Answer {
 )]
 pub(crate) async fn list_text(call: Arc<Call>, _: Request) -> Answer {
     call.reserve_page().await?;
-    let snapshot = call.local_snapshot().await?;
+    let snapshot = call.cluster.snapshot(ReadConsistency::Local, ReadKeys::All).await?;
     let revision = snapshot.revision();
     let applied_index = snapshot.applied_index();
 

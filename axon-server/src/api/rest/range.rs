@@ -134,6 +134,9 @@ struct ListParams {
     delimiter: Option<Bytes>,
     /// Truncates each value to this many bytes and adds its size.
     preview: Option<usize>,
+    /// With `revision`: what a `snapshot` of `/v1/batch` has returned, so that the read leaves out
+    /// the same expired keys.
+    expired_upto: Option<u64>,
     #[param(ignore)]
     freshness: Freshness,
 }
@@ -152,6 +155,7 @@ impl ListParams {
             count_only: params.flag("count_only")?,
             delimiter: params.bytes("delimiter")?,
             preview: params.number("preview")?.map(|bytes| bytes as usize),
+            expired_upto: params.number("expired_upto")?,
             freshness: Freshness::take(&mut params)?,
         };
         params.finish()?;
@@ -164,6 +168,10 @@ impl ListParams {
     fn reject_conflicts(&self) -> Result<(), Problem> {
         if self.preview.is_some() && self.keys_only {
             return Err(invalid("preview", "cannot be combined with `keys_only`"));
+        }
+
+        if self.expired_upto.is_some() && self.freshness.revision.is_none() {
+            return Err(invalid("expired_upto", "needs `revision`"));
         }
 
         if self.delimiter.as_ref().is_some_and(Bytes::is_empty) {
@@ -211,10 +219,12 @@ impl ListParams {
     fn query(&self, call: &Call) -> Result<Query, Problem> {
         let store = call.store.with_consistency(self.freshness.consistency());
 
-        let whole_range = store.range(self.keys.range()?);
+        let range = self.keys.range()?;
         let mut query = match self.freshness.revision {
-            Some(revision) => whole_range.at(revision),
-            None => whole_range.read_only(),
+            Some(revision) => {
+                store.hiding(revision, self.expired_upto.unwrap_or(0)).range(range).at(revision)
+            }
+            None => store.range(range).read_only(),
         };
 
         if let Some(items) = self.limit {
@@ -303,7 +313,10 @@ async fn count(call: &Call, params: ListParams) -> Answer {
 async fn ndjson(call: &Arc<Call>, params: ListParams) -> Answer {
     let reason = "is not supported for NDJSON, which streams all items";
     params.reject_paging(reason)?;
-    reject_given(&[("count_only", params.count_only)], reason)?;
+    reject_given(
+        &[("count_only", params.count_only), ("expired_upto", params.expired_upto.is_some())],
+        reason,
+    )?;
     let range = params.keys.range()?;
 
     call.reserve_page().await?;

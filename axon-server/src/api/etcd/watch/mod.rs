@@ -19,7 +19,7 @@ use super::status::GrpcStatus;
 use crate::net::Permit;
 use crate::service::Call;
 use crate::wire::problem::Problem;
-use axon_core::serve::ProgressRequester;
+use axon_core::serve::{ProgressRequester, ReadKeys};
 use axon_core::{Error, KeyRange, Revision, WatchChange, WatchEvent, Watcher};
 use axum::body::Body;
 use axum::http::Response;
@@ -219,7 +219,7 @@ impl WatchStream {
             self.create(request).await?;
         } else if let Some(WatchCancelRequest { watch_id }) = request.cancel_request {
             if self.watches.contains_key(&watch_id) {
-                let at = self.call.reported_snapshot().await?.revision();
+                let at = self.call.reported_snapshot(ReadKeys::None).await?.revision();
                 let compact_revision = 0;
                 self.cancel(watch_id, at, compact_revision);
             }
@@ -268,7 +268,7 @@ impl WatchStream {
     /// Creates a watch. If that fails, only this watch is rejected, unless the replica cannot serve
     /// any.
     async fn create(&mut self, request: WatchCreateRequest) -> Result<(), GrpcStatus> {
-        let newest = self.call.reported_snapshot().await?.revision();
+        let newest = self.call.reported_snapshot(ReadKeys::None).await?.revision();
         let (range, memory) = match self.admit(&request).await {
             Ok(admitted) => admitted,
             Err(reason) => {
@@ -368,7 +368,7 @@ impl WatchStream {
 
     /// Lets the stream report its progress once all watches have reached the current revision.
     async fn request_progress(&mut self) -> Result<(), GrpcStatus> {
-        let newest = self.call.reported_snapshot().await?.revision();
+        let newest = self.call.reported_snapshot(ReadKeys::None).await?.revision();
 
         self.feeds.set_barrier(newest, self.watches.keys().copied().collect());
         self.hold_until = Instant::now() + HOLD_MAX;

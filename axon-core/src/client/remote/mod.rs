@@ -6,35 +6,37 @@
 //! Each read passes a function that converts the response. It runs within the attempt, so a
 //! malformed response counts as a failure of that node, and the next one is tried.
 
+mod writes;
+
 use super::attempts::{Idempotence, Retried};
 use super::failover::{CallAttempt, NodePool};
 use super::http::HttpRequest;
 use super::target::{RequestTarget, encoded, time_parameter};
 use super::watch::Subscription;
-use crate::error::{Error, ErrorOutcome, Rejection};
+use crate::error::{Error, Rejection};
 use crate::runtime::TaskRuntime;
 use crate::session::Session;
 use crate::store::undo::Start;
 use crate::store::{
-    Backend, Contention, Counted, Deadline, IdempotencyKey, KeyValueStream, KeyVersion, LeaseOp,
-    LeaseStatus, Listing, Page, PlannedUndo, QueuePart, RangeRead, ReadConsistency, ReadOptions,
-    StoredCommit, Undo, WatchStart, Watcher, Write, WriteRequest, WriteResult,
+    Backend, Contention, Counted, IdempotencyKey, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
+    Listing, Page, PinnedState, PlannedUndo, QueuePart, RangeRead, ReadConsistency, ReadOptions,
+    StoredCommit, Undo, WatchStart, Watcher, WriteRequest, WriteResult,
 };
-use crate::types::{KeyValue, LeaseId, Revision, SessionId, key_bytes};
+use crate::types::{KeyRange, KeyValue, LeaseId, Revision, SessionId, key_bytes};
 use crate::watch::{Interest, WatchEvent};
 use crate::wire;
-use crate::wire::batch::{BatchAction, BatchCall, NewSession, Reply};
+use crate::wire::batch::{BatchAction, BatchCall, Reply};
 use crate::wire::kv::{self, Envelope, Folder, HistoryEntry};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
-use hyper::Method;
 use serde::de::DeserializeOwned;
 use std::fmt::{self, Display};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 
 type Result<T> = std::result::Result<T, Error>;
 
@@ -75,20 +77,6 @@ impl Remote {
         let session = Session::new(SessionId::CLIENT_WINDOW);
         let writes = Semaphore::new(SessionId::CLIENT_WINDOW as usize);
         Self { nodes, session, writes, contention: Contention::default(), runtime }
-    }
-
-    /// Waits until another write may be sent. Cancel safe.
-    async fn admit(&self, deadline: Deadline) -> Result<SemaphorePermit<'_>> {
-        // Nearly all writes need not wait, and so need no timer.
-        if let Ok(permit) = self.writes.try_acquire() {
-            return Ok(permit);
-        }
-
-        let waiting = tokio::time::timeout(deadline.left_to_queue(), self.writes.acquire());
-        match Box::pin(waiting).await {
-            Ok(permit) => Ok(permit.expect("the semaphore is never closed")),
-            Err(_) => Err(Error::queue_full()),
-        }
     }
 
     /// Records that the client has seen `revision`, and returns it.
@@ -139,18 +127,9 @@ impl Remote {
         BatchCall {
             consistency: consistency.unwrap_or_default(),
             at: options.at,
+            expired_upto: options.expired_upto,
             ..BatchCall::new(action)
         }
-    }
-
-    /// Returns the revision that `options` select.
-    async fn revision(&self, options: ReadOptions) -> Result<Revision> {
-        let convert = |reply| match reply {
-            Reply::Snapshot { revision } => Ok(self.observe(Revision(revision))),
-            _ => Err("not a revision".into()),
-        };
-        let call = self.read_call(options, BatchAction::Snapshot);
-        self.call(&call, options.timeout, convert).await.result
     }
 
     /// Sends a request that may be repeated, and returns what `convert` makes of the response.
@@ -173,6 +152,12 @@ impl Remote {
     fn read_target(&self, path: impl Display, options: ReadOptions) -> RequestTarget {
         let target = RequestTarget::new(path).with_some("revision", options.at);
         target.with_some("min_revision", self.min_revision(options))
+    }
+
+    /// Returns the target for a read of the keys in `range`.
+    fn range_target(&self, range: &KeyRange, options: ReadOptions) -> RequestTarget {
+        let target = self.read_target("/v1/kv", options).with_range(range);
+        target.with_some("expired_upto", NonZeroU64::new(options.expired_upto))
     }
 
     /// Applies `op` to one lease, and returns its status: `None` if it has ended.
@@ -200,26 +185,6 @@ impl Remote {
             status => status,
         }
     }
-
-    /// Opens a session for the writes of this client.
-    async fn open_session(&self, timeout: Duration) -> Result<SessionId> {
-        let convert = |NewSession { session }| {
-            u64::from_str_radix(&session, 16).map(SessionId).map_err(|error| error.to_string())
-        };
-        let request = HttpRequest::to(Method::POST, "/v1/sessions", Bytes::new());
-
-        self.fetch(request, timeout, convert).await.map_err(|mut error| {
-            // The caller gets this error for its write, which was not sent. Whether a session was
-            // opened does not matter to it.
-            if let Error::NoLeader { outcome }
-            | Error::NoQuorum { outcome, .. }
-            | Error::Timeout { outcome, .. } = &mut error
-            {
-                *outcome = ErrorOutcome::NotApplied;
-            }
-            error
-        })
-    }
 }
 
 fn convert_all<D, T>(documents: Vec<D>, convert: impl Fn(D) -> Converted<T>) -> Converted<Vec<T>> {
@@ -245,59 +210,7 @@ impl Backend for Remote {
     }
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
-        let WriteRequest { write, idempotency_key, lock_id, timeout, .. } = request;
-
-        // A transaction takes a number for each operation: see `SessionId::CLIENT_WINDOW`.
-        let sequence_numbers = match &write {
-            Write::Txn(txn) => txn.operations().max(1) as u64,
-            _ => 1,
-        };
-        let is_revoke = matches!(write, Write::RevokeLease(_));
-        let mut call =
-            BatchCall { idempotency_key, lock_id, ..BatchCall::new(BatchAction::Write(write)) };
-
-        let deadline = Deadline::after(timeout);
-        let _permit = self.admit(deadline).await?;
-
-        // An expired session is replaced, once.
-        for _ in 0..2 {
-            let open = || self.open_session(deadline.left());
-            let ticket =
-                self.session.ticket(sequence_numbers, deadline.left_to_queue(), open).await?;
-            deadline.check()?;
-
-            call.id = Some(ticket.id);
-            let Retried { result, was_repeated } =
-                self.call(&call, deadline.left(), Reply::into_written).await;
-
-            match result {
-                // No attempt was applied, so a new id cannot duplicate the write.
-                Ok(WriteResult::SessionExpired) if !was_repeated => {
-                    self.session.forget(ticket.id.session);
-                }
-                // An earlier attempt may have been applied, and its outcome is gone.
-                Ok(WriteResult::SessionExpired) | Err(Error::RequestExpired) => {
-                    self.session.forget(ticket.id.session);
-                    break;
-                }
-                Ok(result) => {
-                    if let Some(revision) = result.revision() {
-                        self.observe(revision);
-                    }
-                    return Ok(result);
-                }
-                // A node cannot authorize the repetition of a revoke that was applied. The lease
-                // is gone either way, so the outcome is not in doubt.
-                Err(Error::Indeterminate { cause })
-                    if is_revoke
-                        && matches!(*cause, Error::Rejected(Rejection::LeaseNotFound { .. })) =>
-                {
-                    return Err(*cause);
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Err(Error::RequestExpired)
+        self.write_once(request).await
     }
 
     async fn compact(&self, options: ReadOptions, revision: Revision) -> Result<()> {
@@ -306,9 +219,21 @@ impl Backend for Remote {
         self.nodes.fetch(&request, options.timeout).await.map(drop)
     }
 
-    async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<(Revision, Arc<dyn Backend>)> {
+    async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<PinnedState> {
         // Nodes hold nothing for a client. Each later read names the revision instead.
-        Ok((self.revision(options).await?, self))
+        let convert = |reply| {
+            let Reply::Snapshot { revision, expired_upto } = reply else {
+                return Err("not a revision".into());
+            };
+            let revision = self.observe(Revision(revision));
+            Ok(PinnedState {
+                revision,
+                expired_upto: expired_upto.unwrap_or(0),
+                backend: self.clone(),
+            })
+        };
+        let call = self.read_call(options, BatchAction::Snapshot);
+        self.call(&call, options.timeout, convert).await.result
     }
 
     async fn get(&self, options: ReadOptions, key: &[u8]) -> Result<Option<KeyValue>> {
@@ -329,8 +254,7 @@ impl Backend for Remote {
     ) -> Result<Listing> {
         let delimiter = if delimiter.is_empty() { None } else { Some(encoded(&delimiter)) };
         let target = self
-            .read_target("/v1/kv", options)
-            .with_range(&read.range)
+            .range_target(&read.range, options)
             .with("limit", read.limit)
             .with("limit_bytes", read.bytes_max)
             .with("reverse", read.reverse)
@@ -376,11 +300,11 @@ impl Backend for Remote {
             };
             range = rest;
             options.at = Some(revision);
+            options.expired_upto = cursor.expired_upto;
         }
 
         let target = self
-            .read_target("/v1/kv", options)
-            .with_range(&range)
+            .range_target(&range, options)
             .with("count_only", true)
             .with("skip_locks", read.skip_locks);
         let convert = |page: kv::Page| {
@@ -425,7 +349,7 @@ impl Backend for Remote {
         let mut start_revision = None;
         let first_revision = match start {
             WatchStart::NextChange => {
-                Some(start_revision.insert(self.revision(options).await?).next())
+                Some(start_revision.insert(self.clone().pin(options).await?.revision).next())
             }
             WatchStart::From(from) => Some(from),
             WatchStart::InitialState => None,

@@ -1,19 +1,51 @@
-//! Finds the values that JSON writes as `null`, although `null` is read as something else.
+//! Finds out what the JSON of a value does not show: which `null` is read back as something else,
+//! and which strings are the tags of enums.
 
 use serde::ser::{self, Error as _, Serialize};
 use serde_json::Error;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 
 type Result<T = ()> = std::result::Result<T, Error>;
 
-/// A serializer that writes nothing, and fails at a float that is not finite, and at a `Some` of
-/// what is `null` itself.
-#[derive(Clone, Copy, Default)]
-pub(super) struct NullCheck {
-    /// Whether the value is the content of a `Some`.
-    is_in_some: bool,
+/// The JSON of the tags of internally and adjacently tagged enums.
+pub(super) type Tags = BTreeSet<String>;
+
+/// Fails at a float that is not finite, and at a `Some` of what is `null` itself.
+pub(super) fn check_nulls(value: &impl Serialize) -> Result {
+    value.serialize(Inspector { is_in_some: false, tags: None })
 }
 
-impl NullCheck {
+pub(super) fn tags(value: &impl Serialize) -> Result<Tags> {
+    let tags = RefCell::default();
+    value.serialize(Inspector { is_in_some: false, tags: Some(&tags) })?;
+    Ok(tags.into_inner())
+}
+
+/// A serializer that writes nothing.
+#[derive(Clone, Copy)]
+struct Inspector<'a> {
+    /// Whether the value is the content of a `Some`.
+    is_in_some: bool,
+    tags: Option<&'a RefCell<Tags>>,
+}
+
+impl From<Inspector<'_>> for () {
+    fn from(_: Inspector<'_>) {}
+}
+
+impl Inspector<'_> {
+    fn inspect_part<T: Serialize + ?Sized>(self, value: &T, is_key: bool) -> Result {
+        // serde passes a tag in one of two types, which a field of a struct cannot have.
+        if let Some(tags) = self.tags.filter(|_| !is_key) {
+            let name = std::any::type_name::<T>();
+            if name == "str" || name.ends_with("::AdjacentlyTaggedEnumVariant") {
+                tags.borrow_mut().insert(serde_json::to_string(value)?);
+            }
+        }
+        value.serialize(Self { is_in_some: false, ..self })
+    }
+
     fn check_null(self) -> Result {
         if self.is_in_some {
             return Err(Error::custom("JSON cannot tell `Some` of an empty value from `None`"));
@@ -28,12 +60,12 @@ impl NullCheck {
 macro_rules! accept {
     ($($method:ident($($argument:ty),*) -> $output:ty;)*) => {$(
         fn $method(self, $(_: $argument),*) -> Result<$output> {
-            Ok(<$output>::default())
+            Ok(self.into())
         }
     )*};
 }
 
-impl ser::Serializer for NullCheck {
+impl ser::Serializer for Inspector<'_> {
     type Ok = ();
     type Error = Error;
     type SerializeSeq = Self;
@@ -93,7 +125,7 @@ impl ser::Serializer for NullCheck {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
-        value.serialize(Self { is_in_some: true })
+        value.serialize(Self { is_in_some: true, ..self })
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result {
@@ -107,7 +139,7 @@ impl ser::Serializer for NullCheck {
         _: &'static str,
         value: &T,
     ) -> Result {
-        value.serialize(Self::default())
+        value.serialize(Self { is_in_some: false, ..self })
     }
 }
 
@@ -115,12 +147,12 @@ impl ser::Serializer for NullCheck {
 /// its methods that take a value. A type in parentheses is that of the field name before the value.
 macro_rules! check_each {
     ($($compound:ident: $($method:ident($($name:ty)?)),+;)*) => {$(
-        impl ser::$compound for NullCheck {
+        impl ser::$compound for Inspector<'_> {
             type Ok = ();
             type Error = Error;
 
             $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result {
-                value.serialize(Self::default())
+                self.inspect_part(value, stringify!($method) == "serialize_key")
             })+
 
             fn end(self) -> Result {
