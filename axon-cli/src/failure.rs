@@ -144,12 +144,15 @@ fn hint(error: &Error) -> Option<&'static str> {
             "run `axon du` to see what is using the space; `axon rm` still works unless another \
              program has filled the disks"
         }
+        Error::Rejected(Rejection::LockKeyDeleted) => {
+            "to break the lock, run `axon unlock NAME`; `axon rm --prefix` skips such keys"
+        }
         Error::Rejected(Rejection::NoAdminLeft) => {
             "add an administrator first; to turn authentication off, run `axon auth disable`"
         }
         Error::Rejected(Rejection::Migrating) => {
             "keep using etcd until you run `axon migrate switch`, or read Axon's copy with `axon \
-             get --local`"
+             get --local` once `axon migrate status` shows that it is complete"
         }
         Error::Rejected(Rejection::QuotaExceeded { .. }) => {
             "run `axon quota ls` to see the usage; you can still free space with `axon rm`"

@@ -1,11 +1,15 @@
 //! What commands print and how they exit, also after bad input.
 
 use crate::shell::Shell;
-use axon_core::{Op, Revision};
+use axon_core::internals::storage::builtin::DiskEngine;
+use axon_core::testing::FaultyDisk;
+use axon_core::{Cluster, Config, Op, Revision};
+use axon_server::Options;
 use axon_testkit::harness::lossy::LossyProxy;
 use axon_testkit::server::Server;
 use axon_testkit::until;
 use rustix::process::Signal;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A command, its exit code, and a part of what it prints. Each builds on those before.
@@ -373,4 +377,40 @@ async fn an_invalid_edit_can_be_corrected() {
     job.press("e\n");
     assert_eq!(job.end().await.0, 0);
     assert_eq!(shell.expect("axon get k.json", 0, "").await, "\"\"");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_unlock_breaks_a_lock() {
+    let server = Server::start().await;
+    let shell = Shell::new(server.address);
+    let lock = server.cluster.store().lock("jobs/nightly").await.unwrap();
+
+    shell.expect("axon ls jobs/nightly/ | xargs axon rm", 123, "axon unlock").await;
+    shell.expect("axon unlock jobs/nightly", 2, "--yes").await;
+    shell.expect("axon unlock jobs/nightly --token 999 --yes", 4, "token 999").await;
+    assert!(lock.txn().commit().await.unwrap().succeeded);
+
+    shell.expect("axon unlock jobs/nightly --yes", 0, "released").await;
+    lock.lost().await;
+    shell.expect("axon unlock jobs/nightly --yes", 3, "is not held").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_undo_is_offered_on_a_full_disk() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new();
+    let engine = Arc::new(DiskEngine::on(Arc::new(disk.clone()), 1 << 20));
+    let builder = Cluster::builder().data_dir(root.path()).storage(engine).init();
+    let server = Server::of(builder.start().await.unwrap(), Options::default()).await;
+    let shell = Shell::new(server.address);
+    shell.expect("for key in a b c/1; do axon put $key v; done; axon rm a", 0, "to undo").await;
+
+    let Config { disk_low_bytes, disk_reserve_bytes, .. } = Config::default();
+    disk.leave_free((disk_low_bytes + disk_reserve_bytes) * 3 / 4, 100 << 30);
+    let store = server.cluster.store();
+    until("the disk is full", async || store.put("more", "").await.err()).await;
+    for line in ["axon rm b", "axon rm --prefix c/ --yes"] {
+        let printed = shell.expect(line, 0, "deleted 1 key").await;
+        assert!(!printed.contains("to undo") && printed.contains("undo may fail"), "{printed}");
+    }
 }

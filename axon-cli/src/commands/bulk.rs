@@ -1,6 +1,7 @@
 //! What the commands on many keys share: a preview, and a [`BulkWriter`] that changes any number of
 //! keys in transactions and keeps track of what was written.
 
+use super::undo_offer::UndoOffer;
 use crate::connection::Axon;
 use crate::failure::{Failure, FailureCode, Result};
 use crate::values::{Raw, counted, quoted};
@@ -28,6 +29,7 @@ pub struct BulkWriter<'a> {
     bar: ProgressBar,
     /// The user who writes, if the cluster has users.
     user: Option<String>,
+    undo: UndoOffer<'a>,
     next: PendingBatch,
     /// The number of keys that the committed batches have written.
     pub written: u64,
@@ -75,6 +77,7 @@ impl<'a> BulkWriter<'a> {
             verb,
             bar,
             user,
+            undo: UndoOffer::ask(axon).await?,
             next: PendingBatch::default(),
             written: 0,
             committed: None,
@@ -200,9 +203,9 @@ impl<'a> BulkWriter<'a> {
             return String::new();
         };
         let is_known = outcome == BulkOutcome::Known;
-        let command = format!("{} undo {first}", self.axon.command);
-        if is_known && first == last {
-            return format!("\nto undo: {command}");
+        let offer = self.undo.line(first);
+        if !self.undo.is_possible || (is_known && first == last) {
+            return format!("\n{offer}");
         }
 
         // Others may have written between the batches, so select by user and prefix as well.
@@ -211,9 +214,8 @@ impl<'a> BulkWriter<'a> {
             Some(user) => format!(" --user {}", quoted(user.as_bytes())),
             None => String::new(),
         };
-        let line = |prefix: &Bytes| {
-            format!("\nto undo: {command} --until {until}{user} --prefix {}", quoted(prefix))
-        };
+        let line =
+            |prefix: &Bytes| format!("\n{offer} --until {until}{user} --prefix {}", quoted(prefix));
         let lines: String =
             self.taken_prefix.iter().chain(&self.written_prefix).map(line).collect();
 
@@ -299,7 +301,7 @@ pub async fn preview_query(
     if count == 0 && lock_keys > 0 {
         return Err(FailureCode::Absent
             .because("the only matching keys belong to locks or elections")
-            .hint("to break a lock, find its key with `axon ls`, and delete that key by name"));
+            .hint("to break a lock, run `axon unlock NAME`"));
     }
     report_skipped_locks(lock_keys);
 

@@ -4,6 +4,7 @@ use super::bulk::{
     BulkWriter, check_scope, is_past_deadline, may_have_expired, preview_query, report_skipped,
 };
 use super::scope::{absent_without_prefix, none_below};
+use super::undo_offer::UndoOffer;
 use crate::connection::{Axon, Consent};
 use crate::failure::{FailureCode, Result};
 use crate::values::{self, Moment, Raw, counted, key_text};
@@ -19,7 +20,7 @@ use std::ops::Bound;
 /// Delete keys
 ///
 /// A prefix with up to about 40,000 keys is deleted atomically. Larger prefixes are deleted in
-/// batches. The keys of locks and elections are deleted only if you name them individually.
+/// batches. The keys of locks and elections are never deleted; use `axon unlock` for those.
 #[derive(Args)]
 pub struct Remove {
     /// The keys to delete
@@ -68,6 +69,8 @@ impl Remove {
             return Ok(());
         }
 
+        let undo = UndoOffer::ask(axon).await?;
+
         // Try one atomic delete first. It may cost too much, or not fit on a small, full disk.
         let advice = "the keys may have been deleted: check with `axon ls`";
         let atomic = interrupt::writing(advice, async {
@@ -77,7 +80,7 @@ impl Remove {
             }
         });
         match atomic.await? {
-            Some(done) => report_deleted(axon, done.deleted, done.revision),
+            Some(done) => report_deleted(axon, &undo, done.deleted, done.revision),
             None => remove_in_batches(axon, KeyRange::prefix(prefix), count).await,
         }
     }
@@ -89,6 +92,7 @@ async fn remove_keys(axon: &Axon, mut keys: Vec<Raw>) -> Result {
     keys.sort_by(|one, other| one.0.cmp(&other.0));
     keys.dedup();
 
+    let undo = UndoOffer::ask(axon).await?;
     let ops = keys.iter().map(Op::delete);
     let done = axon.write_once(async |store| store.txn().then(ops).commit().await).await?;
 
@@ -101,7 +105,7 @@ async fn remove_keys(axon: &Axon, mut keys: Vec<Raw>) -> Result {
 
     let deleted = keys.len() - missing.len();
     if deleted > 0 {
-        report_deleted(axon, deleted as u64, done.revision)?;
+        report_deleted(axon, &undo, deleted as u64, done.revision)?;
     }
     match missing.first() {
         Some(key) => Err(absent_without_prefix(key)),
@@ -135,11 +139,11 @@ async fn remove_in_batches(axon: &Axon, mut range: KeyRange, count: u64) -> Resu
     }
 }
 
-fn report_deleted(axon: &Axon, deleted: u64, revision: Revision) -> Result {
+fn report_deleted(axon: &Axon, undo: &UndoOffer<'_>, deleted: u64, revision: Revision) -> Result {
     let undo = if deleted > 0 {
         // `undo` needs `--partial` for a revision with more keys than one transaction can change.
         let partial = if deleted > OPERATIONS_MAX as u64 { " --partial" } else { "" };
-        format!("\nto undo: {} undo {revision}{partial}", axon.command)
+        format!("\n{}", undo.line(format_args!("{revision}{partial}")))
     } else {
         String::new()
     };

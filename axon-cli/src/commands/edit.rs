@@ -68,7 +68,8 @@ impl EditArgs {
         };
 
         let advice = "the value may have been stored: check with `axon history`";
-        let put = axon.store.put_if(&self.key, expected, new).expiry(Expiry::Keep);
+        let expiry = if expected == Expect::Absent { Expiry::Never } else { Expiry::Keep };
+        let put = axon.store.put_if(&self.key, expected, new).expiry(expiry);
         let swap = interrupt::writing(advice, put).await?;
         if matches!(swap, Swap::Done(_)) {
             file.disable_cleanup(false);

@@ -1,6 +1,7 @@
 //! `history`, `diff` and `undo`.
 
 use super::scope::{ScopeArgs, absent, absent_without_prefix};
+use super::undo_offer::UndoOffer;
 use crate::connection::{Axon, Consent, ConsistencyArgs};
 use crate::failure::{FailureCode, Result};
 use crate::interrupt;
@@ -324,6 +325,7 @@ impl UndoChanges {
 
 /// Applies `plan`, and reports and returns what was done.
 async fn apply(axon: &Axon, plan: UndoPlan) -> Result<UndoPlan> {
+    let undo = UndoOffer::ask(axon).await?;
     let planned_at = plan.revision;
     let advice =
         "some of the keys may have been restored; run the command again to restore the rest";
@@ -337,7 +339,7 @@ async fn apply(axon: &Axon, plan: UndoPlan) -> Result<UndoPlan> {
     // An undo may take several revisions, of which `axon undo` would then take back only the last.
     // It is known to be a single one only if that directly follows the plan.
     if revision == planned_at.next() && !done.restore.is_empty() {
-        terminal::say(format_args!("to undo: {} undo {revision}", axon.command));
+        terminal::say(undo.line(revision));
     }
     Ok(done)
 }

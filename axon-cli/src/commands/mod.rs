@@ -26,6 +26,8 @@ mod quota;
 mod scope;
 mod syntax;
 mod top;
+mod undo_offer;
+mod unlock;
 mod upgrade;
 mod watch;
 
@@ -94,6 +96,7 @@ enum CliCommand {
     Diff(history::Diff),
     Undo(history::UndoChanges),
     Lock(lock::LockArgs),
+    Unlock(unlock::Unlock),
     Elect(lock::Elect),
     Leader(lock::LeaderArgs),
     #[command(subcommand)]
@@ -183,6 +186,7 @@ impl Cli {
             }
             CliCommand::Undo(args) => args.run(&connect().await?).await,
             CliCommand::Lock(args) => args.run(&connect().await?).await,
+            CliCommand::Unlock(args) => args.run(&connect().await?).await,
             CliCommand::Elect(args) => args.run(&connect().await?).await,
             CliCommand::Leader(args) => args.run(&connect().await?).await,
             CliCommand::Lease(args) => args.run(&connect().await?).await,
