@@ -55,7 +55,7 @@ test('an undo neither releases a lock nor takes it again', async ({ page, cluste
 
 	await page.goto(`/data?key=${encodeURIComponent(key)}`);
 	await detail(page).getByRole('button', { name: 'Delete' }).click();
-	await page.getByRole('button', { name: 'Delete key' }).click();
+	await page.getByRole('button', { name: 'Break lock' }).click();
 	await expect(page.getByText(/^Deleted /)).toBeVisible();
 	await expect(page.getByRole('button', { name: 'Undo' })).toHaveCount(0);
 	expect(await cluster.get(key)).toBeNull();

@@ -18,7 +18,7 @@ export function encodeText(bytes: Uint8Array): { text: string; encoding: Encodin
 		: { text, encoding: undefined };
 }
 
-function toBase64(bytes: Uint8Array): string {
+export function toBase64(bytes: Uint8Array): string {
 	// In chunks: the number of arguments of a call is limited.
 	const PART = 0x8000;
 	let binary = '';

@@ -110,7 +110,7 @@ describe('a failure', () => {
 			expect(await failure(raw(method, '/x'))).toMatchObject({
 				status: 0,
 				code: 'unreachable',
-				retryable: true,
+				retryable: outcome === null,
 				outcome
 			});
 		}

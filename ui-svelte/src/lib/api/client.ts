@@ -199,8 +199,8 @@ function noResponse(method: Method, cause: unknown, timeoutMs: number | null): A
 		status: 0,
 		code: timedOut ? 'timeout' : 'unreachable',
 		message: timedOut ? `No response within ${seconds} s.` : 'The server is not responding.',
-		retryable: true,
 		// A request without a response may have been applied.
+		retryable: !isWrite(method),
 		outcome: isWrite(method) ? 'unknown' : null,
 		cause
 	});

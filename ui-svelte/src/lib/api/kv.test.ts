@@ -87,13 +87,23 @@ describe('a key', () => {
 		expect(headers().get('if-match')).toBeNull();
 	});
 
+	it('keeps its expiry, unless it is new and has none', async () => {
+		answer({ revision: 4, previous_revision: 3 });
+		await putKey(bytes('a'), binary, { ifMatch: 3 });
+		expect(requested()).toBe('/v1/kv/a?lease=keep');
+
+		answer({ revision: 5, previous_revision: null });
+		await putKey(bytes('b'), binary, { ifNoneMatch: '*' });
+		expect(requested()).toBe('/v1/kv/b');
+	});
+
 	it('named "." or ".." is written in a transaction, since browsers remove it from paths', async () => {
 		answer({ succeeded: true, revision: 7, results: [{ put: { mod_revision: 7, version: 1 } }] });
 		await putKey(bytes('..'), bytes('x'), { ifNoneMatch: '*' });
 		expect(requested()).toBe('/v1/txn');
 		expect(JSON.parse(String(fetched.mock.lastCall?.[1]?.body))).toEqual({
 			compare: [{ key: '..', target: 'version', op: '=', version: 0 }],
-			success: [{ put: { key: '..', value: 'x', lease: 'keep' } }],
+			success: [{ put: { key: '..', value: 'x' } }],
 			failure: [{ get: { key: '..' } }]
 		});
 		answer({

@@ -1,7 +1,7 @@
 // Keys and values. The interface is bytes; only this module knows how they are encoded.
 
 import { backOff } from './backoff';
-import { decodeText, encodeText } from './base64';
+import { decodeText, encodeText, toBase64 } from './base64';
 import { ApiError, parse, percentEncode, randomId, raw, request } from './client';
 import { sse, type Closable } from './sse';
 import type {
@@ -295,7 +295,8 @@ export async function putKey(
 ): Promise<Put> {
 	const { ttl, expires_at, lease = 'keep' } = options;
 	const expiry = expires_at === undefined ? { lease } : { expires_at };
-	const keep = ttl === undefined ? expiry : {};
+	const hasNothingToKeep = options.ifNoneMatch && expires_at === undefined && lease === 'keep';
+	const keep = ttl === undefined && !hasNothingToKeep ? expiry : {};
 	if (hasNoPath(key)) {
 		if (ttl) throw noPath('set the time to live');
 		const done = await changeOne(
@@ -324,6 +325,17 @@ export async function deleteKey(
 		return { revision, deleted: result && 'delete' in result ? result.delete.deleted : 0 };
 	}
 	return request('DELETE', keyPath(key), { headers: conditions(options) });
+}
+
+/** Deletes the key of a lock's holder or waiter, which `deleteKey` refuses to do. */
+export function breakLock(
+	key: Uint8Array,
+	options: Pick<PutOptions, 'ifMatch' | 'idempotencyKey'>
+): Promise<{ revision: number }> {
+	const start = toBase64(key);
+	const end = toBase64(Uint8Array.of(...key, 0));
+	const op: TxnOp = { delete_range_with_locks: { start, end, key_encoding: 'base64' } };
+	return changeOne(key, op, options);
 }
 
 /** Deletes the keys with a prefix under one revision. Too many keys are `too_large`. */
@@ -393,6 +405,7 @@ export type TxnOp =
 	| { put: KeyFields & ValueFields & { lease?: string; expires_at?: number } }
 	| { delete: KeyFields }
 	| { delete_range: { prefix: string; key_encoding?: 'base64' } }
+	| { delete_range_with_locks: { start: string; end: string; key_encoding: 'base64' } }
 	| { txn: TxnBody };
 
 export type TxnResult =

@@ -1,6 +1,6 @@
 <script lang="ts">
 	// Deletes one key, only if it has not changed since it was shown. The delete can be undone for 10 s.
-	import { deleteKey, newIdempotencyKey, type Entry } from '$lib/api/kv';
+	import { breakLock, deleteKey, newIdempotencyKey, type Entry } from '$lib/api/kv';
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
 	import KeyName from '$lib/keys/KeyName.svelte';
@@ -26,7 +26,8 @@
 
 	async function remove() {
 		const { key, mod_revision, queue } = entry;
-		const { revision } = await deleteKey(key, { ifMatch: mod_revision, idempotencyKey });
+		const call = queue ? breakLock : deleteKey;
+		const { revision } = await call(key, { ifMatch: mod_revision, idempotencyKey });
 		ondeleted(key);
 
 		// An undo never gives a lock back.
@@ -40,7 +41,7 @@
 	title="Delete this key?"
 	size="sm"
 	deed={{ subject: 'The key', verb: 'deleted' }}
-	confirm="Delete key"
+	confirm={entry.queue ? 'Break lock' : 'Delete key'}
 	danger
 	disabledReason={readOnlyReason({ key: entry.key })}
 	run={remove}
