@@ -80,7 +80,7 @@ async fn add(State(store): State<Store>, Path(name): Path<String>) -> Result<Str
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let scratch = tempfile::tempdir()?;
     let path = std::env::args().nth(1).map_or_else(|| scratch.path().join("data"), PathBuf::from);
-    let replica = Cluster::open(path).await?;
+    let replica = Cluster::open(&path).await?;
 
     let service =
         Router::new().route("/counters/{name}", get(read).post(add)).with_state(replica.store());
@@ -106,7 +106,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let _ = stop.send(());
     serving.await??;
-    Ok(replica.shutdown().await?)
+    replica.shutdown().await?;
+
+    let restarted = Cluster::open(&path).await?;
+    let stored = restarted.store().get(key("visits")).await?.ok_or("the counter is gone")?;
+    println!("after a restart, it is {}", parse_count(&stored.value));
+    assert_eq!(parse_count(&stored.value), 20);
+    Ok(restarted.shutdown().await?)
 }
 
 /// Calls the service over HTTP.

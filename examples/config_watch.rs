@@ -8,6 +8,7 @@
 //! Run it with `cargo run --example config_watch [directory]`.
 
 use axon_core::settings::Change;
+use axon_core::testing::TestCluster;
 use axon_core::{Cluster, Error, Revision, Store, WatchChange, WatchEvent, Watcher};
 use futures_util::StreamExt;
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use tokio::time::timeout;
 
 const PREFIX: &str = "config/";
 const DEADLINE: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The configuration as known to the service.
 struct Settings {
@@ -47,19 +49,27 @@ impl Settings {
     async fn until(&mut self, key: &str, value: &str) -> Result<usize, Error> {
         let mut received = 0;
         while self.get(key) != Some(value) {
-            let mut watcher = match self.watcher.take() {
-                Some(watcher) => watcher,
-                None => self.watch().await?,
-            };
-            let event =
-                timeout(DEADLINE, watcher.next()).await.expect("the change arrives in time");
-
-            // Without an event, the watcher has ended, and the next round starts a new one.
-            let Some(event) = event.transpose()? else { continue };
-            self.watcher = Some(watcher);
-            received += self.apply(event);
+            match timeout(DEADLINE, self.receive()).await.expect("the change arrives in time") {
+                Ok(changes) => received += changes,
+                // The replica has no leader. The next round starts a new watch.
+                Err(error) if error.is_retryable() => tokio::time::sleep(RETRY_DELAY).await,
+                Err(error) => return Err(error),
+            }
         }
         Ok(received)
+    }
+
+    /// Applies the next event. Returns the number of its changes.
+    async fn receive(&mut self) -> Result<usize, Error> {
+        let mut watcher = match self.watcher.take() {
+            Some(watcher) => watcher,
+            None => self.watch().await?,
+        };
+
+        // Without an event, the watcher has ended, and the next call starts a new one.
+        let Some(event) = watcher.next().await.transpose()? else { return Ok(0) };
+        self.watcher = Some(watcher);
+        Ok(self.apply(event))
     }
 
     /// Resumes after the last known revision, or starts with the current state.
@@ -156,7 +166,29 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     replica.shutdown().await?;
     drop((replica, store));
 
-    fall_behind(&path, values, seen).await
+    fall_behind(&path, values, seen).await?;
+    Ok(survive_a_partition().await?)
+}
+
+/// The same service on a replica that is cut off for so long that its watches end.
+async fn survive_a_partition() -> Result<(), Error> {
+    let cluster = TestCluster::start().await?;
+    cluster.store(0).put("config/limit", "100").await?;
+    let mut settings = Settings::new(cluster.store(2));
+    settings.until("config/limit", "100").await?;
+    let mut other_watcher = cluster.store(2).watch("unrelated").start().await?;
+
+    let partition = async {
+        cluster.isolate(2);
+        cluster.store(0).put("config/limit", "200").await?;
+        while let Some(Ok(_)) = other_watcher.next().await {}
+        cluster.heal().await
+    };
+    tokio::try_join!(settings.until("config/limit", "200"), partition)?;
+
+    println!("was cut off, but has {:?}", settings.values);
+    assert_eq!(settings.full_reads, 1);
+    Ok(())
 }
 
 /// The same service on a store without history: missed changes cannot be delivered later.

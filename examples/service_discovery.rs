@@ -1,42 +1,36 @@
 //! Services that find each other: an instance that dies disappears by itself.
 //!
 //! Each instance registers its name for as long as it runs, and comes back after an outage.
-//! Every instance also watches the names.
+//! Every instance also follows the names with a live view, which catches up by itself.
 //!
 //! Run it with `cargo run --example service_discovery [directory]`.
 
-use axon_core::{Cluster, Error, WatchChange, WatchEvent};
+use axon_core::{Cluster, Error};
 use axon_examples::{Lines, replica, start_processes};
-use futures_util::StreamExt;
-use std::collections::BTreeSet;
+use futures_util::TryStreamExt;
 use std::path::PathBuf;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
 /// How long an instance that has died is still listed.
 const TTL: Duration = Duration::from_secs(2);
+/// Long enough to end the watches of a replica without a leader.
+const OUTAGE: Duration = Duration::from_secs(6);
 /// Longer than a cluster needs to start on a busy machine.
 const DEADLINE: Duration = Duration::from_mins(1);
 
 /// Registers this instance, and prints the number of instances whenever they change.
 async fn serve(replica: &Cluster) -> Result<(), Error> {
-    let store = replica.store();
+    let services = replica.store().typed::<String>("services/web/");
     let name = replica.status()?.name;
-    let _registration = store.register(format!("services/web/{name}"), name, TTL).await?;
+    let _registration = services.register(&name, &name, TTL).await?;
 
-    let mut instances = BTreeSet::new();
-    let mut watcher = store.prefix("services/web/").watch().with_initial_state().start().await?;
-    while let Some(event) = watcher.next().await {
-        let WatchEvent::Batch { changes, .. } = event? else { continue };
-        for change in changes {
-            match change {
-                WatchChange::Put { key_value, .. } => instances.insert(key_value.key),
-                WatchChange::Delete { key, .. } => instances.remove(&key),
-            };
-        }
+    let instances = services.live().await?;
+    let mut changes = instances.changes();
+    loop {
         println!("{}", instances.len());
+        changes.try_next().await?;
     }
-    Ok(())
 }
 
 #[tokio::main]
@@ -52,6 +46,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     wait_for_count(&counts, 3)?;
     println!("three instances are registered");
+
+    // First one instance is paused for longer than its TTL. Then the last one loses its quorum.
+    processes[1].signal("STOP")?;
+    wait_for_count(&counts, 2)?;
+    processes[0].signal("STOP")?;
+    tokio::time::sleep(OUTAGE).await;
+
+    processes[..2].iter().try_for_each(|process| process.signal("CONT"))?;
+    wait_for_count(&counts, 3)?;
+    println!("all three are back after an outage of {OUTAGE:?}");
 
     let killed = Instant::now();
     drop(processes.remove(0));

@@ -38,6 +38,8 @@ _PROBE_HALF_LIFE = 60.0
 # The slowest upload in bytes a second.
 _UPLOAD_RATE_MIN = 65_536
 _RETRY_INTERVAL = 0.1
+# How often `Live.updates` looks for keys that have expired during an outage.
+_EXPIRY_INTERVAL = 0.25
 # A connection that was idle for longer is not used again: a firewall may have forgotten it.
 _IDLE_MAX = 2.0
 # The cluster stores an idempotency key with this prefix for ten minutes, apart from your own keys.
@@ -89,6 +91,8 @@ class Change:
     key: str
     value: str | None
     is_lock_key: bool
+    # When a key with a TTL expires, as in `time.time()`.
+    expires_at: float = math.inf
 
 
 @dataclass(frozen=True)
@@ -374,6 +378,8 @@ class Live:
         self._prefix = prefix
         self._changed = threading.Condition()
         self._values: Mapping[str, str] = MappingProxyType({})
+        self._deadlines: dict[str, float] = {}
+        self._next_deadline = math.inf
         self._fresh_until = -math.inf
         self._is_closed = False
 
@@ -389,7 +395,10 @@ class Live:
     @property
     def values(self) -> Mapping[str, str]:
         """An immutable snapshot of the latest values, all from the same revision."""
-        return self._values
+        with self._changed:
+            if time.time() >= self._next_deadline and self.stale:
+                self._drop_expired()
+            return self._values
 
     @property
     def stale(self) -> bool:
@@ -401,8 +410,8 @@ class Live:
         seen = None
         while True:
             with self._changed:
-                while self._values is seen and not self._is_closed:
-                    self._changed.wait()
+                while self.values is seen and not self._is_closed:
+                    self._changed.wait(_EXPIRY_INTERVAL)
                 if self._is_closed:
                     return
                 seen = self._values
@@ -424,7 +433,7 @@ class Live:
     def _load(self) -> Iterator[WatchEvent]:
         # A watch starts with a linearizable read, so reloading never brings back older values.
         events = _watch(self._nodes, self._prefix, None)
-        self._apply({}, next(events).changes)
+        self._apply(next(events).changes, is_reload=True)
         return events
 
     def _follow(self, events: Iterator[WatchEvent] | None) -> None:
@@ -432,7 +441,7 @@ class Live:
             try:
                 events = events or self._load()
                 if changes := next(events).changes:
-                    self._apply(dict(self._values), changes)
+                    self._apply(changes)
                 self._fresh_until = time.monotonic() + _SILENCE_MAX
             except AxonError as error:
                 if events:
@@ -441,19 +450,33 @@ class Live:
                 self._fresh_until = -math.inf
                 time.sleep(1)
 
-    def _apply(self, values: dict[str, str], changes: list[Change]) -> None:
-        for change in changes:
-            name = change.key.removeprefix(self._prefix)
-            if change.value is None or change.is_lock_key:
-                values.pop(name, None)
-            else:
-                values[name] = change.value
-
+    def _apply(self, changes: list[Change], *, is_reload: bool = False) -> None:
         with self._changed:
+            values = {} if is_reload else dict(self._values)
+            if is_reload:
+                self._deadlines.clear()
+
+            for change in changes:
+                name = change.key.removeprefix(self._prefix)
+                if change.value is None or change.is_lock_key:
+                    values.pop(name, None)
+                    self._deadlines.pop(name, None)
+                else:
+                    values[name] = change.value
+                    self._deadlines[name] = change.expires_at
+                    self._next_deadline = min(self._next_deadline, change.expires_at)
+
             self._fresh_until = time.monotonic() + _SILENCE_MAX
             if values != self._values:
                 self._values = MappingProxyType(values)
                 self._changed.notify_all()
+
+    def _drop_expired(self) -> None:
+        now = time.time()
+        self._deadlines = {name: at for name, at in self._deadlines.items() if at > now}
+        self._next_deadline = min(self._deadlines.values(), default=math.inf)
+        if len(self._deadlines) < len(self._values):
+            self._values = MappingProxyType({name: self._values[name] for name in self._deadlines})
 
 
 def _watch(nodes: _Nodes, prefix: str, after: int | None) -> Iterator[WatchEvent]:
@@ -721,7 +744,7 @@ def _url(endpoint: str, *, has_ca: bool) -> str:
 def _change(entry: Any) -> Change:
     key = _text(entry, "key", "key_encoding")
     value = _text(entry) if entry["type"] == "put" else None
-    return Change(key, value, is_lock_key="queue_bytes" in entry)
+    return Change(key, value, "queue_bytes" in entry, entry.get("expires_at", math.inf) / 1000)
 
 
 def _text(entry: Any, field: str = "value", encoding: str = "encoding") -> str:

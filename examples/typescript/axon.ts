@@ -24,6 +24,8 @@ const PROBE_HALF_LIFE = 60;
 /** The slowest upload in bytes a second. */
 const UPLOAD_RATE_MIN = 65_536;
 const RETRY_INTERVAL = 0.1;
+/** How often `Live.updates` looks for keys that have expired during an outage. */
+const EXPIRY_INTERVAL = 0.25;
 const RETRYABLE_STATUSES = [408, 429, 502, 503, 504];
 /** The cluster stores an idempotency key with this prefix for ten minutes, apart from your own. */
 const RETRY_KEY_PREFIX = 'axon-retry-';
@@ -57,7 +59,13 @@ export interface LockOptions {
 }
 
 /** A change to a key. `value` is `undefined` if the key was deleted. */
-export type Change = { key: string; value: string | undefined; isLockKey: boolean };
+export type Change = {
+	key: string;
+	value: string | undefined;
+	isLockKey: boolean;
+	/** When a key with a TTL expires, as in `Date.now()`. */
+	expiresAt?: number;
+};
 /** The changes made in one revision, or the keys that existed when the watch started. */
 export type WatchEvent = { revision: number; changes: Change[] };
 export type WatchOptions = { after?: number; signal?: AbortSignal };
@@ -76,6 +84,7 @@ type WireChange = WireValue & {
 	key: string;
 	key_encoding?: 'base64';
 	queue_bytes?: number;
+	expires_at?: number;
 };
 
 /** A failed call. `code` is one of the server's error codes, or `unavailable`. */
@@ -388,6 +397,8 @@ class Live {
 	#nodes: Nodes;
 	#prefix: string;
 	#values: ReadonlyMap<string, string> = new Map();
+	#deadlines = new Map<string, number>();
+	#nextDeadline = Infinity;
 	#freshUntil = -Infinity;
 	#closed = new AbortController();
 	#events = new EventEmitter().setMaxListeners(0);
@@ -405,6 +416,7 @@ class Live {
 
 	/** An immutable snapshot of the latest values, all from the same revision. */
 	get values(): ReadonlyMap<string, string> {
+		if (Date.now() >= this.#nextDeadline && this.stale) this.#dropExpired();
 		return this.#values;
 	}
 
@@ -417,8 +429,10 @@ class Live {
 	async *updates(): AsyncGenerator<ReadonlyMap<string, string>> {
 		let seen;
 		while (!this.#closed.signal.aborted) {
-			if (seen === this.#values) {
+			if (seen === this.values) {
+				const timer = setTimeout(() => this.#events.emit('change'), EXPIRY_INTERVAL * 1000);
 				await once(this.#events, 'change');
+				clearTimeout(timer);
 			} else {
 				seen = this.#values;
 				yield seen;
@@ -458,16 +472,32 @@ class Live {
 	}
 
 	#apply(values: Map<string, string>, changes: Change[]): void {
-		for (const { key, value, isLockKey } of changes) {
+		if (values.size === 0) this.#deadlines.clear();
+		for (const { key, value, isLockKey, expiresAt } of changes) {
 			const name = key.slice(this.#prefix.length);
 			if (value === undefined || isLockKey) values.delete(name);
 			else values.set(name, value);
+
+			if (expiresAt === undefined) this.#deadlines.delete(name);
+			else this.#deadlines.set(name, expiresAt);
+			this.#nextDeadline = Math.min(this.#nextDeadline, expiresAt ?? Infinity);
 		}
 
 		this.#freshUntil = now() + SILENCE_MAX;
 		if (isDeepStrictEqual(values, this.#values)) return;
 		this.#values = values;
 		this.#events.emit('change');
+	}
+
+	#dropExpired(): void {
+		const time = Date.now();
+		const kept = new Map(this.#values);
+		this.#nextDeadline = Infinity;
+		for (const [name, deadline] of this.#deadlines) {
+			if (deadline <= time) kept.delete(name);
+			else this.#nextDeadline = Math.min(this.#nextDeadline, deadline);
+		}
+		if (kept.size < this.#values.size) this.#values = kept;
 	}
 }
 
@@ -702,7 +732,8 @@ function toUrl(endpoint: string, ca?: string): string {
 function toChange(entry: WireChange): Change {
 	const key = toText(Buffer.from(entry.key, entry.key_encoding));
 	const value = entry.type === 'put' ? toText(decode(entry)) : undefined;
-	return { key, value, isLockKey: entry.queue_bytes !== undefined };
+	const change = { key, value, isLockKey: entry.queue_bytes !== undefined };
+	return entry.expires_at === undefined ? change : { ...change, expiresAt: entry.expires_at };
 }
 
 function toText(bytes: Buffer): string {

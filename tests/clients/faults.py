@@ -105,6 +105,18 @@ class Faults:
         self.assertEqual(states(self.holder, "config"), [{"old": "1"}, {"new": "2"}])
         self.until_each_queue_has_a_waiter()
 
+    def test_a_key_expires_in_a_view_that_is_cut_off(self):
+        self.leader.put("app/permanent", "1")
+        proxies = [Proxy(self, node) for node in self.nodes]
+        program = self.start("contender", proxies)
+        until_state(program, "config", {"permanent": "1"})
+        self.leader.call("PUT", "/v1/kv/app/session?ttl=5", b"ann")
+        until_state(program, "config", {"permanent": "1", "session": "ann"})
+
+        for proxy in proxies:
+            proxy.is_cut = True
+        until_state(program, "config", {"permanent": "1"})
+
     def test_the_clients_recover_after_the_quorum_is_lost(self):
         self.start_contenders(self.nodes)
 
