@@ -137,7 +137,6 @@ const CLEAR: &[&str] = &[
     "scalar",
     "retired",
     "alias",
-    "set",
     "unset",
     "nested",
     "flattened",
@@ -149,6 +148,7 @@ const CLEAR: &[&str] = &[
     "clear",
 ];
 const AMBIGUOUS: &[&str] = &[
+    "set",
     "push",
     "push front",
     "drop front",

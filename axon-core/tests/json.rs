@@ -119,9 +119,83 @@ fn an_untagged_variant_does_not_get_the_fields_of_another() {
 fn a_value_beyond_the_limits_is_refused() {
     let deep = format!(r#"{{"new":{}{}}}"#, "[".repeat(100_000), "]".repeat(100_000));
     assert!(edit(&deep, |_: &mut Counter| {}).is_err());
+}
 
-    let retired = |count| json!(vec![json!({ "count": 1, "retired": 1 }); count]).to_string();
-    assert!(!edit(&retired(300), |_: &mut Vec<Counter>| {}).unwrap().contains("retired"));
-    let error = edit(&retired(30_000), |_: &mut Vec<Counter>| {}).unwrap_err();
-    assert!(error.contains("too many retired fields"), "{error}");
+#[test]
+fn a_large_collection_loses_its_retired_fields_and_keeps_its_unknown_ones() {
+    let stored = json!(vec![json!({ "count": 1, "retired": 1 }); 10_000]).to_string();
+    assert!(!edit(&stored, |_: &mut Vec<Counter>| {}).unwrap().contains("retired"));
+
+    let entry = |number: u32| (number, json!({ "count": 1, "retired": 1, "new": 1 }));
+    let stored = json!((0..2_000).map(entry).collect::<BTreeMap<_, _>>()).to_string();
+    let edited = edit(&stored, |_: &mut BTreeMap<u32, Counter>| {}).unwrap();
+    assert_eq!((edited.matches("retired").count(), edited.matches("new").count()), (0, 2_000));
+}
+
+#[test]
+fn a_large_map_can_be_renamed() {
+    #[derive(Serialize, Deserialize)]
+    struct Stock {
+        #[serde(alias = "amounts")]
+        counts: BTreeMap<u32, u32>,
+    }
+
+    let amounts: BTreeMap<_, _> = (0..10_000).map(|number| (number, 1)).collect();
+    let edited = edit(&json!({ "amounts": amounts }).to_string(), |_: &mut Stock| {}).unwrap();
+    assert!(edited.starts_with(r#"{"counts":"#) && !edited.contains("amounts"));
+}
+
+#[test]
+fn an_array_with_floats_as_javascript_writes_them_keeps_its_fields() {
+    #[derive(Serialize, Deserialize)]
+    struct Line {
+        price: f64,
+    }
+
+    let stored = r#"[{"price":10,"new":1}]"#;
+    assert_eq!(edit(stored, |_: &mut Vec<Line>| {}).as_deref(), Ok(stored));
+}
+
+#[test]
+fn an_object_that_is_moved_and_changed_gets_no_fields_of_another() {
+    #[derive(Serialize, Deserialize)]
+    struct Wallet {
+        current: Counter,
+        pending: Option<Counter>,
+        names: Vec<BTreeMap<String, u8>>,
+    }
+    let promote = |wallet: &mut Wallet| {
+        wallet.current = wallet.pending.take().unwrap();
+        wallet.current.count += 10;
+    };
+
+    let with_token = |count| json!({ "count": count, "token": count });
+    let plain = |count| json!({ "count": count });
+    for (current, pending) in [(with_token(1), plain(2)), (plain(1), with_token(2))] {
+        let stored = json!({ "current": current, "pending": pending, "names": [{ "a": 1 }] });
+        let error = edit(&stored.to_string(), promote).unwrap_err();
+        assert!(error.contains(".token`"), "{error}");
+
+        // An object with other names cannot have taken its place.
+        let unrelated = |wallet: &mut Wallet| {
+            wallet.names.clear();
+            wallet.current.count += 10;
+        };
+        assert!(edit(&stored.to_string(), unrelated).unwrap().contains("token"));
+    }
+}
+
+#[test]
+fn a_field_that_was_left_out_is_not_stored_beside_its_new_name() {
+    #[derive(Serialize, Deserialize)]
+    struct Old {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        name: Option<String>,
+    }
+
+    let error = edit(r#"{"title":"x"}"#, |old: &mut Old| old.name = Some("y".into())).unwrap_err();
+    assert!(error.contains("`title`"), "{error}");
+
+    let cleared = edit(r#"{"name":"x","new":1}"#, |old: &mut Old| old.name = None);
+    assert_eq!(cleared.as_deref(), Ok(r#"{"new":1}"#));
 }

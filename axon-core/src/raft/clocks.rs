@@ -4,7 +4,6 @@ use super::engine::clock::ClusterClock;
 use super::peers::Peers;
 use crate::deadlines::CLUSTER_NEW_FOR;
 use crate::machine::clock::Stamp;
-use crate::mvcc::StateReader;
 use crate::runtime::{self, lock};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -18,32 +17,20 @@ pub(crate) struct Clocks {
     /// Cluster time, which ages sessions and the history.
     pub(crate) cluster: Arc<ClusterClock>,
     pub(crate) expiry: ExpiryClock,
-    state: StateReader,
     peers: Arc<Peers>,
 }
 
 impl Clocks {
-    pub(super) fn new(cluster: Arc<ClusterClock>, state: StateReader, peers: Arc<Peers>) -> Self {
-        Self { cluster, expiry: ExpiryClock::default(), state, peers }
+    pub(super) fn new(cluster: Arc<ClusterClock>, peers: Arc<Peers>) -> Self {
+        Self { cluster, expiry: ExpiryClock::default(), peers }
     }
 
     /// Returns the stamp for an entry that is proposed now.
     pub(super) fn stamp(&self) -> Stamp {
-        // The wall clock is read once. An entry that shows it corrected must have counted the
-        // downtime too.
-        let wall_millis = self.wall_millis();
-        self.count_missed_downtime(|| wall_millis);
-        let expiry_millis = self.expiry.now_millis();
-        Stamp { cluster_millis: self.cluster.stamp(), wall_millis, expiry_millis }
-    }
-
-    /// Advances the expiry clock if the cluster has started with a wall clock that was behind, and
-    /// that clock is right by now. Only then does it show how long the cluster was down.
-    pub(crate) fn count_missed_downtime(&self, wall_millis: impl FnOnce() -> u64) {
-        let view = self.state.view();
-        let metadata = view.metadata();
-        if metadata.wall_lag_millis > 0 && self.expiry.is_synchronized() {
-            self.expiry.advance_to(metadata.expiry_millis_at(wall_millis()));
+        Stamp {
+            cluster_millis: self.cluster.stamp(),
+            wall_millis: self.wall_millis(),
+            expiry_millis: self.expiry.now_millis(),
         }
     }
 

@@ -130,7 +130,7 @@ async fn start_core(
     let writer = Arc::new(LeaderWriter {
         raft: raft.clone(),
         disk_guard: Arc::default(),
-        clocks: Arc::new(Clocks::new(clock, raft.state.clone(), peers)),
+        clocks: Arc::new(Clocks::new(clock, peers)),
         counters: Arc::default(),
         slow_log: SlowLog::new(config),
     });

@@ -15,6 +15,7 @@ on_both_backends! {
     an_edited_element_does_not_lose_its_fields,
     a_renamed_field_is_not_stored_under_both_names,
     a_transaction_can_edit_move_or_replace_a_value,
+    a_record_that_was_overwritten_is_neither_moved_nor_edited,
     a_compare_and_swap_can_be_an_edit,
 }
 
@@ -211,6 +212,41 @@ async fn a_transaction_can_edit_move_or_replace_a_value(store: Store) {
 
     let unread = store.transact(async |tx| tx.typed(&seats).edit("1", &bob).map(drop)).await;
     assert!(unread.unwrap_err().to_string().contains("read it first"));
+}
+
+async fn a_record_that_was_overwritten_is_neither_moved_nor_edited(store: Store) {
+    let seats = store.typed::<Seat>("seats/");
+    let bob = Seat { user: "bob".into() };
+    store_json(&store, "seats/1", &anns_seat()).await;
+    seats.put("2", &bob).await.unwrap();
+
+    for (is_raw, is_moved) in [(false, false), (false, true), (true, false), (true, true)] {
+        let writing = store.transact(async |tx| {
+            let ann = tx.read(seats.range(..)).await?.remove(0).value;
+            let typed = tx.typed(&seats);
+            if is_raw {
+                tx.put("seats/1", r#"{"user":"bob"}"#);
+            } else {
+                typed.move_from(&seats.stored_key("2"), "1", &bob)?;
+            }
+
+            if is_moved {
+                typed.move_from(&seats.stored_key("1"), "2", &ann).map(drop)
+            } else {
+                typed.edit("1", &bob).map(drop)
+            }
+        });
+        assert!(writing.await.unwrap_err().to_string().contains("read it first"));
+    }
+
+    let twice = store.transact(async |tx| {
+        let typed = tx.typed(&seats);
+        let ann = typed.get("1").await?.unwrap();
+        typed.edit("1", &ann)?;
+        typed.edit("1", &ann).map(drop)
+    });
+    twice.await.unwrap();
+    assert_eq!(stored(&store, "seats/1").await, Some(anns_seat()));
 }
 
 async fn a_compare_and_swap_can_be_an_edit(store: Store) {

@@ -151,6 +151,9 @@ impl Transaction {
     /// permanent, unless you set an expiry on the returned put.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> PendingPut<'_> {
         let key = key_bytes(key);
+
+        // The value that was read is gone, so it can no longer be edited or moved.
+        self.typed_reads().by_key.remove(&key);
         let replaced = lock(&self.attempt.writes).put(key.clone(), value.into());
         PendingPut { transaction: self, key, replaced, is_typed: false }
     }

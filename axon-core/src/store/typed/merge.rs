@@ -29,7 +29,8 @@ pub enum UnknownFields {
 const WOULD_DROP: &str = "this put would drop it: keep it with `update`, `update_if`, `edit` or \
     `move_from`, or drop it with `replace` in a transaction";
 const IS_AMBIGUOUS: &str = "it is not clear where it belongs after this edit: add it to the type, \
-    collect such fields in a `#[serde(flatten)]` map, or drop them with `replace` in a transaction";
+    retire it with `#[serde(skip_serializing)]`, collect such fields in a `#[serde(flatten)]` map, \
+    or drop them with `replace` in a transaction";
 
 /// Returns `edited`, which replaces `stored`, with the fields of `stored` that `T` does not read.
 pub(super) fn encode<T>(stored: &[u8], edited: Vec<u8>, rule: UnknownFields) -> Result<Vec<u8>>
@@ -68,7 +69,7 @@ where
 }
 
 fn refusal(field: &Field<'_>, reason: &str) -> Error {
-    let path = field.parent.clone() + &field.step;
+    let path = field.path();
     let path = path.strip_prefix('.').unwrap_or(&path);
     Error::custom(format_args!("the type does not know the stored field `{path}`, and {reason}"))
 }
@@ -112,17 +113,12 @@ impl<'a> Merge<'a> {
         let as_unknown = |value: &&RawValue| self.fields.unknown.get(&address(value));
         let own_unknown = stored.values().find_map(as_unknown);
 
-        // A variant shows in its tag. Without a tag, it shows in the names of its fields.
         let is_changed = |step, old| edited.get(step).is_none_or(|new| !are_equal(old, new));
-        let has_new_tag =
-            known.iter().any(|(step, old)| self.tags.contains(old.get()) && is_changed(step, old));
-        let has_other_names = known.keys().any(|step| !edited.contains_key(step))
-            && edited.keys().any(|step| !known.contains_key(step));
-        if has_new_tag || (has_other_names && own_unknown.is_some()) {
+        if known.iter().any(|(step, old)| self.tags.contains(old.get()) && is_changed(step, old)) {
             return Err(own_unknown.unwrap_or(unknown));
         }
 
-        let is_from_alias = |value| {
+        let is_from_alias = |value: &&RawValue| {
             stored
                 .values()
                 .any(|old| self.fields.retired.contains_key(&address(old)) && are_equal(old, value))
@@ -131,13 +127,13 @@ impl<'a> Merge<'a> {
         for (step, new) in &edited {
             match (stored.get(step), known.get(step), own_unknown) {
                 (Some(old), Some(known), _) => {
-                    members.push(member(step, &self.value(old, known, new)?))
+                    members.push(member(step, &self.value(old, known, new)?));
                 }
-                // The type has filled in a default. The unknown field may be the same one under a
-                // new name, and no build could read a value that has both.
-                (None, Some(default), Some(renamed)) if !is_from_alias(default) => {
-                    if !are_equal(default, new) {
-                        return Err(renamed);
+                // The stored value lacks this field. The unknown one may be the same under a new
+                // name, and no build could read both. Or it belongs to another untagged variant.
+                (None, default, Some(unknown)) if !default.is_some_and(is_from_alias) => {
+                    if !default.is_some_and(|default| are_equal(default, new)) {
+                        return Err(unknown);
                     }
                 }
                 _ => members.push(member(step, new.get())),
@@ -161,8 +157,8 @@ fn first_in<'a>(fields: &'a Fields<'a>, value: &RawValue) -> Option<&'a Field<'a
     fields.range(inside).next().map(|(_, field)| field)
 }
 
-/// Returns a field whose object may have moved: its old content is somewhere else now, or it is
-/// removed while another object is added.
+/// Returns a field whose object may have moved, or may have been replaced by one that has: its old
+/// content is somewhere else now, or one object is removed and a similar one is added or changed.
 fn find_moved<'a>(
     unknown: &'a Fields<'a>,
     known: &RawValue,
@@ -170,23 +166,46 @@ fn find_moved<'a>(
 ) -> Option<&'a Field<'a>> {
     let before = objects("", known);
     let after = objects("", edited);
-    let has_new_object = after.keys().any(|path| !before.contains_key(path));
-    let changed = after.iter().filter(|(path, content)| before.get(*path) != Some(content));
-    let arrived: BTreeSet<_> = changed.map(|(_, content)| content).collect();
+    let removed = BTreeMap::from_iter(before.iter().filter(|(path, _)| !after.contains_key(*path)));
+    let changed = after.iter().filter(|(path, object)| before.get(*path) != Some(object));
+    let arrived: BTreeSet<_> = changed.clone().map(|(_, object)| &object.outline).collect();
 
-    unknown.values().find(|field| match (before.get(&field.parent), after.get(&field.parent)) {
-        (Some(old), new) if new != Some(old) => {
-            arrived.contains(old) || (new.is_none() && has_new_object)
-        }
-        _ => false,
+    // A removal also changes the objects around it.
+    let is_around_removal = |path: &String| {
+        ['.', '['].map(|start| format!("{path}{start}")).iter().any(|inside| {
+            let next = removed.range::<&String, _>(inside..).next();
+            next.is_some_and(|(path, _)| path.starts_with(inside))
+        })
+    };
+    let targets = BTreeMap::from_iter(changed.filter(|(path, _)| !is_around_removal(path)));
+
+    let [removed_names, target_names] = [&removed, &targets]
+        .map(|objects| BTreeSet::from_iter(objects.values().flat_map(|object| &object.names)));
+    unknown.values().find(|field| {
+        let Some(old) = before.get(&field.parent) else { return false };
+        let is_like = |names: &BTreeSet<_>| old.names.iter().any(|name| names.contains(name));
+
+        (after.get(&field.parent) != Some(old) && arrived.contains(&old.outline))
+            || (removed.contains_key(&field.parent) && is_like(&target_names))
+            || (targets.contains_key(&field.parent) && is_like(&removed_names))
     })
 }
 
-/// Returns the outline of each object in `value`, by its path.
-fn objects(path: &str, value: &RawValue) -> BTreeMap<String, String> {
-    let inner =
-        parts(value).into_iter().flat_map(|(step, part)| objects(&format!("{path}{step}"), part));
-    let own =
-        value.get().starts_with('{').then(|| (path.into(), outline(value, Detail::Unordered)));
-    inner.chain(own).collect()
+#[derive(PartialEq)]
+struct Object {
+    names: Vec<String>,
+    outline: String,
+}
+
+/// Returns each object in `value`, by its path.
+fn objects(path: &str, value: &RawValue) -> BTreeMap<String, Object> {
+    let parts = parts(value);
+    let inner = parts.iter().flat_map(|(step, part)| objects(&format!("{path}{step}"), part));
+    let mut all = BTreeMap::from_iter(inner);
+
+    if value.get().starts_with('{') {
+        let names = parts.into_keys().collect();
+        all.insert(path.into(), Object { names, outline: outline(value, Detail::Unordered) });
+    }
+    all
 }

@@ -399,11 +399,10 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
             };
             lock(&change)(&mut value)?;
 
-            match stored {
-                Some(stored) => {
-                    tx.put(key, self.encode_update(&value, &stored, Keep)?).expiry(Expiry::Keep)
-                }
-                None => drop(tx.put(key, self.encode(key, &value)?)),
+            if let Some(stored) = stored {
+                tx.put(key, self.encode_update(&value, &stored, Keep)?).expiry(Expiry::Keep);
+            } else {
+                tx.put(key, self.encode(key, &value)?);
             }
             Ok(Some(value))
         };

@@ -107,9 +107,8 @@ impl<'a, T: 'static, K: Key, C: Codec<T>> TypedTransaction<'a, T, K, C> {
         let key = self.typed.stored_key(key);
         let encoded = self.typed.encode(&key, value)?;
 
-        let mut reads = self.transaction.typed_reads();
-        reads.check_known(&key)?;
-        reads.put_types.insert(TypeId::of::<T>());
+        self.transaction.typed_reads().check_known(&key)?;
+        self.transaction.typed_reads().put_types.insert(TypeId::of::<T>());
         Ok(self.transaction.put_typed(&key, encoded))
     }
 
@@ -120,9 +119,7 @@ impl<'a, T: 'static, K: Key, C: Codec<T>> TypedTransaction<'a, T, K, C> {
     /// key would be a lock key, as with [`Typed::put`].
     pub fn replace(&self, key: impl AsKey<K>, value: &T) -> Result<PendingPut<'a>, Error> {
         let key = self.typed.stored_key(key);
-        let encoded = self.typed.encode(&key, value)?;
-        self.transaction.typed_reads().by_key.remove(&key);
-        Ok(self.transaction.put_typed(&key, encoded))
+        Ok(self.transaction.put_typed(&key, self.typed.encode(&key, value)?))
     }
 
     /// Stores `value`, which the transaction has read from `key` and changed. As with
@@ -130,11 +127,13 @@ impl<'a, T: 'static, K: Key, C: Codec<T>> TypedTransaction<'a, T, K, C> {
     ///
     /// # Errors
     /// As [`replace`](Self::replace). [`Error::Value`] if the transaction has read no value from
-    /// `key`, or if [the fields cannot be kept](Json).
+    /// `key`, or has replaced it since, or if [the fields cannot be kept](Json).
     pub fn edit(&self, key: impl AsKey<K>, value: &T) -> Result<PendingPut<'a>, Error> {
         let key = self.typed.stored_key(key);
-        let encoded = self.typed.encode_update(value, &self.value_read_from(&key)?, Keep)?;
-        Ok(self.transaction.put_typed(&key, encoded).with_default_expiry(Expiry::Keep))
+        let stored = self.value_read_from(&key)?;
+        let put = self.transaction.put_typed(&key, self.typed.encode_update(value, &stored, Keep)?);
+        self.record([stored]);
+        Ok(put.with_default_expiry(Expiry::Keep))
     }
 
     /// Like [`edit`](Self::edit), for a value that was read from the
@@ -174,7 +173,8 @@ impl<'a, T: 'static, K: Key, C: Codec<T>> TypedTransaction<'a, T, K, C> {
 
     fn value_read_from(&self, key: &Bytes) -> Result<KeyValue, Error> {
         let stored = self.transaction.typed_reads().by_key.get(key).map(|read| read.stored.clone());
-        let reason = "the transaction has read no value to edit: read it first, or use `put`";
+        let reason = "the transaction has not read this value, or has replaced it since: read it \
+                      first, or use `put`";
         stored.ok_or_else(|| Error::value(key.clone(), reason))
     }
 }

@@ -9,11 +9,13 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::value::RawValue;
 use serde_json::{Error, Result, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-/// The most bytes to decode for one value. Each field that the type reads but does not write takes
-/// about two attempts.
+/// The most bytes to decode for one value. Each retired field takes about two attempts.
 const DECODED_BYTES_MAX: usize = 256 << 20;
+/// More objects than this with the same names are the entries of a collection, and have one type.
+const SINGLE_OBJECTS_MAX: usize = 32;
 
 /// The fields or elements of a value, by their steps in a path: `.name` or `[index]`. Raw values
 /// keep the text of numbers, which may be too large or too exact for any Rust type.
@@ -25,6 +27,10 @@ pub(super) struct Field<'a> {
     pub(super) parent: String,
     pub(super) step: String,
     value: &'a RawValue,
+    /// A hash of its name and of all names in its object.
+    shape: u64,
+    /// Whether the type writes the same value under another name.
+    is_renamed: bool,
 }
 
 /// Fields by the [`address`] of their values in the stored text.
@@ -48,7 +54,7 @@ impl<'a> Unwritten<'a> {
         let mut undecided = vec![dropped_fields("", stored, Some(known))];
         let mut attempts_left = DECODED_BYTES_MAX / stored.get().len();
 
-        // Bisect, because nearly all fields are unknown, or there are few.
+        // Bisect, because nearly all fields are unknown, or there are few shapes.
         while let Some(mut fields) = undecided.pop() {
             if fields.is_empty() {
                 continue;
@@ -59,18 +65,32 @@ impl<'a> Unwritten<'a> {
 
             if ignores::<T>(stored, known, &fields) {
                 found.unknown.extend(fields.into_iter().map(|field| (address(field.value), field)));
-            } else if fields.len() > 1 {
-                undecided.extend([fields.split_off(fields.len() / 2), fields]);
-            } else if let Some(field) = fields.pop() {
-                undecided.push(dropped_fields(
-                    &(field.parent.clone() + &field.step),
-                    field.value,
-                    None,
-                ));
-                found.retired.insert(address(field.value), field);
+            } else if let Some(middle) = middle_of(&mut fields) {
+                undecided.extend([fields.split_off(middle), fields]);
+            } else {
+                let lost = fields.iter().filter(|field| !field.is_renamed);
+                let inner = lost.flat_map(|field| dropped_fields(&field.path(), field.value, None));
+                undecided.push(inner.collect());
+                found.retired.extend(fields.into_iter().map(|field| (address(field.value), field)));
             }
         }
         Ok(found)
+    }
+}
+
+impl Field<'_> {
+    pub(super) fn path(&self) -> String {
+        self.parent.clone() + &self.step
+    }
+}
+
+/// Sorts `fields` by shape, and returns where to split them; `None` if they are one field of a type.
+fn middle_of(fields: &mut [Field<'_>]) -> Option<usize> {
+    fields.sort_by_key(|field| field.shape);
+    let runs: Vec<_> = fields.chunk_by(|one, other| one.shape == other.shape).collect();
+    match runs[..] {
+        [run] => (2..=SINGLE_OBJECTS_MAX).contains(&run.len()).then_some(run.len() / 2),
+        _ => Some(runs[..runs.len() / 2].iter().map(|run| run.len()).sum()),
     }
 }
 
@@ -80,14 +100,20 @@ fn dropped_fields<'a>(
     stored: &'a RawValue,
     known: Option<&RawValue>,
 ) -> Vec<Field<'a>> {
-    let is_same = |known| outline(known, Detail::Unordered) == outline(stored, Detail::Unordered);
-    if known.is_some_and(is_same) {
+    let unordered = |value| outline(value, Detail::Unordered);
+    if known.is_some_and(|known| unordered(known) == unordered(stored)) {
         return Vec::new();
     }
 
+    let stored = parts(stored);
     let known = known.map(parts).unwrap_or_default();
+    let added = known.iter().filter(|(step, _)| !stored.contains_key(*step));
+    let added: BTreeSet<_> = added.map(|(_, value)| unordered(value)).collect();
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    let names = hasher.hash_one(Vec::from_iter(stored.keys()));
+
     let mut fields = Vec::new();
-    for (step, value) in parts(stored) {
+    for (step, value) in stored {
         // A set may have put another element in this place.
         let is_element = step.starts_with('[');
         let partner = known.get(&step).filter(|partner| !is_element || agree(value, partner));
@@ -95,7 +121,9 @@ fn dropped_fields<'a>(
         if is_element || partner.is_some() {
             fields.extend(dropped_fields(&format!("{path}{step}"), value, partner.copied()));
         } else {
-            fields.push(Field { parent: path.into(), step, value });
+            let shape = hasher.hash_one((&step, names));
+            let is_renamed = added.contains(&unordered(value));
+            fields.push(Field { parent: path.into(), step, value, shape, is_renamed });
         }
     }
     fields
@@ -103,9 +131,13 @@ fn dropped_fields<'a>(
 
 /// Reports whether the numbers and strings that two objects both have are equal.
 fn agree(one: &RawValue, other: &RawValue) -> bool {
+    // JavaScript writes `10` where serde writes `10.0`.
+    let is_same = |one: &RawValue, other: &RawValue| {
+        are_equal(one, other) || other.get().strip_suffix(".0") == Some(one.get())
+    };
     let other = parts(other);
     let mut scalars = parts(one).into_iter().filter(|(_, value)| !is_nested(value));
-    scalars.all(|(step, value)| other.get(&step).is_none_or(|other| are_equal(value, other)))
+    scalars.all(|(step, value)| other.get(&step).is_none_or(|other| is_same(value, other)))
 }
 
 /// Reports whether `T` still reads the fields of `known` if `stored` has each of `fields` twice.
