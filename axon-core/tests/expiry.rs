@@ -211,22 +211,23 @@ async fn a_backup_keeps_deadlines() {
     assert_eq!(restored.get("later").await, cluster.store().get("later").await);
 }
 
-/// Stores a key that lives for 30 days and one for [`TTL`], and keeps the store closed for longer
-/// than that. Then opens it with a clock that is 60 days behind.
-async fn open_with_a_clock_that_is_behind(dir: &Path) -> (Cluster, Instant) {
-    let month = Duration::from_hours(30 * 24);
-    let cluster = simulation::on_node(1, Cluster::open(dir)).await.unwrap();
-    cluster.store().put("month", "v").ttl(month).await.unwrap();
+/// Stores keys that live for 30 days, [`TTL`] and five times that, and keeps the store closed for
+/// twice the TTL. Then sets the clock back by 60 days. Returns the deadline of the key `later`.
+async fn close_and_set_the_clock_back(dir: &Path) -> Instant {
+    let cluster = open(dir).await;
+    cluster.store().put("month", "v").ttl(Duration::from_hours(30 * 24)).await.unwrap();
     cluster.store().put("minute", "v").ttl(TTL).await.unwrap();
     cluster.store().put("later", "v").ttl(5 * TTL).await.unwrap();
     let later = Instant::now() + 5 * TTL;
     cluster.shutdown().await.unwrap();
-    sleep(2 * TTL).await;
 
+    sleep(2 * TTL).await;
     simulation::shift_wall_clock(1, -60 * DAY_MILLIS);
-    let cluster = simulation::on_node(1, Cluster::open(dir)).await.unwrap();
-    cluster.store().delete("absent").await.unwrap();
-    (cluster, later)
+    later
+}
+
+async fn open(dir: &Path) -> Cluster {
+    simulation::on_node(1, Cluster::open(dir)).await.unwrap()
 }
 
 #[test]
@@ -234,18 +235,16 @@ fn one_start_with_a_clock_that_is_behind_moves_no_deadline() {
     for wrong_starts in [1, 2] {
         let dir = tempfile::tempdir().unwrap();
         simulate(1, async {
-            let open = async || simulation::on_node(1, Cluster::open(dir.path())).await.unwrap();
-            let (mut cluster, later) = open_with_a_clock_that_is_behind(dir.path()).await;
-            for _ in 1..wrong_starts {
-                cluster.shutdown().await.unwrap();
-                sleep(TTL).await;
-                cluster = open().await;
+            let later = close_and_set_the_clock_back(dir.path()).await;
+            for _ in 0..wrong_starts {
+                let cluster = open(dir.path()).await;
                 cluster.store().delete("absent").await.unwrap();
+                cluster.shutdown().await.unwrap();
+                sleep(TTL / 2).await;
             }
-            cluster.shutdown().await.unwrap();
 
             simulation::shift_wall_clock(1, 60 * DAY_MILLIS);
-            let store = open().await.store();
+            let store = open(dir.path()).await.store();
             assert!(store.delete("month").await.unwrap().existed, "it has expired early");
             assert_expires_at(&store, later).await;
         });
@@ -253,21 +252,37 @@ fn one_start_with_a_clock_that_is_behind_moves_no_deadline() {
 }
 
 #[test]
-fn the_downtime_counts_once_a_clock_that_was_behind_is_set() {
-    for is_written_at_once in [false, true] {
+fn a_start_waits_for_a_clock_that_is_behind_to_be_set() {
+    let dir = tempfile::tempdir().unwrap();
+    simulate(1, async {
+        let later = close_and_set_the_clock_back(dir.path()).await;
+        let setting = async {
+            sleep(Duration::from_secs(20)).await;
+            simulation::shift_wall_clock(1, 60 * DAY_MILLIS);
+        };
+        let (cluster, ()) = tokio::join!(open(dir.path()), setting);
+
+        let store = cluster.store();
+        assert_eq!(store.get("minute").await, Ok(None));
+        assert!(store.delete("month").await.unwrap().existed, "it has expired early");
+        assert_expires_at(&store, later).await;
+    });
+}
+
+#[test]
+fn no_key_expires_early_if_a_clock_that_was_behind_is_set_later() {
+    for step in [60 * DAY_MILLIS, 100 * DAY_MILLIS] {
         let dir = tempfile::tempdir().unwrap();
         simulate(1, async {
-            let (cluster, later) = open_with_a_clock_that_is_behind(dir.path()).await;
-            let store = cluster.store();
-            sleep(TTL / 10).await;
+            close_and_set_the_clock_back(dir.path()).await;
+            let store = open(dir.path()).await.store();
+            store.put("new", "v").ttl(TTL).await.unwrap();
+            let deadline = Instant::now() + TTL;
 
-            simulation::shift_wall_clock(1, 60 * DAY_MILLIS);
-            if is_written_at_once {
-                store.delete("absent").await.unwrap();
-            }
-            assert_eq!(store.get("minute").await, Ok(None));
+            simulation::shift_wall_clock(1, step);
+            sleep_until(deadline - MOMENT).await;
+            assert!(store.get("new").await.unwrap().is_some(), "it has expired early");
             assert!(store.delete("month").await.unwrap().existed, "it has expired early");
-            assert_expires_at(&store, later).await;
         });
     }
 }

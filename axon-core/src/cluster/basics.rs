@@ -5,6 +5,7 @@ use crate::config::Config;
 use crate::error::{Error, ErrorOutcome};
 use crate::lifecycle::life::ReplicaPhase;
 use crate::replica::StopMode;
+use crate::replica::expiry::keys;
 use crate::store::Store;
 use std::path::Path;
 use std::time::Duration;
@@ -19,11 +20,16 @@ impl Cluster {
     pub async fn open(data_dir: impl AsRef<Path>) -> Result<Self, Error> {
         let cluster = Self::builder().data_dir(data_dir.as_ref()).init().start().await?;
 
-        // Deleting the keys that expired while the store was closed may take several timeouts.
+        // Deleting the keys that expired while the store was closed may take several timeouts, and
+        // so may the wait for a clock that is behind.
         let mut expiring_keys = cluster.metrics().expiring_keys;
+        let mut is_waiting = false;
         while let Err(error) = cluster.wait_ready(cluster.inner.config.request_timeout).await {
-            let before = std::mem::replace(&mut expiring_keys, cluster.metrics().expiring_keys);
-            if expiring_keys == before {
+            let had_keys = std::mem::replace(&mut expiring_keys, cluster.metrics().expiring_keys);
+            let was_waiting = is_waiting;
+            is_waiting = keys::is_waiting_for_clock(&cluster.inner.replica()?.context);
+
+            if expiring_keys == had_keys && !was_waiting && !is_waiting {
                 return Err(error);
             }
         }

@@ -4,16 +4,19 @@
 //!   time from any member that knows it.
 //! * If nobody knows it, all replicas were down. Only then are wall clocks used: the first leader
 //!   adds the downtime that they show.
-//! * Clocks that show an earlier time than the stored one are wrong. The downtime is then added
-//!   once they are set, and the step that sets them is not taken for a downtime.
+//! * If they show an earlier time than the stored one, the leader waits a while for them to be set.
+//!   After that, the downtime is not added: it would also shorten the TTLs that were set meanwhile.
+//!   The state remembers the lag, so that no later start takes the correction for a downtime.
 //! * After a downtime or a loss of the quorum, the leader deletes the keys that expired meanwhile
 //!   before it serves.
 //! * The state has a bound for the next deadline, so keys that are not due cost no memory, no reads
 //!   and no log entries.
 
+use crate::deadlines::TICK;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::commands::{ExpireKeys, LoggedCommand};
 use crate::machine::deadlines;
+use crate::machine::metadata::VERSION_4;
 use crate::machine::wall_clock::JUMP_MILLIS_MIN;
 use crate::raft::leader_writer::LeaderWriter;
 use crate::raft::ticker::Ticks;
@@ -30,6 +33,8 @@ use tokio::time::{sleep, timeout};
 const EXPIRY_DELAY: Duration = Duration::from_millis(2);
 /// The pause before a leader that could not delete the backlog tries again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a start waits for a clock that is behind. After a boot, NTP takes some seconds.
+const CLOCK_WAIT: Duration = Duration::from_secs(30);
 
 /// Returns the time by which keys expire. Until a member has told it, the wall clock counts.
 pub(crate) fn now_millis(context: &ReplicaContext) -> u64 {
@@ -37,7 +42,6 @@ pub(crate) fn now_millis(context: &ReplicaContext) -> u64 {
     if !clock.is_synchronized() {
         return by_wall_clock(context);
     }
-    context.clocks.count_missed_downtime(|| context.clocks.wall_millis());
     clock.now_millis().max(context.state.view().metadata().expiry_millis)
 }
 
@@ -74,7 +78,7 @@ pub(crate) async fn run(context: Arc<ReplicaContext>, writer: Arc<LeaderWriter>)
 async fn expire_or_wait(context: &ReplicaContext, writer: &LeaderWriter, ticks: &mut Ticks) {
     // The previous leader's clock may have been ahead of this one.
     let clock = &context.clocks.expiry;
-    clock.advance_to(now_millis(context));
+    clock.advance_to(context.state.view().metadata().expiry_millis);
     let Some(idle) = time_until_due(context) else { return wait_for_change(context, ticks).await };
 
     // Unless an entry records a jump of the wall clock, the next start takes it for a downtime.
@@ -132,27 +136,53 @@ async fn synchronize(context: &ReplicaContext, writer: &LeaderWriter) -> Result<
     }
 
     if let Some(lag) = wall_lag_millis(context) {
-        // An entry without an expiry time records the lag: see `Metadata::wall_lag_at`.
-        let record = LoggedCommand::repeatable(ExpireKeys);
-        let outcome = writer.write_in_term(context.raft.term(), &record).await?;
-        outcome.ok_or(Error::no_leader(ErrorOutcome::Unknown))?;
-
-        let text = format!(
-            "the clock is at least {} s behind the stored time: the downtime counts towards the \
-             TTLs of keys once the clock is set",
-            lag / 1_000
-        );
-        context.events.record(EventKind::ClockSkew, text);
+        handle_lag(context, writer, lag).await?;
     }
     context.clocks.expiry.set(by_wall_clock(context), runtime::now());
     Ok(())
 }
 
-/// Returns how far the wall clocks are behind the time of the last entry, if they are.
+/// Records that the wall clocks are `lag` milliseconds behind, and gives them time to be set.
+async fn handle_lag(
+    context: &ReplicaContext,
+    writer: &LeaderWriter,
+    lag: u64,
+) -> Result<(), Error> {
+    // The stored time may be the wrong one, so only the first start with this lag waits.
+    let is_new = lag >= context.state.view().metadata().wall_lag_millis + JUMP_MILLIS_MIN;
+
+    // An entry without an expiry time records the lag: see `Metadata::wall_lag_at`.
+    let record = LoggedCommand::repeatable(ExpireKeys);
+    let outcome = writer.write_in_term(context.raft.term(), &record).await?;
+    outcome.ok_or(Error::no_leader(ErrorOutcome::Unknown))?;
+
+    let end = runtime::now() + CLOCK_WAIT;
+    while is_new && is_waiting_for_clock(context) && runtime::now() < end {
+        sleep(TICK).await;
+    }
+
+    if let Some(lag) = wall_lag_millis(context) {
+        let text = format!(
+            "the clock is at least {} s behind the stored time, so the downtime does not count \
+             towards the TTLs of keys",
+            lag / 1_000
+        );
+        context.events.record(EventKind::ClockSkew, text);
+    }
+    Ok(())
+}
+
+/// Reports whether a leader holds up its start, because the wall clocks are behind the stored time.
+pub(crate) fn is_waiting_for_clock(context: &ReplicaContext) -> bool {
+    let is_starting = context.raft.is_leader() && !context.clocks.expiry.is_synchronized();
+    is_starting && next_due_millis(context).is_some() && wall_lag_millis(context).is_some()
+}
+
+/// Returns how far the wall clocks are behind the time of the last entry, if the state can record it.
 fn wall_lag_millis(context: &ReplicaContext) -> Option<u64> {
-    let stored = context.state.view().metadata().earliest_wall_millis();
-    let lag = stored.saturating_sub(context.clocks.wall_millis());
-    (lag >= JUMP_MILLIS_MIN).then_some(lag)
+    let view = context.state.view();
+    let lag = view.metadata().earliest_wall_millis().saturating_sub(context.clocks.wall_millis());
+    (lag >= JUMP_MILLIS_MIN && view.metadata().cluster_version >= VERSION_4).then_some(lag)
 }
 
 /// Deletes all keys that are due at this moment.

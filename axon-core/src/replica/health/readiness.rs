@@ -3,6 +3,7 @@
 use crate::error::{Error, ErrorKind, ErrorOutcome, StorageError};
 use crate::raft::engine::members::{Candidates, MemberEntry, wants_more_voters};
 use crate::replica::context::ReplicaContext;
+use crate::replica::expiry::keys;
 use crate::runtime::{self, lock};
 use crate::status::DiskStatus;
 use crate::storage::disk::DiskSpace;
@@ -47,6 +48,12 @@ pub(crate) fn readiness(context: &ReplicaContext) -> Result<(), Error> {
     if registered.member != context.own_entry {
         return Err(Error::not_ready(
             "the membership does not have this replica's current address yet",
+        ));
+    }
+
+    if keys::is_waiting_for_clock(context) {
+        return Err(Error::not_ready(
+            "the clock is behind the stored time: waiting for it to be set",
         ));
     }
 
