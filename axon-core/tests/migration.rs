@@ -311,6 +311,8 @@ fn no_read_sees_a_part_of_the_keys_while_they_are_copied() {
         assert_eq!(local.prefix("").count().await.map(drop), migrating);
         assert_eq!(local.prefix("").at(Revision(5)).page().await.map(drop), migrating);
         assert_eq!(local.typed::<u32>("").live().await.map(drop), migrating);
+        assert_eq!(local.election("job").leader().await.map(drop), migrating);
+        assert_eq!(cluster.backup().await.map(drop), migrating);
 
         step(&cluster, apply(5, 20, [put("b", 9, 9, 1)])).await.unwrap();
         assert_eq!(local.prefix("").count().await.unwrap().count, 2);

@@ -13,7 +13,7 @@ the following fields rather than on the text in `error`:
 
 - `subcode`, if present, distinguishes between errors with the same code, such as `user_not_found` and `role_not_found`.
 - `retryable` says whether the same request may succeed later, and is safe to repeat. It is false for a write that may have
-  been applied, unless the write has an idempotency key.
+  been applied, unless the write has an idempotency key, or takes a lease or a lock.
 - `outcome` is `not_applied` if the write was not applied and will not be. If it is `unknown`, retry the write only
   [with its idempotency key](guide.md#exactly-once), because it [may still be applied](guide.md#unknown-outcomes).
 

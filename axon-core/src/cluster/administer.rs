@@ -4,7 +4,7 @@
 use super::{Cluster, RETRY_INTERVAL};
 use crate::backup::Backup;
 use crate::config::Origin;
-use crate::error::{ConfigError, Error, ErrorOutcome};
+use crate::error::{ConfigError, Error, ErrorOutcome, Rejection};
 use crate::lifecycle::create::{self, Creation};
 use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::replica::Replica;
@@ -286,6 +286,10 @@ impl Cluster {
         let runtime = self.inner.runtime.clone();
 
         let beginning = async move {
+            // The backup would restore as a complete store.
+            if replica.context.state.view().metadata().is_copying_source() {
+                return Err(Rejection::Migrating.into());
+            }
             let source = match consistency {
                 ReadConsistency::Local => export::local_snapshot(&replica.context, timeout).await?,
                 _ => export::snapshot(&replica.context, &replica.client, timeout).await?,

@@ -107,6 +107,18 @@ impl Cluster {
         self.inner.runtime.run(self.local.snapshot(options, ReadKeys::All)).await
     }
 
+    /// Like [`snapshot_at`](Self::snapshot_at), for the current state as a transaction has just seen
+    /// or left it. It lacks the keys whose deletes are overdue.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Store::snapshot_at`](crate::Store::snapshot_at).
+    pub async fn snapshot_of_txn(&self, revision: Revision) -> Result<LocalSnapshot, Error> {
+        let snapshot = self.snapshot_at(revision).await?;
+        self.inner.runtime.run(self.local.without_overdue(snapshot, self.request_timeout())).await
+    }
+
     /// Reads `key` from `snapshot` without blocking this thread. Unlike
     /// [`Store::get`](crate::Store::get), it lets the caller know the revision that was read.
     ///

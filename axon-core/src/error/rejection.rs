@@ -177,7 +177,7 @@ rejections! {
     /// existing key a lock key.
     LockKeyChanged => InvalidInput(
         "a put cannot detach a lock key from its lease, or make an existing key a lock key: keep \
-         the key's lease, or delete the key first"
+         the key's lease, release the lock, or use another key"
     );
     /// A transaction would create two lock keys of one lock or election, which would then have the
     /// same fencing token.

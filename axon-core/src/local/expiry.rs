@@ -9,14 +9,17 @@
 //!   this replica's clock decides.
 //! * A read at a revision returns what was stored then, on every replica. The exception is a read
 //!   that continues one of the current state: a later page, or a read of a snapshot. It is told the
-//!   time by which the first read has hidden keys.
+//!   time by which the first read has hidden keys. Before cluster version 4, nodes and clients
+//!   cannot pass that time on, so every read at a revision hides the keys that are overdue.
 
 use super::{Local, LocalSnapshot, Result, newest_view};
 use crate::deadlines::TICK;
+use crate::machine::{Metadata, deadlines};
+use crate::mvcc::View;
 use crate::replica::Replica;
 use crate::replica::expiry::keys;
 use crate::store::{Deadline, ReadConsistency};
-use crate::types::{KeyRange, key_bytes};
+use crate::types::{KeyRange, Revision, key_bytes};
 use std::time::Duration;
 
 /// How late the deletes may be before reads stop waiting for them.
@@ -100,6 +103,31 @@ impl Local {
         };
         self.lookup(deadline, find).await
     }
+
+    /// Returns `snapshot`, which stands in for the current state at its revision, without the keys
+    /// that were overdue then and still are.
+    pub(crate) async fn without_overdue(
+        &self,
+        snapshot: LocalSnapshot,
+        timeout: Duration,
+    ) -> Result<LocalSnapshot> {
+        let view = snapshot.view()?;
+        let Some(next_due) = deadlines::next_due_millis(view.metadata()) else {
+            return Ok(snapshot);
+        };
+        let now = keys::now_millis(&self.handle.replica()?.context);
+        if next_due.saturating_add(BACKLOG_MILLIS) >= now {
+            return Ok(snapshot);
+        }
+
+        let at = snapshot.revision();
+        let then = if at == view.revision() {
+            now - BACKLOG_MILLIS
+        } else {
+            self.lookup(Deadline::after(timeout), move || expiry_millis_of(&view, at)).await?
+        };
+        Ok(snapshot.hiding(then))
+    }
 }
 
 /// Returns the first snapshot that lacks, or can hide, all keys that are due at `now`.
@@ -125,4 +153,11 @@ async fn wait_for_deletes(
         deadline.check()?;
         let _ = tokio::time::timeout(deadline.left().min(TICK), applied.changed()).await;
     }
+}
+
+/// Estimates what the expiry clock showed when `revision` was made; 0 if that is unknown.
+fn expiry_millis_of(view: &View, revision: Revision) -> Result<u64> {
+    let Metadata { expiry_millis, expiry_wall_millis, .. } = *view.metadata();
+    let Some(header) = view.header(revision)? else { return Ok(0) };
+    Ok(expiry_millis.saturating_sub(expiry_wall_millis.saturating_sub(header.millis)))
 }

@@ -36,6 +36,7 @@ use crate::error::{Error, ErrorOutcome, Rejection};
 use crate::lifecycle::handle::Handle;
 use crate::machine::commands::{Compact, Outcome};
 use crate::machine::leases;
+use crate::machine::metadata::VERSION_4;
 use crate::mvcc::watch::Feed;
 use crate::mvcc::{HeldView, Pinned, View};
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
@@ -157,7 +158,12 @@ impl Local {
         if let Some(at) = options.at {
             let view = Box::pin(view_with(&replica, at, left)).await?;
             check_complete(&view, keys)?;
-            return Ok(LocalSnapshot::of(view, at)?.hiding(options.expired_upto));
+
+            let snapshot = LocalSnapshot::of(view, at)?.hiding(options.expired_upto);
+            if replica.context.state.cluster_version() < VERSION_4 {
+                return Box::pin(self.without_overdue(snapshot, left)).await;
+            }
+            return Ok(snapshot);
         }
 
         match options.consistency {
@@ -475,7 +481,8 @@ impl Backend for Local {
     }
 
     async fn lock_keys(&self, options: ReadOptions, name: Bytes, part: QueuePart) -> Result<Page> {
-        let snapshot = self.snapshot(options, ReadKeys::None).await?;
+        // Lock keys have no deadlines, but a migration may not have copied them yet.
+        let snapshot = self.snapshot(options, ReadKeys::One(&name)).await?;
         self.handle.short_scans.run(move || snapshot.lock_keys(&name, part)).await
     }
 

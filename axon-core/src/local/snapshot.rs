@@ -100,10 +100,10 @@ impl LocalSnapshot {
         Ok(Self { view, at, applied_index, next_due_millis: None, expired_upto: NONE_EXPIRED })
     }
 
-    /// Hides the keys that are due at `millis`.
+    /// Also hides the keys that are due at `millis`.
     #[must_use]
     pub fn hiding(self, millis: u64) -> Self {
-        Self { expired_upto: millis, ..self }
+        Self { expired_upto: self.expired_upto.max(millis), ..self }
     }
 
     /// Returns what a later request passes to [`hiding`](Self::hiding) to see the same keys, if the

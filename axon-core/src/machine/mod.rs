@@ -188,6 +188,7 @@ impl WriteBatch {
 }
 
 /// What a command reads and changes while it is applied.
+#[allow(clippy::struct_excessive_bools, reason = "the commands that set them nest freely")]
 pub(crate) struct Context<'a> {
     /// The counters.
     pub metadata: &'a mut Metadata,

@@ -9,12 +9,14 @@ mod scenario;
 use crate::formats::{fixtures, restore, unpack};
 use axon_core::archive::{Archive, Decryptor, Key, RestorePoint, Selection};
 use axon_core::backup::RestoreOptions;
+use axon_core::config::Secret;
 use axon_core::internals::machine::access;
 use axon_core::internals::storage::redb::RedbState;
+use axon_core::internals::transport::memory::{Cut, MemNetwork};
 use axon_core::storage::disk::RealDisk;
 use axon_core::storage::{Direction, StateStore, Table};
-use axon_core::{Builder, Cluster, Config, Error, KeyRange};
-use axon_testkit::{ARCHIVE_KEY, DEADLINE};
+use axon_core::{Builder, Cluster, Config, Error, KeyRange, ReadConsistency};
+use axon_testkit::{ARCHIVE_KEY, DEADLINE, replicas};
 use scenario::Round;
 use std::fs;
 use std::ops::Bound::Unbounded;
@@ -88,6 +90,31 @@ async fn a_ttl_below_a_second_is_refused_until_the_upgrade_is_finished() {
 
     finish_upgrade(&cluster).await;
     save().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_later_page_hides_an_expired_key_before_the_upgrade_is_finished() {
+    let dir = tempfile::tempdir().unwrap();
+    restore(&fs::read(fixtures().join("0.3.0").join(BACKUP)).unwrap()[..], dir.path()).unwrap();
+
+    let network = MemNetwork::new();
+    let secret = Secret::new("86a3f7d0c1e95b24").unwrap();
+    let first = replica_at(dir.path()).transport(Arc::new(network.transport("n1")));
+    let first = start(first.secret(secret.clone())).await;
+    let second = start(replicas::in_memory(&network, 2).secret(secret).join(["n1"])).await;
+    assert_eq!(first.upgrade_status().unwrap().current, 3);
+
+    let store = second.store();
+    store.put("page/1", "").await.unwrap();
+    store.put("page/2", "").await.unwrap();
+    store.put("page/3", "").ttl(Duration::from_secs(2)).await.unwrap();
+    store.get("page/3").await.unwrap();
+    network.isolate("n2", Some(Cut::Stall));
+    tokio::time::sleep(Duration::from_millis(2_200)).await;
+
+    let query = store.with_consistency(ReadConsistency::Local).prefix("page/");
+    let cursor = query.clone().limit(1).page().await.unwrap().next.unwrap();
+    assert_eq!(query.cursor(cursor).page().await.unwrap().items.len(), 1);
 }
 
 #[test]

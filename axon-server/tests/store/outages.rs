@@ -3,12 +3,14 @@
 use super::request_through;
 use axon_core::status::EventKind;
 use axon_core::testing::TestCluster;
-use axon_core::{Cluster, ErrorOutcome, ReadConsistency, RegistrationEvent, Store};
+use axon_core::{Cluster, Codec, ErrorOutcome, ReadConsistency, RegistrationEvent, Store};
 use axon_server::Options;
 use axon_testkit::harness::relay::Relay;
 use axon_testkit::server::Server;
 use axon_testkit::{DEADLINE, until};
 use futures_util::StreamExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const TTL: Duration = Duration::from_secs(3);
@@ -37,6 +39,7 @@ in_a_cluster! {
     a_registration_that_was_cut_off_comes_back,
     a_lease_and_a_lock_that_had_to_wait_are_not_lost,
     a_view_that_is_cut_off_drops_a_key_at_its_deadline,
+    a_view_that_reloads_applies_no_older_change_afterwards,
     a_write_that_may_have_been_applied_is_retryable_only_with_an_idempotency_key,
     a_revision_has_the_same_content_on_a_replica_that_is_cut_off,
 }
@@ -45,7 +48,7 @@ struct Fixture {
     cluster: TestCluster,
     store: Store,
     relay: Relay,
-    _server: Server,
+    server: Server,
     is_remote: bool,
 }
 
@@ -57,7 +60,7 @@ impl Fixture {
 
         let store =
             if is_remote { request_through(&relay).await.unwrap() } else { cluster.store(SERVING) };
-        Self { cluster, store: store.with_timeout(DEADLINE), relay, _server: server, is_remote }
+        Self { cluster, store: store.with_timeout(DEADLINE), relay, server, is_remote }
     }
 }
 
@@ -158,6 +161,43 @@ async fn a_view_that_is_cut_off_drops_a_key_at_its_deadline(fixture: Fixture) {
     assert_eq!(super::views::read(&view, "later"), Ok(Some(2)));
 }
 
+/// Takes [`TTL`] to decode the value `slow`, and records that it has.
+struct Slow(Arc<AtomicBool>);
+
+impl Codec<()> for Slow {
+    type Error = std::convert::Infallible;
+
+    fn encode(&self, (): &()) -> Result<Vec<u8>, Self::Error> {
+        Ok(Vec::new())
+    }
+
+    fn decode(&self, bytes: &[u8]) -> Result<(), Self::Error> {
+        if bytes == b"slow" {
+            std::thread::sleep(TTL);
+            self.0.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+async fn a_view_that_reloads_applies_no_older_change_afterwards(fixture: Fixture) {
+    let Fixture { cluster, store, relay, .. } = &fixture;
+    let has_decoded = Arc::new(AtomicBool::new(false));
+    let view = store.typed::<()>("").codec(Slow(has_decoded.clone())).live().await.unwrap();
+
+    // The store is too slow to confirm an expiry, so the view reloads while it decodes.
+    let direct = cluster.store(0);
+    let session = direct.put("session", "").ttl(TTL / 5).await.unwrap();
+    view.barrier(session.revision).await.unwrap();
+    direct.put("rules", "slow").await.unwrap();
+    relay.set_round_trip(Duration::from_millis(400));
+    direct.delete("rules").await.unwrap();
+
+    until("it is decoded", async || has_decoded.load(Ordering::Relaxed).then_some(())).await;
+    view.barrier(direct.put("other", "").await.unwrap().revision).await.unwrap();
+    assert_eq!(view.get("rules"), Ok(None));
+}
+
 async fn a_write_that_may_have_been_applied_is_retryable_only_with_an_idempotency_key(
     fixture: Fixture,
 ) {
@@ -176,7 +216,7 @@ async fn a_write_that_may_have_been_applied_is_retryable_only_with_an_idempotenc
 }
 
 async fn a_revision_has_the_same_content_on_a_replica_that_is_cut_off(fixture: Fixture) {
-    let Fixture { cluster, store, .. } = &fixture;
+    let Fixture { cluster, store, server, .. } = &fixture;
     store.put("a", "").await.unwrap();
     store.put("b", "").await.unwrap();
     let revision = store.put("session", "").ttl(TTL).await.unwrap().revision;
@@ -206,4 +246,9 @@ async fn a_revision_has_the_same_content_on_a_replica_that_is_cut_off(fixture: F
     let rest = local.prefix("").cursor(cursor.to_string().parse().unwrap());
     assert_eq!(rest.clone().page().await.unwrap().items.len(), 1);
     assert_eq!(rest.count().await.unwrap().count, 1);
+
+    let range = r#"{"key":"AA==","range_end":"AA==","serializable":true}"#;
+    let txn = format!(r#"{{"success":[{{"request_range":{range}}}]}}"#);
+    let answer = server.call("POST", "/v3/kv/txn", &txn).await.json();
+    assert_eq!(answer["responses"][0]["response_range"]["count"], "2", "{answer}");
 }

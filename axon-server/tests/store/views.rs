@@ -18,7 +18,8 @@ pub(super) fn read<T: Clone + Send + Sync + 'static>(
 
 #[track_caller]
 fn assert_invalid<T: std::fmt::Debug>(result: Result<T, Error>, stored_key: &str) {
-    assert!(matches!(&result, Err(Error::Value { key, .. }) if key == stored_key), "{result:?}");
+    let error = result.unwrap_err();
+    assert!(matches!(&error, Error::Value { key, .. } if key == stored_key), "{error:?}");
 }
 
 async fn an_invalid_value_affects_only_its_own_key(store: Store) {

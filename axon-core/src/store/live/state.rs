@@ -122,10 +122,10 @@ impl<T, K: Key> LiveState<T, K> {
         for subscriber in lock(&self.subscribers).iter().filter_map(Weak::upgrade) {
             // A complete update removes all keys, and then stores those that it has.
             let cleared = update.is_complete.then(|| before.keys()).into_iter().flatten();
-            let changes = update.changes.iter().map(|(key, entry)| (key, entry.is_none()));
+            let written = update.changes.iter().map(|(key, entry)| (key, entry.is_none()));
 
             let mut changed = lock(&subscriber);
-            for (key, is_removed) in cleared.map(|key| (key, true)).chain(changes) {
+            for (key, is_removed) in cleared.map(|key| (key, true)).chain(written) {
                 // Forgetting keys that have come and gone bounds the memory of a subscriber that
                 // never looks.
                 let existed = *changed.entry(key.clone()).or_insert(before.contains_key(key));

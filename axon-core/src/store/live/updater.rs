@@ -137,7 +137,6 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
                         biased;
                         never = self.prompt_for_barriers(prompt) => match never {},
                         followed = self.follow(watcher) => followed,
-                        () = self.reload.notified() => Ok(()),
                     }
                 }
                 Err(cause) => Err(cause),
@@ -167,15 +166,20 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
         }
     }
 
-    /// Applies changes until the watcher has missed some.
+    /// Applies changes until the watcher has missed some, or the view must be reloaded.
     async fn follow(self: &Arc<Self>, watcher: Watcher) -> Result<(), Error> {
         let mut chunks = watcher.ready_chunks(CHUNK_MAX);
-        while let Some(events) = chunks.next().await {
+        loop {
+            // A reload must not begin during an `apply`, which would then change the new content.
+            let events = tokio::select! {
+                biased;
+                () = self.reload.notified() => return Ok(()),
+                events = chunks.next() => events.ok_or(Error::ShutDown)?,
+            };
             if self.blocking(move |this| this.apply(events)).await?.is_break() {
                 return Ok(());
             }
         }
-        Err(Error::ShutDown)
     }
 
     /// Applies `events` to the view. Breaks if the watcher has missed changes.

@@ -111,7 +111,7 @@ async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<AppliedTxn<'
     // revisions may be compacted. An error is kept, and fails only a read that needs that snapshot.
     if plan.reads_ranges {
         for revision in [before, after] {
-            let snapshot = call.cluster.snapshot_at(revision).await;
+            let snapshot = call.cluster.snapshot_of_txn(revision).await;
             snapshots.entry(revision).or_insert(snapshot);
         }
     }

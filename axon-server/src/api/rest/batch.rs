@@ -303,19 +303,10 @@ impl BatchContext {
         class: Class,
         needed: &[Permission],
     ) -> Result<ResultLine, Problem> {
-        let batch::BatchCall {
-            action,
-            timeout,
-            consistency,
-            at,
-            expired_upto,
-            id,
-            idempotency_key,
-            lock_id,
-        } = parsed;
+        let batch::BatchCall { action, consistency, at, id, idempotency_key, lock_id, .. } = parsed;
         let call = &self.call;
 
-        let timeout = match timeout {
+        let timeout = match parsed.timeout {
             Some(timeout) => timeout.min(TIMEOUT_MAX),
             None => call.cluster.request_timeout(),
         };
@@ -357,11 +348,12 @@ impl BatchContext {
             BatchAction::KeepAlive(id) => Box::pin(self.keep_alive(index, id, timeout)).await?,
             BatchAction::Get(key) => {
                 let snapshot = self.snapshot(consistency, at, ReadKeys::One(&key), timeout).await?;
-                let snapshot = if at.is_some() { snapshot.hiding(expired_upto) } else { snapshot };
-                self.get(index, snapshot, key).await?
+                let expired_upto = if at.is_some() { parsed.expired_upto } else { 0 };
+                self.get(index, snapshot.hiding(expired_upto), key).await?
             }
             BatchAction::LockKeys(name, part) => {
-                let snapshot = self.snapshot(consistency, None, ReadKeys::None, timeout).await?;
+                let snapshot =
+                    self.snapshot(consistency, None, ReadKeys::One(&name), timeout).await?;
                 Box::pin(self.lock_keys(index, snapshot, name, part)).await?
             }
             BatchAction::Snapshot => {
