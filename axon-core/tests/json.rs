@@ -119,17 +119,35 @@ fn an_untagged_variant_does_not_get_the_fields_of_another() {
 fn a_value_beyond_the_limits_is_refused() {
     let deep = format!(r#"{{"new":{}{}}}"#, "[".repeat(100_000), "]".repeat(100_000));
     assert!(edit(&deep, |_: &mut Counter| {}).is_err());
+
+    let retired = |count| json!(vec![json!({ "count": 1, "retired": 1 }); count]).to_string();
+    assert!(!edit(&retired(300), |_: &mut Vec<Counter>| {}).unwrap().contains("retired"));
+    let error = edit(&retired(30_000), |_: &mut Vec<Counter>| {}).unwrap_err();
+    assert!(error.contains("too many retired fields"), "{error}");
 }
 
 #[test]
-fn a_large_collection_loses_its_retired_fields_and_keeps_its_unknown_ones() {
-    let stored = json!(vec![json!({ "count": 1, "retired": 1 }); 10_000]).to_string();
-    assert!(!edit(&stored, |_: &mut Vec<Counter>| {}).unwrap().contains("retired"));
+fn a_field_can_be_retired_in_one_entry_and_unknown_in_many_others() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Event {
+        Login {
+            count: u8,
+            #[serde(default, skip_serializing, rename = "retired")]
+            _retired: u8,
+        },
+        Pay {
+            count: u8,
+        },
+    }
 
-    let entry = |number: u32| (number, json!({ "count": 1, "retired": 1, "new": 1 }));
-    let stored = json!((0..2_000).map(entry).collect::<BTreeMap<_, _>>()).to_string();
-    let edited = edit(&stored, |_: &mut BTreeMap<u32, Counter>| {}).unwrap();
-    assert_eq!((edited.matches("retired").count(), edited.matches("new").count()), (0, 2_000));
+    let entry = |number: u8| {
+        let variant = if number == 0 { "Login" } else { "Pay" };
+        (number, json!({ "type": variant, "count": 1, "retired": 1 }))
+    };
+    let stored = json!((0..=100).map(entry).collect::<BTreeMap<_, _>>()).to_string();
+    let edited = edit(&stored, |_: &mut BTreeMap<u8, Event>| {}).unwrap();
+    assert_eq!(edited.matches("retired").count(), 100);
 }
 
 #[test]
@@ -157,31 +175,28 @@ fn an_array_with_floats_as_javascript_writes_them_keeps_its_fields() {
 }
 
 #[test]
-fn an_object_that_is_moved_and_changed_gets_no_fields_of_another() {
+fn an_object_that_is_moved_and_changed_neither_gets_nor_loses_fields() {
     #[derive(Serialize, Deserialize)]
-    struct Wallet {
-        current: Counter,
-        pending: Option<Counter>,
-        names: Vec<BTreeMap<String, u8>>,
+    struct Card {
+        count: u8,
+        billing: Option<Counter>,
     }
-    let promote = |wallet: &mut Wallet| {
-        wallet.current = wallet.pending.take().unwrap();
-        wallet.current.count += 10;
-    };
+    let plain = json!({ "count": 1, "billing": null });
+    let with_token = json!({ "count": 2, "billing": null, "token": 2 });
+    let with_billing = json!({ "count": 3, "billing": { "count": 1 }, "token": 3 });
 
-    let with_token = |count| json!({ "count": count, "token": count });
-    let plain = |count| json!({ "count": count });
-    for (current, pending) in [(with_token(1), plain(2)), (plain(1), with_token(2))] {
-        let stored = json!({ "current": current, "pending": pending, "names": [{ "a": 1 }] });
+    for (source, stored) in [
+        ("next", json!({ "card": with_token, "next": plain })),
+        ("next", json!({ "card": plain, "next": with_token })),
+        ("next", json!({ "card": with_billing, "next": plain })),
+        ("card.old", json!({ "card.old": with_token })),
+    ] {
+        let promote = |cards: &mut BTreeMap<String, Card>| {
+            let card = cards.remove(source).unwrap();
+            cards.insert("card".into(), Card { count: card.count + 10, ..card });
+        };
         let error = edit(&stored.to_string(), promote).unwrap_err();
         assert!(error.contains(".token`"), "{error}");
-
-        // An object with other names cannot have taken its place.
-        let unrelated = |wallet: &mut Wallet| {
-            wallet.names.clear();
-            wallet.current.count += 10;
-        };
-        assert!(edit(&stored.to_string(), unrelated).unwrap().contains("token"));
     }
 }
 

@@ -220,33 +220,41 @@ async fn a_record_that_was_overwritten_is_neither_moved_nor_edited(store: Store)
     store_json(&store, "seats/1", &anns_seat()).await;
     seats.put("2", &bob).await.unwrap();
 
-    for (is_raw, is_moved) in [(false, false), (false, true), (true, false), (true, true)] {
+    let (one, two) = (seats.stored_key("1"), seats.stored_key("2"));
+
+    for (calls, expected) in [
+        (["move 2", "move 1"], "delete or move it first"),
+        (["put", "move 1"], "has replaced it"),
+        (["put", "edit"], "has replaced it"),
+    ] {
         let writing = store.transact(async |tx| {
             let ann = tx.read(seats.range(..)).await?.remove(0).value;
-            let typed = tx.typed(&seats);
-            if is_raw {
-                tx.put("seats/1", r#"{"user":"bob"}"#);
-            } else {
-                typed.move_from(&seats.stored_key("2"), "1", &bob)?;
+            for call in calls {
+                match call {
+                    "put" => tx.put(&one, r#"{"user":"bob"}"#),
+                    "move 1" => tx.typed(&seats).move_from(&one, "3", &ann)?,
+                    "move 2" => tx.typed(&seats).move_from(&two, "1", &bob)?,
+                    _ => tx.typed(&seats).edit("1", &bob)?,
+                };
             }
-
-            if is_moved {
-                typed.move_from(&seats.stored_key("1"), "2", &ann).map(drop)
-            } else {
-                typed.edit("1", &bob).map(drop)
-            }
+            Ok::<_, Error>(())
         });
-        assert!(writing.await.unwrap_err().to_string().contains("read it first"));
+        let error = writing.await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{calls:?}: {error}");
     }
 
-    let twice = store.transact(async |tx| {
+    let allowed = store.transact(async |tx| {
         let typed = tx.typed(&seats);
         let ann = typed.get("1").await?.unwrap();
         typed.edit("1", &ann)?;
-        typed.edit("1", &ann).map(drop)
+        typed.edit("1", &ann)?;
+
+        typed.get("2").await?;
+        typed.delete("2");
+        typed.move_from(&one, "2", &ann).map(drop)
     });
-    twice.await.unwrap();
-    assert_eq!(stored(&store, "seats/1").await, Some(anns_seat()));
+    allowed.await.unwrap();
+    assert_eq!(stored(&store, "seats/2").await, Some(anns_seat()));
 }
 
 async fn a_compare_and_swap_can_be_an_edit(store: Store) {

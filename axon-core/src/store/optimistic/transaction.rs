@@ -167,6 +167,12 @@ impl Transaction {
         lock(&self.attempt.typed_reads)
     }
 
+    /// Reports whether `key` still has a value that a typed read has decoded.
+    pub(in crate::store) fn has_typed_read(&self, key: &[u8]) -> bool {
+        let is_read = self.typed_reads().by_key.contains_key(key);
+        is_read && lock(&self.attempt.writes).expiry_of(key).is_some()
+    }
+
     /// Returns the expiry that a key which was read has after the writes so far.
     pub(in crate::store) fn expiry_of(&self, read: &KeyValue) -> Expiry {
         match lock(&self.attempt.writes).expiry_of(&read.key) {

@@ -6,8 +6,8 @@
 
 use super::inspect::{self, Tags};
 use super::unknown_fields::{
-    Detail, Field, Fields, Unwritten, address, are_equal, is_nested, member, outline, parts,
-    reencode,
+    Detail, Field, Fields, Path, Unwritten, address, are_equal, is_nested, joined, member, outline,
+    parts, reencode,
 };
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
@@ -69,7 +69,7 @@ where
 }
 
 fn refusal(field: &Field<'_>, reason: &str) -> Error {
-    let path = field.path();
+    let path = field.path().concat();
     let path = path.strip_prefix('.').unwrap_or(&path);
     Error::custom(format_args!("the type does not know the stored field `{path}`, and {reason}"))
 }
@@ -158,54 +158,34 @@ fn first_in<'a>(fields: &'a Fields<'a>, value: &RawValue) -> Option<&'a Field<'a
 }
 
 /// Returns a field whose object may have moved, or may have been replaced by one that has: its old
-/// content is somewhere else now, or one object is removed and a similar one is added or changed.
+/// content is somewhere else now, or one object is removed and another one is added or changed.
 fn find_moved<'a>(
     unknown: &'a Fields<'a>,
     known: &RawValue,
     edited: &RawValue,
 ) -> Option<&'a Field<'a>> {
-    let before = objects("", known);
-    let after = objects("", edited);
-    let removed = BTreeMap::from_iter(before.iter().filter(|(path, _)| !after.contains_key(*path)));
-    let changed = after.iter().filter(|(path, object)| before.get(*path) != Some(object));
-    let arrived: BTreeSet<_> = changed.clone().map(|(_, object)| &object.outline).collect();
+    let before = objects(&[], known);
+    let after = objects(&[], edited);
+    let removed: Vec<_> = before.keys().filter(|path| !after.contains_key(*path)).collect();
+    let changed: BTreeMap<_, _> =
+        after.iter().filter(|(path, content)| before.get(*path) != Some(content)).collect();
+    let arrived: BTreeSet<_> = changed.values().collect();
 
-    // A removal also changes the objects around it.
-    let is_around_removal = |path: &String| {
-        ['.', '['].map(|start| format!("{path}{start}")).iter().any(|inside| {
-            let next = removed.range::<&String, _>(inside..).next();
-            next.is_some_and(|(path, _)| path.starts_with(inside))
-        })
-    };
-    let targets = BTreeMap::from_iter(changed.filter(|(path, _)| !is_around_removal(path)));
-
-    let [removed_names, target_names] = [&removed, &targets]
-        .map(|objects| BTreeSet::from_iter(objects.values().flat_map(|object| &object.names)));
-    unknown.values().find(|field| {
-        let Some(old) = before.get(&field.parent) else { return false };
-        let is_like = |names: &BTreeSet<_>| old.names.iter().any(|name| names.contains(name));
-
-        (after.get(&field.parent) != Some(old) && arrived.contains(&old.outline))
-            || (removed.contains_key(&field.parent) && is_like(&target_names))
-            || (targets.contains_key(&field.parent) && is_like(&removed_names))
+    // A removal also changes the objects around it, which is no sign of a move.
+    unknown.values().find(|Field { parent, .. }| match (before.get(parent), after.get(parent)) {
+        (Some(_), None) => changed.keys().any(|other| !parent.starts_with(other)),
+        (Some(old), Some(new)) if old != new => {
+            arrived.contains(&old) || removed.iter().any(|other| !other.starts_with(parent))
+        }
+        _ => false,
     })
 }
 
-#[derive(PartialEq)]
-struct Object {
-    names: Vec<String>,
-    outline: String,
-}
-
-/// Returns each object in `value`, by its path.
-fn objects(path: &str, value: &RawValue) -> BTreeMap<String, Object> {
-    let parts = parts(value);
-    let inner = parts.iter().flat_map(|(step, part)| objects(&format!("{path}{step}"), part));
-    let mut all = BTreeMap::from_iter(inner);
-
-    if value.get().starts_with('{') {
-        let names = parts.into_keys().collect();
-        all.insert(path.into(), Object { names, outline: outline(value, Detail::Unordered) });
-    }
-    all
+/// Returns the outline of each object in `value`, by its path.
+fn objects(path: &[String], value: &RawValue) -> BTreeMap<Path, String> {
+    let inner =
+        parts(value).into_iter().flat_map(|(step, part)| objects(&joined(path, &step), part));
+    let own =
+        value.get().starts_with('{').then(|| (path.into(), outline(value, Detail::Unordered)));
+    inner.chain(own).collect()
 }

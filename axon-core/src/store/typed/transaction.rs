@@ -140,21 +140,27 @@ impl<'a, T: 'static, K: Key, C: Codec<T>> TypedTransaction<'a, T, K, C> {
     /// [stored key](Typed::stored_key) `source`, which may have another prefix. Deletes `source`.
     ///
     /// # Errors
-    /// As [`edit`](Self::edit).
+    /// As [`edit`](Self::edit). [`Error::Value`] if the transaction has read a value from `key`, and
+    /// has neither deleted nor moved it.
     pub fn move_from(
         &self,
         source: &Bytes,
         key: impl AsKey<K>,
         value: &T,
     ) -> Result<PendingPut<'a>, Error> {
+        let key = self.typed.stored_key(key);
+        if key != source && self.transaction.has_typed_read(&key) {
+            let reason = "a move would overwrite this value: delete or move it first";
+            return Err(Error::value(key, reason));
+        }
+
         let stored = self.value_read_from(source)?;
         let encoded = self.typed.encode_update(value, &stored, Keep)?;
         let expiry = self.transaction.expiry_of(&stored);
 
         self.transaction.delete(source);
         self.transaction.typed_reads().by_key.remove(source);
-        let put = self.transaction.put_typed(&self.typed.stored_key(key), encoded);
-        Ok(put.with_default_expiry(expiry))
+        Ok(self.transaction.put_typed(&key, encoded).with_default_expiry(expiry))
     }
 
     /// Removes `key`, if it exists.

@@ -10,25 +10,23 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde_json::value::RawValue;
 use serde_json::{Error, Result, Value};
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// The most bytes to decode for one value. Each retired field takes about two attempts.
 const DECODED_BYTES_MAX: usize = 256 << 20;
-/// More objects than this with the same names are the entries of a collection, and have one type.
-const SINGLE_OBJECTS_MAX: usize = 32;
 
 /// The fields or elements of a value, by their steps in a path: `.name` or `[index]`. Raw values
 /// keep the text of numbers, which may be too large or too exact for any Rust type.
 pub(super) type Parts<'a> = BTreeMap<String, &'a RawValue>;
 
+/// The steps that lead to a part.
+pub(super) type Path = Vec<String>;
+
 /// A stored field that the type does not write.
 pub(super) struct Field<'a> {
     /// The path of its object.
-    pub(super) parent: String,
-    pub(super) step: String,
+    pub(super) parent: Path,
+    step: String,
     value: &'a RawValue,
-    /// A hash of its name and of all names in its object.
-    shape: u64,
     /// Whether the type writes the same value under another name.
     is_renamed: bool,
 }
@@ -51,10 +49,10 @@ impl<'a> Unwritten<'a> {
         T: Serialize + DeserializeOwned,
     {
         let mut found = Self::default();
-        let mut undecided = vec![dropped_fields("", stored, Some(known))];
+        let mut undecided = vec![dropped_fields(&[], stored, Some(known))];
         let mut attempts_left = DECODED_BYTES_MAX / stored.get().len();
 
-        // Bisect, because nearly all fields are unknown, or there are few shapes.
+        // Bisect, because nearly all fields are unknown, or there are few.
         while let Some(mut fields) = undecided.pop() {
             if fields.is_empty() {
                 continue;
@@ -65,13 +63,13 @@ impl<'a> Unwritten<'a> {
 
             if ignores::<T>(stored, known, &fields) {
                 found.unknown.extend(fields.into_iter().map(|field| (address(field.value), field)));
-            } else if let Some(middle) = middle_of(&mut fields) {
-                undecided.extend([fields.split_off(middle), fields]);
-            } else {
-                let lost = fields.iter().filter(|field| !field.is_renamed);
-                let inner = lost.flat_map(|field| dropped_fields(&field.path(), field.value, None));
-                undecided.push(inner.collect());
-                found.retired.extend(fields.into_iter().map(|field| (address(field.value), field)));
+            } else if fields.len() > 1 {
+                undecided.extend([fields.split_off(fields.len() / 2), fields]);
+            } else if let Some(field) = fields.pop() {
+                if !field.is_renamed {
+                    undecided.push(dropped_fields(&field.path(), field.value, None));
+                }
+                found.retired.insert(address(field.value), field);
             }
         }
         Ok(found)
@@ -79,24 +77,18 @@ impl<'a> Unwritten<'a> {
 }
 
 impl Field<'_> {
-    pub(super) fn path(&self) -> String {
-        self.parent.clone() + &self.step
+    pub(super) fn path(&self) -> Path {
+        joined(&self.parent, &self.step)
     }
 }
 
-/// Sorts `fields` by shape, and returns where to split them; `None` if they are one field of a type.
-fn middle_of(fields: &mut [Field<'_>]) -> Option<usize> {
-    fields.sort_by_key(|field| field.shape);
-    let runs: Vec<_> = fields.chunk_by(|one, other| one.shape == other.shape).collect();
-    match runs[..] {
-        [run] => (2..=SINGLE_OBJECTS_MAX).contains(&run.len()).then_some(run.len() / 2),
-        _ => Some(runs[..runs.len() / 2].iter().map(|run| run.len()).sum()),
-    }
+pub(super) fn joined(path: &[String], step: &str) -> Path {
+    [path, &[step.into()]].concat()
 }
 
 /// Returns the outermost fields in `stored` that `known` lacks.
 fn dropped_fields<'a>(
-    path: &str,
+    path: &[String],
     stored: &'a RawValue,
     known: Option<&RawValue>,
 ) -> Vec<Field<'a>> {
@@ -109,8 +101,6 @@ fn dropped_fields<'a>(
     let known = known.map(parts).unwrap_or_default();
     let added = known.iter().filter(|(step, _)| !stored.contains_key(*step));
     let added: BTreeSet<_> = added.map(|(_, value)| unordered(value)).collect();
-    let hasher = BuildHasherDefault::<DefaultHasher>::default();
-    let names = hasher.hash_one(Vec::from_iter(stored.keys()));
 
     let mut fields = Vec::new();
     for (step, value) in stored {
@@ -119,11 +109,10 @@ fn dropped_fields<'a>(
         let partner = known.get(&step).filter(|partner| !is_element || agree(value, partner));
 
         if is_element || partner.is_some() {
-            fields.extend(dropped_fields(&format!("{path}{step}"), value, partner.copied()));
+            fields.extend(dropped_fields(&joined(path, &step), value, partner.copied()));
         } else {
-            let shape = hasher.hash_one((&step, names));
             let is_renamed = added.contains(&unordered(value));
-            fields.push(Field { parent: path.into(), step, value, shape, is_renamed });
+            fields.push(Field { parent: path.into(), step, value, is_renamed });
         }
     }
     fields
