@@ -408,6 +408,12 @@ impl PendingRestore {
         let state = &*self.storage.state;
         let contents = Contents::read(&*state.view()?)?;
 
+        if Summary::read(&*state.view()?)?.is_some_and(|found| found.metadata.is_copying_source()) {
+            let reason = "a migration had copied only a part of the keys by then: restore a later \
+                          point, or migrate again";
+            return Err(Error::mismatch("the backup", reason));
+        }
+
         let cluster_id = cluster_id.unwrap_or_else(|| ClusterId(runtime::random_u128()));
         if contents.cluster_id == Some(cluster_id) {
             return Err(Error::mismatch(

@@ -5,6 +5,7 @@ use axon_core::internals::runtime::simulation;
 use axon_core::internals::transport::memory::{Cut, MemNetwork};
 use axon_core::{Builder, Cluster, Expiry, Op, ReadConsistency, Store};
 use axon_testkit::{DEADLINE, replicas, simulate};
+use futures_util::future::{join_all, try_join_all};
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -231,24 +232,56 @@ async fn open(dir: &Path) -> Cluster {
 }
 
 #[test]
-fn one_start_with_a_clock_that_is_behind_moves_no_deadline() {
+fn no_key_expires_early_at_the_start_after_one_with_a_clock_that_was_behind() {
     for wrong_starts in [1, 2] {
         let dir = tempfile::tempdir().unwrap();
         simulate(1, async {
-            let later = close_and_set_the_clock_back(dir.path()).await;
+            close_and_set_the_clock_back(dir.path()).await;
             for _ in 0..wrong_starts {
                 let cluster = open(dir.path()).await;
-                cluster.store().delete("absent").await.unwrap();
+                cluster.store().put("new", "v").ttl(TTL).await.unwrap();
                 cluster.shutdown().await.unwrap();
                 sleep(TTL / 2).await;
             }
 
             simulation::shift_wall_clock(1, 60 * DAY_MILLIS);
-            let store = open(dir.path()).await.store();
-            assert!(store.delete("month").await.unwrap().existed, "it has expired early");
-            assert_expires_at(&store, later).await;
+            let cluster = open(dir.path()).await;
+            for key in ["month", "later", "new"] {
+                assert!(cluster.store().get(key).await.unwrap().is_some(), "{key} has expired");
+            }
+
+            // From now on, downtimes count again.
+            cluster.shutdown().await.unwrap();
+            sleep(5 * TTL).await;
+            assert_eq!(count(&open(dir.path()).await.store()).await, 1);
         });
     }
+}
+
+#[test]
+fn no_replica_is_ready_while_the_clocks_are_behind_and_a_restart_does_not_end_the_wait() {
+    let root = tempfile::tempdir().unwrap();
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let describe = |number| on_disk(&network, root.path(), number);
+        let mut nodes = replicas::start(3, describe).await;
+        nodes[0].store().put("minute", "v").ttl(TTL).await.unwrap();
+
+        let shift = |millis| (1..=3).for_each(|node| simulation::shift_wall_clock(node, millis));
+        for shift_millis in [-DAY_MILLIS, 0] {
+            join_all(nodes.iter().map(Cluster::shutdown)).await;
+            sleep(TTL).await;
+            shift(shift_millis);
+
+            let start = |number| simulation::on_node(number, describe(number).start());
+            nodes = try_join_all((1..=3).map(start)).await.unwrap();
+            sleep(Duration::from_secs(10)).await;
+            assert!(nodes.iter().all(|node| node.readiness().is_err()));
+        }
+
+        shift(DAY_MILLIS);
+        assert_eq!(nodes[0].store().get("minute").await, Ok(None));
+    });
 }
 
 #[test]
@@ -257,7 +290,7 @@ fn a_start_waits_for_a_clock_that_is_behind_to_be_set() {
     simulate(1, async {
         let later = close_and_set_the_clock_back(dir.path()).await;
         let setting = async {
-            sleep(Duration::from_secs(20)).await;
+            sleep(Duration::from_secs(15)).await;
             simulation::shift_wall_clock(1, 60 * DAY_MILLIS);
         };
         let (cluster, ()) = tokio::join!(open(dir.path()), setting);

@@ -2,6 +2,8 @@
 
 use axon_core::ReadConsistency::AtLeast;
 use axon_core::access::{Accounts, Authorization};
+use axon_core::archive::{Archive, Encryption, RestorePoint};
+use axon_core::backup::RestoreOptions;
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::migration::{Migration, SourceChange, Step};
 use axon_core::{
@@ -317,4 +319,30 @@ fn no_read_sees_a_part_of_the_keys_while_they_are_copied() {
         step(&cluster, apply(5, 20, [put("b", 9, 9, 1)])).await.unwrap();
         assert_eq!(local.prefix("").count().await.unwrap().count, 2);
     });
+}
+
+#[tokio::test]
+async fn an_archive_with_a_part_of_the_keys_is_not_restored() {
+    let [data, bucket, target] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let archive = Archive::open(bucket.path().to_str().unwrap(), Encryption::Plaintext).unwrap();
+    let builder = Cluster::builder().data_dir(data.path()).archive(archive.clone()).init();
+    let builder = builder.configure(|config| {
+        config.archive_local = true;
+        config.archive_interval = Duration::from_millis(100);
+    });
+
+    let cluster = builder.start().await.unwrap();
+    step(&cluster, begin(20, 1)).await.unwrap();
+    step(&cluster, apply(1, 5, [put("a", 5, 5, 1)])).await.unwrap();
+    let is_archived = async || {
+        let window = cluster.status().unwrap().archive?.windows.pop()?;
+        (window.to.revision >= Revision(5)).then_some(())
+    };
+    until("the keys are archived", is_archived).await;
+
+    let target = Cluster::builder().data_dir(target.path());
+    let options = RestoreOptions::default();
+    let restoring =
+        target.restore_archive(&archive, RestorePoint::Latest.into(), None, options, drop);
+    assert!(restoring.await.unwrap_err().to_string().contains("only a part"));
 }

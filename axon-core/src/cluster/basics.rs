@@ -27,7 +27,8 @@ impl Cluster {
         while let Err(error) = cluster.wait_ready(cluster.inner.config.request_timeout).await {
             let had_keys = std::mem::replace(&mut expiring_keys, cluster.metrics().expiring_keys);
             let was_waiting = is_waiting;
-            is_waiting = keys::is_waiting_for_clock(&cluster.inner.replica()?.context);
+            let context = &cluster.inner.replica()?.context;
+            is_waiting = context.raft.is_leader() && keys::is_waiting_for_clock(context);
 
             if expiring_keys == had_keys && !was_waiting && !is_waiting {
                 return Err(error);

@@ -187,8 +187,13 @@ impl Metadata {
 
     /// Returns the expiry clock's reading after a downtime that began with the last entry, and ends
     /// when the wall clock shows `wall_millis`.
+    ///
+    /// If the last entry had a wrong clock, nothing tells how long ago it was, so no time is added.
     pub(crate) fn expiry_millis_at(&self, wall_millis: u64) -> u64 {
-        self.expiry_millis.saturating_add(wall_millis.saturating_sub(self.earliest_wall_millis()))
+        if self.wall_lag_millis > 0 {
+            return self.expiry_millis;
+        }
+        self.expiry_millis.saturating_add(wall_millis.saturating_sub(self.expiry_wall_millis))
     }
 
     /// Raises the compacted revision to `upto`, or at most to the store's revision.

@@ -6,7 +6,7 @@
 //!   adds the downtime that they show.
 //! * If they show an earlier time than the stored one, the leader waits a while for them to be set.
 //!   After that, the downtime is not added: it would also shorten the TTLs that were set meanwhile.
-//!   The state remembers the lag, so that no later start takes the correction for a downtime.
+//!   The state remembers the lag, so that the next start adds no downtime either.
 //! * After a downtime or a loss of the quorum, the leader deletes the keys that expired meanwhile
 //!   before it serves.
 //! * The state has a bound for the next deadline, so keys that are not due cost no memory, no reads
@@ -34,7 +34,7 @@ const EXPIRY_DELAY: Duration = Duration::from_millis(2);
 /// The pause before a leader that could not delete the backlog tries again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a start waits for a clock that is behind. After a boot, NTP takes some seconds.
-const CLOCK_WAIT: Duration = Duration::from_secs(30);
+const CLOCK_WAIT: Duration = Duration::from_secs(20);
 
 /// Returns the time by which keys expire. Until a member has told it, the wall clock counts.
 pub(crate) fn now_millis(context: &ReplicaContext) -> u64 {
@@ -135,33 +135,15 @@ async fn synchronize(context: &ReplicaContext, writer: &LeaderWriter) -> Result<
         return Ok(());
     }
 
-    if let Some(lag) = wall_lag_millis(context) {
-        handle_lag(context, writer, lag).await?;
+    wait_for_clock(context).await;
+    let lag = wall_lag_millis(context);
+    if lag.is_some() || context.state.view().metadata().wall_lag_millis > 0 {
+        // An entry without an expiry time records the lag, or its end: see `Metadata::wall_lag_at`.
+        let record = LoggedCommand::repeatable(ExpireKeys);
+        let outcome = writer.write_in_term(context.raft.term(), &record).await?;
+        outcome.ok_or(Error::no_leader(ErrorOutcome::Unknown))?;
     }
-    context.clocks.expiry.set(by_wall_clock(context), runtime::now());
-    Ok(())
-}
-
-/// Records that the wall clocks are `lag` milliseconds behind, and gives them time to be set.
-async fn handle_lag(
-    context: &ReplicaContext,
-    writer: &LeaderWriter,
-    lag: u64,
-) -> Result<(), Error> {
-    // The stored time may be the wrong one, so only the first start with this lag waits.
-    let is_new = lag >= context.state.view().metadata().wall_lag_millis + JUMP_MILLIS_MIN;
-
-    // An entry without an expiry time records the lag: see `Metadata::wall_lag_at`.
-    let record = LoggedCommand::repeatable(ExpireKeys);
-    let outcome = writer.write_in_term(context.raft.term(), &record).await?;
-    outcome.ok_or(Error::no_leader(ErrorOutcome::Unknown))?;
-
-    let end = runtime::now() + CLOCK_WAIT;
-    while is_new && is_waiting_for_clock(context) && runtime::now() < end {
-        sleep(TICK).await;
-    }
-
-    if let Some(lag) = wall_lag_millis(context) {
+    if let Some(lag) = lag {
         let text = format!(
             "the clock is at least {} s behind the stored time, so the downtime does not count \
              towards the TTLs of keys",
@@ -169,13 +151,24 @@ async fn handle_lag(
         );
         context.events.record(EventKind::ClockSkew, text);
     }
+    context.clocks.expiry.set(by_wall_clock(context), runtime::now());
     Ok(())
 }
 
-/// Reports whether a leader holds up its start, because the wall clocks are behind the stored time.
+/// Gives wall clocks that are behind some time to be set.
+async fn wait_for_clock(context: &ReplicaContext) {
+    let end = runtime::now() + CLOCK_WAIT;
+    while context.raft.is_leader() && is_waiting_for_clock(context) && runtime::now() < end {
+        sleep(TICK).await;
+    }
+}
+
+/// Reports whether the start is held up, because the wall clocks are behind the stored time. A lag
+/// that is already recorded does not hold it up again, since the stored time may be the wrong one.
 pub(crate) fn is_waiting_for_clock(context: &ReplicaContext) -> bool {
-    let is_starting = context.raft.is_leader() && !context.clocks.expiry.is_synchronized();
-    is_starting && next_due_millis(context).is_some() && wall_lag_millis(context).is_some()
+    let is_new = |lag| lag >= context.state.view().metadata().wall_lag_millis + JUMP_MILLIS_MIN;
+    let needs_time = !context.clocks.expiry.is_synchronized() && next_due_millis(context).is_some();
+    needs_time && wall_lag_millis(context).is_some_and(is_new)
 }
 
 /// Returns how far the wall clocks are behind the time of the last entry, if the state can record it.
