@@ -108,14 +108,12 @@ class Examples:
     def test_a_waiter_is_not_woken_by_every_change_of_holder(self):
         headers = {"Content-Type": "application/json"}
         request = b'{"ttl":600,"for_lock":true}'
-        grant = json.loads(self.leader.call("POST", "/v1/leases", request, headers))
-        other = json.loads(self.leader.call("POST", "/v1/leases", request, headers))
+        grants = [self.leader.call("POST", "/v1/leases", request, headers) for _ in range(32)]
+        leases = [json.loads(grant)["id"] for grant in grants]
 
-        # Lock keys with a suffix can share a lease, as they do in the Rust client.
-        leases = [grant["id"]] * 30 + [other["id"]] * 2
-        paths = [f"/v1/kv/scheduler/{lease}-{number:016x}" for number, lease in enumerate(leases)]
-        for path, lease in zip(paths, leases):
-            self.leader.call("PUT", f"{path}?lease={lease}", b"")
+        # Lock keys can have a suffix, as they do in the Rust client.
+        for number, lease in enumerate(leases):
+            self.leader.call("PUT", f"/v1/kv/scheduler/{lease}-{number:016x}?lease={lease}", b"")
 
         proxy = Proxy(self, self.leader)
         program = self.start("election", [proxy])
@@ -124,9 +122,9 @@ class Examples:
             return sum(b'"token"' in data for data in proxy.traffic)
 
         program.until("the program waits", queue_reads)
-        for path in paths:
+        for lease in leases:
             self.assertEqual(program.lines(), [])
-            self.leader.call("DELETE", path)
+            self.leader.call("DELETE", f"/v1/leases/{lease}")
 
         program.until("the program leads", program.lines)
         self.assertLess(queue_reads(), 10)
@@ -186,7 +184,10 @@ class Python(Examples, Faults, unittest.TestCase):
     def test_calls_share_a_connection(self):
         proxy = Proxy(self, self.leader)
         self.assertEqual(self.start("hello", [proxy]).finish(), ["hello"])
-        self.assertEqual(proxy.connections, 1)
+
+        # On a busy machine, a slow call probes its node, which takes another connection.
+        probes = sum(data.startswith(b"GET /livez") for data in proxy.traffic)
+        self.assertLessEqual(proxy.connections, 1 + probes)
 
     def test_the_types_are_correct(self):
         self.shell("mypy --strict --python-version 3.10 --exclude 'generated|axon_client' .")

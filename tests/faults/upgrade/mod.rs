@@ -54,6 +54,7 @@ pub async fn run(run: &TestRun) -> Check<String> {
     let mut setup = Setup::with_args(&["--request-timeout=2s", "--archive-interval=500ms"]);
     setup.args.extend(access_flags(home.path()));
     setup.args.extend(archive_flags(home.path()));
+    setup.args.extend(archive_local_flag(&old).await?.map(Into::into));
     setup.token = Some(ROOT_TOKEN.to_owned());
 
     let mut cluster = Cluster::start(&old, home.path(), &setup).await?;
@@ -345,16 +346,18 @@ async fn restart(cluster: &mut Cluster, node: usize, signal: Signal, build: &Pat
 }
 
 async fn set_build(cluster: &mut Cluster, node: usize, build: &Path) -> Check {
-    // Releases up to 0.2.0 accept an archive on the local disk, and lack the flag for that.
-    let help = Command::new(build).args(["help", "run"]).output().await.map_err(text)?;
     let args = &mut cluster.nodes[node].args;
     args.retain(|arg| arg != ARCHIVE_LOCAL);
-    if String::from_utf8_lossy(&help.stdout).contains(ARCHIVE_LOCAL) {
-        args.push(ARCHIVE_LOCAL.into());
-    }
+    args.extend(archive_local_flag(build).await?.map(Into::into));
 
     build.clone_into(&mut cluster.nodes[node].binary);
     Ok(())
+}
+
+/// Releases up to 0.2.0 accept an archive on the local disk, and lack the flag for that.
+async fn archive_local_flag(build: &Path) -> Check<Option<&'static str>> {
+    let help = Command::new(build).args(["help", "run"]).output().await.map_err(text)?;
+    Ok(String::from_utf8_lossy(&help.stdout).contains(ARCHIVE_LOCAL).then_some(ARCHIVE_LOCAL))
 }
 
 async fn start(cluster: &mut Cluster, node: usize, build: &Path) -> Check {
