@@ -286,7 +286,7 @@ impl Cluster {
         let runtime = self.inner.runtime.clone();
 
         let beginning = async move {
-            // The backup would restore as a complete store.
+            // A restore would refuse this backup.
             if replica.context.state.view().metadata().is_copying_source() {
                 return Err(Rejection::Migrating.into());
             }

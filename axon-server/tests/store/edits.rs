@@ -220,7 +220,8 @@ async fn a_record_that_was_overwritten_is_neither_moved_nor_edited(store: Store)
     store_json(&store, "seats/1", &anns_seat()).await;
     seats.put("2", &bob).await.unwrap();
 
-    let (one, two) = (seats.stored_key("1"), seats.stored_key("2"));
+    let one = seats.stored_key("1");
+    let two = seats.stored_key("2");
 
     for (calls, expected) in [
         (["move 2", "move 1"], "delete or move it first"),

@@ -37,7 +37,7 @@ impl From<Inspector<'_>> for () {
 impl Inspector<'_> {
     fn inspect_part<T: Serialize + ?Sized>(self, value: &T, is_key: bool) -> Result {
         // serde passes a tag in one of two types, which a field of a struct cannot have.
-        if let Some(tags) = self.tags.filter(|_| !is_key) {
+        if !is_key && let Some(tags) = self.tags {
             let name = std::any::type_name::<T>();
             if name == "str" || name.ends_with("::AdjacentlyTaggedEnumVariant") {
                 tags.borrow_mut().insert(serde_json::to_string(value)?);

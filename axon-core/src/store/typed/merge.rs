@@ -6,8 +6,8 @@
 
 use super::inspect::{self, Tags};
 use super::unknown_fields::{
-    Detail, Field, Fields, Path, Unwritten, address, are_equal, is_nested, joined, member, outline,
-    parts, reencode,
+    Detail, Field, Fields, Path, Unwritten, address, are_alike, are_equal, is_nested, joined,
+    member, outline, parts, reencode,
 };
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
@@ -61,8 +61,8 @@ where
     }
 
     // The kept fields must not change what `T` reads.
-    let meaning = |json| reencode::<T>(json).ok().map(|read| outline(&read, Detail::Unordered));
-    if meaning(&merged) != meaning(edited.get()) {
+    let meant = reencode::<T>(edited.get())?;
+    if !reencode::<T>(&merged).is_ok_and(|read| are_alike(&read, &meant)) {
         return Err(refusal(first, IS_AMBIGUOUS));
     }
     Ok(merged.into())
@@ -164,8 +164,8 @@ fn find_moved<'a>(
     known: &RawValue,
     edited: &RawValue,
 ) -> Option<&'a Field<'a>> {
-    let before = objects(&[], known);
-    let after = objects(&[], edited);
+    let before = objects(&[], known, Some(edited));
+    let after = objects(&[], edited, Some(known));
     let removed: Vec<_> = before.keys().filter(|path| !after.contains_key(*path)).collect();
     let changed: BTreeMap<_, _> =
         after.iter().filter(|(path, content)| before.get(*path) != Some(content)).collect();
@@ -181,10 +181,17 @@ fn find_moved<'a>(
     })
 }
 
-/// Returns the outline of each object in `value`, by its path.
-fn objects(path: &[String], value: &RawValue) -> BTreeMap<Path, String> {
-    let inner =
-        parts(value).into_iter().flat_map(|(step, part)| objects(&joined(path, &step), part));
+/// Returns the outline of each object in `value`, by its path. Leaves out the parts that have the
+/// same text in `other`.
+fn objects(path: &[String], value: &RawValue, other: Option<&RawValue>) -> BTreeMap<Path, String> {
+    if !is_nested(value) || other.is_some_and(|other| other.get() == value.get()) {
+        return BTreeMap::new();
+    }
+
+    let other = other.map(parts).unwrap_or_default();
+    let inner = parts(value)
+        .into_iter()
+        .flat_map(|(step, part)| objects(&joined(path, &step), part, other.get(&step).copied()));
     let own =
         value.get().starts_with('{').then(|| (path.into(), outline(value, Detail::Unordered)));
     inner.chain(own).collect()

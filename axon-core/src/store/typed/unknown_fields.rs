@@ -92,15 +92,15 @@ fn dropped_fields<'a>(
     stored: &'a RawValue,
     known: Option<&RawValue>,
 ) -> Vec<Field<'a>> {
-    let unordered = |value| outline(value, Detail::Unordered);
-    if known.is_some_and(|known| unordered(known) == unordered(stored)) {
+    let is_array = stored.get().starts_with('[');
+    if !is_nested(stored) || (is_array && known.is_some_and(|known| are_alike(known, stored))) {
         return Vec::new();
     }
 
     let stored = parts(stored);
     let known = known.map(parts).unwrap_or_default();
     let added = known.iter().filter(|(step, _)| !stored.contains_key(*step));
-    let added: BTreeSet<_> = added.map(|(_, value)| unordered(value)).collect();
+    let added: BTreeSet<_> = added.map(|(_, value)| outline(value, Detail::Unordered)).collect();
 
     let mut fields = Vec::new();
     for (step, value) in stored {
@@ -111,7 +111,8 @@ fn dropped_fields<'a>(
         if is_element || partner.is_some() {
             fields.extend(dropped_fields(&joined(path, &step), value, partner.copied()));
         } else {
-            let is_renamed = added.contains(&unordered(value));
+            let is_renamed =
+                !added.is_empty() && added.contains(&outline(value, Detail::Unordered));
             fields.push(Field { parent: path.into(), step, value, is_renamed });
         }
     }
@@ -147,8 +148,7 @@ where
     doubled.push_str(&stored.get()[copied..]);
 
     // An untagged enum or a flattened option hides the error, but then has other fields.
-    reencode::<T>(&doubled)
-        .is_ok_and(|read| outline(&read, Detail::Names) == outline(known, Detail::Names))
+    reencode::<T>(&doubled).is_ok_and(|read| match_in(&read, known, Detail::Names))
 }
 
 /// Decodes `json` as a `T`, and encodes that.
@@ -170,9 +170,12 @@ pub(super) enum Detail {
 pub(super) fn outline(value: &RawValue, detail: Detail) -> String {
     let text = value.get();
     if !is_nested(value) {
-        return match serde_json::from_str::<Value>(text) {
-            _ if detail == Detail::Names => String::new(),
-            Ok(string @ Value::String(_)) => string.to_string(),
+        return match detail {
+            Detail::Names => String::new(),
+            // A string can be escaped in several ways.
+            _ if text.contains('\\') => {
+                serde_json::from_str(text).map_or(text.into(), |string: Value| string.to_string())
+            }
             _ => text.into(),
         };
     }
@@ -186,16 +189,30 @@ pub(super) fn outline(value: &RawValue, detail: Detail) -> String {
     format!("({})", described.join(","))
 }
 
+fn match_in(one: &RawValue, other: &RawValue, detail: Detail) -> bool {
+    one.get() == other.get() || outline(one, detail) == outline(other, detail)
+}
+
 pub(super) fn are_equal(one: &RawValue, other: &RawValue) -> bool {
-    one.get() == other.get() || outline(one, Detail::Exact) == outline(other, Detail::Exact)
+    match_in(one, other, Detail::Exact)
+}
+
+/// Reports whether two values are equal except for the order of their elements.
+pub(super) fn are_alike(one: &RawValue, other: &RawValue) -> bool {
+    match_in(one, other, Detail::Unordered)
 }
 
 pub(super) fn parts(value: &RawValue) -> Parts<'_> {
-    if let Ok(fields) = serde_json::from_str::<Parts<'_>>(value.get()) {
-        return fields.into_iter().map(|(name, field)| (format!(".{name}"), field)).collect();
+    let text = value.get();
+    if text.starts_with('{') {
+        let fields: Parts<'_> = serde_json::from_str(text).unwrap_or_default();
+        fields.into_iter().map(|(name, field)| (format!(".{name}"), field)).collect()
+    } else if text.starts_with('[') {
+        let elements: Vec<_> = serde_json::from_str(text).unwrap_or_default();
+        (0..).zip(elements).map(|(index, element)| (format!("[{index}]"), element)).collect()
+    } else {
+        Parts::new()
     }
-    let elements: Vec<_> = serde_json::from_str(value.get()).unwrap_or_default();
-    (0..).zip(elements).map(|(index, element)| (format!("[{index}]"), element)).collect()
 }
 
 /// Returns the text of the field with this `step` and `value`.
