@@ -214,3 +214,51 @@ fn a_field_that_was_left_out_is_not_stored_beside_its_new_name() {
     let cleared = edit(r#"{"name":"x","new":1}"#, |old: &mut Old| old.name = None);
     assert_eq!(cleared.as_deref(), Ok(r#"{"new":1}"#));
 }
+
+#[test]
+fn an_object_that_takes_the_place_of_its_parent_neither_gets_nor_loses_fields() {
+    #[derive(Serialize, Deserialize)]
+    struct Release {
+        image: String,
+        previous: Option<Box<Release>>,
+    }
+
+    for own in ["", r#""sha":"of-v2","#] {
+        let previous = r#"{"image":"v1","sha":"of-v1","previous":null}"#;
+        let stored = format!(r#"{{"image":"v2",{own}"previous":{previous}}}"#);
+        let edited = edit(&stored, |now: &mut Release| *now = *now.previous.take().unwrap());
+        assert!(edited.as_ref().is_err_and(|error| error.contains("sha")), "{edited:?}");
+    }
+}
+
+#[derive(PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct Member {
+    id: u32,
+    name: String,
+    role: String,
+    #[serde(default)]
+    added: bool,
+}
+
+fn members(count: u32) -> Value {
+    (0..count).map(|id| json!({"id": id, "name": format!("{id:0100}"), "role": "reader"})).collect()
+}
+
+#[test]
+fn the_order_of_a_set_is_no_move() {
+    #[derive(Serialize, Deserialize)]
+    struct Team {
+        session: Option<Counter>,
+        members: HashSet<Member>,
+    }
+
+    let stored = json!({"session": {"count": 1, "ip": "::1"}, "members": members(20)});
+    let edited = edit(&stored.to_string(), |team: &mut Team| team.session = None).unwrap();
+    assert!(!edited.contains("ip"), "{edited}");
+}
+
+#[test]
+fn the_elements_of_a_large_set_can_gain_a_field() {
+    let edited = edit(&members(700).to_string(), |_: &mut HashSet<Member>| {}).unwrap();
+    assert_eq!(edited.matches("added").count(), 700);
+}

@@ -173,7 +173,9 @@ fn find_moved<'a>(
 
     // A removal also changes the objects around it, which is no sign of a move.
     unknown.values().find(|Field { parent, .. }| match (before.get(parent), after.get(parent)) {
-        (Some(_), None) => changed.keys().any(|other| !parent.starts_with(other)),
+        (Some(old), None) => {
+            arrived.contains(&old) || changed.keys().any(|other| !parent.starts_with(other))
+        }
         (Some(old), Some(new)) if old != new => {
             arrived.contains(&old) || removed.iter().any(|other| !other.starts_with(parent))
         }
@@ -182,9 +184,12 @@ fn find_moved<'a>(
 }
 
 /// Returns the outline of each object in `value`, by its path. Leaves out the parts that have the
-/// same text in `other`.
+/// same text in `other`, and the sets that only have another order there.
 fn objects(path: &[String], value: &RawValue, other: Option<&RawValue>) -> BTreeMap<Path, String> {
-    if !is_nested(value) || other.is_some_and(|other| other.get() == value.get()) {
+    let is_array = value.get().starts_with('[');
+    let is_same =
+        |other: &RawValue| other.get() == value.get() || (is_array && are_alike(other, value));
+    if !is_nested(value) || other.is_some_and(is_same) {
         return BTreeMap::new();
     }
 

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::value::RawValue;
 use serde_json::{Error, Result, Value};
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most bytes to decode for one value. Each retired field takes about two attempts.
@@ -101,22 +102,42 @@ fn dropped_fields<'a>(
     let known = known.map(parts).unwrap_or_default();
     let added = known.iter().filter(|(step, _)| !stored.contains_key(*step));
     let added: BTreeSet<_> = added.map(|(_, value)| outline(value, Detail::Unordered)).collect();
+    let reordered = LazyCell::new(|| partners_in_any_order(&stored, &known));
 
     let mut fields = Vec::new();
-    for (step, value) in stored {
+    for (step, &value) in &stored {
         // A set may have put another element in this place.
-        let is_element = step.starts_with('[');
-        let partner = known.get(&step).filter(|partner| !is_element || agree(value, partner));
+        let is_partner = |partner: &&&RawValue| !is_array || agree(value, partner);
+        let partner = known.get(step).filter(is_partner);
+        let partner = partner.or_else(|| is_array.then(|| reordered.get(step))?.filter(is_partner));
 
-        if is_element || partner.is_some() {
-            fields.extend(dropped_fields(&joined(path, &step), value, partner.copied()));
+        if is_array || partner.is_some() {
+            fields.extend(dropped_fields(&joined(path, step), value, partner.copied()));
         } else {
             let is_renamed =
                 !added.is_empty() && added.contains(&outline(value, Detail::Unordered));
-            fields.push(Field { parent: path.into(), step, value, is_renamed });
+            fields.push(Field { parent: path.into(), step: step.clone(), value, is_renamed });
         }
     }
     fields
+}
+
+/// Returns, by the steps of the `stored` elements, the `known` ones that have the same values in the
+/// fields that all elements have. Without a partner, each field of an element takes two attempts.
+fn partners_in_any_order<'a>(stored: &Parts<'_>, known: &Parts<'a>) -> Parts<'a> {
+    let names = |element: &&RawValue| parts(element).into_keys().collect::<BTreeSet<_>>();
+    let shared =
+        stored.values().chain(known.values()).map(names).reduce(|one, other| &one & &other);
+    let identity = |element: &RawValue| {
+        let fields = parts(element);
+        let scalars = shared.iter().flatten().map(|name| fields[name]).filter(|it| !is_nested(it));
+        scalars.map(|value| outline(value, Detail::Exact)).collect::<Vec<_>>()
+    };
+
+    let known: BTreeMap<_, _> =
+        known.values().map(|element| (identity(element), *element)).collect();
+    let partner = |element: &RawValue| known.get(&identity(element)).copied();
+    stored.iter().filter_map(|(step, element)| Some((step.clone(), partner(element)?))).collect()
 }
 
 /// Reports whether the numbers and strings that two objects both have are equal.
