@@ -259,6 +259,22 @@ fn no_key_expires_early_at_the_start_after_one_with_a_clock_that_was_behind() {
 }
 
 #[test]
+fn downtimes_count_again_once_an_idle_store_has_run_with_the_right_clock() {
+    let dir = tempfile::tempdir().unwrap();
+    simulate(1, async {
+        close_and_set_the_clock_back(dir.path()).await;
+        let cluster = open(dir.path()).await;
+        sleep(TTL / 4).await;
+        simulation::shift_wall_clock(1, 60 * DAY_MILLIS);
+        sleep(TTL / 4).await;
+        cluster.shutdown().await.unwrap();
+
+        sleep(10 * TTL).await;
+        assert_eq!(count(&open(dir.path()).await.store()).await, 1);
+    });
+}
+
+#[test]
 fn no_replica_is_ready_while_the_clocks_are_behind_and_a_restart_does_not_end_the_wait() {
     let root = tempfile::tempdir().unwrap();
     simulate(1, async {

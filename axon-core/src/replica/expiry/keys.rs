@@ -82,7 +82,8 @@ async fn expire_or_wait(context: &ReplicaContext, writer: &LeaderWriter, ticks: 
     let Some(idle) = time_until_due(context) else { return wait_for_change(context, ticks).await };
 
     // Unless an entry records a jump of the wall clock, the next start takes it for a downtime.
-    let has_jumped = by_wall_clock(context) > clock.now_millis() + JUMP_MILLIS_MIN;
+    // An entry also records the end of a lag.
+    let has_jumped = wall_clock_lead_millis(context) > JUMP_MILLIS_MIN;
 
     if !idle.is_zero() && !has_jumped {
         let pause = idle.min(runtime::TIMEOUT_MAX) + EXPIRY_DELAY;
@@ -122,6 +123,15 @@ fn follow_peers(context: &ReplicaContext) {
 /// Returns the time of the last entry, plus the time that the wall clocks show since.
 fn by_wall_clock(context: &ReplicaContext) -> u64 {
     context.state.view().metadata().expiry_millis_at(context.clocks.wall_millis())
+}
+
+/// Returns how much further than the expiry clock the wall clocks have moved since the last entry,
+/// after making up for a lag.
+fn wall_clock_lead_millis(context: &ReplicaContext) -> u64 {
+    let view = context.state.view();
+    let metadata = view.metadata();
+    let passed = context.clocks.wall_millis().saturating_sub(metadata.earliest_wall_millis());
+    (metadata.expiry_millis + passed).saturating_sub(context.clocks.expiry.now_millis())
 }
 
 /// Sets the clock of a leader that has not heard the time from anybody.
