@@ -348,8 +348,7 @@ impl BatchContext {
             BatchAction::KeepAlive(id) => Box::pin(self.keep_alive(index, id, timeout)).await?,
             BatchAction::Get(key) => {
                 let snapshot = self.snapshot(consistency, at, ReadKeys::One(&key), timeout).await?;
-                let expired_upto = if at.is_some() { parsed.expired_upto } else { 0 };
-                self.get(index, snapshot.hiding(expired_upto), key).await?
+                self.get(index, snapshot.hiding(parsed.expired_upto), key).await?
             }
             BatchAction::LockKeys(name, part) => {
                 let snapshot =

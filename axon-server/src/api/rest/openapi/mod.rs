@@ -31,9 +31,9 @@ use utoipa::openapi::{self, Components, RefOr, Required};
         description = "A strongly consistent replicated key-value store. Every node serves all \
             requests. Every error, except for a malformed request head, is a problem document: \
             `code` identifies the error, `retryable` indicates whether the same request may \
-            succeed later and can safely be repeated, and `outcome` indicates whether a write may have been applied. If there \
-            are users, or a node has a token of its own, requests must include a token, unless the \
-            operation has an empty `security`.",
+            succeed later and can safely be repeated, and `outcome` indicates whether a write may \
+            have been applied. If there are users, or a node has a token of its own, requests must \
+            include a token, unless the operation has an empty `security`.",
     ),
     tags(
         (name = "simple", description = "Text keys and values, in JSON."),
