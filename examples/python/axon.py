@@ -12,6 +12,7 @@ import json
 import logging
 import math
 import os
+import random
 import re
 import selectors
 import ssl
@@ -107,7 +108,8 @@ class Axon:
     """A client for one cluster.
 
     The arguments default to AXON_ENDPOINTS, AXON_TOKEN and AXON_CA (the path of a PEM file). A call
-    tries one node after another for up to `timeout`, and applies a write at most once.
+    tries one node after another for up to `timeout`, and applies a write at most once. Each client
+    takes the endpoints in a random order, which spreads the load, unless you pass `in_order`.
     """
 
     def __init__(
@@ -117,10 +119,13 @@ class Axon:
         token: str | None = None,
         ca: str | None = None,
         timeout: float = 15,
+        in_order: bool = False,
     ) -> None:
         endpoints = endpoints or os.environ.get("AXON_ENDPOINTS") or "127.0.0.1:9000"
         if isinstance(endpoints, str):
             endpoints = endpoints.split(",")
+        if not in_order:
+            endpoints = random.sample(list(endpoints), len(endpoints))
 
         token = token or os.environ.get("AXON_TOKEN")
         ca = ca or os.environ.get("AXON_CA")

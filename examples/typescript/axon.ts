@@ -47,6 +47,8 @@ export interface AxonOptions {
 	ca?: string;
 	/** How many seconds a call keeps trying. Defaults to 15. */
 	timeout?: number;
+	/** Prefer the endpoints in the given order. By default it is random, which spreads the load. */
+	inOrder?: boolean;
 }
 
 export interface LockOptions {
@@ -551,7 +553,10 @@ class Nodes {
 		}
 
 		this.timeout = options.timeout ?? 15;
-		this.#urls = endpoints.map((endpoint) => toUrl(endpoint.trim(), ca));
+		this.#urls = endpoints
+			.map((endpoint) => ({ endpoint, rank: options.inOrder ? 0 : Math.random() }))
+			.sort((one, other) => one.rank - other.rank)
+			.map(({ endpoint }) => toUrl(endpoint.trim(), ca));
 		this.#credentials = token ? { authorization: `Bearer ${token}` } : {};
 		if (ca) this.#ca = readFileSync(ca);
 	}

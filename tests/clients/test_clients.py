@@ -172,7 +172,10 @@ class Python(Examples, Faults, unittest.TestCase):
     generated = "axon_client"
 
     def command(self, name):
-        return ["python3", "-u", f"{name}.py"]
+        # The faults are aimed at the first node, so the client must keep the order.
+        keep_order = "import random; random.sample = lambda items, _: items"
+        run = f"import runpy; runpy.run_path('{name}.py', run_name='__main__')"
+        return ["python3", "-u", "-c", f"{keep_order}; {run}"]
 
     def check_generated(self, report):
         # The generator omits what it cannot parse, and succeeds. It does not support NDJSON.
@@ -200,7 +203,9 @@ class TypeScript(Examples, Faults, unittest.TestCase):
 
     def command(self, name):
         # Unlike `npx tsx`, this is a single process, which a signal ends.
-        return ["node", "--import", "tsx", f"{name}.ts"]
+        # The faults are aimed at the first node, so the client must keep the order.
+        keep_order = "data:text/javascript,Math.random=()=>0"
+        return ["node", "--import", "tsx", "--import", keep_order, f"{name}.ts"]
 
     def check_generated(self, _report):
         self.shell("npx tsc")

@@ -60,6 +60,7 @@ impl Store {
             follows_restores: false,
             wait: Duration::ZERO,
             mode: Routing::Discover,
+            keeps_order: false,
             timeout: TIMEOUT_DEFAULT,
         }
     }
@@ -77,6 +78,7 @@ pub struct Connect {
     follows_restores: bool,
     wait: Duration,
     mode: Routing,
+    keeps_order: bool,
     timeout: Duration,
 }
 
@@ -150,6 +152,12 @@ impl Connect {
         Self { mode: Routing::GivenEndpoints, ..self }
     }
 
+    /// Prefers the endpoints in the given order, for example the nearest node first. By default the
+    /// order is random, so that the reads and watches of many clients are spread over the nodes.
+    pub fn in_order(self) -> Self {
+        Self { keeps_order: true, ..self }
+    }
+
     /// Sets how long connecting may take, and each call [by default](Store::with_timeout).
     /// Default 5 s.
     pub fn timeout(self, timeout: Duration) -> Self {
@@ -176,9 +184,12 @@ impl Connect {
     async fn find_nodes(&self) -> Result<Arc<NodePool>, Error> {
         let wants_tls = self.ca.is_some() || self.identity.is_some();
         let endpoints = self.endpoints.iter().map(|text| Endpoint::parse(text, wants_tls));
-        let endpoints = endpoints.collect::<Result<Vec<_>, _>>()?;
+        let mut endpoints = endpoints.collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
             return Err(invalid("endpoints", "at least one is required"));
+        }
+        if !self.keeps_order {
+            endpoints.sort_by_cached_key(|_| runtime::random_u128());
         }
 
         let tls = TlsSettings::new(self.tls()?, self.ca.is_some());

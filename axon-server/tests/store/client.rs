@@ -25,7 +25,8 @@ async fn a_failed_connection_names_its_stage() {
     }
     let other = request(&server).cluster_id(ClusterId(7)).await;
     assert!(matches!(other, Err(Error::OtherCluster { .. })), "{other:?}");
-    let _ = Store::connect([closed.to_string(), server.address.to_string()]).await.unwrap();
+    let _ =
+        Store::connect([closed.to_string(), server.address.to_string()]).in_order().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -151,7 +151,7 @@ async fn a_large_put_leaves_a_node_that_is_silent() {
     let server = Server::start().await;
     let relay = Relay::to(server.address);
     let endpoints = [relay.address(), server.address].map(|address| address.to_string());
-    let store = Store::connect(endpoints).without_discovery().await.unwrap();
+    let store = Store::connect(endpoints).in_order().without_discovery().await.unwrap();
     store.put("k", "v").await.unwrap();
 
     relay.set_round_trip(Duration::from_mins(1));
@@ -163,7 +163,7 @@ async fn a_put_leaves_a_silent_node_at_once() {
     let server = Server::start().await;
     let relay = Relay::to(server.address);
     let endpoints = [relay.address(), server.address].map(|address| address.to_string());
-    let store = Store::connect(endpoints).without_discovery().await.unwrap();
+    let store = Store::connect(endpoints).in_order().without_discovery().await.unwrap();
     store.add("count", 1).await.unwrap();
 
     relay.set_round_trip(Duration::from_mins(1));

@@ -126,10 +126,14 @@ for endpoint, url in [
 # A silent node is left long before a call would time out there.
 with socket.create_server(("127.0.0.1", 0)) as silent:
     endpoints = [f"127.0.0.1:{silent.getsockname()[1]}", *os.environ["AXON_ENDPOINTS"].split(",")]
-    assert Axon(endpoints, timeout=2.9).get("count") == "12"
+    assert Axon(endpoints, timeout=2.9, in_order=True).get("count") == "12"
 
     # The attempt that went there may still be applied, so a rejection is not the last word.
     with fails_with("unavailable", "may have been applied"):
+        Axon(endpoints, in_order=True).call("POST", "/v1/leases/1/keepalive")
+
+    # By default the order is random, so a client may never meet the first endpoint.
+    with patch("random.sample", lambda items, _: items[::-1]), fails_with("lease_not_found"):
         Axon(endpoints).call("POST", "/v1/leases/1/keepalive")
 
 # A wrong path prefix must not look like a missing key.

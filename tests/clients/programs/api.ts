@@ -107,11 +107,18 @@ for (const [endpoint, url] of [
 const silent = createServer((socket) => socket.unref()).listen(0, '127.0.0.1');
 await once(silent.unref(), 'listening');
 const silentFirst = `127.0.0.1:${(silent.address() as AddressInfo).port},${process.env.AXON_ENDPOINTS}`;
-assert.equal(await new Axon(silentFirst.split(','), { timeout: 2.9 }).get('absent'), undefined);
+assert.equal(await new Axon(silentFirst.split(','), { timeout: 2.9, inOrder: true }).get('absent'), undefined);
 
 // The attempt that went there may still be applied, so a rejection is not the last word.
-const rejected = new Axon(silentFirst.split(',')).call('POST', '/v1/leases/1/keepalive');
+const rejected = new Axon(silentFirst.split(','), { inOrder: true }).call('POST', '/v1/leases/1/keepalive');
 await assert.rejects(rejected, { code: 'unavailable', message: /may have been applied/ });
+
+// By default the order is random, so a client may never meet the first endpoint.
+let rank = 1;
+const descending = mock.method(Math, 'random', () => (rank /= 2));
+const reversed = new Axon(silentFirst.split(','));
+descending.mock.restore();
+await assert.rejects(reversed.call('POST', '/v1/leases/1/keepalive'), { code: 'lease_not_found' });
 
 // A wrong path prefix must not look like a missing key.
 const misdirected = new Axon([`${process.env.AXON_ENDPOINTS?.split(',')[0]}/v1`]);
