@@ -14,12 +14,14 @@
 use super::error::{ArchiveError, Result};
 use crate::error::{ConfigError, StorageError};
 use crate::storage::identity::FORMAT;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::{BufMut, Bytes};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
 
 const MAGIC: &[u8; 4] = b"AXAR";
+const KEY_DIGITS: usize = 64;
 const NO_KEY: [u8; 8] = [0; 8];
 /// More than the envelope adds.
 const OVERHEAD_BYTES: usize = 512;
@@ -36,11 +38,14 @@ impl Key {
     /// # Errors
     /// If `text` is anything else.
     pub fn new(text: impl AsRef<[u8]>) -> Result<Self, ConfigError> {
-        let digits = text.as_ref().trim_ascii().to_ascii_lowercase();
-        if digits.len() != 64 || !digits.iter().all(u8::is_ascii_hexdigit) {
-            let reason = "must be 64 hexadecimal digits: generate them with openssl rand -hex 32";
+        let text = text.as_ref().trim_ascii();
+        if let Some(defect) = defect_of_key(text) {
+            // This may be the only copy of the key, so never suggest a new one.
+            let reason = format!("{defect}, but must be {KEY_DIGITS} hexadecimal digits");
             return Err(ConfigError::new("archive key", reason));
         }
+
+        let digits = text.to_ascii_lowercase();
         Ok(Self(hmac::Key::new(hmac::HMAC_SHA256, &digits).into()))
     }
 
@@ -54,6 +59,27 @@ impl Key {
         let key = key.expect("a digest has 32 bytes");
         (LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12]))
     }
+}
+
+/// Returns why `text` is not a key, without quoting it.
+fn defect_of_key(text: &[u8]) -> Option<String> {
+    let is_key = |text: &[u8]| text.len() == KEY_DIGITS && text.iter().all(u8::is_ascii_hexdigit);
+    if is_key(text) {
+        return None;
+    }
+    if text.is_empty() {
+        return Some("is empty".into());
+    }
+
+    let Some(other) = text.iter().position(|byte| !byte.is_ascii_hexdigit()) else {
+        return Some(format!("has {} digits", text.len()));
+    };
+    let unwrapped: Vec<u8> =
+        text.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
+    if BASE64_STANDARD.decode(unwrapped).is_ok_and(|decoded| is_key(decoded.trim_ascii())) {
+        return Some("is base64 (decode it with base64 -d)".into());
+    }
+    Some(format!("has another character at position {}", other + 1))
 }
 
 /// Whether the objects of an archive are encrypted.

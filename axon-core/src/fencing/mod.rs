@@ -294,7 +294,7 @@ pub(crate) fn copy_quarantine(cluster_id: ClusterId, node_id: NodeId, address: &
         "the data directory is a copy of the one that the member with id {node_id} uses at \
          {address}. To add a node to that cluster, start it with an empty directory and a name of \
          its own. To move that member, stop it and copy its files into an empty directory. If it \
-         is gone for good, empty this directory and start with `--replace`"
+         is gone for good, move this directory aside and start with `--replace`"
     );
     duplicate(cluster_id, node_id, reason)
 }
@@ -303,7 +303,7 @@ fn claim_quarantine(identity: &Identity, claim: &Claim) -> Quarantine {
     let Identity { cluster_id, node_id, name, .. } = identity;
     let reason = format!(
         "{name} is a member of cluster {}, so this replica must not create another one \
-         ({cluster_id}). If the disk was lost, empty the data directory and join the existing \
+         ({cluster_id}). If the disk was lost, move the data directory aside and join the existing \
          cluster",
         claim.cluster_id
     );

@@ -8,6 +8,17 @@ use rustls::InconsistentKeys;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
+/// What counts as the border of a block, even a damaged one. A subject may have `Back-End Team`.
+const BEGIN: &str = "--BEGIN ";
+const END: &str = "--END ";
+
+/// The curves that tools offer and `ring` cannot sign with, and their object identifiers in DER.
+const UNSUPPORTED_CURVES: [(&str, [u8; 7]); 3] = [
+    ("P-224", [6, 5, 0x2b, 0x81, 4, 0, 0x21]),
+    ("P-521", [6, 5, 0x2b, 0x81, 4, 0, 0x23]),
+    ("secp256k1", [6, 5, 0x2b, 0x81, 4, 0, 0x0a]),
+];
+
 const CERTIFICATE: &str = "CERTIFICATE";
 const REVOCATION_LIST: &str = "X509 CRL";
 const PKCS8_KEY: &str = "PRIVATE KEY";
@@ -53,7 +64,7 @@ impl PemFile {
         let uppercase = text.to_ascii_uppercase();
         let is_binary = |letter: char| letter.is_ascii_control() && !letter.is_whitespace();
         let is_foreign = |letter: char| encoding != encoding_rs::UTF_8 && !letter.is_ascii();
-        if uppercase.contains("-BEGIN ") && text.chars().any(|it| is_binary(it) || is_foreign(it)) {
+        if uppercase.contains(BEGIN) && text.chars().any(|it| is_binary(it) || is_foreign(it)) {
             return Err("a part of the file is in DER or in another encoding: convert all parts \
                         to PEM in UTF-8"
                 .into());
@@ -61,9 +72,7 @@ impl PemFile {
 
         // The parser skips an incomplete block, and its errors quote the text.
         let has_all = |blocks: &[pem::Pem]| {
-            ["-BEGIN ", "-END "]
-                .iter()
-                .all(|marker| uppercase.matches(marker).count() == blocks.len())
+            [BEGIN, END].iter().all(|marker| uppercase.matches(marker).count() == blocks.len())
         };
         let Some(blocks) = pem::parse_many(&text).ok().filter(|blocks| has_all(blocks)) else {
             return Err("a PEM block is truncated or damaged: each needs a BEGIN line, base64 \
@@ -107,10 +116,8 @@ impl PemFile {
         let provider = rustls::crypto::ring::default_provider();
 
         let key = self.private_key().ok_or("no PEM private key found")?;
-        let key = provider.key_provider.load_private_key(key).map_err(|_| {
-            "unsupported private key: use RSA with 2048 to 4096 bits, ECDSA on P-256 or P-384, or \
-             Ed25519"
-        })?;
+        let loaded = provider.key_provider.load_private_key(key.clone_key());
+        let key = loaded.map_err(|_| describe_unsupported(key.secret_der()))?;
 
         let certified = CertifiedKey::new(chain, key);
         match certified.keys_match() {
@@ -150,6 +157,16 @@ impl PemFile {
     }
 }
 
+fn describe_unsupported(key: &[u8]) -> String {
+    let is_named = |oid: &[u8; 7]| key.array_windows().any(|part| part == oid);
+    let curve = UNSUPPORTED_CURVES.iter().find(|(_, oid)| is_named(oid));
+    let curve = curve.map(|(name, _)| format!(" on the curve {name}")).unwrap_or_default();
+    format!(
+        "unsupported private key{curve}: use RSA with 2048 to 4096 bits, ECDSA on P-256 or P-384, \
+         or Ed25519"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
@@ -177,6 +194,7 @@ mod tests {
             clean.replace('\n', " ").into(),
             clean.replace('\n', " \n\n  ").into(),
             format!("{}\n{clean}", ONE.replace('\n', "\n# ").replacen('-', "# -", 1)).into(),
+            format!("subject=OU=Back-End Team, O=Re-Begin Inc\n{clean}").into(),
             [b"Z\xfcrich\n", clean.as_bytes()].concat(),
             utf16,
         ] {

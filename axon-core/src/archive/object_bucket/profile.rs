@@ -2,10 +2,13 @@
 
 use crate::input::decode_text;
 use configparser::ini::{Ini, IniDefault};
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::{env, fs, io};
 
 const DEFAULT_NAME: &str = "default";
+
+type Section = HashMap<String, Option<String>>;
 
 pub(super) struct Profile {
     name: String,
@@ -16,11 +19,17 @@ pub(super) struct Profile {
 impl Profile {
     /// Reads the profile that the environment selects.
     pub(super) fn load() -> Result<Self, String> {
-        Ok(Self {
+        let profile = Self {
             name: variable("AWS_PROFILE").unwrap_or_else(|| DEFAULT_NAME.into()),
             config: read("AWS_CONFIG_FILE", "~/.aws/config")?,
             credentials: read("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials")?,
-        })
+        };
+
+        // Without its settings, requests would go to another region or endpoint.
+        if profile.name != DEFAULT_NAME && profile.sections().next().is_none() {
+            return Err(format!("AWS_PROFILE: the AWS files have no profile {:?}", profile.name));
+        }
+        Ok(profile)
     }
 
     /// Returns a setting. The credentials file overrides the config file.
@@ -33,24 +42,48 @@ impl Profile {
 
     /// Returns the endpoint for S3, or else that for all services.
     pub(super) fn endpoint(&self) -> Option<String> {
-        let services = self.get("services").map(|name| format!("services {name}"));
-        let nested = services.and_then(|section| self.config.get(&section, "s3"));
+        let services = self.get("services");
+        let services = services.and_then(|name| section(&self.config, Some("services"), &name));
+        let nested = services.and_then(|services| setting(services, "s3"));
         let nested = nested.or_else(|| self.raw("s3")).and_then(|text| parse(&text).ok());
 
-        let own = nested.and_then(|settings| settings.get(DEFAULT_NAME, "endpoint_url"));
+        let own =
+            nested.and_then(|file| setting(section(&file, None, DEFAULT_NAME)?, "endpoint_url"));
         own.or_else(|| self.get("endpoint_url"))
     }
 
     fn raw(&self, key: &str) -> Option<String> {
+        self.sections().find_map(|section| setting(section, key))
+    }
+
+    /// Iterates over the sections of this profile, in the order of their precedence.
+    fn sections(&self) -> impl Iterator<Item = &Section> {
         let Self { name, config, credentials } = self;
-        let in_config = || config.get(&format!("profile {name}"), key).or(config.get(name, key));
-        credentials.get(name, key).or_else(in_config)
+        let places = [(credentials, None), (config, Some("profile")), (config, None)];
+        places.into_iter().filter_map(|(file, kind)| section(file, kind, name))
     }
 }
 
-/// Returns a variable, unless it is empty.
+/// Returns the section `[KIND NAME]`, whose name may be quoted, or `[NAME]`. Case matters.
+fn section<'a>(file: &'a Ini, kind: Option<&str>, name: &str) -> Option<&'a Section> {
+    let is_meant = |title: &str| match (kind, title.split_once(char::is_whitespace)) {
+        (Some(kind), Some((first, rest))) => {
+            first == kind && rest.trim().trim_matches(['"', '\'']) == name
+        }
+        (Some(_), None) => false,
+        (None, _) => title == name,
+    };
+    file.get_map_ref().iter().find(|(title, _)| is_meant(title)).map(|(_, section)| section)
+}
+
+/// Returns the setting `key`, in any case.
+fn setting(section: &Section, key: &str) -> Option<String> {
+    section.iter().find(|(name, _)| name.eq_ignore_ascii_case(key))?.1.clone()
+}
+
+/// Returns a variable without the white space around it, unless it is empty.
 pub(super) fn variable(name: &str) -> Option<String> {
-    env::var(name).ok().filter(|value| !value.is_empty())
+    Some(env::var(name).ok()?.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
 /// Expands `~` at the start of a path, as the AWS tools do.
@@ -81,6 +114,7 @@ fn read(name: &str, default: &str) -> Result<Ini, String> {
 fn parse(text: &str) -> Result<Ini, String> {
     let mut syntax = IniDefault::default();
     syntax.multiline = true;
+    syntax.case_sensitive = true;
     // A secret may contain the marks of a comment.
     syntax.enable_inline_comments = false;
 

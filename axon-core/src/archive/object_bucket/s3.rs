@@ -13,9 +13,9 @@ use object_store::client::{HttpClient, HttpConnector, ReqwestConnector};
 use object_store::{
     Certificate, ClientConfigKey, ClientOptions, CredentialProvider, Error, RetryConfig,
 };
-use std::fs;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use std::{env, fs};
 use tokio::time::Instant;
 
 /// These take about 1.5 s. The archiver and a restore do their own waiting for longer failures.
@@ -47,7 +47,7 @@ pub(super) fn client(bucket: &str) -> Result<AmazonS3, String> {
 
     let profile = Profile::load()?;
     let setting = |key: &str| variable(&format!("AWS_{key}").to_uppercase()).or(profile.get(key));
-    let mut builder = with_profile(AmazonS3Builder::from_env(), &profile).with_bucket_name(bucket);
+    let mut builder = with_profile(from_environment()?, &profile).with_bucket_name(bucket);
 
     // Object Lock refuses a put without a checksum. The signature needs this one anyway.
     let checksums = setting("request_checksum_calculation").unwrap_or_default();
@@ -57,6 +57,24 @@ pub(super) fn client(bucket: &str) -> Result<AmazonS3, String> {
 
     let roots = setting("ca_bundle").as_deref().map(read_roots).transpose()?.unwrap_or_default();
     build(builder.with_http_connector(Connector { roots })).map_err(|error| describe(&error))
+}
+
+/// Like `AmazonS3Builder::from_env`, but an empty variable counts as unset, as for the AWS tools.
+fn from_environment() -> Result<AmazonS3Builder, String> {
+    let names = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+
+    let mut builder = AmazonS3Builder::new();
+    for name in names.filter(|name| name.starts_with("AWS_")) {
+        let (Ok(key), Some(value)) = (name.to_lowercase().parse(), variable(&name)) else {
+            continue;
+        };
+        let is_pem = key == AmazonS3ConfigKey::Client(ClientConfigKey::ProxyCaCertificate);
+        if value.contains(char::is_control) && !is_pem {
+            return Err(format!("{name} has a line break or another control character"));
+        }
+        builder = builder.with_config(key, value);
+    }
+    Ok(builder)
 }
 
 /// Adds the settings that do not depend on the environment.
