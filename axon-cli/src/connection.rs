@@ -13,6 +13,7 @@ use axon_server::cli::args::reject_typos;
 use axon_server::cli::input::split_list;
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
+use rand::seq::SliceRandom;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -176,14 +177,18 @@ impl GlobalArgs {
             context.identity = Some((std::path::absolute(certificate)?, std::path::absolute(key)?));
         }
 
-        let token = self.token_file.as_deref().map(terminal::read_token).transpose()?;
-        context.token = token.or(self.variable("AXON_TOKEN")).or(context.token);
+        if let Some(file) = &self.token_file {
+            context.token = Some(terminal::read_token(file)?);
+        } else if let Some(text) = self.variable("AXON_TOKEN") {
+            let invalid = |reason| FailureCode::Usage.because(format!("AXON_TOKEN {reason}"));
+            context.token = Some(terminal::parse_token(text.trim()).map_err(invalid)?);
+        }
         Ok(context)
     }
 
     /// Prepares a connection to the cluster of `context`.
     pub fn request(&self, context: &ClusterContext) -> Result<Connect> {
-        let mut request = Store::connect(context.addresses()).timeout(self.timeout);
+        let mut request = Store::connect(context.addresses()).in_order().timeout(self.timeout);
         if let Some(id) = &context.cluster_id {
             let invalid = |_| FailureCode::Failed.because("the context has an invalid cluster id");
             request = request.cluster_id(id.parse().map_err(invalid)?);
@@ -204,7 +209,13 @@ impl GlobalArgs {
     /// Connects to the cluster that is [meant](Self::resolve).
     pub async fn connect(&self) -> Result<Axon> {
         let target = self.resolve()?;
-        let client = self.reach(&target).await?;
+
+        // This spreads the watches of many machines over the nodes. The other members stay last,
+        // because their addresses may mean nothing on this network.
+        let mut shuffled = target.context.clone();
+        shuffled.endpoints.shuffle(&mut rand::rng());
+
+        let client = self.reach(&target, &shuffled).await?;
         Ok(self.axon(&target, client))
     }
 
@@ -216,7 +227,7 @@ impl GlobalArgs {
 
         // No other node may answer a later request, or the warning would be wrong.
         let target = self.resolve()?;
-        let node = self.reach(&target).await?.endpoint();
+        let node = self.reach(&target, &target.context).await?.endpoint();
         let request = self.request(&target.context.with_only(vec![node.clone()]))?;
         let client = request.without_discovery().client().await?;
         let store = client.store().with_consistency(ReadConsistency::Local);
@@ -229,10 +240,11 @@ impl GlobalArgs {
         Ok(Axon { store, is_local: true, ..self.axon(&target, client) })
     }
 
-    /// Connects to `target`, and lets its stored context learn the current members.
-    async fn reach(&self, target: &TargetCluster) -> Result<Client> {
+    /// Connects to `target` at the addresses of `ordered`, and lets its stored context learn the
+    /// current members.
+    async fn reach(&self, target: &TargetCluster, ordered: &ClusterContext) -> Result<Client> {
         let TargetCluster { name, context } = target;
-        let client = self.request(context)?.client().await?;
+        let client = self.request(ordered)?.client().await?;
 
         // With a known cluster id, the client itself rejects the nodes of another cluster.
         if context.cluster_id.is_none() && context.endpoints.len() > 1 {

@@ -112,14 +112,16 @@ impl Contexts {
     /// Reads the file. A missing one has no contexts.
     pub fn load() -> Result<Self> {
         let Some(path) = path() else { return Ok(Self::default()) };
-        let unusable = |error| Failure::of_file(&path)(error).hint("repair or remove that file");
-        parse_path(&path).map_err(io::Error::other).map_err(unusable)?;
+        let unusable = Failure::of_file(&path);
+        parse_path(&path).map_err(io::Error::other).map_err(&unusable)?;
 
         let parse = |bytes: &[u8]| -> io::Result<Self> {
             Ok(serde_json::from_str(&decode_text(bytes).map_err(io::Error::other)?)?)
         };
         match fs::read(&path) {
-            Ok(bytes) => parse(&bytes).map_err(unusable),
+            Ok(bytes) => parse(&bytes).map_err(|error| {
+                unusable(error).hint("repair that file, or move it aside: it has your tokens")
+            }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(unusable(error)),
         }

@@ -5,14 +5,13 @@
 
 use crate::failure::{Failure, FailureCode, Result};
 use crate::values::escaped_except;
-use axon_server::cli::hangup::Hangup;
+use axon_server::cli::signals::StopSignals;
 use console::{StyledObject, style};
 use rustix::termios::{OptionalActions, Termios, tcsetattr};
 use std::io::{self, Write};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// How long a command gets to run its destructors. One that waits for input or output cannot.
 const GRACE: Duration = Duration::from_millis(300);
@@ -80,40 +79,14 @@ fn print_labeled(label: StyledObject<&str>, text: &str) {
     }
 }
 
-/// SIGINT, SIGTERM and SIGHUP.
-pub struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-    hangup: Hangup,
-}
-
-impl Signals {
-    fn new() -> io::Result<Self> {
-        Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            hangup: Hangup::new()?,
-        })
-    }
-
-    /// Waits for the next signal.
-    pub async fn next(&mut self) -> rustix::process::Signal {
-        tokio::select! {
-            _ = self.interrupt.recv() => rustix::process::Signal::INT,
-            _ = self.terminate.recv() => rustix::process::Signal::TERM,
-            () = self.hangup.next() => rustix::process::Signal::HUP,
-        }
-    }
-}
-
 /// While this guard exists, signals do not end the process: the command handles them.
 pub struct TakenOver {
-    pub signals: Signals,
+    pub signals: StopSignals,
 }
 
 /// Lets the command handle signals itself, until the guard is dropped.
 pub fn take_over() -> Result<TakenOver> {
-    let signals = Signals::new()?;
+    let signals = StopSignals::with_hangup()?;
     IS_TAKEN_OVER.store(true, Ordering::SeqCst);
     Ok(TakenOver { signals })
 }
@@ -127,7 +100,7 @@ impl Drop for TakenOver {
 /// Returns a future that completes at a signal. The process ends soon after the signal, even if the
 /// future is not polled.
 pub fn listen() -> Result<impl Future<Output = ()>> {
-    let mut signals = Signals::new()?;
+    let mut signals = StopSignals::with_hangup()?;
     let (interrupt, interrupted) = tokio::sync::oneshot::channel();
 
     tokio::spawn(async move {

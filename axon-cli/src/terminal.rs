@@ -4,7 +4,8 @@
 use crate::failure::{Failure, FailureCode, Result};
 use crate::interrupt::{TERMINAL, lock};
 use crate::values::{controls_terminal, escaped, escaped_except};
-use axon_core::serve::{PemFile, decode_text, secret_lines};
+use axon_core::serve::{PemFile, SecretFile, decode_text, only_secret};
+use axon_server::cli::input::parse_path;
 use console::{Alignment, measure_text_width, pad_str, style};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use rustix::fs::{fstat, stat};
@@ -208,15 +209,16 @@ pub fn new_password(user: &str) -> Result<String> {
 
 /// Reads the only line of a file.
 pub fn read_password(path: &Path) -> Result<String> {
-    match secret_lines(&read_text(path)?).map_err(unusable(path))?[..] {
-        [password] => Ok(password.to_owned()),
-        _ => Err(unusable(path)("has several lines, but must contain only the password")),
-    }
+    Ok(only_secret(&read_text(path)?).map_err(unusable(path))?.to_owned())
 }
 
-/// Reads the first line of a file. During a rotation, the file of a node has a second token.
+/// Reads a token from a file, which may be that of a node during a rotation.
 pub fn read_token(path: &Path) -> Result<String> {
-    Ok(secret_lines(&read_text(path)?).map_err(unusable(path))?[0].to_owned())
+    parse_token(&read_text(path)?).map_err(unusable(path))
+}
+
+pub fn parse_token(text: &str) -> Result<String, &'static str> {
+    Ok(String::from_utf8_lossy(SecretFile::parse(text.as_bytes())?.current).into())
 }
 
 pub fn read_pem(path: &Path) -> Result<PemFile> {
@@ -264,6 +266,7 @@ impl NewFile {
         if is_standard_output(path) {
             return Ok(Self { path: path.into(), partial: None });
         }
+        parse_path(path).map_err(|reason| FailureCode::Usage.because(reason))?;
         if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             let message = format!("{} is not a regular file", path.display());
             return Err(FailureCode::Usage.because(message).hint("use - for standard output"));

@@ -3,9 +3,10 @@
 //! A time must have an offset, and is printed in UTC. So it means the same when it is pasted on
 //! another machine, and can be compared with the logs of the nodes.
 
-use crate::failure::Failure;
+use crate::failure::{Failure, FailureCode};
 use axon_core::serve::{parse_duration, parse_time};
 use axon_core::{Bytes, Error, KeyValue, KeyVersion, ParseError, Revision, Snapshot, Store};
+use axon_server::cli::notation::is_invisible;
 use std::ffi::OsString;
 use std::fmt::{self, Display, Write};
 use std::ops::Deref;
@@ -71,21 +72,14 @@ pub fn escaped(bytes: impl AsRef<[u8]>) -> String {
     escaped_except(bytes.as_ref(), &[])
 }
 
-/// Reports whether `character` cannot be seen, or could be mistaken for an ordinary space.
-fn is_invisible(character: char) -> bool {
-    let is_unusual_space = character.is_whitespace() && character != ' ';
-    let has_no_width =
-        matches!(character, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
-    controls_terminal(character) || is_unusual_space || has_no_width
-}
-
-/// Formats a key for display. Like `ls`, this quotes only the keys that would be ambiguous
-/// otherwise, such as a key with a trailing space.
+/// Formats a key for display. Like `ls`, this quotes only the keys that a person or a shell would
+/// misread otherwise, such as a key with a trailing space or a backslash.
 pub fn key_text(key: impl AsRef<[u8]>) -> String {
+    const SHELL_SYNTAX: &str = " '\"\\$`*?[]{}()<>|&;!#~";
+
     let key = key.as_ref();
     let needs_quotes =
-        |character: char| matches!(character, ' ' | '\'' | '"') || is_invisible(character);
-
+        |character: char| SHELL_SYNTAX.contains(character) || is_invisible(character);
     match std::str::from_utf8(key) {
         Ok(text) if !text.contains(needs_quotes) => text.to_owned(),
         _ => quoted(key),
@@ -170,6 +164,25 @@ impl Moment {
             Self::Revision(revision) => Ok(revision),
             Self::Time(time) => store.revision_at(time).await.map_err(failure_at_time),
         }
+    }
+
+    /// Fails if it is a revision after the next one. Nothing would be found from there on, and it
+    /// may be meant as a Unix time.
+    pub async fn check_begun(self, store: &Store) -> Result<(), Failure> {
+        let Self::Revision(revision) = self else { return Ok(()) };
+        let current = store.snapshot().await?.revision();
+        if revision <= current.next() {
+            return Ok(());
+        }
+
+        let failure = FailureCode::Usage
+            .because(format!("{revision} is a future revision: the store is at {current}"));
+        let seconds =
+            u32::try_from(revision.0).ok().map(|seconds| Duration::from_secs(seconds.into()));
+        let hint = seconds.map(|since| {
+            format!("if you mean a Unix time, write {}", timestamp(UNIX_EPOCH + since))
+        });
+        Err(Failure { hint, ..failure })
     }
 }
 

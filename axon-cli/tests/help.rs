@@ -13,13 +13,14 @@ use std::process::Command;
 pub const PASSWORD: &str = "correct horse battery";
 
 /// Examples that run until they are interrupted, and what they print before.
-const ENDLESS: [(&str, &str); 5] = [
+const ENDLESS: [(&str, &str); 6] = [
     ("axon watch app/color", "put app/color"),
     ("axon watch --prefix app/ --from 2 --json", "changes"),
     (
         r#"axon watch --prefix app/ --initial -- sh -c 'echo "$AXON_WATCH_KEY is now $(cat)"'"#,
         "app/color is now blue",
     ),
+    ("axon watch --match 'app/*' --initial --settle 2s -- echo reload", "reload"),
     ("axon lease keep 2a", "renewed"),
     ("axon events -n 5 --follow", "node"),
 ];

@@ -213,7 +213,11 @@ pub mod serve {
         tcp::connect_tcp,
     };
     #[cfg(feature = "client")]
-    pub use crate::input::{decode_text, pem_file::PemFile, secret::secret_lines};
+    pub use crate::input::{
+        decode_text,
+        pem_file::PemFile,
+        secret::{SecretFile, only_secret},
+    };
 
     #[cfg(feature = "archive")]
     pub use crate::input::time::{parse_duration, parse_time};

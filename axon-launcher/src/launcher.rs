@@ -9,7 +9,7 @@ use crate::source::Processes;
 use crate::supervisor::Supervisor;
 use crate::supervisor::client::NodeClient;
 use crate::supervisor::first_start;
-use crate::supervisor::secret::{self, SharedSecrets};
+use crate::supervisor::secret::{self, AccessToken, SharedSecrets};
 use axon_core::config::Secret;
 use axon_dashboard::Monitor;
 use axon_server::cli::args::access;
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval between checks whether the secret was replaced.
+/// Interval between checks whether the secret or a token was replaced.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Interval between attempts to finish interrupted work.
@@ -34,6 +34,8 @@ pub struct Launcher {
     pub tls: Arc<Tls>,
     /// The file with the cluster's secret.
     secret_file: WatchedFile,
+    /// Its own token, and the one that clients must send, if any.
+    tokens: Vec<AccessToken>,
     /// The names in its certificate.
     public_hosts: Vec<String>,
 }
@@ -76,13 +78,14 @@ impl Launcher {
         let guard = Guard::new(access, &launcher_token, supervisor.clone(), monitor.clone());
         let guard = Arc::new(guard);
         let actions = Actions { operations, supervisor, monitor };
-        Ok(Self { guard, actions, tls: Arc::new(tls), secret_file, public_hosts })
+        let tokens = access.token().cloned().into_iter().chain([launcher_token]).collect();
+        Ok(Self { guard, actions, tls: Arc::new(tls), secret_file, tokens, public_hosts })
     }
 
     /// Creates the cluster if it does not exist, and starts the nodes that should run.
     ///
-    /// Also spawns the background tasks: the poll for users, the monitor, `reload_secret` and
-    /// `reconcile`.
+    /// Also spawns the background tasks: the poll for users, the monitor, the reloads of files
+    /// and `reconcile`.
     pub async fn start(&self) -> Result<(), StartError> {
         let supervisor = &self.actions.supervisor;
         tokio::spawn(self.guard.users.clone().poll_for_users());
@@ -96,6 +99,7 @@ impl Launcher {
             self.tls.clone(),
             self.public_hosts.clone(),
         ));
+        tokio::spawn(reload_tokens(self.tokens.clone()));
 
         if supervisor.manifest.get().formed {
             supervisor.start_desired().await;
@@ -163,6 +167,13 @@ async fn reload_secret(
         if let Err(error) = apply_secret(file.path(), &client, &tls, &public_hosts) {
             tracing::warn!("cannot reload the cluster secret, keeping the old one: {error}");
         }
+    }
+}
+
+async fn reload_tokens(mut tokens: Vec<AccessToken>) {
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        tokens.iter_mut().for_each(AccessToken::reload);
     }
 }
 

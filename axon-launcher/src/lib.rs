@@ -43,7 +43,7 @@ use actions::{Actions, recover};
 use args::{TOKEN_VARIABLE, find_server};
 use auth::guard::AccessPolicy;
 use axon_dashboard::ui::Ui;
-use axon_server::cli::hangup::Hangup;
+use axon_server::cli::signals::{self, StopSignals};
 use data_dir::LauncherDir;
 use data_dir::manifest::{Desired, Manifest};
 use http::{api, serve};
@@ -54,9 +54,8 @@ use std::process::ExitCode;
 use std::time::Instant;
 use supervisor::Supervisor;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The exit code after a second signal.
+/// The exit code after a further Ctrl-C.
 const KILLED: u8 = 130;
 
 /// Runs the launcher until it is asked to stop.
@@ -71,7 +70,7 @@ pub async fn run(args: Args) -> Result<ExitCode, StartError> {
 
     let begun = Instant::now();
     let mut signals =
-        ShutdownSignals::new().map_err(|error| format!("cannot handle signals: {error}"))?;
+        StopSignals::with_hangup().map_err(|error| format!("cannot handle signals: {error}"))?;
     let access = AccessPolicy::choose(&args, std::env::var_os(TOKEN_VARIABLE))?;
     let server = find_server(args.server_bin.as_deref())?;
     let ui = Ui::choose(args.ui_dir.as_deref())?;
@@ -100,35 +99,35 @@ pub async fn run(args: Args) -> Result<ExitCode, StartError> {
     Ok(code)
 }
 
-/// Starts the cluster and prints its progress, until a signal arrives. Returns the reason to stop.
+/// Starts the cluster and prints its progress, until a signal arrives. Returns its name.
 async fn run_until_signal(
     launcher: &Launcher,
-    signals: &mut ShutdownSignals,
+    signals: &mut StopSignals,
     address: SocketAddr,
     begun: Instant,
 ) -> Result<&'static str, StartError> {
     tokio::select! {
         started = launcher.start() => started?,
-        reason = signals.next() => return Ok(reason),
+        signal = signals.next() => return Ok(signals::name(signal)),
     }
 
     let supervisor = &launcher.actions.supervisor;
     print_nodes(&supervisor.manifest.get(), address);
     tokio::select! {
-        reason = signals.next() => return Ok(reason),
+        signal = signals.next() => return Ok(signals::name(signal)),
         () = print_when_ready(supervisor, begun) => {}
     }
 
-    Ok(signals.next().await)
+    Ok(signals::name(signals.next().await))
 }
 
-/// Stops all nodes, or kills them after a second signal. Returns the launcher's exit code.
-async fn shut_down(launcher: &Launcher, signals: &mut ShutdownSignals, reason: &str) -> ExitCode {
-    print(&format!("{reason}: stopping all nodes; a second signal kills them"));
+/// Stops all nodes, or kills them after a further Ctrl-C. Returns the launcher's exit code.
+async fn shut_down(launcher: &Launcher, signals: &mut StopSignals, reason: &str) -> ExitCode {
+    print(&format!("{reason}: stopping all nodes; Ctrl-C kills them"));
     let Actions { supervisor, monitor, .. } = &launcher.actions;
     let (text, code) = tokio::select! {
         () = supervisor.shutdown() => ("stopped", ExitCode::SUCCESS),
-        _ = signals.next() => {
+        () = signals.hurry() => {
             supervisor.kill().await;
             ("killed", ExitCode::from(KILLED))
         }
@@ -185,30 +184,4 @@ async fn print_when_ready(supervisor: &Supervisor, begun: Instant) {
 /// Prints a line. A closed standard output is no reason to stop.
 fn print(line: &str) {
     writeln!(std::io::stdout(), "{line}").ok();
-}
-
-/// The signals that stop the launcher.
-struct ShutdownSignals {
-    interrupt: Signal,
-    terminate: Signal,
-    hang_up: Hangup,
-}
-
-impl ShutdownSignals {
-    fn new() -> std::io::Result<Self> {
-        Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            hang_up: Hangup::new()?,
-        })
-    }
-
-    /// Waits for a signal, and returns its description.
-    async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.interrupt.recv() => "interrupted",
-            _ = self.terminate.recv() => "terminated",
-            () = self.hang_up.next() => "the terminal was closed",
-        }
-    }
 }

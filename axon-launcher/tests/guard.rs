@@ -82,6 +82,39 @@ async fn a_token_protects_the_launcher_and_its_nodes() {
 }
 
 #[tokio::test]
+async fn a_token_that_has_left_its_file_stops_working() {
+    let dir = ClusterDir::with_token(TOKEN);
+    let launcher = dir.launch().await;
+    let file = dir.data().with_file_name("token");
+    let [old, new] = [TOKEN, "the-next-token-of-this-test"];
+
+    for (text, of_old) in [(format!("{old}\naccept: {new}\n"), 200), (new.to_owned(), 401)] {
+        fs::write(&file, text).unwrap();
+        for port in [launcher.port(), dir.base_port] {
+            let answer =
+                |token| status(port, "GET /v1/me", &[&format!("authorization: Bearer {token}")]);
+            let is_reloaded = async || ([answer(old), answer(new)] == [of_old, 200]).then_some(());
+            until("the file is reloaded", is_reloaded).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_launchers_own_token_can_be_replaced_while_it_runs() {
+    let dir = ClusterDir::with_token(TOKEN);
+    let launcher = dir.launch().await;
+    let file = dir.data().join("launcher.token");
+    let [old, new] = [fs::read_to_string(&file).unwrap(), "the-next-token-of-this-test".into()];
+
+    fs::write(&file, &new).unwrap();
+    let answer = |token: &str| {
+        status(launcher.port(), "GET /v1/status", &[&format!("authorization: Bearer {token}")])
+    };
+    let is_reloaded = async || (answer(&new) == 200 && answer(&old) == 401).then_some(());
+    until("the file is reloaded", is_reloaded).await;
+}
+
+#[tokio::test]
 async fn a_public_address_without_a_token_is_rejected_with_the_options() {
     let dir = ClusterDir::new();
     let error = dir.rejected(&["--listen", "0.0.0.0:0"]);

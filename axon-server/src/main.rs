@@ -11,10 +11,12 @@ use axon_core::serve::{Creation, SHUTDOWN_DEADLINE};
 use axon_core::status::Status;
 use axon_core::storage::StorageError;
 use axon_core::{Cluster, ClusterId, Config, Error};
+use axon_server::auth::describe_owner;
 use axon_server::auth::invitation::Invitation;
 use axon_server::cli::args::{
     self, ArgsError, CreateCluster, LogFormat, ServerCommand, ServerSettings,
 };
+use axon_server::cli::signals::{self, StopSignals};
 use axon_server::cli::{archive, logging, offline, reload, systemd};
 use axon_server::net::tls::Authority;
 use axon_server::wire::HostPort;
@@ -261,7 +263,7 @@ fn print(text: &str) -> Result<(), FatalError> {
 async fn run(settings: &ServerSettings) -> Result<(), FatalError> {
     let mut settings = settings.clone();
     // Installed first: without a handler, SIGHUP would end the process.
-    let hangups = install_handler(SignalKind::hangup())?;
+    let hangups = signal(SignalKind::hangup()).map_err(|error| no_handler(&error))?;
 
     let listener = listen(&settings.listen, "--listen").await?;
     // Core binds the peer address itself. Trying it here finds a conflict before the disk is used.
@@ -280,17 +282,19 @@ async fn run(settings: &ServerSettings) -> Result<(), FatalError> {
     }
     check_something_to_run(&config)?;
     let advertised = config.api_address.clone();
-    let mut signals = StopSignals::new()?;
+    let mut signals = StopSignals::new().map_err(|error| no_handler(&error))?;
 
     let mut builder = Cluster::builder();
     if let Some(archive) = settings.archive.take() {
         builder = builder.archive(archive);
     }
     let cluster = tokio::select! {
-        started = builder.config(config).start() => started?,
+        started = builder.config(config).start() => {
+            started.map_err(|error| start_failure(error, &directory))?
+        }
         // Recovery may take long. Interrupting it is as safe as a crash.
         signal = signals.next() => {
-            tracing::info!(signal, "stopped during startup");
+            tracing::info!(signal = signals::name(signal), "stopped during startup");
             return Ok(());
         }
     };
@@ -327,7 +331,7 @@ async fn serve(
         never = reload::follow(settings.clone(), cluster.clone(), hangups) => match never {},
         never = systemd::notify(cluster.clone()) => match never {},
         signal = signals.next() => {
-            tracing::info!(signal, "stopping: finishing in-flight requests");
+            tracing::info!(signal = signals::name(signal), "stopping: finishing in-flight requests");
             let _ = stop_server.send(());
             stop_unless_interrupted(cluster, server, &mut signals).await
         }
@@ -344,7 +348,7 @@ async fn serve(
     }
 }
 
-/// Stops gracefully, or at once if a second signal arrives.
+/// Stops gracefully, or at once after a further Ctrl-C.
 async fn stop_unless_interrupted(
     cluster: &Cluster,
     server: JoinHandle<usize>,
@@ -352,10 +356,9 @@ async fn stop_unless_interrupted(
 ) -> Result<(), FatalError> {
     tokio::select! {
         result = stop_gracefully(cluster, server) => result,
-        signal = signals.next() => Err(FatalError::new(format!(
-            "received a second {signal}: stopped immediately; the next start will recover from the \
-             log"
-        ))),
+        () = signals.hurry() => Err(FatalError::new(
+            "interrupted again: stopped immediately; the next start will recover from the log",
+        )),
     }
 }
 
@@ -368,6 +371,32 @@ async fn stop_gracefully(cluster: &Cluster, server: JoinHandle<usize>) -> Result
     }
 
     shut_down(cluster).await
+}
+
+/// Describes why the replica in `directory` has not started.
+fn start_failure(error: Error, directory: &Path) -> FatalError {
+    let is_denied =
+        matches!(error, Error::Storage(StorageError::Io { kind: ErrorKind::PermissionDenied, .. }));
+
+    let mut failure = FatalError::from(error);
+    if is_denied && let Some(advice) = advice_on_owner(directory) {
+        failure.line = format!("{}; {advice}", failure.line);
+    }
+    failure
+}
+
+/// Names what belongs to another user in `directory`, as after a restore that root has run.
+fn advice_on_owner(directory: &Path) -> Option<String> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut paths = entries.map(|entry| entry.path()).chain([directory.into()]);
+    let (owner, path) = paths.find_map(|path| Some((describe_owner(&path)?, path)))?;
+
+    let user = rustix::process::geteuid().as_raw();
+    Some(format!(
+        "{}: {owner}. If this is the right user, run chown -R {user} {}",
+        path.display(),
+        directory.display()
+    ))
 }
 
 /// Describes why the replica has stopped. A halt on a full disk gets the exit code of a full disk.
@@ -434,45 +463,21 @@ fn check_something_to_run(config: &Config) -> Result<(), FatalError> {
         Ok(mut entries) => entries.next().is_none(),
         Err(error) if error.kind() == ErrorKind::NotFound => true,
         Err(error) => {
-            return Err(FatalError::new(format!(
-                "cannot read {path}: {error}; use a directory that this user owns (--data-dir)"
-            )));
+            let advice = advice_on_owner(directory).unwrap_or_else(|| "check --data-dir".into());
+            return Err(FatalError::new(format!("cannot read {path}: {error}; {advice}")));
         }
     };
 
     if is_empty {
         return Err(FatalError::new(format!(
-            "there is no replica in {path}: create a cluster with `axon-server init`, join one \
-             with --join, or list all replicas with --members"
+            "there is no replica in {path}: if this node has run before, check that its disk is \
+             mounted. Join a cluster with --join, list all replicas with --members, or create a new \
+             cluster with `axon-server init`"
         )));
     }
     Ok(())
 }
 
-fn install_handler(kind: SignalKind) -> Result<Signal, FatalError> {
-    signal(kind)
-        .map_err(|error| FatalError::new(format!("cannot install signal handlers: {error}")))
-}
-
-/// The signals that stop the process.
-struct StopSignals {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl StopSignals {
-    fn new() -> Result<Self, FatalError> {
-        Ok(Self {
-            terminate: install_handler(SignalKind::terminate())?,
-            interrupt: install_handler(SignalKind::interrupt())?,
-        })
-    }
-
-    /// Waits for the next signal, and returns its name.
-    async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.interrupt.recv() => "SIGINT",
-        }
-    }
+fn no_handler(error: &io::Error) -> FatalError {
+    FatalError::new(format!("cannot install signal handlers: {error}"))
 }

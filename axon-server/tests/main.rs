@@ -13,6 +13,7 @@ mod hostile;
 mod hosts;
 mod http2;
 mod identity;
+mod inputs;
 mod migration;
 mod observed;
 mod openapi;

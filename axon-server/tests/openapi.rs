@@ -52,7 +52,8 @@ async fn every_json_body_has_an_example_that_is_accepted() {
         for (method, operation) in item.as_object().unwrap() {
             let Some(content) = operation["requestBody"]["content"].as_object() else { continue };
             for (media_type, body) in content.iter().filter(|(name, _)| name.contains("json")) {
-                let example_body = body.get("example").expect(path).to_string();
+                let example_body =
+                    body.get("example").or(body.get("examples")).expect(path).to_string();
 
                 // They depend on each other, and have tests of their own.
                 if ["migration", "access"].iter().any(|tag| operation["tags"][0] == *tag) {
@@ -83,6 +84,7 @@ async fn the_examples_of_access_control_are_accepted_in_their_order() {
 
     let mut bearer = None;
     for (method, path, name) in [
+        ("put", "/v1/roles/{name}", "shop"),
         ("put", "/v1/roles/{name}", "admin"),
         ("put", "/v1/users/{name}", "ada"),
         ("post", "/v1/login", ""),
@@ -91,7 +93,12 @@ async fn the_examples_of_access_control_are_accepted_in_their_order() {
         ("put", "/v1/me/password", ""),
     ] {
         let content = &document["paths"][path][method]["requestBody"]["content"];
-        let body = content["application/json"]["example"].to_string();
+        let content = &content["application/json"];
+        let body = match name {
+            "shop" => content["examples"]["A team"]["value"].to_string(),
+            "admin" => content["examples"]["The first administrator"]["value"].to_string(),
+            _ => content["example"].to_string(),
+        };
         let headers: Vec<_> =
             bearer.iter().map(|bearer: &String| ("authorization", bearer.as_str())).collect();
 

@@ -11,7 +11,9 @@ use axon_testkit::within;
 use futures_util::future::join_all;
 use rustls::ClientConfig;
 use std::cell::{Cell, RefCell};
+use std::fs;
 use std::net::SocketAddr;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -56,9 +58,23 @@ async fn under_load(
     println!("{} puts, none failed", puts.get());
 }
 
-/// Replaces a file in one step.
+/// Replaces a file as Kubernetes does: the file is a link through a second link, which is switched
+/// to a new directory. The old directory is then deleted.
 fn replace(file: &Path, content: &str) {
-    std::fs::rename(private(&file.with_extension("new"), content), file).unwrap();
+    let [current, next] = ["data", "next"].map(|suffix| file.with_extension(suffix));
+    let old = fs::read_link(&current).ok();
+
+    let version = tempfile::tempdir_in(file.parent().unwrap()).unwrap().keep();
+    private(&version.join("file"), content);
+    symlink(version, &next).unwrap();
+    fs::rename(&next, &current).unwrap();
+
+    if let Some(old) = old {
+        fs::remove_dir_all(old).unwrap();
+    } else {
+        symlink(current.join("file"), &next).unwrap();
+        fs::rename(next, file).unwrap();
+    }
 }
 
 /// Starts the node `name` with an invitation from `member`, or starts it again.
@@ -91,12 +107,12 @@ async fn the_authority_is_replaced_under_load_and_invited_nodes_follow() {
         (members.matches(r#""voter""#).count() == 3).then_some(())
     });
     let key_of = |name: &str| {
-        let file = std::fs::read(root.path().join(name).join("credentials")).unwrap();
+        let file = fs::read(root.path().join(name).join("credentials")).unwrap();
         serde_json::from_slice::<serde_json::Value>(&file).unwrap()["private_key"].clone()
     };
     let old_keys = ["n2", "n3"].map(key_of);
     let client = |secret: &str| client_config(&Secret::new(secret).unwrap());
-    let steps = [format!("{OLD}\n{NEW}"), format!("{NEW}\n{OLD}"), NEW.into()];
+    let steps = [format!("{OLD}\naccept: {NEW}"), format!("{NEW}\naccept: {OLD}"), NEW.into()];
     let (nodes, old, new) = ([first.api, second.api, third.api], client(OLD), client(NEW));
     under_load(nodes, &client(&steps[0]), &RefCell::new(TOKEN.into()), async {
         for (done, step) in steps.iter().enumerate() {
@@ -133,13 +149,13 @@ async fn an_invited_node_that_cannot_store_its_key_follows_a_rotation_that_is_un
     until("it serves", async || put(second.api, &client, TOKEN).await.ok()).await;
 
     let obstacle = root.path().join("n2/credentials.new");
-    std::fs::create_dir(&obstacle).unwrap();
-    let [added, swapped] = [format!("{OLD}\n{NEW}"), format!("{NEW}\n{OLD}")];
+    fs::create_dir(&obstacle).unwrap();
+    let [added, swapped] = [format!("{OLD}\naccept: {NEW}"), format!("{NEW}\naccept: {OLD}")];
     for (done, step) in [&added, &swapped, &added, OLD].into_iter().enumerate() {
         replace(Path::new(&secret), step);
         until_logged(&second, "cannot write to", done + 1).await;
     }
-    std::fs::remove_dir(obstacle).unwrap();
+    fs::remove_dir(obstacle).unwrap();
     until_logged(&second, "reloaded this node's certificate", 1).await;
 
     second.kill();
@@ -172,7 +188,7 @@ async fn certificates_and_tokens_are_replaced_under_load() {
         for round in 1..=rounds {
             sleep_until(begun + Duration::from_secs(5) * (round - 1)).await;
             let (new, latest) = (format!("{TOKEN}-{round}"), install(round));
-            replace(&tokens, &format!("{new}\n{}\n", token.borrow()));
+            replace(&tokens, &format!("{new}\naccept: {}\n", token.borrow()));
             until("both are in use", async || put(node.api, &latest, &new).await.ok()).await;
             put(node.api, &latest, &token.replace(new)).await.expect("the previous token is valid");
         }

@@ -1,16 +1,18 @@
-//! `user`, `role`, `token`, `auth` and `whoami`.
+//! `user`, `token`, `auth` and `whoami`.
 
 use crate::connection::{Axon, Consent};
 use crate::failure::{Failure, FailureCode, Result};
 use crate::terminal::{self, Table, cell};
-use crate::values::{encoded, escaped, key_text, timestamp};
+use crate::values::{encoded, escaped, timestamp};
 use axon_core::wire::kv::time;
-use clap::builder::NonEmptyStringValueParser;
+use axon_server::cli::notation::format_permissions;
+use axon_server::wire::access::PermissionDocument;
 use clap::{Args, Subcommand};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-fn text(value: &Value) -> String {
+pub(super) fn text(value: &Value) -> String {
     cell(value.as_str())
 }
 
@@ -18,34 +20,18 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-/// Describes the items of a JSON array, separated by commas.
-fn joined(list: &Value, describe: fn(&Value) -> String) -> String {
-    items(list).map(describe).collect::<Vec<_>>().join(", ")
-}
-
-/// Describes a permission in a few words, such as `read config/*`.
-fn describe_permission(permission: &Value) -> String {
-    let allow = text(&permission["allow"]);
-    if let Some(key) = permission["key"].as_str() {
-        return format!("{allow} {}", key_text(key));
-    }
-    if let Some(prefix) = permission["prefix"].as_str() {
-        return format!("{allow} {}*", key_text(prefix));
-    }
-
-    match (permission["start"].as_str(), permission["end"].as_str()) {
-        (None, None) if allow == "read" || allow == "write" => format!("{allow} *"),
-        (None, None) => allow,
-        (start, end) => {
-            let start = key_text(start.unwrap_or_default());
-            let end = key_text(end.unwrap_or_default());
-            format!("{allow} {start}..{end}")
-        }
+/// Formats a list of permissions as `axon role set --allow` takes it.
+pub(super) fn describe_permissions(list: &Value) -> String {
+    let decode = |document| PermissionDocument::deserialize(document).ok()?.permission().ok();
+    match items(list).map(decode).collect::<Option<Vec<_>>>() {
+        Some(permissions) => format_permissions(&permissions),
+        // A newer node knows other permissions.
+        None => list.to_string(),
     }
 }
 
 /// The users, the roles or the tokens, as the API lists them.
-struct Collection {
+pub(super) struct Collection {
     /// `user`, `role` or `token`. Its plural names both the path and the list in the response.
     kind: &'static str,
     /// The query of the request, with its `?`; or empty.
@@ -54,7 +40,7 @@ struct Collection {
 
 impl Collection {
     const USERS: Self = Self { kind: "user", query: String::new() };
-    const ROLES: Self = Self { kind: "role", query: String::new() };
+    pub(super) const ROLES: Self = Self { kind: "role", query: String::new() };
 
     /// Returns the tokens of `user`, or else those of the caller.
     fn tokens(user: Option<&str>) -> Self {
@@ -70,7 +56,7 @@ impl Collection {
         items(&document[format!("{}s", self.kind)])
     }
 
-    async fn print<const N: usize>(
+    pub(super) async fn print<const N: usize>(
         &self,
         axon: &Axon,
         headings: [&'static str; N],
@@ -84,7 +70,13 @@ impl Collection {
     }
 
     /// Creates or changes the user or the role `name`.
-    async fn put(&self, axon: &Axon, name: &str, verb: Verb, body: &Value) -> Result<Value> {
+    pub(super) async fn put(
+        &self,
+        axon: &Axon,
+        name: &str,
+        verb: Verb,
+        body: &Value,
+    ) -> Result<Value> {
         let target = format!("/v1/{}s/{}", self.kind, encoded(name));
         let condition = match verb {
             Verb::Add => ("if-none-match", "*"),
@@ -109,7 +101,7 @@ impl Collection {
         }
     }
 
-    async fn remove(&self, axon: &Axon, name: &str, consent: &Consent) -> Result {
+    pub(super) async fn remove(&self, axon: &Axon, name: &str, consent: &Consent) -> Result {
         let kind = self.kind;
         if !consent.confirm(axon, format!("permanently delete {kind} {name}")).await? {
             return Ok(());
@@ -122,7 +114,7 @@ impl Collection {
 
 /// Which subcommand writes: `add` never changes what exists, and `set` never creates.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Verb {
+pub(super) enum Verb {
     Add,
     Set,
 }
@@ -182,7 +174,8 @@ impl UserCommand {
 
 fn user_row(user: &Value) -> [String; 3] {
     let has_password = if user["has_password"] == true { "yes" } else { "no" };
-    [text(&user["name"]), has_password.into(), joined(&user["roles"], text)]
+    let roles: Vec<_> = items(&user["roles"]).map(text).collect();
+    [text(&user["name"]), has_password.into(), roles.join(",")]
 }
 
 impl UserSettings {
@@ -220,8 +213,10 @@ impl UserSettings {
 pub enum AuthCommand {
     /// Require the token of a user for every request
     Enable,
-    /// Give full access to every client that can connect, or that has a node's own token if the
-    /// node has one
+    /// Give full access to every client that can connect, unless the nodes have a token of their own
+    ///
+    /// Such nodes go on asking for that token, or for the token of a user, who keeps the same
+    /// permissions.
     Disable(Consent),
 }
 
@@ -237,93 +232,6 @@ impl AuthCommand {
         let body = json!({ "enforced": enforced });
         let answer = axon.send("PUT", "/v1/authentication", Some(&body)).await?;
         axon.done(&answer, if enforced { "authentication is on" } else { "authentication is off" })
-    }
-}
-
-/// Manage roles, which are named sets of permissions
-#[derive(Subcommand)]
-pub enum RoleCommand {
-    /// List the roles
-    Ls,
-    /// Create a role
-    Add(Permissions),
-    /// Replace all of a role's permissions
-    Set(Permissions),
-    /// Delete a role
-    Rm {
-        /// The role name
-        name: String,
-        #[command(flatten)]
-        consent: Consent,
-    },
-}
-
-#[derive(Args)]
-#[command(about = None, long_about = None)]
-pub struct Permissions {
-    /// The role name
-    name: String,
-    /// Allow reading keys with this prefix (can be repeated)
-    #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
-    read: Vec<String>,
-    /// Allow writing keys with this prefix (can be repeated)
-    #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
-    write: Vec<String>,
-    /// Allow reading this exact key (can be repeated)
-    #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
-    read_key: Vec<String>,
-    /// Allow writing this exact key (can be repeated)
-    #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
-    write_key: Vec<String>,
-    /// Allow reading or writing all keys, viewing the cluster's status (monitor), changing the
-    /// membership (operator), or managing users (admin)
-    #[arg(long, value_name = "WHAT,...", value_delimiter = ',', value_parser = ["read", "write", "monitor", "operator", "admin"])]
-    allow: Vec<String>,
-}
-
-impl RoleCommand {
-    pub async fn run(self, axon: &Axon) -> Result {
-        match self {
-            Self::Ls => Collection::ROLES.print(axon, ["NAME", "PERMISSIONS"], role_row).await,
-            Self::Add(permissions) => permissions.store(axon, Verb::Add).await,
-            Self::Set(permissions) => permissions.store(axon, Verb::Set).await,
-            Self::Rm { name, consent } => Collection::ROLES.remove(axon, &name, &consent).await,
-        }
-    }
-}
-
-fn role_row(role: &Value) -> [String; 2] {
-    [text(&role["name"]), joined(&role["permissions"], describe_permission)]
-}
-
-impl Permissions {
-    async fn store(self, axon: &Axon, verb: Verb) -> Result {
-        let name = &self.name;
-        let permissions = self.to_json();
-
-        let body = json!({ "permissions": permissions });
-        let answer = Collection::ROLES.put(axon, name, verb, &body).await?;
-
-        let allowed = joined(&permissions, describe_permission);
-        axon.done(&answer, format_args!("role {name} allows: {allowed}"))
-    }
-
-    /// Returns the permissions as the API takes them.
-    fn to_json(&self) -> Value {
-        let mut permissions = Vec::new();
-        for (allow, prefixes, keys) in
-            [("read", &self.read, &self.read_key), ("write", &self.write, &self.write_key)]
-        {
-            for prefix in prefixes {
-                permissions.push(json!({ "allow": allow, "prefix": prefix }));
-            }
-            for key in keys {
-                permissions.push(json!({ "allow": allow, "key": key }));
-            }
-        }
-
-        permissions.extend(self.allow.iter().map(|allow| json!({ "allow": allow })));
-        permissions.into()
     }
 }
 
@@ -440,7 +348,7 @@ pub async fn whoami(axon: &Axon) -> Result {
     let permissions = if me["unrestricted"] == true {
         "all".into()
     } else {
-        joined(&me["permissions"], describe_permission)
+        describe_permissions(&me["permissions"])
     };
     let id = axon.client.cluster_id();
     let cluster = match me["cluster"]["name"].as_str() {

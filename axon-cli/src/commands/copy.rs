@@ -1,156 +1,17 @@
-//! `rm`, `cp` and `mv`, on single keys and on whole prefixes.
+//! `cp` and `mv`, on single keys and on whole prefixes.
 
 use super::bulk::{
     BulkWriter, check_scope, is_past_deadline, may_have_expired, preview_query, report_skipped,
 };
-use super::scope::{absent_without_prefix, none_below};
-use super::undo_offer::UndoOffer;
+use super::scope::{absent_without_prefix, check_both_folders, near_miss, none_below};
 use crate::connection::{Axon, Consent};
 use crate::failure::{FailureCode, Result};
+use crate::terminal;
 use crate::values::{self, Moment, Raw, counted, key_text};
-use crate::{interrupt, terminal};
-use axon_core::limits::{LIMIT_MAX, OPERATIONS_MAX};
-use axon_core::wire::kv;
-use axon_core::{Bytes, Error, Expiry, KeyRange, KeyValue, Op, OpResult, Rejection, Revision};
+use axon_core::{Bytes, Expiry, KeyValue};
 use clap::Args;
 use futures_util::TryStreamExt;
 use indicatif::ProgressBar;
-use std::ops::Bound;
-
-/// Delete keys
-///
-/// A prefix with up to about 40,000 keys is deleted atomically. Larger prefixes are deleted in
-/// batches. The keys of locks and elections are never deleted; use `axon unlock` for those.
-#[derive(Args)]
-pub struct Remove {
-    /// The keys to delete
-    #[arg(value_name = "KEY", required_unless_present = "all")]
-    keys: Vec<Raw>,
-    /// Delete all keys that begin with KEY
-    #[arg(short = 'r', long, alias = "recursive")]
-    prefix: bool,
-    /// Delete every key in the store if KEY is omitted or the prefix is empty
-    #[arg(long)]
-    all: bool,
-    #[command(flatten)]
-    consent: Consent,
-}
-
-impl Remove {
-    pub async fn run(self, axon: &Axon) -> Result {
-        match &self.keys[..] {
-            [prefix] if self.prefix => self.remove_prefix(axon, prefix).await,
-            _ if self.prefix => {
-                Err(FailureCode::Usage.because("--prefix requires exactly one KEY"))
-            }
-            [] => self.remove_prefix(axon, &Raw::default()).await,
-            _ if self.all => {
-                Err(FailureCode::Usage.because("--all cannot be used with individual keys"))
-            }
-            // Single keys need no confirmation. In a dry run, `confirm` only prints the action.
-            keys if self.consent.dry_run => {
-                let names: Vec<_> = keys.iter().map(Raw::to_string).collect();
-                self.consent
-                    .confirm(axon, format_args!("delete {}", names.join(" ")))
-                    .await
-                    .map(drop)
-            }
-            _ => remove_keys(axon, self.keys).await,
-        }
-    }
-
-    async fn remove_prefix(&self, axon: &Axon, prefix: &Raw) -> Result {
-        check_scope(prefix, self.all)?;
-
-        let query = axon.store.prefix(prefix);
-        let count =
-            preview_query(query.clone(), None, none_below(prefix), |key| key_text(key)).await?;
-        if !self.consent.confirm(axon, format_args!("delete {}", counted(count, "key"))).await? {
-            return Ok(());
-        }
-
-        let undo = UndoOffer::ask(axon).await?;
-
-        // Try one atomic delete first. It may cost too much, or not fit on a small, full disk.
-        let advice = "the keys may have been deleted: check with `axon ls`";
-        let atomic = interrupt::writing(advice, async {
-            match query.clone().delete().await {
-                Err(Error::Rejected(Rejection::TooCostly { .. }) | Error::DiskFull) => Ok(None),
-                done => done.map(Some),
-            }
-        });
-        match atomic.await? {
-            Some(done) => report_deleted(axon, &undo, done.deleted, done.revision),
-            None => remove_in_batches(axon, KeyRange::prefix(prefix), count).await,
-        }
-    }
-}
-
-/// Deletes `keys` in one transaction. Fails afterwards if one of them did not exist.
-async fn remove_keys(axon: &Axon, mut keys: Vec<Raw>) -> Result {
-    // A transaction cannot change a key twice.
-    keys.sort_by(|one, other| one.0.cmp(&other.0));
-    keys.dedup();
-
-    let undo = UndoOffer::ask(axon).await?;
-    let ops = keys.iter().map(Op::delete);
-    let done = axon.write_once(async |store| store.txn().then(ops).commit().await).await?;
-
-    let mut missing = Vec::new();
-    for (key, result) in keys.iter().zip(&done.results) {
-        if matches!(result, OpResult::Delete { existed: false, .. }) {
-            missing.push(key);
-        }
-    }
-
-    let deleted = keys.len() - missing.len();
-    if deleted > 0 {
-        report_deleted(axon, &undo, deleted as u64, done.revision)?;
-    }
-    match missing.first() {
-        Some(key) => Err(absent_without_prefix(key)),
-        None => Ok(()),
-    }
-}
-
-/// Deletes the `count` keys that are in `range` now.
-async fn remove_in_batches(axon: &Axon, mut range: KeyRange, count: u64) -> Result {
-    let mut writer = BulkWriter::new(axon, "deleted", terminal::progress(count)).await?;
-    let mut first_revision = None;
-
-    loop {
-        // Each page is read at the latest revision. A cursor would stay at that of the first page,
-        // and fail once that is compacted, which happens soon on a full disk.
-        let keys = axon.store.range(range.clone()).skip_locks().keys_only();
-        let page = keys.limit(LIMIT_MAX).page().await?;
-        let began = *first_revision.get_or_insert(page.revision);
-
-        // Keys that were created since the first page stay.
-        for found in page.items {
-            range.start = Bound::Excluded(found.key.clone());
-            if found.create_revision <= began {
-                writer.write(found.key, None, Expiry::Never).await?;
-            }
-        }
-
-        if page.next.is_none() {
-            return writer.finish().await;
-        }
-    }
-}
-
-fn report_deleted(axon: &Axon, undo: &UndoOffer<'_>, deleted: u64, revision: Revision) -> Result {
-    let undo = if deleted > 0 {
-        // `undo` needs `--partial` for a revision with more keys than one transaction can change.
-        let partial = if deleted > OPERATIONS_MAX as u64 { " --partial" } else { "" };
-        format!("\n{}", undo.line(format_args!("{revision}{partial}")))
-    } else {
-        String::new()
-    };
-
-    let keys = counted(deleted, "key");
-    axon.done(&kv::Delete { deleted, revision }, format_args!("deleted {keys}{undo}"))
-}
 
 /// Copy a key or a prefix
 ///
@@ -195,11 +56,14 @@ impl Move {
 struct CopyArgs {
     /// The source key or prefix
     source: Raw,
-    /// The destination key or prefix
+    /// The destination key or prefix. A single key keeps its name in a folder such as old/
     destination: Raw,
     /// Include all keys that begin with SOURCE
     #[arg(short = 'r', long, alias = "recursive")]
     prefix: bool,
+    /// Use DESTINATION exactly, whether or not it is a folder
+    #[arg(short = 'T', long, alias = "no-target-directory")]
+    exact: bool,
     /// Allow an empty prefix
     #[arg(long, requires = "prefix")]
     all: bool,
@@ -240,7 +104,15 @@ impl CopyMode {
 }
 
 impl CopyArgs {
-    async fn run(self, axon: &Axon, mode: CopyMode, at: Option<Moment>) -> Result {
+    async fn run(mut self, axon: &Axon, mode: CopyMode, at: Option<Moment>) -> Result {
+        // A copy onto itself restores an old version.
+        let is_exact = self.exact || self.source == self.destination;
+        if !is_exact && self.prefix {
+            check_both_folders(&self.source, &self.destination)?;
+        } else if !is_exact {
+            self.destination = self.destination_key(axon).await?;
+        }
+
         if self.source == self.destination && at.is_none() {
             return Err(FailureCode::Usage.because("the source and the destination are the same"));
         }
@@ -250,6 +122,34 @@ impl CopyArgs {
         } else {
             self.transfer_key(axon, mode, at).await
         }
+    }
+
+    /// Returns the new name of a single key. Fails if the destination may be meant as a folder,
+    /// because a second command would then overwrite the key of the first.
+    async fn destination_key(&self, axon: &Axon) -> Result<Raw> {
+        let Self { source, destination, .. } = self;
+        let last_part = destination.split(|byte| *byte == b'/').rfind(|part| !part.is_empty());
+        if matches!(last_part, Some(b"." | b"..")) || near_miss(destination).is_some() {
+            return Err(FailureCode::Usage
+                .because(format!("{destination} would be taken literally"))
+                .hint("write the whole key or folder, or pass -T for a key of that name"));
+        }
+
+        if destination.ends_with(b"/") {
+            let name = source.split_inclusive(|byte| *byte == b'/').next_back();
+            return Ok(Raw([destination, name.unwrap_or_default()].concat().into()));
+        }
+
+        // The user may be allowed to write there, but not to read.
+        let folder = Raw([destination, &b"/"[..]].concat().into());
+        let inside = axon.store.prefix(&folder).skip_locks().keys_only().limit(1).page().await;
+        let is_folder = inside.is_ok_and(|page| !page.items.is_empty());
+        if is_folder && matches!(axon.store.get(destination).await, Ok(None)) {
+            return Err(FailureCode::Usage.because(format!("{destination} is a folder")).hint(
+                format!("write {folder} to put the key there, or pass -T for a key of that name"),
+            ));
+        }
+        Ok(destination.clone())
     }
 
     async fn transfer_key(&self, axon: &Axon, mode: CopyMode, at: Option<Moment>) -> Result {

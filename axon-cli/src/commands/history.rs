@@ -1,6 +1,6 @@
 //! `history`, `diff` and `undo`.
 
-use super::scope::{ScopeArgs, absent, absent_without_prefix};
+use super::scope::{ScopeArgs, absent, absent_without_prefix, none_below};
 use super::undo_offer::UndoOffer;
 use crate::connection::{Axon, Consent, ConsistencyArgs};
 use crate::failure::{FailureCode, Result};
@@ -44,6 +44,10 @@ pub struct HistoryArgs {
 
 impl HistoryArgs {
     pub async fn run(&self, axon: &Axon) -> Result {
+        if let Some(since) = self.since {
+            since.check_begun(&axon.store).await?;
+        }
+
         // One more than the limit tells whether there are older versions.
         let limit = usize::from(self.limit);
         let mut versions = values::versions_at(&axon.store, &self.key, self.at, limit + 1).await?;
@@ -129,6 +133,10 @@ impl Diff {
         // Both sides are in key order, so each round takes the smallest key from either or both.
         let mut next_earlier = earlier.try_next().await?;
         let mut next_later = later.try_next().await?;
+        if next_earlier.is_none() && next_later.is_none() && !self.key.is_empty() {
+            return Err(none_below(&self.key));
+        }
+
         while let Some(key) =
             next_earlier.iter().chain(&next_later).map(|next| next.key.clone()).min()
         {
@@ -307,6 +315,7 @@ impl UndoChanges {
             undo = undo.user(user.clone());
         }
         if let Some(until) = self.until {
+            until.check_begun(&axon.store).await?;
             undo = undo.until(until.revision(&axon.store).await?);
         }
         if self.partial {

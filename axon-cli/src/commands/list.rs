@@ -1,11 +1,12 @@
 //! `ls` and `du`. They read pages without values, and hold one at a time.
 
-use super::scope::{ImpliedPrefix, none_below};
+use super::scope::{ImpliedPrefix, Pattern, none_below};
 use crate::connection::{Axon, ConsistencyArgs};
 use crate::failure::{Result, malformed};
 use crate::terminal::{self, Table, cell};
-use crate::values::{Moment, Raw, counted, encoded, escaped, key_text, size, timestamp};
+use crate::values::{Moment, Raw, counted, encoded, key_text, size, timestamp};
 use axon_core::wire::kv::{Envelope, Folder, Page};
+use axon_core::wire::text::Text;
 use axon_core::{Bytes, Child, KeyValue};
 use clap::Args;
 use console::style;
@@ -56,13 +57,16 @@ impl ListedKey {
 /// List keys and folders
 ///
 /// Keys that share a prefix up to the next / are shown as a folder. The entire listing is read at
-/// the same revision. In a terminal, keys that contain spaces or invisible characters are quoted.
+/// the same revision. In a terminal, keys are quoted where a shell would need it.
 #[derive(Args, Default)]
 pub struct ListArgs {
     /// List only keys with this prefix
     prefix: Option<Raw>,
     #[command(flatten)]
     _implied: ImpliedPrefix,
+    /// List the keys that match a pattern, such as 'shop/*/price'
+    #[arg(long = "match", value_name = "PATTERN", conflicts_with = "prefix")]
+    pattern: Option<Pattern>,
     /// Show sizes, revisions, and leases or expiry times
     #[arg(short)]
     long: bool,
@@ -108,11 +112,21 @@ impl ListArgs {
 
     pub async fn run(&self, axon: &Axon) -> Result {
         let parameters = self.parameters(axon).await?;
-        let prefix = self.prefix.clone().unwrap_or_default();
+        let prefix = self.pattern.as_ref().map(|pattern| &pattern.prefix).or(self.prefix.as_ref());
+        let prefix = prefix.cloned().unwrap_or_default();
 
         // The headings wait for the first page, so that a failure prints none.
         let mut needs_headings = self.long && terminal::is_terminal();
-        let print = |page: Page| {
+        let mut has_match = false;
+        let print = |mut page: Page| {
+            if let Some(pattern) = &self.pattern {
+                page.items = matching(page.items, pattern)?;
+                if page.items.is_empty() {
+                    return Ok(());
+                }
+                has_match = true;
+            }
+
             let folders = page.prefixes.unwrap_or_default();
             if axon.json {
                 folders.iter().try_for_each(terminal::json)?;
@@ -127,7 +141,12 @@ impl ListArgs {
             }
             self.print(page.items, folders)
         };
-        for_each_page(axon, &prefix, &parameters, print).await
+        for_each_page(axon, &prefix, &parameters, print).await?;
+
+        match &self.pattern {
+            Some(pattern) if !has_match => Err(pattern.absent()),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the parameters of the query, besides the prefix and the limit.
@@ -136,7 +155,7 @@ impl ListArgs {
         let content = if self.long { "preview=0" } else { "keys_only=true" };
 
         let mut parameters = vec![content.to_owned()];
-        if !self.recursive {
+        if !self.recursive && self.pattern.is_none() {
             parameters.push("delimiter=/".into());
         }
         if let Some(moment) = self.at {
@@ -179,6 +198,16 @@ impl ListArgs {
         };
         ListLine { name: key, is_folder: false, columns }
     }
+}
+
+fn matching<'a>(items: Vec<Envelope<'a>>, pattern: &Pattern) -> Result<Vec<Envelope<'a>>> {
+    let mut kept = Vec::new();
+    for item in items {
+        if pattern.matches(&item.key().map_err(malformed)?) {
+            kept.push(item);
+        }
+    }
+    Ok(kept)
 }
 
 fn columns(size: &str, revision: &str, expiry: &str) -> String {
@@ -278,7 +307,12 @@ impl DuArgs {
         let entries = largest.into_sorted_vec().into_iter().map(|Reverse(entry)| entry);
         if axon.json {
             for UsageEntry { bytes, keys, name } in entries {
-                terminal::json(&json!({ "name": escaped(name), "keys": keys, "bytes": bytes }))?;
+                let name = Text::new(&name);
+                let mut document = json!({ "name": name, "keys": keys, "bytes": bytes });
+                if let Some(encoding) = name.encoding() {
+                    document["key_encoding"] = json!(encoding);
+                }
+                terminal::json(&document)?;
             }
             return Ok(());
         }

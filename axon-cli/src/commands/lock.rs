@@ -4,27 +4,30 @@
 //! [watchdog](Watchdog), sends SIGKILL before the lease can end. It is a process of its own because
 //! the job must also end in time if `axon` itself is stopped or killed.
 
+use super::children::{Children, exit_like};
 use crate::connection::Axon;
 use crate::failure::{Failure, FailureCode, Result};
-use crate::interrupt::{self, Signals};
-use crate::terminal;
 use crate::values::{self, Raw};
+use crate::{interrupt, terminal};
 use axon_core::wire::kv;
 use axon_core::{Error, Lease, LockGuard, Revision};
+use axon_server::cli::signals::StopSignals;
 use clap::Args;
-use rustix::process::{Pid, Signal, getpgid, kill_process, kill_process_group};
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::collections::HashSet;
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, IsTerminal};
-use std::os::unix::process::ExitStatusExt;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::process::{Child, ChildStdin, Command};
+use tokio::process::{ChildStdin, Command};
 
 /// The job gets SIGTERM when 1/4 of the TTL is left.
 const TERMINATE_DIVISOR: u32 = 4;
@@ -41,7 +44,8 @@ const NO_GROUP: i32 = 0;
 ///
 /// Waits for the lock, runs your command, releases the lock, and exits with the command's exit
 /// code. The command receives a fencing token in AXON_FENCING_TOKEN, which increases with each new
-/// holder. The command cannot read from the terminal.
+/// holder. The command cannot read from the terminal. When it exits, the processes that it has left
+/// running are killed.
 ///
 /// If the lock cannot be renewed, the command and its child processes receive SIGTERM, followed by
 /// SIGKILL before anyone else can acquire the lock. axon then exits with code 1.
@@ -124,6 +128,10 @@ struct JobArgs {
     /// Give up and exit with code 4 after this long. Use 0 to try once without waiting
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     wait: Option<Duration>,
+    /// If the command succeeds, spare the processes that it has left running, such as a daemon.
+    /// They then run without the lock
+    #[arg(long)]
+    leave_running: bool,
     /// The command and its arguments
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
@@ -165,7 +173,7 @@ impl JobArgs {
         // Revoking the lease releases the lock, or leaves its queue.
         let is_released = tokio::select! {
             revoked = lease.revoke() => revoked.is_ok(),
-            _ = signals.next() => false,
+            () = signals.hurry() => false,
         };
         if !is_released {
             let ttl = humantime::format_duration(self.ttl);
@@ -181,16 +189,17 @@ impl JobArgs {
         held: &LockGuard,
         mut watchdog: WatchdogInput,
         marker: &str,
-        signals: &mut Signals,
+        signals: &mut StopSignals,
     ) -> Result {
         let kill_at = || uptime() + lease.remaining().saturating_sub(self.ttl / KILL_DIVISOR);
 
         // Arm the watchdog first: this process may be stopped or killed as soon as the job runs.
         watchdog.arm(NO_GROUP, kill_at()).await?;
 
-        let mut child = self.spawn(held.token(), marker)?;
+        let mut children = Children::new()?;
+        let job = self.spawn(held.token(), marker)?;
         interrupt::clear_state();
-        let group = child.id().expect("it was not waited for").cast_signed();
+        let group = job.as_raw_pid();
         let signal = |signal| signal_job(group, marker, signal);
 
         let mut checks = tokio::time::interval(self.ttl / CHECKS_PER_TTL);
@@ -219,13 +228,20 @@ impl JobArgs {
                     signal(Signal::KILL);
                     is_lost = true;
                 }
-                status = child.wait() => break status?,
+                status = children.wait(Some(job)) => break status,
                 received = signals.next() => signal(received),
             }
         };
 
-        // What the job has left behind must not outlast the lock.
-        signal(Signal::KILL);
+        // What the job has left behind must not outlast the lock, unless the user says so.
+        let has_succeeded = status.success() && !is_lost;
+        if !(has_succeeded && self.leave_running) {
+            let left = count_processes(group, marker);
+            signal(Signal::KILL);
+            if has_succeeded {
+                warn_of_killed(left);
+            }
+        }
         watchdog.disarm().await;
 
         if is_lost {
@@ -237,19 +253,30 @@ impl JobArgs {
     }
 
     /// Starts the job in a process group of its own, with the variable `marker`.
-    fn spawn(&self, token: Revision, marker: &str) -> Result<Child> {
+    fn spawn(&self, token: Revision, marker: &str) -> Result<Pid> {
         // Reading from the terminal would stop a group in the background.
         let stdin = if io::stdin().is_terminal() { Stdio::null() } else { Stdio::inherit() };
 
         let program = &self.command[0];
-        Command::new(program)
+        std::process::Command::new(program)
             .args(&self.command[1..])
             .env("AXON_FENCING_TOKEN", token.to_string())
             .env(marker, "1")
             .process_group(0)
             .stdin(stdin)
             .spawn()
+            .map(|child| Pid::from_child(&child))
             .map_err(Failure::of_file(Path::new(program)))
+    }
+}
+
+fn warn_of_killed(processes: usize) {
+    if processes > 0 {
+        let noun = if processes == 1 { "process" } else { "processes" };
+        terminal::say(format_args!(
+            "warning: killed {processes} {noun} that the command left running; to start a daemon, \
+             pass --leave-running"
+        ));
     }
 }
 
@@ -258,15 +285,6 @@ async fn announce_wait() -> Infallible {
     tokio::time::sleep(Duration::from_secs(1)).await;
     terminal::say("waiting for the lock");
     std::future::pending().await
-}
-
-/// Returns the result that gives this process the exit code of a job, as a shell would report it.
-pub fn exit_like(status: ExitStatus) -> Result {
-    let code = status.code().or(status.signal().map(|signal| 128 + signal));
-    match code {
-        Some(0) => Ok(()),
-        code => Err(FailureCode::Child(code.unwrap_or(1) as u8).because("")),
-    }
 }
 
 /// Sends `signal` to the process group of a job, and to the processes that have left the group, as
@@ -288,8 +306,8 @@ fn signal_job(group: i32, marker: &str, signal: Signal) {
     let mut empty_scans = 0;
     while empty_scans < 2 {
         let mut found_any = false;
-        for pid in marked_processes(marker) {
-            let has_left_group = getpgid(Some(pid)).ok() != group;
+        for pid in processes().filter(|pid| is_marked(*pid, marker)) {
+            let has_left_group = group_of(pid) != group.map(Pid::as_raw_pid);
             if has_left_group && signaled.insert(pid) {
                 found_any |= kill_process(pid, signal).is_ok();
             }
@@ -303,17 +321,29 @@ fn signal_job(group: i32, marker: &str, signal: Signal) {
     }
 }
 
-/// Returns the processes that have the variable `marker`; none on a system without `/proc`.
-fn marked_processes(marker: &str) -> impl Iterator<Item = Pid> {
-    let wanted = format!("{marker}=1");
+/// Returns all processes; none on a system without `/proc`.
+fn processes() -> impl Iterator<Item = Pid> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
+}
 
-    entries.filter_map(move |entry| {
-        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-        let environment = fs::read(entry.path().join("environ")).ok()?;
-        let mut variables = environment.split(|byte| *byte == 0);
-        variables.any(|variable| variable == wanted.as_bytes()).then_some(pid)
-    })
+/// Reports whether a process has the variable `marker`.
+fn is_marked(pid: Pid, marker: &str) -> bool {
+    let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+    let mut variables = environment.split(|byte| *byte == 0);
+    variables.any(|variable| variable.strip_prefix(marker.as_bytes()) == Some(b"=1"))
+}
+
+/// Returns the group of a process, unless it has exited. `getpgid` cannot return the group 0, which
+/// the kernel's threads and the processes that enter a container have.
+fn group_of(pid: Pid) -> Option<i32> {
+    let stat = Stat::from_file(format!("/proc/{pid}/stat")).ok()?;
+    (stat.state != 'Z').then_some(stat.pgrp)
+}
+
+/// Counts the processes that [`signal_job`] would reach.
+fn count_processes(group: i32, marker: &str) -> usize {
+    processes().filter(|pid| group_of(*pid) == Some(group) || is_marked(*pid, marker)).count()
 }
 
 /// Reads the monotonic clock, which processes share.

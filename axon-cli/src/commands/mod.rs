@@ -6,6 +6,7 @@ mod archive;
 mod backup;
 mod bench;
 mod bulk;
+mod children;
 mod cluster;
 mod config;
 mod contexts;
@@ -23,6 +24,8 @@ mod lock;
 mod man;
 mod migrate;
 mod quota;
+mod remove;
+mod role;
 mod scope;
 mod syntax;
 mod top;
@@ -30,6 +33,7 @@ mod undo_offer;
 mod unlock;
 mod upgrade;
 mod watch;
+mod watch_command;
 
 pub use man::examples_of;
 
@@ -43,6 +47,10 @@ use clap::{CommandFactory, Parser, Subcommand};
 /// A key argument refers to a single key, even if it ends with /. Add --prefix to include all keys
 /// that begin with it. The ls, du, quota and migrate prefix commands always take a prefix, so they
 /// don't need the flag.
+///
+/// Keys and prefixes are literal. To select keys by a pattern, pass --match to ls, rm or watch. In
+/// a pattern, * matches any text without a /, /**/ matches any number of folders, {a,b} matches a
+/// or b, ? and [a-z] match one byte, and a backslash makes the next character literal.
 ///
 /// You can also type set for put, list for ls, and delete or del for rm and remove.
 ///
@@ -81,7 +89,7 @@ pub const GROUPS: [(&str, &str); 7] = [
 enum CliCommand {
     Get(keys::Get),
     Put(keys::PutArgs),
-    Rm(copy::Remove),
+    Rm(remove::Remove),
     Ls(list::ListArgs),
     Du(list::DuArgs),
     Edit(edit::EditArgs),
@@ -125,7 +133,7 @@ enum CliCommand {
     #[command(subcommand)]
     User(access::UserCommand),
     #[command(subcommand)]
-    Role(access::RoleCommand),
+    Role(role::RoleCommand),
     #[command(subcommand)]
     Token(access::TokenCommand),
     #[command(subcommand)]

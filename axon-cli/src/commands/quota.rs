@@ -5,6 +5,7 @@ use crate::connection::Axon;
 use crate::failure::{Result, malformed};
 use crate::terminal::{self, Table, cell};
 use crate::values::{Raw, counted, encoded, key_text, size};
+use axon_server::cli::notation::{format_key, parse_prefix};
 use axon_server::wire::settings::{self as wire, QuotaRequest, Quotas};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
@@ -45,7 +46,7 @@ pub enum QuotaCommand {
 #[command(about = None, long_about = None)]
 #[group(required = true, multiple = false)]
 pub struct QuotaScope {
-    /// The prefix that the quota applies to
+    /// The prefix that the quota applies to, written as for `axon role`
     #[arg(value_parser = non_empty)]
     prefix: Option<Raw>,
     /// Select the quota for the whole store
@@ -54,11 +55,16 @@ pub struct QuotaScope {
 }
 
 /// An empty variable in a script must not limit the whole store.
-fn non_empty(prefix: &str) -> Result<Raw, &'static str> {
-    if prefix.is_empty() {
-        return Err("the prefix is empty; pass --all to select the whole store");
+fn non_empty(text: &str) -> Result<Raw, String> {
+    if text.is_empty() || text == "*" {
+        return Err("the prefix is empty; pass --all to select the whole store".into());
     }
-    Ok(std::ffi::OsString::from(prefix).into())
+    parse_prefix(text).map(Raw)
+}
+
+/// Formats a prefix as these commands take it from a shell.
+fn prefix_text(prefix: impl AsRef<[u8]>) -> String {
+    key_text(format_key(prefix.as_ref()))
 }
 
 impl QuotaScope {
@@ -67,7 +73,7 @@ impl QuotaScope {
     }
 
     fn name(&self) -> String {
-        self.prefix.as_ref().map_or_else(|| "the store".into(), key_text)
+        self.prefix.as_ref().map_or_else(|| "the store".into(), prefix_text)
     }
 }
 
@@ -106,7 +112,7 @@ async fn list(axon: &Axon) -> Result {
 
 fn row(quota: wire::Quota<'_>) -> Result<[String; 6]> {
     let prefix = quota.prefix.decode("prefix", quota.key_encoding).map_err(malformed)?;
-    let name = if prefix.is_empty() { "(the store)".into() } else { key_text(prefix) };
+    let name = if prefix.is_empty() { "(the store)".into() } else { prefix_text(prefix) };
 
     let percent = (100.0 * quota.share).floor();
     let full = if quota.counting { "counting".into() } else { format!("{percent}%") };

@@ -3,6 +3,7 @@
 use super::endpoint::invalid;
 use super::http::{Body, ConnectionPool, HttpRequest, TlsSettings};
 use crate::error::{Error, Stage};
+use crate::input::secret::SecretFile;
 use crate::runtime::lock;
 use crate::runtime::silence::{SILENCE_MIN, SilenceDetector};
 use crate::types::{ClusterId, Revision};
@@ -64,9 +65,10 @@ impl Link {
             tokio::sync::Mutex::new(HttpRequest::to(Method::POST, "/v1/login", body.into()))
         });
 
+        let token = credentials.token.as_deref().filter(|token| !token.trim().is_empty());
         Ok(Self {
             tls,
-            authorization: Mutex::new(credentials.token.as_deref().map(bearer).transpose()?),
+            authorization: Mutex::new(token.map(bearer).transpose()?),
             login,
             cluster_id: Mutex::new(cluster_id),
             ancestor_id: Mutex::new(cluster_id.map(|id| id.to_string())),
@@ -215,7 +217,10 @@ async fn send_as(
 
 /// Returns the `Authorization` header for `token`.
 fn bearer(token: &str) -> Result<HeaderValue, Error> {
-    let header = HeaderValue::try_from(format!("Bearer {}", token.trim()));
+    // The file of a node's token may be in the middle of a rotation.
+    let file =
+        SecretFile::parse(token.trim().as_bytes()).map_err(|reason| invalid("token", reason))?;
+    let header = HeaderValue::from_bytes(&[b"Bearer ", file.current].concat());
     let mut header = header.map_err(|_| invalid("token", "must be printable ASCII characters"))?;
     header.set_sensitive(true);
     Ok(header)

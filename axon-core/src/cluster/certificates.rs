@@ -14,8 +14,8 @@ use std::time::Duration;
 impl Cluster {
     /// Replaces the secret of this replica, without interrupting it.
     ///
-    /// To replace the secret of a cluster, update all members three times ([`Secret::new`] takes
-    /// two lines): with the new secret as the second line, then as the first, and then alone.
+    /// To replace the secret of a cluster, update all members three times: to accept the new secret
+    /// (see [`Secret::new`]), to use it and accept the old one, and to use it alone.
     /// Connections that were made with the old secret end at the last step.
     ///
     /// ```
@@ -24,7 +24,7 @@ impl Cluster {
     /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
     /// use axon_core::config::Secret;
     ///
-    /// cluster.set_secret(&Secret::new("86a3f7d0c1e95b24\nd1e0937ab5c2f846")?);
+    /// cluster.set_secret(&Secret::new("86a3f7d0c1e95b24\naccept: d1e0937ab5c2f846")?);
     /// # Ok(()) }
     /// ```
     pub fn set_secret(&self, secret: &Secret) {
@@ -96,7 +96,7 @@ impl Cluster {
         let timeout = self.request_timeout();
         let id = old.node_id();
 
-        // The authorities are the public keys of the lines of the secret. Any of them may have
+        // The authorities are the public keys of the accepted secrets. Any of them may have
         // signed the old certificate, and the first one signs the new one.
         let authorities = secret.authorities();
         let signer = signer(old).filter(|signer| authorities.contains(signer));

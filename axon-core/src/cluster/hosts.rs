@@ -34,6 +34,12 @@ impl Cluster {
         self.inner.host.set_certificate_expiry(since_epoch);
     }
 
+    /// Tells the replica why its host cannot reload files such as a token or a certificate. Until
+    /// the `reasons` are empty again, they are a critical finding of [`health`](Self::health).
+    pub fn set_refused_files(&self, reasons: Vec<String>) {
+        self.inner.host.set_refused_files(reasons);
+    }
+
     /// Sends `request` to the process that hosts the member `id`, and returns its response. Uses
     /// the connection between the replicas, so both ends are authenticated. Needs no quorum. Meant
     /// for small messages, such as a status. Returns `None` if that process has set no responder.

@@ -8,10 +8,6 @@ use rustls::InconsistentKeys;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-/// What counts as the border of a block, even a damaged one. A subject may have `Back-End Team`.
-const BEGIN: &str = "--BEGIN ";
-const END: &str = "--END ";
-
 /// The curves that tools offer and `ring` cannot sign with, and their object identifiers in DER.
 const UNSUPPORTED_CURVES: [(&str, [u8; 7]); 3] = [
     ("P-224", [6, 5, 0x2b, 0x81, 4, 0, 0x21]),
@@ -64,7 +60,9 @@ impl PemFile {
         let uppercase = text.to_ascii_uppercase();
         let is_binary = |letter: char| letter.is_ascii_control() && !letter.is_whitespace();
         let is_foreign = |letter: char| encoding != encoding_rs::UTF_8 && !letter.is_ascii();
-        if uppercase.contains(BEGIN) && text.chars().any(|it| is_binary(it) || is_foreign(it)) {
+        if count_borders(&uppercase, "-BEGIN ") > 0
+            && text.chars().any(|it| is_binary(it) || is_foreign(it))
+        {
             return Err("a part of the file is in DER or in another encoding: convert all parts \
                         to PEM in UTF-8"
                 .into());
@@ -72,7 +70,9 @@ impl PemFile {
 
         // The parser skips an incomplete block, and its errors quote the text.
         let has_all = |blocks: &[pem::Pem]| {
-            [BEGIN, END].iter().all(|marker| uppercase.matches(marker).count() == blocks.len())
+            ["-BEGIN ", "-END "]
+                .iter()
+                .all(|marker| count_borders(&uppercase, marker) == blocks.len())
         };
         let Some(blocks) = pem::parse_many(&text).ok().filter(|blocks| has_all(blocks)) else {
             return Err("a PEM block is truncated or damaged: each needs a BEGIN line, base64 \
@@ -157,6 +157,13 @@ impl PemFile {
     }
 }
 
+/// Counts the lines that begin or end a block, even damaged ones. A subject such as `Back-End Team`
+/// has a letter before its dash.
+fn count_borders(text: &str, marker: &str) -> usize {
+    let is_border = |at: usize| !text[..at].ends_with(char::is_alphanumeric);
+    text.match_indices(marker).filter(|(at, _)| is_border(*at)).count()
+}
+
 fn describe_unsupported(key: &[u8]) -> String {
     let is_named = |oid: &[u8; 7]| key.array_windows().any(|part| part == oid);
     let curve = UNSUPPORTED_CURVES.iter().find(|(_, oid)| is_named(oid));
@@ -207,6 +214,7 @@ mod tests {
         for (second, cause) in [
             (TWO[..30].to_owned(), "truncated"),
             (TWO[1..].to_owned(), "truncated"),
+            (TWO.replace("-----", "——-"), "damaged"),
             (TWO.replace("BEGIN", "begin").replace("END", "end"), "damaged"),
             (TWO.chars().flat_map(|letter| [letter, '\0']).collect(), "another encoding"),
             ("0\x03\x02\x01\x01".to_owned(), "DER"),

@@ -14,7 +14,7 @@
 
 use super::certificate::{AuthorityKey, Certificate, Subject};
 use crate::error::ConfigError;
-use crate::input::secret::check_line;
+use crate::input::secret::SecretFile;
 use crate::runtime::codec;
 use ring::rand::SystemRandom;
 use ring::signature::{
@@ -32,7 +32,9 @@ const STRETCH_ROUNDS: NonZeroU32 =
 /// The fewest distinct differences between adjacent bytes of a secret. Sixteen random digits have
 /// about twelve; a run of equal or consecutive characters has one.
 const STEPS_MIN: usize = 6;
-const ADVICE: &str = "generate one with openssl rand -hex 32";
+/// A new secret would cut a member off from its cluster.
+const ADVICE: &str =
+    "copy it from another member. Only for a new cluster, generate one with openssl rand -hex 32";
 /// The derivation label of the key that peers present, and that signs certificates.
 const PEERS: &str = "axon peers";
 /// The PKCS #8 prefix of a 32-byte private key (RFC 8410).
@@ -61,45 +63,41 @@ impl Secret {
 
     /// Creates a secret from a line of text, such as `openssl rand -hex 32` prints.
     ///
-    /// With two lines, a replica uses the first secret and accepts both. So a running cluster gets
-    /// a new secret in three steps, each on all members: add the new one as the second line, swap
-    /// the lines, remove the old one.
+    /// A further line `accept: OTHER` names a second secret, which the replica accepts but does not
+    /// use. So a running cluster gets a new secret in three steps, each on all members: accept the
+    /// new one, swap the two, remove the old one.
     ///
     /// # Errors
-    /// If a line is too short, too long or not random, or if there are more than two. If `text` has
-    /// a comment, a byte-order mark, or quotes or spaces around a secret. One of two lines counts as
-    /// a comment if it has a space, begins with `#` or `;`, or does not look random.
+    /// If a secret is too short, too long or follows a pattern. If `text` has any other line, a
+    /// byte-order mark, or quotes, spaces or a comment around a secret.
     ///
     /// ```
     /// use axon_core::config::Secret;
     ///
     /// assert!(Secret::new("86a3f7d0c1e95b24").is_ok());
-    /// assert!(Secret::new("86a3f7d0c1e95b24\nd1e0937ab5c2f846").is_ok(), "during a rotation");
+    /// assert!(Secret::new("86a3f7d0c1e95b24\naccept: d1e0937ab5c2f846").is_ok());
+    /// assert!(Secret::new("Production cluster\n86a3f7d0c1e95b24").is_err());
     /// assert!(Secret::new("too short").is_err());
     /// assert!(Secret::new("aaaaaaaaaaaaaaaa").is_err());
     /// ```
     pub fn new(text: impl AsRef<[u8]>) -> Result<Self, ConfigError> {
         let invalid = |reason: String| ConfigError::new("secret", reason);
-
-        // Axon 0.2 derived its keys from these bytes too. Leaving them out in silence would give an
-        // upgraded member other keys than its peers.
-        let lines = split_lines(text.as_ref()).map_err(|reason| {
-            invalid(format!(
-                "{reason}. If a cluster of Axon 0.2 or earlier runs with this text, first rotate \
-                 its secret, as the changelog describes"
-            ))
-        })?;
-
-        if lines.len() > 2 {
-            let reason = "has more than two lines: expected the secret, and at most one more \
-                          during a rotation";
-            return Err(invalid(reason.into()));
-        }
-        if lines.is_empty() {
+        if text.as_ref().trim_ascii().is_empty() {
             return Err(invalid(format!("is empty: {ADVICE}")));
         }
-        lines.iter().try_for_each(|line| check(line)).map_err(invalid)?;
-        Ok(Self(SecretKind::Shared(lines.into_iter().map(stretch).collect())))
+
+        // Earlier releases derived their keys from what is refused here. Leaving it out in silence
+        // would give an upgraded member other keys than its peers.
+        let SecretFile { current, accepted } =
+            SecretFile::parse(text.as_ref()).map_err(|reason| {
+                invalid(format!(
+                    "{reason}. If Axon 0.3 or earlier has run with this text, follow the changelog"
+                ))
+            })?;
+
+        let secrets = std::iter::once(current).chain(accepted);
+        secrets.clone().try_for_each(check).map_err(invalid)?;
+        Ok(Self(SecretKind::Shared(secrets.map(stretch).collect())))
     }
 
     /// Uses a node's own key (PKCS #8, on the curve P-256) instead of the cluster's secret.
@@ -206,27 +204,6 @@ fn public_key(seed: [u8; 32]) -> AuthorityKey {
     pair.public_key().as_ref().try_into().expect("an Ed25519 public key has 32 bytes")
 }
 
-/// Returns the lines that are not blank. A secret may be any bytes, but text must be nothing more
-/// than a person sees in it.
-fn split_lines(bytes: &[u8]) -> Result<Vec<&[u8]>, &'static str> {
-    let lines = bytes.split(|byte| *byte == b'\n');
-    let lines = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
-    let lines: Vec<_> = lines.filter(|line| !line.trim_ascii().is_empty()).collect();
-
-    for line in &lines {
-        if encoding_rs::Encoding::for_bom(line).is_some() {
-            return Err("has a byte-order mark, but must be plain ASCII");
-        }
-
-        // Text in another encoding is mostly ASCII, unlike random bytes.
-        let printable = line.iter().filter(|byte| (b' '..=b'~').contains(byte)).count();
-        if str::from_utf8(line).is_ok() || printable > line.len() * 3 / 4 {
-            check_line(&String::from_utf8_lossy(line), lines.len())?;
-        }
-    }
-    Ok(lines)
-}
-
 /// Rejects a secret that can be guessed.
 fn check(line: &[u8]) -> Result<(), String> {
     let got = line.len();
@@ -288,11 +265,11 @@ mod tests {
     }
 
     #[test]
-    fn two_lines_are_two_secrets_of_which_the_first_is_used() {
+    fn a_marked_secret_is_accepted_but_not_used() {
         let [one, two] = [ONE, TWO].map(|text| Secret::new(text).unwrap().keys("a")[0]);
-        let both = Secret::new(format!("{ONE}\n{TWO}\n")).unwrap();
+        let both = Secret::new(format!("accept: {TWO}\n{ONE}\n")).unwrap();
         assert_eq!(both.keys("a"), [one, two]);
-        assert!(Secret::new(format!("{ONE}\n{TWO}\n{ONE}x")).is_err());
+        assert!(Secret::new(format!("{ONE}\naccept: short")).is_err());
         assert_eq!(Secret::new(format!("{ONE}\n\n")), Secret::new(ONE));
     }
 
@@ -305,11 +282,11 @@ mod tests {
             (format!("\u{feff}{ONE}"), "byte-order mark"),
         ] {
             let reason = Secret::new(text).unwrap_err().reason;
-            assert!(reason.contains(cause) && reason.contains("rotate"), "{reason}");
+            assert!(reason.contains(cause) && reason.contains("changelog"), "{reason}");
         }
 
         let in_windows_1252 = [b"# Schl\xfcssel f\xfcr Produktion\n", ONE.as_bytes()].concat();
-        assert!(Secret::new(in_windows_1252).unwrap_err().reason.contains("comment"));
+        assert!(Secret::new(in_windows_1252).unwrap_err().reason.contains("several lines"));
 
         let binary = b" \xff\x03\x9ak\xd1\x17Z\xe8\x80\x05#\xb4\xc9q\x1e";
         assert!(Secret::new(binary).is_ok(), "it is not text");

@@ -4,6 +4,7 @@ use super::text::{Encoding, Text};
 use crate::store::Expiry;
 use crate::store::{Child, KeyVersion};
 use crate::types::{KeyValue, Revision};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use utoipa::ToSchema;
@@ -111,6 +112,11 @@ impl<'a> Envelope<'a> {
     #[must_use]
     pub fn value_bytes(&self) -> Option<usize> {
         self.value_bytes
+    }
+
+    /// Returns the key, or why it cannot be decoded.
+    pub fn key(&self) -> Result<Bytes, String> {
+        self.key.clone().decode("key", self.key_encoding)
     }
 
     /// Converts the envelope back to a key-value. An omitted value is empty.

@@ -103,7 +103,7 @@ async fn a_key_is_revoked_before_its_node_joins() {
 async fn a_foreign_or_changed_certificate_is_rejected() {
     let first = create(Origin::Init(None)).await;
     // Its holder accepts this cluster, so the refusal is the cluster's.
-    let (foreign, certificate) = issue(&first, &format!("{NEW}\n{OLD}")).await;
+    let (foreign, certificate) = issue(&first, &format!("{NEW}\naccept: {OLD}")).await;
     let refused = refusal(&first, &foreign, certificate.node_id()).await;
     assert_eq!(refused, Some(RefusalCode::SecretsDiffer));
 
@@ -133,7 +133,7 @@ async fn a_certificate_forged_with_a_leaked_secret_does_not_outlive_it() {
     let attacker = create(Origin::Init(Some(first.status().unwrap().cluster_id))).await;
     let (_, forged) = issue(&attacker, OLD).await;
     assert_eq!(forged.node_id(), genuine.node_id());
-    let both = Secret::new(format!("{NEW}\n{OLD}")).unwrap();
+    let both = Secret::new(format!("{NEW}\naccept: {OLD}")).unwrap();
     first.renew_certificate(&both, &genuine, None).await.unwrap();
     let renewed = first.renew_certificate(&both, &forged, None).await;
     assert!(matches!(renewed, Err(Error::Conflict { .. })), "{renewed:?}");

@@ -160,7 +160,7 @@ async fn different_secrets_are_rejected_with_an_explanation() {
 async fn a_secret_is_replaced_without_a_gap_and_then_no_longer_opens_anything() {
     let (a, b) = (transport(Some(OLD)).await, transport(Some(OLD)).await);
     let (mut dialed, mut accepted) = connect(&a, &b).await.unwrap();
-    let both = [format!("{OLD}\n{NEW}"), format!("{NEW}\n{OLD}"), NEW.to_owned()];
+    let both = [format!("{OLD}\naccept: {NEW}"), format!("{NEW}\naccept: {OLD}"), NEW.to_owned()];
     for text in &both {
         for changed in [&a, &b] {
             // In between, the two have different files.
@@ -177,6 +177,6 @@ async fn a_secret_is_replaced_without_a_gap_and_then_no_longer_opens_anything() 
     accepted.sink.send(Bytes::from_static(b"late")).await.unwrap_err();
     assert!(secrets_differ(&connect(&transport(Some(OLD)).await, &b).await));
     // The dialer still accepts the old secret, the acceptor does not.
-    let early = transport(Some(&format!("{OLD}\n{NEW}"))).await;
+    let early = transport(Some(&format!("{OLD}\naccept: {NEW}"))).await;
     assert!(secrets_differ(&connect(&early, &b).await));
 }

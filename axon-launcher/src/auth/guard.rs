@@ -28,7 +28,9 @@ use crate::supervisor::client::ClientIdentity;
 use crate::supervisor::secret::AccessToken;
 use axon_dashboard::Monitor;
 use axon_server::auth::audit::{Audit, AuditEntry};
-use axon_server::cli::args::{ArgsError, access};
+use axon_server::cli::args::access;
+use axon_server::cli::input::is_stream;
+use axon_server::cli::watched_file::WatchedFile;
 use axon_server::dashboard::request::Actor;
 use axon_server::net::{self, Attempts, Budget, Connection};
 use axon_server::wire::access::{ClusterIdentity, Me};
@@ -66,11 +68,11 @@ impl AccessPolicy {
     /// # Errors
     /// If the token is invalid, or is missing although the listen address needs one.
     pub fn choose(args: &Args, variable: Option<OsString>) -> Result<Self, String> {
-        let token = access::token(args.token_file.as_deref(), TOKEN_VARIABLE, variable)
-            .map_err(|(ArgsError::Usage(line) | ArgsError::Text(line))| line)?;
+        // The file is watched before it is read, so that no change is missed.
+        let file = args.token_file.clone().filter(|path| !is_stream(path)).map(WatchedFile::new);
 
-        match token {
-            Some((token, text)) => Ok(Self::Token(AccessToken::new(token, text))),
+        match access::token(args.token_file.as_deref(), TOKEN_VARIABLE, variable)? {
+            Some((token, text)) => Ok(Self::Token(AccessToken::new(token, text).in_file(file))),
             None if args.listen.ip().is_loopback() => Ok(Self::Loopback),
             None if args.insecure => {
                 tracing::warn!(listen = %args.listen, "--insecure: any client can delete nodes");

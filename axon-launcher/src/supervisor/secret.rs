@@ -10,7 +10,7 @@
 //! new secret would reject it, and the cluster would lose its members one by one. So the launcher
 //! then refuses to start, and says what to do.
 //!
-//! The launcher presents its own token to its nodes, which reload it on change.
+//! The launcher presents its own token to its nodes. Both reload it on change.
 
 use super::process::Process;
 use crate::data_dir::LauncherDir;
@@ -18,11 +18,13 @@ use crate::data_dir::manifest::Manifest;
 use axon_core::config::Secret;
 use axon_dashboard::files::{if_exists, replace_file};
 use axon_server::cli::args::access;
+use axon_server::cli::watched_file::WatchedFile;
 use axon_server::{BearerToken, random_digits};
 use axum::http::HeaderValue;
-use std::fmt;
 use std::net::IpAddr;
 use std::path::Path;
+use std::{fmt, io};
+use tokio::sync::watch;
 
 /// The option of `axon-server` that names the file with the cluster's secret.
 pub const SECRET_OPTION: &str = "--secret-file";
@@ -33,13 +35,37 @@ pub const LAUNCHER_TOKEN_OPTION: &str = "--launcher-token-file";
 #[derive(Clone)]
 pub struct AccessToken {
     pub(crate) token: BearerToken,
-    text: String,
+    /// Clones share it, like `token`.
+    text: watch::Sender<String>,
+    /// The file that it comes from, if that can be read again.
+    file: Option<WatchedFile>,
 }
 
 impl AccessToken {
     /// Holds a token with its text.
     pub fn new(token: BearerToken, text: String) -> Self {
-        Self { token, text }
+        Self { token, text: watch::Sender::new(text), file: None }
+    }
+
+    /// Returns the token as one that follows `file`.
+    pub fn in_file(self, file: Option<WatchedFile>) -> Self {
+        Self { file, ..self }
+    }
+
+    /// Reloads the token and its clones if its file has changed, as the nodes do.
+    pub fn reload(&mut self) {
+        let Some(file) = &mut self.file else { return };
+        if !file.take_change() {
+            return;
+        }
+
+        match access::token_in_file(file.path()) {
+            Ok((token, text)) => {
+                self.token.replace_by(&token);
+                self.text.send_replace(text);
+            }
+            Err(error) => tracing::warn!("cannot reload a token, keeping the old one: {error}"),
+        }
     }
 
     /// Creates a token that no node knows.
@@ -47,12 +73,12 @@ impl AccessToken {
     pub fn random() -> Self {
         let text = random_digits();
         let token = BearerToken::new(&text).expect("random digits are a valid token");
-        Self { token, text }
+        Self::new(token, text)
     }
 
     /// Returns the token as an `Authorization` header.
     pub fn bearer(&self) -> HeaderValue {
-        Self::header(&self.text)
+        Self::header(&self.text.borrow())
     }
 
     /// Returns the token `text` as an `Authorization` header.
@@ -62,7 +88,7 @@ impl AccessToken {
 
     /// Returns the header that passes the address of a forwarded request's client to a node.
     pub fn forwarded_for(&self, address: IpAddr) -> HeaderValue {
-        sensitive(&format!("{} {address}", self.text))
+        sensitive(&format!("{} {address}", *self.text.borrow()))
     }
 }
 
@@ -98,11 +124,15 @@ pub fn share(
 
     // Running nodes are no obstacle to a new token of the launcher, because they reload it.
     check_or_generate(&data.launcher_token_path(), &[])?;
-    let launcher_token = read_token(&data.launcher_token_path())?;
+    let file = WatchedFile::new(data.launcher_token_path());
+    let (own, text) = access::token_in_file(file.path())?;
+    let launcher_token = AccessToken::new(own, text).in_file(Some(file));
 
     let path = data.node_token_path();
     let saved = match token {
-        Some(token) => replace_file(&path, token.text.as_bytes()),
+        // Through the link, the nodes reload the user's file, and report it if it is invalid.
+        Some(AccessToken { file: Some(file), .. }) => replace_by_link(&path, file.path()),
+        Some(token) => replace_file(&path, token.text.borrow().as_bytes()),
         // Nodes of an earlier launcher have already read the file.
         None => if_exists(std::fs::remove_file(&path)).map(drop),
     };
@@ -134,14 +164,17 @@ fn running_nodes(data: &LauncherDir, manifest: &Manifest) -> Vec<RunningNode> {
     running
 }
 
-fn read_token(path: &Path) -> Result<AccessToken, String> {
-    let malformed = || format!("{} is malformed", path.display());
+/// Makes `path` a symbolic link to `target`, in one step.
+fn replace_by_link(path: &Path, target: &Path) -> io::Result<()> {
+    // The user may have named this very file, and a link to itself would destroy the token.
+    if path.canonicalize().ok() == Some(target.canonicalize()?) {
+        return Ok(());
+    }
 
-    let bytes =
-        axon_server::auth::read_private(path, BearerToken::BYTES_MIN, BearerToken::BYTES_MAX)?;
-    let text = str::from_utf8(bytes.trim_ascii_end()).map_err(|_| malformed())?.to_owned();
-    let token = BearerToken::new(&text).ok_or_else(malformed)?;
-    Ok(AccessToken { token, text })
+    let temporary = path.with_added_extension("link");
+    if_exists(std::fs::remove_file(&temporary))?;
+    std::os::unix::fs::symlink(std::path::absolute(target)?, &temporary)?;
+    std::fs::rename(temporary, path)
 }
 
 /// Checks the secret at `path`, or creates it if it is missing.
@@ -165,8 +198,8 @@ fn check_or_generate(path: &Path, running: &[RunningNode]) -> Result<(), String>
 
     if let Err(reason) = access::secret(path) {
         return Err(format!(
-            "{reason}. Restore the file from a backup, or stop all nodes and delete the file to \
-             generate a new secret"
+            "{reason}. Only if the secret is lost, stop all nodes and delete the file: the new \
+             secret has another CA, which clients must trust"
         ));
     }
     refuse_running(running.iter().filter(|node| !node.has_secret), "")

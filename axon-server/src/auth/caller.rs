@@ -165,12 +165,12 @@ impl Authenticator {
             return Err(credentials_required());
         }
 
-        // Without users, only the node's own token is valid. A node that has none ignores tokens.
+        // While authentication is off, a node without a token of its own ignores tokens. On any
+        // other, users keep their tokens and permissions, or the administrator who has turned it
+        // off would be locked out.
         let access = self.cluster.access()?;
-        if !access.is_enforced() {
-            if self.owner.is_some() && token.is_some() {
-                return Err(unauthorized(INVALID_TOKEN));
-            }
+        let must_check_token = self.owner.is_some() && token.is_some();
+        if !access.is_enforced() && !must_check_token {
             return Ok(Caller::Anonymous);
         }
 

@@ -44,7 +44,7 @@ const RENEW_AFTER_SECONDS: u64 = 24 * 3600;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after one member the next one is asked as well.
 const HEDGE_DELAY: Duration = Duration::from_millis(250);
-/// The largest answer, and the largest file.
+/// The largest answer.
 const BYTES_MAX: usize = 16 << 10;
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
@@ -74,8 +74,7 @@ impl NodeCredentials {
         // Kubernetes' `fsGroup` makes every file of a volume writable for the group, at each mount.
         let _ = fs::set_permissions(&file, Permissions::from_mode(MODE));
 
-        let bytes_min = 1;
-        let bytes = read_private(&file, bytes_min, BYTES_MAX)?;
+        let bytes = read_private(&file)?;
         let damaged = |_| {
             format!(
                 "{} is corrupt: start the node with the cluster's secret instead",

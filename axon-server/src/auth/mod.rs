@@ -22,4 +22,4 @@ pub(crate) mod node_key;
 pub(crate) mod passwords;
 mod private_file;
 
-pub use private_file::read_private;
+pub use private_file::{describe_owner, read_private};

@@ -4,38 +4,49 @@
 //! Kubernetes and systemd hand a secret to a service that does not run as root.
 
 use crate::wire::describe_path;
+use rustix::process::geteuid;
 use std::fs::{File, Metadata};
-use std::io::Read;
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Reads a file that has a secret of `min` to `max` bytes, and perhaps a final newline.
+/// More than any file of credentials has.
+const BYTES_MAX: u64 = 16 << 10;
+
+/// Reads a file that has a secret.
 ///
 /// # Errors
-/// One line without the content, if the file cannot be read, is accessible to others or has a wrong
-/// length.
-pub fn read_private(file: &Path, min: usize, max: usize) -> Result<Vec<u8>, String> {
+/// One line without the content, if the file cannot be read, is accessible to others or is too
+/// large.
+pub fn read_private(file: &Path) -> Result<Vec<u8>, String> {
     let path = describe_path(file);
-    let unreadable = |error: std::io::Error| format!("{path} cannot be read: {error}");
+    let unreadable = |error: io::Error| {
+        let owner = describe_owner(file).filter(|_| error.kind() == ErrorKind::PermissionDenied);
+        format!("{path} cannot be read: {}", owner.unwrap_or_else(|| error.to_string()))
+    };
 
     // Check the file that was opened: the path may point to another one by now.
     let opened = File::open(file).map_err(unreadable)?;
     check_mode(file, &opened.metadata().map_err(unreadable)?)?;
 
-    // Allow for a newline of two bytes, and one more byte to detect a file that is too long.
     let mut bytes = Vec::new();
-    opened.take(max as u64 + 3).read_to_end(&mut bytes).map_err(unreadable)?;
-    let newline = if bytes.ends_with(b"\r\n") { 2 } else { usize::from(bytes.ends_with(b"\n")) };
-
-    let remedy = format!("generate a value with openssl rand -hex 32 > {path}");
-    match bytes.len() - newline {
-        0 => Err(format!("{path} is empty: {remedy}")),
-        got if got < min => {
-            Err(format!("{path} has {got} bytes, but at least {min} are required: {remedy}"))
-        }
-        got if got > max => Err(format!("{path} is larger than {max} bytes: check the path")),
-        _ => Ok(bytes),
+    opened.take(BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    if bytes.len() as u64 > BYTES_MAX {
+        return Err(format!("{path} is larger than {BYTES_MAX} bytes: check the path"));
     }
+    Ok(bytes)
+}
+
+/// Says who owns `path`, unless that is the user of this process.
+#[must_use]
+pub fn describe_owner(path: &Path) -> Option<String> {
+    let name = |id: u32| if id == 0 { "root".into() } else { format!("user {id}") };
+    let owner = path.metadata().ok()?.uid();
+    let user = geteuid().as_raw();
+    if owner == user {
+        return None;
+    }
+    Some(format!("it belongs to {}, but this process runs as {}", name(owner), name(user)))
 }
 
 /// Rejects a file that other users have access to.

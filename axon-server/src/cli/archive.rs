@@ -7,7 +7,7 @@ use super::input::parse_path;
 use crate::auth::read_private;
 use crate::etcd_snapshot;
 use axon_core::archive::{Archive, ArchiveError, Decryptor, Encryption, Key, Progress};
-use axon_core::serve::{decode_text, secret_lines};
+use axon_core::serve::decode_text;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -15,17 +15,12 @@ use std::path::Path;
 
 /// Reads the file of `--archive-key-file`.
 pub fn key(file: &Path) -> Result<Key, String> {
-    // `Key::new` checks the exact length.
-    const BYTES_MIN: usize = 1;
-    const BYTES_MAX: usize = 1024;
-
     let invalid = |reason: String| format!("--archive-key-file: {reason}");
     let unusable = |reason: &str| invalid(format!("{} {reason}", file.display()));
 
-    let bytes = read_private(file, BYTES_MIN, BYTES_MAX).map_err(invalid)?;
+    let bytes = read_private(file).map_err(invalid)?;
     let text = decode_text(&bytes).map_err(unusable)?;
-    let digits = secret_lines(text.trim()).map_err(unusable)?.join("\n");
-    Key::new(digits).map_err(|error| unusable(&error.reason))
+    Key::new(&*text).map_err(|error| unusable(&error.reason))
 }
 
 /// Returns the archive of `--archive`, `--archive-key-file` and `--archive-plaintext`.
@@ -40,7 +35,10 @@ pub fn open(url: &str, key_file: Option<&Path>, plaintext: bool) -> Result<Archi
             return Err("the archive needs --archive-key-file FILE, or --archive-plaintext for no encryption".into());
         }
     };
-    parse_path(url).map_err(|reason| format!("--archive: {reason}"))?;
+    let is_plain_url = url.starts_with("s3://") && url.trim() == url;
+    if !is_plain_url {
+        parse_path(url).map_err(|reason| format!("--archive: {reason}"))?;
+    }
     Archive::open(url, encryption).map_err(|error| format!("--archive: {}", error.reason))
 }
 
@@ -62,8 +60,9 @@ pub fn decrypted(mut file: Box<dyn Read + Send>, key: Option<Key>) -> io::Result
     })
 }
 
-/// Names the format of a file that begins with `head`, if it is given in place of a backup.
-fn check_format(head: &[u8]) -> Result<(), String> {
+/// Names the format of a file that begins with `head`, if it is given in place of a backup or
+/// an export.
+pub fn check_format(head: &[u8]) -> Result<(), String> {
     use infer::archive::{is_bz2, is_gz, is_lz4, is_xz, is_zip, is_zst};
 
     if etcd_snapshot::is_snapshot_head(head) {

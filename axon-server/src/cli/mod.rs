@@ -2,10 +2,11 @@
 
 pub mod archive;
 pub mod args;
-pub mod hangup;
 pub mod input;
 pub mod logging;
+pub mod notation;
 pub mod offline;
 pub mod reload;
+pub mod signals;
 pub mod systemd;
 pub mod watched_file;

@@ -1,13 +1,15 @@
 //! Reloads the files that may change while a node runs: its secret, its tokens and its
 //! certificates. An invited node also renews its [`NodeCredentials`].
 //!
-//! A file that cannot be used is reported once and changes nothing.
+//! A file that cannot be used changes nothing, so what was revoked in it stays valid. Therefore it
+//! is a critical finding, and is read at every check, until it can be used.
 
 use crate::auth::credentials::NodeCredentials;
-use crate::auth::guard::BearerToken;
-use crate::cli::args::{ArgsError, ServerSettings, access};
+use crate::cli::archive;
+use crate::cli::args::{ServerSettings, access};
 use crate::cli::watched_file::WatchedFile;
 use axon_core::Cluster;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::signal::unix::Signal;
@@ -21,6 +23,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 /// Certificates that are overdue are logged this often.
 const WARN_INTERVAL: Duration = Duration::from_hours(1);
+
+/// Names all files of the TLS settings, which are loaded together.
+const CERTIFICATES: &str = "the certificates";
 
 /// Reloads the changed files and certificates of a node until the future is dropped. Each of the
 /// `hangups` reloads all files.
@@ -77,6 +82,31 @@ struct Reloader {
     unstored: Option<Unstored>,
     /// The warnings about the CA bundle and the revocation lists that were logged and still apply.
     client_ca_warnings: Vec<String>,
+    refused: RefusedFiles,
+}
+
+/// The reasons why files cannot be used, by their flags.
+#[derive(Default)]
+struct RefusedFiles(BTreeMap<&'static str, String>);
+
+impl RefusedFiles {
+    /// Reports whether the `file` of `flag` has to be read.
+    fn is_due(&self, flag: &str, file: &mut WatchedFile) -> bool {
+        file.take_change() || self.0.contains_key(flag)
+    }
+
+    /// Records the result of reading the file of `flag`, and logs a new error.
+    fn record<T>(&mut self, flag: &'static str, result: Result<T, String>) -> Option<T> {
+        let before = self.0.remove(flag);
+        let record_error = |error| {
+            let reason = format!("cannot reload {flag}: {error}");
+            if before.as_ref() != Some(&reason) {
+                tracing::warn!("{reason}; the old content stays in use");
+            }
+            self.0.insert(flag, reason);
+        };
+        result.map_err(record_error).ok()
+    }
 }
 
 struct Unstored {
@@ -98,10 +128,12 @@ async fn watch_files(
         renewed: None,
         unstored: None,
         client_ca_warnings: Vec::new(),
+        refused: RefusedFiles::default(),
     };
     loop {
         reloader.report_certificate_expiry();
         reloader.log_client_ca_warnings();
+        cluster.set_refused_files(reloader.refused.0.values().cloned().collect());
 
         tokio::select! {
             () = sleep(CHECK_INTERVAL) => {}
@@ -117,6 +149,7 @@ async fn watch_files(
             reloader.reload_secret();
             reloader.reload_tokens();
             reloader.reload_certificate_files();
+            reloader.check_archive_key();
             reloader.use_credentials();
             reloader.store_credentials();
             reloader
@@ -150,28 +183,32 @@ impl Reloader {
     }
 
     fn reload_secret(&mut self) {
-        let Some(file) = &mut self.settings.files.secret else { return };
-        if !file.take_change() {
-            return;
-        }
+        const FLAG: &str = "--secret-file";
 
-        match access::secret(file.path()) {
-            Ok(secret) => {
-                self.cluster.set_secret(&secret);
-                self.settings.set_secret(secret);
-                self.renew_certificates("--secret-file");
-            }
-            Err(error) => tracing::warn!("--secret-file: {error}; the old secret stays in use"),
+        if let Some(file) = &mut self.settings.files.secret
+            && self.refused.is_due(FLAG, file)
+            && let Some(secret) = self.refused.record(FLAG, access::secret(file.path()))
+        {
+            self.cluster.set_secret(&secret);
+            self.settings.set_secret(secret);
+            self.renew_certificates(FLAG);
         }
     }
 
     fn reload_tokens(&mut self) {
         let ServerSettings { files, options, .. } = &mut self.settings;
-        if let (Some(file), Some(token)) = (&mut files.token, &options.token) {
-            reload_token("--token-file", file, token);
-        }
-        if let (Some(file), Some(token)) = (&mut files.launcher_token, &options.launcher_token) {
-            reload_token("--launcher-token-file", file, token);
+        for (flag, file, token) in [
+            ("--token-file", &mut files.token, &options.token),
+            ("--launcher-token-file", &mut files.launcher_token, &options.launcher_token),
+        ] {
+            if let (Some(file), Some(token)) = (file, token)
+                && self.refused.is_due(flag, file)
+                && let Some((new, _)) =
+                    self.refused.record(flag, access::token_in_file(file.path()))
+            {
+                token.replace_by(&new);
+                tracing::info!("reloaded {flag}");
+            }
         }
     }
 
@@ -194,6 +231,19 @@ impl Reloader {
         changed.dedup();
         if !changed.is_empty() {
             self.renew_certificates(&changed.join(", "));
+        } else if self.refused.0.contains_key(CERTIFICATES) {
+            self.renew_certificates(CERTIFICATES);
+        }
+    }
+
+    /// Finds a damaged key while the running node still has the right one.
+    fn check_archive_key(&mut self) {
+        const FLAG: &str = "--archive-key-file";
+
+        if let Some(file) = &mut self.settings.files.archive_key
+            && self.refused.is_due(FLAG, file)
+        {
+            self.refused.record(FLAG, archive::key(file.path()));
         }
     }
 
@@ -231,27 +281,9 @@ impl Reloader {
     }
 
     /// Rebuilds the TLS settings, and logs that `changed` was reloaded.
-    fn renew_certificates(&self, changed: &str) {
-        match self.settings.renew_certificates() {
-            Ok(()) => tracing::info!("reloaded {changed}"),
-            Err(error) => tracing::warn!("{error}; the old certificates stay in use"),
-        }
-    }
-}
-
-/// Replaces `token` if its `file`, which `flag` names, has changed.
-fn reload_token(flag: &str, file: &mut WatchedFile, token: &BearerToken) {
-    if !file.take_change() {
-        return;
-    }
-
-    match access::token_in_file(file.path()) {
-        Ok(new) => {
-            token.replace_by(&new);
-            tracing::info!("reloaded {flag}");
-        }
-        Err(ArgsError::Usage(line) | ArgsError::Text(line)) => {
-            tracing::warn!("{line}; the old token stays in use");
+    fn renew_certificates(&mut self, changed: &str) {
+        if self.refused.record(CERTIFICATES, self.settings.renew_certificates()).is_some() {
+            tracing::info!("reloaded {changed}");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Notices when a file changes.
 
+use super::input::is_stream;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -10,6 +11,8 @@ pub struct WatchedFile {
     path: PathBuf,
     /// The version at the last check; `None` if the file was missing.
     seen: Option<FileVersion>,
+    /// A pipe can be read only once, so it never counts as changed.
+    is_pipe: bool,
 }
 
 /// The metadata that changes when a file is written or replaced.
@@ -38,7 +41,8 @@ impl WatchedFile {
     #[must_use]
     pub fn new(path: PathBuf) -> Self {
         let seen = FileVersion::of(&path);
-        Self { path, seen }
+        let is_pipe = is_stream(&path);
+        Self { path, seen, is_pipe }
     }
 
     /// Returns where the file is.
@@ -52,11 +56,11 @@ impl WatchedFile {
         self.seen = None;
     }
 
-    /// Returns whether the file exists and has changed since the last call. Each change is returned
-    /// only once.
+    /// Returns whether the file has changed or disappeared since the last call. Each change is
+    /// returned only once.
     pub fn take_change(&mut self) -> bool {
         let found = FileVersion::of(&self.path);
-        let changed = found.is_some() && found != self.seen;
+        let changed = !self.is_pipe && found != self.seen;
         self.seen = found;
         changed
     }
@@ -83,7 +87,7 @@ mod tests {
         assert!(file.take_change());
 
         fs::remove_file(&path).unwrap();
-        assert!(!file.take_change(), "what was read stays in use");
+        assert!(file.take_change());
         fs::write(&path, "two").unwrap();
         assert!(file.take_change());
     }

@@ -124,16 +124,16 @@ impl PermissionDocument<'_> {
 
 /// The fields of a [`PermissionDocument`] that describe a range of keys.
 #[derive(Default)]
-struct Bounds {
-    key: Option<Bytes>,
-    prefix: Option<Bytes>,
-    start: Option<Bytes>,
-    end: Option<Bytes>,
+pub(crate) struct Bounds {
+    pub(crate) key: Option<Bytes>,
+    pub(crate) prefix: Option<Bytes>,
+    pub(crate) start: Option<Bytes>,
+    pub(crate) end: Option<Bytes>,
 }
 
 impl Bounds {
     /// Describes `range` in the simplest way: as a key, as a prefix, or by its start and end.
-    fn of(range: &KeyRange) -> Self {
+    pub(crate) fn of(range: &KeyRange) -> Self {
         let successor = |key: &Bytes| Bytes::from([key, &b"\0"[..]].concat());
         let start = match &range.start {
             Bound::Unbounded => None,
@@ -162,7 +162,7 @@ impl Bounds {
         [&self.key, &self.prefix, &self.start, &self.end].into_iter().flatten()
     }
 
-    fn into_range(self) -> Result<KeyRange, String> {
+    pub(crate) fn into_range(self) -> Result<KeyRange, String> {
         match self {
             Self { key: None, prefix, start, end } => {
                 key::range(prefix, start, end).map_err(|(_, reason)| reason.to_owned())

@@ -34,9 +34,26 @@ pub struct ImportLine {
     /// Ignored.
     #[schema(value_type = Option<u64>)]
     pub queue_bytes: Option<IgnoredAny>,
-    /// Marks an item of `consul kv export`, whose value is in base64. The flags are not stored.
-    #[schema(value_type = Option<u64>)]
-    pub flags: Option<IgnoredAny>,
+    /// Refused with advice: the line is probably an item of Consul.
+    #[schema(ignore, value_type = Option<u64>)]
+    pub(crate) flags: Option<IgnoredAny>,
+}
+
+/// An item of `consul kv export`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ConsulLine {
+    key: String,
+    /// In base64.
+    value: String,
+    #[serde(rename = "flags")]
+    _flags: IgnoredAny,
+}
+
+impl From<ConsulLine> for ImportLine {
+    fn from(ConsulLine { key, value, .. }: ConsulLine) -> Self {
+        Self { key, value, encoding: Some(Encoding::Base64), ..Self::default() }
+    }
 }
 
 /// A key-value that `etcdctl get -w json` prints. It leaves out the fields that are empty.
@@ -68,17 +85,20 @@ pub struct Imported<'a> {
     pub revision: u64,
     /// The number of keys that did not exist.
     pub created: usize,
-    /// The number of keys that had a different value.
+    /// The number of keys that had a different value or expiry.
     pub overwritten: usize,
-    /// The number of keys that had the same value.
+    /// The number of keys that had the same value, and are not written.
     pub unchanged: usize,
     /// The number of lines that were skipped because they have a lease or have expired.
     pub skipped: usize,
-    /// The keys that are written, in order.
+    /// The keys of the other lines, in order.
     pub keys: Vec<ImportedKey<'a>>,
+    /// The keys of the skipped lines, which stay unchanged. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped_keys: Vec<ImportedKey<'a>>,
 }
 
-/// A key that an import writes.
+/// A key of an import.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ImportedKey<'a> {
     /// The key.
@@ -90,6 +110,9 @@ pub struct ImportedKey<'a> {
     pub key_encoding: Option<Encoding>,
     /// What happens to its value.
     pub action: ImportAction,
+    /// Whether the new value is not text. Omitted if it is.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub binary: bool,
 }
 
 /// What an import does to the value of a key.
@@ -98,31 +121,37 @@ pub struct ImportedKey<'a> {
 pub enum ImportAction {
     /// The key does not exist.
     Create,
-    /// The key has a different value.
+    /// The key has a different value or expiry.
     Overwrite,
     /// The key already has this value.
     Unchanged,
 }
 
+impl<'a> ImportedKey<'a> {
+    pub(crate) fn new(key: &'a [u8], value: &[u8], action: ImportAction) -> Self {
+        let key = Text::new(key);
+        let binary = Text::new(value).encoding().is_some();
+        Self { key_encoding: key.encoding(), key, action, binary }
+    }
+}
+
 impl<'a> Imported<'a> {
-    /// Creates the response for the keys with their `actions`.
-    #[must_use]
-    pub fn new(revision: u64, actions: &'a [(bytes::Bytes, ImportAction)], skipped: usize) -> Self {
-        let count = |wanted| actions.iter().filter(|(_, action)| *action == wanted).count();
-
-        let mut keys = Vec::new();
-        for (key, action) in actions {
-            let key = Text::new(key);
-            keys.push(ImportedKey { key_encoding: key.encoding(), key, action: *action });
-        }
-
+    pub(crate) fn new(
+        revision: u64,
+        keys: Vec<ImportedKey<'a>>,
+        skipped: &'a [bytes::Bytes],
+    ) -> Self {
+        let left_alone =
+            |key: &'a bytes::Bytes| ImportedKey::new(key, &[], ImportAction::Unchanged);
+        let count = |wanted| keys.iter().filter(|key| key.action == wanted).count();
         Self {
             revision,
             created: count(ImportAction::Create),
             overwritten: count(ImportAction::Overwrite),
             unchanged: count(ImportAction::Unchanged),
-            skipped,
+            skipped: skipped.len(),
             keys,
+            skipped_keys: skipped.iter().map(left_alone).collect(),
         }
     }
 }

@@ -22,6 +22,7 @@ async fn an_import_keeps_deadlines_and_does_what_its_dry_run_says() {
 
     let mut expected = json!({
         "revision": 3, "created": 1, "overwritten": 1, "unchanged": 1, "skipped": 1,
+        "skipped_keys": [{"key": "a/lock/7", "action": "unchanged"}],
         "keys": [
             {"key": "a/leased", "action": "overwrite"},
             {"key": "a/same", "action": "unchanged"},
@@ -41,6 +42,10 @@ async fn an_import_keeps_deadlines_and_does_what_its_dry_run_says() {
 
     store.compact(axon_core::Revision(4)).await.unwrap();
     assert_eq!(import().await.json()["revision"], 4, "it needs no history to write nothing");
+
+    assert_eq!(store.get("a/same").await.unwrap().unwrap().version, 1);
+    let other = server.client().call_with("POST", "/v1/import", &headers, LINES.as_bytes()).await;
+    assert_eq!(other.json()["code"], "idempotency_mismatch");
 
     let after = store.get("a/leased").await.unwrap().unwrap();
     assert_eq!(after.value, "new");

@@ -19,15 +19,16 @@ pub(super) struct Profile {
 impl Profile {
     /// Reads the profile that the environment selects.
     pub(super) fn load() -> Result<Self, String> {
+        let name = variable("AWS_PROFILE").or_else(|| variable("AWS_DEFAULT_PROFILE"));
         let profile = Self {
-            name: variable("AWS_PROFILE").unwrap_or_else(|| DEFAULT_NAME.into()),
+            name: name.unwrap_or_else(|| DEFAULT_NAME.into()),
             config: read("AWS_CONFIG_FILE", "~/.aws/config")?,
             credentials: read("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials")?,
         };
 
         // Without its settings, requests would go to another region or endpoint.
         if profile.name != DEFAULT_NAME && profile.sections().next().is_none() {
-            return Err(format!("AWS_PROFILE: the AWS files have no profile {:?}", profile.name));
+            return Err(format!("the AWS files have no profile {:?}", profile.name));
         }
         Ok(profile)
     }

@@ -18,6 +18,8 @@ struct HostState {
     respond: Option<Arc<Respond>>,
     /// When the certificate of its API expires, as a time since 1970.
     certificate_expiry: Option<Duration>,
+    /// Why it cannot use the present content of its files.
+    refused_files: Vec<String>,
 }
 
 impl HostHooks {
@@ -43,5 +45,13 @@ impl HostHooks {
 
     pub(crate) fn certificate_expiry(&self) -> Option<Duration> {
         lock(&self.0).certificate_expiry
+    }
+
+    pub(crate) fn set_refused_files(&self, reasons: Vec<String>) {
+        lock(&self.0).refused_files = reasons;
+    }
+
+    pub(crate) fn refused_files(&self) -> Vec<String> {
+        lock(&self.0).refused_files.clone()
     }
 }

@@ -130,7 +130,10 @@ pub(crate) async fn roles(call: Arc<Call>, _: Request) -> Answer {
         ("If-Match" = Option<String>, Header, description = "The `etag` that the role must have, or `*` for any. Fails with `not_found` if the role does not exist."),
     ),
     request_body(content = RoleRequest<'_>,
-        example = json!({"permissions": [{"allow": "admin"}, {"allow": "read", "prefix": "shop/"}]})),
+        examples(
+            ("A team" = (value = json!({"permissions": [{"allow": "read", "prefix": "shop/"}, {"allow": "write", "prefix": "shop/"}]}))),
+            ("The first administrator" = (value = json!({"permissions": [{"allow": "admin"}]}))),
+        )),
     responses((status = 200, description = "The role was created or replaced.", body = Success), ConditionalProblems),
 )]
 pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {

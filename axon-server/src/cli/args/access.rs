@@ -7,7 +7,7 @@ use super::ArgsError;
 use crate::auth::guard::{BearerToken, is_user_token};
 use crate::auth::read_private;
 use axon_core::config::Secret;
-use axon_core::serve::{decode_text, secret_lines};
+use axon_core::serve::{SecretFile, decode_text};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
@@ -26,14 +26,12 @@ pub(super) fn without_user_token(
     environment
 }
 
-/// Reads the cluster's secret: one line, or two during a rotation.
+/// Reads the cluster's secret.
 ///
 /// # Errors
 /// One line without the content.
 pub fn secret(file: &Path) -> Result<Secret, String> {
-    let two_lines_max = 2 * Secret::BYTES_MAX + "\r\n".len();
-    let bytes = read_private(file, Secret::BYTES_MIN, two_lines_max)?;
-    Secret::new(bytes).map_err(|error| format!("{} {}", file.display(), error.reason))
+    Secret::new(read_private(file)?).map_err(|error| format!("{} {}", file.display(), error.reason))
 }
 
 /// Reads the secret from the file of `--secret-file`.
@@ -43,8 +41,7 @@ pub(super) fn given_secret(file: &Path) -> Result<Secret, ArgsError> {
 
 /// Reads the token from `file`, or from `variable`, the value of the environment variable `name`.
 ///
-/// Returns the token and its text. During a rotation there is a second line, which is valid as well
-/// but not part of the returned text.
+/// Returns the token and its text, which lacks the token that is only accepted during a rotation.
 ///
 /// # Errors
 /// One line, if both are given or the token is invalid.
@@ -52,49 +49,50 @@ pub fn token(
     file: Option<&Path>,
     name: &str,
     variable: Option<OsString>,
-) -> Result<Option<(BearerToken, String)>, ArgsError> {
-    let usage = |line: String| Err(ArgsError::Usage(line));
-    let (source, bytes) = match (file, variable) {
-        (None, None) => return Ok(None),
+) -> Result<Option<(BearerToken, String)>, String> {
+    match (file, variable) {
+        (None, None) => Ok(None),
         (Some(_), Some(_)) => {
-            return usage(format!("--token-file and {name} are both set: use only one of them"));
+            Err(format!("--token-file and {name} are both set: use only one of them"))
         }
         (Some(file), None) => {
-            let bytes = read_private(file, BearerToken::BYTES_MIN, BearerToken::BYTES_MAX)
-                .map_err(|error| ArgsError::Usage(format!("--token-file: {error}")))?;
-            ("--token-file", bytes)
+            token_in_file(file).map(Some).map_err(|error| format!("--token-file: {error}"))
         }
-        (None, Some(text)) => (name, text.into_encoded_bytes()),
-    };
-
-    let unusable = |reason| ArgsError::Usage(format!("{source} {reason}"));
-    let text = decode_text(&bytes).map_err(unusable)?;
-    let (first, second) = match secret_lines(&text).map_err(unusable)?[..] {
-        [only] => (only, only),
-        [first, second] => (first, second),
-        _ => return Err(unusable("has more than two lines")),
-    };
-
-    if is_user_token(first) || is_user_token(second) {
-        return usage(format!(
-            "{source}: this is a user's token, but the token of a node grants full access: \
-             generate another one with openssl rand -hex 32"
-        ));
+        (None, Some(text)) => parse_token(text.as_encoded_bytes())
+            .map(Some)
+            .map_err(|error| format!("{name} {error}")),
     }
-    let (Some(token), Some(other)) = (BearerToken::new(first), BearerToken::new(second)) else {
-        return usage(format!(
-            "{source}: a token must be {} to {} printable ASCII characters, without spaces: \
-             generate one with openssl rand -hex 32",
+}
+
+/// Reads a token and its text from `file`.
+///
+/// # Errors
+/// One line without the content.
+pub fn token_in_file(file: &Path) -> Result<(BearerToken, String), String> {
+    parse_token(&read_private(file)?).map_err(|reason| format!("{} {reason}", file.display()))
+}
+
+fn parse_token(bytes: &[u8]) -> Result<(BearerToken, String), String> {
+    let text = decode_text(bytes)?;
+    let SecretFile { current, accepted, .. } = SecretFile::parse(text.as_bytes())?;
+    let [current, accepted] = [current, accepted.unwrap_or(current)].map(String::from_utf8_lossy);
+
+    if current.starts_with(['#', ';']) {
+        return Err("has a token that is commented out".into());
+    }
+    if is_user_token(&current) || is_user_token(&accepted) {
+        return Err("is a user's token, but the token of a node grants full access: use the one \
+                    that the other nodes have"
+            .into());
+    }
+    let (Some(token), Some(other)) = (BearerToken::new(&current), BearerToken::new(&accepted))
+    else {
+        return Err(format!(
+            "must have {} to {} printable ASCII characters without spaces, as openssl rand -hex 32 \
+             prints them",
             BearerToken::BYTES_MIN,
             BearerToken::BYTES_MAX
         ));
     };
-    Ok(Some((token.or(&other), first.to_owned())))
-}
-
-/// Reads the token from `file`.
-pub(crate) fn token_in_file(file: &Path) -> Result<BearerToken, ArgsError> {
-    let read = token(Some(file), TOKEN_VARIABLE, None)?;
-    let (token, _text) = read.expect("a file has a token, or is an error");
-    Ok(token)
+    Ok((token.or(&other), current.into_owned()))
 }

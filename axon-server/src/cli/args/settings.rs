@@ -5,6 +5,7 @@ use super::values::{ArgValues, LogFormat};
 use super::{ArgsError, access, missing};
 use crate::auth::credentials::{NodeCredentials, canonical_host};
 use crate::auth::invitation::{Invitation, VALID_FOR_MAX};
+use crate::cli::input::check_expanded;
 use crate::cli::watched_file::WatchedFile;
 use crate::net::tls::{Certificates, ClientCa, Tls, TlsVersion};
 use crate::service::CLIENT_MEMORY_BYTES_MIN;
@@ -56,6 +57,8 @@ pub(crate) struct Files {
     pub(crate) key: Option<WatchedFile>,
     pub(crate) client_ca: Option<WatchedFile>,
     pub(crate) client_crl: Option<WatchedFile>,
+    /// It is only checked: a node uses a new key after its restart.
+    pub(crate) archive_key: Option<WatchedFile>,
 }
 
 impl Files {
@@ -69,12 +72,14 @@ impl Files {
             key: watched(&values.tls_key),
             client_ca: watched(&values.tls_client_ca),
             client_crl: watched(&values.tls_client_crl),
+            archive_key: watched(&values.archive_key_file),
         }
     }
 
     /// Makes every file count as changed at its next check.
     pub(crate) fn mark_changed(&mut self) {
-        let Self { secret, token, launcher_token, certificate, key, client_ca, client_crl } = self;
+        let Self { secret, token, launcher_token, certificate, key, client_ca, client_crl, .. } =
+            self;
         let files = [secret, token, launcher_token, certificate, key, client_ca, client_crl];
         files.into_iter().flatten().for_each(WatchedFile::mark_changed);
     }
@@ -236,10 +241,17 @@ impl ServerSettings {
         settings.config.origin = origin(values);
 
         let token =
-            access::token(values.token_file.as_deref(), access::TOKEN_VARIABLE, token_variable)?;
-        settings.options.token = token.map(|(token, _text)| token);
+            access::token(values.token_file.as_deref(), access::TOKEN_VARIABLE, token_variable);
+        settings.options.token = token.map_err(ArgsError::Usage)?.map(|(token, _text)| token);
         if let Some(file) = &values.launcher_token_file {
-            settings.options.launcher_token = Some(access::token_in_file(file)?);
+            let (token, _text) = access::token_in_file(file).map_err(ArgsError::Usage)?;
+            settings.options.launcher_token = Some(token);
+        }
+
+        // A restore takes such a URL, which an earlier release may have written to.
+        if let Some(url) = values.archive.as_deref().filter(|url| url.contains("://")) {
+            check_expanded(url)
+                .map_err(|reason| ArgsError::Usage(format!("--archive {reason}")))?;
         }
         settings.archive = values.archive().map_err(ArgsError::Usage)?;
 
@@ -422,6 +434,7 @@ impl ServerSettings {
         if let Err(error) = self.config.validate() {
             return Err(format!("--{}: {}", error.setting.replace('_', "-"), error.reason));
         }
+        check_expanded(&self.config.zone).map_err(|reason| format!("--zone {reason}"))?;
         if self.options.client_memory_bytes < CLIENT_MEMORY_BYTES_MIN {
             let min = format_size(CLIENT_MEMORY_BYTES_MIN as u64);
             return Err(format!("--client-memory-bytes: must be at least {min}"));

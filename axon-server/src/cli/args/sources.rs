@@ -3,8 +3,9 @@
 
 use super::syntax::Syntax;
 use super::values::ArgValues;
+use crate::cli::input::{beside, parse_path};
 use axon_core::serve::decode_text;
-use clap::{Arg, ArgMatches, value_parser};
+use clap::{Arg, ArgMatches, ValueHint, value_parser};
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
@@ -189,11 +190,15 @@ fn read_file(settings: &[&Setting], path: &Path) -> Result<ArgValues, String> {
     let invalid = |error: String| format!("invalid settings file {}: {error}", path.display());
     let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
     let text = decode_text(&bytes).map_err(|reason| invalid(format!("the file {reason}")))?;
-    parse_file(settings, &text).map_err(invalid)
+    parse_file(settings, &text, path).map_err(invalid)
 }
 
-/// Parses the content of a settings file.
-pub(super) fn parse_file(settings: &[&Setting], text: &str) -> Result<ArgValues, String> {
+/// Parses `text`, which is the content of the settings file `file`.
+pub(super) fn parse_file(
+    settings: &[&Setting],
+    text: &str,
+    file: &Path,
+) -> Result<ArgValues, String> {
     let error_at = |offset: usize, error: &str| {
         let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         format!("line {line}: {}", error.replace('\n', " "))
@@ -205,7 +210,8 @@ pub(super) fn parse_file(settings: &[&Setting], text: &str) -> Result<ArgValues,
     for (name, value) in &table {
         let offset = name.span().start;
         let name = name.get_ref();
-        assign_key(&mut values, settings, name, value).map_err(|error| error_at(offset, &error))?;
+        assign_key(&mut values, settings, name, value, file)
+            .map_err(|error| error_at(offset, &error))?;
     }
     Ok(values)
 }
@@ -216,6 +222,7 @@ fn assign_key(
     settings: &[&Setting],
     name: &str,
     value: &Value,
+    file: &Path,
 ) -> Result<(), String> {
     // A settings file cannot name another one.
     let mut allowed = settings.iter().filter(|setting| setting.flag != "config");
@@ -225,7 +232,14 @@ fn assign_key(
 
     let invalid = |error: String| format!("{name}: {error}");
     let text = as_text(value).map_err(invalid)?;
-    (setting.assign)(values, text.as_ref()).map_err(invalid)
+    let is_path = setting.arg.get_value_hint() == ValueHint::AnyPath;
+    let is_url = text.contains("://") || text.starts_with("s3:");
+    let text = if is_path && !is_url {
+        parse_path(text).and_then(|path| beside(file, &path)).map_err(invalid)?.into_os_string()
+    } else {
+        text.into()
+    };
+    (setting.assign)(values, &text).map_err(invalid)
 }
 
 /// Returns a TOML value as a flag would have it.

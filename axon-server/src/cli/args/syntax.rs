@@ -8,7 +8,7 @@ use crate::net::tls::TlsVersion;
 use crate::service::ClientAuth;
 use crate::wire::{HostPort, parse_host};
 use bytesize::{GIB, KIB, MIB};
-use clap::{Arg, ArgAction};
+use clap::{Arg, ArgAction, ValueHint};
 use ipnet::IpNet;
 use std::ffi::OsStr;
 use std::fmt::Display;
@@ -51,7 +51,13 @@ pub(super) fn optional<T: FromStr<Err: Display>>(placeholder: &'static str) -> S
 
 /// A path, which need not be UTF-8.
 pub(super) fn path(placeholder: &'static str) -> Syntax<Option<PathBuf>> {
-    Syntax { arg: takes(placeholder), parse: |text| parse_path(text).map(Some), show: |_| None }
+    let arg = takes(placeholder).value_hint(ValueHint::AnyPath);
+    Syntax { arg, parse: |text| parse_path(text).map(Some), show: |_| None }
+}
+
+/// A URL, or the path of a directory.
+pub(super) fn location() -> Syntax<Option<String>> {
+    Syntax { arg: takes("URL").value_hint(ValueHint::AnyPath), ..optional("URL") }
 }
 
 /// Comma-separated addresses. The flag may be repeated.

@@ -12,8 +12,8 @@
 
 use super::sources::Setting;
 use super::syntax::{
-    addresses, choice, dependent_choice, duration, hosts, networks, optional, optional_duration,
-    optional_size, path, size, switch, text,
+    addresses, choice, dependent_choice, duration, hosts, location, networks, optional,
+    optional_duration, optional_size, path, size, switch, text,
 };
 use std::sync::LazyLock;
 
@@ -47,6 +47,7 @@ settings! {
         /// Required. Each replica needs its own.
         "data-dir": path("DIR") => config.data_dir, common();
         /// TOML file with any of the other settings.
+        /// A relative path in it starts at the directory of the file.
         "config": path("FILE") => settings_file, common(), never_empty();
     }
 
@@ -116,12 +117,12 @@ settings! {
     "Security" {
         /// Cluster secret, which authenticates and encrypts peer traffic.
         /// 16 to 1024 random characters, the same on every member, in a file that other users
-        /// cannot read. A second line holds the other secret during a rotation. Required with a
+        /// cannot read. During a rotation, add the line `accept: OTHER_SECRET`. Required with a
         /// token or users, and if --peer-listen is not a loopback address. Reloaded on change.
         "secret-file": path("FILE") => secret_file, common(), never_empty();
         /// Bearer token that clients must send.
         /// 16 to 1024 printable ASCII characters without spaces, in a file that other users cannot
-        /// read. A second line holds the other token during a rotation. Required if --listen is not
+        /// read. During a rotation, add the line `accept: OTHER_TOKEN`. Required if --listen is not
         /// a loopback address, unless --tls-client-ca is set. Reloaded on change.
         "token-file": path("FILE") => token_file, common(), never_empty();
         /// Token of the launcher that manages this node.
@@ -228,7 +229,7 @@ settings! {
         /// Back up continuously to `s3://BUCKET/PATH` or a directory.
         /// Use the same value on every node. Credentials, region and endpoint come from the `AWS_`
         /// variables, the profile in `~/.aws`, or the role of the pod, task or instance.
-        "archive": optional("URL") => archive, common(), never_empty();
+        "archive": location() => archive, common(), never_empty();
         /// Key that encrypts the archive.
         /// 64 hexadecimal digits, the same on every node, in a file that other users cannot read.
         /// Keep a copy elsewhere: nothing can be restored without it.

@@ -250,7 +250,7 @@ fn a_secret_and_a_token_from_files_allow_other_machines() {
         assert!(matches!(parse_with(&elsewhere, &[]), Ok(ServerCommand::Init(_))));
     }
 
-    let two_lines = format!("{long}\n{}\n", long.to_uppercase());
+    let two_lines = format!("{long}\naccept: {}\n", long.to_uppercase());
     let both = file(&two_lines, 0o600);
     let settings = run(&["--secret-file", both.path().to_str().unwrap()]);
     assert_eq!(settings.config(9000).secret, Secret::new(two_lines).ok());
@@ -303,10 +303,10 @@ fn rejects_secret_files_that_are_accessible_to_others_or_have_a_wrong_length() {
         (long.to_owned(), 0o644, "chmod 600"),
         (long.to_owned(), 0o604, "chmod 600"),
         (long.to_owned(), 0o620, "mode 620"),
-        (String::new(), 0o600, "is empty: generate a value with openssl"),
+        (String::new(), 0o600, "is empty"),
         ("\n".into(), 0o600, "is empty"),
-        ("0123456789abcde\n".into(), 0o600, "has 15 bytes, but at least 16"),
-        ("x".repeat(5000), 0o600, "larger than "),
+        ("0123456789abcde\n".into(), 0o600, " 16"),
+        ("x".repeat(50_000), 0o600, "larger than "),
     ] {
         let file = file(&content, mode);
         let path = file.path().to_str().unwrap();
@@ -524,7 +524,7 @@ proptest! {
     #[test]
     fn any_file_is_parsed_or_rejected_with_one_line(parts in prop::collection::vec(fragment(), 0..12)) {
         let settings: Vec<_> = SETTINGS.iter().collect();
-        if let Err(line) = sources::parse_file(&settings, &parts.join(" ")) {
+        if let Err(line) = sources::parse_file(&settings, &parts.join(" "), "axon.toml".as_ref()) {
             prop_assert!(!line.contains('\n'), "more than one line: {line}");
         }
     }

@@ -61,7 +61,7 @@ async fn a_client_that_knows_the_cluster_accepts_the_names_of_its_nodes_and_no_o
 #[tokio::test]
 async fn certificates_are_replaced_between_connections() {
     let tls = Tls::new(&cluster(OLD), None, TlsVersion::V1_3).unwrap();
-    let both = || client_config(&Secret::new(format!("{OLD}\n{NEW}")).unwrap());
+    let both = || client_config(&Secret::new(format!("{OLD}\naccept: {NEW}")).unwrap());
     connect(&tls, both(), "localhost").await.unwrap();
     tls.set(&cluster(NEW), None).unwrap();
     connect(&tls, both(), "localhost").await.unwrap();

@@ -4,8 +4,8 @@
 //! A finding is reported once it has lasted for [`ongoing::REPORTED_AFTER`], so that a start or a
 //! join causes none. The task also logs when any finding about the cluster begins and ends.
 
+mod credentials;
 mod disk;
-mod expiry;
 mod history;
 mod membership;
 mod ongoing;
@@ -257,6 +257,19 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
     ),
     (
         FindingKind {
+            name: "file_refused",
+            severity: Critical,
+            alert_after_seconds: 0,
+            meaning: "A member cannot read the file of a secret, a token, a key, a certificate or a \
+                      revocation list. What you have removed or revoked there still works, and a \
+                      restart would fail.",
+            remedy: "correct the file on NAME, which reloads it within seconds; don't restart the \
+                     node before that",
+        },
+        ReplicaCheck::Myself(credentials::file_refused),
+    ),
+    (
+        FindingKind {
             name: "certificate_expiring",
             severity: Warning,
             alert_after_seconds: 10,
@@ -264,7 +277,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             remedy: "replace the certificate and key on NAME; to renew its certificate, an invited \
                      node needs a running member that has the cluster secret",
         },
-        ReplicaCheck::Myself(expiry::certificate_expiring),
+        ReplicaCheck::Myself(credentials::certificate_expiring),
     ),
     (
         FindingKind {
@@ -276,7 +289,7 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
             remedy: "replace it with `axon token set`, or revoke it with `axon token rm`; `axon \
                      token ls --user '*'` lists all tokens",
         },
-        ReplicaCheck::Cluster(expiry::token_expiring),
+        ReplicaCheck::Cluster(credentials::token_expiring),
     ),
     (
         FindingKind {

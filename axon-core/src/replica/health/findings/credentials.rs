@@ -1,4 +1,4 @@
-//! The findings about credentials that are about to expire.
+//! The findings about credentials that cannot be reloaded, or are about to expire.
 
 use super::ReplicaFacts;
 use crate::runtime;
@@ -6,6 +6,14 @@ use std::time::Duration;
 
 /// How long before its expiry a certificate or a token becomes a finding.
 const EXPIRES_SOON: Duration = Duration::from_hours(14 * 24);
+
+pub(super) fn file_refused(facts: &ReplicaFacts<'_>) -> Option<String> {
+    let reasons = facts.context.host.refused_files();
+    if reasons.is_empty() {
+        return None;
+    }
+    Some(format!("still uses the old content of a file: {}", reasons.join("; ")))
+}
 
 pub(super) fn certificate_expiring(facts: &ReplicaFacts<'_>) -> Option<String> {
     let expires = facts.context.host.certificate_expiry()?;
