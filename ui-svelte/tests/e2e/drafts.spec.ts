@@ -263,7 +263,9 @@ test.describe('on a cluster of its own', () => {
 	test('a role gets the permissions that were meant', async ({ page, cluster }) => {
 		await page.goto('/access');
 		await button(page, 'Add role').click();
-		await page.getByLabel('Permissions').fill('read shop/, write shop/ ');
+		await page.getByLabel('Permissions').fill('read, write shop/');
+		await expect(page.getByRole('dialog')).toContainText('"read" names no keys');
+		await page.getByLabel('Permissions').fill('read shop/*, write shop/ ');
 		await button(page, 'Save').click();
 		await expect(page.getByRole('dialog')).toHaveCount(0);
 

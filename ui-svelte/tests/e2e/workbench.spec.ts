@@ -370,7 +370,7 @@ test('an import shows what it would overwrite', async ({ page, cluster }) => {
 	await page.getByRole('button', { name: 'Import' }).click();
 	const dialog = page.getByRole('dialog', { name: 'Import keys' });
 	const lines = ['same', 'other', 'new'].map((key) => {
-		return JSON.stringify({ key: `import/${key}`, value: key === 'other' ? '2' : '1' });
+		return JSON.stringify({ key: `import/${key}`, value: key === 'other' ? '2' : '1' }, null, 2);
 	});
 	lines.push(JSON.stringify({ key: 'import/leased', value: '1', lease: '00000000000000ab' }));
 	await dialog.getByLabel('File to import').setInputFiles({
@@ -381,6 +381,10 @@ test('an import shows what it would overwrite', async ({ page, cluster }) => {
 	await expect(dialog).toContainText('1 key would be created, 1 overwritten, 1 unchanged.');
 	await expect(dialog).toContainText('1 key would be skipped');
 	await expect(dialog.getByRole('list', { name: 'Overwritten keys' })).toHaveText('import/other');
+
+	await dialog.getByRole('button', { name: 'Import 2 keys' }).click();
+	await expect(dialog).toContainText('Imported 2 keys.');
+	expect(await cluster.get('import/other')).toBe('2');
 });
 
 test.describe('a new cluster of one node', () => {

@@ -1,5 +1,5 @@
-// Keys are bytes. Keys that are not readable text are shown with escapes, so that each text stands for
-// exactly one key.
+// Keys are bytes. `\xNN` stands for a byte, and there is no other escape. A key that is not readable
+// text, or that has such a sequence itself, is shown with escapes, so each text stands for one key.
 
 const encoder = new TextEncoder();
 const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
@@ -10,6 +10,8 @@ const INVISIBLE = /(?! )[\p{Cc}\p{Cf}\p{Z}\p{Co}\p{Cn}␣]/u;
 
 /** Spaces that are easy to miss: at either end of a path segment, or several in a row. */
 const HIDDEN_SPACE = /(?<=^|[/ ]) | (?=$|[/ ])/g;
+
+const ESCAPE = /\\x([0-9a-f]{2})/i;
 
 export type Shown = {
 	text: string;
@@ -30,7 +32,7 @@ export function asText(bytes: Uint8Array): string | null {
 export function display(bytes: Uint8Array): Shown {
 	const plain = asText(bytes);
 	if (plain === null) return { text: escapes(bytes), binary: true };
-	if (!INVISIBLE.test(plain)) return { text: plain, binary: false };
+	if (!INVISIBLE.test(plain) && !ESCAPE.test(plain)) return { text: plain, binary: false };
 
 	const characters = [...plain].map((char) =>
 		char === '\\' || INVISIBLE.test(char) ? escapes(toBytes(char)) : char
@@ -48,41 +50,29 @@ export function toBytes(typed: string): Uint8Array {
 	return encoder.encode(typed);
 }
 
-/** Escapes every byte that is not printable ASCII as `\xNN`, and doubles backslashes. */
+/** Writes each of `bytes` as `\xNN`. */
+export function escapeAll(bytes: Uint8Array): string {
+	return Array.from(bytes, (byte) => `\\x${byte.toString(16).padStart(2, '0')}`).join('');
+}
+
+/** Escapes backslashes, and every byte that is not printable ASCII. */
 export function escapes(bytes: Uint8Array): string {
-	let out = '';
-	for (const byte of bytes) {
-		if (byte === 0x5c) out += '\\\\';
-		else if (byte >= 0x20 && byte < 0x7f) out += String.fromCharCode(byte);
-		else out += `\\x${byte.toString(16).padStart(2, '0')}`;
-	}
-	return out;
+	const isPlain = (byte: number) => byte >= 0x20 && byte < 0x7f && byte !== 0x5c;
+	const show = (byte: number) =>
+		isPlain(byte) ? String.fromCharCode(byte) : escapeAll(Uint8Array.of(byte));
+	return Array.from(bytes, show).join('');
 }
 
-/** The inverse of `escapes`; null if an escape is not one of `\\`, `\n`, `\r`, `\t`, `\0`, `\xNN`. */
-export function fromEscapes(typed: string): Uint8Array | null {
-	const out: number[] = [];
-	const short: Record<string, number> = { '\\': 0x5c, n: 10, r: 13, t: 9, '0': 0 };
-	for (let at = 0; at < typed.length;) {
-		const char = String.fromCodePoint(typed.codePointAt(at) ?? 0);
-		if (char !== '\\') {
-			out.push(...encoder.encode(char));
-			at += char.length;
-			continue;
-		}
-		const next = typed[at + 1] ?? '';
-		const hex = typed.slice(at + 2, at + 4);
-		const byte = next === 'x' && /^[0-9a-f]{2}$/i.test(hex) ? parseInt(hex, 16) : short[next];
-		if (byte === undefined) return null;
-		out.push(byte);
-		at += next === 'x' ? 4 : 2;
-	}
-	return Uint8Array.from(out);
-}
-
-/** Reads a search text, which may be a name as `visibleName` shows it. */
+/** Reads a name as `display` or `visibleName` shows it. */
 export function fromShown(typed: string): Uint8Array {
-	const spaced = typed.replaceAll('␣', ' ');
-	const hasEscapes = /\\x[0-9a-f]{2}/i.test(spaced);
-	return (hasEscapes ? fromEscapes(spaced) : null) ?? toBytes(spaced);
+	// Every second part is the digits of an escape.
+	const parts = typed.replaceAll('␣', ' ').split(ESCAPE);
+	const bytesOf = (part: string, at: number) =>
+		at % 2 === 1 ? [parseInt(part, 16)] : [...toBytes(part)];
+	return Uint8Array.from(parts.flatMap(bytesOf));
+}
+
+/** Like `fromShown`, but null if a backslash begins no escape, as in `\n`. */
+export function fromEscapes(typed: string): Uint8Array | null {
+	return typed.split(ESCAPE).some((part) => part.includes('\\')) ? null : fromShown(typed);
 }

@@ -27,7 +27,7 @@
 	import EditRole from './EditRole.svelte';
 	import EditUser from './EditUser.svelte';
 	import Invitations from './Invitations.svelte';
-	import { isEditable, toLine } from './permissions';
+	import { toLine } from './permissions';
 	import Tokens from './Tokens.svelte';
 
 	/** The user or role in a dialog; null: a new one. */
@@ -65,7 +65,7 @@
 
 	async function editRole(name: string) {
 		await access.reload();
-		role = roles.find((one) => one.name === name && one.permissions.every(isEditable));
+		role = roles.find((one) => one.name === name);
 	}
 
 	const client = $derived(session.hasToken ? 'client with the token' : 'client');
@@ -131,17 +131,13 @@
 					{#each roles as one (one.name)}
 						<li class="flex items-center gap-2 py-1.5 text-sm">
 							<div class="min-w-0 flex-1 items-center gap-2 sm:flex">
-								{#if one.permissions.every(isEditable)}
-									<button
-										type="button"
-										class="min-w-40 text-left font-medium wrap-anywhere hover:underline"
-										onclick={() => editRole(one.name)}
-									>
-										{one.name}
-									</button>
-								{:else}
-									<span class="min-w-40 font-medium wrap-anywhere">{one.name}</span>
-								{/if}
+								<button
+									type="button"
+									class="min-w-40 text-left font-medium wrap-anywhere hover:underline"
+									onclick={() => editRole(one.name)}
+								>
+									{one.name}
+								</button>
 								<p class="min-w-0 flex-1 num text-xs wrap-anywhere text-ink-2">
 									{one.permissions.map(toLine).join(', ')}
 								</p>

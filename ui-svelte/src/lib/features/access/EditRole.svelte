@@ -19,7 +19,7 @@
 	let { role, isFirst, onchange, onclose }: Props = $props();
 
 	/** On its own, `admin` gives no access to keys or nodes. */
-	const FULL_ACCESS = 'read\nwrite\noperator\nadmin';
+	const FULL_ACCESS = 'read *\nwrite *\noperator\nadmin';
 
 	const id = $props.id();
 	// The dialog is for one role, for as long as it is open.
@@ -57,9 +57,10 @@
 			aria-describedby="{id}-hint"
 			bind:value={lines}></textarea>
 		<p id="{id}-hint" class="mt-1 text-xs text-ink-3">
-			Separate permissions with line breaks or commas. “read” and “write” apply to all keys, unless
-			you add a prefix (“read config/”) or a single key (“write =lock”). Use “monitor” to view the
-			cluster’s status, “operator” to manage nodes, and “admin” to manage users.
+			Separate permissions with line breaks or commas. After “read” or “write”, add a prefix (“read
+			config/*”), a single key (“write =lock”), a range (“read a..m”), or “*” for all keys. Use
+			“monitor” to view the cluster’s status, “operator” to manage nodes, and “admin” to manage
+			users.
 		</p>
 		<p class="mt-1 text-xs wrap-anywhere text-crit" aria-live="polite">{invalid ?? ''}</p>
 	</div>

@@ -1,72 +1,98 @@
-// Permissions as text, one per line or separated by commas: `read config/` (a prefix), `write =lock`
-// (one key), `read` (all keys), `monitor`, `operator`, `admin`. A key that could be misread is quoted.
+// Permissions as text, separated by commas or line breaks: `read shop/*` or `read shop/` (a prefix),
+// `write =lock` (one key), `read a..m` (a range), `read *` (all keys), `monitor`, `operator`, `admin`.
 
 import type { Permission } from '$lib/api/access';
+import { decodeText, toBase64 } from '$lib/api/base64';
+import { asText } from '$lib/format/key';
+import { formatKey, parseKey, parsePrefix } from '$lib/keys/notation';
+import type { Bytes } from '$lib/keys/range';
 
 const ALLOWS = ['read', 'write', 'monitor', 'operator', 'admin'] as const;
 
-/** A permission at the start of a text: its name, `=` for one key, and the key or the prefix. */
-const PERMISSION = /^([^\s,]+)(?:\s+(=?)("(?:[^"\\]|\\.)*"|[^\s,]+))?\s*(?:,\s*|$)/;
+type Keys = Omit<Permission, 'allow'>;
+/** The parsed fields of `Keys`. A string says why one is invalid. */
+type Fields = Partial<Record<'key' | 'prefix' | 'start' | 'end', Bytes | string>>;
 
-const allowOf = (word: string) => ALLOWS.find((allow) => allow === word);
+const allowOf = (word?: string) => ALLOWS.find((allow) => allow === word);
+const takesKeys = (allow: string) => allow === 'read' || allow === 'write';
 
-/** Whether a key needs no quotes: it is visible, and looks like no other part of a permission. */
-const isPlain = (key: string) =>
-	/^[^\s\p{C},"'“”=][^\s\p{C},]*$/u.test(key) && !key.endsWith('*') && !allowOf(key);
+/** Whether a range looks as if it stayed in a folder, as `app/a..m` does, but does not. */
+const leavesItsFolder = (start: string, end: string) => start.includes('/') !== end.includes('/');
 
-const quoted = (key: string) => (isPlain(key) ? key : JSON.stringify(key));
+/** Returns the text of a permission, which `parseLines` reads back. */
+export function toLine({ allow, key, prefix, start, end, key_encoding }: Permission): string {
+	const format = (text = '') => formatKey(decodeText(text, key_encoding));
 
-/** Returns the text of a permission. A range or a binary key is shown, but cannot be edited. */
-export function toLine(permission: Permission): string {
-	const { allow, key, prefix, start, end, key_encoding: encoding } = permission;
-	const suffix = encoding ? ` (${encoding})` : '';
-	if (key !== undefined) return `${allow} =${quoted(key)}${suffix}`;
-	if (prefix) return `${allow} ${quoted(prefix)}${suffix}`;
-	if (start !== undefined || end !== undefined) {
-		return `${allow} ${start ?? ''}..${end ?? ''}${suffix}`;
-	}
-	return allow;
+	if (!takesKeys(allow)) return allow;
+	if (key !== undefined) return `${allow} =${format(key)}`;
+	if (!start && !end) return `${allow} ${format(prefix)}*`;
+
+	const range = `${format(start).replace(/\.$/, '\\x2e')}..${format(end)}`;
+	return `${allow} ${leavesItsFolder(format(start), format(end)) ? range.replaceAll('/', '\\x2f') : range}`;
 }
 
-/** Whether the text of a permission stands for the same permission. */
-export function isEditable({ start, end, key_encoding }: Permission): boolean {
-	return start === undefined && end === undefined && key_encoding === undefined;
-}
-
-/** Parses a text; returns the permissions, or a sentence about the first one that is invalid. */
+/**
+ * Parses a text; returns the permissions, or a sentence about the first one that is invalid.
+ *
+ * `read` or `write` alone is for all keys, but only in a list without white space: in
+ * `read, write shop/`, it could be meant for `shop/`.
+ */
 export function parseLines(text: string): Permission[] | string {
-	const permissions: Permission[] = [];
-	for (const line of text.split('\n')) {
-		for (let rest = line.trim(); rest !== '';) {
-			const [whole, word = '', mark, keys] = PERMISSION.exec(rest) ?? [];
-			if (whole === undefined) {
-				return `“${rest}” is not one permission. Put a prefix with spaces in double quotes`;
-			}
+	const items = text.split(/[,\n]/).map((item) => item.split(/[ \t\r\f]/).filter(Boolean));
+	const needsKeys = /\s/.test(text);
 
-			const permission = permissionOf(word, mark === '=', keys);
-			if (typeof permission === 'string') return permission;
-			permissions.push(permission);
-			rest = rest.slice(whole.length);
-		}
+	const permissions: Permission[] = [];
+	for (const words of items.filter((words) => words.length > 0)) {
+		const permission = permissionOf(words, needsKeys);
+		if (typeof permission === 'string') return permission;
+		permissions.push(permission);
 	}
 	return permissions;
 }
 
-function permissionOf(word: string, isOneKey: boolean, keys?: string): Permission | string {
-	const allow = allowOf(word);
-	if (allow === undefined) return `“${word}” is not read, write, monitor, operator or admin`;
-	if (keys === undefined) return { allow };
-	if (allow !== 'read' && allow !== 'write') return `“${allow}” takes no key or prefix`;
+function permissionOf(words: string[], needsKeys: boolean): Permission | string {
+	const [name, typedKeys] = words;
+	const allow = allowOf(name);
+	if (allow === undefined) return `"${name}" is not read, write, monitor, operator or admin`;
 
-	const name = isPlain(keys) ? keys : unquoted(keys);
-	if (name === null) return `If you mean “${keys}” literally, put it in double quotes`;
-	return isOneKey ? { allow, key: name } : { allow, prefix: name };
+	if (typedKeys === undefined) {
+		if (!needsKeys || !takesKeys(allow)) return { allow };
+		return `"${allow}" names no keys: add a prefix, or write "${allow} *" for all keys`;
+	}
+	if (words.length > 2 || !takesKeys(allow) || allowOf(typedKeys)) {
+		return `"${words.join(' ')}" is not one permission: separate permissions with commas, and write a space in a key as \\x20`;
+	}
+
+	const keys = encode(fieldsOf(typedKeys));
+	return typeof keys === 'string' ? keys : { allow, ...keys };
 }
 
-function unquoted(text: string): string | null {
-	try {
-		return text.startsWith('"') ? (JSON.parse(text) as string) : null;
-	} catch {
-		return null;
+function fieldsOf(text: string): Fields {
+	if (text === '*') return {};
+	if (text.startsWith('=')) return { key: parseKey(text.slice(1)) };
+
+	const dots = text.indexOf('..');
+	if (dots === -1 || text === '..') return { prefix: parsePrefix(text) };
+
+	const start = text.slice(0, dots);
+	const end = text.slice(dots + 2);
+	if (leavesItsFolder(start, end)) {
+		return {
+			end: `"${text}" reaches outside its folder: write the folder at both ends, as in app/a..app/m. If you mean it, write each / as \\x2f`
+		};
 	}
+	return { ...(start && { start: parseKey(start) }), ...(end && { end: parseKey(end) }) };
+}
+
+/** Returns `fields` as the API takes them, with one encoding for all; or else the first error. */
+function encode(fields: Fields): Keys | string {
+	const parsed: [string, Bytes][] = [];
+	for (const [name, value] of Object.entries(fields)) {
+		if (typeof value === 'string') return value;
+		parsed.push([name, value]);
+	}
+
+	const isText = parsed.every(([, bytes]) => asText(bytes) !== null);
+	const texts = parsed.map(([name, bytes]) => [name, isText ? asText(bytes) : toBase64(bytes)]);
+	return { ...Object.fromEntries(texts), ...(!isText && { key_encoding: 'base64' }) };
 }

@@ -2,7 +2,7 @@
 <script lang="ts">
 	import { putQuota, type Quota } from '$lib/api/settings';
 	import { COUNT, SIZE, type Notation } from '$lib/format/exact';
-	import { toBytes } from '$lib/format/key';
+	import { parsePrefix } from '$lib/keys/notation';
 	import { live } from '$lib/live/cluster.svelte';
 	import ActionDialog from '$lib/ui/ActionDialog.svelte';
 	import Checkbox from '$lib/ui/Checkbox.svelte';
@@ -29,10 +29,12 @@
 	let typedKeys = $state(limitText(quota?.keys_max ?? null, COUNT));
 	let errors = $state.raw<{ size?: string | null; keys?: string | null }>({});
 
-	const prefix = $derived(quota?.prefix ?? toBytes(isWholeStore ? '' : typedPrefix));
+	const parsed = $derived(quota?.prefix ?? parsePrefix(isWholeStore ? '*' : typedPrefix));
+	const prefixError = $derived(typeof parsed === 'string' && typedPrefix !== '' ? parsed : null);
+	const prefix = $derived(typeof parsed === 'string' ? new Uint8Array() : parsed);
 	const reason = $derived.by(() => {
 		const needsPrefix = quota === null && !isWholeStore;
-		if (needsPrefix && typedPrefix === '') return 'Enter a prefix';
+		if (needsPrefix && prefix.length === 0) return prefixError ?? 'Enter a prefix';
 		if (typedSize.trim() === '' && typedKeys.trim() === '') return 'Enter at least one limit';
 		return live.canWrite.reason;
 	});
@@ -65,7 +67,7 @@
 >
 	{#if quota === null}
 		<div class="space-y-2">
-			<Field label="Prefix">
+			<Field label="Prefix" error={prefixError}>
 				<Input
 					bind:value={typedPrefix}
 					mono

@@ -7,7 +7,7 @@
 	import { bytes } from '$lib/format/bytes';
 	import { count, plural } from '$lib/format/count';
 	import { SIZE } from '$lib/format/exact';
-	import KeyName from '$lib/keys/KeyName.svelte';
+	import { formatKey } from '$lib/keys/notation';
 	import { session } from '$lib/state/session.svelte';
 	import IconButton from '$lib/ui/IconButton.svelte';
 	import Pill from '$lib/ui/Pill.svelte';
@@ -44,7 +44,7 @@
 			{#if quota.prefix.length === 0}
 				<span class="text-sm font-medium">Whole store</span>
 			{:else}
-				<KeyName bytes={quota.prefix} wrap />
+				<span class="num break-all" title={formatKey(quota.prefix)}>{scope}</span>
 			{/if}
 			{#if isFull}
 				<Pill tone="crit" icon={TriangleAlert}>Full</Pill>

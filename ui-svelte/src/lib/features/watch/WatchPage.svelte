@@ -69,10 +69,15 @@
 		typedFrom.trim() === '' || COUNT.parse(typedFrom) ? null : 'Enter a revision from 1, or nothing'
 	);
 
-	function typedKeys(): Keys {
-		// A backslash in the name from the URL is not an escape.
-		if (typedName === name) return keys;
+	/** A watch of a mistyped prefix would just stay silent. */
+	const nameError = $derived.by(() => {
+		if (typedName === name) return null;
+		if (/\*$|\/\*\//.test(typedName)) return 'This is not a pattern: remove the *, or write \\x2a';
+		return /\s$/.test(typedName) ? 'Remove the space at the end, or write \\x20' : null;
+	});
+	const formError = $derived(nameError ?? fromError);
 
+	function typedKeys(): Keys {
 		const typed = fromShown(typedName);
 		return view.key === null ? { prefix: typed } : { key: typed };
 	}
@@ -119,7 +124,7 @@
 			class="flex flex-wrap items-end gap-2 border-b border-line p-2.5"
 			onsubmit={(event) => {
 				event.preventDefault();
-				if (fromError === null) submit();
+				if (formError === null) submit();
 			}}
 		>
 			<label class="min-w-40 flex-1 text-xs text-ink-3"
@@ -128,6 +133,7 @@
 					bind:value={typedName}
 					mono
 					placeholder="All keys"
+					aria-invalid={nameError !== null}
 					autocomplete="off"
 					autocapitalize="off"
 					spellcheck="false"
@@ -144,7 +150,7 @@
 					autocomplete="off"
 				/>
 			</label>
-			<Button type="submit" disabledReason={fromError}>Watch</Button>
+			<Button type="submit" disabledReason={formError}>Watch</Button>
 			<label class="min-w-40 flex-1 text-xs text-ink-3"
 				>Filter by key
 				<Input
@@ -157,7 +163,7 @@
 					spellcheck="false"
 				/>
 			</label>
-			{#if fromError}<p class="w-full text-xs text-crit" role="alert">{fromError}.</p>{/if}
+			{#if formError}<p class="w-full text-xs text-crit" role="alert">{formError}.</p>{/if}
 		</form>
 		{#if feed.state.phase === 'ended'}
 			<div class="border-b border-line p-3">

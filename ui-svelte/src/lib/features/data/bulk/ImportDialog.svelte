@@ -26,7 +26,8 @@
 	const reason = $derived.by(() => {
 		if (job === null) return 'Choose a file first';
 		if (!isChecked) return 'The file must pass validation first';
-		return job.plan.written === 0 ? 'The file contains no keys to import' : readOnlyReason();
+		if (job.plan.written > 0) return readOnlyReason();
+		return job.plan.unchanged > 0 ? 'No key would change' : 'The file contains no keys to import';
 	});
 
 	function take(files: FileList | null) {
@@ -51,8 +52,8 @@
 			>{'{"key":"a","value":"b"}'}</code
 		>. Add <code class="num text-xs">"key_encoding"</code> or
 		<code class="num text-xs">"encoding":"base64"</code> for binary data. Existing keys are overwritten,
-		but keep their expiry unless the file specifies one. A JSON array, and the JSON that etcdctl and Consul
-		export, work too.
+		but keep their expiry unless the file specifies one. Indented JSON, an array, and the JSON that etcdctl
+		and Consul export work too.
 	</p>
 	<div class="flex items-center gap-3">
 		<Button
@@ -97,7 +98,7 @@
 				>, {count(plan.unchanged)} unchanged.
 				{#if plan.skipped > 0}{plural(plan.skipped, 'key')} would be skipped (leased, expired, or part
 					of a lock).{/if}
-				{#if plan.unchanged > 0}Unchanged keys are also rewritten, which creates a new version.{/if}
+				{#if plan.binary > 0}{plural(plan.binary, 'value')} would be binary.{/if}
 			</p>
 			{#if plan.overwritten > 0}
 				{@const more = plan.overwritten - plan.overwrittenKeys.length}

@@ -8,6 +8,7 @@ it.each([
 	['no lines', '', []],
 	['a last line without a break', 'a\n\nb', [1]],
 	['more lines than a request has', 'a\n'.repeat(1_025), [1, 513, 1_025]],
+	['blank lines, which do not count', 'a\n\n'.repeat(513), [1, 1_025]],
 	['lines that just fit', line(BYTES_MAX / 2).repeat(3), [1, 3]],
 	['a line that is larger than a request', `a\n${line(2 * BYTES_MAX)}b\n`, [1, 2, 3]]
 ])('divides a file with %s', async (_, text, firstLines) => {

@@ -21,18 +21,21 @@ export async function* batches(file: Blob): AsyncGenerator<Batch> {
 	let start = 0;
 	let end = 0;
 	let firstLine = 1;
+	let line = 1;
 	let lines = 0;
 
 	for await (const lineEnd of lineEnds(file)) {
-		const fits = lines < LINES_MAX && lineEnd - start <= BYTES_MAX;
+		const isBlank = lineEnd - end === 1 && lineEnd < file.size;
+		const fits = (isBlank || lines < LINES_MAX) && lineEnd - start <= BYTES_MAX;
 		if (lines > 0 && !fits) {
 			yield { lines: file.slice(start, end), firstLine };
 			start = end;
-			firstLine += lines;
+			firstLine = line;
 			lines = 0;
 		}
 		end = lineEnd;
-		lines += 1;
+		line += 1;
+		if (!isBlank) lines += 1;
 	}
 	if (lines > 0) yield { lines: file.slice(start, end), firstLine };
 }

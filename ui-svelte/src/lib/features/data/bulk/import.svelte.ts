@@ -21,25 +21,26 @@ class Pass {
 	overwritten = $state(0);
 	unchanged = $state(0);
 	skipped = $state(0);
+	/** The number of written values that are not text. */
+	binary = $state(0);
 	/** The first of the overwritten keys. */
 	overwrittenKeys = $state.raw<readonly Bytes[]>([]);
 
-	/** The server writes unchanged keys too. */
 	get written(): number {
-		return this.created + this.overwritten + this.unchanged;
+		return this.created + this.overwritten;
 	}
 
 	/** Sends the file. `send` returns null if the user has given up on a request. */
 	run(file: Blob, send: (batch: Batch) => Promise<Imported | null>): Promise<void> {
 		return this.batches.run(async () => {
-			const { text, fromEtcd } = await readLines(file);
+			const { text, format } = await readLines(file);
 			this.size = text.size;
 
 			for await (const batch of batches(text)) {
 				this.line = batch.firstLine;
 				if (this.batches.cancelled) return;
 
-				const done = await send({ ...batch, fromEtcd });
+				const done = await send({ ...batch, format });
 				if (done === null) return;
 				this.#add(done);
 				this.bytes += batch.lines.size;
@@ -52,6 +53,9 @@ class Pass {
 		this.overwritten += done.overwritten;
 		this.unchanged += done.unchanged;
 		this.skipped += done.skipped;
+		this.binary += done.keys.filter(
+			({ action, binary }) => binary && action !== 'unchanged'
+		).length;
 
 		const listed = done.keys
 			.filter(({ action }) => action === 'overwrite')

@@ -1,45 +1,105 @@
-/** Presents a file as lines of JSON in UTF-8. The server decides what a line means. */
+// Presents a file as lines of JSON in UTF-8. The server decides what a line means.
+//
+// The file is a stream of JSON values. An array and the output of etcdctl have several items, and any
+// other value is one. Each item becomes a line: the one on which it begins if that is free, so that the
+// server's errors point into the file.
+//
+// The `axon` command reads the same files. `tests/cases/imports.json` keeps the two alike.
 
-/** How a single document begins: an array, or the response that etcdctl prints. */
-const DOCUMENT_START = /^\s*(\[|\{\s*"(header|count|kvs)"\s*:)/;
-const START_BYTES = 256;
+import type { ImportFormat } from '$lib/api/import';
+import { keyId } from '$lib/keys/range';
+import { errorIn, JsonValues, type JsonValue } from './json-values';
 
-const BYTE_ORDER_MARKS = { 'utf-16le': [0xff, 0xfe], 'utf-16be': [0xfe, 0xff] };
-const UTF8_MARK = [0xef, 0xbb, 0xbf];
+const BYTE_ORDER_MARKS = { 'utf-16le': '\xff\xfe', 'utf-16be': '\xfe\xff' };
+
+const BACKUP = 'This is a backup, not an export. Restore it with axon-server restore.';
+/** How the files begin that people choose in place of an export. */
+const OTHER_FILES = {
+	'\x1f\x8b': 'This file is compressed with gzip. Unpack it first.',
+	'PK\x03\x04': 'This is a ZIP file. Unpack it first.',
+	AXONB: BACKUP,
+	AXAR: BACKUP
+};
+const HEAD_BYTES = 8;
 
 export interface Lines {
 	text: Blob;
-	fromEtcd?: boolean;
+	format: ImportFormat;
 }
 
-/** Returns the lines of `file`. Each item of a single document becomes one. */
+/** The fields that tell the formats apart. */
+type Shape = { key?: unknown; header?: unknown; kvs?: unknown; more?: unknown; count?: unknown };
+
+/** Returns the lines of `file`. */
 export async function readLines(file: Blob): Promise<Lines> {
-	const text = await toUtf8(file);
-	if (!DOCUMENT_START.test(await text.slice(0, START_BYTES).text())) return { text };
+	const parts: Blob[] = [];
+	let lastLine = 0;
+	let fileFormat: ImportFormat | undefined;
 
-	const document: unknown[] | { kvs?: object[] } = JSON.parse(await decode(text, 'utf-8'));
-	if (Array.isArray(document)) return { text: toLines(document) };
+	function linesOf(value: JsonValue): string[] {
+		const { format, items } = itemsOf(value);
+		if (items.length > 0 && (fileFormat ??= format) !== format) {
+			throw errorIn(value.line, 'the file has different formats. Import them one by one.');
+		}
+		return items.map((item) => {
+			const line = Math.max(value.line, lastLine + 1);
+			const breaks = line - Math.max(lastLine, 1);
+			lastLine = line;
+			return '\n'.repeat(breaks) + item;
+		});
+	}
 
+	const values = new JsonValues();
+	const reader = file
+		.stream()
+		.pipeThrough(await decoderOf(file))
+		.getReader();
+	for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+		parts.push(new Blob([values.add(chunk.value).flatMap(linesOf).join('')]));
+	}
+	values.end();
+	return { text: new Blob(parts), format: fileFormat ?? 'axon' };
+}
+
+async function decoderOf(file: Blob): Promise<TextDecoderStream> {
+	const head = keyId(new Uint8Array(await file.slice(0, HEAD_BYTES).arrayBuffer()));
+
+	const [, advice] = Object.entries(OTHER_FILES).find(([mark]) => head.startsWith(mark)) ?? [];
+	if (advice !== undefined) throw new Error(advice);
+
+	const marked = Object.entries(BYTE_ORDER_MARKS).find(([, mark]) => head.startsWith(mark));
+	return new TextDecoderStream(marked?.[0] ?? 'utf-8', { fatal: true });
+}
+
+function itemsOf({ text, line }: JsonValue): { format: ImportFormat; items: string[] } {
+	const has = (field: string) => (item: unknown) => field in Object(item);
+	const format = (items: unknown[]) => items.map((item) => JSON.stringify(item));
+
+	let value: unknown[] | Shape;
+	try {
+		value = JSON.parse(text);
+	} catch {
+		throw errorIn(line, 'the value that begins here is not valid JSON.');
+	}
+	if (Array.isArray(value)) {
+		return { format: value.every(has('flags')) ? 'consul' : 'axon', items: format(value) };
+	}
+
+	const { key, header, kvs = [], more, count } = value;
+	const isEtcd =
+		key === undefined && (header !== undefined || 'kvs' in value) && Array.isArray(kvs);
+	// JSON has line breaks only between its tokens.
+	if (!isEtcd) return { format: 'axon', items: [text.replaceAll('\n', ' ')] };
+
+	if (more === true) {
+		throw errorIn(
+			line,
+			`this is only ${kvs.length} of ${count} keys. Run etcdctl without --limit.`
+		);
+	}
 	// etcdctl leaves out an empty value, so a list of keys would erase their values.
-	const { kvs = [] } = document;
-	if (kvs.length > 0 && !kvs.some((item) => 'value' in item)) {
-		throw new Error('No key has a value. Run etcdctl without --keys-only.');
+	if (kvs.length > 0 && !kvs.some(has('value'))) {
+		throw errorIn(line, 'no key has a value. Run etcdctl without --keys-only.');
 	}
-	return { text: toLines(kvs), fromEtcd: true };
+	return { format: 'etcd', items: format(kvs) };
 }
-
-async function toUtf8(file: Blob): Promise<Blob> {
-	const head = new Uint8Array(await file.slice(0, UTF8_MARK.length).arrayBuffer());
-	const hasMark = (mark: number[]) => mark.every((byte, at) => head[at] === byte);
-
-	for (const [encoding, mark] of Object.entries(BYTE_ORDER_MARKS)) {
-		if (hasMark(mark)) return new Blob([await decode(file, encoding)]);
-	}
-	return hasMark(UTF8_MARK) ? file.slice(UTF8_MARK.length) : file;
-}
-
-async function decode(file: Blob, encoding: string): Promise<string> {
-	return new TextDecoder(encoding, { fatal: true }).decode(await file.arrayBuffer());
-}
-
-const toLines = (items: unknown[]) => new Blob(items.map((item) => `${JSON.stringify(item)}\n`));

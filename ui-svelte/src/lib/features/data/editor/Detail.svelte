@@ -103,7 +103,7 @@
 		{/if}
 		{#if name.binary}
 			<p class="mb-2 text-2xs text-ink-3">
-				This key contains binary data or invisible characters, which are shown as escape sequences.
+				This key contains binary data, invisible characters or backslashes, which are shown as \xNN.
 			</p>
 		{/if}
 		<DetailHead {open} />

@@ -43,7 +43,7 @@
 	const { busy } = $derived(draft.saver.action);
 	const hasFirstName = $derived(key !== null && equal(key, start));
 	const invalid = $derived.by(() => {
-		if (key === null) return 'Valid escapes are \\xNN, \\n, \\r, \\t, \\0 and \\\\.';
+		if (key === null) return 'A backslash must begin \\xNN. For a backslash itself, write \\x5c.';
 		if (key.length === 0) return 'The key must not be empty.';
 		// The prefix that the dialog starts with is not a key yet.
 		return hasFirstName && /[/:.-]$/.test(fields.name) ? `Add a name after ${fields.name}` : null;
