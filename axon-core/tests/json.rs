@@ -223,8 +223,9 @@ fn an_object_that_takes_the_place_of_its_parent_neither_gets_nor_loses_fields() 
         previous: Option<Box<Release>>,
     }
 
-    for own in ["", r#""sha":"of-v2","#] {
-        let previous = r#"{"image":"v1","sha":"of-v1","previous":null}"#;
+    let sha = r#""sha":"c0ffee","#;
+    for (own, older) in [("", sha), (sha, sha), (sha, "")] {
+        let previous = format!(r#"{{"image":"v1",{older}"previous":null}}"#);
         let stored = format!(r#"{{"image":"v2",{own}"previous":{previous}}}"#);
         let edited = edit(&stored, |now: &mut Release| *now = *now.previous.take().unwrap());
         assert!(edited.as_ref().is_err_and(|error| error.contains("sha")), "{edited:?}");

@@ -177,7 +177,8 @@ fn find_moved<'a>(
             arrived.contains(&old) || changed.keys().any(|other| !parent.starts_with(other))
         }
         (Some(old), Some(new)) if old != new => {
-            arrived.contains(&old) || removed.iter().any(|other| !other.starts_with(parent))
+            let may_be_here = |other: &&Path| !other.starts_with(parent) || before[*other] == *new;
+            arrived.contains(&old) || removed.iter().any(may_be_here)
         }
         _ => false,
     })

@@ -122,8 +122,8 @@ fn dropped_fields<'a>(
     fields
 }
 
-/// Returns, by the steps of the `stored` elements, the `known` ones that have the same values in the
-/// fields that all elements have. Without a partner, each field of an element takes two attempts.
+/// Returns, by the steps of the `stored` elements, the `known` ones that have the same values in
+/// the fields that all elements have. Without a partner, each field takes two attempts.
 fn partners_in_any_order<'a>(stored: &Parts<'_>, known: &Parts<'a>) -> Parts<'a> {
     let names = |element: &&RawValue| parts(element).into_keys().collect::<BTreeSet<_>>();
     let shared =
