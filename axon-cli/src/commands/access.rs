@@ -213,7 +213,7 @@ impl UserSettings {
 pub enum AuthCommand {
     /// Require the token of a user for every request
     Enable,
-    /// Give full access to every client that can connect, unless the nodes have a token of their own
+    /// Give full access to every client that can connect, unless the nodes have their own token
     ///
     /// Such nodes go on asking for that token, or for the token of a user, who keeps the same
     /// permissions.

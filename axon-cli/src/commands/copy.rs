@@ -3,7 +3,7 @@
 use super::bulk::{
     BulkWriter, check_scope, is_past_deadline, may_have_expired, preview_query, report_skipped,
 };
-use super::scope::{absent_without_prefix, check_both_folders, near_miss, none_below};
+use super::scope::{absent_without_prefix, check_both_folders, check_destination, none_below};
 use crate::connection::{Axon, Consent};
 use crate::failure::{FailureCode, Result};
 use crate::terminal;
@@ -107,10 +107,13 @@ impl CopyArgs {
     async fn run(mut self, axon: &Axon, mode: CopyMode, at: Option<Moment>) -> Result {
         // A copy onto itself restores an old version.
         let is_exact = self.exact || self.source == self.destination;
-        if !is_exact && self.prefix {
-            check_both_folders(&self.source, &self.destination)?;
-        } else if !is_exact {
-            self.destination = self.destination_key(axon).await?;
+        if !is_exact {
+            check_destination(&self.destination)?;
+            if self.prefix {
+                check_both_folders(&self.source, &self.destination)?;
+            } else {
+                self.destination = self.destination_key(axon).await?;
+            }
         }
 
         if self.source == self.destination && at.is_none() {
@@ -128,13 +131,6 @@ impl CopyArgs {
     /// because a second command would then overwrite the key of the first.
     async fn destination_key(&self, axon: &Axon) -> Result<Raw> {
         let Self { source, destination, .. } = self;
-        let last_part = destination.split(|byte| *byte == b'/').rfind(|part| !part.is_empty());
-        if matches!(last_part, Some(b"." | b"..")) || near_miss(destination).is_some() {
-            return Err(FailureCode::Usage
-                .because(format!("{destination} would be taken literally"))
-                .hint("write the whole key or folder, or pass -T for a key of that name"));
-        }
-
         if destination.ends_with(b"/") {
             let name = source.split_inclusive(|byte| *byte == b'/').next_back();
             return Ok(Raw([destination, name.unwrap_or_default()].concat().into()));

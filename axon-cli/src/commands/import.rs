@@ -2,7 +2,7 @@
 
 use super::bulk::{BulkWriter, PREVIEW_KEYS, check_scope, preview, report_skipped};
 use super::import_file::{ImportFile, Part};
-use super::scope::{ScopeArgs, check_folder};
+use super::scope::{ScopeArgs, check_destination, check_folder};
 use crate::connection::{Axon, Consent};
 use crate::failure::{Failure, FailureCode, Result, malformed};
 use crate::retry_key;
@@ -77,7 +77,7 @@ impl ImportArgs {
         self.write(axon, &mut file, plan).await
     }
 
-    /// Checks the options that work on a prefix, and returns the one that the keys are stored under.
+    /// Checks the options for prefixes, and returns the prefix that the keys are stored under.
     fn destination(&self) -> Result<Raw> {
         let is_single_key = self.scope.key.is_some() && !self.scope.prefix;
         if is_single_key && (self.sync || self.into.is_some()) {
@@ -87,6 +87,7 @@ impl ImportArgs {
         let source = self.scope.key.clone().unwrap_or_default();
         let destination = self.into.clone().unwrap_or_else(|| source.clone());
         if !self.exact && (self.sync || self.into.is_some()) {
+            check_destination(&destination)?;
             check_folder(&source)?;
             check_folder(&destination)?;
         }

@@ -5,9 +5,9 @@ use crate::connection::{Axon, Consent};
 use crate::failure::{FailureCode, Result};
 use axon_core::KeyRange;
 use axon_core::access::Permission;
+use axon_server::cli::input::split_list;
 use axon_server::cli::notation::{format_permissions, parse_key, parse_permissions, parse_prefix};
 use axon_server::wire::access::PermissionDocument;
-use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -53,8 +53,13 @@ pub struct Permissions {
     write_key: Vec<KeyRange>,
     /// Allow any permissions, such as 'read shop/*, monitor' (see `axon help role`). In a list
     /// without spaces, read and write apply to all keys
-    #[arg(long, value_name = "PERMISSION,...", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "PERMISSION,...", value_parser = non_empty)]
     allow: Vec<String>,
+}
+
+/// Empty variables in a script must not take all permissions away.
+fn non_empty(list: &str) -> Result<String, &'static str> {
+    if split_list(list).next().is_none() { Err("the list is empty") } else { Ok(list.into()) }
 }
 
 /// With an empty variable, `--read "$PREFIX*"` must not grant all keys.

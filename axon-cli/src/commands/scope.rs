@@ -114,6 +114,17 @@ pub fn near_miss(key: &[u8]) -> Option<&'static str> {
     key.last().filter(|last| last.is_ascii_whitespace()).map(|_| "remove the space at its end")
 }
 
+/// Fails if keys would be stored under a name that only a shell or a file system would resolve.
+pub fn check_destination(destination: &Raw) -> Result {
+    let has_dots = destination.split(|byte| *byte == b'/').any(|part| matches!(part, b"." | b".."));
+    if has_dots || near_miss(destination).is_some() {
+        return Err(FailureCode::Usage
+            .because(format!("{destination} would be taken literally"))
+            .hint("write the whole key or folder, or pass -T if you mean that name"));
+    }
+    Ok(())
+}
+
 fn is_folder(prefix: &Raw) -> bool {
     prefix.is_empty() || prefix.ends_with(b"/")
 }

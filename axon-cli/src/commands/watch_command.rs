@@ -81,8 +81,8 @@ impl WatchCommand {
         Ok(Some(Self { words, settle, pending: None, children, taken_over }))
     }
 
-    /// Waits for the next event, which is at the revision `next` or later. Meanwhile runs the command
-    /// for a burst that has settled. Fails at a signal.
+    /// Waits for the next event, which is at the revision `next` or later. Meanwhile runs the
+    /// command for a burst that has settled. Fails at a signal.
     pub async fn next_event(
         &mut self,
         watcher: &mut Watcher,

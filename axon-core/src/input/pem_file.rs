@@ -60,7 +60,7 @@ impl PemFile {
         let uppercase = text.to_ascii_uppercase();
         let is_binary = |letter: char| letter.is_ascii_control() && !letter.is_whitespace();
         let is_foreign = |letter: char| encoding != encoding_rs::UTF_8 && !letter.is_ascii();
-        if count_borders(&uppercase, "-BEGIN ") > 0
+        if count_borders(&uppercase, "BEGIN ") > 0
             && text.chars().any(|it| is_binary(it) || is_foreign(it))
         {
             return Err("a part of the file is in DER or in another encoding: convert all parts \
@@ -70,7 +70,7 @@ impl PemFile {
 
         // The parser skips an incomplete block, and its errors quote the text.
         let has_all = |blocks: &[pem::Pem]| {
-            ["-BEGIN ", "-END "]
+            ["BEGIN ", "END "]
                 .iter()
                 .all(|marker| count_borders(&uppercase, marker) == blocks.len())
         };
@@ -157,11 +157,13 @@ impl PemFile {
     }
 }
 
-/// Counts the lines that begin or end a block, even damaged ones. A subject such as `Back-End Team`
-/// has a letter before its dash.
+/// Counts the lines that begin or end a block, even if an editor has changed their dashes. A
+/// subject such as `Back-End Team` has a letter before its dash.
 fn count_borders(text: &str, marker: &str) -> usize {
-    let is_border = |at: usize| !text[..at].ends_with(char::is_alphanumeric);
-    text.match_indices(marker).filter(|(at, _)| is_border(*at)).count()
+    let is_dash = |letter: char| matches!(letter, '-' | '\u{2010}'..='\u{2015}' | '\u{2212}');
+    let before_dash = |(at, _): (usize, &str)| text[..at].strip_suffix(is_dash);
+    let borders = text.match_indices(marker).filter_map(before_dash);
+    borders.filter(|before| !before.ends_with(char::is_alphanumeric)).count()
 }
 
 fn describe_unsupported(key: &[u8]) -> String {
@@ -215,6 +217,7 @@ mod tests {
             (TWO[..30].to_owned(), "truncated"),
             (TWO[1..].to_owned(), "truncated"),
             (TWO.replace("-----", "——-"), "damaged"),
+            (TWO.replace("-----", "—–"), "damaged"),
             (TWO.replace("BEGIN", "begin").replace("END", "end"), "damaged"),
             (TWO.chars().flat_map(|letter| [letter, '\0']).collect(), "another encoding"),
             ("0\x03\x02\x01\x01".to_owned(), "DER"),

@@ -54,7 +54,9 @@ impl<'a> SecretFile<'a> {
             // Whoever has a retired credential could add the mark too. A single secret may begin
             // with one, because a cluster's keys may already be derived from it.
             if accepted.is_some() && matches!(line, [b'#' | b';', ..]) {
-                return Err("has a credential that is commented out: delete its line");
+                return Err(
+                    "has a credential that begins with # or ;, as if it were commented out",
+                );
             }
         }
 

@@ -154,14 +154,15 @@ fn format_keys(keys: &KeyRange) -> String {
 
 /// Reports whether a range looks as if it stayed in a folder, as `app/a..m` does, but does not.
 fn leaves_its_folder(start: &str, end: &str) -> bool {
-    start.contains('/') != end.contains('/')
+    let [one, other] = [start, end].map(|key| key.trim_end_matches(|letter| letter != '/'));
+    one != other && (one.starts_with(other) || other.starts_with(one))
 }
 
 /// Parses permissions that are separated by commas or line breaks.
 ///
 /// `read` or `write` alone is for all keys, but only in a list without white space, such as
-/// `read,monitor`. In `read, write shop/` it could be meant for `shop/`, and `read $PREFIX` must not
-/// grant all keys if the variable is empty.
+/// `read,monitor`. In `read, write shop/` it could be meant for `shop/`, and `read $PREFIX` must
+/// not grant all keys if the variable is empty.
 ///
 /// # Errors
 /// One line about the first invalid permission.

@@ -243,7 +243,8 @@ impl Reloader {
         if let Some(file) = &mut self.settings.files.archive_key
             && self.refused.is_due(FLAG, file)
         {
-            self.refused.record(FLAG, archive::key(file.path()));
+            let without_flag = |error: String| error.replacen(&format!("{FLAG}: "), "", 1);
+            self.refused.record(FLAG, archive::key(file.path()).map_err(without_flag));
         }
     }
 

@@ -150,7 +150,7 @@ async fn write(
     values: &BTreeMap<Bytes, NewValue>,
     planned: &[ImportAction],
 ) -> Result<Transacted<Vec<ImportAction>>, Error> {
-    // The names of 512 actions would not fit into the stored result, so it has their positions here.
+    // The stored result has positions in this list, because 512 names would not fit into it.
     const ACTIONS: [ImportAction; 3] = [Create, Overwrite, Unchanged];
 
     let body = async |tx: &Transaction| {

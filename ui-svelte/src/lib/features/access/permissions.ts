@@ -17,7 +17,11 @@ const allowOf = (word?: string) => ALLOWS.find((allow) => allow === word);
 const takesKeys = (allow: string) => allow === 'read' || allow === 'write';
 
 /** Whether a range looks as if it stayed in a folder, as `app/a..m` does, but does not. */
-const leavesItsFolder = (start: string, end: string) => start.includes('/') !== end.includes('/');
+function leavesItsFolder(start: string, end: string): boolean {
+	const folderOf = (key: string) => key.slice(0, key.lastIndexOf('/') + 1);
+	const [one, other] = [folderOf(start), folderOf(end)];
+	return one !== other && (one.startsWith(other) || other.startsWith(one));
+}
 
 /** Returns the text of a permission, which `parseLines` reads back. */
 export function toLine({ allow, key, prefix, start, end, key_encoding }: Permission): string {
