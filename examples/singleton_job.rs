@@ -1,13 +1,13 @@
 //! A job that runs in one of several processes at a time, and moves to another one when its process
-//! dies.
+//! dies or hangs.
 //!
-//! Each process waits for the same lock, and the holder does the job until it is killed. No clock
-//! can rule out that a former holder goes on for a moment. So each holder has a *fencing token*,
-//! which is higher than those before it, and its writes are rejected once it has lost the lock.
+//! Each process campaigns in the same election, and the leader does the job. No clock can rule out
+//! that a former leader goes on for a moment. So each term has a *fencing token*, which is higher
+//! than those before it, and its writes are rejected once the term has ended.
 //!
 //! Run it with `cargo run --example singleton_job [directory]`.
 
-use axon_core::{Error, Op, Store};
+use axon_core::{Error, Store, Transaction};
 use axon_examples::{replica, start_processes};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -17,19 +17,21 @@ const TTL: Duration = Duration::from_secs(2);
 /// Longer than a cluster needs to start on a busy machine.
 const DEADLINE: Duration = Duration::from_mins(1);
 
-/// Does the job whenever this process has the lock, and prints each fencing token.
+/// Does the job whenever this process leads, and prints each fencing token.
 async fn work(store: &Store) -> Result<(), Error> {
-    loop {
-        let lock = store.lock("jobs/report").ttl(TTL).await?;
-        println!("{}", lock.token());
-        for page in 1.. {
-            let write = Op::put("report", format!("page {page}"));
-            if !lock.txn().then([write]).commit().await?.succeeded {
-                break; // Another process has the lock now.
-            }
+    let election = store.election("jobs/report").ttl(TTL);
+    let reporting = election.run(std::process::id().to_string(), async |term| {
+        println!("{}", term.token());
+        loop {
+            let count_page = async |tx: &Transaction| {
+                term.fence(tx).await?;
+                tx.add("report/pages", 1)
+            };
+            store.transact(count_page).await?;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-    }
+    });
+    reporting.await
 }
 
 #[tokio::main]

@@ -166,11 +166,11 @@ pub use runtime::block_on;
 pub use store::{
     Applied, Child, Codec, Compare, Counted, Cursor, Deleted, DeletedRange, Election, Entries,
     Expect, Expiry, Index, IndexEntries, Json, KeyValueStream, KeyVersion, Leadership, Lease,
-    LeaseStatus, Leases, Listing, Live, LockGuard, LockRequest, Op, OpResult, Page, PendingPut,
-    PutRequest, Query, ReadConsistency, ReadOnly, Registration, RegistrationEvent, Restore,
-    SkipReason, Skipped, Snapshot, Store, Swap, Transacted, Transaction, TxnRequest, TxnResult,
-    Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch, Undo, UndoPlan, UnknownFields,
-    Watch, Watcher, WholeRange, Written,
+    LeaseStatus, Leases, Listing, Live, LiveStatus, LockGuard, LockRequest, Op, OpResult, Page,
+    PendingPut, PutRequest, Query, ReadConsistency, ReadOnly, Registration, RegistrationEvent,
+    Restore, SkipReason, Skipped, Snapshot, Store, Swap, Transacted, Transaction, TxnRequest,
+    TxnResult, Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch, Undo, UndoPlan,
+    UnknownFields, Watch, Watcher, WholeRange, Written,
 };
 pub use txn::Relation;
 pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, ParseError, Revision};

@@ -117,7 +117,7 @@ impl Handle {
                 server_reads: Semaphore::new(SERVER_READS_MAX),
                 contention: Contention::default(),
                 held_leases: Arc::new(HeldLeases::new()),
-                host: HostHooks::default(),
+                host: HostHooks::for_caller(),
                 calls: CallCounters::default(),
                 invalid_live_keys: Arc::default(),
                 write_recorder: Arc::new(WriteRecorder::new(config)),

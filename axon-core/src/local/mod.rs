@@ -43,7 +43,7 @@ use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::replica::Replica;
 use crate::replica::expiry::lease_client::CALL_QUERIES_MAX;
 use crate::replica::health;
-use crate::runtime::{self, ScanPool, TaskRuntime};
+use crate::runtime::{self, PendingProbes, ScanPool, TaskRuntime};
 use crate::status::EventKind;
 use crate::status::calls::CallKind;
 use crate::storage::Table;
@@ -395,6 +395,10 @@ impl Backend for Local {
 
     fn invalid_live_keys(&self) -> Arc<AtomicU64> {
         self.handle.invalid_live_keys.clone()
+    }
+
+    fn pending_probes(&self) -> PendingProbes {
+        self.handle.host.probes.clone()
     }
 
     fn contention(&self) -> &Contention {

@@ -173,6 +173,7 @@ impl InactiveReplica {
         // Health and watches
         tasks.spawn("disk speed", disk_speed::run(context.clone()));
         tasks.spawn("findings", findings::run(context.clone()));
+        tasks.spawn("host probe", findings::probe_host(context.clone()));
         tasks.spawn("watches", hub.clone().run());
         tasks.spawn("stale watches", stale_watches::run(context.clone(), hub.clone()));
 

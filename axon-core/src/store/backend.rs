@@ -8,7 +8,7 @@ use super::{
     WriteResult,
 };
 use crate::error::{Error, ErrorOutcome};
-use crate::runtime::{self, TaskRuntime};
+use crate::runtime::{self, PendingProbes, TaskRuntime};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision};
 use crate::watch::Interest;
 use async_trait::async_trait;
@@ -42,6 +42,11 @@ pub(crate) trait Backend: Debug + Send + Sync {
     /// Returns the metric that counts the invalid keys of live views. Only a replica reports it.
     fn invalid_live_keys(&self) -> Arc<AtomicU64> {
         Arc::default()
+    }
+
+    /// Returns the probes that wait for the service's runtimes. Only a replica reports them.
+    fn pending_probes(&self) -> PendingProbes {
+        PendingProbes::default()
     }
 
     /// Returns the length above which a key can be rejected without asking the cluster.

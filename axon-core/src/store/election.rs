@@ -33,9 +33,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-#[must_use = "nobody campaigns until you call `campaign`"]
+#[must_use = "nobody campaigns until you call `run` or `campaign`"]
 pub struct Election {
-    request: QueueRequest,
+    pub(super) request: QueueRequest,
 }
 
 impl Store {
@@ -46,7 +46,7 @@ impl Store {
 }
 
 impl Election {
-    /// Sets how long a leader that has died stays the leader: at least 1 s, default 10 s.
+    /// Sets how long a leader that has died or hangs stays the leader: at least 1 s, default 10 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.request.ttl = ttl;
         self

@@ -28,6 +28,10 @@ const DROP_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 ///
 /// * When the last clone is dropped, the lease is revoked in the background, and its keys are
 ///   removed. If the process dies instead, the lease ends after its time to live.
+/// * It is renewed only while the tokio runtime that took it runs tasks. If all threads of that
+///   runtime are blocked, or it shuts down, the lease ends after its time to live. That holds for a
+///   client too, and whether or not the runtime's clock is paused. A lease that was taken outside
+///   of any runtime, or with [`Store::ignoring_stalls`], is renewed while the process runs.
 /// * When its replica is shut down, the lease is lost. It is revoked if you drop it within a
 ///   second, and otherwise ends after its time to live.
 /// * The lease is [lost](Self::lost) when it was revoked, or could not be kept alive for its time
@@ -95,8 +99,14 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        let store = self.for_caller();
+        self.runtime().run(store.until_available(|| store.new_lease(ttl))).await
+    }
+
+    /// Makes one attempt at [`lease`](Self::lease), in the backend's runtime.
+    pub(super) async fn new_lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let leases = self.leases();
-        self.runtime().run(self.own_lease(ttl, || leases.grant(None, ttl))).await
+        self.own_lease(ttl, || leases.grant(None, ttl)).await
     }
 
     /// Like [`lease`](Self::lease), but the lease also ends with the lock that you acquire with it
@@ -109,8 +119,9 @@ impl Store {
     /// As [`lease`](Self::lease).
     #[doc(hidden)]
     pub async fn lock_lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        let leases = self.leases();
-        self.runtime().run(self.own_lease(ttl, || leases.grant_for_lock(None, ttl))).await
+        let store = self.for_caller();
+        let leases = store.leases();
+        self.runtime().run(store.own_lease(ttl, || leases.grant_for_lock(None, ttl))).await
     }
 
     /// Returns the handle that owns the lease that `grant` creates, with most of its time left.

@@ -28,6 +28,13 @@ pub(super) enum LeaseLoss {
     Unanswered,
     #[error("no keepalive was sent within its TTL, because this process was paused or overloaded")]
     Paused,
+    #[error(
+        "the runtime that took it ran no task within its TTL: move blocking work to \
+         `spawn_blocking`, or use `Store::ignoring_stalls`"
+    )]
+    HostStalled,
+    #[error("the runtime that took it has shut down")]
+    HostGone,
     #[error("the cluster was restored from a backup")]
     Restored,
 }
@@ -62,7 +69,7 @@ pub(super) async fn observe(store: Store, id: LeaseId, expiry: watch::Sender<Ins
         sleep_until(due).await;
 
         let deadline = sleep(store.timeout);
-        let Ok(confirmed) = confirm(deadline, || leases.get(id)).await else { return };
+        let Ok(confirmed) = confirm(&store, deadline, || leases.get(id)).await else { return };
         expiry.send_replace(confirmed.requested_at + confirmed.status.remaining);
     }
 }
@@ -92,7 +99,7 @@ pub(super) async fn keep_alive(
             let expires = *expiry.borrow();
             sleep_until(expires - margin(ttl)).await;
 
-            match confirm(sleep_until(expires), || leases.keep_alive(id)).await {
+            match confirm(&store, sleep_until(expires), || leases.keep_alive(id)).await {
                 Ok(confirmed) => expiry.send_replace(confirmed.requested_at + ttl),
                 Err(loss) => return loss,
             };
@@ -117,7 +124,14 @@ struct LeaseAck {
 }
 
 /// Repeats `request` until it finds the lease. Fails if the lease has ended, or at the `deadline`.
-async fn confirm<F>(deadline: Sleep, request: impl Fn() -> F) -> Result<LeaseAck, LeaseLoss>
+///
+/// Each request waits for the runtime that has taken the lease. So the lease ends at most one time
+/// to live after that runtime has last run a task.
+async fn confirm<F>(
+    store: &Store,
+    deadline: Sleep,
+    request: impl Fn() -> F,
+) -> Result<LeaseAck, LeaseLoss>
 where
     F: Future<Output = Result<LeaseStatus, Error>>,
 {
@@ -126,8 +140,13 @@ where
     }
 
     let mut last_error = None;
+    let mut probing_since = None;
     let attempts = async {
         loop {
+            probing_since = Some(runtime::now());
+            store.probe_host().await.map_err(|_| LeaseLoss::HostGone)?;
+            probing_since = None;
+
             let requested_at = runtime::now();
             match request().await {
                 Ok(status) => return Ok(LeaseAck { requested_at, status }),
@@ -145,6 +164,11 @@ where
         biased;
         () = deadline => {}
         confirmed = attempts => return confirmed,
+    }
+
+    // While requests fail, the deadline may also fall into a probe that has only just begun.
+    if probing_since.is_some_and(|since| since.elapsed() >= RETRY_INTERVAL) {
+        return Err(LeaseLoss::HostStalled);
     }
     Err(last_error.map_or(LeaseLoss::Unanswered, LeaseLoss::Failed))
 }

@@ -30,9 +30,11 @@ mod txn_request;
 mod typed;
 
 mod election;
+mod leader_loop;
 mod lease_handle;
 mod lock;
 mod registration;
+mod service;
 
 mod backend;
 mod compact;
@@ -57,7 +59,7 @@ pub use election::{Election, Leadership};
 pub use lease_by_id::{LEASE_LIMIT_MAX, LeaseStatus, Leases};
 pub(crate) use lease_handle::HeldLeases;
 pub use lease_handle::Lease;
-pub use live::{Entries, Index, IndexEntries, Live};
+pub use live::{Entries, Index, IndexEntries, Live, LiveStatus};
 pub use lock::{LockGuard, LockRequest};
 pub use ops::{Compare, Expiry, Op};
 pub(crate) use optimistic::Contention;
@@ -85,7 +87,7 @@ pub use write::{
 };
 
 use crate::error::{ConfigError, Error, Limit, check_len};
-use crate::runtime::{TIMEOUT_MAX, TaskRuntime};
+use crate::runtime::{HostRuntime, TIMEOUT_MAX, TaskRuntime};
 use crate::types::{Revision, key_bytes};
 use bytes::Bytes;
 use std::fmt;
@@ -137,6 +139,10 @@ pub struct Store {
     is_lenient: bool,
     /// In the store of a [`Snapshot`]: what it hides.
     hidden: Option<HiddenKeys>,
+    /// The runtime whose progress its leases need. `None` stands for that of the next caller.
+    host: Option<HostRuntime>,
+    /// Set by [`wait_for_cluster`](Self::wait_for_cluster).
+    cluster_wait: Duration,
 }
 
 /// The keys that a read of the current state has left out, because their deadlines had passed. The
@@ -171,6 +177,8 @@ impl Store {
             address: None,
             is_lenient: false,
             hidden: None,
+            host: None,
+            cluster_wait: Duration::ZERO,
         }
     }
 

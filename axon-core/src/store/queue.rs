@@ -122,7 +122,7 @@ pub(super) struct QueueRequest {
     /// With a `lease`: whether all requests with that lease share one lock key.
     pub(super) is_reentrant: bool,
     /// Without a `lease`: identifies the attempts of this request.
-    idempotency_key: Option<Bytes>,
+    pub(super) idempotency_key: Option<Bytes>,
 }
 
 impl QueueRequest {
@@ -165,10 +165,11 @@ impl QueueRequest {
     /// Enters the queue, and waits until the lock key is the first one. Leaves again if that takes
     /// longer than `wait`.
     pub(super) async fn acquire(
-        self,
+        mut self,
         value: Bytes,
         wait: Option<Duration>,
     ) -> Result<LockKey, Error> {
+        self.store = self.store.for_caller();
         let runtime = self.store.runtime().clone();
 
         // An attempt that fails leaves the queue, so another one can follow it.

@@ -28,7 +28,7 @@ const EVENTS_MAX: usize = 64;
 
 /// A key that exists for as long as this process holds it. Created by [`Store::register`].
 ///
-/// * If the process dies or is cut off, the key is deleted after its time to live.
+/// * If the process dies, [hangs](Lease) or is cut off, the key is deleted after its time to live.
 /// * If the key was deleted while the process still holds the registration, it is stored again as
 ///   soon as the cluster can be reached. [`events`](Self::events) reports each such gap.
 /// * To change the value, keep the key's lease, as [`Typed::update`](super::Typed::update) and
@@ -108,14 +108,19 @@ impl Store {
         value: impl Into<Bytes>,
         ttl: Duration,
     ) -> Result<Registration, Error> {
-        let store = self.for_inner_calls();
+        let store = self.for_caller().for_inner_calls();
         let key = key_bytes(key);
         let value = value.into();
 
-        // Without the permission to read the key, a loss would go unnoticed.
-        store.get(&key).await?;
-        let lease = store.lease(ttl).await?;
-        store.put(&key, value.clone()).lease(&lease).await.map_err(Error::of_idempotent_call)?;
+        let attempt = || async {
+            // Without the permission to read the key, a loss would go unnoticed.
+            store.get(&key).await?;
+            let lease = store.new_lease(ttl).await?;
+            let put = store.put(&key, value.clone()).lease(&lease);
+            put.await.map_err(Error::of_idempotent_call)?;
+            Ok(lease)
+        };
+        let lease = self.runtime().run(store.until_available(attempt)).await?;
 
         let state = RegistrationState { lease: Some(lease.clone()), gap: None };
         let state = Arc::new(Mutex::new(state));
@@ -217,15 +222,19 @@ impl Keeper {
         }
     }
 
-    /// Returns a new handle of the `lost` lease, or else a new lease; `None` if the replica stops.
+    /// Returns a new handle of the `lost` lease, or else a new lease; `None` if the replica or
+    /// the service's runtime stops.
     async fn regain(&self, lost: &Lease) -> Option<Lease> {
         let leases = keepalive_calls(&self.store, lost.ttl());
         let mut failures = 0;
         loop {
+            // A service that hangs must stay away.
             self.store.check_not_shutting_down().ok()?;
+            self.store.probe_host().await.ok()?;
+
             let regained = match self.store.resume_lease(&leases, lost.id(), lost.ttl()).await {
                 Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {
-                    self.store.lease(lost.ttl()).await
+                    self.store.new_lease(lost.ttl()).await
                 }
                 resumed => resumed,
             };

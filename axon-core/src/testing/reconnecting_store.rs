@@ -3,7 +3,7 @@
 
 use crate::cluster::Cluster;
 use crate::error::{Error, ErrorKind, ErrorOutcome};
-use crate::runtime::TaskRuntime;
+use crate::runtime::{PendingProbes, TaskRuntime};
 use crate::store::{
     Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
     Listing, Page, PinnedState, PlannedUndo, QueuePart, RangeRead, ReadOptions, StoredCommit, Undo,
@@ -95,6 +95,10 @@ impl Backend for ReconnectingStore {
 
     fn invalid_live_keys(&self) -> Arc<AtomicU64> {
         (self.replica)().backend().invalid_live_keys()
+    }
+
+    fn pending_probes(&self) -> PendingProbes {
+        (self.replica)().backend().pending_probes()
     }
 
     fn key_bytes_max(&self) -> usize {

@@ -1,9 +1,10 @@
 //! Leases, registrations, views and writes in outages.
 
+use super::leaders::{Work, spawn_leader};
 use super::request_through;
 use axon_core::status::EventKind;
 use axon_core::testing::TestCluster;
-use axon_core::{Cluster, Codec, ErrorOutcome, ReadConsistency, RegistrationEvent, Store};
+use axon_core::{Cluster, Codec, Error, ErrorOutcome, ReadConsistency, RegistrationEvent, Store};
 use axon_server::Options;
 use axon_testkit::harness::relay::Relay;
 use axon_testkit::server::Server;
@@ -38,6 +39,9 @@ in_a_cluster! {
     a_registration_outlasts_a_lost_quorum,
     a_registration_that_was_cut_off_comes_back,
     a_lease_and_a_lock_that_had_to_wait_are_not_lost,
+    a_leader_that_was_cut_off_stops_its_work_and_leads_again,
+    handles_wait_for_a_quorum_on_request,
+    the_lag_of_a_view_grows_while_it_is_cut_off,
     a_view_that_is_cut_off_drops_a_key_at_its_deadline,
     a_view_that_reloads_applies_no_older_change_afterwards,
     a_write_that_may_have_been_applied_is_retryable_only_with_an_idempotency_key,
@@ -146,6 +150,54 @@ async fn a_lease_and_a_lock_that_had_to_wait_are_not_lost(fixture: Fixture) {
 
     let (_server, is_lost, locked) = tokio::join!(outage, lease, lock);
     assert_eq!((is_lost, locked), (false, Ok(())));
+}
+
+async fn a_leader_that_was_cut_off_stops_its_work_and_leads_again(fixture: Fixture) {
+    let Fixture { cluster, store, .. } = &fixture;
+    let (_task, mut work) = spawn_leader(store.with_timeout(TTL).election("jobs").ttl(TTL));
+    let Some(Work::Began(first)) = work.recv().await else { panic!() };
+
+    cluster.isolate(SERVING);
+    let successor = cluster.store(0).election("jobs").campaign("other").await.unwrap();
+    assert_eq!(work.try_recv(), Ok(Work::Dropped), "before the successor leads");
+
+    cluster.heal().await.unwrap();
+    successor.resign().await.unwrap();
+    assert!(matches!(work.recv().await, Some(Work::Began(second)) if second > first));
+}
+
+async fn handles_wait_for_a_quorum_on_request(fixture: Fixture) {
+    let Fixture { cluster, store, .. } = &fixture;
+    let store = store.with_timeout(Duration::from_secs(1));
+    let start = async |store: Store| {
+        let view = store.typed::<u32>("limits/");
+        let (lease, registration, view) =
+            tokio::join!(store.lease(TTL), store.register("worker", "", TTL), view.live());
+        [lease.map(drop), registration.map(drop), view.map(drop)]
+    };
+
+    cluster.isolate(0);
+    cluster.isolate(1);
+    let outage = async {
+        let failed = start(store.wait_for_cluster(TTL)).await;
+        assert!(failed.iter().all(|result| result.as_ref().is_err_and(Error::is_retryable)));
+        cluster.heal().await.unwrap();
+    };
+    let (started, ()) = tokio::join!(start(store.wait_for_cluster(Duration::MAX)), outage);
+    assert_eq!(started, [Ok(()), Ok(()), Ok(())]);
+
+    let invalid = store.wait_for_cluster(Duration::MAX).register("", "", TTL).await;
+    assert_eq!(invalid.map(drop), Err(Error::EmptyKey));
+}
+
+async fn the_lag_of_a_view_grows_while_it_is_cut_off(fixture: Fixture) {
+    let Fixture { cluster, store, .. } = &fixture;
+    let view = store.typed::<u32>("limits/").live().await.unwrap();
+
+    cluster.isolate(SERVING);
+    until("it lags", async || (view.status().lag > TTL).then_some(())).await;
+    cluster.heal().await.unwrap();
+    until("it has caught up", async || (view.status().lag < TTL).then_some(())).await;
 }
 
 async fn a_view_that_is_cut_off_drops_a_key_at_its_deadline(fixture: Fixture) {

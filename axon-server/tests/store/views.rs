@@ -3,6 +3,8 @@
 use axon_core::{Error, Live, Store};
 
 on_both_backends! {
+    a_view_reports_its_progress_and_its_size,
+    a_value_can_have_several_index_keys,
     an_invalid_value_affects_only_its_own_key,
     a_value_that_cannot_be_indexed_is_invalid,
     no_read_takes_an_invalid_value_for_an_absent_one,
@@ -89,4 +91,45 @@ async fn an_error_names_a_prefix_that_is_nested_in_another(store: Store) {
     let view = outer.live().await.unwrap();
     assert_eq!(read(&view, "x"), Ok(Some(1)));
     assert_eq!(read(&view, "b/y"), Err(error));
+}
+
+async fn a_view_reports_its_progress_and_its_size(store: Store) {
+    let names = store.typed::<String>("n/").keys::<u8>();
+    let long = "x".repeat(100_000);
+    for key in 0..30 {
+        names.put(key, &long).await.unwrap();
+    }
+    let _lock = store.lock("n/lock").await.unwrap();
+    let entry_bytes = (names.stored_key(0).len() + long.len() + 2) as u64;
+
+    let reports = std::sync::Mutex::new(Vec::new());
+    let report = |status: axon_core::LiveStatus| {
+        assert_eq!(status.bytes, status.keys as u64 * entry_bytes);
+        reports.lock().unwrap().push(status.keys);
+    };
+    let view = names.range(..).live_with_progress(report).await.unwrap();
+    let reports = reports.into_inner().unwrap();
+    assert!(reports.is_sorted() && reports[0] < 30 && reports.ends_with(&[30]), "{reports:?}");
+
+    names.delete(0).await.unwrap();
+    let written = names.put(1, &String::new()).await.unwrap();
+    view.barrier(written.revision).await.unwrap();
+    let status = view.status();
+    assert_eq!((status.keys, status.revision), (29, written.revision));
+    assert_eq!(status.bytes, 29 * entry_bytes - long.len() as u64);
+}
+
+async fn a_value_can_have_several_index_keys(store: Store) {
+    let posts = store.typed::<Vec<char>>("posts/").keys::<u8>();
+    posts.put(1, &vec!['a', 'b', 'a']).await.unwrap();
+    posts.put(2, &vec![]).await.unwrap();
+    let by_tag = posts.live().await.unwrap().index_many(Vec::clone);
+    let tagged = |tag| by_tag.get(&tag).map(|post| post.unwrap().0).collect::<Vec<_>>();
+    assert_eq!(['a', 'b', 'c'].map(tagged), [vec![1], vec![1], vec![]]);
+
+    posts.put(1, &vec!['b', 'c']).await.unwrap();
+    let written = posts.put(2, &vec!['c']).await.unwrap();
+    by_tag.view().barrier(written.revision).await.unwrap();
+    assert_eq!(['a', 'b', 'c'].map(tagged), [vec![], vec![1], vec![1, 2]]);
+    assert!(by_tag.entries().keys().eq(&['b', 'c']));
 }

@@ -12,8 +12,12 @@ use std::sync::Arc;
 /// A sorted map whose clones share their nodes. A change copies only the path to its key.
 pub(super) type SharedMap<K, V> = RedBlackTreeMapSync<K, V>;
 
-/// A decoded value with its revisions and its expiry, or why it is invalid. The map has its key.
-pub(super) type Versioned<T> = KeyValue<Result<Arc<T>, Box<Error>>, ()>;
+/// A decoded value with its revisions and its expiry, or why it is invalid. The map has its key,
+/// so `key` holds the bytes of the stored key and value instead.
+pub(super) type Versioned<T> = KeyValue<Result<Arc<T>, Box<Error>>, StoredBytes>;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct StoredBytes(pub(super) u64);
 
 /// The keys and values of a [`Live`](super::Live) view at one revision. Returned by
 /// [`Live::entries`](super::Live::entries).

@@ -26,8 +26,11 @@ pub struct Index<I, T, K = String> {
     state: Arc<IndexState<I, T, K>>,
 }
 
+/// Returns the index keys of a value.
+type Derive<I, T> = dyn Fn(&T) -> Box<[I]> + Send + Sync;
+
 struct IndexState<I, T, K> {
-    derive: Box<dyn Fn(&T) -> I + Send + Sync>,
+    derive: Box<Derive<I, T>>,
     prefix: Bytes,
     prepared: Mutex<IndexContent<I, T, K>>,
     /// Read and written only while the lock of the view's content is held, so that they agree.
@@ -36,8 +39,8 @@ struct IndexState<I, T, K> {
 
 struct IndexContent<I, T, K> {
     groups: SharedMap<I, SharedMap<K, Arc<T>>>,
-    /// The group of each key. Deriving it from the old value again might give another result.
-    group_of: BTreeMap<K, I>,
+    /// The groups of each key. Deriving them from the old value again might give another result.
+    groups_of: BTreeMap<K, Box<[I]>>,
 }
 
 /// The content of an [`Index`] at one revision. Like [`Entries`](super::Entries), it never changes,
@@ -66,12 +69,32 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
     where
         I: Ord + Clone + Send + Sync + 'static,
     {
+        self.index_many(move |value| [derive(value)])
+    }
+
+    /// Like [`index`](Self::index), but a value may have any number of index keys, such as its tags.
+    /// A [range](Index::range) of the index has the value once for each of them.
+    ///
+    /// ```
+    /// # async fn example(posts: axon_core::Live<Vec<String>>) -> Result<(), axon_core::Error> {
+    /// let by_tag = posts.index_many(|tags| tags.clone());
+    /// println!("{} posts are about Rust", by_tag.get("rust").count());
+    /// # Ok(()) }
+    /// ```
+    pub fn index_many<I, M>(
+        &self,
+        derive: impl Fn(&T) -> M + Send + Sync + 'static,
+    ) -> Index<I, T, K>
+    where
+        I: Ord + Clone + Send + Sync + 'static,
+        M: IntoIterator<Item = I>,
+    {
         let state = Arc::new(IndexState {
-            derive: Box::new(derive),
+            derive: Box::new(move |value| derive(value).into_iter().collect()),
             prefix: self.view.prefix.clone(),
             prepared: Mutex::new(IndexContent {
                 groups: SharedMap::default(),
-                group_of: [].into(),
+                groups_of: [].into(),
             }),
             published: Mutex::new(IndexEntries {
                 groups: SharedMap::default(),
@@ -199,7 +222,7 @@ impl<I: Ord + Clone + Send + Sync, T: Send + Sync, K: Key> Derived<T, K> for Ind
     fn prepare(&self, update: &mut Update<T, K>) {
         let mut content = lock(&self.prepared);
         if update.is_complete {
-            *content = IndexContent { groups: SharedMap::default(), group_of: [].into() };
+            *content = IndexContent { groups: SharedMap::default(), groups_of: [].into() };
         }
 
         for (key, entry) in &mut update.changes {
@@ -209,7 +232,7 @@ impl<I: Ord + Clone + Send + Sync, T: Send + Sync, K: Key> Derived<T, K> for Ind
 
             let stored_key = || key::encode(&self.prefix, key);
             match catch_panic_for(stored_key, "an index function", || Ok((self.derive)(value))) {
-                Ok(index_key) => content.insert(index_key, key, value),
+                Ok(index_keys) => content.insert(index_keys, key, value),
                 Err(error) => entry.value = Err(error.into()),
             }
         }
@@ -226,18 +249,21 @@ impl<I: Ord + Clone + Send + Sync, T: Send + Sync, K: Key> Derived<T, K> for Ind
 }
 
 impl<I: Ord + Clone, T, K: Key> IndexContent<I, T, K> {
-    fn insert(&mut self, index_key: I, key: &K, value: &Arc<T>) {
-        let mut group = self.groups.get(&index_key).cloned().unwrap_or_default();
-        group.insert_mut(key.clone(), value.clone());
-        self.group_of.insert(key.clone(), index_key.clone());
-        self.groups.insert_mut(index_key, group);
+    fn insert(&mut self, index_keys: Box<[I]>, key: &K, value: &Arc<T>) {
+        for index_key in &index_keys {
+            let mut group = self.groups.get(index_key).cloned().unwrap_or_default();
+            group.insert_mut(key.clone(), value.clone());
+            self.groups.insert_mut(index_key.clone(), group);
+        }
+        self.groups_of.insert(key.clone(), index_keys);
     }
 
     fn remove(&mut self, key: &K) {
-        let Some(index_key) = self.group_of.remove(key) else { return };
-        match self.groups.get(&index_key).map(|group| group.remove(key)) {
-            Some(rest) if !rest.is_empty() => self.groups.insert_mut(index_key, rest),
-            _ => drop(self.groups.remove_mut(&index_key)),
+        for index_key in self.groups_of.remove(key).unwrap_or_default() {
+            match self.groups.get(&index_key).map(|group| group.remove(key)) {
+                Some(rest) if !rest.is_empty() => self.groups.insert_mut(index_key, rest),
+                _ => drop(self.groups.remove_mut(&index_key)),
+            }
         }
     }
 }

@@ -17,7 +17,7 @@ pub use index::{Index, IndexEntries};
 use super::{Codec, Store, Typed};
 use crate::error::{Error, ErrorKind, ErrorOutcome};
 use crate::key::{self, Key};
-use crate::runtime::{AbortOnDrop, catch_panic, lock};
+use crate::runtime::{self, AbortOnDrop, catch_panic, lock};
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
 use entries::copied;
@@ -28,8 +28,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeBounds;
 use std::sync::{Arc, Mutex, RwLock};
+use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use updater::LiveUpdater;
+use updater::{LiveUpdater, OnProgress};
 
 /// The typed values of a range, in memory. Created by [`Typed::live`] and
 /// [`TypedQuery::live`](super::TypedQuery::live). Cheap to clone.
@@ -52,6 +53,31 @@ pub struct Live<T, K = String> {
     view: Arc<LiveState<T, K>>,
     following: Arc<AbortOnDrop>,
     store: Store,
+}
+
+/// The size of a [`Live`] view, and how current it is. Returned by [`Live::status`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LiveStatus {
+    /// The number of keys.
+    pub keys: usize,
+    /// The bytes of their stored keys and values. The decoded ones may take more memory, or less.
+    pub bytes: u64,
+    /// The revision of the keys.
+    pub revision: Revision,
+    /// How long ago the view last had all changes of its replica or node. It grows while the view
+    /// is cut off, or decodes more slowly than others write.
+    ///
+    /// It is up to 100 ms while nothing changes. After a change, it includes the offset between this
+    /// machine's clock and the leader's.
+    pub lag: Duration,
+}
+
+impl LiveStatus {
+    fn new(keys: usize, bytes: u64, revision: Revision, current_at: u64) -> Self {
+        let lag = Duration::from_millis(runtime::wall_clock_millis().saturating_sub(current_at));
+        Self { keys, bytes, revision, lag }
+    }
 }
 
 impl<T, K> Clone for Live<T, K> {
@@ -78,6 +104,7 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
     pub(super) async fn start<C: Codec<T>>(
         typed: Typed<T, K, C>,
         range: KeyRange,
+        on_progress: OnProgress<'_>,
     ) -> Result<Self, Error> {
         let store = typed.store.clone();
         let view = Arc::new(LiveState {
@@ -92,7 +119,9 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
         });
 
         let updater = LiveUpdater { typed, range, view: view.clone(), reload: Notify::new() };
-        let following = store.runtime().run(Arc::new(updater).start()).await?;
+        let updater = Arc::new(updater);
+        let starting = store.until_available(|| updater.clone().start(on_progress));
+        let following = store.runtime().run(starting).await?;
         Ok(Self { view, following: Arc::new(AbortOnDrop::new(following)), store })
     }
 
@@ -191,6 +220,14 @@ impl<T, K: Key> Live<T, K> {
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.view.progress.borrow().revision
+    }
+
+    /// Returns the size of the view and its lag, for the metrics of your service.
+    #[must_use]
+    pub fn status(&self) -> LiveStatus {
+        let LiveProgress { revision, current_at, .. } = *self.view.progress.borrow();
+        let content = self.view.read();
+        LiveStatus::new(content.entries.len(), content.bytes, revision, current_at)
     }
 
     /// Returns `Ok` while the view follows the store.

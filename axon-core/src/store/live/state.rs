@@ -38,6 +38,8 @@ pub(super) struct Content<T, K> {
     /// The stored keys that are not a `K`.
     pub(super) foreign: BTreeMap<Bytes, Error>,
     pub(super) deadlines: BTreeSet<(SystemTime, K)>,
+    /// The sum of the stored sizes of the entries.
+    pub(super) bytes: u64,
 }
 
 /// What a view applies in one step. `None` removes a key.
@@ -46,6 +48,9 @@ pub(super) struct Update<T, K> {
     pub(super) foreign: Vec<(Bytes, Option<Error>)>,
     /// Whether the changes are the whole content, which replaces the old one.
     pub(super) is_complete: bool,
+    /// How many values were decoded for it, and their stored sizes: the progress of a load.
+    pub(super) stored_keys: usize,
+    pub(super) stored_bytes: u64,
 }
 
 /// The progress of a view.
@@ -53,6 +58,8 @@ pub(super) struct Update<T, K> {
 pub(super) struct LiveProgress {
     /// The view has all changes up to this revision.
     pub(super) revision: Revision,
+    /// The view has the changes up to this time of the wall clock, in milliseconds since 1970.
+    pub(super) current_at: u64,
     /// Why the view is not updated.
     pub(super) interrupted: Option<Error>,
 }
@@ -68,7 +75,7 @@ pub(super) trait Derived<T, K>: Send + Sync {
 
 impl<T, K> Update<T, K> {
     pub(super) fn of(changes: Vec<(K, Option<Versioned<T>>)>) -> Self {
-        Self { changes, foreign: Vec::new(), is_complete: false }
+        Self { changes, foreign: Vec::new(), is_complete: false, stored_keys: 0, stored_bytes: 0 }
     }
 
     /// Iterates over the keys that get an invalid value.
@@ -152,22 +159,31 @@ impl<T, K> Drop for LiveState<T, K> {
 
 impl<T, K: Key> Content<T, K> {
     pub(super) fn new() -> Self {
-        let entries = Entries(SharedMap::default());
-        Self { entries, invalid: SharedMap::default(), foreign: [].into(), deadlines: [].into() }
+        Self {
+            entries: Entries(SharedMap::default()),
+            invalid: SharedMap::default(),
+            foreign: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            bytes: 0,
+        }
     }
 
     fn apply(&mut self, update: &Update<T, K>) {
         let Entries(entries) = &mut self.entries;
         for (key, entry) in &update.changes {
             self.invalid.remove_mut(key);
-            if let Some(deadline) = entries.get(key).and_then(|old| old.expires_at) {
-                self.deadlines.remove(&(deadline, key.clone()));
+            if let Some(old) = entries.get(key) {
+                self.bytes -= old.key.0;
+                if let Some(deadline) = old.expires_at {
+                    self.deadlines.remove(&(deadline, key.clone()));
+                }
             }
 
             let Some(entry) = entry else {
                 entries.remove_mut(key);
                 continue;
             };
+            self.bytes += entry.key.0;
             self.deadlines.extend(entry.expires_at.map(|deadline| (deadline, key.clone())));
             entries.insert_mut(key.clone(), entry.clone());
         }

@@ -5,13 +5,14 @@
 //! Decoders and index functions are the service's code, and may be slow. So they run on threads
 //! that may block, never on those that send Raft's heartbeats.
 
+use super::entries::StoredBytes;
 use super::state::{LiveProgress, LiveState, Update};
-use super::{catch_panic_for, is_final};
+use super::{LiveStatus, catch_panic_for, is_final};
 use crate::error::{Error, ErrorKind};
 use crate::key::Key;
 use crate::runtime::{self, Backoff, lock};
 use crate::store::{Codec, ReadConsistency, Typed, Watcher};
-use crate::types::{KeyRange, KeyValue, Revision};
+use crate::types::{KeyRange, KeyValue, Revision, millis};
 use crate::watch::{ProgressPrompt, WatchChange, WatchEvent};
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
@@ -35,6 +36,9 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the store may take to confirm that they have expired.
 const EXPIRY_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// Is told how much of the range has been read.
+pub(super) type OnProgress<'a> = &'a (dyn Fn(LiveStatus) + Sync);
+
 /// Watches `range`, and applies its changes to `view`.
 pub(super) struct LiveUpdater<T, K, C> {
     pub(super) typed: Typed<T, K, C>,
@@ -46,9 +50,12 @@ pub(super) struct LiveUpdater<T, K, C> {
 
 impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
     /// Fills the view, and spawns the task that keeps it up to date.
-    pub(super) async fn start(self: Arc<Self>) -> Result<JoinHandle<()>, Error> {
+    pub(super) async fn start(
+        self: Arc<Self>,
+        on_progress: OnProgress<'_>,
+    ) -> Result<JoinHandle<()>, Error> {
         let store = self.typed.store.clone();
-        let mut loaded = self.load().await;
+        let mut loaded = self.load(on_progress).await;
 
         while let Err(cause) = &loaded {
             if store.consistency != ReadConsistency::Local || cause.kind() != ErrorKind::Unavailable
@@ -58,18 +65,19 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
 
             // A replica without a leader rejects watches, but still serves local reads. One that
             // joins has no keys yet, and an empty view would claim that there are none.
-            match self.load_without_watch(cause.clone()).await {
+            match self.load_without_watch(cause.clone(), on_progress).await {
                 Ok(()) => break,
                 Err(Error::NotReady { .. }) => tokio::time::sleep(BACKOFF.min).await,
                 Err(error) => return Err(error),
             }
-            loaded = self.load().await;
+            loaded = self.load(on_progress).await;
         }
         Ok(store.runtime().spawn(join(self.clone().run(loaded), self.drop_expired()).map(drop)))
     }
 
     /// Reads the whole range into the view, and returns the watcher of what follows.
-    async fn load(self: &Arc<Self>) -> Result<Watcher, Error> {
+    async fn load(self: &Arc<Self>, on_progress: OnProgress<'_>) -> Result<Watcher, Error> {
+        let current_at = runtime::wall_clock_millis();
         let watch = self.typed.store.range(self.range.clone()).watch().with_initial_state();
         let mut watcher = watch.progress_interval(PROGRESS_INTERVAL).start().await?;
 
@@ -77,11 +85,13 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
         let mut update = Update::of(Vec::new());
         loop {
             match watcher.next().await.unwrap_or(Err(Error::ShutDown))? {
-                WatchEvent::Batch { changes, .. } => {
+                WatchEvent::Batch { revision, changes, .. } => {
                     update = self.blocking(move |this| this.decode(update, changes)).await;
+                    on_progress(loading_status(&update, revision, current_at));
                 }
                 WatchEvent::Progress { revision, .. } => {
-                    self.replace_content(update, revision, None).await;
+                    let progress = LiveProgress { revision, current_at, interrupted: None };
+                    self.replace_content(update, progress).await;
                     return Ok(watcher);
                 }
                 WatchEvent::Resync { .. } => update = Update::of(Vec::new()),
@@ -89,8 +99,17 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
         }
     }
 
-    async fn load_without_watch(self: &Arc<Self>, cause: Error) -> Result<(), Error> {
+    async fn load_without_watch(
+        self: &Arc<Self>,
+        cause: Error,
+        on_progress: OnProgress<'_>,
+    ) -> Result<(), Error> {
         let snapshot = self.typed.store.snapshot().await?;
+        let revision = snapshot.revision();
+
+        // Nobody knows what was written after the last revision of this replica.
+        let current_at = snapshot.time().await?.map_or_else(runtime::wall_clock_millis, millis);
+
         let keys = snapshot.range(self.range.clone()).stream().await?;
         let mut parts =
             keys.map_ok(|key_value| WatchChange::put(key_value, None)).try_chunks(CHUNK_MAX);
@@ -98,20 +117,18 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
         let mut update = Update::of(Vec::new());
         while let Some(changes) = parts.try_next().await.map_err(|error| error.1)? {
             update = self.blocking(move |this| this.decode(update, changes)).await;
+            on_progress(loading_status(&update, revision, current_at));
         }
-        self.replace_content(update, snapshot.revision(), Some(cause)).await;
+
+        let progress = LiveProgress { revision, current_at, interrupted: Some(cause) };
+        self.replace_content(update, progress).await;
         Ok(())
     }
 
-    async fn replace_content(
-        self: &Arc<Self>,
-        update: Update<T, K>,
-        revision: Revision,
-        interrupted: Option<Error>,
-    ) {
+    async fn replace_content(self: &Arc<Self>, update: Update<T, K>, progress: LiveProgress) {
         let update = Update { is_complete: true, ..update };
         self.blocking(move |this| this.view.apply(&mut lock(&this.view.indexes), update)).await;
-        self.view.progress.send_replace(LiveProgress { revision, interrupted });
+        self.view.progress.send_replace(progress);
     }
 
     async fn blocking<R: Send + 'static>(
@@ -152,7 +169,7 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
                 failures += 1;
                 tokio::time::sleep(BACKOFF.jittered_delay(failures)).await;
             }
-            loaded = self.load().await;
+            loaded = self.load(&drop).await;
         }
     }
 
@@ -185,16 +202,22 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
     /// Applies `events` to the view. Breaks if the watcher has missed changes.
     fn apply(&self, events: Vec<Result<WatchEvent, Error>>) -> Result<ControlFlow<()>, Error> {
         for event in events {
-            let revision = match event? {
-                WatchEvent::Batch { revision, changes, .. } => {
+            let (revision, time) = match event? {
+                WatchEvent::Batch { revision, changes, time, .. } => {
                     let update = self.decode(Update::of(Vec::new()), changes);
                     self.view.apply(&mut lock(&self.view.indexes), update);
-                    revision
+                    (revision, time)
                 }
-                WatchEvent::Progress { revision, .. } => revision,
+                WatchEvent::Progress { revision, .. } => (revision, None),
                 WatchEvent::Resync { .. } => return Ok(ControlFlow::Break(())),
             };
-            self.view.progress.send_modify(|progress| progress.revision = revision);
+
+            // A `Progress` has no time, because it says that there are no further changes now.
+            let current_at = time.map_or_else(runtime::wall_clock_millis, millis);
+            self.view.progress.send_modify(|progress| {
+                progress.revision = revision;
+                progress.current_at = current_at;
+            });
         }
         Ok(ControlFlow::Continue(()))
     }
@@ -223,10 +246,17 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
             let named = || stored_key.clone();
             let entry = stored.map(|stored| {
                 let value = catch_panic_for(named, "the decoder", || self.typed.value_of(&stored));
-                stored.with((), value.map(Arc::new).map_err(Box::new))
+                stored
+                    .with(StoredBytes(stored.size() as u64), value.map(Arc::new).map_err(Box::new))
             });
             match catch_panic_for(named, "the decoder", || self.typed.key_of(&stored_key)) {
-                Ok(key) => update.changes.push((key, entry)),
+                Ok(key) => {
+                    if let Some(entry) = &entry {
+                        update.stored_keys += 1;
+                        update.stored_bytes += entry.key.0;
+                    }
+                    update.changes.push((key, entry));
+                }
                 Err(error) => update.foreign.push((stored_key, entry.map(|_| error))),
             }
         }
@@ -286,4 +316,9 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> LiveUpdater<T, K, C> {
         self.view.apply(&mut indexes, Update::of(removals.collect()));
         self.view.progress.send_modify(|_| {});
     }
+}
+
+/// Returns the status of a view that has read `update` so far.
+fn loading_status<T, K>(update: &Update<T, K>, revision: Revision, current_at: u64) -> LiveStatus {
+    LiveStatus::new(update.stored_keys, update.stored_bytes, revision, current_at)
 }

@@ -3,7 +3,9 @@
 use super::{Codec, Json, Typed, TypedWatch};
 use crate::error::Error;
 use crate::key::{self, AsKey, Key, KeyBounds, StartsWith};
-use crate::store::{Counted, Cursor, DeletedRange, Live, Page, Query, ReadOnly, WholeRange};
+use crate::store::{
+    Counted, Cursor, DeletedRange, Live, LiveStatus, Page, Query, ReadOnly, WholeRange,
+};
 use crate::types::{KeyRange, KeyValue};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -210,7 +212,24 @@ impl<T: 'static, K: Key, C: Codec<T>> TypedQuery<T, K, C, WholeRange> {
     where
         T: Send + Sync,
     {
-        Live::start(self.typed, self.range).await
+        self.live_with_progress(drop).await
+    }
+
+    /// Like [`live`](Self::live), and calls `on_progress` after each part of the range with what has
+    /// been read so far. [`count`](Self::count) tells how many keys there are.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`live`](Self::live).
+    pub async fn live_with_progress(
+        self,
+        on_progress: impl Fn(LiveStatus) + Sync,
+    ) -> Result<Live<T, K>, Error>
+    where
+        T: Send + Sync,
+    {
+        Live::start(self.typed, self.range, &on_progress).await
     }
 }
 

@@ -7,8 +7,11 @@
 mod credentials;
 mod disk;
 mod history;
+mod host;
 mod membership;
 mod ongoing;
+
+pub(crate) use host::probe_host;
 
 use crate::deadlines::FOLLOWER_BEHIND_AFTER;
 use crate::error::quota_name;
@@ -129,6 +132,18 @@ const RULES: &[(FindingKind, ReplicaCheck)] = &[
                      link",
         },
         ReplicaCheck::EachMember(member_behind),
+    ),
+    (
+        FindingKind {
+            name: "host_stalled",
+            severity: Warning,
+            alert_after_seconds: 0,
+            meaning: "The service that embeds a member has blocked all threads of a tokio runtime. \
+                      The member still serves its peers, but the leases, locks and registrations \
+                      of that runtime expire.",
+            remedy: "look for a deadlock or a blocking call in the service on NAME, or restart it",
+        },
+        ReplicaCheck::Myself(host::stalled),
     ),
     (
         FindingKind {

@@ -1,0 +1,82 @@
+//! How a [`Store`] follows the life of its service: it may start before the cluster, and it may
+//! hang.
+
+use super::{Deadline, Store};
+use crate::error::{Error, ErrorKind};
+use crate::runtime::{Backoff, HostGone, HostRuntime, TIMEOUT_MAX};
+use std::time::Duration;
+
+/// The delay before a cluster that is unavailable is asked again.
+const BACKOFF: Backoff =
+    Backoff { min: Duration::from_millis(50), max: Duration::from_millis(500) };
+
+impl Store {
+    /// Returns a handle whose [`lease`](Self::lease), [`register`](Self::register) and
+    /// [`live`](super::Typed::live) try again for up to `limit` while the cluster is
+    /// [unavailable](ErrorKind::Unavailable): it does not exist yet, or has no quorum. With
+    /// `Duration::MAX` they wait for as long as it takes. Other errors are returned at once.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// use std::time::Duration;
+    ///
+    /// let starting = store.wait_for_cluster(Duration::MAX);
+    /// let registration = starting.register("workers/1", "", Duration::from_secs(10)).await?;
+    /// let limits = starting.typed::<u32>("limits/").live().await?;
+    /// # drop((registration, limits));
+    /// # Ok(()) }
+    /// ```
+    pub fn wait_for_cluster(&self, limit: Duration) -> Self {
+        Self { cluster_wait: limit.min(TIMEOUT_MAX), ..self.clone() }
+    }
+
+    /// Returns a handle whose leases, locks, campaigns and registrations are renewed for as long as
+    /// this process runs, even while the runtime that took them is [blocked](super::Lease).
+    ///
+    /// Use it if you block that runtime on purpose, for example because it runs only inside its
+    /// `block_on`. A service that hangs then keeps its locks.
+    pub fn ignoring_stalls(&self) -> Self {
+        Self { host: Some(HostRuntime::default()), ..self.clone() }
+    }
+
+    /// Returns a handle whose leases need the progress of the caller's runtime. Call it before
+    /// entering the backend's runtime.
+    pub(super) fn for_caller(&self) -> Self {
+        let host = self.host.clone().unwrap_or_else(HostRuntime::current);
+        Self { host: Some(host), ..self.clone() }
+    }
+
+    /// Waits until the runtime that has taken this handle's leases makes progress.
+    pub(super) async fn probe_host(&self) -> Result<(), HostGone> {
+        match &self.host {
+            Some(host) => host.probe(&self.backend.pending_probes()).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Repeats `call` while the cluster is unavailable, for as long as this handle waits. Must be
+    /// polled in the backend's runtime.
+    pub(super) async fn until_available<T, F>(&self, call: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let deadline = Deadline::after(self.cluster_wait);
+        let mut failures = 0;
+        loop {
+            match call().await {
+                Err(error)
+                    if error.kind() == ErrorKind::Unavailable && deadline.check().is_ok() =>
+                {
+                    if failures == 0 {
+                        tracing::info!("waiting for the cluster: {error}");
+                    }
+                    failures += 1;
+                }
+                result => return result,
+            }
+            tokio::time::sleep(BACKOFF.jittered_delay(failures).min(deadline.left())).await;
+        }
+    }
+}
