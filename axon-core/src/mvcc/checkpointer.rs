@@ -17,7 +17,8 @@
 //!   engine.
 //! * After a failed checkpoint the replica halts. The log still has what was not written.
 //! * Therefore a checkpoint does not start to write while the disk may be too full for it. It is
-//!   postponed until there is space, and can be cancelled meanwhile.
+//!   postponed until there is space, and can be cancelled meanwhile. If another program fills the disk
+//!   while it writes, it waits in that write, and counts as postponed too.
 
 use super::SharedState;
 use super::apply::{ApplyState, CheckpointPhase};
@@ -257,6 +258,27 @@ async fn queue_when_ready(job: CheckpointJob) {
     }
 }
 
+/// Records that the running checkpoint waits for disk space.
+fn postpone(shared: &SharedState) {
+    let was_postponed = shared.postponed.swap(true, Ordering::Relaxed);
+    if !was_postponed {
+        tracing::warn!("checkpoint postponed: not enough disk space");
+
+        // Apply may be waiting for this checkpoint, and can stop now: see `make_room`.
+        shared.checkpoint_changed.send_replace(());
+    }
+}
+
+/// Decides whether a checkpoint that has found the disk full in a write goes on waiting. Otherwise
+/// it fails, because it cannot be taken back halfway.
+fn waits_in_write(shared: &SharedState) -> bool {
+    if shared.is_offline.load(Ordering::Relaxed) || shared.lock_apply().checkpoints_stopped {
+        return false;
+    }
+    postpone(shared);
+    true
+}
+
 /// The work of the checkpoint thread.
 pub(super) fn run_all(jobs: Vec<CheckpointJob>) {
     for job in jobs {
@@ -294,13 +316,7 @@ impl CheckpointJob {
                 return false;
             }
 
-            let was_postponed = shared.postponed.swap(true, Ordering::Relaxed);
-            if !was_postponed {
-                tracing::warn!("checkpoint postponed: not enough disk space");
-
-                // Apply may be waiting for this checkpoint, and can stop now: see `make_room`.
-                shared.checkpoint_changed.send_replace(());
-            }
+            postpone(shared);
             tokio::time::sleep(SPACE_INTERVAL).await;
         }
 
@@ -322,7 +338,12 @@ impl CheckpointJob {
         drop(apply);
 
         let began = runtime::now();
-        match runtime::catch_panic("a checkpoint", || self.write()) {
+        let waiting = shared.clone();
+        let write = || space::patiently(move || waits_in_write(&waiting), || self.write());
+        let written = runtime::catch_panic("a checkpoint", write);
+        shared.postponed.store(false, Ordering::Relaxed);
+
+        match written {
             Ok(()) => lock(&shared.checkpoint_micros).record(began.elapsed().as_micros() as u64),
             // A frozen memtable that is not committed stays, so reads remain correct.
             Err(error) => shared.faults.latch(&error),

@@ -12,8 +12,10 @@ use super::Result;
 use super::disk::{Disk, DiskSpace, IfMissing};
 use crate::error::StorageError;
 use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// The file's name in the data directory.
@@ -74,6 +76,41 @@ pub(crate) fn shortage(needed_bytes: u64, free_bytes: u64) -> StorageError {
         "the state",
         &io::Error::new(io::ErrorKind::StorageFull, reason),
     )
+}
+
+/// Decides whether a write that has found the disk full goes on waiting for space.
+type Patience = Rc<dyn Fn() -> bool>;
+
+thread_local! {
+    /// That of the work on this thread. The engine's writes are too far below it for an argument.
+    static PATIENCE: RefCell<Option<Patience>> = const { RefCell::new(None) };
+}
+
+/// Runs `work`, whose writes wait on a full disk for as long as `keeps_waiting` says.
+pub(crate) fn patiently<T>(
+    keeps_waiting: impl Fn() -> bool + 'static,
+    work: impl FnOnce() -> T,
+) -> T {
+    /// Restores the outer patience, even if `work` panics.
+    struct Restore(Option<Patience>);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            PATIENCE.set(self.0.take());
+        }
+    }
+
+    let _restore = Restore(PATIENCE.replace(Some(Rc::new(keeps_waiting))));
+    work()
+}
+
+/// Runs optional `work`, which gives up on a full disk. That frees the space that it has taken.
+pub(crate) fn impatiently<T>(work: impl FnOnce() -> T) -> T {
+    patiently(|| false, work)
+}
+
+/// Reports whether the work on this thread goes on waiting for space.
+pub(crate) fn keeps_waiting() -> bool {
+    PATIENCE.with_borrow(Option::clone).is_some_and(|keeps_waiting| keeps_waiting())
 }
 
 /// The reserve of one data directory.

@@ -5,6 +5,7 @@ use axon_core::internals::storage::redb::RedbState;
 use axon_core::storage::StateStore;
 use axon_core::storage::disk::Disk;
 use axon_core::testing::{Fault, FaultyDisk};
+use axon_testkit::until;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,4 +91,44 @@ async fn a_commit_that_finds_the_disk_full_is_retried() {
         assert_eq!(position, replica.state.position());
     }
     rows(&replica.reader().view()).unwrap();
+}
+
+/// Starts a checkpoint of large values, and lets another program fill the disk once it is writing.
+async fn fill_disk_during_checkpoint(disk: &FaultyDisk) -> TestReplica {
+    let mut replica = open(disk);
+    replica.apply(&[put("large", &"x".repeat(100_000))]);
+
+    let before = disk.operations();
+    disk.slow_syncs(Duration::from_millis(300));
+    let checkpointer = replica.state.checkpointer();
+    tokio::spawn(async move { checkpointer.checkpoint_now().await });
+    until("the checkpoint writes", async || (disk.operations() > before).then_some(())).await;
+    disk.leave_free(0, TOTAL);
+    disk.slow_syncs(Duration::ZERO);
+
+    let checkpointer = replica.state.checkpointer();
+    until("the checkpoint waits", async || {
+        replica.try_apply(&[put("small", "1")]).expect("the replica has not halted");
+        checkpointer.is_postponed().then_some(())
+    })
+    .await;
+    replica
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_waits_for_as_long_as_another_program_fills_the_disk() {
+    let disk = FaultyDisk::new();
+    let replica = fill_disk_during_checkpoint(&disk).await;
+    assert!(replica.reader().view().get(b"large").unwrap().is_some(), "reads continue");
+
+    disk.leave_free(256 << 20, TOTAL);
+    assert_eq!(replica.checkpoint().await, replica.state.position());
+    assert!(!replica.state.checkpointer().is_postponed());
+    rows(&replica.reader().view()).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_that_waits_for_space_does_not_hold_up_a_stop() {
+    let replica = fill_disk_during_checkpoint(&FaultyDisk::new()).await;
+    tokio::time::timeout(DEADLINE, replica.state.checkpointer().close()).await.unwrap();
 }

@@ -29,6 +29,7 @@ use super::{
 use crate::error::StorageError;
 use crate::runtime::lock;
 use crate::sizes::Sizes;
+use crate::storage::space;
 use bytes::Bytes;
 use database::{Database, QuickRepair, Tables};
 use deferred::PageBudget;
@@ -194,7 +195,8 @@ impl RedbState {
                 return Ok(true);
             }
 
-            let edit = match view.values().move_out(directory, position, step_bytes) {
+            let move_out = || view.values().move_out(directory, position, step_bytes);
+            let edit = match space::impatiently(move_out) {
                 Err(error) if error.is_shortage() => {
                     tracing::warn!(%error, "cannot rewrite value files now");
                     return Ok(has_deleted);
@@ -258,7 +260,8 @@ impl StateStore for RedbState {
 
         let file_min =
             if is_urgent { shrink::URGENT_FILE_BYTES_MIN } else { shrink::FILE_BYTES_MIN };
-        let is_shrinking = self.shrink(live_bytes, file_min, shrink::BATCH_BYTES)?;
+        let is_shrinking =
+            space::impatiently(|| self.shrink(live_bytes, file_min, shrink::BATCH_BYTES))?;
 
         let allocated_bytes = self.allocated_bytes();
         lock(&self.free_pages).update(&self.shared.current(), allocated_bytes, live_bytes);

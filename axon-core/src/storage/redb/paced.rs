@@ -2,6 +2,7 @@
 
 use crate::runtime;
 use crate::storage::disk::{self, DiskFile};
+use crate::storage::space;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,8 +10,8 @@ use std::time::Duration;
 
 /// How often a write is retried on a full disk, and the pause before each retry. This is rare,
 /// because a commit that may not fit does not start. If something else fills the disk during a
-/// commit, the replica releases its disk reserve (`storage/space.rs`) within this time. Readers may
-/// have to wait as long.
+/// commit, the replica releases its disk reserve (`storage/space.rs`) within this time. After that,
+/// only a checkpoint goes on waiting.
 const FULL_RETRIES: u32 = 30;
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 
@@ -72,17 +73,22 @@ impl PacedFile {
     /// Retries when the disk or the memory is full, because the state cannot be used any more after
     /// an error in a commit. Unlike a failed sync, such a write has lost nothing.
     fn write_with_retries(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let is_shortage =
-            |error: &io::Error| disk::is_full(error) || error.kind() == io::ErrorKind::OutOfMemory;
+        let mut retries = 0;
+        loop {
+            let Err(error) = self.file.write_at(data, offset) else { return Ok(()) };
 
-        let mut written = self.file.write_at(data, offset);
-        for _ in 0..FULL_RETRIES {
-            if !written.as_ref().is_err_and(is_shortage) || !runtime::try_sleep(FULL_PAUSE) {
-                break;
+            let is_full = disk::is_full(&error);
+            let may_retry = if retries < FULL_RETRIES {
+                retries += 1;
+                is_full || error.kind() == io::ErrorKind::OutOfMemory
+            } else {
+                is_full && space::keeps_waiting()
+            };
+            if !may_retry || !runtime::try_sleep(FULL_PAUSE) {
+                return Err(error);
             }
-            written = self.file.write_at(data, offset);
+            self.closed.check()?;
         }
-        written
     }
 
     pub(super) fn set_len(&mut self, len: u64) -> io::Result<()> {

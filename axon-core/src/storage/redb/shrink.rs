@@ -17,6 +17,7 @@ use super::load::{BulkLoad, has_new_file, remove_leftover};
 use super::{COMMIT_BYTES, RedbState, RedbView};
 use crate::error::StorageError;
 use crate::runtime::{self, lock};
+use crate::storage::space;
 use crate::storage::{Result, RowChange, StateStore, StateView, Table, break_if, visit_all};
 use bytes::Bytes;
 use std::sync::{Arc, Weak};
@@ -54,7 +55,7 @@ impl Shrinker {
         let row = (&change.table, &change.key);
         let is_copied = copy.upto.as_ref().is_some_and(|(table, key)| row <= (table, key));
         if is_copied && copy.failed.is_none() {
-            copy.failed = copy.load.change(change.clone()).err();
+            copy.failed = space::impatiently(|| copy.load.change(change.clone())).err();
         }
     }
 
